@@ -7,11 +7,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/events"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/past"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/resync"
-	"github.com/blockrepl/blockrepl/blockrepl/seldom"
 	"github.com/blockrepl/blockrepl/blockrepl/space"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal"
@@ -90,6 +90,6 @@ type watching struct {
 	ages    ages
 	times   times
 	blind   unreadable
-	lines   seldom.Lines // of the log, and of the recent events
+	lines   loglimit.Lines // of the log, and of the recent events
 	waits   waits
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
-	"github.com/blockrepl/blockrepl/blockrepl/waiting"
+	"github.com/blockrepl/blockrepl/blockrepl/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -44,7 +44,7 @@ func (e *AskError) Error() string { return e.Why + ": " + e.Next }
 // relay is a server's part in that.
 type relay struct {
 	door    atomic.Pointer[http.Handler] // nil: none yet
-	answers waiting.Answers[*wire.Answer]
+	answers pending.Answers[*wire.Answer]
 	busy    chan struct{} // has one for each command of another server
 	errands errands
 }

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/waiting"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -25,7 +25,7 @@ import (
 // sizing are the questions under way.
 type sizing struct {
 	busy    atomic.Bool // the image is examined for another server
-	answers waiting.Answers[*wire.SizeAnswer]
+	answers pending.Answers[*wire.SizeAnswer]
 }
 
 // SizeAnswer is whether a server can have a size.

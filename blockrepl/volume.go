@@ -16,12 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/events"
 	"github.com/blockrepl/blockrepl/blockrepl/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/waiting"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -55,7 +55,7 @@ type Volume struct {
 
 	catchUp peer.CatchUpLimit // kept records sent while clients write
 	clients clients
-	results waiting.Answers[replica.Result] // of commands
+	results pending.Answers[replica.Result] // of commands
 	sizing  sizing
 	tidying tidying
 	marking tidying         // of automatic bookmarks

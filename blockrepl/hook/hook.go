@@ -27,7 +27,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/seldom"
+	"github.com/blockrepl/blockrepl/blockrepl/loglimit"
 )
 
 const (
@@ -52,9 +52,9 @@ type Options struct {
 type Runner struct {
 	log   *slog.Logger
 	clock *clock.Clock
-	lines seldom.Lines  // of failures
-	wake  chan struct{} // has room for one
-	ends  chan struct{} // closed by Close: what waits is still done
+	lines loglimit.Lines // of failures
+	wake  chan struct{}  // has room for one
+	ends  chan struct{}  // closed by Close: what waits is still done
 	done  chan struct{}
 	kill  context.CancelFunc
 

@@ -23,8 +23,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/seldom"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -96,7 +96,7 @@ type Links struct {
 	at         string                       // where it listens, or would; guarded by using
 	seeking    bool                         // see Seek; guarded by using
 	handshakes handshakes
-	expired    seldom.Lines // of certificates that are not valid yet, or no more: anyone may show one
+	expired    loglimit.Lines // of certificates that are not valid yet, or no more: anyone may show one
 	// telling is held while volumes are told that a link begins or ends: a volume that takes another
 	// one's place hears of each once. No link is waited for under it.
 	telling sync.Mutex
@@ -107,7 +107,7 @@ type Links struct {
 
 // New makes Links that do nothing before Start.
 func New(cfg Config) *Links {
-	ls := &Links{cfg: cfg, expired: seldom.Lines{Burst: 1, Every: expiredEvery}}
+	ls := &Links{cfg: cfg, expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
 	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())

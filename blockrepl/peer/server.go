@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/seldom"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,8 +23,8 @@ type server struct {
 
 	installing sync.Mutex // one link at a time takes the place of another
 
-	swaps  seldom.Lines // of data directories: two servers of one id may take turns
-	lacked seldom.Lines // of volumes that it counts on this server for, which lacks them
+	swaps  loglimit.Lines // of data directories: two servers of one id may take turns
+	lacked loglimit.Lines // of volumes that it counts on this server for, which lacks them
 
 	mu       sync.Mutex
 	trouble  trouble
@@ -35,8 +35,8 @@ type server struct {
 
 func newServer(id record.ServerID, at []string) *server {
 	p := &server{
-		id: id, trouble: trouble{lines: seldom.Lines{Burst: 1, Every: troubleEvery}}, flaps: flaps{lines: seldom.Lines{Burst: 1, Every: flapEvery}},
-		swaps: seldom.Lines{Burst: 1, Every: swapEvery}, lacked: seldom.Lines{Burst: 1, Every: seldom.Forever, Kinds: lackedMax},
+		id: id, trouble: trouble{lines: loglimit.Lines{Burst: 1, Every: troubleEvery}}, flaps: flaps{lines: loglimit.Lines{Burst: 1, Every: flapEvery}},
+		swaps: loglimit.Lines{Burst: 1, Every: swapEvery}, lacked: loglimit.Lines{Burst: 1, Every: loglimit.Forever, Kinds: lackedMax},
 	}
 	p.addrs.Store(&at)
 	return p

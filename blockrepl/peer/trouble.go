@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/seldom"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -18,7 +18,7 @@ import (
 type trouble struct {
 	now   error  // nil when there is a link
 	last  string // the kind that was logged last
-	lines seldom.Lines
+	lines loglimit.Lines
 }
 
 // news reports whether a kind is to be logged.
@@ -47,7 +47,7 @@ type flaps struct {
 	total  uint64 // of this server's life
 	row    int    // one after the other, none that held between
 	going  bool   // it was logged; ups and downs are for debugging meanwhile
-	lines  seldom.Lines
+	lines  loglimit.Lines
 	last   replica.Time
 	reason string
 }

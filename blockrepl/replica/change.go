@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -285,7 +285,7 @@ func (r *Replica) waited(id record.ServerID) bool {
 		return inSync(&r.hard.State, id)
 	}
 	p := r.peer(id)
-	return contains(r.master.waits, id) || p != nil && p.joined && p.back.At == trial.Awaited
+	return contains(r.master.waits, id) || p != nil && p.joined && p.back.At == probation.Awaited
 }
 
 // goes reports whether the newest roster leaves id out; until that is in force writes may still wait

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -229,7 +229,7 @@ func (r *Replica) forget(ev Forget) {
 	case p == nil || !r.waited(ev.Server):
 		r.refuse(ev.ID, health.Because(health.WhyIsOut, append([]record.ServerID{ev.Server}, roster.IDs(r.state().InSync)...)...))
 		return
-	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.back.At == trial.Awaited:
+	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.back.At == probation.Awaited:
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
 	case r.goes(ev.Server): // already: answered with that, or when it is tried again (insist)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/pace"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
@@ -59,10 +59,10 @@ type peer struct {
 	// something since, or was away for long.
 	stalled   Time
 	resyncing bool
-	answered  Time            // when the newest heartbeat was sent that it has answered
-	back      trial.Account   // where it is not in sync
-	outrun    pace.Outrun     // likewise
-	lost      []health.Reason // why it is being left out, for the log; nil: it is not, or that was told
+	answered  Time              // when the newest heartbeat was sent that it has answered
+	back      probation.Account // where it is not in sync
+	outrun    pace.Outrun       // likewise
+	lost      []health.Reason   // why it is being left out, for the log; nil: it is not, or that was told
 	free      int64
 	image     wire.Room
 	full      Time // since when it has had no room, in sync; 0: it has
@@ -124,7 +124,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 			p = &peer{id: m.ID, state: health.Down, reason: health.Fact(health.WhyNoLinkYet), since: r.now}
 		}
 		if p.role = m.Role; m.Role != roster.Copy {
-			p.back.At = trial.Behind
+			p.back.At = probation.Behind
 		}
 		peers = append(peers, p)
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -214,12 +214,12 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	if j.Last.Seq > p.durable {
 		p.stalled = 0
 	}
-	p.joined, p.refused, p.ackEpoch, p.durable, p.back.At = true, 0, r.epoch(), j.Last.Seq, trial.Behind
+	p.joined, p.refused, p.ackEpoch, p.durable, p.back.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
 	p.free, p.image = p.greeting.Free, wire.Room{} // until its first answer
 	p.full, p.shed = 0, false
 	p.greeting.Promised = r.epoch()
 	p.streamed, p.gather, p.told, p.moved = r.last.Seq, 0, r.commit, r.now
-	// Its first acknowledgement says it for sure, before writes can wait for it (trial.Account).
+	// Its first acknowledgement says it for sure, before writes can wait for it (probation.Account).
 	p.resyncing = p.state == health.Resync || p.greeting.Resyncing
 	r.remember(p, j.Last)
 	switch {

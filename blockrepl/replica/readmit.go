@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -81,10 +81,10 @@ func (r *Replica) readmit() {
 		return
 	}
 	for _, p := range r.peers {
-		if inSync(&r.hard.State, p.id) || p.back.At == trial.Behind || !p.back.Passed(r.seen(p)) || r.oldVote(p) {
+		if inSync(&r.hard.State, p.id) || p.back.At == probation.Behind || !p.back.Passed(r.seen(p)) || r.oldVote(p) {
 			continue
 		}
-		p.back.At = trial.Awaited
+		p.back.At = probation.Awaited
 		if r.hasCommitted(p.server()) {
 			r.takeBack(p)
 			return
@@ -101,8 +101,8 @@ func (r *Replica) try(p *peer) {
 }
 
 // seen is what a trial goes by.
-func (r *Replica) seen(p *peer) *trial.Seen {
-	return &trial.Seen{
+func (r *Replica) seen(p *peer) *probation.Seen {
+	return &probation.Seen{
 		Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Live: r.now.Sub(p.since), Answered: time.Duration(p.answered),
 		Durable: p.durable, Applied: p.applied, Last: r.last.Seq, Committed: r.commit,
 	}

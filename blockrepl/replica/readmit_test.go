@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -85,7 +85,7 @@ func TestSlowServerThatWasForgottenStaysOut(t *testing.T) {
 	write(5 * time.Minute)
 	a.want(health.Degraded)
 	slow = false
-	write(trial.Most * time.Second)
+	write(probation.Most * time.Second)
 	c.pass(5 * time.Second)
 	a.want(health.Healthy)
 }

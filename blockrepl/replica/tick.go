@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
@@ -64,7 +64,7 @@ func (r *Replica) tickCandidate() {
 // would, with on_degraded = continue, go on alone beside its successor.
 func (r *Replica) woke() {
 	for _, p := range r.peers {
-		p.lastHeard, p.back.At = r.now, trial.Behind
+		p.lastHeard, p.back.At = r.now, probation.Behind
 	}
 	r.takeover.hasLed(r.now)
 }

@@ -5,15 +5,15 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/waiting"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
 // Answers brings the master's answers to HashQueries to who asked: one for each volume, which a Copier and a
 // Verification may use at once.
-type Answers = waiting.Answers[*wire.ExtentData]
+type Answers = pending.Answers[*wire.ExtentData]
 
 // Turns bounds how many volumes of a server are copied at once.
 type Turns chan struct{}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/waiting"
+	"github.com/blockrepl/blockrepl/blockrepl/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -41,7 +41,7 @@ type Mender struct {
 	wg     sync.WaitGroup
 
 	run     chan struct{}                   // holds a token while a run of records is fetched: two would get into each other's way
-	answers waiting.Answers[*record.Record] // by number; nil from a server that has no such record
+	answers pending.Answers[*record.Record] // by number; nil from a server that has no such record
 	mended  atomic.Uint64
 
 	mu      sync.Mutex

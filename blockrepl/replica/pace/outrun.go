@@ -3,7 +3,7 @@ package pace
 import (
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica/trial"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/probation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,8 +27,8 @@ const (
 	// gainParts: who gains on clients by this part of what it takes comes to the end by itself.
 	gainParts = 8
 	// endParts: who has lacked no more than this part of what it took in a span was at the end,
-	// and holds a record soon enough to be taken back (trial.Parts).
-	endParts = trial.Parts * outrunSpan
+	// and holds a record soon enough to be taken back (probation.Parts).
+	endParts = probation.Parts * outrunSpan
 	// bestParts: clients may always write so much of what the server took in its best span, also
 	// where a long way to it looks like a lag.
 	bestParts = 4

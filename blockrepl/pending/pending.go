@@ -1,4 +1,4 @@
-// Package waiting brings answers to those who asked. A question goes out with an id, its answer
+// Package pending brings answers to those who asked. A question goes out with an id, its answer
 // comes back with the same id, in another goroutine and perhaps never.
 //
 //	id, answer := answers.Ask()
@@ -11,7 +11,7 @@
 //
 // Nothing here waits: who delivers may be the only reader of a link. Each id gets at most one
 // answer. The package bounds nothing: who asks drops what is not answered in time.
-package waiting
+package pending
 
 import "sync"
 

@@ -1,6 +1,6 @@
-// Package seldom keeps what happens again and again from filling a log: Lines says which of the lines that
+// Package loglimit keeps what happens again and again from filling a log: Lines says which of the lines that
 // speak of it are written.
-package seldom
+package loglimit
 
 import (
 	"cmp"

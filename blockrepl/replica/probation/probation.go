@@ -1,10 +1,10 @@
-// Package trial decides when writes may wait again for a server that is out of the in-sync set: when it
+// Package probation decides when writes may wait again for a server that is out of the in-sync set: when it
 // has proved that it keeps up. It is pure. Times are those since boot.
 //
 //	Behind    it is away, is resynced, or lacks much; writes do not wait for it
 //	OnTrial   it keeps up over its present link, and has to go on with that for a while
 //	Awaited   writes wait for it; it is proposed once it holds all that is committed
-package trial
+package probation
 
 import (
 	"time"
