@@ -47,12 +47,12 @@ type Options struct {
 // Log is the event log of one server. Safe for concurrent use. One goroutine writes the file; it
 // begins with Open and ends with Close.
 type Log struct {
-	o      Options
-	file   *datadir.EventFile // the goroutine's own
-	seldom loglimit.Lines
-	wake   chan struct{} // has room for one
-	quit   chan struct{}
-	done   chan struct{}
+	o     Options
+	file  *datadir.EventFile // the goroutine's own
+	limit loglimit.Lines
+	wake  chan struct{} // has room for one
+	quit  chan struct{}
+	done  chan struct{}
 
 	mu      sync.Mutex // no disk is waited for under it
 	kept    []entry    // ascending by ID
@@ -70,7 +70,7 @@ type entry struct {
 
 // Open reads what is kept. That some of it cannot be read is logged, and no error.
 func Open(o Options) *Log {
-	l := &Log{o: o, seldom: loglimit.Lines{Kinds: topicsMax}, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{})}
+	l := &Log{o: o, limit: loglimit.Lines{Kinds: topicsMax}, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{})}
 	file, lines, err := datadir.OpenEventFile(o.Data, o.Files)
 	if err != nil {
 		o.Logger.Warn("older events cannot be read", "err", err)
@@ -109,7 +109,7 @@ func (l *Log) Add(e client.StateChange) {
 		e.Time = l.o.Wall()
 	}
 	e.Server = l.o.Server.String()
-	l.loglimit.Write(l.o.Clock(), topic(&e), func(left int) {
+	l.limit.Write(l.o.Clock(), topic(&e), func(left int) {
 		if left > 0 {
 			if e.Args = maps.Clone(e.Args); e.Args == nil {
 				e.Args = map[string]string{}
@@ -232,7 +232,7 @@ func (l *Log) run() {
 }
 
 func (l *Log) sayLate(all bool) {
-	for _, say := range l.loglimit.Due(l.o.Clock(), all) {
+	for _, say := range l.limit.Due(l.o.Clock(), all) {
 		say()
 	}
 }
