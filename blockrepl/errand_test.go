@@ -3,7 +3,6 @@ package blockrepl
 import (
 	"context"
 	"net/http"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,7 +32,7 @@ func TestServerCarriesOutForAnotherWhatTakesHours(t *testing.T) {
 		c.awaitHealthy(0, 1)
 		a, b := c.servers[0], c.servers[1]
 		door := &longDoor{lasts: 3 * time.Hour, canceled: make(chan struct{})}
-		b.SetDoor(door)
+		b.SetHandler(door)
 		go func() { // ends with the bubble's clock
 			time.Sleep(time.Hour)
 			a.links.To(mustID("b")).Close("the network broke")
@@ -62,19 +61,8 @@ func TestServerCarriesOutForAnotherWhatTakesHours(t *testing.T) {
 		c.kill(0)
 		began = time.Now()
 		<-door.canceled
-		if took := time.Since(began); took > 2*errandAlone {
+		if took := time.Since(began); took > 2*time.Minute {
 			t.Errorf("the command went on for %v behind the end of the server that asked", took)
 		}
 	})
-}
-
-func TestErrandIsNamedBehindItsPath(t *testing.T) {
-	for path, want := range map[string]string{
-		"/v1/x?errand=a-1": "/v1/x a-1", "/v1/x?seq=1&errand=a-1": "/v1/x?seq=1 a-1", "/v1/x?errand=a&seq=1": "/v1/x?errand=a&seq=1 ",
-		"/v1/x": "/v1/x ", "errand=": "errand= ",
-	} {
-		if plain, name := errandName(path); strings.Join([]string{plain, name}, " ") != want {
-			t.Errorf("%q is %q and %q, want %q", path, plain, name, want)
-		}
-	}
 }

@@ -133,7 +133,7 @@ func TestVolumeThatCannotComeAtOnceComesLater(t *testing.T) {
 		c.awaitHealthy(0, 1)
 		c.member("copy")
 		for i := range 2 {
-			c.servers[i].SetDoor(http.NotFoundHandler())
+			c.servers[i].SetHandler(http.NotFoundHandler())
 		}
 		c.start(2)
 		time.Sleep(10 * time.Second)

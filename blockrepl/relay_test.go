@@ -52,17 +52,6 @@ func TestServerPassesACommandOn(t *testing.T) {
 	})
 }
 
-// An answer that would not fit into memory, or into a frame, is an error and no half of it.
-func TestAnswerThatIsTooLongIsRefused(t *testing.T) {
-	w := &answerWriter{header: http.Header{}}
-	part := make([]byte, relayedMax/2+1)
-	for i, want := range []bool{true, true, false} {
-		if _, err := w.Write(part); (err == nil) != want {
-			t.Errorf("part %d is taken: %v, want %v", i, err, want)
-		}
-	}
-}
-
 // People need not know who leads: a command for the master comes there from any server.
 func TestAnyServerTakesACommandForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -93,13 +82,13 @@ func TestLostAnswerIsNoRefusal(t *testing.T) {
 			c := newMemCluster(t, 2, patient)
 			c.start(0, 1)
 			c.awaitHealthy(0, 1)
-			c.servers[0].SetDoor(&longDoor{lasts: 3 * time.Hour, canceled: make(chan struct{})})
+			c.servers[0].SetHandler(&longDoor{lasts: 3 * time.Hour, canceled: make(chan struct{})})
 			go func() { // ends with the bubble's clock
 				time.Sleep(after)
 				c.kill(0)
 			}()
 			e, code := ask[client.CommandError](t, c.servers[1], http.MethodPost, "/v1/volumes/vol0/rollback", `{"to":"old"}`)
-			if code != http.StatusGatewayTimeout || e.Code != client.CodeTimeout || !strings.Contains(e.Text, "may be done all the same") || e.Next != "blockrepl status vol0" {
+			if code != http.StatusGatewayTimeout || e.Code != client.CodeTimeout || !strings.Contains(e.Text, "may still take effect") || e.Next != "blockrepl status vol0" {
 				t.Errorf("the master dies after %v: %d %+v", after, code, e)
 			}
 		})

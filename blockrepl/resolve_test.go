@@ -52,7 +52,7 @@ func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 		if err := looks.Close(); err != nil {
 			t.Fatal(err)
 		}
-		c.servers[1].SetDoor(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+		c.servers[1].SetHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 		_, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
 		if err == nil || !strings.Contains(err.Error(), "did not say which clients") {
 			t.Errorf("resolve in favour of a, while b does not say who is attached there: %v", err)

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/events"
 	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/space"
@@ -35,6 +36,8 @@ import (
 // A Server is started once. Stop may be called at any time, from any goroutine,
 // again and again.
 type Server struct {
+	*relay.Relay // admin requests to and from peers
+
 	opt     Options
 	data    *datadir.Dir
 	journal *journal.Journal
@@ -49,8 +52,7 @@ type Server struct {
 	tables  atomic.Pointer[tables]
 	set     atomic.Pointer[volumeSet] // changed by links.Exchange only
 	links   *peer.Links
-	near    neighbours // whom the links are with
-	relay   relay
+	near    neighbours   // whom the links are with
 	began   replica.Time // of Start
 	// copyings has one for each volume that is being resynced.
 	copyings  resync.Turns
@@ -76,7 +78,8 @@ func NewServer(o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, stopped: make(chan struct{}), copyings: resync.NewTurns(), relay: relay{busy: make(chan struct{}, askedMax)}}
+	s := &Server{opt: o, stopped: make(chan struct{}), copyings: resync.NewTurns()}
+	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
 	s.filling = rate.NewLimiter(fillBusy, fillStep)
 	s.archiving = archiving{make(chan struct{}, archivesAtOnce), make(chan struct{}, 1)}
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))

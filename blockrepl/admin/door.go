@@ -99,7 +99,7 @@ func New(s *blockrepl.Server, o Options) *Door {
 		d.mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 		d.mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
 	}
-	s.SetDoor(d)
+	s.SetHandler(d)
 	return d
 }
 

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -47,8 +47,8 @@ func (d *Door) seek(w http.ResponseWriter, r *http.Request, mark string, body []
 // pass has server to answer. why is the refusal that is given when it cannot be asked.
 func (d *Door) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
 	status, text, err := d.server.AskLong(r.Context(), to, r.Method, path, body)
-	if _, unheard := errors.AsType[*blockrepl.UnheardError](err); unheard && r.Method != http.MethodGet {
-		e := client.CommandError{Text: err.Error() + "; what was asked may be done all the same", Code: client.CodeTimeout}
+	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
+		e := client.CommandError{Text: err.Error() + "; the command may still take effect", Code: client.CodeTimeout}
 		if name := r.PathValue("name"); name != "" {
 			e.Next = "blockrepl status " + name
 		}

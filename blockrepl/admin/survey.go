@@ -9,9 +9,9 @@ import (
 	"net/url"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -124,7 +124,7 @@ func (d *Door) reportOf(ctx context.Context, to record.ServerID, path string) (r
 // absent says why a server did not report.
 func (d *Door) absent(id record.ServerID, err error) client.ServerStatus {
 	st := client.ServerStatus{Server: id.String(), Reason: err.Error()}
-	if e, ok := errors.AsType[*blockrepl.AskError](err); ok {
+	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
 		if trouble, _ := d.server.Link(id); trouble != "" {
 			st.Reason = trouble
