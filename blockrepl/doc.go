@@ -29,17 +29,17 @@
 //
 // # The walk of one write
 //
-//	client.go     Submit: record made and compressed in the caller's goroutine
+//	conn.go     Submit: record made and compressed in the caller's goroutine
 //	inbox.go      gathers what comes while the loop is busy
 //	volume.go     the loop: Step for each event, publish, carry out
-//	effects.go    journal first, then messages, records, completions
+//	loop.go    journal first, then messages, records, completions
 //	apply         Writer: to the journal; waits for the fsync
-//	peer          Writer: the same bytes to each peer      linked.go  the peer's answer
+//	peer          Writer: the same bytes to each peer      for_peer.go  the peer's answer
 //	apply         Applier: committed, to the image
-//	clients.go    Done
+//	conn_set.go    Done
 //
-// reads.go has reads, resynced.go what package resync needs to copy, compare and mend,
-// finding.go what a comparison found, resize.go a new size, local.go and measured.go what
+// conn_read.go has reads, for_resync.go what package resync needs to copy, compare and mend,
+// verify_finding.go what a comparison found, resize.go a new size, status.go and measured.go what
 // package admin shows to people beside the View of a volume.
 //
 // # Goroutines

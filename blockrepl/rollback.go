@@ -16,7 +16,7 @@ import (
 )
 
 // Comes from: the operator, who wants the volume as it was. Does: takes another bookmark, whose record says so to
-// all servers: from then on they let no client in. Goes to: way_back.go, where the master writes the old contents.
+// all servers: from then on they let no client in. Goes to: rollback_state.go, where the master writes the old contents.
 
 // rollbackLook is how often a command looks whether it is done.
 const rollbackLook = 100 * time.Millisecond

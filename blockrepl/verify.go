@@ -12,7 +12,7 @@ import (
 )
 
 // Comes from: POST …/verify, on a slave. Does: has its image compared with the master's by package resync.
-// Goes to: VerifyReport, and the status (finding.go).
+// Goes to: VerifyReport, and the status (verify_finding.go).
 
 // Verify compares the whole image with the master's.
 func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, error) {

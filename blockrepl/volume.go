@@ -29,7 +29,7 @@ import (
 // Volume is one volume on this server: the state machine and the goroutines that
 // do for it what it decides.
 //
-//	runLoop      owns rep and eff; takes the inbox, Steps, carries out (effects.go)
+//	runLoop      owns rep and eff; takes the inbox, Steps, carries out (loop.go)
 //	committer    waits for the journal's fsyncs
 //	applier      brings committed records to the image
 //	checkpointer fsyncs the image
@@ -65,7 +65,7 @@ type Volume struct {
 	held    heldViews
 	meeting meeting
 	astray  atomic.Pointer[Astray] // nil: a rollback gets on, or there is none
-	looking atomic.Bool            // whether the image is blank (blank.go)
+	looking atomic.Bool            // whether the image is blank (volume_blank.go)
 
 	archiver *archiver    // nil: there is no archive
 	recorded atomic.Int64 // bytes of clients' changes since the start
@@ -82,7 +82,7 @@ type Volume struct {
 // newVolume opens what a volume has on this server; nothing runs yet. With an error the
 // volume is returned too, and has failed: it runs to say so, to clients, operator and
 // the other servers, and neither believes nor changes what is there. Where it is the image
-// that cannot be opened, that is tried again (late.go).
+// that cannot be opened, that is tried again (volume_reopen.go).
 func newVolume(s *Server, opt VolumeOptions) (*Volume, error) {
 	v := bareVolume(s, opt)
 	return v, v.openAll(s.logs.Load())

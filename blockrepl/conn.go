@@ -20,7 +20,7 @@ import (
 
 // Comes from: the program, one Conn for each NBD connection. Does: makes records
 // of writes in the caller's goroutine (compression runs in parallel), reads the
-// image when a read may look at it (reads.go). Goes to: the volume's loop; back by
+// image when a read may look at it (conn_read.go). Goes to: the volume's loop; back by
 // Write.Done.
 
 // ErrAborted says that a request must not be answered: the connection is, or has

@@ -202,7 +202,7 @@ func (v *Volume) runSweep() {
 
 // sweep closes the connections whose oldest change has waited for the io timeout:
 // their clients shall look for another server. Reads see to that themselves
-// (reads.go); here those are forgotten whose connections have ended.
+// (conn_read.go); here those are forgotten whose connections have ended.
 func (cs *clients) sweep(now replica.Time) {
 	limit := cs.v.s.opt.IOTimeout
 	late := map[*Conn]replica.Time{}

@@ -15,7 +15,7 @@ import (
 )
 
 // Comes from: who looks back to a time or a number. Does: finds the newest state that a server can show
-// of those until then: a bookmark, or the end of the records that are kept behind one. Goes to: lookback.go.
+// of those until then: a bookmark, or the end of the records that are kept behind one. Goes to: past_read.go.
 
 // OwnMoment is the newest state between bookmarks that this server can show, and that is not behind m;
 // nil where a bookmark is as near, or m is none.

@@ -24,8 +24,8 @@ import (
 type disks struct {
 	img     *image.Image           // nil: it was not opened; then the volume has failed, unless this server is its witness
 	witness bool                   // there is no image, since this server holds no data of the volume
-	copies  bool                   // the image is opened although what is known says witness (witness.go)
-	late    atomic.Pointer[string] // why it could not be opened, as it was tried last; nil: it is not tried again (late.go)
+	copies  bool                   // the image is opened although what is known says witness (volume_witness.go)
+	late    atomic.Pointer[string] // why it could not be opened, as it was tried last; nil: it is not tried again (volume_reopen.go)
 	retried bool                   // this is not the first try
 	room    *space.Room
 	seen    *apply.Sampler // of img

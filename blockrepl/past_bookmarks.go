@@ -19,7 +19,7 @@ import (
 )
 
 // Comes from: commands about bookmarks, and clients that look back. Does: asks all servers of a
-// volume which bookmarks they have the past of. Goes to: package admin, lookback.go.
+// volume which bookmarks they have the past of. Goes to: package admin, past_read.go.
 
 // OwnOnly, as an option of GET /v1/volumes/{name}/bookmarks, asks for what a server has itself.
 const OwnOnly = "own"

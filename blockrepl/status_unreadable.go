@@ -7,7 +7,7 @@ import (
 )
 
 // Comes from: reads of the image that failed and took nothing down with them: a
-// client's, where nobody else is in sync (reads.go), and those for another server's resync
+// client's, where nobody else is in sync (conn_read.go), and those for another server's resync
 // (package resync). Does: counts the first kind and keeps the last. Goes to: status.
 
 // unreadable counts what could not be read of an image on which a volume depends.
