@@ -88,50 +88,6 @@ func (cs *clients) names() (names []string) {
 	return names
 }
 
-// admit gives the state machine's part of those operations whose connections
-// still live. Each connection is asked once a round, by one system call: a server
-// that wakes from a long sleep must not number what its clients gave up long ago.
-func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
-	if len(ops) == 0 {
-		return dst
-	}
-	cs.batch++
-	for _, o := range ops {
-		c := o.conn
-		if c.asked != cs.batch {
-			c.asked = cs.batch
-			if c.info.Gone() {
-				c.abandon(ErrAborted)
-			}
-		}
-		select {
-		case <-c.gone:
-		default:
-			if o.mixed != cs.v.mixed.Load() {
-				o.ZeroAt = 0 // that image is no more
-			}
-			dst = append(dst, &o.Op)
-		}
-	}
-	return dst
-}
-
-// complete answers an operation.
-func (cs *clients) complete(done replica.Completion) {
-	if done.Op.Conn == 0 {
-		return
-	}
-	o := opOf(done.Op)
-	if err, ok := cs.errno(done.Err); ok {
-		if err == nil {
-			cs.v.times.answered(o.kind, o.cost-opCost, cs.v.s.opt.Clock().Sub(o.at))
-		}
-		cs.finish(o, err)
-	} else {
-		o.conn.cutOff(done.Err.Error())
-	}
-}
-
 // errno gives a client's error the number that its protocol knows. For any other
 // reason no error is told: the client is sent away and asks again.
 func (cs *clients) errno(err error) (_ error, ok bool) {

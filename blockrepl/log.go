@@ -2,7 +2,6 @@ package blockrepl
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -11,84 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, after a round of Steps. Does: hands each effect
-// to who carries it out, Stores first; nothing here waits but the journal, when
-// the disk is behind. Goes to: journal and committer, links, applier, clients.
-
-func (v *Volume) carryOut(e *replica.Effects) {
-	for i := range e.Stores {
-		v.store(&e.Stores[i])
-	}
-	for _, c := range e.CloseLinks {
-		v.s.links.Close(linked{v}, c.Peer, c.Session, v.Name()+": "+explain.Detail(c.Reason))
-	}
-	for i := range e.Sends {
-		m := &e.Sends[i]
-		v.s.links.Send(m.To, m.Session, v.tag, m.Msg)
-	}
-	for i := range e.Streams {
-		st := &e.Streams[i]
-		v.s.links.Stream(linked{v}, st)
-	}
-	if e.Apply != 0 {
-		v.app.To(e.Apply)
-	}
-	if e.SyncImage != 0 {
-		v.check.Ask(e.SyncImage)
-	}
-	for i := range e.Complete {
-		v.clients.complete(e.Complete[i])
-	}
-	for _, id := range e.Reads {
-		v.clients.grant(id)
-	}
-	for _, a := range e.Abort {
-		v.clients.abort(a.Conn, explain.Detail(a.Reason))
-	}
-	for _, l := range e.Lookups {
-		v.lookUp(l)
-	}
-	if e.Resync != nil {
-		v.order(e.Resync)
-	}
-	if e.Trim != 0 {
-		v.trim(e.Trim)
-	}
-	if e.Fail != nil {
-		v.app.Close()
-		v.fail(e.Fail.What, e.Fail.Err)
-	}
-	for i := range e.Results {
-		v.results.Deliver(e.Results[i].ID, e.Results[i])
-	}
-	for i := range e.Notes {
-		v.note(&e.Notes[i])
-	}
-	v.tellStory(e)
-}
-
-// lookUp answers a question for the header sum of an old record.
-func (v *Volume) lookUp(l replica.Lookup) {
-	pos, err := v.position(l.Seq)
-	if l.Mend && err != nil && v.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
-		return
-	}
-	if err != nil {
-		v.logr.Debug("record looked up is not there", "seq", l.Seq, "err", err)
-	}
-	v.in.post(replica.Looked{Seq: l.Seq, Pos: pos, OK: err == nil})
-}
-
-func (v *Volume) position(seq record.Seq) (record.Pos, error) {
-	log := v.log.Load()
-	if log == nil {
-		return record.Pos{}, errors.New("the journal is not open")
-	}
-	return log.Position(seq)
-}
+// Comes from: the notes of the state machine, and warnings of the shell. Does: limits the rate of
+// repeated lines. Goes to: the log and the events.
 
 // note writes a state change to the log, to the recent events, and to those that are kept. Those that come again
 // and again are left out but for the newest: a peer's states as one kind, so that

@@ -3,15 +3,240 @@ package blockrepl
 import (
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/space"
+	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the loop, Effects.Stores. Does: what each batch means for ring, applier and
-// senders. Goes to: the writer, which brings it to the journal.
+// Comes from: the inbox, which collects client requests, peer messages and disk completions.
+// Does: feeds them to the state machine and executes its effects, journal batches first. Only
+// the journal can block the loop, when its disk falls behind.
+// Goes to: the journal writer, the links, the applier and the clients.
+
+// runLoop is the volume's one order of events.
+func (v *Volume) runLoop() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-v.in.wake:
+		case <-timer.C:
+		}
+		v.round()
+		if v.in.drained() {
+			return
+		}
+		timer.Reset(max(0, v.nextTick.Sub(v.s.opt.Clock())))
+	}
+}
+
+// round takes all that happened and does what follows from it.
+func (v *Volume) round() {
+	t := v.in.take()
+	now := v.s.opt.Clock()
+	v.rep.SetWall(v.s.opt.Wall().UnixNano())
+	// What the disks did comes first: it speaks of the numbers that were known
+	// before any event of this round changed them.
+	if t.stored > 0 {
+		v.times.stored(v.s.opt.ID, t.stored, now)
+		v.step(now, replica.Stored{ID: t.stored})
+	}
+	if t.applied > 0 {
+		v.step(now, replica.Applied{Seq: t.applied, Missed: t.missed})
+	}
+	if t.synced > 0 {
+		v.step(now, replica.ImageSynced{Seq: t.synced, Image: t.image})
+	}
+	if v.roundAt != 0 && now.Sub(v.roundAt) > v.s.opt.PeerTimeout/2 {
+		v.departed(now)
+	}
+	v.roundAt = now
+	for _, ev := range t.events {
+		v.step(now, ev)
+	}
+	if subs := v.clients.admit(v.subs[:0], t.ops); len(subs) > 0 {
+		v.step(now, replica.Submit{Ops: subs})
+		clear(subs)
+		v.subs = subs
+	}
+	if id := v.clients.round(t.reads); id != 0 {
+		v.step(now, replica.Read{ID: id})
+	}
+	if now >= v.nextTick {
+		v.nextTick = now.Add(v.s.opt.PeerTimeout / 8)
+		v.step(now, replica.Tick{})
+	}
+	for _, f := range t.calls {
+		f()
+	}
+	v.retry()
+	v.finish()
+}
+
+// admit gives the state machine's part of those operations whose connections
+// still live. Each connection is asked once a round, by one system call: a server
+// that wakes from a long sleep must not number what its clients gave up long ago.
+func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
+	if len(ops) == 0 {
+		return dst
+	}
+	cs.batch++
+	for _, o := range ops {
+		c := o.conn
+		if c.asked != cs.batch {
+			c.asked = cs.batch
+			if c.info.Gone() {
+				c.abandon(ErrAborted)
+			}
+		}
+		select {
+		case <-c.gone:
+		default:
+			if o.mixed != cs.v.mixed.Load() {
+				o.ZeroAt = 0 // that image is no more
+			}
+			dst = append(dst, &o.Op)
+		}
+	}
+	return dst
+}
+
+// departed lets go of the connections whose clients have closed them, before anything
+// else is done by a loop that slept: the process was stopped, or the disk hung. What
+// those clients had sent may have been sent again elsewhere, and newer writes after
+// it, so whatever still waits here for a master must not go its way.
+func (v *Volume) departed(now replica.Time) {
+	for _, c := range v.clients.list() {
+		if !c.readOnly && c.info.Gone() {
+			v.step(now, replica.Gone{Conn: c.id})
+			c.abandon(ErrAborted)
+		}
+	}
+}
+
+// step lets the state machine take in one event. Effects of several steps are
+// carried out together, but what drops or cuts the journal is at once, and what came
+// before it before: numbers mean other records after it.
+func (v *Volume) step(now replica.Time, ev replica.Event) {
+	if m, ok := ev.(replica.Received); ok {
+		v.times.heard(m, now)
+		if _, join := m.Msg.(*wire.Join); join {
+			v.finish()
+		}
+	}
+	v.rep.Step(now, ev, &v.eff)
+	if n := len(v.eff.Stores); n > 0 && (v.eff.Stores[n-1].Cut != nil || v.eff.Stores[n-1].Reset != nil) || v.eff.Resync != nil {
+		v.finish()
+	}
+}
+
+// finish publishes and carries out.
+func (v *Volume) finish() {
+	v.publish()
+	if v.eff.Wake != 0 {
+		v.nextTick = min(v.nextTick, v.eff.Wake)
+	}
+	v.carryOut(&v.eff)
+	v.eff.Reset()
+}
+
+// publish lets readers and senders see where the volume is.
+func (v *Volume) publish() {
+	// The epoch first: a sender that still sees the old one has read the old commit
+	// number before it, never one that speaks of another past's records.
+	if e := v.rep.Epoch(); v.epoch.Load() == nil || *v.epoch.Load() != e {
+		v.epoch.Store(&e)
+	}
+	// Then the commit number: a reader that still sees the old lease and the new
+	// number merely waits.
+	v.commit.Store(uint64(v.rep.Commit()))
+	v.times.committed(v.rep.Commit(), v.roundAt)
+	v.lease.Store(int64(v.rep.Lease()))
+	v.floor.Store(uint64(v.rep.Floor()))
+	if v.vow.Load() == nil || *v.vow.Load() != v.rep.Vow() {
+		e := v.rep.Vow()
+		v.vow.Store(&e)
+	}
+	v.stale.Store(v.rep.StaleReadable())
+	v.alone.Store(v.rep.Alone())
+	v.split.Store(v.rep.Split())
+	v.shown.Store(v.rep.HasCopy())
+	if !v.replaced && v.rep.WantsImage() {
+		v.replaced = true
+		v.s.openCopy(v)
+	}
+	v.size.Store(v.rep.Size())
+	v.back.Store(v.rep.Back())
+	v.blend.Store(uint64(v.rep.Mixed()))
+	if !v.isCreated && v.uuid.Load() != nil && v.rep.Commit() > 0 && v.known() {
+		v.isCreated = true
+		close(v.created)
+	}
+}
+
+// known reports whether the volume's size is: not between a restart and the end
+// of the redo, which may hold a change of it.
+func (v *Volume) known() bool {
+	return v.rep.StaleReadable() || v.rep.View(v.s.opt.Clock()).Resync != nil
+}
+
+func (v *Volume) carryOut(e *replica.Effects) {
+	for i := range e.Stores {
+		v.store(&e.Stores[i])
+	}
+	for _, c := range e.CloseLinks {
+		v.s.links.Close(linked{v}, c.Peer, c.Session, v.Name()+": "+explain.Detail(c.Reason))
+	}
+	for i := range e.Sends {
+		m := &e.Sends[i]
+		v.s.links.Send(m.To, m.Session, v.tag, m.Msg)
+	}
+	for i := range e.Streams {
+		st := &e.Streams[i]
+		v.s.links.Stream(linked{v}, st)
+	}
+	if e.Apply != 0 {
+		v.app.To(e.Apply)
+	}
+	if e.SyncImage != 0 {
+		v.check.Ask(e.SyncImage)
+	}
+	for i := range e.Complete {
+		v.clients.complete(e.Complete[i])
+	}
+	for _, id := range e.Reads {
+		v.clients.grant(id)
+	}
+	for _, a := range e.Abort {
+		v.clients.abort(a.Conn, explain.Detail(a.Reason))
+	}
+	for _, l := range e.Lookups {
+		v.lookUp(l)
+	}
+	if e.Resync != nil {
+		v.order(e.Resync)
+	}
+	if e.Trim != 0 {
+		v.trim(e.Trim)
+	}
+	if e.Fail != nil {
+		v.app.Close()
+		v.fail(e.Fail.What, e.Fail.Err)
+	}
+	for i := range e.Results {
+		v.results.Deliver(e.Results[i].ID, e.Results[i])
+	}
+	for i := range e.Notes {
+		v.note(&e.Notes[i])
+	}
+	v.tellStory(e)
+}
 
 // store takes one batch.
 func (v *Volume) store(s *saved.Store) {
@@ -117,4 +342,40 @@ func (v *Volume) trim(upto record.Seq) {
 	default:
 		v.fail("journal", err)
 	}
+}
+
+// complete answers an operation.
+func (cs *clients) complete(done replica.Completion) {
+	if done.Op.Conn == 0 {
+		return
+	}
+	o := opOf(done.Op)
+	if err, ok := cs.errno(done.Err); ok {
+		if err == nil {
+			cs.v.times.answered(o.kind, o.cost-opCost, cs.v.s.opt.Clock().Sub(o.at))
+		}
+		cs.finish(o, err)
+	} else {
+		o.conn.cutOff(done.Err.Error())
+	}
+}
+
+// lookUp answers a question for the header sum of an old record.
+func (v *Volume) lookUp(l replica.Lookup) {
+	pos, err := v.position(l.Seq)
+	if l.Mend && err != nil && v.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
+		return
+	}
+	if err != nil {
+		v.logr.Debug("record looked up is not there", "seq", l.Seq, "err", err)
+	}
+	v.in.post(replica.Looked{Seq: l.Seq, Pos: pos, OK: err == nil})
+}
+
+func (v *Volume) position(seq record.Seq) (record.Pos, error) {
+	log := v.log.Load()
+	if log == nil {
+		return record.Pos{}, errors.New("the journal is not open")
+	}
+	return log.Position(seq)
 }
