@@ -128,3 +128,24 @@ func TestServerWithTheRosterOfItsSideButNotYetTheJournalIsNoOtherSide(t *testing
 		t.Error("a server whose side lacks committed records is not called another side")
 	}
 }
+
+// A master that had shortened its history took such a witness for an old copy and refused `resolve`, while the
+// witness still rejected its roster.
+func TestWitnessStaysPartedWhenTheHistoryIsShortened(t *testing.T) {
+	server := func(id string) roster.Server { return roster.Server{ID: record.MustServerID(id)} }
+	a, b, c := server("a"), server("b"), server("c")
+	both := roster.Roster{Epoch: record.Epoch{Counter: 1, Server: a.ID}, Number: 1, InSync: []roster.Server{a, b}, Members: []roster.Member{
+		{Server: a, Role: roster.Copy, Votes: true}, {Server: b, Role: roster.Copy, Votes: true}, {Server: c, Role: roster.Witness, Votes: true},
+	}}
+	withoutB := both
+	withoutB.Number, withoutB.InSync = 2, []roster.Server{a}
+	forced := roster.Force(record.Epoch{Counter: 2, Server: b.ID}, b, both, 1)
+	master := &Side{b, &wire.State{Roster: forced}, forced.Epoch, Journal{[]wire.EpochStart{{Epoch: forced.Epoch, First: record.Pos{Seq: 14}}}, 20}, 20}
+	for _, own := range []roster.Roster{both, withoutB} {
+		register := roster.Register{Promised: own.Epoch, Accepted: own}
+		rejects := register.Accept(c, &forced, true) != nil
+		if got := Parted(&Side{Server: c, State: &wire.State{Roster: own}, Following: own.Epoch}, master); got != rejects {
+			t.Errorf("roster %d: split brain is %v, but the witness rejects the master's roster: %v", own.Number, got, rejects)
+		}
+	}
+}

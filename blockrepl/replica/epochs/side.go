@@ -32,8 +32,10 @@ func Parted(a, b *Side) bool {
 		return false
 	}
 	at := Common(a.Journal, b.Journal)
-	if BeforeAll(b.Journal.History, a.Following) {
-		return false // an old copy
+	// A copy that predates b's whole history is resynced. A witness has no journal that could be too old: it
+	// accepts or rejects b's roster by rule R8 alone, and this verdict must agree with that.
+	if m, _ := b.State.Member(a.Server.ID); m.Role != roster.Witness && BeforeAll(b.Journal.History, a.Following) {
+		return false
 	}
 	if at == a.Journal.Last { // a has nothing that b lacks, or is a witness
 		return !roster.Follows(a.Server, &a.State.Roster, &b.State.Roster, true)

@@ -188,6 +188,9 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"believe the roster of an old copy", test("TestOldCopyWithANewRosterIsNoSplitBrain"), edits{
 		{"BeforeAll(b.Journal.History, a.Following)", "BeforeAll(b.Journal.History, a.State.Epoch)"},
 	}},
+	{"take a witness for an old copy", test("TestWitnessStaysPartedWhenTheHistoryIsShortened"), edits{
+		{"m.Role != roster.Witness && BeforeAll(", "(m.Role != roster.Witness || true) && BeforeAll("},
+	}},
 	{"stop without leaving the set", model(0), edits{
 		{"func (r *Replica) depart(command uint64) {", "func (r *Replica) depart(command uint64) {\nr.result(Result{ID: command})\nreturn"},
 	}},
