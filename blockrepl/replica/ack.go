@@ -35,11 +35,11 @@ func (r *Replica) ack() *wire.Ack {
 // time that it says (rule 9).
 func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 	r.witnessCommits(h)
-	if h.Epoch == r.hard.State.Epoch && h.Epoch == r.hard.Promised {
+	if r.takes(h.Epoch) {
 		r.takeover.heard = r.now
 	}
 	a := r.ack()
-	if r.role() != wire.RoleSlave || r.slave.master != p.id || h.Epoch != r.hard.Following || h.Epoch != r.hard.Promised || a == nil {
+	if r.role() != wire.RoleSlave || r.slave.master != p.id || h.Epoch != r.hard.Following || !r.takes(h.Epoch) || a == nil {
 		switch {
 		case h.Epoch.IsZero():
 		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.forgot != "":

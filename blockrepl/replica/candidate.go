@@ -26,7 +26,8 @@ type candidate struct {
 	asserted bool // people say that the old master is dead
 	handover bool // the old master steps down for us: begun only with its promise, for it may have given up waiting
 	alone    bool // creating: by Init, without asking anyone
-	wait     Time // not before: our own lease to the old master; others' greetings after a start
+	lease    Time // when our lease to the old master expires
+	wait     Time // restarting: how long to wait for the peers' greetings
 	until    Time // who has not promised by then may be left out
 	asked    Time // when promises were last asked for
 	give     Time // promoting: it fails then
@@ -117,7 +118,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 	if c.why != creating {
 		c.vote = roster.Stand(c.epoch, r.me(), r.hard.State.Roster)
 	}
-	r.hard.Promised = c.epoch
+	r.promise(c.epoch)
 	r.note(NoteAsks, "epoch", c.epoch.String(), "why", c.why.String())
 	r.saveHard(func() {
 		if r.candidate != c {
@@ -198,12 +199,13 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 		r.send(p, m)
 		return
 	}
-	if r.hard.Promised.Less(q.Epoch) {
+	if r.hard.Promised != q.Epoch {
 		if r.role() != wire.RoleSlave {
 			r.stepDown(health.Fact(health.WhyTakesEpoch, p.id, q.Epoch))
 		}
 		r.leaveMaster()
-		r.hard.Promised, r.promisedAt = q.Epoch, r.now
+		r.promise(q.Epoch)
+		r.promisedAt = r.now
 		r.note(NotePromised, "epoch", q.Epoch.String(), "to", p.id.String())
 	}
 	session := p.session
@@ -227,7 +229,7 @@ func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 	switch {
 	case q.Epoch.Server != p.id:
 		return health.Fact(health.WhyNotItsEpoch, q.Epoch, p.id)
-	case q.Epoch.Less(r.hard.Promised):
+	case !r.mayPromise(q.Epoch):
 		return health.Fact(health.WhyIsPromised, r.hard.Promised)
 	case r.blank() && creates && differs.Why != "":
 		return health.Reason{Why: health.WhyConfigs, Cause: &differs}

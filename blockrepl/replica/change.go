@@ -192,17 +192,6 @@ func (r *Replica) removed() bool {
 	return !ok && !r.blank()
 }
 
-// accept takes a state in, if the register's rules let this server; the caller stores it. whole says
-// that nothing of this journal would be cut.
-func (r *Replica) accept(st *wire.State, whole bool) error {
-	g := roster.Register{Promised: r.hard.Promised, Accepted: r.hard.State.Roster}
-	if err := g.Accept(r.me(), &st.Roster, whole); err != nil {
-		return err
-	}
-	r.hard.State, r.hard.Promised = *st, g.Promised
-	return nil
-}
-
 func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 	if r.master != nil && a.Epoch == r.epoch() {
 		r.master.lead.Accepted(p.server(), a.Number)
@@ -285,8 +274,11 @@ func (r *Replica) waited(id record.ServerID) bool {
 		return inSync(&r.hard.State, id)
 	}
 	p := r.peer(id)
-	return contains(r.master.waits, id) || p != nil && p.joined && p.back.At == probation.Awaited
+	return contains(r.master.waits, id) || p != nil && p.rejoining()
 }
+
+// rejoining reports whether writes wait for a peer that is not in sync yet, so that it can catch up completely.
+func (p *peer) rejoining() bool { return p.joined && p.back.At == probation.Awaited }
 
 // goes reports whether the newest roster leaves id out; until that is in force writes may still wait
 // for it.
@@ -298,19 +290,26 @@ func (r *Replica) commitMore() {
 	if !r.master.inForce {
 		return
 	}
-	to := r.durable
+	to := r.master.lead.Durable(r.durableAt)
 	for _, p := range r.peers {
-		if !r.waited(p.id) {
-			continue
+		if p.rejoining() {
+			to = min(to, r.durableAt(p.server()))
 		}
-		if p.ackEpoch != r.epoch() {
-			return
-		}
-		to = min(to, p.durable)
 	}
 	if to < r.master.start || to <= r.commit {
 		return
 	}
 	r.commit = to
 	r.complete()
+}
+
+// durableAt returns the last number that s has made durable in this epoch.
+func (r *Replica) durableAt(s roster.Server) record.Seq {
+	if s.ID == r.cfg.Self {
+		return r.durable
+	}
+	if p := r.peer(s.ID); p != nil && p.ackEpoch == r.epoch() {
+		return p.durable
+	}
+	return 0
 }

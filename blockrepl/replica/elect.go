@@ -29,13 +29,17 @@ func (r *Replica) tryElect() {
 		}
 		return
 	}
-	if r.pending() {
+	first, err := c.vote.Begin(r.now < c.lease)
+	leased := errors.Is(err, roster.ErrLeased)
+	if leased {
+		r.wake(c.lease)
+	}
+	if leased || r.pending() {
 		if c.why == promoting && r.now >= c.give {
 			r.giveUp()
 		}
 		return
 	}
-	first, err := c.vote.Begin()
 	if errors.Is(err, roster.ErrNotInSync) {
 		newest := c.vote.Newest()
 		r.stepDown(health.Fact(health.WhyOutBy, newest.Number, newest.Epoch, roster.IDs(newest.InSync)))
@@ -60,7 +64,7 @@ func (r *Replica) tryElect() {
 // pending reports whether the epoch has to wait for more than a majority.
 func (r *Replica) pending() bool {
 	c := r.candidate
-	if r.now < c.wait && !(c.why == restarting && r.allGreeted()) {
+	if r.now < c.wait && !r.allGreeted() {
 		r.wake(c.wait)
 		return true
 	}

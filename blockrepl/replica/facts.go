@@ -41,7 +41,7 @@ func (r *Replica) facts() *health.Facts {
 	case wire.RoleCandidate:
 		c := r.candidate
 		f.Candidate = health.Candidate{
-			Asks: c.own && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < c.wait,
+			Asks: c.own && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < max(c.wait, c.lease),
 			Tail: c.tail, TailFor: r.overdue(c.tailing),
 		}
 		if c.vote != nil {

@@ -79,7 +79,8 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	rec.Seal(e, r.last, r.wall)
 	first := rec.Pos()
 	r.hard.Vow = record.Epoch{}
-	r.hard.State, r.hard.Promised, r.hard.Following = st, e, e
+	r.promise(e)
+	r.hard.State, r.hard.Following = st, e
 	r.hard.Match = min(r.hard.Match, first.Seq) // what is lost above was accepted to be
 	line.Epoch, line.First = e, first
 	r.hard.History = append(epochs.Reached(r.hard.History, r.last.Seq), line)

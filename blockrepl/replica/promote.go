@@ -152,7 +152,7 @@ func (r *Replica) stand(asserted bool) {
 		return
 	}
 	if !asserted && !c.handover {
-		c.wait = r.lease.until
+		c.lease = r.lease.until
 	}
 	r.survey = survey{}
 	r.beginCandidacy(c)

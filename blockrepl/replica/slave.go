@@ -169,7 +169,7 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 	switch {
 	case j.Epoch.Server != p.id:
 		return health.Fact(health.WhyNotItsEpoch, j.Epoch, p.id)
-	case j.Epoch.Less(r.hard.Promised):
+	case !r.mayPromise(j.Epoch):
 		return health.Fact(health.WhyIsPromised, r.hard.Promised)
 	case j.State.Epoch != j.Epoch || len(j.History) == 0 || j.History[len(j.History)-1].Epoch != j.Epoch:
 		return health.Fact(health.WhyBadState)
@@ -225,7 +225,8 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 		m.Anew()
 		r.resync.ending = false
 	}
-	r.hard.Promised, r.hard.Following = j.Epoch, j.Epoch
+	r.promise(j.Epoch)
+	r.hard.Following = j.Epoch
 	r.hard.Vow = record.Epoch{}
 	if newer(&j.State, &r.hard.State) {
 		r.hard.State = j.State
@@ -285,7 +286,7 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	if r.adopt(p, a) {
 		return
 	}
-	if r.hard.Following != a.Epoch || a.Epoch != r.hard.Promised || r.role() != wire.RoleSlave || r.slave.master != p.id {
+	if r.hard.Following != a.Epoch || !r.takes(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
 		if r.now.Sub(p.lastRefusal) >= r.cfg.PeerTimeout/4 || p.lastRefusal == 0 {
 			p.lastRefusal = r.now
 			r.send(p, r.greeting()) // fences a master of an older epoch

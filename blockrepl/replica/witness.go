@@ -21,7 +21,7 @@ func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
 // stored with the next memory.
 func (r *Replica) witnessCommits(h *wire.Heartbeat) {
 	st := &r.hard.State
-	if _, ok := r.witness(st); !ok || h.Commit == 0 || h.Epoch != r.hard.Promised || h.Epoch != st.Epoch {
+	if _, ok := r.witness(st); !ok || h.Commit == 0 || !r.takes(h.Epoch) {
 		return
 	}
 	for _, s := range st.InSync {

@@ -14,6 +14,9 @@ import (
 // ErrNotInSync is why a server that lacks committed records, or may, does not lead (rule 3).
 var ErrNotInSync = errors.New("not in sync")
 
+// ErrLeased means that an older master may still serve reads under the candidate's lease (rule R10).
+var ErrLeased = errors.New("the lease to the old master has not expired")
+
 // MajorityError says how many voters of the newest roster have promised, and how many must.
 type MajorityError struct{ Have, Need int }
 
@@ -54,7 +57,13 @@ func (c *Candidacy) Votes() (have, need int) {
 
 // Begin gives the first roster of the epoch: the newest one that was heard of, and in sync those
 // who promised. They must be a majority of its voters (rules 2 to 4).
-func (c *Candidacy) Begin() (Roster, error) {
+//
+// leased is true while a lease that the candidate granted is running. Only its own lease matters: it was in
+// sync with the old master, which serves no read without it.
+func (c *Candidacy) Begin(leased bool) (Roster, error) {
+	if leased {
+		return Roster{}, ErrLeased
+	}
 	r := c.newest
 	if have, need := r.Majority(c.promised); have < need {
 		return Roster{}, &MajorityError{have, need}

@@ -139,7 +139,7 @@ func (p *play) goOn() {
 				m.cand.Hear(o.Server, o.reg.Accepted)
 			}
 		}
-		first, err := m.cand.Begin()
+		first, err := m.cand.Begin(p.leased(m.at))
 		if err == nil {
 			p.lead(m, first, s)
 			for _, o := range some {

@@ -168,17 +168,30 @@ func (l *Leader) Lacks(s Server) bool { return !slices.Contains(l.list[len(l.lis
 // force and by all that were proposed since.
 func (l *Leader) WaitsFor() []Server {
 	var all []Server
-	for i := range l.list {
-		all = append(all, minus(l.list[i].InSync, all)...)
+	for s := range l.awaited {
+		if !slices.Contains(all, s) {
+			all = append(all, s)
+		}
 	}
 	return all
+}
+
+// awaited yields the servers of WaitsFor, some repeatedly. It allocates nothing: Durable runs for every event.
+func (l *Leader) awaited(yield func(Server) bool) {
+	for i := range l.list {
+		for _, s := range l.list[i].InSync {
+			if !yield(s) {
+				return
+			}
+		}
+	}
 }
 
 // Durable is the number up to which all have the epoch's history that a write waits for. It is
 // committed when the master serves.
 func (l *Leader) Durable(acknowledged func(Server) record.Seq) record.Seq {
 	least := acknowledged(l.self)
-	for _, s := range l.WaitsFor() {
+	for s := range l.awaited {
 		least = min(least, acknowledged(s))
 	}
 	return least

@@ -150,12 +150,16 @@ func (p *play) run(steps int) string {
 
 // promise makes s promise an epoch; with that it leads no older one.
 func (p *play) promise(s *server, e record.Epoch) bool {
-	leased := e.Server == s.ID && slices.ContainsFunc(p.epochs, func(m *mastership) bool { return m.leases[s.Server] })
-	if !s.reg.Promise(e, leased) {
+	if !s.reg.Promise(e) {
 		return false
 	}
 	p.endOlder(s)
 	return true
+}
+
+// leased reports whether a master holds a lease of s.
+func (p *play) leased(s *server) bool {
+	return slices.ContainsFunc(p.epochs, func(m *mastership) bool { return m.leases[s.Server] })
 }
 
 // endOlder ends the masterships of s that are older than what it promised.
@@ -205,7 +209,7 @@ func (p *play) begin(m *mastership) {
 	if m.cand == nil || m.lead != nil || m.over {
 		return
 	}
-	first, err := m.cand.Begin()
+	first, err := m.cand.Begin(p.leased(m.at))
 	if err != nil {
 		return
 	}
@@ -345,7 +349,7 @@ func (p *play) befall(s *server, m *mastership) {
 	case p.forces > 0 && !s.lost && s.role == Copy && !s.reg.Accepted.IsZero():
 		e := record.Epoch{Counter: s.reg.Promised.Counter + 1, Server: s.ID}
 		own := s.reg.Accepted
-		if !slices.Contains(own.InSync, s.Server) || !p.promise(s, e) {
+		if !slices.Contains(own.InSync, s.Server) || p.leased(s) || !p.promise(s, e) {
 			return // people would accept a loss
 		}
 		p.forces--

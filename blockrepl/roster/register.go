@@ -26,11 +26,10 @@ type Register struct {
 	Accepted Roster       // the newest
 }
 
-// Promise promises an epoch (rule 1), unless a newer one is promised. Who promises leads no older
-// epoch. leased says that this server's master may still count on it, which binds only a server that
-// stands itself (rule 10): whoever leads next was in sync with that master, and had given it a lease.
-func (g *Register) Promise(e record.Epoch, leased bool) bool {
-	if e.Compare(g.Promised) <= 0 || leased {
+// Promise promises epoch e unless a newer one is promised (rule R1). The server then leads no older epoch.
+// Repeating a promise succeeds: an epoch has one candidate, which asks again when an answer is lost.
+func (g *Register) Promise(e record.Epoch) bool {
+	if e.Less(g.Promised) {
 		return false
 	}
 	g.Promised = e

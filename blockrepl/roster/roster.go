@@ -17,8 +17,8 @@
 //
 // # The walk of a takeover
 //
-//	register.go   each server: Promise an epoch, Accept a roster      rules 1, 5, 8, 10
-//	candidacy.go  who asks for promises, and Begins with a majority   rules 2, 3, 4
+//	register.go   each server: Promise an epoch, Accept a roster      rules 1, 5, 8
+//	candidacy.go  who asks for promises, and Begins with a majority   rules 2, 3, 4, 10
 //	leader.go     the master: Proposes, and knows who is waited for   rules 4, 5, 6, 7
 //	edit.go       the rosters that it proposes: others with one change
 //
@@ -40,7 +40,7 @@
 //  8. People may let one server lead alone: a fork. Others follow it by themselves only if nothing is lost by it:
 //     a server in sync judges that by its journal, any other one by who was in sync when it last knew.
 //  9. Who lost its disk, or what it held, is another server.
-//  10. Who has given its master a lease does not stand for another epoch.
+//  10. A server begins no epoch of its own while a lease that it granted is running.
 package roster
 
 import (

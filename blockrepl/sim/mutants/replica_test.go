@@ -7,7 +7,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"durable := r.durable // fsynced here", "durable := r.last.Seq"},
 	}},
 	{"commit without one in-sync server", model(0), edits{
-		{"if p.ackEpoch != r.epoch() {\n\t\t\treturn", "if p == r.peers[len(r.peers)-1] { continue }\nif p.ackEpoch != r.epoch() {\n\t\t\treturn"},
+		{"if s.ID == r.cfg.Self {\n\t\treturn r.durable", "if s.ID == r.cfg.Self || s.ID == r.peers[len(r.peers)-1].id {\n\t\treturn r.durable"},
 	}},
 	{"commit before the epoch record", test("replica.TestScripts/rule06_begin"), edits{
 		{"if to < r.master.start || to <= r.commit {", "if to <= r.commit {"},
@@ -79,16 +79,16 @@ var replica = room{"blockrepl/replica", []mutation{
 
 	// Who leads.
 	{"promise an older epoch", model(0), edits{
-		{"if r.hard.Promised.Less(q.Epoch) {", "if true {"},
+		{"r.promise(q.Epoch)", "r.hard.Promised = q.Epoch"},
 		{"if p.session == session && r.hard.Promised == q.Epoch {", "if p.session == session {"},
-		{"case q.Epoch.Less(r.hard.Promised):", "case false:"},
+		{"case !r.mayPromise(q.Epoch):", "case false:"},
 	}},
 	{"promise before it is fsynced", test("replica.TestScripts/rule02_epoch"), edits{
 		{"if r.stable.Promised == q.Epoch && len(r.storing) == 0 {", "if true {"},
 	}},
 	{"accept records after a newer promise", test("TestNothingOfAnOlderEpochIsTakenAfterAPromise"), edits{
-		{"r.leaveMaster()\n\t\tr.hard.Promised, r.promisedAt =", "r.hard.Promised, r.promisedAt ="},
-		{"|| a.Epoch != r.hard.Promised ||", "||"},
+		{"r.leaveMaster()\n\t\tr.promise(q.Epoch)", "r.promise(q.Epoch)"},
+		{"|| !r.takes(a.Epoch) ||", "||"},
 	}},
 	{"promote under a lease", test("replica.TestScripts/rule09_lease"), edits{
 		{"if !asserted && !c.handover {", "if false {"},
@@ -164,7 +164,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"if !r.master.inForce {\n\t\treturn\n\t}\n\tto :=", "to :="},
 	}},
 	{"shrink without the authority", model(0), edits{
-		{"func (r *Replica) missing(p *peer, silent bool) {", "func (r *Replica) missing(p *peer, silent bool) {\nif silent && inSync(&r.hard.State, p.id) {\n\t\t\tr.master.waits = slices.DeleteFunc(r.master.waits, func(id record.ServerID) bool { return id == p.id })\n\t\t\treturn\n\t\t}"},
+		{"func (r *Replica) missing(p *peer, silent bool) {", "func (r *Replica) missing(p *peer, silent bool) {\nif silent && inSync(&r.hard.State, p.id) {\n\t\t\tp.ackEpoch, p.durable = r.epoch(), r.last.Seq\n\t\t\treturn\n\t\t}"},
 	}},
 	{"go on without a majority", test("replica.TestScripts/majority"), edits{
 		{"switch enough := have >= need; {", "switch enough := have >= need || true; {"},

@@ -12,8 +12,8 @@ var roster = room{"blockrepl/roster", []mutation{
 	{"take records before a roster", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"func (g *Register) Takes(e record.Epoch) bool {", "func (g *Register) Takes(e record.Epoch) bool {\nreturn !e.Less(g.Promised)"},
 	}},
-	{"stand under a lease", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
-		{"e.Compare(g.Promised) <= 0 || leased {", "e.Compare(g.Promised) <= 0 {"},
+	{"begin under a lease", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
+		{"if leased {", "if false {"},
 	}},
 	{"forget the forks that a removed server may need", test("TestServerThatWasRemovedBeforeAForkFollows"), edits{
 		{"if len(r.Forks) > forksKept && l.agreed() {\n\t\tr.Forks = r.Forks[len(r.Forks)-forksKept:]", "if len(r.Forks) > 1 && l.agreed() {\n\t\tr.Forks = r.Forks[len(r.Forks)-1:]"},
@@ -55,10 +55,10 @@ var roster = room{"blockrepl/roster", []mutation{
 		{"case changed > 0 && !l.Settled():", "case false:"},
 	}},
 	{"commit by the newest set alone", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
-		{"func (l *Leader) WaitsFor() []Server {", "func (l *Leader) WaitsFor() []Server {\nreturn l.list[len(l.list)-1].InSync"},
+		{"range l.list[i].InSync {", "range l.list[max(i, len(l.list)-1)].InSync {"},
 	}},
 	{"commit by the old set alone", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
-		{"func (l *Leader) WaitsFor() []Server {", "func (l *Leader) WaitsFor() []Server {\nreturn l.list[0].InSync"},
+		{"range l.list[i].InSync {", "range l.list[min(i, 0)].InSync {"},
 	}},
 }}
 
@@ -68,6 +68,6 @@ var rosterUse = room{"blockrepl/roster/play_test.go", []mutation{
 		{"again.Incarnation[0]++", ""},
 	}},
 	{"force who is out of sync", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
-		{"if !slices.Contains(own.InSync, s.Server) || !p.promise(s, e) {", "if !p.promise(s, e) {"},
+		{"if !slices.Contains(own.InSync, s.Server) || p.leased(s) || !p.promise(s, e) {", "if p.leased(s) || !p.promise(s, e) {"},
 	}},
 }}
