@@ -8,26 +8,27 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: who asks, and the sweep. Does: says what the archive lacks at this moment. The archiver cannot: it may
-// wait for a store that hangs. Goes to: the status.
+// Comes from: status requests and the sweep. Does: computes the archive's lag on demand, because the archiver
+// may be blocked on a hung store. Goes to: the status.
 
-// Archived says how the volume's archive is doing, as this server sees it; nil without one.
+// Archived returns this server's view of the volume's archive, or nil if the server neither sends nor stands
+// by.
 func (v *Volume) Archived() *client.ArchiveStatus {
 	a := v.archiver
 	if a == nil || !a.keeps.Load() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), archiveLook)
+	ctx, cancel := context.WithTimeout(context.Background(), archiveTick)
 	defer cancel()
 	used := a.isUsed(ctx)
 	late, last := a.lag(time.Now()), archived{v}.Committed()
 	if log := v.log.Load(); log != nil {
-		last = max(last, log.Last().Seq) // a slave hears later than the client that a write is committed
+		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
 	}
 	end, seen := a.up.End()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	st := a.shown
+	st := a.status
 	if st.Failure == "" && a.waits != "" {
 		st.Failure = "there is no new base: " + a.waits
 	}
@@ -44,14 +45,14 @@ func (v *Volume) Archived() *client.ArchiveStatus {
 	return &st
 }
 
-// lookArchived notes since when the archive has lacked something.
+// lookArchived starts the lag timers even if no status is requested.
 func (v *Volume) lookArchived() {
 	if v.archiver != nil && v.archiver.keeps.Load() {
 		v.archiver.lag(time.Now())
 	}
 }
 
-// lag is how long the archive has lacked records, as seen here.
+// lag updates the timers and returns how long the archive has lacked records.
 func (a *archiver) lag(now time.Time) time.Duration {
 	if !a.used.Load() {
 		return 0
@@ -60,28 +61,28 @@ func (a *archiver) lag(now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case a.shown.Bases > 0:
+	case a.status.Bases > 0:
 		a.baseless = time.Time{}
 	case a.baseless.IsZero():
 		a.baseless = now
 	}
-	return a.late.look(end.Seq, archived{a.v}.Committed(), now)
+	return a.late.update(end.Seq, archived{a.v}.Committed(), now)
 }
 
-// forget has the lag counted anew, by a server that was out of sync.
-func (a *archiver) forget() {
+// resetLag resets the timers of a server that is out of sync.
+func (a *archiver) resetLag() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.late, a.baseless = archiveLate{}, time.Time{}
 }
 
-// archiveLate is how long it is since the archive had all that is committed, as seen here.
+// archiveLate measures how long committed records have been waiting for the archive.
 type archiveLate struct {
-	seq   record.Seq // was committed at since, and is not in the archive; 0: it has everything
+	seq   record.Seq // committed at since and not yet archived; 0 if there is no lag
 	since time.Time
 }
 
-func (l *archiveLate) look(end, commit record.Seq, now time.Time) time.Duration {
+func (l *archiveLate) update(end, commit record.Seq, now time.Time) time.Duration {
 	if end >= commit {
 		*l = archiveLate{}
 		return 0

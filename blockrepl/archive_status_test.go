@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// What an archive lacks is seen at once, by each server, and for as long as it lasts; whatever the store does.
+// Every server reports lag immediately and for as long as it lasts, however the store fails.
 func TestArchiveNeverSeemsToHaveWhatItLacks(t *testing.T) {
 	store := newRemoteStore(t)
 	with := func(o *Options) { o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Hour} }
@@ -35,7 +35,7 @@ func TestArchiveNeverSeemsToHaveWhatItLacks(t *testing.T) {
 
 		store.full.Store(true)
 		store.away.Store(false)
-		cl.write(0, []byte{511: 1}) // else no chunk is needed
+		cl.write(0, []byte{511: 1}) // zeroes would need no chunk
 		time.Sleep(6 * time.Minute)
 		if st := c.vol(1).Archived(); st.LagRecords != 0 || st.Bases != 0 || st.BaselessSeconds < 600 { // either server may be the one that tries
 			t.Errorf("the store takes no base: %+v", st)

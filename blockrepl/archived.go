@@ -17,7 +17,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// archived is the volume as package archive knows it: its records as far as they are committed, and its image.
+// archived adapts a Volume to archive.Journal.
 type archived struct{ v *Volume }
 
 func (a archived) Committed() record.Seq { return record.Seq(a.v.commit.Load()) }
@@ -28,7 +28,7 @@ func (a archived) Place(seq record.Seq) (archive.Place, error) {
 		return archive.Place{}, err
 	}
 	at := a.v.s.opt.Wall().UnixNano()
-	if recs, err := a.v.records(nil, seq, seq, 1, 0); err == nil { // else it was trimmed just now
+	if recs, err := a.v.records(nil, seq, seq, 1, 0); err == nil { // otherwise it was just trimmed
 		at = recs[0].Time
 	}
 	return archive.Place{Pos: pos, Time: at}, nil
@@ -41,8 +41,8 @@ func (a archived) Records(from, to record.Seq, bytesMax int64) ([]*record.Record
 	return a.v.records(nil, from, to, archiveRecordsMax, bytesMax)
 }
 
-// Borrow asks the other servers that hold the volume. A record belongs to the volume's past when its mastership had its
-// number: a number is never used twice in one.
+// Borrow fetches records from peers. An epoch never reuses a number, so epoch and number suffice to check
+// that a record is in the volume's history.
 func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
 	view, err := a.v.ViewSoon(ctx)
 	if err != nil {
@@ -53,7 +53,7 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 		links[l.Peer()] = l
 	}
 	history := archive.Head{Epochs: a.Epochs()}
-	lacked := archive.ErrNobody
+	lacked := archive.ErrTrimmed
 	for _, m := range view.Config.Members {
 		if m.ID == view.Self || m.Role == roster.Witness {
 			continue
@@ -63,7 +63,7 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 		if l := links[m.ID]; l != nil {
 			recs, err = a.v.mender.Borrow(ctx, l, from, to, bytesMax)
 		}
-		if n := slices.IndexFunc(recs, func(r *record.Record) bool { return !history.Past(r) }); n >= 0 {
+		if n := slices.IndexFunc(recs, func(r *record.Record) bool { return !history.InHistory(r) }); n >= 0 {
 			recs, err = recs[:n], resync.ErrNotKept
 		}
 		if len(recs) > 0 {
@@ -87,7 +87,7 @@ func (a archived) history() []wire.EpochStart {
 	return epochs.Reached(*a.v.history.Load(), a.v.log.Load().Last().Seq)
 }
 
-func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record.Seq, parted bool) {
+func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record.Seq, diverged bool) {
 	ours := epochs.Journal{History: a.history(), Last: a.v.log.Load().Last().Seq}
 	other := epochs.Journal{Last: last}
 	for _, e := range theirs {
@@ -95,7 +95,7 @@ func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record
 			other.History = append(other.History, wire.EpochStart{Epoch: e.Epoch, First: record.Pos{Seq: e.First, Sum: e.Sum}})
 		}
 	}
-	if n := len(other.History); n == 0 || epochs.BeforeAll(ours.History, other.History[n-1].Epoch) { // all servers agreed on those
+	if n := len(other.History); n == 0 || epochs.BeforeAll(ours.History, other.History[n-1].Epoch) { // all servers agreed on epochs this old
 		return last, false
 	}
 	common = epochs.Records(ours, other)
@@ -103,26 +103,26 @@ func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record
 }
 
 const (
-	// archiveBusy is how fast an image is read for the archive while clients write, in bytes a second.
+	// archiveBusy limits a base's reads while clients write, in bytes per second.
 	archiveBusy = 32 << 20
-	// archivePiece is how much is read at once: clients' reads and writes there wait for it.
+	// archivePiece bounds one read, which blocks client I/O to the same range.
 	archivePiece = 512 << 10
 )
 
-// copied is the image while a base is made of it. It changes meanwhile, by records only.
-type copied struct {
+// baseSource adapts the live image to archive.Source. Only records may change the image during the copy.
+type baseSource struct {
 	v     *Volume
-	mixed uint64 // Volume.mixed when it was begun
+	mixed uint64 // Volume.mixed at the start
 	limit *rate.Limiter
 }
 
-func newCopied(v *Volume) *copied {
-	return &copied{v, v.mixed.Load(), rate.NewLimiter(archiveBusy, archive.ChunkBytes)}
+func newBaseSource(v *Volume) *baseSource {
+	return &baseSource{v, v.mixed.Load(), rate.NewLimiter(archiveBusy, archive.ChunkBytes)}
 }
 
-func (c *copied) Size() int64 { return c.v.img.Size() }
+func (c *baseSource) Size() int64 { return c.v.img.Size() }
 
-func (c *copied) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
+func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
 	if c.v.busy() {
 		if err := c.limit.WaitN(ctx, len(p)); err != nil {
 			return false, err
@@ -138,7 +138,7 @@ func (c *copied) Read(ctx context.Context, p []byte, off int64) (zero bool, err 
 	}
 }
 
-func (c *copied) read(p []byte, off int64) (zero bool, err error) {
+func (c *baseSource) read(p []byte, off int64) (zero bool, err error) {
 	if hole, err := c.v.img.IsHole(off, int64(len(p))); hole || err != nil {
 		return hole, err
 	}
@@ -152,19 +152,20 @@ func (c *copied) read(p []byte, off int64) (zero bool, err error) {
 	return false, nil
 }
 
-// upto is the last number that may have touched what was read. It is an error when anything else may have.
-func (c *copied) upto() (record.Seq, error) {
+// upto returns the last number that may have affected the data read. It fails if a resync or repair changed
+// the image.
+func (c *baseSource) upto() (record.Seq, error) {
 	if !c.whole() {
 		return 0, fmt.Errorf("the image of volume %s was changed by a resync or a repair meanwhile", c.v.Name())
 	}
 	return c.v.app.Applying(), nil
 }
 
-func (c *copied) whole() bool { return c.v.stale.Load() && c.v.mixed.Load() == c.mixed }
+func (c *baseSource) whole() bool { return c.v.stale.Load() && c.v.mixed.Load() == c.mixed }
 
-// unarchived is how far records may go of those that nobody else needs: the archive shall have them first. It is
-// for the volume's loop. They stay within what the volume keeps for servers that are away, and never where room is
-// short: no write waits for an archive.
+// unarchived lowers the trim point upto so that unarchived records stay in the journal. It runs on the
+// volume's loop. Writes never wait for the archive, so records stay only within the volume's keep limit and
+// while the disk has room.
 func (v *Volume) unarchived(upto record.Seq) record.Seq {
 	a := v.archiver
 	if a == nil || !a.keeps.Load() {
@@ -186,18 +187,18 @@ func (v *Volume) unarchived(upto record.Seq) record.Seq {
 	if log.Bytes() <= keep {
 		return end.Seq
 	}
-	point, err := log.TrimPoint(keep / 8 * 7) // which reads the journal: seldom
+	point, err := log.TrimPoint(keep / 8 * 7) // trim extra, since TrimPoint reads the journal
 	if err != nil {
 		return upto
 	}
 	return min(upto, max(point, end.Seq))
 }
 
-// archiveReserves is how many reserves of the journal must stay free beside records for the archive.
+// archiveReserves is the free space, in journal reserves, below which no records are kept for the archive.
 const archiveReserves = 3
 
-// trimArchived lets go of what the archive has by now, or of more where room has got short. The sweep does it: the
-// archiver may wait for the store.
+// trimArchived retries a trim that unarchived deferred. The sweep calls it, because the archiver may be
+// blocked on the store.
 func (v *Volume) trimArchived() {
 	if v.archiver == nil || v.archiver.wanted.Load() == 0 {
 		return

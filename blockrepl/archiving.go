@@ -16,20 +16,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the clock. Does: has one server in sync bring what is committed to the archive, and now and then a
-// base. Goes to: package archive.
+// Comes from: a ticker. Does: sends committed records and periodic bases from one in-sync server. Goes to:
+// package archive.
 //
-// No server asks another who does it. The slave in sync with the lowest id does, the master last; each of the others
-// looks how far the archive is, and steps in where that stays behind. If two do it at once, the archive has some
+// The servers do not negotiate the sender. The in-sync slave with the lowest ID goes first and the master
+// last. The others watch the archive and step in if it falls behind. Two concurrent senders merely store some
 // records twice.
 
-// ArchiveOptions is where records go outside the cluster. Zero times mean the defaults.
+// ArchiveOptions configures the backup outside the cluster. Zero durations select the defaults.
 type ArchiveOptions struct {
 	Store archive.Store
-	Key   archive.Key   // nil: nothing is encrypted
-	Every time.Duration // how often records are sent; earlier once they have 8 MiB
-	Bases time.Duration // how often the content is
+	Key   archive.Key   // nil disables encryption
+	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early
+	Bases time.Duration // interval between bases
 	Keep  archive.Keep
+
+	audit time.Duration // replaces archiveAudit in tests
 }
 
 // Defaults of ArchiveOptions.
@@ -39,60 +41,61 @@ const (
 )
 
 const (
-	// archiveLook is how often a volume looks whether it is time.
-	archiveLook = time.Second
-	// archiveRetry bounds the wait behind calls that failed.
+	// archiveTick is how often the archiver checks whether a round is due.
+	archiveTick = time.Second
+	// archiveRetry bounds the backoff after a failed round.
 	archiveRetry = time.Minute
-	// archivePatience is what each server in sync gives those before it, beside two intervals.
+	// archivePatience, plus two intervals, is how long a standby waits for each server ranked before it.
 	archivePatience = 10 * time.Second
-	// archivesAtOnce bounds the volumes of a server that send at the same time, and so their memory.
+	// archivesAtOnce bounds the volumes that send or audit concurrently, and with them the memory used.
 	archivesAtOnce = 2
-	// archiveSlowList is how long a store may take until it lists what it has taken.
+	// archiveSlowList is how long a new object may be missing from listings.
 	archiveSlowList = time.Minute
-	// archiveSurvey is how often the bases are listed.
-	archiveSurvey = time.Hour
-	// baseRetry bounds the wait behind a base that failed, and is that behind one which another server makes.
+	// archiveAudit is how often each server checks that the newest state is restorable.
+	archiveAudit = time.Hour
+	// baseRetry bounds the backoff after a failed base. It is also the wait while another server holds the
+	// lock.
 	baseRetry = 5 * time.Minute
 )
 
-// archiving is what the volumes of a server share.
+// archiving holds the semaphores that a server's volumes share.
 type archiving struct {
-	sends chan struct{} // has one for each volume that sends
-	bases chan struct{} // has one while a base is made
+	sends chan struct{} // held while sending or auditing
+	bases chan struct{} // held while copying a base
 }
 
-// archiver is a volume's part. What is not said to be others' is its goroutine's.
+// archiver archives one volume. Its goroutine owns all fields that are neither atomic nor guarded by mu.
 type archiver struct {
 	v  *Volume
 	o  *ArchiveOptions
 	up archive.Uploader
 
-	keeps  atomic.Bool   // this server holds records back for the archive
-	keep   atomic.Int64  // at most so many bytes
-	wanted atomic.Uint64 // set by the loop: the number up to which records may go once the archive has them; 0: none wait
-	used   atomic.Bool   // somebody has written to the volume
+	keeps  atomic.Bool   // this server retains records for the archive
+	keep   atomic.Int64  // limit on the retained bytes
+	wanted atomic.Uint64 // trim point that the loop deferred; 0 if none
+	used   atomic.Bool   // the volume has been written to
 
 	next     time.Time  // of the next round
-	recorded int64      // Volume.recorded at the last one
-	failures int        // in a row
+	recorded int64      // Volume.recorded at the last round
+	failures int        // consecutive failed rounds
 	sends    bool       // as shown
 	had      record.Seq // the last number in the archive when bases were listed
-	listed   time.Time  // when bases were
+	listed   time.Time  // time of the last audit
 	base     baseWork
 	bases    []archive.BaseName // as listed
 
-	mu       sync.Mutex // guards what follows
-	shown    client.ArchiveStatus
+	mu       sync.Mutex // guards the fields below
+	status   client.ArchiveStatus
 	late     archiveLate
-	baseless time.Time // since when there has been something and no base; zero: there is one
-	copies   bool      // a base is being made
-	waits    string    // why it waits for the store; "": it does not
+	baseless time.Time // since when the newest records have had no usable base; zero if they have one
+	copies   bool      // a base is in progress
+	waits    string    // the store error that the base is retrying, if any
 }
 
 func newArchiver(v *Volume) *archiver {
 	a := &archiver{v: v, o: v.s.opt.Archive}
 	a.up = archive.Uploader{Journal: archived{v}, About: a.about}
-	a.keeps.Store(true) // until it is known who sends
+	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(v.opt.Keep)
 	return a
 }
@@ -113,21 +116,21 @@ func (a *archiver) run() {
 		case <-ctx.Done():
 		}
 	})
-	tick := time.NewTicker(archiveLook)
-	defer tick.Stop()
+	ticker := time.NewTicker(archiveTick)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			a.dropBase(ctx)
 			return
-		case now := <-tick.C:
-			a.look(ctx, now)
+		case now := <-ticker.C:
+			a.tick(ctx, now)
 		}
 	}
 }
 
-// look begins a round when it is time for one.
-func (a *archiver) look(ctx context.Context, now time.Time) {
+// tick runs a round if one is due.
+func (a *archiver) tick(ctx context.Context, now time.Time) {
 	if a.v.uuid.Load() == nil || a.v.commit.Load() == 0 {
 		return
 	}
@@ -148,11 +151,11 @@ func (a *archiver) look(ctx context.Context, now time.Time) {
 		a.next = now.Add(min(archiveRetry, a.o.Every<<min(a.failures, 6)))
 		a.v.say(slog.LevelWarn, "the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
-	a.show(err)
+	a.publish(err)
 }
 
-// archiveRank is the turn of this server; false: it does not send at all. One whose image differs from the master's
-// comes behind the other slaves, and the master last.
+// archiveRank returns this server's place in the order of senders, or false if it must not send. A slave
+// whose image differs from the master's ranks after the other slaves, and the master ranks last.
 func archiveRank(view *replica.View, differs bool) (rank int, ok bool) {
 	switch view.State {
 	case health.Healthy, health.Degraded, health.Suspended:
@@ -182,7 +185,7 @@ func archiveRank(view *replica.View, differs bool) (rank int, ok bool) {
 	return rank, ok
 }
 
-// round looks how far the archive is, and sends what it lacks if that is this server's part.
+// round reads the archive's state and, if it is this server's turn, sends records and advances the base.
 func (a *archiver) round(ctx context.Context, now time.Time) error {
 	view, err := a.v.ViewSoon(ctx)
 	if err != nil {
@@ -192,22 +195,22 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	a.keeps.Store(ok)
 	a.keep.Store(view.Config.Keep)
 	if !ok || !a.v.stale.Load() {
-		a.forget()
+		a.resetLag()
 		a.dropBase(ctx)
-		a.part(false)
+		a.setSending(false)
 		return nil
 	}
-	if a.v.filled.Load() || !a.isUsed(ctx) { // one that is being filled is archived when it is whole
-		a.part(false)
+	if a.v.filled.Load() || !a.isUsed(ctx) { // wait for an init or a restore to finish
+		a.setSending(false)
 		return nil
 	}
 	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: view.Config.UUID}
 	commit := archived{a.v}.Committed()
 	end, seen := a.up.End()
-	if seen && end.Seq == commit && a.up.Calls(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.listDue(now) {
+	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.listDue(now) {
 		return nil
 	}
-	if err := a.up.Look(ctx); err != nil {
+	if err := a.up.Refresh(ctx); err != nil {
 		return err
 	}
 	if _, ok := a.up.Newest(a.bases); !ok {
@@ -215,10 +218,10 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	}
 	late := a.lag(now)
 	if rank > 0 && late < time.Duration(rank)*(archivePatience+2*a.o.Every) && a.base.copy == nil {
-		a.part(false)
+		a.setSending(false)
 		return a.list(ctx, now)
 	}
-	a.part(true)
+	a.setSending(true)
 	if err := a.send(ctx, now); err != nil {
 		return err
 	}
@@ -228,12 +231,12 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	return a.makeBase(ctx, now)
 }
 
-// isUsed reports whether the volume holds anything. One that a cluster makes when it begins anew after a disaster
-// does not, and must not be taken for the one that was lost.
+// isUsed reports whether the volume holds any data. A cluster rebuilt after a disaster creates an empty
+// volume, whose archive could be mistaken for the lost volume's.
 func (a *archiver) isUsed(ctx context.Context) bool {
 	if !a.used.Load() {
 		writers, err := askLoop(ctx, a.v, a.v.rep.Writers)
-		hole, _ := a.v.img.IsHole(0, a.v.img.Size()) // a failing image is found out by who needs it
+		hole, _ := a.v.img.IsHole(0, a.v.img.Size()) // the I/O path reports a failing image
 		if err == nil && (len(writers) > 0 || !hole) {
 			a.used.Store(true)
 		}
@@ -241,7 +244,7 @@ func (a *archiver) isUsed(ctx context.Context) bool {
 	return a.used.Load()
 }
 
-// send brings the archive all that is committed.
+// send uploads all committed records.
 func (a *archiver) send(ctx context.Context, now time.Time) error {
 	select {
 	case a.v.s.archiving.sends <- struct{}{}:
@@ -253,8 +256,8 @@ func (a *archiver) send(ctx context.Context, now time.Time) error {
 	if gap != "" {
 		a.base.due, a.base.forced = now, true
 		a.mu.Lock()
-		a.shown.Gaps++
-		a.shown.Gap, a.shown.BehindGap = gap, true
+		a.status.Gaps++
+		a.status.Gap, a.status.BehindGap = gap, true
 		a.mu.Unlock()
 		a.v.tellLater(&replica.Note{Text: "the archive has a gap; a new base ends it", Args: []any{"reason", gap}, Warn: true})
 	}
@@ -290,10 +293,10 @@ func (a *archiver) list(ctx context.Context, now time.Time) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.shown.Bases, a.shown.Oldest, a.shown.BehindGap = len(bases), time.Time{}, len(bases) > 0 && !(ok && linked)
+	a.status.Bases, a.status.Oldest, a.status.BehindGap = len(bases), time.Time{}, len(bases) > 0 && !(ok && linked)
 	for _, b := range bases {
-		if at := time.Unix(0, b.Time).UTC(); a.shown.Oldest.IsZero() || at.Before(a.shown.Oldest) {
-			a.shown.Oldest = at
+		if at := time.Unix(0, b.Time).UTC(); a.status.Oldest.IsZero() || at.Before(a.status.Oldest) {
+			a.status.Oldest = at
 		}
 	}
 	return nil
@@ -312,28 +315,28 @@ func (a *archiver) isLinked(ctx context.Context, newest archive.BaseName, ok boo
 }
 
 func (a *archiver) listDue(now time.Time) bool {
-	return a.base.newest == 0 || now.Sub(a.listed) >= min(archiveSurvey, a.o.Bases)
+	return a.base.newest == 0 || now.Sub(a.listed) >= min(cmp.Or(a.o.audit, archiveAudit), a.o.Bases)
 }
 
 func (a *archiver) baseDue(now time.Time) bool { return a.base.due.IsZero() || !now.Before(a.base.due) }
 
-func (a *archiver) part(sends bool) {
+func (a *archiver) setSending(sends bool) {
 	a.sends = sends
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.shown.Sends = sends
+	a.status.Sends = sends
 }
 
-// show keeps what a round found, for the status.
-func (a *archiver) show(err error) {
+// publish records a round's result for the status.
+func (a *archiver) publish(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.shown.Failure = ""
+	a.status.Failure = ""
 	switch {
 	case err != nil:
-		a.shown.Failure = err.Error()
-		a.shown.Failures++
-	case a.base.failed != nil: // it is tried again only in a while
-		a.shown.Failure = "there is no new base: " + a.base.failed.Error()
+		a.status.Failure = err.Error()
+		a.status.Failures++
+	case a.base.failed != nil: // keep reporting it until the retry
+		a.status.Failure = "there is no new base: " + a.base.failed.Error()
 	}
 }

@@ -9,28 +9,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: archiving.go, in each round of the server that sends. Does: has a base made when one is due, beside the
-// records. Goes to: package archive.
+// Comes from: each round of the sending server. Does: makes a base in the background when one is due. Goes
+// to: package archive.
 
-// baseWork is a base that is due, or being made.
+// baseWork is the schedule and state of a volume's bases.
 type baseWork struct {
-	due    time.Time  // zero: it is not known
+	due    time.Time  // zero if unknown
 	forced bool       // whenever the last one was: what the archive had was no longer of the volume's past
 	newest record.Seq // the last number of which there is one; 0: list them
 	name   archive.BaseName
 	made   archive.BaseName // by this server
 	madeAt time.Time
-	mixed  uint64 // Volume.mixed at the last one of this server
-	known  bool   // there is such a one
-	began  uint64 // Volume.mixed when the one that is being made was begun
+	mixed  uint64 // Volume.mixed at this server's last base
+	known  bool   // mixed is valid
+	began  uint64 // Volume.mixed at the start of the base in progress
 	copy   *archive.Copy
-	copied chan error         // capacity 1; nil once it was read
-	cancel context.CancelFunc // ends the copying
-	failed error              // why the last one did not come to be; nil: it did
-	tries  int                // failed in a row
+	copied chan error         // capacity 1; nil after the result is received
+	cancel context.CancelFunc // stops the copy
+	failed error              // error of the last attempt
+	tries  int                // consecutive failed attempts
 }
 
-// makeBase makes one step: it begins a base that is due, or names one that was copied.
+// makeBase starts a base that is due, or publishes one whose copy has finished.
 func (a *archiver) makeBase(ctx context.Context, now time.Time) error {
 	b := &a.base
 	if b.copy == nil {
@@ -78,7 +78,7 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 	select {
 	case a.v.s.archiving.bases <- struct{}{}:
 	default:
-		return nil // another volume's is being made
+		return nil // another volume's base is in progress
 	}
 	b := &a.base
 	c, err := a.up.BeginCopy(ctx, a.waitsFor)
@@ -88,14 +88,14 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 			b.due = now.Add(baseRetry)
 			return nil
 		}
-		a.baseAgain(now)
+		a.retryBase(now)
 		return err
 	}
 	run, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	b.copy, b.copied, b.cancel = c, done, cancel
 	a.copying()
-	src := newCopied(a.v)
+	src := newBaseSource(a.v)
 	steady := b.known && b.mixed == src.mixed
 	if !c.Resumes() {
 		b.began = src.mixed
@@ -107,7 +107,7 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-func (a *archiver) copyImage(ctx context.Context, c *archive.Copy, src *copied, steady bool) error {
+func (a *archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {
 	if err := a.v.app.Reach(ctx, c.From()); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (a *archiver) copyImage(ctx context.Context, c *archive.Copy, src *copied, 
 	return c.Run(ctx, src, steady, work.Reach, src.upto)
 }
 
-// endBase is behind a base, whatever came of it.
+// endBase cleans up after an attempt, and schedules a retry if it failed.
 func (a *archiver) endBase(now time.Time, err error) error {
 	a.base.cancel()
 	a.base.copy, a.base.copied, a.base.failed = nil, nil, err
@@ -125,34 +125,35 @@ func (a *archiver) endBase(now time.Time, err error) error {
 		a.base.tries = 0
 		return nil
 	}
-	a.baseAgain(now)
+	a.retryBase(now)
 	return err
 }
 
-// baseAgain has a base tried again soon, for without one nothing can be restored, and then ever later.
-func (a *archiver) baseAgain(now time.Time) {
+// retryBase schedules a retry with backoff. It starts short, because nothing is restorable without a base.
+func (a *archiver) retryBase(now time.Time) {
 	a.base.tries++
 	a.base.due = now.Add(min(baseRetry, a.o.Every<<min(a.base.tries, 6)))
 }
 
-// copying notes that a base is being made.
+// copying marks a base as in progress.
 func (a *archiver) copying() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.copies = true
 }
 
-// copied notes that none is any more. Why it failed is seen at once: there is no moment at which all seems well.
+// copied marks the base as ended. It publishes err in the same step, so that the status never looks healthy
+// in between.
 func (a *archiver) copied(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.copies, a.waits = false, ""
 	if err != nil {
-		a.shown.Failure = "there is no new base: " + err.Error()
+		a.status.Failure = "there is no new base: " + err.Error()
 	}
 }
 
-// waitsFor notes why a base that is being made waits for the store; nil: it goes on.
+// waitsFor records the store error that the base is retrying, or clears it.
 func (a *archiver) waitsFor(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -162,18 +163,18 @@ func (a *archiver) waitsFor(err error) {
 	}
 }
 
-// dropBase gives up the one that is being made. Its lock ends by itself where the store does not answer at once, or ctx
-// is over: a server that stops waits for no store.
+// dropBase abandons the base in progress. A stopping server must not wait for the store, so the lock is left
+// to expire unless it can be released at once.
 func (a *archiver) dropBase(ctx context.Context) {
 	if b := &a.base; b.copy != nil {
 		b.cancel()
 		if b.copied != nil {
 			<-b.copied
 		}
-		ctx, cancel := context.WithTimeout(ctx, archiveLook)
+		ctx, cancel := context.WithTimeout(ctx, archiveTick)
 		defer cancel()
 		_ = b.copy.Cancel(ctx)
 		_ = a.endBase(time.Time{}, archive.ErrLocked)
-		b.failed, b.tries = nil, 0 // another server makes it
+		b.failed, b.tries = nil, 0 // another server takes over
 	}
 }

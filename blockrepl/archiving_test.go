@@ -19,12 +19,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// remoteStore is a directory that all servers reach, or that none does.
+// remoteStore is a directory store with faults that affect all servers alike.
 type remoteStore struct {
 	archive.Store
 	away atomic.Bool
-	full atomic.Bool // takes no chunk
-	hung atomic.Bool // answers no question for the head
+	full atomic.Bool // rejects chunks
+	hung atomic.Bool // reads of the head hang
 }
 
 func newRemoteStore(t *testing.T) *remoteStore {
@@ -70,7 +70,7 @@ func (s *remoteStore) Swap(ctx context.Context, name string, b []byte, tag strin
 	return s.Store.Swap(ctx, name, b, tag)
 }
 
-// awaitArchive waits until the archive has all that the volume holds, and a base.
+// awaitArchive waits until the archive has a base and all committed records.
 func (c *cluster) awaitArchive(i int) *client.ArchiveStatus {
 	c.t.Helper()
 	var st *client.ArchiveStatus
@@ -97,8 +97,8 @@ func (c *cluster) scribble(i int, r *rand.Rand, held []byte) {
 	cl.Close()
 }
 
-// A volume is made again on another cluster, with what all servers had written to it while masters changed and the
-// archive was away.
+// Another cluster restores everything that was written through any server, across a change of sender and a
+// store outage.
 func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 	store := newRemoteStore(t)
 	with := func(o *Options) {
@@ -118,7 +118,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 
 		store.away.Store(true)
 		c.scribble(2, r, held)
-		time.Sleep(30 * time.Second) // of the bubble
+		time.Sleep(30 * time.Second) // virtual time
 		if st := c.vol(1).Archived(); st.Failure == "" || st.LagSeconds < 20 {
 			t.Errorf("an archive that is away: %+v", st)
 		}
@@ -136,7 +136,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 			t.Errorf("c, without b: %+v, want that it sends, without a gap", st)
 		}
 	})
-	other := func(o *Options) { o.Rand = rand.Uint64 } // else the volume had the uuid of the first
+	other := func(o *Options) { o.Rand = rand.Uint64 } // for a different volume UUID
 	inBubble(t, 2, other, func(t *testing.T, c *cluster) {
 		c.volume.Size = int64(len(held))
 		c.start(0, 1)
@@ -177,7 +177,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 	c.wantVolume(before, 0, 1)
 }
 
-// Without a base nothing can be restored: after one that failed the next must not wait for long.
+// A failed first base is retried soon, because nothing is restorable without it.
 func TestFirstBaseComesSoonAfterTheArchiveIsBack(t *testing.T) {
 	store := newRemoteStore(t)
 	inBubble(t, 1, func(o *Options) { o.Archive = &ArchiveOptions{Store: store} }, func(t *testing.T, c *cluster) {
@@ -189,21 +189,21 @@ func TestFirstBaseComesSoonAfterTheArchiveIsBack(t *testing.T) {
 			return st != nil && strings.HasPrefix(st.Failure, "there is no new base: ")
 		})
 		store.full.Store(false)
-		time.Sleep(2 * time.Minute) // of the bubble
+		time.Sleep(2 * time.Minute) // virtual time
 		if st := c.vol(0).Archived(); st.Bases != 1 || st.Failure != "" {
 			t.Errorf("two minutes after the archive is back: %+v", st)
 		}
 	})
 }
 
-// An archive that is away holds no write up. Records wait for it within what the volume keeps; then there is a gap,
-// and a new base ends it.
-func TestArchiveThatWasAwayForTooLongBeginsAnew(t *testing.T) {
+// A store outage blocks no writes. Records beyond the volume's keep limit become a gap, which a new base
+// ends.
+func TestLongStoreOutageLeavesAGap(t *testing.T) {
 	store := newRemoteStore(t)
 	held := make([]byte, 4<<20)
 	with := func(o *Options) {
 		o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Hour}
-		o.RingBytes = 256 << 10 // memory has records, too
+		o.RingBytes = 256 << 10 // the ring also serves records
 	}
 	inBubble(t, 1, with, func(t *testing.T, c *cluster) {
 		c.volume.Size, c.volume.Keep = int64(len(held)), 1<<20
@@ -214,7 +214,7 @@ func TestArchiveThatWasAwayForTooLongBeginsAnew(t *testing.T) {
 		store.away.Store(true)
 		for range 12 {
 			c.scribble(0, r, held)
-			time.Sleep(10 * time.Second) // of the bubble
+			time.Sleep(10 * time.Second) // virtual time
 		}
 		if n := c.vol(0).Journal().Bytes(); n > 3<<20 {
 			t.Errorf("%d bytes wait for the archive, want about the 1 MiB that the volume keeps", n)
@@ -235,8 +235,8 @@ func TestArchiveThatWasAwayForTooLongBeginsAnew(t *testing.T) {
 	}
 }
 
-// A volume is looked up by its name after a disaster, though the one that it was restored from has the same. A new name
-// reaches the archive without a write.
+// A name finds the current volume even if its lost predecessor had the same name. A rename reaches the
+// archive without a write.
 func TestArchiveKnowsAVolumeByItsPresentName(t *testing.T) {
 	store := newRemoteStore(t)
 	for _, second := range []bool{false, true} { // two clusters, one after the other
@@ -256,7 +256,7 @@ func TestArchiveKnowsAVolumeByItsPresentName(t *testing.T) {
 			if _, err := c.servers[0].RenameVolume(t.Context(), "vol0", "db"); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(2 * DefaultArchiveEvery) // of the bubble
+			time.Sleep(2 * DefaultArchiveEvery) // virtual time
 			a := archive.Archive{Store: store, Volume: c.servers[0].Volume("db").rep.View(0).Config.UUID}
 			if h, err := a.Head(t.Context()); err != nil || h.Name != "db" {
 				t.Errorf("the archive calls it %+v, %v", h, err)
@@ -265,14 +265,14 @@ func TestArchiveKnowsAVolumeByItsPresentName(t *testing.T) {
 	}
 }
 
-// What a restore brings goes to the archive once, with the first base, and not as records, too.
+// Restored data is archived once, in the first base, and not also as records.
 func TestVolumeIsArchivedWhenItIsFilled(t *testing.T) {
 	store := newRemoteStore(t)
 	inBubble(t, 1, func(o *Options) { o.Archive = &ArchiveOptions{Store: store} }, func(t *testing.T, c *cluster) {
 		c.start(0)
 		c.vol(0).filled.Store(true)
 		c.connect(0, "db1").write(0, []byte("1"))
-		time.Sleep(time.Minute) // of the bubble
+		time.Sleep(time.Minute) // virtual time
 		if st := c.vol(0).Archived(); st.Number != 0 {
 			t.Errorf("while it is filled: %+v", st)
 		}

@@ -13,7 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: door.go. Does: looks into an archive for people, who need no credentials for it. Goes to: JSON.
+// Comes from: door.go. Does: reads an archive with the server's credentials, so that the operator needs none.
+// Goes to: JSON.
 
 func (d *Door) archiveCommands() {
 	command(d, "from-archive", func(ctx context.Context, v *blockrepl.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
@@ -63,7 +64,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 	}
 	name := r.URL.Query().Get("volume")
 	for _, h := range heads {
-		if name != "" && !h.IsCalled(name) {
+		if name != "" && !h.Matches(name) {
 			continue
 		}
 		v, err := surveyed(ctx, &archive.Archive{Store: store, Key: key, Volume: h.Volume})
@@ -73,7 +74,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		list.Volumes = append(list.Volumes, v)
 	}
 	if name != "" && len(list.Volumes) == 0 {
-		_, err := archive.Find(ctx, store, key, name, record.VolumeID{}) // which says what there is
+		_, err := archive.Find(ctx, store, key, name, record.VolumeID{}) // its error lists the archived volumes
 		return list, err
 	}
 	return list, nil
@@ -93,7 +94,8 @@ func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, 
 	return v, nil
 }
 
-// findArchived prefers the volume that the cluster has now: the one from which it was restored has the same name.
+// findArchived prefers the cluster's current volume, which shares its name with the volume it was restored
+// from.
 func (d *Door) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Head, error) {
 	if v := d.server.Volume(name); v != nil {
 		if view, err := v.ViewSoon(ctx); err == nil && !view.Blank {

@@ -13,37 +13,37 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: copy.go, which has stored what a volume held, chunk by chunk. Does: stores a list of the chunks, and reads
-// it. Goes to: the restore, which puts the records over them.
+// Comes from: copy.go, after it has stored a volume's chunks. Does: writes and reads the list of those
+// chunks. Goes to: the restore, which replays records on top of them.
 
 const (
-	// ChunkBytes is the size of a chunk but for the volume's last.
+	// ChunkBytes is the size of every chunk except the volume's last.
 	ChunkBytes = 4 << 20
-	// chunksUnderWay is how many are stored, or read, at once.
-	chunksUnderWay = 8
-	// baseBytes bounds the list of a base, and with it the volume: 25 TiB of data. It is in memory while the
-	// base is made or read.
+	// chunksInFlight is the number of concurrent uploads or downloads.
+	chunksInFlight = 8
+	// baseBytes bounds a base's chunk list, which limits a volume to 25 TiB of data. The list stays in memory
+	// while the base is written or read.
 	baseBytes   = 256 << 20
 	baseVersion = 1
 	entryBytes  = 8 + len(Sum{})
 )
 
-// Base is what a volume held.
+// Base is a full copy of a volume, as a list of chunks.
 type Base struct {
 	BaseName `json:"-"`
 	Version  int    `json:"version"`
-	Name     string `json:"name"`       // of the volume then
-	Size     int64  `json:"size_bytes"` // of the volume when it was begun
+	Name     string `json:"name"`       // the volume's name at the time
+	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
 	chunks   []chunk
 }
 
-// chunk is one that is not all zeroes. Those of a base ascend.
+// chunk is an entry of a base. Entries are sorted by index, and all-zero chunks have none.
 type chunk struct {
-	index int64 // in chunks
+	index int64 // offset divided by ChunkBytes
 	sum   Sum
 }
 
-// Bytes is what its chunks hold, at most.
+// Bytes returns an upper bound of the data in b.
 func (b *Base) Bytes() int64 { return int64(len(b.chunks)) * ChunkBytes }
 
 func (b *Base) find(index int64) (chunk, bool) {
@@ -56,7 +56,7 @@ func (b *Base) find(index int64) (chunk, bool) {
 
 func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.String()) }
 
-// putChunk stores a chunk. again: the store has one of that name, which is damaged.
+// putChunk stores a chunk. If again is set, it replaces a damaged object of the same name.
 func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool) error {
 	name := a.chunkName(sum)
 	codec, stored := record.Pack(p)
@@ -86,7 +86,7 @@ func (a *Archive) chunk(ctx context.Context, sum Sum) ([]byte, error) {
 	return b, nil
 }
 
-// PutBase says that all chunks of a base are there, and its records up to b.At.
+// PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
 	content, err := encodeChunks(b, b.chunks)
 	if err != nil {
@@ -100,7 +100,7 @@ func (a *Archive) PutBase(ctx context.Context, b *Base) error {
 	return err
 }
 
-// encodeChunks gives the content of an object with a list of chunks: u32 the length of the JSON, the JSON, the list.
+// encodeChunks encodes a u32 length, a JSON header of that length, and the chunk list.
 func encodeChunks(what any, chunks []chunk) ([]byte, error) {
 	text, err := json.Marshal(what)
 	if err != nil {
@@ -119,7 +119,7 @@ func encodeChunks(what any, chunks []chunk) ([]byte, error) {
 	return content, nil
 }
 
-// Bases lists those that there are, ascending.
+// Bases lists the stored bases in ascending order.
 func (a *Archive) Bases(ctx context.Context) (list []BaseName, err error) {
 	err = a.Store.List(ctx, a.dir(basesDir), func(o Object) error {
 		if b, ok := parseBase(o.Name); ok {
@@ -130,7 +130,7 @@ func (a *Archive) Bases(ctx context.Context) (list []BaseName, err error) {
 	return list, err
 }
 
-// Base reads one.
+// Base reads a base.
 func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
 	name := join(a.dir(basesDir), n.name())
 	b, err := a.read(ctx, kindBase, name, baseBytes)
@@ -158,7 +158,7 @@ func decodeBase(b []byte) (*Base, error) {
 	return base, nil
 }
 
-// decodeChunks reads what encodeChunks made. size is that of the volume, once the JSON is read.
+// decodeChunks reverses encodeChunks. It calls size for the volume's size after decoding the JSON header.
 func decodeChunks(b []byte, into any, size func() int64) ([]chunk, error) {
 	le := binary.LittleEndian
 	if len(b) < 4 || uint64(le.Uint32(b)) > uint64(len(b)-4) {

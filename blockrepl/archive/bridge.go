@@ -7,11 +7,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a head with a gap that another server has declared, since it read an old head or does not look at the names
-// of records, as those of earlier versions. Does: joins the lines if the store has what seems to be missing. Goes to: the
+// Comes from: a head with a gap that another server declared, because it read a stale head or runs an earlier
+// version that ignores part names. Does: joins the lines if the missing records exist after all. Goes to: the
 // head.
 
-// bridge looks at each beginning of a line once.
+// bridge tries once to close each gap in h.
 func (u *Uploader) bridge(ctx context.Context, h *Head) error {
 	for i := 1; i < len(h.Lines); i++ {
 		before, at := h.Lines[i-1].To, h.Lines[i].From.Pos
@@ -36,15 +36,15 @@ func (u *Uploader) bridge(ctx context.Context, h *Head) error {
 		if len(h.Lines) != lines || h.Lines[i-1].To.Seq >= at.Seq {
 			continue
 		}
-		if err := u.fill(ctx, h, i); err != nil {
+		if err := u.backfill(ctx, h, i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fill brings the records between two lines, if a server still has them.
-func (u *Uploader) fill(ctx context.Context, h *Head, i int) error {
+// backfill uploads the records between lines i-1 and i if any server still has them.
+func (u *Uploader) backfill(ctx context.Context, h *Head, i int) error {
 	end, at := h.Lines[i-1].To, h.Lines[i].From.Pos
 	for end.Seq < at.Seq {
 		recs, err := u.Journal.Records(end.Seq+1, at.Seq, PartBytes)
@@ -52,7 +52,7 @@ func (u *Uploader) fill(ctx context.Context, h *Head, i int) error {
 			recs, err = u.Journal.Borrow(ctx, end.Seq+1, at.Seq, PartBytes)
 		}
 		if err != nil || recs[0].Seq != end.Seq+1 || recs[0].Prev != end.Sum {
-			return nil // the gap is one
+			return nil // the gap is real
 		}
 		part, err := u.Archive.PutRecords(ctx, end.Pos, recs)
 		if err != nil {
@@ -67,15 +67,15 @@ func (u *Uploader) fill(ctx context.Context, h *Head, i int) error {
 	return nil
 }
 
-// endAt stores a run that ends at a position where the store only has one that passes it. It does nothing where no
-// records lead there.
+// endAt stores a part that ends at the position at, cut from a stored part that spans it. It does nothing if
+// no chain connects from with at.
 func (a *Archive) endAt(ctx context.Context, parts []Part, from, at record.Pos) error {
-	ways := index(parts)
+	chains := index(parts)
 	for _, p := range parts {
 		if p.From.Seq >= at.Seq || p.To.Seq <= at.Seq {
 			continue
 		}
-		if ok, err := a.leads(ctx, ways, from, p.To); err != nil || !ok {
+		if ok, err := a.connects(ctx, chains, from, p.To); err != nil || !ok {
 			if err != nil {
 				return err
 			}

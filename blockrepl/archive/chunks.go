@@ -12,42 +12,42 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Comes from: a volume in use. Does: stores what it holds, chunk by chunk, without those that the store has. Goes to:
-// base.go, which names them.
+// Comes from: a volume in use. Does: uploads the chunks that the store lacks. Goes to: base.go, which lists
+// them.
 
-// Source is the volume of which a base is made.
+// Source is the volume from which a base is copied.
 type Source interface {
 	Size() int64
-	// Read fills p with what the volume holds at off. zero: that is zeroes only, and p is undefined. It may
-	// wait, so that clients are not slowed down.
+	// Read reads len(p) bytes at off. If zero is set, the range is all zeroes and p is undefined. Read may
+	// block to leave bandwidth for clients.
 	Read(ctx context.Context, p []byte, off int64) (zero bool, err error)
 }
 
-// Copying is how a base is made.
-type Copying struct {
-	// Last is an earlier base; nil: there is none.
+// CopyOptions configures CopyChunks. All fields are optional.
+type CopyOptions struct {
+	// Last is an earlier base.
 	Last *Base
-	// Same reports whether a chunk is sure to hold what it held in Last; nil: nobody knows.
+	// Same reports whether a chunk is certainly unchanged since Last.
 	Same func(index int64) bool
-	// Reach is called with the bytes done so far; nil: nobody asks.
-	Reach func(off int64)
+	// Progress receives the number of bytes done so far.
+	Progress func(off int64)
 
-	there *stored // nil: it is not known which chunks the store has
-	begun *begun  // to be gone on with; nil: from the beginning
-	// save stores that all is there of chunks first..end-1; nil: that is not wanted.
+	present *stored  // chunks that need no upload
+	partial *partial // an interrupted base to resume
+	// save records that chunks [first, end) are stored.
 	save func(ctx context.Context, first, end int64, chunks []chunk) error
 }
 
-// stored are the chunks that a store has.
+// stored is the set of chunks in a store.
 type stored struct {
 	sums []Sum // ascending
-	bad  []Sum // damaged, and there none the less; ascending
+	bad  []Sum // present but damaged; ascending
 }
 
-// chunkMin is the length of the smallest object: a shorter one was cut.
+// chunkMin is the size of the smallest valid object. Anything shorter was truncated.
 const chunkMin = frameHeader + 32
 
-// stored lists the chunks. One that verify has found to be damaged counts as missing.
+// stored lists the chunks. Those that Verify marked as damaged count as missing.
 func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	s := new(stored)
 	less := func(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
@@ -98,7 +98,7 @@ func (s *stored) isBad(sum Sum) bool {
 	return ok
 }
 
-// missing names a chunk that a base needs and that is not there.
+// missing returns an error for the first chunk of b that is not in s.
 func (s *stored) missing(b *Base) error {
 	for _, c := range b.chunks {
 		if !s.has(c.sum) {
@@ -117,36 +117,36 @@ func (a *Archive) IsWhole(ctx context.Context, n BaseName) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	there, err := a.stored(ctx)
-	return err == nil && there.missing(b) == nil, err
+	present, err := a.stored(ctx)
+	return err == nil && present.missing(b) == nil, err
 }
 
 // chunker stores the chunks of one base.
 type chunker struct {
 	a     *Archive
 	src   Source
-	c     Copying
+	c     CopyOptions
 	b     *Base
 	put   *errgroup.Group
-	room  chan []byte // buffers; it bounds memory
-	saved int64       // the chunk behind the last stretch
-	list  int         // the chunks before it
-	at    time.Time   // when it was stored
+	room  chan []byte // free buffers, which bound memory use
+	saved int64       // index of the first chunk after the last saved stretch
+	list  int         // len(b.chunks) at the last save
+	at    time.Time   // time of the last save
 }
 
-// CopyChunks stores what the source holds. The base is not there before PutBase.
-func (a *Archive) CopyChunks(ctx context.Context, src Source, c Copying) (*Base, error) {
+// CopyChunks uploads the content of src. The base becomes visible only with PutBase.
+func (a *Archive) CopyChunks(ctx context.Context, src Source, c CopyOptions) (*Base, error) {
 	if c.Last == nil {
 		c.Last = new(Base)
 	}
-	k := &chunker{a: a, src: src, c: c, b: &Base{Version: baseVersion, Size: src.Size()}, room: make(chan []byte, chunksUnderWay), at: time.Now()}
-	for range chunksUnderWay {
+	k := &chunker{a: a, src: src, c: c, b: &Base{Version: baseVersion, Size: src.Size()}, room: make(chan []byte, chunksInFlight), at: time.Now()}
+	for range chunksInFlight {
 		k.room <- nil
 	}
 	whole := ctx
 	k.put, ctx = errgroup.WithContext(ctx)
 	if err := k.run(ctx); err != nil {
-		k.put.Go(func() error { return err }) // it ends the others, too
+		k.put.Go(func() error { return err }) // cancels the other uploads
 	}
 	if err := k.put.Wait(); err != nil {
 		return nil, err
@@ -156,10 +156,10 @@ func (a *Archive) CopyChunks(ctx context.Context, src Source, c Copying) (*Base,
 
 func (k *chunker) run(ctx context.Context) error {
 	next := int64(0)
-	if was := k.c.begun; was != nil {
+	if was := k.c.partial; was != nil {
 		next = was.next
 		for _, c := range was.base.chunks {
-			if k.c.there.has(c.sum) && (k.b.Size == was.base.Size || (c.index+1)*ChunkBytes <= was.base.Size) { // else the last one has grown
+			if k.c.present.has(c.sum) && (k.b.Size == was.base.Size || (c.index+1)*ChunkBytes <= was.base.Size) { // otherwise the last chunk has grown
 				k.b.chunks = append(k.b.chunks, c)
 			} else if err := k.copy(ctx, c.index); err != nil {
 				return err
@@ -168,10 +168,10 @@ func (k *chunker) run(ctx context.Context) error {
 		k.saved, k.list = next, len(k.b.chunks)
 	}
 	for ; next*ChunkBytes < k.b.Size && ctx.Err() == nil; next++ {
-		if k.c.Reach != nil {
-			k.c.Reach(next * ChunkBytes)
+		if k.c.Progress != nil {
+			k.c.Progress(next * ChunkBytes)
 		}
-		if last, had := k.c.Last.find(next); k.c.Same != nil && k.c.Same(next) && (!had || k.c.there.has(last.sum)) {
+		if last, had := k.c.Last.find(next); k.c.Same != nil && k.c.Same(next) && (!had || k.c.present.has(last.sum)) {
 			if had {
 				k.b.chunks = append(k.b.chunks, last)
 			}
@@ -185,13 +185,13 @@ func (k *chunker) run(ctx context.Context) error {
 	return nil
 }
 
-// copy reads a chunk, and has it stored beside others.
+// copy reads a chunk and starts its upload.
 func (k *chunker) copy(ctx context.Context, index int64) error {
 	var p []byte
 	select {
 	case p = <-k.room:
 	case <-ctx.Done():
-		return nil // put knows why
+		return nil // put.Wait returns the cause
 	}
 	if p == nil {
 		p = make([]byte, ChunkBytes)
@@ -208,18 +208,18 @@ func (k *chunker) copy(ctx context.Context, index int64) error {
 	}
 	sum := k.a.Key.sum(p)
 	k.b.chunks = append(k.b.chunks, chunk{index, sum})
-	if k.c.there.has(sum) {
+	if k.c.present.has(sum) {
 		k.room <- p[:ChunkBytes]
 		return nil
 	}
 	k.put.Go(func() error {
 		defer func() { k.room <- p[:ChunkBytes] }()
-		return k.a.putChunk(ctx, sum, p, k.c.there.isBad(sum))
+		return k.a.putChunk(ctx, sum, p, k.c.present.isBad(sum))
 	})
 	return nil
 }
 
-// save stores how far the base is, now and then, once all of that is there.
+// save periodically waits for the uploads in flight and records the progress.
 func (k *chunker) save(ctx context.Context, end int64) error {
 	if k.c.save == nil || time.Since(k.at) < stretchEvery {
 		return nil
@@ -230,7 +230,7 @@ func (k *chunker) save(ctx context.Context, end int64) error {
 			k.room <- p
 		}
 	}()
-	for len(idle) < chunksUnderWay {
+	for len(idle) < chunksInFlight {
 		select {
 		case p := <-k.room:
 			idle = append(idle, p)
@@ -238,7 +238,7 @@ func (k *chunker) save(ctx context.Context, end int64) error {
 			return nil
 		}
 	}
-	if ctx.Err() != nil { // one was not stored
+	if ctx.Err() != nil { // an upload failed
 		return nil
 	}
 	if err := k.c.save(ctx, k.saved, end, k.b.chunks[k.list:]); err != nil {
@@ -248,15 +248,15 @@ func (k *chunker) save(ctx context.Context, end int64) error {
 	return nil
 }
 
-// complete stores again what a store does not list of a base that was just made.
+// complete uploads again any chunk of a new base that the store does not list.
 func (a *Archive) complete(ctx context.Context, src Source, b *Base) error {
-	there, err := a.stored(ctx)
+	present, err := a.stored(ctx)
 	if err != nil {
 		return err
 	}
 	p := make([]byte, ChunkBytes)
 	for i, c := range b.chunks {
-		if there.has(c.sum) {
+		if present.has(c.sum) {
 			continue
 		}
 		p := p[:min(ChunkBytes, b.Size-c.index*ChunkBytes)]
@@ -267,18 +267,18 @@ func (a *Archive) complete(ctx context.Context, src Source, b *Base) error {
 		if zero {
 			clear(p)
 		}
-		b.chunks[i].sum = a.Key.sum(p) // it may have changed; the records tell how
-		if err := a.putChunk(ctx, b.chunks[i].sum, p, there.isBad(b.chunks[i].sum)); err != nil {
+		b.chunks[i].sum = a.Key.sum(p) // the chunk may have changed, which the replayed records account for
+		if err := a.putChunk(ctx, b.chunks[i].sum, p, present.isBad(b.chunks[i].sum)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// damagedDir has an object for each chunk that verify has found to be damaged. The next base stores it again.
+// damagedDir holds a marker for each chunk found to be damaged, so that the next base uploads it again.
 const damagedDir = "damaged"
 
-// noteDamage says of a chunk that it is worth nothing.
+// noteDamage marks a chunk as damaged.
 func (a *Archive) noteDamage(ctx context.Context, sum Sum) error {
 	name := join(a.dir(damagedDir), sum.String())
 	err := a.Store.Put(ctx, name, a.Key.seal(kindLock, name, record.CodecNone, []byte("{}"), 2), true)

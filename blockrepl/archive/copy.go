@@ -8,49 +8,50 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the uploader, when a base is due. Does: has the chunks copied while records go on to the archive,
-// and names the base when those that may have touched the copy are there. Goes to: the store.
+// Comes from: the uploader, when a base is due. Does: copies the chunks while records continue to be sent,
+// and publishes the base once the archive has all records that may have affected the copy. Goes to: the
+// store.
 
-// Copy is a base that is being made.
+// Copy is a base in progress.
 type Copy struct {
-	u      *Uploader
-	a      *Archive // its store tries failed calls again
-	lock   *Lock
-	from   record.Pos
-	breaks int
-	last   *Base
-	there  *stored
-	begun  *begun
-	same   touched    // by records since last, up to end
-	end    record.Pos // of the records in the archive when the copying began
-	base   *Base
-	upto   record.Seq // records through it may have touched what was copied
+	u       *Uploader
+	a       *Archive // retries for workPatience
+	lock    *Lock
+	from    record.Pos
+	breaks  int
+	last    *Base
+	present *stored
+	partial *partial
+	same    touched    // chunks changed between last and end
+	end     record.Pos // end of the archive when the copy began
+	base    *Base
+	upto    record.Seq // the last record that may have affected the copy
 }
 
-// BeginCopy begins a base at the end of what the archive has, or goes on with one that was not finished, by whatever
-// server. ErrLocked when another server makes one. It is for the goroutine of Look and Send, and follows a Send; so is
-// Finish. say is called with the reason of a wait for the store, and with nil when that ends.
-func (u *Uploader) BeginCopy(ctx context.Context, say func(error)) (*Copy, error) {
+// BeginCopy starts a base at the archive's end, or resumes one that any server left unfinished. It returns
+// ErrLocked if another server is making one. BeginCopy and Finish must follow a Send on the same goroutine.
+// notify is as for WithRetries.
+func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, error) {
 	lock, err := u.Archive.Lock(ctx, u.About().Server)
 	if err != nil {
 		return nil, err
 	}
 	a := *u.Archive
-	a.Store = Patient(a.Store, workPatience, say)
+	a.Store = Patient(a.Store, workPatience, notify)
 	c := &Copy{u: u, a: &a, lock: lock, from: u.head.End().Pos, end: u.head.End().Pos, breaks: u.breaks, same: u.touched.clone()}
 	if err := c.prepare(ctx); err != nil {
 		return nil, errors.Join(err, lock.Release(ctx))
 	}
-	if !u.behind.known || u.behind.since != c.from {
-		u.behind = touched{}
-		if c.begun == nil {
-			u.behind.from(c.from)
+	if !u.touchedNext.known || u.touchedNext.since != c.from {
+		u.touchedNext = touched{}
+		if c.partial == nil {
+			u.touchedNext.from(c.from)
 		}
 	}
 	return c, nil
 }
 
-// prepare finds out what need not be sent.
+// prepare determines which chunks need no upload.
 func (c *Copy) prepare(ctx context.Context) error {
 	u := c.u
 	bases, err := u.Archive.Bases(ctx)
@@ -60,32 +61,32 @@ func (c *Copy) prepare(ctx context.Context) error {
 	newest, _ := u.Newest(bases)
 	if len(bases) > 0 {
 		c.last, err = u.Archive.Base(ctx, bases[len(bases)-1])
-		if damaged(err) { // then all chunks are read
+		if damaged(err) { // read all chunks instead
 			c.last, err = nil, nil
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if c.there, err = u.Archive.stored(ctx); err != nil {
+	if c.present, err = u.Archive.stored(ctx); err != nil {
 		return err
 	}
-	if c.begun, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.holds); err != nil {
+	if c.partial, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.holds); err != nil {
 		return err
 	}
-	if c.begun != nil {
-		c.from = c.begun.from
+	if c.partial != nil {
+		c.from = c.partial.from
 	}
 	return nil
 }
 
-// holds reports whether a position is of the newest line, and of the journal's past.
+// holds reports whether a position lies on the newest line and in the journal's history.
 func (u *Uploader) holds(at record.Pos) (bool, error) {
 	if at.Seq < u.head.Lines[len(u.head.Lines)-1].From.Seq {
 		return false, nil
 	}
-	if there, err := u.Journal.Place(at.Seq); err == nil {
-		return there.Pos == at, nil
+	if present, err := u.Journal.Place(at.Seq); err == nil {
+		return present.Pos == at, nil
 	}
 	if at.Seq >= u.head.End().Seq {
 		return at == u.head.End().Pos, nil
@@ -96,19 +97,19 @@ func (u *Uploader) holds(at record.Pos) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return u.Archive.leads(ctx, index(parts), at, u.head.End().Pos)
+	return u.Archive.connects(ctx, index(parts), at, u.head.End().Pos)
 }
 
-// From is the number that the volume must have reached before Run reads it.
+// From returns the number that the image must have applied before Run reads it.
 func (c *Copy) From() record.Seq { return c.from.Seq }
 
-// Resumes reports whether another attempt has done a part of it.
-func (c *Copy) Resumes() bool { return c.begun != nil }
+// Resumes reports whether c continues an earlier attempt.
+func (c *Copy) Resumes() bool { return c.partial != nil }
 
-// Run copies the volume. upto gives, when all was read, the last number that may have touched it. steady: where
-// the volume's bytes have been changed by nothing but records since the last base of this server, so that only
-// what those touch is read. It is for any goroutine.
-func (c *Copy) Run(ctx context.Context, src Source, steady bool, reach func(off int64), upto func() (record.Seq, error)) error {
+// Run copies the volume, on any goroutine. upto returns the last number that may have affected the data read
+// so far. steady means that only records have changed the image since this server's last base, so Run may
+// skip the chunks that they did not touch.
+func (c *Copy) Run(ctx context.Context, src Source, steady bool, progress func(off int64), upto func() (record.Seq, error)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var keeper sync.WaitGroup
@@ -116,11 +117,11 @@ func (c *Copy) Run(ctx context.Context, src Source, steady bool, reach func(off 
 	ended := make(chan struct{})
 	defer close(ended)
 	keeper.Go(func() { // ends with Run
-		if err := c.lock.keep(ctx, ended); err != nil {
+		if err := c.lock.renewUntil(ctx, ended); err != nil {
 			cancel(err)
 		}
 	})
-	o := Copying{Last: c.last, Reach: reach, there: c.there, begun: c.begun}
+	o := CopyOptions{Last: c.last, Progress: progress, present: c.present, partial: c.partial}
 	if t := &c.same; steady && c.last != nil && t.known && t.since == c.last.From && t.upto == c.end {
 		o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= c.last.Size && !t.has(index) }
 	}
@@ -147,27 +148,28 @@ func (c *Copy) Run(ctx context.Context, src Source, steady bool, reach func(off 
 	}
 	c.base = base
 	c.upto, err = upto()
-	if c.begun != nil {
-		c.upto = max(c.upto, c.begun.upto.Seq)
+	if c.partial != nil {
+		c.upto = max(c.upto, c.partial.upto.Seq)
 	}
 	return err
 }
 
-// ErrEarly says that the archive lacks records that a base needs. Finish is called again behind the next Send.
+// ErrEarly means that the archive still lacks records that the base needs. Call Finish again after the next
+// Send.
 var ErrEarly = errors.New("the archive lacks records that the base needs")
 
-// errBroken says that a base is worth nothing, since records are missing behind it.
+// errBroken means that the base is useless, because records after its start are missing.
 var errBroken = errors.New("the line of records ended while the base was made")
 
-// Finish names the base, and deletes what keep does not want. ErrEarly: it is not the time yet. After any other
-// result the copy is over. With a base it is there, whatever the error, which is about deleting.
+// Finish publishes the base and prunes the archive according to keep. Any result but ErrEarly ends the copy.
+// If b is not nil, the base is stored and err concerns only the cleanup.
 func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err error) {
 	u := c.u
 	line := u.head.Lines[len(u.head.Lines)-1]
 	if c.breaks != u.breaks || line.From.Seq > c.from.Seq {
 		return nil, 0, errors.Join(errBroken, c.a.dropStretches(ctx), c.Cancel(ctx))
 	}
-	if err := c.lock.Keep(ctx); err != nil {
+	if err := c.lock.Renew(ctx); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
 	if line.To.Seq < c.upto {
@@ -178,9 +180,9 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
-	u.touched, u.behind = u.behind, touched{}
+	u.touched, u.touchedNext = u.touchedNext, touched{}
 	err = u.Archive.dropStretches(ctx)
-	if err == nil && keep.Age > 0 { // an old head would end below what is deleted, and records would seem to be missing
+	if err == nil && keep.Age > 0 { // a stale head could end before the pruned parts, which would look like lost records
 		u.stored = nil
 		err = u.write(ctx, u.head)
 	}
@@ -191,7 +193,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		bases, listed := u.Archive.Bases(ctx)
 		if err = listed; err == nil {
 			u.head.Forget(bases)
-			if err = u.write(ctx, u.head); errors.Is(err, ErrExists) { // another server has; the next one forgets them
+			if err = u.write(ctx, u.head); errors.Is(err, ErrExists) { // another server replaced it; the next pruning drops the lines
 				err = nil
 			}
 		}
@@ -199,5 +201,5 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	return c.base, deleted, errors.Join(err, c.lock.Release(ctx))
 }
 
-// Cancel gives a copy up. The next one goes on where it was.
+// Cancel abandons the copy. The next one resumes from its saved progress.
 func (c *Copy) Cancel(ctx context.Context) error { return c.lock.Release(ctx) }

@@ -28,9 +28,8 @@ func (w *world) newest() {
 	}
 }
 
-// A chunk that is lost, cut or damaged is stored again by the next base, and until then an older base gives the newest
-// state, too.
-func TestNextBaseMendsChunks(t *testing.T) {
+// The next base uploads a lost, truncated or damaged chunk again. Until then, restores use an older base.
+func TestNextBaseRepairsChunks(t *testing.T) {
 	for _, how := range []string{"lost", "cut", "damaged"} {
 		t.Run(how, func(t *testing.T) {
 			m := newMemoryStore()
@@ -84,7 +83,7 @@ func TestNextBaseMendsChunks(t *testing.T) {
 type slow struct {
 	*world
 	reads int
-	fails int // so many reads in the end
+	fails int // number of reads before it fails
 }
 
 func (s *slow) Read(ctx context.Context, p []byte, off int64) (bool, error) {
@@ -96,8 +95,8 @@ func (s *slow) Read(ctx context.Context, p []byte, off int64) (bool, error) {
 	return s.world.Read(ctx, p, off)
 }
 
-// A base that a server has begun goes on at another one, with what changed meanwhile.
-func TestBaseGoesOnAtAnotherServer(t *testing.T) {
+// Another server resumes an interrupted base and includes the changes since.
+func TestBaseResumesOnAnotherServer(t *testing.T) {
 	t.Run("as it was", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { baseGoesOn(t, false) }) })
 	t.Run("grown", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { baseGoesOn(t, true) }) })
 }
@@ -118,14 +117,14 @@ func baseGoesOn(t *testing.T, grows bool) {
 		return c, src.reads, err
 	}
 	fails := chunks * 3 / 4
-	if grows { // it is lost when all was read
+	if grows { // the attempt is lost after its last read
 		fails = 0
 	}
 	if _, _, err := run(0, fails); (err == nil) != grows {
 		t.Fatalf("the first server: %v", err)
 	}
 	w.writes(20)
-	if grows { // and with it a chunk that was not whole
+	if grows { // the partial last chunk grows too
 		w.size += ChunkBytes
 		w.add(record.NewResize(w.size))
 		w.writes(40)
@@ -153,7 +152,7 @@ func TestWrongClocksCostNoBases(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	daily := func(wrong map[int]time.Duration) (list []BaseName) {
-		for i := range 40 { // the last is of today
+		for i := range 40 { // the last base is today's
 			at := record.Pos{Seq: record.Seq(i + 1)}
 			list = append(list, BaseName{At: at, From: at, Time: now.Add(-time.Duration(39-i)*day + wrong[i]).UnixNano()})
 		}
@@ -177,12 +176,12 @@ func TestWrongClocksCostNoBases(t *testing.T) {
 	}
 }
 
-// A store that does not answer is asked again, at the times that it wants, and not for ever.
-func TestCallsAreTriedAgainWithThePausesThatTheStoreWants(t *testing.T) {
+// Retries honor Retry-After and eventually stop.
+func TestRetriesHonorRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, calls := time.Now(), 0
-		p := Patient(nil, workPatience, nil).(*patient)
-		err := p.again(t.Context(), func(ctx context.Context) error {
+		p := Patient(nil, workPatience, nil).(*retrying)
+		err := p.retry(t.Context(), func(ctx context.Context) error {
 			if calls++; calls < 3 {
 				ctx.Value(pauseKey{}).(interface{ Store(int64) }).Store(int64(time.Minute))
 				return errStore
@@ -192,17 +191,17 @@ func TestCallsAreTriedAgainWithThePausesThatTheStoreWants(t *testing.T) {
 		if took := time.Since(began); err != nil || calls != 3 || took != 2*time.Minute {
 			t.Errorf("%d calls in %v, %v; want 3 in 2 minutes", calls, took, err)
 		}
-		p = Patient(nil, PersonPatience, nil).(*patient)
+		p = Patient(nil, PersonPatience, nil).(*retrying)
 		for _, err := range []error{unreached{errStore}, errUnmounted} { // the address may be wrong
 			began = time.Now()
-			if got := p.again(t.Context(), func(context.Context) error { return err }); got != err || time.Since(began) > callPatience {
+			if got := p.retry(t.Context(), func(context.Context) error { return err }); got != err || time.Since(began) > callPatience {
 				t.Errorf("%v: %v after %v", err, got, time.Since(began))
 			}
 		}
-		p = Patient(nil, workPatience, nil).(*patient)
+		p = Patient(nil, workPatience, nil).(*retrying)
 		for err, want := range map[error]bool{errStore: true, ErrMissing: false, ErrExists: false, refusal{errStore}: false, fmt.Errorf("x: %w", syscall.ENOSPC): false} {
 			began, calls = time.Now(), 0
-			got := p.again(t.Context(), func(context.Context) error {
+			got := p.retry(t.Context(), func(context.Context) error {
 				calls++
 				return err
 			})
@@ -213,12 +212,12 @@ func TestCallsAreTriedAgainWithThePausesThatTheStoreWants(t *testing.T) {
 	})
 }
 
-// A call that hangs ends all the same, and its caller goes on.
+// A hung call times out.
 func TestCallsThatHangEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s stuck
 		free := make(chan struct{})
-		hang := func(alive) (int, error) {
+		hang := func(keepalive) (int, error) {
 			<-free
 			return 1, nil
 		}
@@ -238,7 +237,7 @@ func TestCallsThatHangEnd(t *testing.T) {
 			t.Errorf("once they have ended: %d %v", n, err)
 		}
 	})
-	// A pipe in the place of a file does to open what a dead NFS server does.
+	// Opening a FIFO blocks like a dead NFS server.
 	dir := t.TempDir()
 	if err := syscall.Mkfifo(filepath.Join(dir, "x"), 0o600); err != nil {
 		t.Fatal(err)

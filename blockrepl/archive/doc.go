@@ -1,34 +1,33 @@
-// Package archive keeps a volume's records, and now and then its whole content, in a store outside the
-// cluster: a directory or a bucket.
+// Package archive backs up a volume's records, and periodically its full content, to a directory or a bucket
+// outside the cluster.
 //
 // # Promise
 //
-// The volume can be made again as it was at any number that the archive holds, byte by byte. What is
-// there is never changed, but for the head. Two servers that write at once do no harm: each object is
-// named by what it holds. A damaged or missing object is an error, never other content.
+// The volume can be restored, byte for byte, to any number that the archive holds. Data objects are immutable and
+// named by their content, so concurrent senders do no harm. A damaged or missing object causes an error, never
+// wrong data.
 //
 // # Objects
 //
-//	heads/UUID                          its name, and which of the records are of its past   head.go, held.go
-//	volumes/UUID/records/TO-FROM-TIME   a run of records, as the journal has them   names.go, part.go
-//	volumes/UUID/bases/AT-FROM-TIME     which chunks the volume held           base.go
-//	volumes/UUID/chunks/SUM             4 MiB of it; there are none of zeroes
-//	volumes/UUID/locks/SERVER.RANDOM    a server that makes a base, or deletes   lock.go
-//	volumes/UUID/stretches/FROM-CHUNKS  how far a base is that is being made   stretch.go
-//	volumes/UUID/damaged/SUM            a chunk that the next base must store again   chunks.go
+//	heads/UUID                          the volume's name, lines and epochs     head.go, inventory.go
+//	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
+//	volumes/UUID/bases/AT-FROM-TIME     a base: the list of the volume's chunks base.go
+//	volumes/UUID/chunks/SUM             4 MiB of content, unless all zeroes     chunks.go
+//	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
+//	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    stretch.go
+//	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
 //
-// A position in a name is the number and its header sum, 16 hexadecimal digits each. The sum stands
-// for all of the history below, so a run can only follow the one that ends where it begins: what a
-// master wrote that lost its place leads nowhere.
+// A position in a name is a record's number and header sum, 16 hexadecimal digits each. The sum covers all earlier
+// history, so parts link into chains, and the records of a deposed master form a dead end.
 //
-// A base is read while the volume changes. FROM is what the image surely held before, AT is a number
-// at which the archive had all records that may have touched it meanwhile. So the volume at a number
-// from AT on is the base and, over it, all records behind FROM.
+// A base is copied while the volume changes. The image had applied FROM before the copy began, and no record after
+// AT can have affected the copy. Replaying the records after FROM on the base therefore yields the volume at any
+// number from AT on.
 //
-// The head names lines: runs of records without a gap. A new line begins where records were lost
-// for the archive, or where the cluster itself went back. How far the newest line reaches is told by the names
-// of the records: a bucket may keep all versions of a head, so it is replaced seldom there. It is replaced only
-// by a server that has read it; in a directory a file below locks/ is locked meanwhile.
+// The head lists lines, which are gapless runs of records. A new line starts where records never reached the
+// archive, or where the cluster abandoned records. The part names show where the newest line ends, so the head is
+// rarely rewritten in a bucket, which may keep every version. Servers replace the head by compare-and-swap; in a
+// directory they lock a file below locks/ for that.
 //
 // # Format of an object
 //
@@ -44,14 +43,12 @@
 //	48  …     the content, compressed, then encrypted
 //	 …  [32]  SHA-256 of all before
 //
-// A head, a base's beginning and a lock are JSON. A base, like a stretch, is u32 its length, the JSON, and for each chunk u64
-// its place in the volume, in chunks, and its [32] sum. The sum is SHA-256 of the chunk, with a key
-// HMAC-SHA256.
+// Heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that length, and for each chunk its
+// u64 index and [32] sum. The sum is the chunk's SHA-256, or its HMAC-SHA256 if there is a key.
 //
 // # Encryption
 //
-// The user's key encrypts nothing by itself. Each object has a salt of 32 random bytes; its own key is
-// HKDF-SHA256 of both, and encrypts this one object, so that the nonce may be zero: no key is used twice.
-// The object's name and first 48 bytes are authenticated too: one cannot take the place of another.
-// What the store sees are the volume's uuid, numbers, times and sizes.
+// Each object is encrypted with its own key, derived by HKDF-SHA256 from the user's key and a random 32-byte salt.
+// No key is used twice, so the nonce can be zero. The object's name and 48-byte header are authenticated, so objects
+// cannot be swapped. The store sees only the volume's UUID, numbers, times and sizes.
 package archive

@@ -14,35 +14,35 @@ import (
 	"time"
 )
 
-// files is a Store in a directory: a disk of its own, or one that all servers mount.
+// files is a Store in a directory, on a local disk or a shared mount.
 type files struct {
 	root  string
 	stuck stuck
 }
 
 const (
-	// unfinished begins the names of files that are being written.
+	// unfinished is the name prefix of temporary files.
 	unfinished = ".part-"
-	// unfinishedFor is how old one gets before it is taken for a crash's.
+	// unfinishedFor is the age at which a temporary file counts as left by a crash.
 	unfinishedFor = 24 * time.Hour
-	// writeBytes is how much is written at once, and listed how many files: each is a sign of life.
+	// writeBytes and listed are the batch sizes for writing and listing. Each batch counts as progress.
 	writeBytes = 1 << 20
 	listed     = 1000
 )
 
 func (f *files) String() string { return "file://" + f.root }
 
-// Hoards is part of Store.
-func (f *files) Hoards() bool { return false }
+// MayKeepVersions implements Store.
+func (f *files) MayKeepVersions() bool { return false }
 
 func (f *files) path(name string) string { return filepath.Join(f.root, filepath.FromSlash(name)) }
 
 func (f *files) Put(ctx context.Context, name string, b []byte, once bool) error {
-	_, err := run(ctx, &f.stuck, func(moved alive) (struct{}, error) { return struct{}{}, f.store(name, b, once, moved) })
+	_, err := run(ctx, &f.stuck, func(moved keepalive) (struct{}, error) { return struct{}{}, f.store(name, b, once, moved) })
 	return f.failed("store", name, err)
 }
 
-func (f *files) store(name string, b []byte, once bool, moved alive) error {
+func (f *files) store(name string, b []byte, once bool, moved keepalive) error {
 	path := f.path(name)
 	if once {
 		if _, err := os.Lstat(path); err == nil {
@@ -56,7 +56,7 @@ func (f *files) store(name string, b []byte, once bool, moved alive) error {
 	return f.put(dir, path, b, once, moved)
 }
 
-// failed names what an error is about.
+// failed adds the operation and the object's name to err.
 func (f *files) failed(what, name string, err error) error {
 	switch {
 	case err == nil:
@@ -69,12 +69,12 @@ func (f *files) failed(what, name string, err error) error {
 	return fmt.Errorf("%s %s: %w", what, name, err)
 }
 
-func (f *files) put(dir, path string, b []byte, once bool, moved alive) error {
+func (f *files) put(dir, path string, b []byte, once bool, moved keepalive) error {
 	tmp, err := os.CreateTemp(dir, unfinished)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(tmp.Name()) // its second name, or what is left of an attempt
+	defer os.Remove(tmp.Name()) // a second link by now, or the remains of a failure
 	for len(b) > 0 && err == nil {
 		var n int
 		n, err = tmp.Write(b[:min(len(b), writeBytes)])
@@ -101,13 +101,13 @@ func (f *files) put(dir, path string, b []byte, once bool, moved alive) error {
 	return syncDir(dir)
 }
 
-// makeDir makes a directory below the root, which must be there: where a disk is not mounted, nothing
-// may go to the one below it.
+// makeDir creates a directory below the root. The root must exist, so that nothing is written to an empty
+// mount point.
 func (f *files) makeDir(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil
 	}
-	if err := f.there(); err != nil {
+	if err := f.checkRoot(); err != nil {
 		return err
 	}
 	var made []string
@@ -119,9 +119,9 @@ func (f *files) makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
-	if mode := f.access(); mode != alone {
-		for _, d := range made { // the umask may have been strict
-			if err := os.Chmod(d, mode); err != nil && !errors.Is(err, fs.ErrPermission) { // another server's, made just now
+	if mode := f.access(); mode != privateMode {
+		for _, d := range made { // override the umask
+			if err := os.Chmod(d, mode); err != nil && !errors.Is(err, fs.ErrPermission) { // another server has just created it
 				return err
 			}
 		}
@@ -135,17 +135,17 @@ func (f *files) makeDir(dir string) error {
 	return nil
 }
 
-// alone is the mode of directories that one user writes.
-const alone fs.FileMode = 0o750
+// privateMode is the mode of directories that only one user writes.
+const privateMode fs.FileMode = 0o750
 
-// access is the mode of new directories. Whom the root lets write may write to all below it: the servers' users may have
-// other numbers on each host, and NFS knows nothing else of them.
+// access returns the mode for new directories. It inherits the root's write permissions, because the servers'
+// user IDs may differ between hosts and NFS goes by ID.
 func (f *files) access() fs.FileMode {
 	st, err := os.Stat(f.root)
 	if err != nil {
-		return alone
+		return privateMode
 	}
-	mode := alone
+	mode := privateMode
 	if st.Mode()&0o020 != 0 {
 		mode |= 0o070 | st.Mode()&fs.ModeSetgid
 	}
@@ -155,8 +155,8 @@ func (f *files) access() fs.FileMode {
 	return mode
 }
 
-// there is nil when the root is.
-func (f *files) there() error {
+// checkRoot returns an error unless the root exists.
+func (f *files) checkRoot() error {
 	_, err := os.Stat(f.root)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %s: is its disk mounted?", errUnmounted, f.root)
@@ -175,14 +175,14 @@ func syncDir(dir string) error {
 }
 
 func (f *files) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
-	b, err := run(ctx, &f.stuck, func(moved alive) ([]byte, error) { return f.read(name, bytesMax, moved) })
+	b, err := run(ctx, &f.stuck, func(moved keepalive) ([]byte, error) { return f.read(name, bytesMax, moved) })
 	return b, f.failed("read", name, err)
 }
 
-func (f *files) read(name string, bytesMax int, moved alive) ([]byte, error) {
+func (f *files) read(name string, bytesMax int, moved keepalive) ([]byte, error) {
 	file, err := os.Open(f.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		if err := f.there(); err != nil {
+		if err := f.checkRoot(); err != nil {
 			return nil, err
 		}
 		return nil, ErrMissing
@@ -195,16 +195,16 @@ func (f *files) read(name string, bytesMax int, moved alive) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return readAll(signs{file, moved}, bytesMax, info.Size())
+	return readAll(keepaliveReader{file, moved}, bytesMax, info.Size())
 }
 
-// signs is a reader that gives a sign of life with each piece.
-type signs struct {
+// keepaliveReader signals progress on every read.
+type keepaliveReader struct {
 	io.Reader
-	moved alive
+	moved keepalive
 }
 
-func (s signs) Read(p []byte) (int, error) {
+func (s keepaliveReader) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	if n > 0 {
 		s.moved()
@@ -212,9 +212,9 @@ func (s signs) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readAll reads an object that may not have more than bytesMax, and has size as far as is known.
+// readAll reads an object of at most bytesMax bytes. size is a hint.
 func readAll(r io.Reader, bytesMax int, size int64) ([]byte, error) {
-	into := bytes.NewBuffer(make([]byte, 0, max(0, min(size, int64(bytesMax)))+bytes.MinRead)) // without a copy at its end
+	into := bytes.NewBuffer(make([]byte, 0, max(0, min(size, int64(bytesMax)))+bytes.MinRead)) // MinRead avoids a final reallocation
 	_, err := into.ReadFrom(io.LimitReader(r, int64(bytesMax)+1))
 	b := into.Bytes()
 	if err == nil && len(b) > bytesMax {
@@ -223,25 +223,25 @@ func readAll(r io.Reader, bytesMax int, size int64) ([]byte, error) {
 	return b, err
 }
 
-func (f *files) List(ctx context.Context, dir string, see func(Object) error) error {
-	return f.ListAfter(ctx, dir, "", see)
+func (f *files) List(ctx context.Context, dir string, visit func(Object) error) error {
+	return f.ListAfter(ctx, dir, "", visit)
 }
 
-func (f *files) ListAfter(ctx context.Context, dir, after string, see func(Object) error) error {
-	list, err := run(ctx, &f.stuck, func(moved alive) ([]Object, error) { return f.list(dir, after, moved) })
+func (f *files) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
+	list, err := run(ctx, &f.stuck, func(moved keepalive) ([]Object, error) { return f.list(dir, after, moved) })
 	if err != nil {
 		return f.failed("list", dir, err)
 	}
 	for _, o := range list {
-		if err := see(o); err != nil {
+		if err := visit(o); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f *files) list(dir, after string, moved alive) (list []Object, err error) {
-	if err := f.there(); err != nil {
+func (f *files) list(dir, after string, moved keepalive) (list []Object, err error) {
+	if err := f.checkRoot(); err != nil {
 		return nil, err
 	}
 	d, err := os.Open(f.path(dir))
@@ -275,10 +275,10 @@ func (f *files) list(dir, after string, moved alive) (list []Object, err error) 
 	}
 }
 
-// Dirs is part of Store.
+// Dirs implements Store.
 func (f *files) Dirs(ctx context.Context, dir string) ([]string, error) {
-	list, err := run(ctx, &f.stuck, func(alive) (list []string, err error) {
-		if err := f.there(); err != nil {
+	list, err := run(ctx, &f.stuck, func(keepalive) (list []string, err error) {
+		if err := f.checkRoot(); err != nil {
 			return nil, err
 		}
 		entries, err := os.ReadDir(f.path(dir))
@@ -306,7 +306,7 @@ func (f *files) object(dir string, e fs.DirEntry) (o Object, ok bool, err error)
 		return o, false, nil
 	case strings.HasPrefix(e.Name(), unfinished):
 		if time.Since(info.ModTime()) > unfinishedFor {
-			_ = os.Remove(filepath.Join(f.path(dir), e.Name())) // the next look finds it again
+			_ = os.Remove(filepath.Join(f.path(dir), e.Name())) // the next listing retries
 		}
 		return o, false, nil
 	}
@@ -314,7 +314,7 @@ func (f *files) object(dir string, e fs.DirEntry) (o Object, ok bool, err error)
 }
 
 func (f *files) Delete(ctx context.Context, name string) error {
-	_, err := run(ctx, &f.stuck, func(alive) (struct{}, error) { return struct{}{}, os.Remove(f.path(name)) })
+	_, err := run(ctx, &f.stuck, func(keepalive) (struct{}, error) { return struct{}{}, os.Remove(f.path(name)) })
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -13,18 +13,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the uploader, with a new head. Does: replaces a file only where it still is the one that was read: a
-// lock of the kernel, which NFS has too, is held meanwhile. Goes to: the directory.
+// Comes from: the uploader, with a new head. Does: compares and replaces a file under flock, which also works
+// on NFS. Goes to: the directory.
 
 const (
-	// swapsDir has the files that are locked, beside the objects.
+	// swapsDir holds the lock files, apart from the objects.
 	swapsDir = "locks"
-	// swapWait bounds the wait for a lock, swapAgain is how often it is tried.
+	// swapWait bounds the wait for a lock, and swapAgain is the polling interval.
 	swapWait  = 10 * time.Second
 	swapAgain = 50 * time.Millisecond
 )
 
-// tagOf stands for the content of a file.
+// tagOf returns the version tag for a file's content.
 func tagOf(b []byte) string {
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:])
@@ -39,7 +39,7 @@ func (f *files) Load(ctx context.Context, name string, bytesMax int) (b []byte, 
 
 func (f *files) Swap(ctx context.Context, name string, b []byte, tag string) (string, error) {
 	for end := time.Now().Add(swapWait); ; {
-		_, err := run(ctx, &f.stuck, func(moved alive) (struct{}, error) { return struct{}{}, f.swap(name, b, tag, moved) })
+		_, err := run(ctx, &f.stuck, func(moved keepalive) (struct{}, error) { return struct{}{}, f.swap(name, b, tag, moved) })
 		if !errors.Is(err, errHeld) || time.Now().After(end) {
 			return tagOf(b), f.failed("store", name, err)
 		}
@@ -53,10 +53,10 @@ func (f *files) Swap(ctx context.Context, name string, b []byte, tag string) (st
 	}
 }
 
-// errHeld says that another server holds a lock, which is for one rename.
+// errHeld means that another server holds the lock, which it needs for only one rename.
 var errHeld = errors.New("another server has locked it")
 
-func (f *files) swap(name string, b []byte, tag string, moved alive) error {
+func (f *files) swap(name string, b []byte, tag string, moved keepalive) error {
 	unlock, err := f.lock(name)
 	if err != nil {
 		return err
@@ -75,8 +75,9 @@ func (f *files) swap(name string, b []byte, tag string, moved alive) error {
 // swapBytes bounds an object that can be swapped.
 const swapBytes = headBytes + 1024
 
-// lock locks a name for the servers that share the directory. Where the file system has no locks, or the file is
-// another user's, nothing is locked: a head that is lost so is found again by the names of the records.
+// lock locks a name among the servers that share the directory. It locks nothing if the file system lacks
+// flock or another user owns the file. That is safe, because a lost head update is recovered from the part
+// names.
 func (f *files) lock(name string) (unlock func(), err error) {
 	path := filepath.Join(f.root, swapsDir, filepath.FromSlash(name))
 	if err := f.makeDir(filepath.Dir(path)); err != nil {
@@ -89,10 +90,10 @@ func (f *files) lock(name string) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	_ = file.Chmod(f.access() & 0o666) // fails where it is another server's, which did so
+	_ = file.Chmod(f.access() & 0o666) // fails on another server's file, which already has this mode
 	switch err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
 	case err == nil, errors.Is(err, unix.ENOLCK), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EBADF):
-		return func() { file.Close() }, nil // which ends the lock
+		return func() { file.Close() }, nil // closing releases the lock
 	case errors.Is(err, unix.EWOULDBLOCK), errors.Is(err, unix.EINTR):
 		return nil, errors.Join(errHeld, file.Close())
 	default:

@@ -16,16 +16,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: whoever writes or reads an object. Does: puts header, encryption and checksum around its
-// content, and takes them off again. Goes to: the store.
+// Comes from: every read and write of an object. Does: adds or removes the header, encryption and checksum.
+// Goes to: the store.
 
-// ErrCorrupt says that an object is not what was written.
+// ErrCorrupt means that an object is damaged.
 var ErrCorrupt = errors.New("object is damaged")
 
-// ErrKey says that an object cannot be read without the key, or with this one.
+// ErrKey means that the key is missing or wrong.
 var ErrKey = errors.New("this is not the archive's key")
 
-// kind is what an object holds. Zero is invalid.
+// kind is an object's type. Zero is invalid.
 type kind uint8
 
 const (
@@ -46,13 +46,13 @@ const (
 	cipherGCM    = 1
 )
 
-// Key is the user's, 32 bytes; nil: nothing is encrypted.
+// Key is the user's 32-byte key. A nil Key disables encryption.
 type Key []byte
 
 // KeyBytes is the length of a Key.
 const KeyBytes = 32
 
-// sum names a chunk. Without the key nobody can tell whether it is one that he knows.
+// sum names a chunk. The sum is keyed so that the store cannot recognize known content.
 func (k Key) sum(chunk []byte) Sum {
 	if k == nil {
 		return sha256.Sum256(chunk)
@@ -70,7 +70,7 @@ func (k Key) derive(salt []byte, use string) []byte {
 	return key
 }
 
-// aead is the cipher of the one object with this salt.
+// aead returns the cipher for the object with this salt.
 func (k Key) aead(salt []byte) cipher.AEAD {
 	block, err := aes.NewCipher(k.derive(salt, "blockrepl archive object"))
 	if err != nil {
@@ -83,10 +83,10 @@ func (k Key) aead(salt []byte) cipher.AEAD {
 	return gcm
 }
 
-// zeroNonce serves once for each key.
+// zeroNonce is safe because each derived key encrypts only one object.
 var zeroNonce [12]byte
 
-// seal makes the object of that name. What codec stands for has length bytes.
+// seal encodes an object. length is the size of content before compression with codec.
 func (k Key) seal(is kind, name string, codec record.Codec, content []byte, length int) []byte {
 	b := make([]byte, frameHeader, frameHeader+len(content)+sha256.Size+16)
 	binary.LittleEndian.PutUint32(b, frameMagic)
@@ -104,8 +104,8 @@ func (k Key) seal(is kind, name string, codec record.Codec, content []byte, leng
 	return append(b, sum[:]...)
 }
 
-// read gives the content of a stored object, of at most lengthMax bytes. One that is damaged is read again: it may have
-// been on its way.
+// read returns an object's content, of at most lengthMax bytes. It fetches a damaged object a second time, in
+// case the damage occurred in transit.
 func (a *Archive) read(ctx context.Context, is kind, name string, lengthMax int) (content []byte, err error) {
 	for range 2 {
 		var b []byte
@@ -119,7 +119,7 @@ func (a *Archive) read(ctx context.Context, is kind, name string, lengthMax int)
 	return nil, err
 }
 
-// open gives the content of an object, uncompressed, of at most lengthMax bytes.
+// open verifies and decodes an object whose content has at most lengthMax bytes.
 func (k Key) open(is kind, name string, b []byte, lengthMax int) ([]byte, error) {
 	if len(b) < frameHeader+sha256.Size {
 		return nil, fmt.Errorf("%s: %w: it has %d bytes", name, ErrCorrupt, len(b))
@@ -139,7 +139,7 @@ func (k Key) open(is kind, name string, b []byte, lengthMax int) ([]byte, error)
 	content := b[frameHeader:end]
 	switch {
 	case header[6] == cipherNone && k == nil:
-	case header[6] == cipherNone: // else whoever may write to the store could put his own in its place
+	case header[6] == cipherNone: // otherwise anyone with write access could forge objects
 		return nil, fmt.Errorf("%s: %w: it is not encrypted", name, ErrKey)
 	case header[6] != cipherGCM:
 		return nil, fmt.Errorf("%s: %w: cipher %d", name, ErrCorrupt, header[6])

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// gapWorld has records, a gap and records behind it, with bases on both sides.
+// gapWorld returns an archive with records and bases on both sides of a gap.
 func gapWorld(t *testing.T) (w *world, before, behind record.Seq) {
 	w = newWorld(t, 1, nil, newMemoryStore())
 	w.busy = 0
@@ -35,7 +35,7 @@ func gapWorld(t *testing.T) (w *world, before, behind record.Seq) {
 	return w, spans[0][1], spans[1][0]
 }
 
-// A moment within a gap is refused, be it a number or a time, and the moments that are named instead can be had.
+// A number or time within a gap is refused, and the suggested alternatives are restorable.
 func TestMomentInAGapIsRefused(t *testing.T) {
 	w, before, behind := gapWorld(t)
 	a := w.up[0].Archive
@@ -61,7 +61,7 @@ func TestMomentInAGapIsRefused(t *testing.T) {
 	}
 }
 
-// The refusal to go on with damaged records names the last moment before them, which does not need them.
+// The error for a damaged part names the last moment that does not need it.
 func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 	w, _, behind := gapWorld(t)
 	a := w.up[0].Archive

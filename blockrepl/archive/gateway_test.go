@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// gateway serves a bucket by a program of others that speaks S3, over a directory, and gives its URL.
+// gateway starts a third-party S3 server on a directory and returns a bucket's URL.
 func gateway(t *testing.T) string {
 	t.Helper()
 	program, err := exec.LookPath("versitygw")
@@ -60,7 +60,7 @@ func TestLongListsAreWhole(t *testing.T) {
 	for name, address := range map[string]func(*testing.T) string{"s3": s3Server, "versitygw": gateway} {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, address(t))
-			const objects = 1003 // a store gives 1000 at once
+			const objects = 1003 // a listing has 1000 per page
 			for i := range objects {
 				if err := s.Put(t.Context(), fmt.Sprintf("many/%04d", i), []byte{1}, true); err != nil {
 					t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 
 var writeGolden = flag.Bool("write-archive", false, "write testdata/v1.txt, which must not change once it was released")
 
-// An archive that this version wrote is read by all later ones: testdata/v1.txt has the objects of one.
+// Every later version must read the archive in testdata/v1.txt.
 func TestArchiveOfVersion1IsRead(t *testing.T) {
 	const file = "testdata/v1.txt"
 	a := &Archive{Store: newMemoryStore(), Volume: volumeID}
@@ -65,7 +65,7 @@ func TestArchiveOfVersion1IsRead(t *testing.T) {
 	}
 }
 
-// small makes an archive of a volume of 1 KiB, with a base and a record behind it.
+// small archives a 1 KiB volume as a base and one later record.
 func small(t *testing.T, a *Archive) {
 	ctx := context.Background()
 	var recs []*record.Record
@@ -81,7 +81,7 @@ func small(t *testing.T, a *Archive) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base, err := a.CopyChunks(ctx, still(bytes.Repeat([]byte("old."), 128)), Copying{})
+	base, err := a.CopyChunks(ctx, still(bytes.Repeat([]byte("old."), 128)), CopyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func small(t *testing.T, a *Archive) {
 	}
 }
 
-// still is a Source of 1 KiB that begins so.
+// still is a 1 KiB Source that starts with these bytes.
 type still []byte
 
 func (s still) Size() int64 { return 1024 }

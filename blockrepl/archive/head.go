@@ -13,48 +13,50 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Head names what there is of a volume. It is the one object that changes. It is replaced only by who has read it, and
-// may be older than the records (held.go).
+// Head describes an archived volume. It is the only mutable object apart from locks. Servers replace it by
+// compare-and-swap, and it may lag behind the stored records (see inventory.go).
 type Head struct {
 	Version int             `json:"version"`
 	Volume  record.VolumeID `json:"volume"`
 	Cluster string          `json:"cluster"`
 	Name    string          `json:"name"`
 	Size    int64           `json:"size_bytes"` // at the end of the newest line
-	Server  string          `json:"server"`     // that wrote it
+	Server  string          `json:"server"`     // the writer
 	Written time.Time       `json:"written"`    // by its clock
-	// Lines are the runs of records, ascending. Invariant: at least one; at most linesMax.
+	// Lines are the gapless runs of records, ascending. Invariant: 1 <= len(Lines) <= linesMax.
 	Lines []Line `json:"lines"`
-	// Epochs is where each mastership began, as far as the cluster remembers: it tells what of the records
-	// is still of the volume's past.
+	// Epochs lists the masterships that the cluster remembers. It determines which stored records still
+	// belong to the volume's history.
 	Epochs []Epoch `json:"epochs"`
 }
 
-// Epoch is where a mastership began.
+// Epoch marks the start of a mastership.
 type Epoch struct {
 	Epoch record.Epoch `json:"epoch"`
 	First record.Seq   `json:"first"` // its first record
 	Sum   uint64       `json:"sum,string"`
 }
 
-// Past reports whether a record is of the volume's past: of its epoch, and below the next one.
-func (h *Head) Past(r *record.Record) bool {
+// InHistory reports whether r belongs to the volume's history: its epoch is known, and it precedes the next
+// one.
+func (h *Head) InHistory(r *record.Record) bool {
 	i := slices.IndexFunc(h.Epochs, func(e Epoch) bool { return e.Epoch == r.Epoch })
 	return i >= 0 && (i == len(h.Epochs)-1 || r.Seq < h.Epochs[i+1].First)
 }
 
-// Line is a run of records without a gap: those behind From, through To.
+// Line is the gapless run of records (From, To].
 type Line struct {
 	From Place `json:"from"`
 	To   Place `json:"to"`
-	// hole: the head does not tell of the gap before it. Records were lost in the store.
+	// hole is set if the stored head does not record the gap before this line, which means that the store
+	// lost records.
 	hole bool
 }
 
-// Place is a position in the volume's history, and when it was reached.
+// Place is a position in the volume's history together with its time.
 type Place struct {
 	record.Pos
-	Time int64 // ns since 1970, as the record has it
+	Time int64 // the record's time, in Unix nanoseconds
 }
 
 type placeJSON struct {
@@ -63,12 +65,12 @@ type placeJSON struct {
 	Time   time.Time  `json:"time"`
 }
 
-// MarshalJSON gives the sum as 16 hexadecimal digits: JSON's numbers are too small for it.
+// MarshalJSON encodes the sum as 16 hexadecimal digits, because JSON numbers cannot hold 64 bits.
 func (p Place) MarshalJSON() ([]byte, error) {
 	return json.Marshal(placeJSON{p.Seq, hex16(p.Sum), time.Unix(0, p.Time).UTC()})
 }
 
-// UnmarshalJSON reads it.
+// UnmarshalJSON implements json.Unmarshaler.
 func (p *Place) UnmarshalJSON(b []byte) error {
 	var j placeJSON
 	if err := json.Unmarshal(b, &j); err != nil {
@@ -84,16 +86,17 @@ func (p *Place) UnmarshalJSON(b []byte) error {
 
 const (
 	headVersion = 1
-	// linesMax bounds the lines of a head. The oldest goes, and with it what it could restore.
+	// linesMax bounds the lines of a head. Beyond it the oldest line is dropped and can no longer be
+	// restored.
 	linesMax = 1024
-	// headBytes bounds a head, in bytes.
+	// headBytes bounds the size of a head.
 	headBytes = 4 << 20
 )
 
-// End is where the newest line ends.
+// End returns the end of the newest line.
 func (h *Head) End() Place { return h.Lines[len(h.Lines)-1].To }
 
-// Begin adds a line at a place where nothing joins the one before.
+// Begin starts a new line at a place, unless the newest line ends there.
 func (h *Head) Begin(at Place) {
 	if n := len(h.Lines); n > 0 && h.End() == at {
 		return
@@ -110,7 +113,7 @@ func (h *Head) clone() *Head {
 	return &c
 }
 
-// Archive is that of one volume. Its methods may be called from any goroutine.
+// Archive is the archive of one volume. It is safe for concurrent use.
 type Archive struct {
 	Store  Store
 	Key    Key
@@ -122,7 +125,7 @@ const (
 	volumesDir = "volumes"
 )
 
-// Head reads the volume's head; ErrMissing when the archive does not know the volume.
+// Head reads the volume's head. It returns ErrMissing if there is none.
 func (a *Archive) Head(ctx context.Context) (*Head, error) {
 	return readHead(ctx, a.Store, a.Key, a.Volume.String())
 }
@@ -157,7 +160,7 @@ func openJSON(k Key, is kind, name string, b []byte, into any) error {
 	return nil
 }
 
-// sealHead gives the object of the volume's head.
+// sealHead encodes h as an object.
 func (a *Archive) sealHead(h *Head) ([]byte, error) {
 	h.Version, h.Volume = headVersion, a.Volume
 	return a.sealJSON(kindHead, join(headsDir, a.Volume.String()), h)
@@ -171,8 +174,8 @@ func (a *Archive) sealJSON(is kind, name string, what any) ([]byte, error) {
 	return a.Key.seal(is, name, record.CodecNone, b, len(b)), nil
 }
 
-// Heads gives those of all volumes in a store, by name, those of one name the newest first. Heads that
-// cannot be read are in damaged.
+// Heads returns the heads of all volumes in a store, sorted by name and then newest first. damaged joins the
+// errors of unreadable heads.
 func Heads(ctx context.Context, s Store, k Key) (list []*Head, damaged error, err error) {
 	list, damaged, err = heads(ctx, s, k)
 	slices.SortFunc(list, func(a, b *Head) int {
@@ -187,29 +190,29 @@ func Heads(ctx context.Context, s Store, k Key) (list []*Head, damaged error, er
 	return list, damaged, err
 }
 
-// ErrSeveral says that an archive has several volumes of a name.
+// ErrSeveral means that a name matches more than one archived volume.
 var ErrSeveral = errors.New("several volumes of the archive have this name")
 
-// IsCalled reports whether the volume has a name, or a uuid that begins so, with 8 digits at least.
-func (h *Head) IsCalled(name string) bool {
+// Matches reports whether name is the volume's name or at least the first 8 digits of its UUID.
+func (h *Head) Matches(name string) bool {
 	return h.Name == name || len(name) >= 8 && strings.HasPrefix(h.Volume.String(), name)
 }
 
-// Find gives the head of the volume of that name or uuid. It passes over the volume called but, which is to be
-// restored: where a cluster began anew its empty volume may have an archive, too.
-func Find(ctx context.Context, s Store, k Key, volume string, but record.VolumeID) (found *Head, err error) {
+// Find returns the head of the volume with the given name or UUID. It skips the volume except, the target of
+// a restore: the empty volume of a rebuilt cluster may already have an archive of its own.
+func Find(ctx context.Context, s Store, k Key, volume string, except record.VolumeID) (found *Head, err error) {
 	list, damaged, err := Heads(ctx, s, k)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
 	for _, h := range list {
-		if h.Volume == but {
+		if h.Volume == except {
 			continue
 		}
 		names = append(names, h.Name)
 		switch {
-		case !h.IsCalled(volume):
+		case !h.Matches(volume):
 		case found == nil:
 			found = h
 		default:
@@ -235,7 +238,7 @@ type noVolume struct{ store, volume string }
 func (e noVolume) Error() string        { return fmt.Sprintf("%s has no volume %q", e.store, e.volume) }
 func (e noVolume) Is(target error) bool { return target == ErrMissing }
 
-// dir is a directory of the volume.
+// dir returns the path of one of the volume's directories.
 func (a *Archive) dir(what string) string { return join(volumesDir, a.Volume.String(), what) }
 
 const (

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// ReadKey reads a key from a file: 64 hexadecimal digits, as `openssl rand -hex 32` prints them. "" gives none.
+// ReadKey reads a file of 64 hexadecimal digits, as printed by `openssl rand -hex 32`. An empty path yields a
+// nil Key.
 func ReadKey(path string) (Key, error) {
 	if path == "" {
 		return nil, nil

@@ -9,45 +9,46 @@ import (
 	"time"
 )
 
-// Comes from: a server that is about to make a base, or to delete. Does: keeps the others from it meanwhile:
-// a base relies on chunks of an earlier one. Records need no lock.
+// Comes from: a server about to make a base or to prune. Does: excludes the other servers, because a base
+// reuses chunks of earlier ones. Records need no lock.
 //
-// Each server writes a lock of its own, then looks for those of others. Of two at once at least one sees the
-// other, and gives way. All times are the store's.
+// Each server writes its own lock and then lists the others. Of two concurrent servers, at least one sees the
+// other and backs off. Ages are measured by the store's clock.
 
 const (
-	// lockFor is how long a lock holds that is not renewed; its server may have died.
+	// lockFor is how long a lock lasts without renewal, in case its server has died.
 	lockFor = 3 * time.Minute
-	// lockLong is that of locks that do not say it: servers of earlier versions renew them seldom.
+	// lockLong applies to locks without a stated duration, which earlier versions write and rarely renew.
 	lockLong = 30 * time.Minute
-	// lockEvery is how often it is renewed, lockLate when its holder stops to believe in it.
+	// lockEvery is the renewal interval. After lockLate without renewal, the holder must acquire the lock
+	// again.
 	lockEvery = 30 * time.Second
 	lockLate  = lockFor / 2
-	// lockPuts is how often an object is replaced before another one takes its place: a bucket may keep all versions,
-	// and some stores refuse an object with 10,000.
+	// lockPuts bounds the renewals under one name, because some stores allow only 10,000 versions of an
+	// object.
 	lockPuts = 1000
 )
 
-// ErrLocked says that another server makes a base, or deletes.
-var ErrLocked = errors.New("another server is at work in the archive")
+// ErrLocked means that another server is making a base or pruning.
+var ErrLocked = errors.New("another server has locked the archive")
 
-// Lock is one server's. It is for one goroutine at a time.
+// Lock is a server's lock on a volume's archive. It is not safe for concurrent use.
 type Lock struct {
 	a       *Archive
 	server  string
-	name    string // SERVER.RANDOM; of earlier versions SERVER
+	name    string // SERVER.RANDOM; earlier versions use SERVER
 	puts    int
 	renewed time.Time
-	// at was the store's time when it was taken, by this process's clock.
+	// at and taken are the time of acquisition by the store's clock and by the local one.
 	at, taken time.Time
 }
 
 type lockJSON struct {
 	Server  string `json:"server"`
-	Seconds int    `json:"seconds,omitempty"` // that it holds; 0: lockLong
+	Seconds int    `json:"seconds,omitempty"` // validity; 0 means lockLong
 }
 
-// Lock takes the archive of the volume for a server; ErrLocked. Release ends it.
+// Lock locks the volume's archive for a server, or returns ErrLocked.
 func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
 	l := &Lock{a: a, server: server}
 	if err := l.take(ctx); err != nil {
@@ -75,7 +76,7 @@ func (l *Lock) take(ctx context.Context) error {
 		if server, _, _ := strings.Cut(name, "."); err == nil && server != l.server && holds {
 			return fmt.Errorf("%w: %s", ErrLocked, server)
 		}
-		if err == nil && name != l.name { // its server died, or is this one
+		if err == nil && name != l.name { // expired, or left by this server
 			err = l.a.Store.Delete(ctx, join(l.a.dir(locksDir), name))
 		}
 		if err != nil {
@@ -86,7 +87,8 @@ func (l *Lock) take(ctx context.Context) error {
 	return nil
 }
 
-// lockHolds reports whether a lock of that age holds. Only an old one is read.
+// lockHolds reports whether a lock of the given age is valid. It reads the lock only if the age does not
+// decide.
 func (a *Archive) lockHolds(ctx context.Context, name string, age time.Duration) (bool, error) {
 	if age < lockFor || age >= lockLong {
 		return age < lockFor, nil
@@ -122,23 +124,23 @@ func (l *Lock) put(ctx context.Context) error {
 	return nil
 }
 
-// now is the store's time.
+// now estimates the store's current time.
 func (l *Lock) now() time.Time { return l.at.Add(time.Since(l.taken)) }
 
-// Keep renews it when that is time. It is called before each step that relies on it.
-func (l *Lock) Keep(ctx context.Context) error {
+// Renew renews the lock if that is due. Call it before each step that relies on the lock.
+func (l *Lock) Renew(ctx context.Context) error {
 	switch since := time.Since(l.renewed); {
 	case since < lockEvery:
 		return nil
-	case since > lockLate, l.puts >= lockPuts: // the store was away, or the process slept: others may have gone on
+	case since > lockLate, l.puts >= lockPuts: // after an outage or a pause, another server may hold the lock
 		return l.take(ctx)
 	}
 	return l.put(ctx)
 }
 
-// keep renews the lock until ended is closed. A store that does not answer is asked again: what a lock guards is looked
-// at once more in the end.
-func (l *Lock) keep(ctx context.Context, ended <-chan struct{}) error {
+// renewUntil renews the lock until ended is closed. It tolerates store errors, because the chunks are checked
+// again before the base is published.
+func (l *Lock) renewUntil(ctx context.Context, ended <-chan struct{}) error {
 	tick := time.NewTicker(lockEvery)
 	defer tick.Stop()
 	for {
@@ -148,12 +150,12 @@ func (l *Lock) keep(ctx context.Context, ended <-chan struct{}) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
-			if err := l.Keep(ctx); errors.Is(err, ErrLocked) {
+			if err := l.Renew(ctx); errors.Is(err, ErrLocked) {
 				return err
 			}
 		}
 	}
 }
 
-// Release ends it.
+// Release deletes the lock.
 func (l *Lock) Release(ctx context.Context) error { return l.a.Store.Delete(ctx, l.path()) }

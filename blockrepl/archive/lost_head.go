@@ -10,11 +10,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: an archive whose head of a volume was lost or damaged. Does: makes one of what the bases and the records
-// tell. Goes to: who would have read it. The next server that sends stores one again.
+// Comes from: an archive whose head is lost or damaged. Does: rebuilds the head from the bases and parts.
+// Goes to: the head's readers. The next sender stores a new one.
 
-// headOrRemade reads the volume's head, or makes it again; lost says why it had to.
-func (a *Archive) headOrRemade(ctx context.Context) (h *Head, lost, err error) {
+// headOrRebuilt reads the volume's head. If it has to rebuild the head, lost is the reason.
+func (a *Archive) headOrRebuilt(ctx context.Context) (h *Head, lost, err error) {
 	h, err = a.Head(ctx)
 	if !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
 		return h, nil, err
@@ -35,7 +35,7 @@ func (a *Archive) headOrRemade(ctx context.Context) (h *Head, lost, err error) {
 	return nil, nil, err // without a base nothing can be restored
 }
 
-// heads reads the head of each volume that a store has something of.
+// heads returns a head for every volume in a store.
 func heads(ctx context.Context, s Store, k Key) (list []*Head, unread error, err error) {
 	ids := map[string]bool{}
 	if err := s.List(ctx, headsDir, func(o Object) error {
@@ -57,11 +57,11 @@ func heads(ctx context.Context, s Store, k Key) (list []*Head, unread error, err
 			unread = errors.Join(unread, fmt.Errorf("%s: %w: the name is no volume's", join(headsDir, text), ErrCorrupt))
 			continue
 		}
-		h, _, err := (&Archive{Store: s, Key: k, Volume: id}).headOrRemade(ctx)
+		h, _, err := (&Archive{Store: s, Key: k, Volume: id}).headOrRebuilt(ctx)
 		switch {
 		case err == nil:
 			list = append(list, h)
-		case errors.Is(err, ErrMissing): // nothing of it can be restored, or it was deleted
+		case errors.Is(err, ErrMissing): // deleted, or without a base
 		case damaged(err):
 			unread = errors.Join(unread, err)
 		default:

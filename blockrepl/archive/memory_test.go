@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// memoryStore is a Store without a disk, whose fsyncs would take most of the time.
+// memoryStore is a Store in memory, because fsyncs would dominate the tests' time.
 type memoryStore struct {
-	hoards bool // like a bucket with versions
-	blind  bool // it knows no conditions: Swap replaces any
+	versioned     bool // like a bucket with versions
+	unconditional bool // Swap ignores the tag
 
 	mu   sync.Mutex
 	list map[string][]byte
@@ -48,7 +48,7 @@ func (m *memoryStore) Get(_ context.Context, name string, bytesMax int) ([]byte,
 	return readAll(bytes.NewReader(b), bytesMax, 0)
 }
 
-func (m *memoryStore) Hoards() bool { return m.hoards }
+func (m *memoryStore) MayKeepVersions() bool { return m.versioned }
 
 func (m *memoryStore) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
 	b, err := m.Get(ctx, name, bytesMax)
@@ -59,7 +59,7 @@ func (m *memoryStore) Load(ctx context.Context, name string, bytesMax int) ([]by
 }
 
 func (m *memoryStore) tagOf(b []byte) string {
-	if m.blind {
+	if m.unconditional {
 		return "x"
 	}
 	return tagOf(b)
@@ -68,23 +68,23 @@ func (m *memoryStore) tagOf(b []byte) string {
 func (m *memoryStore) Swap(_ context.Context, name string, b []byte, tag string) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if had, there := m.list[name]; !m.blind && (there != (tag != "") || there && tagOf(had) != tag) {
+	if had, there := m.list[name]; !m.unconditional && (there != (tag != "") || there && tagOf(had) != tag) {
 		return "", ErrExists
 	}
 	m.list[name], m.time[name] = bytes.Clone(b), time.Now()
 	return m.tagOf(b), nil
 }
 
-func (m *memoryStore) ListAfter(ctx context.Context, dir, after string, see func(Object) error) error {
+func (m *memoryStore) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
 	return m.List(ctx, dir, func(o Object) error {
 		if o.Name <= after {
 			return nil
 		}
-		return see(o)
+		return visit(o)
 	})
 }
 
-func (m *memoryStore) List(_ context.Context, dir string, see func(Object) error) error {
+func (m *memoryStore) List(_ context.Context, dir string, visit func(Object) error) error {
 	m.mu.Lock()
 	var list []Object
 	for _, name := range slices.Sorted(maps.Keys(m.list)) {
@@ -94,7 +94,7 @@ func (m *memoryStore) List(_ context.Context, dir string, see func(Object) error
 	}
 	m.mu.Unlock()
 	for _, o := range list {
-		if err := see(o); err != nil {
+		if err := visit(o); err != nil {
 			return err
 		}
 	}
@@ -119,12 +119,12 @@ func (m *memoryStore) Delete(_ context.Context, name string) error {
 	return nil
 }
 
-// failing is a Store of which some calls fail, before or behind what they do.
+// failing is a Store whose calls randomly fail before or after taking effect.
 type failing struct {
 	Store
-	part int // of 100
+	part int // percentage of failures
 	mu   sync.Mutex
-	r    *rand.Rand // guarded by mu: chunks are put beside each other
+	r    *rand.Rand // guarded by mu, since chunks upload concurrently
 }
 
 var errStore = errors.New("the store does not answer")
@@ -152,11 +152,11 @@ func (f *failing) Get(ctx context.Context, name string, bytesMax int) ([]byte, e
 	return f.Store.Get(ctx, name, bytesMax)
 }
 
-func (f *failing) List(ctx context.Context, dir string, see func(Object) error) error {
+func (f *failing) List(ctx context.Context, dir string, visit func(Object) error) error {
 	if err := f.fail(); err != nil {
 		return err
 	}
-	return f.Store.List(ctx, dir, see)
+	return f.Store.List(ctx, dir, visit)
 }
 
 func (f *failing) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
@@ -174,11 +174,11 @@ func (f *failing) Swap(ctx context.Context, name string, b []byte, tag string) (
 	return tag, errors.Join(err, f.fail())
 }
 
-func (f *failing) ListAfter(ctx context.Context, dir, after string, see func(Object) error) error {
+func (f *failing) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
 	if err := f.fail(); err != nil {
 		return err
 	}
-	return f.Store.ListAfter(ctx, dir, after, see)
+	return f.Store.ListAfter(ctx, dir, after, visit)
 }
 
 func (f *failing) Delete(ctx context.Context, name string) error {

@@ -18,8 +18,7 @@ import (
 
 var seedFlag = flag.Uint64("archive-seed", 0, "play one history of TestRestoreIsTheVolumeAtEachNumber")
 
-// world is a volume with its records, as the model knows it: servers that go on from an older number, journals
-// that forget, and a store that fails.
+// world models a volume whose masters abandon records, whose journal is trimmed, and whose store fails.
 type world struct {
 	t       *testing.T
 	r       *rand.Rand
@@ -29,7 +28,7 @@ type world struct {
 	commit  record.Seq
 	image   []byte // at commit
 	size    int64
-	busy    int // 0: nobody writes while a base is made
+	busy    int // 0 disables writes during a base
 	counter uint64
 	clock   int64
 	store   *failing
@@ -130,19 +129,19 @@ func (w *world) at(seq record.Seq) []byte {
 	return image
 }
 
-// goBack has the volume go on from an earlier number: its master was lost, with what only it had.
+// goBack continues from an earlier number, as after losing a master with unreplicated records.
 func (w *world) goBack() {
 	to := w.commit - min(w.commit-1, record.Seq(w.r.IntN(30)))
 	w.recs = w.recs[:to]
 	w.epochs = slices.DeleteFunc(w.epochs, func(e wire.EpochStart) bool { return e.First.Seq > to })
 	w.image, w.commit, w.first = w.at(to), to, min(w.first, to)
 	w.size = int64(len(w.image))
-	if w.copying != nil { // the server that copied knows that its image is another one
+	if w.copying != nil { // a real server notices that its image was replaced
 		_ = w.copying.Cancel(context.Background())
 		w.copying = nil
 	}
 	for _, u := range w.up {
-		u.touched, u.behind = touched{}, touched{}
+		u.touched, u.touchedNext = touched{}, touched{}
 	}
 	w.lead()
 }
@@ -168,7 +167,7 @@ func (w *world) Records(from, to record.Seq, bytesMax int64) ([]*record.Record, 
 }
 
 func (w *world) Borrow(context.Context, record.Seq, record.Seq, int64) ([]*record.Record, error) {
-	return nil, ErrNobody
+	return nil, ErrTrimmed
 }
 
 func (w *world) Epochs() (list []Epoch) {
@@ -189,7 +188,7 @@ func (w *world) Common(theirs []Epoch, last record.Seq) (record.Seq, bool) {
 
 func (w *world) Size() int64 { return w.size }
 
-// Read has clients write meanwhile.
+// Read simulates concurrent client writes.
 func (w *world) Read(_ context.Context, p []byte, off int64) (bool, error) {
 	for range w.r.IntN(4) * w.busy {
 		w.write()
@@ -201,7 +200,7 @@ func (w *world) Read(_ context.Context, p []byte, off int64) (bool, error) {
 func (w *world) upload() {
 	u := w.up[w.r.IntN(2)]
 	ctx := context.Background()
-	if u.Look(ctx) != nil {
+	if u.Refresh(ctx) != nil {
 		return
 	}
 	if _, err := u.Send(ctx); errors.Is(err, ErrNewer) {
@@ -209,12 +208,12 @@ func (w *world) upload() {
 	}
 }
 
-// base makes one step of a base.
+// base advances a base by one step.
 func (w *world) base() {
 	ctx := context.Background()
 	u := w.up[0]
 	if w.copying == nil {
-		if u.Look(ctx) != nil {
+		if u.Refresh(ctx) != nil {
 			return
 		}
 		if _, err := u.Send(ctx); err != nil {
@@ -231,7 +230,7 @@ func (w *world) base() {
 		w.copying = c
 		return
 	}
-	if u.Look(ctx) != nil {
+	if u.Refresh(ctx) != nil {
 		return
 	}
 	if _, err := u.Send(ctx); err != nil {
@@ -293,7 +292,7 @@ func (w *world) check() (points int) {
 		}
 	}
 	c, err := a.Verify(ctx, true, func(int, int) {})
-	if err != nil || len(c.Damage) > 0 != (points == 0) { // it says so where nothing can be restored yet
+	if err != nil || len(c.Damage) > 0 != (points == 0) { // an archive without a base counts as damaged
 		w.t.Errorf("verify: %v %v", c, err)
 	}
 	return points
@@ -312,16 +311,16 @@ func (s without) Get(ctx context.Context, name string, bytesMax int) ([]byte, er
 	return s.Store.Get(ctx, name, bytesMax)
 }
 
-func (s without) List(ctx context.Context, dir string, see func(Object) error) error {
+func (s without) List(ctx context.Context, dir string, visit func(Object) error) error {
 	return s.Store.List(ctx, dir, func(o Object) error {
 		if join(dir, o.Name) == s.name {
 			return nil
 		}
-		return see(o)
+		return visit(o)
 	})
 }
 
-// checkLosses takes away one object of records, and then another one. Each number is restored as it was, or refused.
+// checkLosses hides one part at a time. Each restore must be exact or refused.
 func (w *world) checkLosses() (restored, refused int) {
 	ctx := context.Background()
 	a := w.up[0].Archive
@@ -340,7 +339,7 @@ func (w *world) checkLosses() (restored, refused int) {
 				at, m := Place{}, new(memory)
 				p, err := less.Plan(ctx, func(seq record.Seq, _ int64) bool { return seq <= n })
 				if err == nil && !p.Reaches(n) {
-					err = ErrMissing // says who asks for a number
+					err = ErrMissing // as the restore command does
 				}
 				if err == nil {
 					at, err = p.Restore(ctx, m, func(int) {})
@@ -380,11 +379,11 @@ func (w *world) play(steps int) {
 		}
 	}
 	w.store.part = 0
-	w.upload() // what a lost master wrote is there until then
+	w.upload() // cuts off a lost master's records
 }
 
-// What an archive gives is byte by byte what the volume held, whatever the store, the journals and the masters
-// did meanwhile; and nothing of what a lost master had beside the volume's past.
+// A restore matches the volume byte for byte despite faults of the store, journals and masters, and never
+// includes a lost master's abandoned records.
 func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
 	seeds := []uint64{*seedFlag}
 	if *seedFlag == 0 {
@@ -402,7 +401,7 @@ func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
 				key = bytes.Repeat([]byte{9}, KeyBytes)
 			}
 			m := newMemoryStore()
-			m.hoards, m.blind = seed%2 == 0, seed%5 == 0
+			m.versioned, m.unconditional = seed%2 == 0, seed%5 == 0
 			w := newWorld(t, seed, key, m)
 			for range 3 {
 				w.play(60)
@@ -420,7 +419,7 @@ func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
 	t.Logf("with one object less %d numbers were restored, and %d refused", restored, refused)
 }
 
-// The first base is where a line begins, and records that are lost right behind it leave a hole like all others.
+// Records lost right after the first base, at the start of a line, are detected like any others.
 func TestLostRecordsBehindTheFirstBaseAreNotPassedOver(t *testing.T) {
 	w := newWorld(t, rand.Uint64(), nil, newMemoryStore())
 	w.busy = 0

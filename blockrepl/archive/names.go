@@ -14,10 +14,10 @@ type Sum [32]byte
 
 func (s Sum) String() string { return hex.EncodeToString(s[:]) }
 
-// Part names a run of records without a gap: those behind From, through To.
+// Part identifies an object that holds the records (From, To].
 type Part struct {
 	From, To record.Pos
-	Time     int64 // of the last record, ns since 1970
+	Time     int64 // of the last record, in Unix nanoseconds
 }
 
 func (p Part) name() string {
@@ -33,10 +33,11 @@ func parsePart(name string) (p Part, ok bool) {
 	return p, p.From.Seq < p.To.Seq
 }
 
-// BaseName names a base: with all records behind From it gives the volume at each number from At on.
+// BaseName identifies a base. Replaying the records after From on it yields the volume at any number from At
+// on.
 type BaseName struct {
 	At, From record.Pos
-	Time     int64 // of At, ns since 1970
+	Time     int64 // of At, in Unix nanoseconds
 }
 
 func (b BaseName) name() string {
@@ -56,7 +57,8 @@ func hex16(n uint64) string { return fmt.Sprintf("%016x", n) }
 
 func posName(p record.Pos) string { return hex16(uint64(p.Seq)) + "-" + hex16(p.Sum) }
 
-// parseHex reads so many numbers; false where a name has another form, as a file that somebody put there.
+// parseHex parses count dash-separated numbers. It returns false for any other name, such as that of a stray
+// file.
 func parseHex(name string, count int) (list []uint64, ok bool) {
 	words := strings.Split(name, "-")
 	if len(words) != count {

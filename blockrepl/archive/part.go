@@ -10,16 +10,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the journal, records that are committed. Does: stores a run of them as one object, and finds
-// the runs that lead from one place to another. Goes to: the restore.
+// Comes from: the journal's committed records. Does: stores a run of them as one object, a part, and finds
+// the chain of parts between two positions. Goes to: the restore.
 
-// partBytes bounds the content of a part, in bytes: PartBytes, or one record.
+// partBytes bounds a part's content, allowing for one oversized record.
 const partBytes = record.HeaderSize + record.MaxPayload + PartBytes
 
-// PartBytes is what a part should hold at most. One record may be larger.
+// PartBytes is the target size of a part. A single record may exceed it.
 const PartBytes = 8 << 20
 
-// PutRecords stores records that follow from, and each other, at least one.
+// PutRecords stores one or more consecutive records that follow from.
 func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*record.Record) (Part, error) {
 	last := recs[len(recs)-1]
 	p := Part{From: from, To: last.Pos(), Time: last.Time}
@@ -37,13 +37,13 @@ func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*recor
 	}
 	name := join(a.dir(partsDir), p.name())
 	err := a.Store.Put(ctx, name, a.Key.seal(kindRecords, name, record.CodecNone, b, len(b)), true)
-	if errors.Is(err, ErrExists) { // another server was here before
+	if errors.Is(err, ErrExists) { // another server stored the same part
 		err = nil
 	}
 	return p, err
 }
 
-// records reads a part. Each record is verified, and that it follows the one before.
+// records reads a part, and verifies each record and its link to the previous one.
 func (a *Archive) records(ctx context.Context, p Part) (recs []*record.Record, err error) {
 	name := join(a.dir(partsDir), p.name())
 	b, err := a.read(ctx, kindRecords, name, partBytes)
@@ -68,67 +68,69 @@ func (a *Archive) records(ctx context.Context, p Part) (recs []*record.Record, e
 	return recs, nil
 }
 
-// parts lists the runs that end above a number, ascending.
+// parts lists the parts that end above a number, in ascending order.
 func (a *Archive) parts(ctx context.Context, above record.Seq) (list []Part, err error) {
-	see := func(o Object) error {
-		if p, ok := parsePart(o.Name); ok && p.To.Seq > above { // not every store knows where a list shall begin
+	visit := func(o Object) error {
+		if p, ok := parsePart(o.Name); ok && p.To.Seq > above { // some stores ignore the start of a listing
 			list = append(list, p)
 		}
 		return nil
 	}
 	if above == 0 {
-		err = a.Store.List(ctx, a.dir(partsDir), see)
+		err = a.Store.List(ctx, a.dir(partsDir), visit)
 	} else {
-		err = a.Store.ListAfter(ctx, a.dir(partsDir), hex16(uint64(above))+"~", see) // which comes behind all names that begin with the number
+		err = a.Store.ListAfter(ctx, a.dir(partsDir), hex16(uint64(above))+"~", visit) // "~" sorts after all names with this prefix
 	}
 	slices.SortFunc(list, func(a, b Part) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
 	return list, err
 }
 
-// ways says of each end of a run how it is reached.
-type ways map[record.Pos]wayEnd
+// chains maps a position to the part that ends there.
+type chains map[record.Pos]chainEnd
 
-type wayEnd struct {
+type chainEnd struct {
 	part  Part
-	since record.Seq // how far down it leads
+	since record.Seq // where the chain through part starts
 }
 
-// index finds the ways in parts that ascend. Where two servers wrote at once there are several; the longest is taken.
-func index(parts []Part) ways {
-	w := ways{}
+// index links ascending parts into chains. If concurrent senders left several chains to a position, the
+// longest wins.
+func index(parts []Part) chains {
+	w := chains{}
 	for _, p := range parts {
 		since := p.From.Seq
-		if before, ok := w[p.From]; ok { // parts ascend, so it is complete
+		if before, ok := w[p.From]; ok { // final, because parts ascend
 			since = before.since
 		}
 		if there, ok := w[p.To]; !ok || since < there.since {
-			w[p.To] = wayEnd{p, since}
+			w[p.To] = chainEnd{p, since}
 		}
 	}
 	return w
 }
 
-// to gives the runs that lead to a place, ascending, from number from or below if they reach so far down.
-func (w ways) to(to record.Pos, from record.Seq) (way []Part) {
+// to returns the ascending chain that ends at a position. It starts at or before from, unless a part is
+// missing.
+func (w chains) to(to record.Pos, from record.Seq) (chain []Part) {
 	for to.Seq > from {
 		e, ok := w[to]
 		if !ok {
 			break
 		}
-		way = append(way, e.part)
+		chain = append(chain, e.part)
 		to = e.part.From
 	}
-	slices.Reverse(way)
-	return way
+	slices.Reverse(chain)
+	return chain
 }
 
-// passes reports whether a way passes a position. One within a part is looked for there.
-func (a *Archive) passes(ctx context.Context, way []Part, at record.Pos) (bool, error) {
-	i := slices.IndexFunc(way, func(p Part) bool { return at.Seq <= p.To.Seq })
-	if i < 0 || at.Seq < way[i].From.Seq {
+// passes reports whether a chain contains a position. It reads a part if the position lies inside it.
+func (a *Archive) passes(ctx context.Context, chain []Part, at record.Pos) (bool, error) {
+	i := slices.IndexFunc(chain, func(p Part) bool { return at.Seq <= p.To.Seq })
+	if i < 0 || at.Seq < chain[i].From.Seq {
 		return false, nil
 	}
-	p := way[i]
+	p := chain[i]
 	if at.Seq == p.To.Seq || at.Seq == p.From.Seq {
 		return at == p.To || at == p.From, nil
 	}

@@ -11,20 +11,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server that has made a base. Does: deletes what no kept point needs. Goes to: the store.
+// Comes from: a server that has finished a base. Does: deletes the objects that no retained moment needs.
+// Goes to: the store.
 
-// Keep is what an archive holds on to.
+// Keep is an archive's retention policy.
 type Keep struct {
-	// Age: the volume can be restored at any moment of that time. 0: nothing is deleted.
+	// Age is how far back every moment stays restorable. Zero disables pruning.
 	Age time.Duration
-	// Count is how many bases stay at least; below 1 counts as 1.
+	// Count is the minimum number of bases. At least one always stays.
 	Count int
 }
 
-// Prune deletes what is older. The base goes first, then what it alone needs: a crash leaves objects that
-// nobody needs, never a base that lacks some. It gives the number of deleted objects.
+// Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
+// a crash can leave garbage but never an incomplete base.
 //
-// now is by the clock of this host. That of the store counts, too: a moment is old when both say so.
+// now is the host's time. A moment expires only if the store's clock agrees.
 func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) (deleted int, err error) {
 	if keep.Age <= 0 {
 		return 0, nil
@@ -41,7 +42,7 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		return 0, nil
 	}
 	remove := func(dir, name string) error {
-		if err := l.Keep(ctx); err != nil {
+		if err := l.Renew(ctx); err != nil {
 			return err
 		}
 		deleted++
@@ -58,12 +59,12 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	return deleted, a.pruneChunks(ctx, kept, remove)
 }
 
-// pruneShare is which part of the bases may go at once, and at least one. So a clock that is wrong for a day, where host
-// and store have the same one, does not cost most of them.
+// pruneShare limits one pruning to 1/pruneShare of the bases, but allows at least one. This saves most bases
+// if host and store share a clock that is wrong for a day.
 const pruneShare = 4
 
-// split says which bases may go: all below the newest one that is old enough. Their times are those of masters, whose
-// clocks may have been wrong: no base is older than one before it, and none is of the future.
+// split separates the expired bases: those before the newest base that is older than k.Age. Base times come
+// from masters whose clocks may have been wrong, so split first makes them monotonic and ignores future ones.
 func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
 	bases = slices.Clone(bases)
 	slices.SortStableFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.At.Seq, b.At.Seq) })
@@ -105,7 +106,7 @@ func (a *Archive) pruneParts(ctx context.Context, kept []BaseName, remove func(d
 }
 
 func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
-	var needed []uint64 // beginnings of sums: two that are alike only keep a chunk too many
+	var needed []uint64 // sum prefixes; a collision merely keeps an extra chunk
 	for _, name := range kept {
 		b, err := a.Base(ctx, name)
 		if err != nil {
@@ -138,7 +139,7 @@ func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(
 	return err
 }
 
-// Forget takes out of a head what lies below all bases.
+// Forget drops the lines that end before all bases.
 func (h *Head) Forget(bases []BaseName) {
 	if len(bases) == 0 {
 		return

@@ -13,72 +13,72 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator, who wants the volume as it was. Does: finds the base and the records that give
-// it, reads them ahead, and verifies each. Goes to: an image, or a volume, as changes in order.
+// Comes from: the operator's restore command. Does: selects a base and records, prefetches and verifies them.
+// Goes to: an image or a volume, as ordered changes.
 
-// Until reports whether a record, by its number and time, belongs to what is wanted. It is true up to some
-// record, and false from there on.
+// Until reports whether a restore should include the record with this number and time. It must be true up to
+// some record and false afterwards.
 type Until func(seq record.Seq, time int64) bool
 
-// Plan is how the volume is made again as it was.
+// Plan lists the objects from which a volume is restored.
 type Plan struct {
 	Head *Head
 	Base *Base
-	// End is the last place of which the archive knows that it is wanted. There may be more, in the last part.
+	// End is the last included record as far as object names show. The last part may add more.
 	End  Place
 	Line int // in Head.Lines
-	// Waits hears why Restore waits for the store, and nil when it goes on; nil: nobody asks.
+	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
 	Waits func(error)
 	parts []Part
-	bases []BaseName // all that there are
+	bases []BaseName // all bases in the store
 	until Until
 	a     *Archive
 }
 
-// ErrNoPoint says that the archive cannot give the volume as it was then.
+// ErrNoPoint means that no base precedes the requested moment.
 var ErrNoPoint = errors.New("the archive does not reach back so far")
 
-// ErrGap says that records were lost before the archive had them.
+// ErrGap means that records were trimmed before they were archived.
 var ErrGap = errors.New("the archive has a gap")
 
-// Plan finds what gives the newest state that until wants. Where the store fails for minutes it waits, and goes on where
-// it was; so does Restore.
+// Plan plans the restore of the newest state that until includes. Plan and Restore both ride out store
+// outages of up to workPatience.
 func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	a = &Archive{Store: Patient(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume}
-	held, err := a.Held(ctx)
+	inv, err := a.Inventory(ctx)
 	if err != nil {
 		return nil, err
 	}
-	head, ways := held.Head, index(held.Parts)
-	if held.there, err = a.stored(ctx); err != nil {
+	head, chains := inv.Head, index(inv.Parts)
+	if inv.present, err = a.stored(ctx); err != nil {
 		return nil, err
 	}
 	for i, line := range slices.Backward(head.Lines) {
-		way := ways.to(line.To.Pos, line.From.Seq)
-		p, err := a.along(ctx, held, way, line, held.Bases, until)
+		chain := chains.to(line.To.Pos, line.From.Seq)
+		p, err := a.planAlong(ctx, inv, chain, line, inv.Bases, until)
 		if p == nil && err == nil {
-			p, err = a.belowHole(ctx, held, i, ways, until, reach(way, line))
+			p, err = a.belowHole(ctx, inv, i, chains, until, chainStart(chain, line))
 		}
 		if err != nil {
 			return nil, err
 		}
 		if p != nil {
 			if i < len(head.Lines)-1 && !until(math.MaxUint64, math.MaxInt64) && until(line.To.Seq+1, line.To.Time+1) {
-				return nil, a.inGap(ctx, held, ways, i)
+				return nil, a.inGap(ctx, inv, chains, i)
 			}
-			p.Head, p.Line, p.bases = head, i, held.Bases
+			p.Head, p.Line, p.bases = head, i, inv.Bases
 			return p, nil
 		}
 		if line.hole && i > 0 {
-			if before := head.Lines[i-1].To; until(before.Seq+1, before.Time+1) { // it may have been in the hole
+			if before := head.Lines[i-1].To; until(before.Seq+1, before.Time+1) { // the requested moment may be in the hole
 				return nil, lostRecords(head, before.Seq, line.From.Seq)
 			}
 		}
 	}
-	if held.lost != nil {
-		return nil, held.lost
+	if inv.lost != nil {
+		return nil, inv.lost
 	}
-	bases := held.Bases
+	bases := inv.Bases
 	if len(bases) == 0 {
 		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoPoint, head.Name)
 	}
@@ -86,47 +86,48 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	return nil, fmt.Errorf("%w: it has volume %s from %s on, number %d", ErrNoPoint, head.Name, moment(oldest.Time), oldest.At.Seq)
 }
 
-// along begins with the newest base on the way to the end of a line that is wanted; nil: there is none. It passes over one
-// that lacks something: an older one gives the same, with more records.
-func (a *Archive) along(ctx context.Context, held *Held, way []Part, line Line, bases []BaseName, until Until) (*Plan, error) {
+// planAlong plans from the newest eligible base on a chain, and returns nil if there is none. It skips
+// incomplete bases, because an older base yields the same state with more records.
+func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []Part, line Line, bases []BaseName, until Until) (*Plan, error) {
 	for _, name := range slices.Backward(bases) {
 		if !until(name.At.Seq, name.Time) {
 			continue
 		}
-		if ok, err := a.stands(ctx, way, line, name); err != nil {
+		if ok, err := a.onChain(ctx, chain, line, name); err != nil {
 			return nil, err
 		} else if !ok {
 			continue
 		}
 		base, err := a.Base(ctx, name)
 		if err == nil {
-			err = held.there.missing(base)
+			err = inv.present.missing(base)
 		}
 		if damaged(err) {
-			held.lost = cmp.Or(held.lost, err)
+			inv.lost = cmp.Or(inv.lost, err)
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
 		p := &Plan{Base: base, until: until, a: a}
-		p.take(way, name)
+		p.take(chain, name)
 		return p, nil
 	}
 	return nil, nil
 }
 
-// belowHole plans where a line lacks the records up to number hole, and has none of the bases above it that are
-// wanted. What lies below the hole can be had, and nothing older in place of what was in it. Nothing links the
-// records below to the line but the epochs: a lost master may have sent some of its own.
-func (a *Archive) belowHole(ctx context.Context, held *Held, i int, ways ways, until Until, hole record.Seq) (*Plan, error) {
-	head := held.Head
+// belowHole plans for a line whose chain is broken at number hole and has no eligible base after the break.
+// Moments before the lost records are restorable; later ones are refused rather than replaced by an older
+// state. Only the epochs tie the earlier parts to the line, since a deposed master may have sent parts of its
+// own.
+func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains chains, until Until, hole record.Seq) (*Plan, error) {
+	head := inv.Head
 	line := head.Lines[i]
-	wanted := slices.DeleteFunc(slices.Clone(held.Bases), func(b BaseName) bool { return !until(b.At.Seq, b.Time) })
-	if !below(wanted, line, hole) {
+	wanted := slices.DeleteFunc(slices.Clone(inv.Bases), func(b BaseName) bool { return !until(b.At.Seq, b.Time) })
+	if !hasBaseBelow(wanted, line, hole) {
 		return nil, nil
 	}
-	for _, end := range slices.Backward(held.Parts) {
+	for _, end := range slices.Backward(inv.Parts) {
 		if end.To.Seq > hole {
 			continue
 		}
@@ -134,15 +135,15 @@ func (a *Archive) belowHole(ctx context.Context, held *Held, i int, ways ways, u
 		if err != nil {
 			return nil, err
 		}
-		if !head.Past(recs[len(recs)-1]) {
+		if !head.InHistory(recs[len(recs)-1]) {
 			continue
 		}
 		whole := Line{From: line.From, To: Place{end.To, end.Time}}
-		p, err := a.along(ctx, held, ways.to(end.To, line.From.Seq), whole, wanted, until)
+		p, err := a.planAlong(ctx, inv, chains.to(end.To, line.From.Seq), whole, wanted, until)
 		if err != nil {
 			return nil, err
 		}
-		if p != nil && until(end.To.Seq+1, end.Time+1) { // it may have been in the hole
+		if p != nil && until(end.To.Seq+1, end.Time+1) { // the requested moment may be in the hole
 			return nil, lostRecords(head, end.To.Seq, hole)
 		}
 		if p != nil {
@@ -152,43 +153,42 @@ func (a *Archive) belowHole(ctx context.Context, held *Held, i int, ways ways, u
 	return nil, fmt.Errorf("the records up to number %d of volume %s: %w", hole, head.Name, ErrMissing)
 }
 
-// lostRecords names those behind one number through another.
-func lostRecords(h *Head, behind, through record.Seq) error {
-	return fmt.Errorf("records %d to %d of volume %s: %w; add --to %d for what it held before them", behind+1, through, h.Name, ErrMissing, behind)
+// lostRecords returns the error for the lost records (after, through].
+func lostRecords(h *Head, after, through record.Seq) error {
+	return fmt.Errorf("records %d to %d of volume %s: %w; add --to %d for what it held before them", after+1, through, h.Name, ErrMissing, after)
 }
 
-// inGap names the moments before and behind the gap that follows a line.
-func (a *Archive) inGap(ctx context.Context, held *Held, ways ways, i int) error {
-	head := held.Head
-	before, behind := head.Lines[i].To, "the next base begins what can be restored behind it"
+// inGap returns an ErrGap that names the restorable moments around the gap after line i.
+func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i int) error {
+	head := inv.Head
+	before, after := head.Lines[i].To, "the next base begins what can be restored behind it"
 	for _, line := range head.Lines[i+1:] {
-		way := ways.to(line.To.Pos, line.From.Seq)
-		for _, b := range held.Bases {
+		chain := chains.to(line.To.Pos, line.From.Seq)
+		for _, b := range inv.Bases {
 			if b.At.Seq <= before.Seq {
 				continue
 			}
-			if ok, err := a.stands(ctx, way, line, b); err != nil && !damaged(err) {
+			if ok, err := a.onChain(ctx, chain, line, b); err != nil && !damaged(err) {
 				return err
 			} else if ok {
-				behind = fmt.Sprintf("or --to %d for the first moment behind it, %s", b.At.Seq, moment(b.Time))
-				return gapError(head, before, behind)
+				after = fmt.Sprintf("or --to %d for the first moment behind it, %s", b.At.Seq, moment(b.Time))
+				return gapError(head, before, after)
 			}
 		}
 	}
-	return gapError(head, before, behind)
+	return gapError(head, before, after)
 }
 
-func gapError(h *Head, before Place, behind string) error {
+func gapError(h *Head, before Place, after string) error {
 	return fmt.Errorf("%w: it lacks what was written to volume %s behind number %d; add --to %d for what it held before, at %s; %s",
-		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), behind)
+		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
 
-// moment names the zone, since a time comes twice when the clock goes back.
+// moment formats a time with its zone, because local times repeat when daylight saving ends.
 func moment(ns int64) string { return time.Unix(0, ns).Local().Format("2006-01-02 15:04:05 MST") }
 
-// stands reports whether a base belongs to a line: what it holds came from the records on the way, and
-// from no others.
-func (a *Archive) stands(ctx context.Context, way []Part, line Line, b BaseName) (bool, error) {
+// onChain reports whether a base belongs to a line, that is, only records of the chain produced its content.
+func (a *Archive) onChain(ctx context.Context, chain []Part, line Line, b BaseName) (bool, error) {
 	if b.At.Seq > line.To.Seq {
 		return false, nil
 	}
@@ -196,22 +196,22 @@ func (a *Archive) stands(ctx context.Context, way []Part, line Line, b BaseName)
 		return b.At == line.From.Pos && b.From == b.At, nil
 	}
 	for _, at := range []record.Pos{b.From, b.At} {
-		if ok, err := a.passes(ctx, way, at); !ok || err != nil {
+		if ok, err := a.passes(ctx, chain, at); !ok || err != nil {
 			return false, err
 		}
 	}
 	return true, nil
 }
 
-// take keeps the parts behind the base that hold something wanted.
-func (p *Plan) take(way []Part, base BaseName) {
+// take selects the parts after the base that contain included records.
+func (p *Plan) take(chain []Part, base BaseName) {
 	p.End = Place{base.At, base.Time}
-	for _, part := range way {
+	for _, part := range chain {
 		if part.To.Seq <= base.From.Seq {
 			continue
 		}
 		if part.From.Seq >= base.At.Seq && !p.until(part.From.Seq+1, math.MinInt64) {
-			return // by its number none of it is wanted, and it may be damaged
+			return // not needed, and it might be damaged
 		}
 		p.parts = append(p.parts, part)
 		if part.To.Seq <= base.At.Seq {
@@ -224,27 +224,27 @@ func (p *Plan) take(way []Part, base BaseName) {
 	}
 }
 
-// Reaches reports whether the archive has a number that is wanted.
+// Reaches reports whether the plan's records extend to seq.
 func (p *Plan) Reaches(seq record.Seq) bool {
 	return p.End.Seq >= seq || len(p.parts) > 0 && p.parts[len(p.parts)-1].To.Seq >= seq
 }
 
-// Sink takes the volume. Calls come one after the other; later ones replace what earlier ones wrote.
+// Sink receives a restored volume. Calls are sequential, and later ones overwrite earlier ones.
 type Sink interface {
-	// Write replaces bytes. It does not keep p.
+	// Write writes p at off. It must not retain p.
 	Write(p []byte, off int64) error
-	// Zero has bytes read as zeroes.
+	// Zero zeroes n bytes at off.
 	Zero(off, n int64) error
-	// Resize gives the volume's size from here on. It only grows.
+	// Resize sets the volume's size, which never shrinks.
 	Resize(size int64) error
 }
 
-// Steps is how many there are, for Restore's progress.
+// Steps returns the number of objects that Restore reads.
 func (p *Plan) Steps() int { return len(p.Base.chunks) + len(p.parts) }
 
-// Restore gives the volume to a sink that holds zeroes only, and says which moment it is. reach hears how
-// many steps are done.
-func (p *Plan) Restore(ctx context.Context, to Sink, reach func(steps int)) (at Place, err error) {
+// Restore writes the volume to a zeroed sink and returns the moment restored. progress receives the number of
+// steps done.
+func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at Place, err error) {
 	p.a.Store = Patient(p.a.Store, workPatience, p.Waits)
 	if err := to.Resize(p.Base.Size); err != nil {
 		return at, err
@@ -252,9 +252,9 @@ func (p *Plan) Restore(ctx context.Context, to Sink, reach func(steps int)) (at 
 	done := 0
 	step := func() {
 		done++
-		reach(done)
+		progress(done)
 	}
-	err = ahead(ctx, p.Base.chunks, p.chunk, func(c chunk, b []byte) error {
+	err = prefetch(ctx, p.Base.chunks, p.chunk, func(c chunk, b []byte) error {
 		defer step()
 		return to.Write(b, c.index*ChunkBytes)
 	})
@@ -263,7 +263,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, reach func(steps int)) (at 
 	}
 	at = Place{p.Base.From, p.Base.Time}
 	size := p.Base.Size
-	err = ahead(ctx, p.parts, p.records, func(_ Part, recs []*record.Record) error {
+	err = prefetch(ctx, p.parts, p.records, func(_ Part, recs []*record.Record) error {
 		defer step()
 		for _, r := range recs {
 			if r.Seq <= p.Base.From.Seq {
@@ -291,7 +291,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, reach func(steps int)) (at 
 	return at, err
 }
 
-// errEnough ends a reading in order.
+// errEnough stops prefetch early.
 var errEnough = errors.New("enough")
 
 // records reads a part. If it is damaged, the error names the last moment before it.
@@ -314,11 +314,11 @@ func (p *Plan) chunk(ctx context.Context, c chunk) ([]byte, error) {
 	return b, err
 }
 
-// apply does what a record did.
+// apply replays a record.
 func apply(to Sink, r *record.Record, size *int64) error {
 	switch {
 	case r.Kind == record.KindResize:
-		if r.Length <= *size { // the base was begun behind it
+		if r.Length <= *size { // the base already has this size
 			return nil
 		}
 		*size = r.Length
@@ -337,8 +337,8 @@ func apply(to Sink, r *record.Record, size *int64) error {
 	return to.Write(data, r.Offset)
 }
 
-// ahead reads a list with several calls at once, and takes the results in its order.
-func ahead[K, V any](ctx context.Context, list []K, get func(context.Context, K) (V, error), take func(K, V) error) error {
+// prefetch calls get concurrently for the items of list, and passes the results to take in order.
+func prefetch[K, V any](ctx context.Context, list []K, get func(context.Context, K) (V, error), take func(K, V) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -347,10 +347,10 @@ func ahead[K, V any](ctx context.Context, list []K, get func(context.Context, K)
 		v   V
 		err error
 	}
-	under := make([]chan result, 0, chunksUnderWay)
+	under := make([]chan result, 0, chunksInFlight)
 	next := 0
 	for _, k := range list {
-		for ; next < len(list) && len(under) < chunksUnderWay; next++ {
+		for ; next < len(list) && len(under) < chunksInFlight; next++ {
 			got, k := make(chan result, 1), list[next]
 			all.Go(func() {
 				v, err := get(ctx, k)

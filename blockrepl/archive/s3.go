@@ -26,12 +26,12 @@ type bucket struct {
 	region       string
 }
 
-// amazon is where buckets are without the option endpoint.
+// amazon is the default endpoint.
 const amazon = "https://s3.amazonaws.com"
 
-// optionsOf gives those of a bucket's URL.
+// optionsOf parses the options of a bucket's URL.
 func optionsOf(u *url.URL) (url.Values, error) {
-	q, err := url.ParseQuery(strings.ReplaceAll(u.RawQuery, "+", "%2B")) // a path may have one
+	q, err := url.ParseQuery(strings.ReplaceAll(u.RawQuery, "+", "%2B")) // a plus in a path is not a space
 	if err != nil {
 		return nil, fmt.Errorf("archive: options of the url: %w; write %%3B for a semicolon, and %%25 for a percent sign", err)
 	}
@@ -59,7 +59,7 @@ func openS3(u *url.URL) (Store, error) {
 		endpoint = amazon
 	}
 	if region == "" {
-		region = "us-east-1" // a question for it is saved
+		region = "us-east-1" // avoids a location request
 	}
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" || at.User != nil || at.RawQuery != "" || at.Fragment != "" {
@@ -73,7 +73,7 @@ func openS3(u *url.URL) (Store, error) {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
 	client, err := minio.New(at.Host, &minio.Options{Creds: credentials.New(&secrets{path: q.Get("credentials"), profile: q.Get("profile")}), Secure: at.Scheme == "https", Region: region,
-		MaxRetries: 1, Transport: pauses{transport}}) // patient tries again
+		MaxRetries: 1, Transport: pauses{transport}}) // WithRetries does the retrying
 	if err != nil {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
@@ -92,8 +92,9 @@ func (s *bucket) String() string {
 	return text
 }
 
-// Hoards is part of Store. Whether the bucket has versions may not be seen with the rights that a server has.
-func (s *bucket) Hoards() bool { return true }
+// MayKeepVersions implements Store. It is always true, because a server may lack permission to query
+// versioning.
+func (s *bucket) MayKeepVersions() bool { return true }
 
 func (s *bucket) Put(ctx context.Context, name string, b []byte, once bool) error {
 	o := minio.PutObjectOptions{}
@@ -117,23 +118,23 @@ func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (s
 func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions, condition bool) (tag string, err error) {
 	ctx, moved, done := guard(ctx)
 	defer done()
-	o.ContentType, o.DisableMultipart, o.SendContentMd5, o.Progress = "application/octet-stream", true, true, progress(moved)
+	o.ContentType, o.DisableMultipart, o.SendContentMd5, o.Progress = "application/octet-stream", true, true, uploadProgress(moved)
 	info, err := s.client.PutObject(ctx, s.name, s.prefix+name, bytes.NewReader(b), int64(len(b)), o)
 	if err != nil && condition {
-		switch said := minio.ToErrorResponse(err); {
-		case said.StatusCode == http.StatusPreconditionFailed, said.StatusCode == http.StatusConflict, said.Code == minio.NoSuchKey:
+		switch resp := minio.ToErrorResponse(err); {
+		case resp.StatusCode == http.StatusPreconditionFailed, resp.StatusCode == http.StatusConflict, resp.Code == minio.NoSuchKey:
 			return "", ErrExists
-		case said.StatusCode == http.StatusNotImplemented: // it has no conditions
+		case resp.StatusCode == http.StatusNotImplemented: // no conditional writes
 			return s.put(ctx, name, b, minio.PutObjectOptions{}, false)
 		}
 	}
 	return info.ETag, s.failed(ctx, "store", name, err)
 }
 
-// progress is a reader that hears what was sent.
-type progress alive
+// uploadProgress adapts a keepalive to minio's progress reader.
+type uploadProgress keepalive
 
-func (p progress) Read(b []byte) (int, error) {
+func (p uploadProgress) Read(b []byte) (int, error) {
 	p()
 	return len(b), nil
 }
@@ -151,24 +152,24 @@ func (s *bucket) Load(ctx context.Context, name string, bytesMax int) (b []byte,
 		return nil, "", s.failed(ctx, "read", name, err)
 	}
 	defer body.Close()
-	b, err = readAll(signs{body, moved}, bytesMax, info.Size)
+	b, err = readAll(keepaliveReader{body, moved}, bytesMax, info.Size)
 	return b, info.ETag, s.failed(ctx, "read", name, err)
 }
 
-func (s *bucket) List(ctx context.Context, dir string, see func(Object) error) error {
-	return s.ListAfter(ctx, dir, "", see)
+func (s *bucket) List(ctx context.Context, dir string, visit func(Object) error) error {
+	return s.ListAfter(ctx, dir, "", visit)
 }
 
-func (s *bucket) ListAfter(ctx context.Context, dir, after string, see func(Object) error) error {
+func (s *bucket) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
 	return s.list(ctx, dir, after, func(o Object) error {
 		if strings.Contains(o.Name, "/") {
 			return nil
 		}
-		return see(o)
+		return visit(o)
 	})
 }
 
-// Dirs is part of Store.
+// Dirs implements Store.
 func (s *bucket) Dirs(ctx context.Context, dir string) (list []string, err error) {
 	err = s.list(ctx, dir, "", func(o Object) error {
 		if name, ok := strings.CutSuffix(o.Name, "/"); ok {
@@ -179,22 +180,22 @@ func (s *bucket) Dirs(ctx context.Context, dir string) (list []string, err error
 	return list, err
 }
 
-// list gives objects, and directories with a slash at their end.
-func (s *bucket) list(ctx context.Context, dir, after string, see func(Object) error) error {
+// list visits objects and directories. Directory names end with a slash.
+func (s *bucket) list(ctx context.Context, dir, after string, visit func(Object) error) error {
 	prefix := s.prefix + dir + "/"
 	o := minio.ListObjectsOptions{Prefix: prefix}
 	if after != "" {
 		o.StartAfter = prefix + after
 	}
 	ctx, moved, done := guard(ctx)
-	defer done() // ends the listing where see wants no more
+	defer done() // stops the listing if visit fails
 	for o := range s.client.ListObjectsIter(ctx, s.name, o) {
 		if o.Err != nil {
 			return s.failed(ctx, "list", dir, o.Err)
 		}
 		moved()
 		if name := strings.TrimPrefix(o.Key, prefix); name > after {
-			if err := see(Object{name, o.Size, o.LastModified}); err != nil {
+			if err := visit(Object{name, o.Size, o.LastModified}); err != nil {
 				return err
 			}
 		}
@@ -208,7 +209,7 @@ func (s *bucket) Delete(ctx context.Context, name string) error {
 	return s.failed(ctx, "delete", name, s.client.RemoveObject(ctx, s.name, s.prefix+name, minio.RemoveObjectOptions{}))
 }
 
-// failed names what an error means, and in what words the store said it.
+// failed classifies err and adds context, keeping the store's message.
 func (s *bucket) failed(ctx context.Context, what, name string, err error) error {
 	if err == nil {
 		return nil
@@ -223,39 +224,40 @@ func (s *bucket) failed(ctx context.Context, what, name string, err error) error
 		}
 		return err
 	}
-	said := minio.ErrorResponse{}
-	if errors.As(err, &said) && said.Code == minio.NoSuchKey {
+	resp := minio.ErrorResponse{}
+	if errors.As(err, &resp) && resp.Code == minio.NoSuchKey {
 		return fmt.Errorf("%s %s: %w", what, name, ErrMissing)
 	}
 	err = fmt.Errorf("%s %s in %s: %w", what, name, s, err)
-	if said.Region != "" && said.Region != s.region && (said.Code == "AuthorizationHeaderMalformed" || said.Code == "InvalidRegion") {
-		err = fmt.Errorf("%w; the store wants another region: add the option region=%s to the url", err, said.Region)
+	if resp.Region != "" && resp.Region != s.region && (resp.Code == "AuthorizationHeaderMalformed" || resp.Code == "InvalidRegion") {
+		err = fmt.Errorf("%w; the store wants another region: add the option region=%s to the url", err, resp.Region)
 	}
-	if refused(said.StatusCode) && !slices.Contains(passing, said.Code) {
+	if refused(resp.StatusCode) && !slices.Contains(transientCodes, resp.Code) {
 		return refusal{err}
 	}
 	return err
 }
 
-// unreached is errUnreached in the words of the network.
+// unreached marks a network error as errUnreached.
 type unreached struct{ error }
 
 func (u unreached) Unwrap() error        { return u.error }
 func (u unreached) Is(target error) bool { return target == errUnreached }
 
-// passing are what stores say of a connection that broke, and of credentials that are replaced in time.
-var passing = []string{"RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentSHA256Mismatch", "ExpiredToken", "ExpiredTokenException"}
+// transientCodes are the 4xx error codes for broken connections and for credentials that are about to be
+// rotated.
+var transientCodes = []string{"RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentSHA256Mismatch", "ExpiredToken", "ExpiredTokenException"}
 
-// refused reports whether a store that answers so would answer so again.
+// refused reports whether an HTTP status is a permanent error.
 func refused(status int) bool {
 	switch status {
-	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, 499: // 499: some proxies, for a client that left
+	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooEarly, http.StatusTooManyRequests, 499: // some proxies send 499 for a dropped client
 		return false
 	}
 	return status >= 400 && status < 500
 }
 
-// pauses notes how long a store asks to wait, for who waits.
+// pauses passes a response's Retry-After to the retry loop.
 type pauses struct{ http.RoundTripper }
 
 func (p pauses) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -268,7 +270,7 @@ func (p pauses) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, err
 }
 
-// retryAfter reads the header of that name: seconds, or a moment.
+// retryAfter parses a Retry-After header, which holds seconds or a date.
 func retryAfter(text string, now time.Time) time.Duration {
 	if n, err := strconv.ParseUint(text, 10, 32); err == nil {
 		return time.Duration(n) * time.Second

@@ -10,13 +10,13 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// secrets finds the credentials in a file or the environment, and nowhere else.
+// secrets reads credentials from a file or the environment only.
 type secrets struct{ path, profile string }
 
-// Retrieve is part of credentials.Provider.
+// Retrieve implements credentials.Provider.
 func (c *secrets) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
 
-// RetrieveWithCredContext is part of credentials.Provider.
+// RetrieveWithCredContext implements credentials.Provider.
 func (c *secrets) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	get := os.Getenv
 	if c.path != "" {
@@ -47,19 +47,19 @@ func (c *secrets) String() string {
 	return c.path
 }
 
-// IsExpired has them looked up for each call: they may have been replaced.
+// IsExpired is always true, so that every call picks up rotated credentials.
 func (c *secrets) IsExpired() bool { return true }
 
-// profile is a section of a credentials file. What belongs together stands in one.
+// profile is a section of a credentials file. Settings from different sections are never mixed.
 type profile struct {
-	name     string            // "": before the first section
-	settings map[string]string // by names in lower case
+	name     string            // empty for settings before the first section
+	settings map[string]string // keys are lower case
 }
 
-// keyID is what each usable profile has.
+// keyID is the setting that makes a profile usable.
 const keyID = "aws_access_key_id"
 
-// profileOf gives a profile by its name; for "" default, or else the first one that has keys.
+// profileOf returns the named profile. Without a name it returns "default", or else the first usable one.
 func profileOf(text, name string) (*profile, error) {
 	list := profiles(text)
 	find := func(ok func(*profile) bool) *profile {
@@ -88,7 +88,7 @@ func profileOf(text, name string) (*profile, error) {
 	return nil, fmt.Errorf("it has no profile %q, but %q", name, names)
 }
 
-// profiles reads "name = value" by sections. The first one is what stands before them all.
+// profiles parses "name = value" lines by section. The first result holds the lines before any section.
 func profiles(text string) []*profile {
 	p := &profile{settings: map[string]string{}}
 	list := []*profile{p}

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// What belongs together goes out together: Amazon refuses the keys of one profile with the token of another one.
+// Amazon rejects one profile's keys combined with another's session token.
 func TestCredentialsAreThoseOfOneProfile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "credentials")
 	const two = "# of 2026\r\n[temporary]\naws_access_key_id = ASIA\naws_secret_access_key = two\naws_session_token = token\n" +
@@ -39,7 +39,7 @@ func TestCredentialsAreThoseOfOneProfile(t *testing.T) {
 	}
 }
 
-// An address means what people see.
+// Characters such as # are literal in an address.
 func TestAddressesAreTakenAsTheyAreWritten(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"lab#2", "a+b", "über uns", "a&b;c=d"} {
@@ -54,7 +54,7 @@ func TestAddressesAreTakenAsTheyAreWritten(t *testing.T) {
 	}
 }
 
-// Garage and others want their own region, and say which.
+// Garage and other stores require their own region and name it in the error.
 func TestRefusalNamesTheRegionToWrite(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/xml")

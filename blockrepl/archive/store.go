@@ -10,34 +10,34 @@ import (
 	"time"
 )
 
-// Store is where objects lie. A name is a path with slashes. Methods may be called from any goroutine,
-// return within a bound, and have tried again where that may help.
+// Store holds objects, which are named by slash-separated paths. Its methods are safe for concurrent use and
+// return in bounded time. The stores that Open returns retry transient errors.
 type Store interface {
-	// Put stores an object whole or not at all, durable when it returns. once: ErrExists when there is
-	// one of that name, which stays.
+	// Put stores an object atomically and durably. If once is set and the name is taken, Put keeps the
+	// existing object and returns ErrExists.
 	Put(ctx context.Context, name string, b []byte, once bool) error
-	// Get gives an object; ErrMissing when there is none. One above bytesMax is an error.
+	// Get returns an object, or ErrMissing. An object larger than bytesMax is an error.
 	Get(ctx context.Context, name string, bytesMax int) ([]byte, error)
-	// Load gives an object like Get, with the tag that stands for this content of it.
+	// Load is like Get, but also returns a tag that identifies this version of the object.
 	Load(ctx context.Context, name string, bytesMax int) (b []byte, tag string, err error)
-	// Swap stores an object in place of the one with a tag, "" of none, and gives the new tag; ErrExists when there is
-	// another one. A store that knows no such condition replaces any.
+	// Swap replaces the version identified by tag ("" for no object) and returns the new tag, or ErrExists if
+	// the store has another version. A store without conditional writes replaces any version.
 	Swap(ctx context.Context, name string, b []byte, tag string) (string, error)
-	// Hoards reports whether the store may keep what is replaced, as a bucket with versions does.
-	Hoards() bool
-	// List calls see for each object of a directory, not of those below it, ascending by name.
-	List(ctx context.Context, dir string, see func(Object) error) error
-	// ListAfter is List of the objects whose names come behind another one.
-	ListAfter(ctx context.Context, dir, after string, see func(Object) error) error
-	// Dirs gives the names of the directories in one.
+	// MayKeepVersions reports whether the store may retain replaced objects, as a versioned bucket does.
+	MayKeepVersions() bool
+	// List calls visit for each object directly in dir, in name order.
+	List(ctx context.Context, dir string, visit func(Object) error) error
+	// ListAfter is like List, but skips names up to and including after.
+	ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error
+	// Dirs returns the names of dir's subdirectories.
 	Dirs(ctx context.Context, dir string) ([]string, error)
-	// Delete removes an object, if there is one.
+	// Delete removes an object. A missing object is not an error.
 	Delete(ctx context.Context, name string) error
-	// String names the store for people, without secrets.
+	// String describes the store, without secrets.
 	String() string
 }
 
-// Object is what a Store knows of one.
+// Object is an entry of a listing.
 type Object struct {
 	Name  string // without the directory
 	Bytes int64
@@ -45,20 +45,21 @@ type Object struct {
 }
 
 var (
-	// ErrMissing says that a store has no object of a name.
+	// ErrMissing means that the store has no object of that name.
 	ErrMissing = errors.New("there is no such object")
-	// ErrExists says that it has one already.
+	// ErrExists means that a conditional write found another object in place.
 	ErrExists = errors.New("there is such an object already")
 )
 
-// Open gives the store of a URL: file:///path, or s3://bucket/prefix with the options endpoint (such as
-// http://10.0.0.9:9000; without it that of Amazon), region and credentials. It asks nobody yet.
+// Open returns the store for a URL without contacting it. The URL is file:///path, or s3://bucket/prefix with
+// the options endpoint (such as http://10.0.0.9:9000; Amazon by default), region, credentials and profile.
 //
-// The option credentials is a file of the form that Amazon's tools have, and profile a section of it; without it
-// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN of the environment are taken. No service is asked for any.
+// The credentials option names a file in the format of Amazon's tools, and profile selects a section of it.
+// Without a file, the store uses the environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
+// AWS_SESSION_TOKEN. It never queries a metadata service.
 //
-// All characters stand for themselves but for a question mark, which begins the options, the & between them, and a
-// percent sign, which two hexadecimal digits follow.
+// Only three characters are special: ? starts the options, & separates them, and % starts an escape of two
+// hexadecimal digits.
 func Open(address string) (Store, error) {
 	u, err := parse(address)
 	if err != nil {
@@ -88,7 +89,7 @@ func parse(address string) (*url.URL, error) {
 	if err != nil {
 		why := err
 		if e, ok := errors.AsType[*url.Error](err); ok {
-			why = e.Err // without the address, which may have secrets
+			why = e.Err // omit the address, which may contain secrets
 		}
 		if _, ok := errors.AsType[url.EscapeError](err); ok {
 			return nil, fmt.Errorf("archive: the url cannot be read: %w; write %%25 for a percent sign", why)
@@ -101,5 +102,5 @@ func parse(address string) (*url.URL, error) {
 	return u, nil
 }
 
-// join makes a name of its parts.
+// join builds an object name from path elements.
 func join(parts ...string) string { return strings.Join(parts, "/") }

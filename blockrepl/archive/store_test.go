@@ -16,7 +16,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 )
 
-// s3Server serves a bucket in this process, and gives its URL.
+// s3Server serves a bucket in this process and returns its URL.
 func s3Server(t *testing.T) string {
 	t.Helper()
 	backend := s3mem.New()
@@ -76,7 +76,7 @@ func TestStoresKeepWhatTheyAreGiven(t *testing.T) {
 			if _, err := s.Swap(ctx, "heads/v", []byte("2"), tag); err != nil {
 				t.Errorf("swap: %v", err)
 			}
-			if _, err := s.Swap(ctx, "heads/v", []byte("3"), tag); !errors.Is(err, ErrExists) && name != "s3" { // which knows no If-Match
+			if _, err := s.Swap(ctx, "heads/v", []byte("3"), tag); !errors.Is(err, ErrExists) && name != "s3" { // the fake ignores If-Match
 				t.Errorf("swap of what was replaced: %v, want ErrExists", err)
 			}
 			var names []string
@@ -158,7 +158,7 @@ func TestDirectoryThatIsNotThereGetsNoArchive(t *testing.T) {
 	}
 }
 
-// Servers whose users have other numbers share a directory if it lets them all write.
+// Servers with different user IDs can share a directory that is writable by all of them.
 func TestDirectoryDecidesWhoMayWriteBelowIt(t *testing.T) {
 	for root, want := range map[os.FileMode][2]os.FileMode{
 		0o755:                 {0o750, 0o640},
@@ -276,7 +276,7 @@ func TestObjectsAreReadAsTheyWereWrittenOrNotAtAll(t *testing.T) {
 	}
 }
 
-// Another server's lock is respected until it is old, and of two at once at most one is given.
+// Another server's lock holds until it expires, and at most one of two concurrent servers wins.
 func TestOneServerAtATimeMakesABase(t *testing.T) {
 	a := &Archive{Store: newMemoryStore(), Volume: volumeID}
 	ctx := context.Background()
@@ -300,14 +300,14 @@ func TestOneServerAtATimeMakesABase(t *testing.T) {
 	if _, err := a.Lock(ctx, "c"); err != nil {
 		t.Errorf("c behind b, which had died: %v", err)
 	}
-	if err := b.Keep(ctx); err != nil {
+	if err := b.Renew(ctx); err != nil {
 		t.Error(err)
 	}
 	b.renewed = b.renewed.Add(-lockLate - 1)
-	if err := b.Keep(ctx); !errors.Is(err, ErrLocked) {
+	if err := b.Renew(ctx); !errors.Is(err, ErrLocked) {
 		t.Errorf("b, which slept, beside c: %v, want ErrLocked", err)
 	}
-	// Servers of earlier versions renew their locks seldom, and do not say for how long they hold.
+	// Earlier versions rarely renew their locks and state no duration.
 	m = newMemoryStore()
 	a.Store = m
 	old, err := a.sealJSON(kindLock, join(a.dir(locksDir), "a"), lockJSON{Server: "a"})

@@ -10,14 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a base that is being made, now and then. Does: stores how far it is. Goes to: the next attempt, at this
-// server or another one, which goes on from there: the first base of a large volume takes a day.
+// Comes from: a base in progress. Does: periodically saves its progress. Goes to: the next attempt on any
+// server, which resumes from there; the first base of a large volume takes a day.
 
-// stretch is a part of a base: which of the chunks first..end-1 the volume held.
+// stretch is the finished section of a base that covers chunks [first, end).
 type stretch struct {
 	Version int   `json:"version"`
 	Size    int64 `json:"size_bytes"` // of the volume
-	// Upto is the last record that may have touched what was read.
+	// Upto is the last record that may have affected these chunks.
 	Upto   Place `json:"upto"`
 	from   record.Pos
 	first  int64
@@ -27,7 +27,7 @@ type stretch struct {
 
 const stretchesDir = "stretches"
 
-// stretchEvery is how often one is stored. So much is read again at most.
+// stretchEvery is how often progress is saved, which bounds the work lost to an interruption.
 const stretchEvery = time.Minute
 
 func (s *stretch) name() string {
@@ -52,7 +52,7 @@ func (a *Archive) putStretch(ctx context.Context, s *stretch) error {
 	return a.Store.Put(ctx, name, a.Key.seal(kindStretch, name, record.CodecNone, content, len(content)), false)
 }
 
-// readStretch fills one whose name was listed.
+// readStretch loads the content of a listed stretch.
 func (a *Archive) readStretch(ctx context.Context, s *stretch) error {
 	name := join(a.dir(stretchesDir), s.name())
 	b, err := a.read(ctx, kindStretch, name, baseBytes)
@@ -68,7 +68,7 @@ func (a *Archive) readStretch(ctx context.Context, s *stretch) error {
 	return nil
 }
 
-// stretches lists those that there are, by where their bases begin, then by their chunks.
+// stretches lists the stored stretches, ordered by the start of their base and then by chunk.
 func (a *Archive) stretches(ctx context.Context) (list []*stretch, err error) {
 	err = a.Store.List(ctx, a.dir(stretchesDir), func(o Object) error {
 		if s, ok := parseStretch(o.Name); ok {
@@ -79,17 +79,17 @@ func (a *Archive) stretches(ctx context.Context) (list []*stretch, err error) {
 	return list, err
 }
 
-// begun is a base that was not finished: its first stretches, without a gap.
-type begun struct {
+// partial is an unfinished base, assembled from its leading contiguous stretches.
+type partial struct {
 	from record.Pos
-	upto Place // the highest of its stretches
-	base Base  // what there is of it
-	next int64 // the chunk behind them
+	upto Place // the highest Upto of its stretches
+	base Base  // the chunks so far
+	next int64 // index of the first chunk still to copy
 }
 
-// unfinished finds the newest base that was begun behind a number and can be gone on with; nil: there is none. holds
-// reports whether a position is of the newest line.
-func (a *Archive) unfinished(ctx context.Context, behind record.Seq, size int64, holds func(record.Pos) (bool, error)) (*begun, error) {
+// unfinished returns the newest resumable base that started after the given number, or nil. holds reports
+// whether a position lies on the newest line.
+func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, holds func(record.Pos) (bool, error)) (*partial, error) {
 	list, err := a.stretches(ctx)
 	if err != nil {
 		return nil, err
@@ -97,10 +97,10 @@ func (a *Archive) unfinished(ctx context.Context, behind record.Seq, size int64,
 	for len(list) > 0 {
 		from := list[len(list)-1].from
 		first := slices.IndexFunc(list, func(s *stretch) bool { return s.from == from })
-		if from.Seq <= behind {
+		if from.Seq <= after {
 			return nil, nil
 		}
-		b := &begun{from: from, base: Base{Version: baseVersion, Size: size}}
+		b := &partial{from: from, base: Base{Version: baseVersion, Size: size}}
 		for _, s := range list[first:] {
 			if s.first != b.next {
 				continue
@@ -139,7 +139,7 @@ func (a *Archive) unfinished(ctx context.Context, behind record.Seq, size int64,
 	return nil, nil
 }
 
-// dropStretches deletes all: a base was finished.
+// dropStretches deletes all saved progress.
 func (a *Archive) dropStretches(ctx context.Context) error {
 	list, err := a.stretches(ctx)
 	for _, s := range list {

@@ -9,44 +9,44 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator. Does: says to which moments the volume can be restored, and whether all is there
-// that this needs. Goes to: the commands list and verify.
+// Comes from: the operator. Does: reports which moments are restorable and whether their objects are intact.
+// Goes to: the list and verify commands.
 
-// Span is a time without a gap: the volume can be restored as it was at any record of it.
+// Span is a range in which the volume can be restored to any record.
 type Span struct {
 	First, Last Place
 	Bases       []BaseName // ascending
 }
 
-// Survey is what an archive holds of a volume.
+// Survey summarizes a volume's archive.
 type Survey struct {
 	Head  *Head
 	Spans []Span // the newest last
-	// Missing says which records a line should have and has not.
+	// Missing describes objects that should exist but do not.
 	Missing []string
 
-	parts []Part // of the ways of all spans
+	parts []Part // the chains of all spans
 }
 
-// Survey looks at the names of objects, and reads the head, seldom more.
+// Survey works from the head and the listings, and rarely reads other objects.
 func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
-	held, err := a.Held(ctx)
+	inv, err := a.Inventory(ctx)
 	if err != nil {
 		return nil, err
 	}
-	bases, ways := held.Bases, index(held.Parts)
-	s := &Survey{Head: held.Head}
-	if held.Lost != nil {
-		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the next records bring a new one", held.Lost))
+	bases, chains := inv.Bases, index(inv.Parts)
+	s := &Survey{Head: inv.Head}
+	if inv.Lost != nil {
+		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the next records bring a new one", inv.Lost))
 	}
-	for i, line := range held.Head.Lines {
+	for i, line := range inv.Head.Lines {
 		if line.hole && i > 0 {
-			s.Missing = append(s.Missing, fmt.Sprintf("records from number %d up to %d", held.Head.Lines[i-1].To.Seq+1, line.From.Seq))
+			s.Missing = append(s.Missing, fmt.Sprintf("records from number %d up to %d", inv.Head.Lines[i-1].To.Seq+1, line.From.Seq))
 		}
-		way := ways.to(line.To.Pos, line.From.Seq)
+		chain := chains.to(line.To.Pos, line.From.Seq)
 		span := Span{Last: line.To}
 		for _, b := range bases {
-			ok, err := a.stands(ctx, way, line, b)
+			ok, err := a.onChain(ctx, chain, line, b)
 			if err != nil {
 				return nil, err
 			}
@@ -54,13 +54,13 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 				span.Bases = append(span.Bases, b)
 			}
 		}
-		if reached := reach(way, line); below(bases, line, reached) {
+		if reached := chainStart(chain, line); hasBaseBelow(bases, line, reached) {
 			s.Missing = append(s.Missing, fmt.Sprintf("records up to number %d, which number %d follows", reached, reached+1))
 		}
 		if len(span.Bases) > 0 {
 			span.First = Place{span.Bases[0].At, span.Bases[0].Time}
 			s.Spans = append(s.Spans, span)
-			for _, p := range way {
+			for _, p := range chain {
 				if p.To.Seq > span.Bases[0].From.Seq {
 					s.parts = append(s.parts, p)
 				}
@@ -70,33 +70,33 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 	return s, nil
 }
 
-// reach is how far down a way leads.
-func reach(way []Part, line Line) record.Seq {
-	if len(way) == 0 {
+// chainStart returns the number after which a line's chain starts.
+func chainStart(chain []Part, line Line) record.Seq {
+	if len(chain) == 0 {
 		return line.To.Seq
 	}
-	return way[0].From.Seq
+	return chain[0].From.Seq
 }
 
-// below reports whether a base of the line lies where the way does not lead: what is below the oldest base
-// was deleted in order.
-func below(bases []BaseName, line Line, reached record.Seq) bool {
+// hasBaseBelow reports whether the line has a base before the start of its chain. That distinguishes lost
+// parts from pruned ones, which precede all bases.
+func hasBaseBelow(bases []BaseName, line Line, reached record.Seq) bool {
 	return slices.ContainsFunc(bases, func(b BaseName) bool { return b.From.Seq >= line.From.Seq && b.From.Seq < reached })
 }
 
-// Checked is what a verification found.
+// Checked is the result of Verify.
 type Checked struct {
 	Parts, Bases, Chunks int
-	Bytes                int64    // that were read
-	Damage               []string // at most damageMax; empty: all is there
+	Bytes                int64    // bytes read
+	Damage               []string // at most damageMax entries; empty if the archive is intact
 }
 
-// damageMax bounds what a verification tells.
+// damageMax bounds the findings of Verify.
 const damageMax = 100
 
-// Verify looks whether all is there that the spans need; with data it reads all of it, too. reach hears how
-// many of how many objects are done.
-func (a *Archive) Verify(ctx context.Context, data bool, reach func(done, total int)) (*Checked, error) {
+// Verify checks that every object needed by a span exists. If data is set, it also reads them all and reports
+// its progress in objects.
+func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, total int)) (*Checked, error) {
 	s, err := a.Survey(ctx)
 	if err != nil {
 		return nil, err
@@ -106,10 +106,10 @@ func (a *Archive) Verify(ctx context.Context, data bool, reach func(done, total 
 	if len(s.Spans) == 0 && len(s.Missing) == 0 {
 		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored")
 	}
-	there := map[Sum]int64{}
+	present := map[Sum]int64{}
 	err = a.Store.List(ctx, a.dir(chunksDir), func(o Object) error {
 		if sum, ok := parseSum(o.Name); ok {
-			there[sum] = o.Bytes
+			present[sum] = o.Bytes
 		}
 		return nil
 	})
@@ -129,7 +129,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, reach func(done, total 
 			}
 			c.Bases++
 			for _, k := range b.chunks {
-				if _, ok := there[k.sum]; !ok && !needed[k.sum] {
+				if _, ok := present[k.sum]; !ok && !needed[k.sum] {
 					c.damaged(fmt.Errorf("base of number %d: %w: chunk %d, %s", b.At.Seq, ErrMissing, k.index, k.sum))
 				}
 				needed[k.sum] = true
@@ -140,7 +140,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, reach func(done, total 
 	if !data {
 		return c, nil
 	}
-	return c, a.readAll(ctx, c, s.parts, needed, there, reach)
+	return c, a.readAll(ctx, c, s.parts, needed, present, progress)
 }
 
 func (c *Checked) damaged(err error) {
@@ -149,54 +149,54 @@ func (c *Checked) damaged(err error) {
 	}
 }
 
-// readAll reads what Verify has found to be needed.
-func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed map[Sum]bool, there map[Sum]int64, reach func(done, total int)) error {
+// readAll reads and checks the needed parts and chunks.
+func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed map[Sum]bool, present map[Sum]int64, progress func(done, total int)) error {
 	var sums []Sum
 	for sum := range needed {
-		if _, ok := there[sum]; ok {
+		if _, ok := present[sum]; ok {
 			sums = append(sums, sum)
 		}
 	}
 	done := 0
-	see := func(n int64, err error) error {
+	visit := func(n int64, err error) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err != nil && !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrKey) && !errors.Is(err, record.ErrCorrupt) {
-			return err // the store does not answer
+			return err // the store failed, not the object
 		}
 		if err != nil {
 			c.damaged(err)
 		}
 		c.Bytes += n
 		done++
-		reach(done, len(sums)+len(parts))
+		progress(done, len(sums)+len(parts))
 		return nil
 	}
 	type read struct {
 		n   int64
 		err error
 	}
-	err := ahead(ctx, parts, func(ctx context.Context, p Part) (r read, _ error) {
+	err := prefetch(ctx, parts, func(ctx context.Context, p Part) (r read, _ error) {
 		recs, err := a.records(ctx, p)
 		for _, rec := range recs {
 			r.n += int64(len(rec.Raw))
 		}
 		r.err = err
 		return r, nil
-	}, func(_ Part, r read) error { return see(r.n, r.err) })
+	}, func(_ Part, r read) error { return visit(r.n, r.err) })
 	if err != nil {
 		return err
 	}
-	return ahead(ctx, sums, func(ctx context.Context, s Sum) (read, error) {
+	return prefetch(ctx, sums, func(ctx context.Context, s Sum) (read, error) {
 		b, err := a.chunk(ctx, s)
 		return read{int64(len(b)), err}, nil
 	}, func(sum Sum, r read) error {
 		if errors.Is(r.err, ErrCorrupt) {
 			if err := a.noteDamage(ctx, sum); err != nil {
-				r.err = fmt.Errorf("%w; the next base will not mend it: %w", r.err, err)
+				r.err = fmt.Errorf("%w; the next base will not repair it: %w", r.err, err)
 			}
 		}
-		return see(r.n, r.err)
+		return visit(r.n, r.err)
 	})
 }

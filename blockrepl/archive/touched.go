@@ -6,17 +6,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the records that are sent. Does: remembers which chunks they change, a bit each. Goes to: the next
-// base, which need not read the others.
+// Comes from: the records being sent. Does: keeps a bitmap of the chunks that they change. Goes to: the next
+// base, which skips the other chunks.
 
-// touched are the chunks that the records behind since, through upto, change. Zero: nothing is known.
+// touched is the set of chunks changed by the records (since, upto]. The zero value means unknown.
 type touched struct {
 	since, upto record.Pos
 	known       bool
 	bits        []uint64
 }
 
-// from begins anew behind a position.
+// from resets t to the empty set at a position.
 func (t *touched) from(at record.Pos) { *t = touched{since: at, upto: at, known: true} }
 
 func (t *touched) clone() touched {
@@ -25,7 +25,7 @@ func (t *touched) clone() touched {
 	return c
 }
 
-// add takes in a part. One that does not follow ends what is known.
+// add marks a part's changes. A part that does not follow upto makes the set unknown.
 func (t *touched) add(p Part, recs []*record.Record) {
 	if !t.known || p.From != t.upto {
 		*t = touched{}

@@ -8,9 +8,10 @@ import (
 	"fmt"
 )
 
-// Comes from: the operator, before an archive is relied on. Does: what a server will do with it. Goes to: the command check.
+// Comes from: the operator, before relying on an archive. Does: exercises the store as a server would. Goes
+// to: the check command.
 
-// FindSecrets looks whether the credentials can be read that a store's URL names in a file.
+// FindSecrets checks that the credentials file named in a store's URL, if any, is usable.
 func FindSecrets(address string) error {
 	u, err := parse(address)
 	if err != nil || u.Scheme != "s3" {
@@ -24,14 +25,14 @@ func FindSecrets(address string) error {
 	return err
 }
 
-// Try stores an object, reads it and deletes it; and looks whether the key is that of what the store has.
+// Try writes, reads and deletes an object, and checks that the key opens the existing heads.
 func Try(ctx context.Context, s Store, k Key) error {
 	name, content := "check-"+rand.Text(), []byte("blockrepl check stores this, and deletes it")
 	volumes, err := s.Dirs(ctx, volumesDir)
 	if err != nil {
 		return err
 	}
-	if len(volumes) > 0 { // where the servers write: the directory may be that of another user
+	if len(volumes) > 0 { // test where the servers write, since that directory may belong to another user
 		name = join(volumesDir, volumes[0], name)
 	}
 	if err := s.Put(ctx, name, content, false); err != nil {
@@ -39,7 +40,7 @@ func Try(ctx context.Context, s Store, k Key) error {
 	}
 	got, err := s.Get(ctx, name, len(content))
 	if err == nil && !bytes.Equal(got, content) {
-		err = fmt.Errorf("%s gives back something else than was stored", s)
+		err = fmt.Errorf("%s returned different data than was stored", s)
 	}
 	if err := errors.Join(err, s.Delete(ctx, name)); err != nil {
 		return err

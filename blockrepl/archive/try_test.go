@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// othersFiles lets nobody write where a volume's objects are.
+// othersFiles denies writes to the volumes' directories.
 type othersFiles struct{ Store }
 
 func (s othersFiles) Put(ctx context.Context, name string, b []byte, once bool) error {

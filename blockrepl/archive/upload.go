@@ -12,80 +12,81 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's journal, as far as it is committed. Does: finds how far the archive is, and brings
-// it the rest. Goes to: the store.
+// Comes from: the committed part of the volume's journal. Does: finds where the archive ends and uploads the
+// rest. Goes to: the store.
 //
-// It remembers nothing that must outlive a restart, and agrees with no other server: each time it begins from
-// what the store has. Two that send at once store the same records, perhaps in other runs.
+// The uploader has no durable state and does not coordinate with other servers: every round starts from the
+// store's contents. Two concurrent senders store the same records, possibly split into different parts.
 
-// Journal is a volume's records on one server. An error of Place or Records means that the record is not there.
+// Journal provides a volume's records on one server. An error from Place or Records means that the server
+// lacks the record.
 type Journal interface {
-	// Committed is the last number that cannot be taken back.
+	// Committed returns the last committed number.
 	Committed() record.Seq
-	// Place is where a number stands.
+	// Place returns the position and time of a record.
 	Place(seq record.Seq) (Place, error)
-	// Records gives those of from..to that have bytesMax together, at least one.
+	// Records returns a prefix of [from, to] of up to bytesMax bytes, but at least one record.
 	Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error)
-	// Borrow gives what Records does not have, from other servers. ErrNobody: all of them lack it, too.
+	// Borrow is like Records, but fetches from peers. It returns ErrTrimmed if all of them lack the records.
 	Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
-	// Epochs is the history of masterships, the oldest first.
+	// Epochs returns the masterships, oldest first.
 	Epochs() []Epoch
-	// Common is the last number of which a history that ends at last has the same record as the journal.
-	// parted: behind it each has another one; else one of them merely ends there.
-	Common(epochs []Epoch, last record.Seq) (common record.Seq, parted bool)
+	// Common returns the last number on which the journal agrees with a history that ends at last. diverged
+	// is set if both continue differently from there, rather than one being a prefix of the other.
+	Common(epochs []Epoch, last record.Seq) (common record.Seq, diverged bool)
 }
 
-// ErrNobody says that no server has a record.
-var ErrNobody = errors.New("no server has these records any more")
+// ErrTrimmed means that no server has the records any longer.
+var ErrTrimmed = errors.New("no server has these records any more")
 
-// Uploader brings a volume's records to its archive. Look and Send are for one goroutine.
+// Uploader sends a volume's records to its archive. Only End is safe for concurrent use.
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
-	// About gives cluster, name, size and server for the head.
+	// About returns the cluster, name, size, server and time for a new head.
 	About func() Head
 
-	head    *Head  // with the lines as they are; nil: not yet read
-	stored  *Head  // as the store has it; nil: it has none
-	object  []byte // that is stored
-	tag     string // of that
-	others  others
-	bridged map[record.Pos]bool // beginnings of lines that were looked at
-	breaks  int                 // counts the lines that ended
-	touched touched             // since the last base of this server
-	behind  touched             // since the one that was begun then
-	newer   newer
-	emptied bool      // the store has nothing of the volume any more
-	lacking time.Time // since when records have been missing that a server may have that does not answer
+	head        *Head  // reconciled with the stored parts; nil before the first Refresh
+	stored      *Head  // as stored; nil if the store has none
+	object      []byte // encoding of stored
+	tag         string // the store's tag for object
+	abandoned   abandoned
+	bridged     map[record.Pos]bool // line starts that bridge has examined
+	breaks      int                 // number of lines that have ended
+	touched     touched             // since this server's last base
+	touchedNext touched             // since the start of the base in progress
+	newer       newer
+	emptied     bool      // the volume has vanished from the store
+	lacking     time.Time // start of the wait for an unreachable peer that may have missing records
 
-	mu   sync.Mutex // guards what follows
+	mu   sync.Mutex // guards the fields below
 	end  Place
 	seen bool
 }
 
-// newer is a head of a newer mastership, with a past that is not the journal's.
+// newer tracks a head from a newer mastership whose history diverges from the journal's.
 type newer struct {
 	end   Place     // of its records
-	since time.Time // when it was seen first
+	since time.Time // when end was first observed
 }
 
 const (
-	// newerFor is how long such a head must stay as it is before it is taken for that of servers that are gone.
+	// newerFor is how long such a head must stay unchanged before its servers are presumed gone.
 	newerFor = 10 * time.Minute
-	// headEvery is how often the head is written at least where the store may keep all versions of it. Some stores
-	// refuse an object with 10,000.
+	// headEvery is how often a head is rewritten merely to advance its end, if the store may keep versions.
+	// Some stores allow only 10,000 versions of an object.
 	headEvery = 6 * time.Hour
-	// headTries is how often a head is written that another server has replaced meanwhile.
+	// headTries bounds the attempts to swap a head that other servers keep replacing.
 	headTries = 4
-	// lackingFor is how long records are waited for that a server may have that does not answer.
+	// lackingFor bounds the wait for an unreachable peer that may have missing records.
 	lackingFor = 5 * time.Minute
 )
 
-// ErrNewer says that somebody writes to the archive who belongs to a newer mastership with another past.
+// ErrNewer means that a newer mastership with a different history writes to the archive.
 var ErrNewer = errors.New("servers with another past and a newer mastership write to this archive")
 
-// Look reads how far the archive is.
-func (u *Uploader) Look(ctx context.Context) error {
+// Refresh reads from the store where the archive ends.
+func (u *Uploader) Refresh(ctx context.Context) error {
 	name := join(headsDir, u.Archive.Volume.String())
 	object, tag, err := u.Archive.Store.Load(ctx, name, headBytes+1024)
 	h := new(Head)
@@ -94,10 +95,10 @@ func (u *Uploader) Look(ctx context.Context) error {
 		object, tag, err = nil, "", nil
 		u.stored = nil
 	case err == nil && u.head != nil && bytes.Equal(object, u.object):
-		h = u.head.clone() // with what was sent since it was written
+		h = u.head.clone() // includes the records sent since the head was written
 	case err == nil:
 		h, err = openHead(u.Archive.Key, u.Archive.Volume.String(), object)
-		if errors.Is(err, ErrCorrupt) { // the records tell the same
+		if errors.Is(err, ErrCorrupt) { // the parts suffice to rebuild it
 			h, err = new(Head), nil
 		}
 		u.stored = h.clone()
@@ -108,7 +109,7 @@ func (u *Uploader) Look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(h.Lines) == 0 || u.Archive.Store.Hoards() {
+	if len(h.Lines) == 0 || u.Archive.Store.MayKeepVersions() {
 		if err := u.extend(ctx, h, len(h.Lines)-1); err != nil {
 			return err
 		}
@@ -119,7 +120,7 @@ func (u *Uploader) Look(ctx context.Context) error {
 	return nil
 }
 
-// extend takes in what the store has behind a line of the head, -1: behind none.
+// extend adds to h the parts stored after the given line, or all parts if line is -1.
 func (u *Uploader) extend(ctx context.Context, h *Head, line int) error {
 	above := record.Seq(0)
 	if line >= 0 {
@@ -129,10 +130,10 @@ func (u *Uploader) extend(ctx context.Context, h *Head, line int) error {
 	if err != nil {
 		return err
 	}
-	if u.others == nil {
-		u.others = others{}
+	if u.abandoned == nil {
+		u.abandoned = abandoned{}
 	}
-	return u.Archive.mendLines(ctx, h, parts, u.others)
+	return u.Archive.reconcile(ctx, h, parts, u.abandoned)
 }
 
 func (u *Uploader) take(h *Head) {
@@ -145,18 +146,18 @@ func (u *Uploader) take(h *Head) {
 	}
 }
 
-// Calls reports whether the archive calls the volume so, as far as is known.
-func (u *Uploader) Calls(name string) bool { return u.head != nil && u.head.Name == name }
+// HasName reports whether the head last read or written has this volume name.
+func (u *Uploader) HasName(name string) bool { return u.head != nil && u.head.Name == name }
 
-// End is the last record that the archive has, as far as is known; false: nothing is. A Place of zeroes means
-// that it has none.
+// End returns the last record known to be archived, which is zero for an empty archive. It returns false
+// before the first successful Refresh.
 func (u *Uploader) End() (Place, bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.end, u.seen
 }
 
-// Newest is the newest of the bases on the newest line, as it was read last; false: there is none.
+// Newest returns the newest base on the newest line as of the last Refresh, or false if there is none.
 func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
 	if len(u.head.Lines) == 0 {
 		return newest, false
@@ -182,14 +183,14 @@ func (a *Archive) IsLinked(ctx context.Context, b BaseName, upto record.Seq) (bo
 	return at >= upto, err
 }
 
-// Send brings the archive what it lacks of what is committed now. It follows a Look. gap says why records are
-// missing in between, or no longer count; "": none are.
+// Send uploads the committed records that the archive lacks. Refresh must precede it. If Send had to skip or
+// abandon records, gap explains why.
 func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 	for range headTries {
 		if gap, err = u.send(ctx); !errors.Is(err, ErrExists) {
 			return gap, err
 		}
-		if err := u.Look(ctx); err != nil { // another server has written the head
+		if err := u.Refresh(ctx); err != nil { // another server replaced the head
 			return "", err
 		}
 	}
@@ -212,11 +213,11 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 	}
 }
 
-// write stores the head when the store has one that says something else.
+// write stores h if the stored head is outdated.
 func (u *Uploader) write(ctx context.Context, h *Head) error {
 	about, epochs := u.About(), u.Journal.Epochs()
 	h.Cluster, h.Name, h.Size, h.Server, h.Written = about.Cluster, about.Name, about.Size, about.Server, about.Written
-	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // else it has not reached the newest
+	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // otherwise this journal lags behind the head
 		h.Epochs = epochs
 	}
 	if u.stored != nil && !u.outdated(h) {
@@ -235,14 +236,15 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 	return nil
 }
 
-// outdated reports whether the stored head must be replaced. How far the records reach is seen by their names, too.
+// outdated reports whether h must replace the stored head. A new end alone is not urgent, because the names
+// of the parts record it too.
 func (u *Uploader) outdated(h *Head) bool {
 	s, last := u.stored, len(h.Lines)-1
 	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Epochs, h.Epochs) || len(s.Lines) != len(h.Lines) ||
 		!slices.Equal(s.Lines[:last], h.Lines[:last]) || s.Lines[last].From != h.Lines[last].From {
 		return true
 	}
-	return s.End() != h.End() && (!u.Archive.Store.Hoards() || h.Written.Sub(s.Written).Abs() >= headEvery)
+	return s.End() != h.End() && (!u.Archive.Store.MayKeepVersions() || h.Written.Sub(s.Written).Abs() >= headEvery)
 }
 
 func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
@@ -259,13 +261,13 @@ func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
 		return err
 	}
 	u.touched.add(part, recs)
-	u.behind.add(part, recs)
+	u.touchedNext.add(part, recs)
 	line.To = Place{part.To, part.Time}
 	return nil
 }
 
-// join makes the end of the newest line one that the journal goes on from. Where the records behind it are gone
-// it begins a new line, and says why.
+// join adjusts h so that the journal continues its newest line. If the next records are gone, join starts a
+// new line and returns the reason.
 func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 	now := u.Journal.Committed()
 	if len(h.Lines) == 0 {
@@ -274,14 +276,14 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 		}
 		return gap, u.begin(h, now)
 	}
-	if u.goesOn(h, now, u.Journal.Records) {
+	if u.continues(h, now, u.Journal.Records) {
 		u.lacking = time.Time{}
 		return "", nil
 	}
-	if err := u.extend(ctx, h, 0); err != nil { // the head may be older than what the store has
+	if err := u.extend(ctx, h, 0); err != nil { // the head may lag behind the parts
 		return "", err
 	}
-	if common, parted := u.parted(h); parted {
+	if common, diverged := u.diverged(h); diverged {
 		if !u.mayCut(h) {
 			return "", fmt.Errorf("%w: server %s, at %s", ErrNewer, h.Server, h.Written.Format(time.DateTime))
 		}
@@ -294,30 +296,30 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 		if len(h.Lines) == 0 {
 			return gap, u.begin(h, now)
 		}
-		if err := u.extend(ctx, h, len(h.Lines)-1); err != nil { // an old head may have come back
+		if err := u.extend(ctx, h, len(h.Lines)-1); err != nil { // a delayed write may have restored an old head
 			return "", err
 		}
 	}
-	if u.goesOn(h, now, u.Journal.Records) {
+	if u.continues(h, now, u.Journal.Records) {
 		u.lacking = time.Time{}
 		return gap, nil
 	}
 	var asked error
-	if u.goesOn(h, now, func(from, to record.Seq, bytesMax int64) (recs []*record.Record, err error) {
+	if u.continues(h, now, func(from, to record.Seq, bytesMax int64) (recs []*record.Record, err error) {
 		recs, asked = u.Journal.Borrow(ctx, from, to, bytesMax)
 		return recs, asked
 	}) {
 		u.lacking = time.Time{}
 		return gap, nil
 	}
-	if err := u.mayLack(asked); err != nil {
+	if err := u.maySkip(asked); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("records from number %d on were not kept until the archive had them", h.End().Seq+1), u.begin(h, now)
 }
 
-// parted reports whether the archive has other records than the journal, and the last one that both have.
-func (u *Uploader) parted(h *Head) (common record.Seq, parted bool) {
+// diverged reports whether the archive and the journal conflict, and returns their last common number.
+func (u *Uploader) diverged(h *Head) (common record.Seq, diverged bool) {
 	end := h.End()
 	if at, err := u.Journal.Place(end.Seq); err == nil && at.Pos == end.Pos {
 		return end.Seq, false
@@ -325,9 +327,9 @@ func (u *Uploader) parted(h *Head) (common record.Seq, parted bool) {
 	return u.Journal.Common(h.Epochs, end.Seq)
 }
 
-// goesOn reports whether records follow the newest line, or it has them all.
-func (u *Uploader) goesOn(h *Head, now record.Seq, get func(from, to record.Seq, bytesMax int64) ([]*record.Record, error)) bool {
-	if _, parted := u.parted(h); parted {
+// continues reports whether the newest line is up to date, or get can supply its next record.
+func (u *Uploader) continues(h *Head, now record.Seq, get func(from, to record.Seq, bytesMax int64) ([]*record.Record, error)) bool {
+	if _, diverged := u.diverged(h); diverged {
 		return false
 	}
 	end := h.End()
@@ -338,10 +340,10 @@ func (u *Uploader) goesOn(h *Head, now record.Seq, get func(from, to record.Seq,
 	return err == nil && recs[0].Seq == end.Seq+1 && recs[0].Prev == end.Sum
 }
 
-// mayLack is nil when records may be given up that this server lacks: no other one has them, or those that may do
-// not answer for long.
-func (u *Uploader) mayLack(asked error) error {
-	if asked == nil || errors.Is(asked, ErrNobody) {
+// maySkip returns nil if missing records may be given up: either no peer has them, or the peers that might
+// have been unreachable for lackingFor.
+func (u *Uploader) maySkip(asked error) error {
+	if asked == nil || errors.Is(asked, ErrTrimmed) {
 		return nil
 	}
 	if u.lacking.IsZero() {
@@ -353,8 +355,8 @@ func (u *Uploader) mayLack(asked error) error {
 	return fmt.Errorf("this server lacks records that the archive needs: %w", asked)
 }
 
-// mayCut reports whether what the archive has beside the journal's past may be given up: it is of an older
-// mastership, or nobody adds to it.
+// mayCut reports whether the archive's diverging records may be abandoned: either their mastership is older,
+// or they have stopped growing.
 func (u *Uploader) mayCut(h *Head) bool {
 	ours := u.Journal.Epochs()
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
@@ -377,7 +379,7 @@ func (u *Uploader) begin(h *Head, now record.Seq) error {
 	return nil
 }
 
-// cut takes what is above a number out of a head: it is not of the volume's past any more.
+// cut removes the records after last from h, because they no longer belong to the volume's history.
 func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
 	for len(h.Lines) > 0 && h.Lines[len(h.Lines)-1].From.Seq > last {
 		h.Lines = h.Lines[:len(h.Lines)-1]
@@ -403,7 +405,7 @@ func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
 			break
 		}
 		recs, err := a.records(ctx, p)
-		if damaged(err) { // it ends before them
+		if damaged(err) { // end the line before this part
 			break
 		}
 		if err != nil {

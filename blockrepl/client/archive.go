@@ -6,49 +6,57 @@ import (
 	"time"
 )
 
-// An archive holds volumes outside the cluster, as they were at each of their records.
+// An archive is a backup outside the cluster from which a volume can be restored to any record.
 
-// ArchiveStatus is how the archive of a volume is doing, as one of its servers sees it.
+// ArchiveStatus is one server's view of a volume's archive.
 type ArchiveStatus struct {
 	Archive string `json:"archive"` // where it is
-	Sends   bool   `json:"sends"`   // this server brings it the records; else it stands by
+	Sends   bool   `json:"sends"`   // this server is the sender, not a standby
 	// Number is the last record that the archive has, and Newest its time.
 	Number     uint64    `json:"number"`
 	Newest     time.Time `json:"newest"`
 	LagRecords uint64    `json:"lag_records"`
-	LagSeconds float64   `json:"lag_seconds"` // for how long it has lacked some
-	// Unused: nobody has written to the volume, and the archive need not have it.
+	LagSeconds float64   `json:"lag_seconds"` // how long records have been waiting
+	// Unused is set if the volume needs no archive, as when it has never been written to.
 	Unused bool `json:"unused,omitempty"`
-	// Unseen: this server could not look into the archive since its start. Number, Oldest and Bases mean nothing then.
+	// Unseen is set if this server has not read the archive since it started. Number, Oldest and Bases are
+	// then meaningless.
 	Unseen bool `json:"unseen,omitempty"`
-	// Oldest is the first moment at which the volume can be restored; zero: there is none yet.
+	// Oldest is the earliest restorable moment, or zero if there is none.
 	Oldest time.Time `json:"oldest"`
 	Bases  int       `json:"bases"`
-	// BehindGap: the newest records follow a gap. They cannot be restored before the next base is there.
+	// BehindGap is set if the newest records follow a gap or depend on lost objects. They cannot be restored
+	// until the next base is complete.
 	BehindGap bool `json:"behind_gap,omitempty"`
-	// BaselessSeconds is for how long nothing could be restored. It is 0 while a base is being made.
+	// BaselessSeconds is how long the newest records have had no usable base. It is 0 while a base is making
+	// progress.
 	BaselessSeconds float64 `json:"baseless_seconds"`
 	Failure         string  `json:"failure"` // why the last attempt failed; "": it did not
 	Failures        uint64  `json:"failures"`
-	// Gaps counts the times at which records were missing, since this server's start; Gap is why, the last time.
+	// Gaps counts the gaps since this server started, and Gap is the reason for the last one.
 	Gaps uint64 `json:"gaps"`
 	Gap  string `json:"gap"`
 }
 
-// ArchiveVolume is what an archive holds of a volume.
+// Has reports whether a restore would include all records up to and including number.
+func (a *ArchiveStatus) Has(number uint64) bool {
+	return a.Unused || !a.Unseen && a.Number >= number && !a.Oldest.IsZero() && !a.BehindGap
+}
+
+// ArchiveVolume describes an archived volume.
 type ArchiveVolume struct {
 	Volume    string    `json:"volume"`
 	UUID      string    `json:"uuid"`
 	Cluster   string    `json:"cluster"`
 	SizeBytes int64     `json:"size_bytes"`
-	Written   time.Time `json:"written"` // when a server brought something last
-	// Spans are the times at each moment of which the volume can be restored, the oldest first.
+	Written   time.Time `json:"written"` // when the head was last written
+	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`
-	// Missing are records that should be there.
+	// Missing describes records that the store has lost.
 	Missing []string `json:"missing,omitempty"`
 }
 
-// ArchiveSpan is a time without a gap.
+// ArchiveSpan is a range in which the volume can be restored to any record.
 type ArchiveSpan struct {
 	FirstNumber uint64    `json:"first_number"`
 	LastNumber  uint64    `json:"last_number"`
@@ -61,10 +69,10 @@ type ArchiveSpan struct {
 type ArchiveList struct {
 	Archive string          `json:"archive"`
 	Volumes []ArchiveVolume `json:"volumes"`
-	Damaged string          `json:"damaged,omitempty"` // what could not be read of others
+	Damaged string          `json:"damaged,omitempty"` // errors of unreadable volumes
 }
 
-// ArchivePlace names an archive. The zero value is that of the asked server's configuration.
+// ArchivePlace identifies an archive. The zero value selects the one in the server's configuration.
 type ArchivePlace struct {
 	URL string `json:"url,omitempty"`
 	Key string `json:"key,omitempty"` // the file with its key, on the server's host
@@ -81,7 +89,7 @@ func (p ArchivePlace) query() url.Values {
 	return q
 }
 
-// Archives says which volumes an archive holds, or, with a name or uuid, what of one.
+// Archives lists an archive's volumes, or only those that match the given name or UUID.
 func (c *Client) Archives(ctx context.Context, at ArchivePlace, volume string) (ArchiveList, error) {
 	q := at.query()
 	if volume != "" {
@@ -97,10 +105,10 @@ type ArchiveCheck struct {
 	Bases     int      `json:"bases"`
 	Chunks    int      `json:"chunks"`
 	ReadBytes int64    `json:"read_bytes"`
-	Damage    []string `json:"damage"` // the first 100; empty: all is there
+	Damage    []string `json:"damage"` // the first 100 findings
 }
 
-// VerifyArchive looks whether an archive has all that it needs to restore a volume. With data it reads all of it.
+// VerifyArchive checks that all objects needed to restore a volume exist. If data is set, it also reads them.
 func (c *Client) VerifyArchive(ctx context.Context, at ArchivePlace, volume string, data bool) (ArchiveCheck, error) {
 	q := at.query()
 	q.Set("volume", volume)
@@ -110,43 +118,45 @@ func (c *Client) VerifyArchive(ctx context.Context, at ArchivePlace, volume stri
 	return get[ArchiveCheck](ctx, c, "/v1/archive/verify?"+q.Encode())
 }
 
-// FromArchiveRequest is the body of POST /v1/volumes/{name}/from-archive: fills a volume that nobody has written to.
+// FromArchiveRequest is the body of POST /v1/volumes/{name}/from-archive, which restores into an unused
+// volume.
 type FromArchiveRequest struct {
 	ArchivePlace
 	Volume string `json:"volume,omitempty"` // its name there, or its uuid; "": the same
-	// To is a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m; "": the newest state.
+	// To is a number, a time such as 2026-01-31T15:04, or an age such as -15m. Empty selects the newest
+	// state.
 	To     string `json:"to,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
 }
 
-// FromArchiveReport is its answer.
+// FromArchiveReport is the answer to a FromArchiveRequest.
 type FromArchiveReport struct {
 	Volume    string    `json:"volume"`
 	From      string    `json:"from"`       // the archive
 	Number    uint64    `json:"number"`     // the last record that it holds; in a dry run there may be some more
-	Time      time.Time `json:"time"`       // of that
+	Time      time.Time `json:"time"`       // of record Number
 	SizeBytes int64     `json:"size_bytes"` // of the volume then, at least
-	ReadBytes int64     `json:"read_bytes"` // to be read of the archive, at most
-	// Lost: the archive has newer records of the volume behind a gap, and no base yet to restore them with.
+	ReadBytes int64     `json:"read_bytes"` // upper bound of the download
+	// Lost is set if the archive has newer records after a gap, but no base to restore them from.
 	Lost bool `json:"lost,omitempty"`
 	Done bool `json:"done"`
-	// VolumeBytes is the size of the volume that holds it now, or of the one that is to be made.
+	// VolumeBytes is the size of the target volume, existing or planned.
 	VolumeBytes int64 `json:"volume_bytes,omitempty"`
-	// What follows is told when it is Done. State is that of the volume now, Servers have a copy, the master first.
+	// The remaining fields are set only if Done is. State is the target's state, and Servers lists its
+	// copies, master first.
 	UUID         string      `json:"uuid,omitempty"`
 	State        VolumeState `json:"state,omitempty"`
 	Servers      []string    `json:"servers,omitempty"`
-	WrittenBytes int64       `json:"written_bytes,omitempty"` // beside zeroes; what was replaced since counts again
+	WrittenBytes int64       `json:"written_bytes,omitempty"` // excludes zeroes; counts overwrites
 	Seconds      float64     `json:"seconds,omitempty"`
 }
 
-// PlanRestore says what FromArchive would give a volume that does not exist yet.
+// PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
 	return command[FromArchiveReport](ctx, c, volume, "plan-restore", q)
 }
 
-// FromArchive gives a volume the content that it had, or another one, by an archive. The volume must be there, and
-// nobody must have written to it.
+// FromArchive restores an archived volume into an existing volume that no client has written to.
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
 	return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
 }

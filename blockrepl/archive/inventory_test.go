@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// head gives the object of the volume's head.
+// head returns the stored head object.
 func (w *world) head() []byte {
 	w.t.Helper()
 	b, err := w.store.Get(w.t.Context(), join(headsDir, volumeID.String()), headBytes)
@@ -26,13 +26,13 @@ func (w *world) setHead(b []byte) {
 	}
 }
 
-// send has one of the servers do a round. fresh: it was started just now.
+// send runs one round on server i, after a restart if fresh is set.
 func (w *world) send(i int, fresh bool) (gap string) {
 	w.t.Helper()
 	if fresh {
 		w.up[i] = &Uploader{Archive: w.up[i].Archive, Journal: w, About: w.up[i].About}
 	}
-	if err := w.up[i].Look(w.t.Context()); err != nil {
+	if err := w.up[i].Refresh(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
 	gap, err := w.up[i].Send(w.t.Context())
@@ -49,7 +49,7 @@ func (w *world) writes(n int) {
 	w.commitTo(w.last().Seq)
 }
 
-// spans gives the first and the last number of each.
+// spans returns the first and last number of each span.
 func (w *world) spans() (list [][2]record.Seq) {
 	w.t.Helper()
 	s, err := w.up[0].Archive.Survey(w.t.Context())
@@ -62,14 +62,14 @@ func (w *world) spans() (list [][2]record.Seq) {
 	return list
 }
 
-// A slow server's head lands behind newer ones, on a store that knows no conditions. The journals have let go of what is
-// stored. Nothing is lost, be there a server or none.
+// A slow server's stale head overwrites newer ones on a store without conditional writes, after the journals
+// were trimmed. Nothing is lost, whether or not a server survives.
 func TestOldHeadLosesNothing(t *testing.T) {
 	for range 8 {
 		seed := rand.Uint64()
 		t.Logf("seed %d", seed)
 		m := newMemoryStore()
-		m.blind, m.hoards = true, seed%2 == 0
+		m.unconditional, m.versioned = true, seed%2 == 0
 		w := newWorld(t, seed, nil, m)
 		w.busy = 0
 		w.writes(10)
@@ -78,7 +78,7 @@ func TestOldHeadLosesNothing(t *testing.T) {
 		w.base()
 		old := w.head()
 		last := w.up[0]
-		for range 5 { // both send, some records twice, in other runs
+		for range 5 { // both send, in overlapping parts
 			w.writes(w.r.IntN(30) + 1)
 			w.up[1].head, w.up[1].stored, w.up[1].object = last.head.clone(), last.stored, last.object
 			w.send(w.r.IntN(2), false)
@@ -107,10 +107,10 @@ func TestOldHeadLosesNothing(t *testing.T) {
 	}
 }
 
-// A gap that was declared ends when the records turn up; one that is real stays, also behind an old head.
+// A declared gap closes when its records turn up. A real gap stays, even with a stale head.
 func TestGapsAreThoseOfTheRecords(t *testing.T) {
 	m := newMemoryStore()
-	m.blind = true
+	m.unconditional = true
 	w := newWorld(t, 1, nil, m)
 	w.busy = 0
 	w.writes(10)
@@ -147,11 +147,11 @@ func TestGapsAreThoseOfTheRecords(t *testing.T) {
 	w.check()
 }
 
-// What a lost master had sent is not taken in again.
+// A lost master's abandoned records never rejoin a line.
 func TestAbandonedRecordsStayAbandoned(t *testing.T) {
-	for _, hoards := range []bool{false, true} {
+	for _, versioned := range []bool{false, true} {
 		m := newMemoryStore()
-		m.hoards = hoards
+		m.versioned = versioned
 		w := newWorld(t, 3, nil, m)
 		w.busy = 0
 		w.writes(40)
@@ -162,18 +162,18 @@ func TestAbandonedRecordsStayAbandoned(t *testing.T) {
 			w.writes(2)
 			gap += w.send(0, false)
 			w.send(1, true)
-			s, err := w.up[0].Archive.Held(t.Context())
+			s, err := w.up[0].Archive.Inventory(t.Context())
 			if err != nil || s.Head.End().Pos != w.last() {
-				t.Fatalf("hoards %v: the archive ends at %v, %v; want %v", hoards, s.Head.End(), err, w.last())
+				t.Fatalf("hoards %v: the archive ends at %v, %v; want %v", versioned, s.Head.End(), err, w.last())
 			}
 		}
 		if strings.Count(gap, "went back") != 1 {
-			t.Errorf("hoards %v: %q, want one gap", hoards, gap)
+			t.Errorf("hoards %v: %q, want one gap", versioned, gap)
 		}
 	}
 }
 
-// The head is one small object, and all the rest tells what it did: nothing is lost with it.
+// A lost head is rebuilt from the other objects.
 func TestVolumeOutlivesItsHead(t *testing.T) {
 	name := join(headsDir, volumeID.String())
 	for _, how := range []string{"lost", "damaged"} {
@@ -214,7 +214,7 @@ func TestVolumeOutlivesItsHead(t *testing.T) {
 	}
 }
 
-// Somebody has emptied the store: a gap has a new base made at once.
+// An emptied store is reported as a gap, which triggers a new base.
 func TestEmptiedStoreIsFilledAgain(t *testing.T) {
 	m := newMemoryStore()
 	w := newWorld(t, 10, nil, m)
@@ -233,16 +233,16 @@ func TestEmptiedStoreIsFilledAgain(t *testing.T) {
 	w.newest()
 }
 
-// A bucket with versions keeps each head, and some stores refuse an object with 10,000.
-func TestHeadIsReplacedSeldomInABucket(t *testing.T) {
+// A versioned bucket keeps every head, and some stores allow only 10,000 versions.
+func TestHeadIsRarelyReplacedInABucket(t *testing.T) {
 	m := newMemoryStore()
-	m.hoards = true
+	m.versioned = true
 	w := newWorld(t, 9, nil, m)
 	w.busy = 0
 	heads := map[string]bool{}
 	for range 50 {
 		w.writes(1)
-		if w.size != imageSize { // which the head tells
+		if w.size != imageSize { // a resize rewrites the head
 			break
 		}
 		w.send(w.r.IntN(2), false)
@@ -257,11 +257,11 @@ func TestHeadIsReplacedSeldomInABucket(t *testing.T) {
 	}
 }
 
-// A server of an earlier version knows only the head: it declares a gap at a number that lies within a run of others.
+// Earlier versions read only the head, so they may declare a gap in the middle of a stored part.
 func TestGapOfAnOlderServerIsClosed(t *testing.T) {
-	for _, hoards := range []bool{false, true} {
+	for _, versioned := range []bool{false, true} {
 		m := newMemoryStore()
-		m.hoards = hoards
+		m.versioned = versioned
 		w := newWorld(t, 11, nil, m)
 		w.busy = 0
 		w.writes(10)
@@ -298,17 +298,17 @@ func TestGapOfAnOlderServerIsClosed(t *testing.T) {
 		w.first = w.commit + 1
 		w.writes(2)
 		if gap := w.send(1, true); gap != "" {
-			t.Errorf("hoards %v: %s", hoards, gap)
+			t.Errorf("hoards %v: %s", versioned, gap)
 		}
 		if got := w.spans(); len(got) != 1 || got[0][1] != w.commit {
-			t.Errorf("hoards %v: %v, want one to %d", hoards, got, w.commit)
+			t.Errorf("hoards %v: %v, want one to %d", versioned, got, w.commit)
 		}
 		w.check()
 		w.newest()
 	}
 }
 
-// Where the records are still in a journal the gap is filled.
+// A gap is backfilled if a journal still has its records.
 func TestGapOfAnOlderServerIsFilled(t *testing.T) {
 	w := newWorld(t, 12, nil, newMemoryStore())
 	w.busy = 0
@@ -338,13 +338,13 @@ func TestGapOfAnOlderServerIsFilled(t *testing.T) {
 	w.check()
 }
 
-// In a bucket the head is old, and what it tells of may have been deleted since.
+// A bucket's head lags, so it may refer to parts that were pruned since.
 func TestDeletedRecordsAreNotMissing(t *testing.T) {
 	m := newMemoryStore()
-	m.hoards = true
+	m.versioned = true
 	w := newWorld(t, 13, nil, m)
 	w.busy = 0
-	w.size = imageSize + 3*ChunkBytes // from where on it does not grow, which would have the head written
+	w.size = imageSize + 3*ChunkBytes // the maximum, so no later resize rewrites the head
 	w.add(record.NewResize(w.size))
 	for range 6 {
 		w.writes(10)

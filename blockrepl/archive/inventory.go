@@ -1,0 +1,202 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the head and the store's listings. Does: determines which records and bases exist. Goes to: the
+// uploader, restore, survey and verify.
+//
+// The head is only a hint of where the records end: it is rarely written to a versioned store, and a slow
+// server may have overwritten it with an older one. The parts are authoritative, because a position in their
+// names hashes all earlier history. Only the head, however, records where the volume abandoned records.
+
+// Inventory lists what the store has of a volume.
+type Inventory struct {
+	// Head has its lines reconciled with Parts.
+	Head  *Head
+	Parts []Part     // ascending
+	Bases []BaseName // ascending
+	// Lost is the reason why the head had to be rebuilt, or nil.
+	Lost error
+
+	present *stored // set by Plan
+	lost    error   // why Plan skipped a base
+}
+
+// Inventory reads the head and lists the parts and bases.
+func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
+	head, unread, err := a.headOrRebuilt(ctx)
+	if err != nil {
+		return nil, err
+	}
+	h := &Inventory{Head: head, Lost: unread}
+	if h.Parts, err = a.parts(ctx, 0); err != nil {
+		return nil, err
+	}
+	if h.Bases, err = a.Bases(ctx); err != nil {
+		return nil, err
+	}
+	return h, a.reconcile(ctx, head, h.Parts, abandoned{})
+}
+
+// abandoned caches the ends of parts that are not in the volume's history, so that they are read only once.
+type abandoned map[record.Pos]bool
+
+// reconcile updates the lines of h from the parts: it merges connected lines and adds the records after the
+// newest one. parts must ascend, and may omit those that end at or before the newest line's end.
+func (a *Archive) reconcile(ctx context.Context, h *Head, parts []Part, skip abandoned) error {
+	chains := index(parts)
+	lines := h.Lines[:0:0]
+	for _, next := range h.Lines {
+		if n := len(lines); n > 0 {
+			joined, err := a.connects(ctx, chains, lines[n-1].To.Pos, next.To.Pos)
+			if err != nil {
+				return err
+			}
+			if joined {
+				lines[n-1].To = next.To
+				continue
+			}
+		}
+		lines = append(lines, next)
+	}
+	h.Lines = lines
+	return a.extendLines(ctx, h, parts, chains, skip)
+}
+
+// extendLines adds to h the parts stored after its newest line.
+func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains chains, skip abandoned) error {
+	var end Place
+	if len(h.Lines) > 0 {
+		end = h.End()
+	}
+	// If a mastership began after end, the next parts may come from it or from the history that it replaced.
+	sure := len(h.Lines) > 0 && len(h.Epochs) > 0 && h.Epochs[len(h.Epochs)-1].First <= end.Seq
+	var more []Line // the newest first
+	for below := record.Seq(math.MaxUint64); ; {
+		tips := tips(parts, end.Seq, below, skip)
+		if len(tips) == 0 {
+			break
+		}
+		chain := chains.to(tips[0].To, end.Seq)
+		if len(tips) > 1 || !sure || chain[0].From.Seq > end.Seq {
+			var err error
+			if tips, err = a.inHistory(ctx, h, tips, skip); err != nil {
+				return err
+			}
+			if len(tips) == 0 {
+				break
+			}
+			chain = chains.to(tips[0].To, end.Seq)
+		}
+		tip := tips[0] // the other tips are prefixes of this one, or abandoned
+		to := Place{tip.To, tip.Time}
+		if len(h.Lines) == 0 || chain[0].From.Seq > end.Seq { // records before these are missing
+			more = append(more, Line{Place{chain[0].From, chain[0].Time}, to, len(h.Lines) > 0})
+			below = chain[0].From.Seq
+			continue
+		}
+		joined, err := a.connects(ctx, chains, end.Pos, tip.To)
+		if err != nil {
+			return err
+		}
+		if joined {
+			h.Lines[len(h.Lines)-1].To = to
+			break
+		}
+		skip[tip.To] = true
+	}
+	slices.Reverse(more)
+	h.Lines = append(h.Lines, more...)
+	return nil
+}
+
+// tipsMax bounds the tips examined. Concurrent senders leave more than one.
+const tipsMax = 16
+
+// tips returns the parts that end in (above, upto] and have no successor in that range, highest first.
+func tips(parts []Part, above, upto record.Seq, skip abandoned) (list []Part) {
+	followed := map[record.Pos]bool{}
+	for _, p := range slices.Backward(parts) {
+		if p.To.Seq > upto {
+			continue
+		}
+		if p.To.Seq <= above || len(list) == tipsMax {
+			break
+		}
+		if !followed[p.To] && !skip[p.To] && !slices.ContainsFunc(list, func(t Part) bool { return t.To == p.To }) {
+			list = append(list, p)
+		}
+		followed[p.From] = true
+	}
+	return list
+}
+
+// inHistory returns the parts whose last record is in the volume's history, newest mastership first.
+func (a *Archive) inHistory(ctx context.Context, h *Head, list []Part, skip abandoned) (past []Part, err error) {
+	epochs := map[record.Pos]record.Epoch{}
+	for _, p := range list {
+		recs, err := a.records(ctx, p)
+		if damaged(err) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		last := recs[len(recs)-1]
+		if !h.InHistory(last) && !h.newer(last) {
+			skip[p.To] = true
+			continue
+		}
+		epochs[p.To] = last.Epoch
+		past = append(past, p)
+	}
+	slices.SortStableFunc(past, func(a, b Part) int {
+		x, y := epochs[a.To], epochs[b.To]
+		switch {
+		case y.Less(x):
+			return -1
+		case x.Less(y):
+			return 1
+		}
+		return cmp.Compare(b.To.Seq, a.To.Seq)
+	})
+	return past, nil
+}
+
+// newer reports whether r belongs to a mastership later than any in h.
+func (h *Head) newer(r *record.Record) bool {
+	if len(h.Epochs) == 0 {
+		return true
+	}
+	last := h.Epochs[len(h.Epochs)-1]
+	return last.Epoch.Less(r.Epoch) && r.Seq > last.First
+}
+
+// connects reports whether the store has all records in (from, to].
+func (a *Archive) connects(ctx context.Context, chains chains, from, to record.Pos) (bool, error) {
+	if from == to {
+		return true, nil
+	}
+	chain := chains.to(to, from.Seq)
+	if len(chain) == 0 || chain[0].From.Seq > from.Seq {
+		return false, nil
+	}
+	ok, err := a.passes(ctx, chain, from)
+	if damaged(err) {
+		return false, nil
+	}
+	return ok, err
+}
+
+// damaged reports whether err concerns a single object rather than the store.
+func damaged(err error) bool {
+	return errors.Is(err, ErrCorrupt) || errors.Is(err, ErrMissing) || errors.Is(err, ErrKey) || errors.Is(err, record.ErrCorrupt)
+}

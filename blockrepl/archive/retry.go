@@ -1,0 +1,183 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"math/rand/v2"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// Comes from: failed store calls. Does: retries transient errors with backoff, honoring Retry-After. Goes to:
+// the store.
+
+const (
+	// callPatience is how long to retry for a caller that runs periodically anyway.
+	callPatience = 5 * time.Second
+	// CommandPatience is how long to retry for an operator's command. An unreachable store gets only
+	// callPatience, because its address may be wrong.
+	PersonPatience = time.Minute
+	// workPatience is how long to retry for a base or a restore, where giving up wastes much work.
+	workPatience = 10 * time.Minute
+	// pauseMin is the first backoff, which doubles up to pauseMax. A store may request up to askedMax.
+	pauseMin = 250 * time.Millisecond
+	pauseMax = 15 * time.Second
+	askedMax = 5 * time.Minute
+)
+
+// refusal is a permanent error.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() error { return r.error }
+
+// pauseKey is the context key under which a call receives the store's Retry-After.
+type pauseKey struct{}
+
+// retrying is a Store that retries failed calls.
+type retrying struct {
+	Store
+	wait   time.Duration
+	notify func(error)
+}
+
+// errUnreached means that no connection to the store could be established.
+var errUnreached = errors.New("it cannot be reached")
+
+// WithRetries returns a Store that retries each call for up to wait. If notify is not nil, it receives every
+// error that is retried, and nil once the call succeeds.
+func Patient(s Store, wait time.Duration, notify func(error)) Store {
+	if p, ok := s.(*retrying); ok {
+		s = p.Store
+	}
+	if notify == nil {
+		notify = func(error) {}
+	}
+	return &retrying{s, wait, notify}
+}
+
+// final reports whether a retry would return the same error.
+func final(err error) bool {
+	_, refused := errors.AsType[refusal](err)
+	return refused || errors.Is(err, ErrMissing) || errors.Is(err, ErrExists) || errors.Is(err, ErrCorrupt) ||
+		errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS)
+}
+
+func (p *retrying) retry(ctx context.Context, do func(context.Context) error) error {
+	return p.retryResumable(ctx, func(ctx context.Context) (bool, error) { return false, do(ctx) })
+}
+
+// retryResumable is retry for calls that can fail after making progress. Progress resets the time limit.
+func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) (progressed bool, err error)) error {
+	asked := new(atomic.Int64)
+	call := context.WithValue(ctx, pauseKey{}, asked)
+	began, failed := time.Now(), false
+	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
+		asked.Store(0)
+		progressed, err := do(call)
+		if err == nil || final(err) || ctx.Err() != nil || errors.Is(err, errUnmounted) && p.wait < workPatience {
+			if failed && err == nil {
+				p.notify(nil)
+			}
+			return err
+		}
+		if progressed {
+			began, pause = time.Now(), pauseMin
+		}
+		left := p.wait - time.Since(began)
+		if p.wait < workPatience && (errors.Is(err, errUnreached) || errors.Is(err, ErrSilent)) {
+			left = callPatience - time.Since(began)
+		}
+		wait := max(pause/2+rand.N(pause), min(time.Duration(asked.Load()), askedMax))
+		if wait > left {
+			return err
+		}
+		failed = true
+		p.notify(err)
+		timer := time.NewTimer(wait)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+			return err
+		}
+	}
+}
+
+func (p *retrying) Put(ctx context.Context, name string, b []byte, once bool) error {
+	return p.retry(ctx, func(ctx context.Context) error { return p.Store.Put(ctx, name, b, once) })
+}
+
+func (p *retrying) Swap(ctx context.Context, name string, b []byte, tag string) (now string, err error) {
+	err = p.retry(ctx, func(ctx context.Context) error {
+		now, err = p.Store.Swap(ctx, name, b, tag)
+		return err
+	})
+	return now, err
+}
+
+func (p *retrying) Get(ctx context.Context, name string, bytesMax int) (b []byte, err error) {
+	err = p.retry(ctx, func(ctx context.Context) error {
+		b, err = p.Store.Get(ctx, name, bytesMax)
+		return err
+	})
+	return b, err
+}
+
+func (p *retrying) Load(ctx context.Context, name string, bytesMax int) (b []byte, tag string, err error) {
+	err = p.retry(ctx, func(ctx context.Context) error {
+		b, tag, err = p.Store.Load(ctx, name, bytesMax)
+		return err
+	})
+	return b, tag, err
+}
+
+func (p *retrying) Dirs(ctx context.Context, dir string) (list []string, err error) {
+	err = p.retry(ctx, func(ctx context.Context) error {
+		list, err = p.Store.Dirs(ctx, dir)
+		return err
+	})
+	return list, err
+}
+
+func (p *retrying) Delete(ctx context.Context, name string) error {
+	return p.retry(ctx, func(ctx context.Context) error { return p.Store.Delete(ctx, name) })
+}
+
+func (p *retrying) List(ctx context.Context, dir string, visit func(Object) error) error {
+	return p.list(ctx, dir, "", visit)
+}
+
+func (p *retrying) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
+	return p.list(ctx, dir, after, visit)
+}
+
+// list resumes a failed listing after the last object visited.
+func (p *retrying) list(ctx context.Context, dir, after string, visit func(Object) error) error {
+	var visitErr error
+	err := p.retryResumable(ctx, func(ctx context.Context) (bool, error) {
+		list, began := p.Store.List, after
+		if after != "" {
+			list = func(ctx context.Context, dir string, visit func(Object) error) error {
+				return p.Store.ListAfter(ctx, dir, began, visit)
+			}
+		}
+		err := list(ctx, dir, func(o Object) error {
+			if o.Name <= after {
+				return nil
+			}
+			after = o.Name
+			visitErr = visit(o)
+			return visitErr
+		})
+		if visitErr != nil {
+			return true, nil
+		}
+		return after != began, err
+	})
+	if visitErr != nil {
+		return visitErr
+	}
+	return err
+}
