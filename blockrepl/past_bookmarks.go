@@ -170,9 +170,6 @@ func merged[V any](all, own map[string]V) map[string]V {
 var errOlder = errors.New("it runs an older version, which knows no bookmarks")
 
 func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
-	if l := v.s.links.To(id); l != nil && l.Version() < 3 {
-		return list, errOlder // it takes no questions either
-	}
 	path := "/v1/volumes/" + url.PathEscape(v.Name()) + "/bookmarks?" + OwnOnly
 	if v.app != nil { // else a bookmark that is gone here may still be there, and refuse the next one of its name
 		path += fmt.Sprintf("&%s=%d", Behind, v.app.Applied())

@@ -57,9 +57,6 @@ func (l *Link) Session() uint64 { return l.session }
 // Since is when the link came up.
 func (l *Link) Since() replica.Time { return l.up }
 
-// Version is that of the protocol, as both servers speak it.
-func (l *Link) Version() uint16 { return l.version }
-
 // Private reports whether nobody but the other server can have sent what comes over the link.
 func (l *Link) Private() bool {
 	if _, ok := l.conn.(*tls.Conn); ok {

@@ -109,8 +109,6 @@ func (r *Relay) linkTo(to record.ServerID) (*peer.Link, error) {
 		return nil, fmt.Errorf("server %[2]s knows no server %[1]s in the cluster", to, r.cfg.Self)
 	case l == nil:
 		return nil, &UnreachableError{fmt.Sprintf("no link from server %s to server %s", r.cfg.Self, to), "start it, or repair the network", false}
-	case l.Version() < 3:
-		return nil, &UnreachableError{fmt.Sprintf("server %s runs an older version", to), "upgrade it", true}
 	case !l.Private():
 		return nil, &UnreachableError{fmt.Sprintf("server %s takes commands from other servers only over TLS", to), "configure [peer_tls], or type the command on its own host", true}
 	}

@@ -11,13 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The versions of the protocol (the messages and what they mean) that this
-// program speaks. 2: a majority agrees on a roster; servers of version 1 are refused. 3: servers pass
-// commands on (Ask). 4: the sides of a split brain name their clients (Clients). Older servers are not sent
-// what they do not know (Type.Since).
+// The range of protocol versions that this program speaks. Version 4 adds Clients, with which the
+// sides of a split brain list their clients. A peer is never sent a message that its version
+// lacks (Type.Since).
 const (
 	Version       = 4
-	OldestVersion = 2
+	OldestVersion = 3
 )
 
 // Nonce is drawn at each start of a server. Two processes never have the same,

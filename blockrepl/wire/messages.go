@@ -362,7 +362,7 @@ type Leaving struct {
 }
 
 // Ask passes a command of people on to the server that must act, in the words of its admin address. It
-// belongs to no volume: the frame's tag is 0. Only for version 3 and later.
+// belongs to no volume: the frame's tag is 0.
 type Ask struct {
 	ID     uint64
 	Method string // of HTTP

@@ -76,11 +76,8 @@ func (*Clients) messageType() Type       { return TypeClients }
 
 // Since is the first version of the protocol that has the message: an older server would take it for damage.
 func (t Type) Since() uint16 {
-	switch {
-	case t >= TypeClients:
+	if t >= TypeClients {
 		return 4
-	case t >= TypeAsk:
-		return 3
 	}
 	return OldestVersion
 }
