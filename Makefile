@@ -22,10 +22,13 @@ TESTTIME    ?= 24m
 # Tests run the code that is shipped, and need no C compiler for it.
 export CGO_ENABLED := 0
 
-# Tests find there what `make s3` builds.
-export PATH := $(CURDIR)/bin/s3:$(PATH)
+# The flag is part of the build cache key. Setting it everywhere compiles the dependencies only once.
+export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
-# Where `make install` puts things; DESTDIR goes before it, for who makes packages.
+# Tests need the server that `make s3` builds, and programs in sbin even without root.
+export PATH := $(CURDIR)/bin/s3:$(PATH):/usr/sbin:/sbin
+
+# Where `make install` puts things; packagers can prepend DESTDIR.
 PREFIX      ?= /usr/local
 DESTDIR     ?=
 
@@ -36,27 +39,27 @@ all: build
 ## build: the program, static, in bin/
 build:
 	@mkdir -p bin
-	go build -trimpath -ldflags '$(LDFLAGS)' -o bin/blockrepl ./cmd/blockrepl
+	go build -ldflags '$(LDFLAGS)' -o bin/blockrepl ./cmd/blockrepl
 
 ## run: three servers with a volume on this host, and what to do with them
 run: build
 	bin/blockrepl dev
 
-## test: all tests, with real NBD clients; those with real processes last and alone,
-## since they watch the clock
+## test: all tests. Those that lack root or a client are skipped and listed at the end; with CI=true they fail
 test: deps $(if $(CI),s3 uml)
-	go test $(TESTFLAGS) -p $(TESTPACKAGES) -timeout $(TESTTIME) $$(go list ./... | grep -v /e2e$$)
-	BLOCKREPL_KERNEL=$(KERNEL) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e
+	BLOCKREPL_KERNEL=$(KERNEL) .ci/test -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS)
+	@.ci/deps list $(PACKAGES)
 
-## ci: what must hold before a change lands, in a quarter of an hour
+## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so the tests skip them
+ci: export CI := true
 ci: deps fmt vet lint cross build alerts s3 uml
 	.ci/schedules 30s 30s
-	$(MAKE) test
+	$(MAKE) test TESTFLAGS='-skip ^TestSchedules $(TESTFLAGS)'
 
-## campaign: what finds rare faults, in an hour or more; before a release, and after each change of
-## who leads, what is durable or what is sent. More of it: make campaign SIMTIME=20m BUBBLETIME=20m
+## campaign: searches for rare faults for an hour or more. Run it before a release, and after a change to
+## elections, durability or the wire. For a longer run: make campaign SIMTIME=20m BUBBLETIME=20m
 campaign: deps fuzz mutants schedules race
-	BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
+	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
 	$(MAKE) kernel
 
 ## mutants: every rule of the product broken, one by one, which a schedule or a test must find;
@@ -65,8 +68,7 @@ mutants:
 	go test -count=1 -v -timeout $(TESTTIME) ./blockrepl/sim/mutants -run "TestMutants/$(RULE)" -play
 
 ## schedules: fresh random schedules against the state machines alone (SIMTIME) and against
-## whole servers in a bubble (BUBBLETIME), and what fixed ones must have tried; beside each
-## other, and without the race detector, which plays a tenth of them
+## whole servers in a bubble (BUBBLETIME), in parallel. The race detector is off: it is ten times slower
 schedules:
 	.ci/schedules $(SIMTIME) $(BUBBLETIME)
 
@@ -84,7 +86,7 @@ units:
 kernel vm: PACKAGES += ansible-core
 kernel vm: deps
 	.ci/kernel bin/kernel $(KERNEL) old tools
-	BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestKernel|TestRecipe'
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestKernel|TestRecipe'
 
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)
 alerts:
@@ -101,12 +103,9 @@ uml:
 	.ci/kernel bin/kernel $(KERNEL)
 
 ## deps: the programs that tests talk to (apt, when root) and the Go modules;
-## BLOCKREPL_NO_CLIENTS=1 does without them, and the tests then too
+## BLOCKREPL_NO_CLIENTS=1 skips the programs
 deps:
-	@[ -z "$$BLOCKREPL_NO_CLIENTS" ] || exit 0; missing=; for p in $(PACKAGES); do dpkg -s $$p >/dev/null 2>&1 || missing="$$missing $$p"; done; \
-	if [ -z "$$missing" ]; then :; \
-	elif [ "$$(id -u)" != 0 ]; then echo "missing:$$missing  (as root: apt-get install$$missing)" >&2; exit 1; \
-	else export DEBIAN_FRONTEND=noninteractive; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; fi
+	@.ci/deps install $(PACKAGES)
 	go mod download
 
 ## fmt: refuses files that gofmt would change
@@ -114,7 +113,7 @@ fmt:
 	@out=$$(git ls-files '*.go' | xargs -r gofmt -l); if [ -n "$$out" ]; then echo "gofmt these:"; echo "$$out"; exit 1; fi
 
 vet:
-	go vet ./...
+	go vet ./... ./.ci/report
 
 ## lint: staticcheck with staticcheck.conf
 lint:
@@ -123,8 +122,8 @@ lint:
 ## cross: static binaries for both architectures that are supported
 cross:
 	@mkdir -p bin
-	GOARCH=amd64 go build -trimpath -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-amd64 ./cmd/blockrepl
-	GOARCH=arm64 go build -trimpath -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-arm64 ./cmd/blockrepl
+	GOARCH=amd64 go build -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-amd64 ./cmd/blockrepl
+	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-arm64 ./cmd/blockrepl
 
 ## install: the program, units, manual pages, completion and examples below PREFIX; starts nothing
 install: build

@@ -22,9 +22,21 @@ import (
 )
 
 // Real clients against a file. The programs are Debian's libnbd-bin, python3-libnbd, qemu-utils, nbd-client, fio and fuse3.
-// Where they are missing the tests fail, unless BLOCKREPL_NO_CLIENTS=1 says that this is meant.
+// A test whose client is missing is skipped, or fails if CI is set. BLOCKREPL_NO_CLIENTS=1 skips them all.
 
 const interopSize = 160 << 20
+
+// need skips the test if err shows that a prerequisite is missing. In CI it fails the test instead.
+func need(t *testing.T, what string, err error) {
+	t.Helper()
+	if err == nil {
+		return
+	}
+	if os.Getenv("CI") != "" {
+		t.Fatalf("needs %s: %v", what, err)
+	}
+	t.Skip("needs", what)
+}
 
 // fileServer serves a sparse file on TCP and gives its URI and path.
 func fileServer(t *testing.T) (s *nbd.Server, uri, path string) {
@@ -64,12 +76,10 @@ func tryClient(t *testing.T, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
+	need(t, name, cmd.Err)
 	cmd.Dir = t.TempDir()
 	cmd.WaitDelay = patience
 	out, err := cmd.CombinedOutput()
-	if errors.Is(err, exec.ErrNotFound) {
-		t.Fatalf("%v: install it, or set BLOCKREPL_NO_CLIENTS=1", err)
-	}
 	if ctx.Err() != nil {
 		t.Fatalf("%s %q hangs:\n%s", name, args, out)
 	}
@@ -184,6 +194,7 @@ func TestKilledClientsHarmNobody(t *testing.T) {
 	for i := range uint64(5) {
 		before := s.Stats().Accepted
 		cmd := exec.Command("nbdcopy", "--requests=64", in, uri)
+		need(t, "nbdcopy", cmd.Err)
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -208,6 +219,7 @@ func TestLibnbdUsesEveryCommandAndFlag(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	need(t, "python3-libnbd", exec.Command("/usr/bin/python3", "-c", "import nbd").Run())
 	runClient(t, "/usr/bin/python3", script, uri)
 }
 
@@ -285,13 +297,18 @@ func TestNbdfuseMountsTheExport(t *testing.T) {
 	_, uri, path := fileServer(t)
 	mnt := t.TempDir()
 	cmd := exec.Command("nbdfuse", mnt+"/disk", uri)
+	need(t, "nbdfuse", cmd.Err)
+	need(t, "fusermount3", exec.Command("fusermount3").Err)
+	fuse, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	need(t, "access to /dev/fuse", err)
+	fuse.Close()
 	if err := os.WriteFile(mnt+"/disk", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v: install it, or set BLOCKREPL_NO_CLIENTS=1", err)
+		t.Fatal(err)
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()

@@ -38,10 +38,7 @@ func (s *s3) kill() {
 // under another name, as it was, by a server that another one passes the command on to.
 func TestVolumeComesBackFromS3(t *testing.T) {
 	if _, err := exec.LookPath("versitygw"); err != nil {
-		if os.Getenv("CI") != "" {
-			t.Fatal("versitygw is missing; `make s3` builds it")
-		}
-		t.Skip("needs versitygw in the PATH; `make s3` builds it")
+		lacks(t, "versitygw in the PATH; `make s3` builds it")
 	}
 	need(t, "nbdcopy", "qemu-io", "cmp", "dd")
 	store := &s3{t: t, addr: fmt.Sprintf("127.0.0.1:%d", freePort(t)), dir: t.TempDir()}

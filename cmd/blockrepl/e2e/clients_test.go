@@ -16,6 +16,7 @@ const toolWait = 2 * time.Minute
 // tool runs somebody else's program and fails the test when it fails.
 func tool(t *testing.T, name string, args ...string) string {
 	t.Helper()
+	need(t, name)
 	out, err := tryTool(name, args...)
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)

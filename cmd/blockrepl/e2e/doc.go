@@ -24,8 +24,7 @@
 //	BLOCKREPL_CAMPAIGN=1   also test what needs more programs and minutes (`make kernel`)
 //	BLOCKREPL_FAILOVERS=N  measure how long a program waits when its master fails, N times each way
 //	BLOCKREPL_SEED=N       the seed of random tests
-//	CI=true                chaos fails, and does not go on without, where others' clients
-//	                       are not installed
+//	CI=true                a test that lacks root or a program fails instead of being skipped
 //
 // The kernel's own NBD client is tested in User-mode Linux, a kernel that runs as a program (kernel_machine_test.go).
 // It runs this test binary, too: that takes commands from the test on the host, and keeps a load on each mounted

@@ -43,10 +43,7 @@ func kernelDir(t *testing.T, kernel string) string {
 		t.Fatal(err)
 	}
 	if !exists(dir) && os.Getenv("BLOCKREPL_NO_KERNEL") != "1" {
-		if os.Getenv("CI") != "" {
-			t.Fatalf("%s is missing; `make kernel` fetches it", dir)
-		}
-		t.Skipf("needs %s; `make kernel` fetches it", dir)
+		lacks(t, dir+"; `make kernel` fetches it")
 	}
 	leftOut(t, "BLOCKREPL_NO_KERNEL", os.Getuid() == 0 && exists("/dev/net/tun"), "root and /dev/net/tun")
 	need(t, "ip", "insmod", "modprobe")

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,26 +50,39 @@ func buildAndRun(m *testing.M) int {
 	return m.Run()
 }
 
-// need fails the test when programs are missing: an end-to-end test that is
-// silently left out proves nothing.
+// lacks skips a test that this host cannot run. In CI it fails the test instead, so that no test
+// is dropped unnoticed.
+func lacks(t *testing.T, what string) {
+	t.Helper()
+	if os.Getenv("CI") != "" {
+		t.Fatal("needs", what)
+	}
+	t.Skip("needs", what)
+}
+
+// need calls lacks if any of the programs is not installed.
 func need(t *testing.T, programs ...string) {
 	t.Helper()
+	var missing []string
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
-			t.Fatalf("%s is missing; `make deps` installs what the tests talk to", p)
+			missing = append(missing, p)
 		}
+	}
+	if missing != nil {
+		lacks(t, strings.Join(missing, ", "))
 	}
 }
 
-// leftOut skips a test that the environment turned off, and fails it when it can
-// not run but was not turned off.
+// leftOut skips a test if the environment variable disables it, and otherwise calls lacks unless the
+// test is possible.
 func leftOut(t *testing.T, variable string, possible bool, what string) {
 	t.Helper()
 	if os.Getenv(variable) == "1" {
-		t.Skipf("left out by %s=1", variable)
+		t.Skipf("disabled by %s=1", variable)
 	}
 	if !possible {
-		t.Fatalf("needs %s; set %s=1 to leave it out", what, variable)
+		lacks(t, what+" ("+variable+"=1 disables the test)")
 	}
 }
 

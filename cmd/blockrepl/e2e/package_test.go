@@ -27,24 +27,13 @@ var packageTools = []string{"sh", "grep", "sed", "ls", "rm", "sleep"}
 
 func newPackageRoot(t *testing.T) *packageRoot {
 	t.Helper()
-	missing := ""
-	if out, err := exec.CommandContext(t.Context(), "../../../deploy/packages/nfpm", "--version").CombinedOutput(); err != nil { // which may build it, for minutes
-		missing = fmt.Sprintf(" nfpm (%v: %s)", err, lastLine(string(out)))
-	}
-	for _, p := range append(packageTools, "dpkg", "dpkg-deb", "ldd", "gzip") {
-		if _, err := exec.LookPath(p); err != nil {
-			missing += " " + p
-		}
-	}
 	if os.Getuid() != 0 {
-		missing += " root"
+		lacks(t, "root")
 	}
-	switch {
-	case missing == "":
-	case os.Getenv("CI") == "true":
-		t.Fatal("needs", missing)
-	default:
-		t.Skip("needs", missing)
+	need(t, append(packageTools, "dpkg", "dpkg-deb", "ldd", "gzip")...)
+	// The first call builds nfpm, which can take minutes.
+	if out, err := exec.CommandContext(t.Context(), "../../../deploy/packages/nfpm", "--version").CombinedOutput(); err != nil {
+		lacks(t, fmt.Sprintf("nfpm (%v: %s)", err, lastLine(string(out))))
 	}
 	r := &packageRoot{t: t, dir: t.TempDir()}
 	for _, dir := range []string{"var/lib/dpkg/info", "var/lib/dpkg/updates", "run/systemd/system", "usr/bin", "etc/systemd/system/multi-user.target.wants", "proc", "dev"} {

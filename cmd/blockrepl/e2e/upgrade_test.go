@@ -73,6 +73,7 @@ func TestKeepDataDirectories(t *testing.T) {
 }
 
 func TestDataOfReleasedVersionsOpensWhole(t *testing.T) {
+	need(t, "tar", "xz")
 	files, err := filepath.Glob(releasedData)
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%s: %d files, %v", releasedData, len(files), err)
