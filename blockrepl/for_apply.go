@@ -47,16 +47,16 @@ func (a applied) Fail(what string, err error) { a.v.fail(what, err) }
 
 // keepDisks makes what keeps journal and image, from what open found.
 func (v *Volume) keepDisks(start *saved.Start) {
-	o, t := &v.s.opt, &v.times
+	o, t := &v.s.opt, v.times
 	at := start.Hard.Checkpoint
 	if m := start.Hard.Resync; m != nil {
 		at = max(at, m.Base)
 	}
 	v.app, v.check = apply.New(applied{v}, apply.Options{
 		Image: v.img, Samples: v.seen, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
-		Clock: o.Clock, TookApply: t.apply.once, TookSync: t.image.once,
+		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
 	})
-	v.writer = apply.NewWriter(applied{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.once})
+	v.writer = apply.NewWriter(applied{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe})
 }
 
 // records gives records from..to, at least the first, from memory, else from the journal.

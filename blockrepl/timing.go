@@ -1,11 +1,11 @@
 package blockrepl
 
 import (
-	"math"
-	"math/bits"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
@@ -13,86 +13,73 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: whoever waits for something on the path of a request. Does: counts how long it
-// took. Goes to: the metrics, which say where a slow volume spends its time.
+// Comes from: each stage on the path of a request. Does: records how long the stage took. Goes to:
+// the metrics, which show where a slow volume spends its time.
 
-// times is what is measured of one volume on this server.
+// times holds the measurements of one volume on this server.
 type times struct {
-	requests      [OpZero + 1]histogram // of clients here, by OpKind or opRead; holes are zeroes to them
-	read, written atomic.Uint64         // bytes of those requests
+	histograms []prometheus.Collector // all those behind the fields below
 
-	commit  histogram // from its number to the acknowledgement of the last server in sync; on the master
-	journal histogram // from a batch's hand-over to the journal to the end of its fsync
-	image   histogram // fsyncs of the image
-	apply   histogram // calls that bring records to the image
+	requests                      [OpZero + 1]series // of local clients, by OpKind or opRead; holes count as zeroes
+	commit, journal, image, apply series
+	acks                          *prometheus.HistogramVec // by server
+
+	reads, writes atomic.Uint64 // requests of local clients
+	read, written atomic.Uint64 // their bytes
 
 	batches batches
-	acks    sync.Map // record.ServerID → *histogram: from a number to that server's acknowledgement; on the master
 }
 
-// opRead stands for reads beside the kinds of changes.
+// opRead indexes reads beside the kinds of changes.
 const opRead OpKind = 0
 
-// answered notes a request of a client that succeeded.
+// timeBuckets double from 16 µs to 17 s.
+var timeBuckets = prometheus.ExponentialBuckets(16e-6, 2, 21)
+
+func newTimes() *times {
+	t := &times{}
+	metric := func(name, help string, labels ...string) *prometheus.HistogramVec {
+		h := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "blockrepl_" + name, Help: help, Buckets: timeBuckets}, labels)
+		t.histograms = append(t.histograms, h)
+		return h
+	}
+	requests := metric("volume_request_seconds", "How long requests of clients here took.", "kind")
+	for kind, name := range map[OpKind]string{opRead: "read", OpWrite: "write", OpTrim: "trim", OpZero: "zero"} {
+		t.requests[kind] = newSeries(requests, name)
+	}
+	fsyncs := metric("volume_fsync_seconds", "How long fsyncs took here, of the journal or the image.", "of")
+	t.journal, t.image = newSeries(fsyncs, "journal"), newSeries(fsyncs, "image")
+	t.apply = newSeries(metric("volume_apply_seconds", "How long writes to the image took here."))
+	t.commit = newSeries(metric("volume_commit_seconds", "From a record's number until it was durable on every server in sync; on the master."))
+	t.acks = metric("server_ack_seconds", "From a record's number until the server had acknowledged it; on the master.", "server")
+	return t
+}
+
+// series returns one histogram of a vector. It is created on first use, so that a scrape omits
+// stages that never ran.
+type series func() prometheus.Observer
+
+func newSeries(h *prometheus.HistogramVec, labels ...string) series {
+	return sync.OnceValue(func() prometheus.Observer { return h.WithLabelValues(labels...) })
+}
+
+func (s series) observe(took time.Duration) { s().Observe(max(0, took).Seconds()) }
+
+// answered records a successful client request.
 func (t *times) answered(kind OpKind, bytes int64, took time.Duration) {
 	if kind == OpHole {
 		kind = OpZero
 	}
-	t.requests[kind].add(took, 1)
-	switch kind {
-	case opRead:
+	t.requests[kind].observe(took)
+	if kind == opRead {
+		t.reads.Add(1)
 		t.read.Add(uint64(bytes))
-	case OpWrite:
+		return
+	}
+	t.writes.Add(1)
+	if kind == OpWrite {
 		t.written.Add(uint64(bytes))
 	}
-}
-
-// histogram counts durations. Each bucket ends at twice the time of the one before it. Safe for
-// concurrent use; it allocates nothing.
-type histogram struct {
-	buckets [timeBuckets]atomic.Uint64
-	nanos   atomic.Uint64 // all together
-}
-
-// The first bucket ends at 16 µs, the last but one at 17 s; the last takes what is longer.
-const (
-	timeLeast   = 16 * time.Microsecond
-	timeBuckets = 22
-)
-
-// once counts one.
-func (h *histogram) once(took time.Duration) { h.add(took, 1) }
-
-func (h *histogram) add(took time.Duration, n uint64) {
-	took = max(0, took)
-	b := 0
-	if took > timeLeast {
-		b = min(bits.Len64(uint64((took-1)/timeLeast)), timeBuckets-1)
-	}
-	h.buckets[b].Add(n)
-	h.nanos.Add(uint64(took) * n)
-}
-
-// count is how many there were.
-func (h *histogram) count() (n uint64) {
-	for b := range h.buckets {
-		n += h.buckets[b].Load()
-	}
-	return n
-}
-
-// read gives the figures as Prometheus wants them: seconds, and counts that include the buckets
-// below.
-func (h *histogram) read() (count uint64, sum float64, buckets map[float64]uint64) {
-	sum = float64(h.nanos.Load()) / 1e9
-	buckets = make(map[float64]uint64, timeBuckets-1)
-	for b := range h.buckets {
-		count += h.buckets[b].Load()
-		if b < timeBuckets-1 {
-			buckets[math.Ldexp(timeLeast.Seconds(), b)] = count
-		}
-	}
-	return count, sum, buckets
 }
 
 // batches are what this server has numbered as the master and not committed yet. The volume's
@@ -113,7 +100,15 @@ type batch struct {
 	at    replica.Time
 }
 
-// batchesMax bounds them; what comes beyond is not measured.
+// observe records the age of the batch once for each of its records.
+func (b batch) observe(h prometheus.Observer, now replica.Time) {
+	age := max(0, now.Sub(b.at)).Seconds()
+	for range b.last - b.first + 1 {
+		h.Observe(age)
+	}
+}
+
+// batchesMax bounds the tracked batches; further ones are not measured.
 const batchesMax = 1024
 
 // numbered notes a batch that self has numbered in epoch.
@@ -149,16 +144,12 @@ func (t *times) acknowledged(server record.ServerID, through record.Seq, now rep
 	if through <= before || len(t.batches.list) == 0 {
 		return
 	}
-	h, ok := t.acks.Load(server)
-	if !ok {
-		h, _ = t.acks.LoadOrStore(server, new(histogram))
-	}
 	for _, b := range t.batches.list {
 		if b.last > through {
 			break
 		}
 		if b.last > before {
-			h.(*histogram).add(now.Sub(b.at), uint64(b.last-b.first+1))
+			b.observe(t.acks.WithLabelValues(server.String()), now)
 		}
 	}
 	t.batches.acked[server] = through
@@ -168,7 +159,7 @@ func (t *times) acknowledged(server record.ServerID, through record.Seq, now rep
 func (t *times) committed(seq record.Seq, now replica.Time) {
 	list, done := t.batches.list, 0
 	for ; done < len(list) && list[done].last <= seq; done++ {
-		t.commit.add(now.Sub(list[done].at), uint64(list[done].last-list[done].first+1))
+		list[done].observe(t.commit(), now)
 	}
 	if done > 0 {
 		t.batches.list = list[:copy(list, list[done:])]

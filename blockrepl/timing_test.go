@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
@@ -15,37 +17,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestHistogramCountsEachTimeOnce(t *testing.T) {
-	var h histogram
-	took := []time.Duration{-1, 0, time.Microsecond, 16 * time.Microsecond, 16*time.Microsecond + 1, 32 * time.Microsecond, time.Millisecond, 16 * time.Second, time.Hour}
-	for _, d := range took {
-		h.add(d, 2)
+// observed returns the count and the sum of a histogram.
+func observed(t *testing.T, o prometheus.Observer) (uint64, float64) {
+	t.Helper()
+	reg := prometheus.NewRegistry()
+	reg.MustRegister(o.(prometheus.Histogram))
+	families, err := reg.Gather()
+	if err != nil {
+		t.Fatal(err)
 	}
-	count, sum, buckets := h.read()
-	if count != 2*uint64(len(took)) || sum < 7232 || sum > 7233 {
-		t.Errorf("%d times, %v s together", count, sum)
-	}
-	for end, got := range buckets {
-		want := uint64(0)
-		for _, d := range took {
-			if max(0, d).Seconds() <= end {
-				want += 2
-			}
-		}
-		if got != want {
-			t.Errorf("%d took at most %v s, want %d", got, end, want)
-		}
-	}
-	if len(buckets) != timeBuckets-1 {
-		t.Errorf("%d buckets", len(buckets))
-	}
+	h := families[0].Metric[0].Histogram
+	return h.GetSampleCount(), h.GetSampleSum()
 }
 
 // What is acknowledged in another epoch, twice, or by half is not measured again.
 func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	epoch := record.Epoch{Counter: 3, Server: a}
-	var m times
+	m := newTimes()
 	batch := func(id uint64, first, last record.Seq) *saved.Store {
 		s := &saved.Store{ID: id}
 		for seq := first; seq <= last; seq++ {
@@ -57,11 +46,7 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		m.heard(replica.Received{Peer: b, Msg: &wire.Ack{Epoch: e, Durable: record.Pos{Seq: seq}}}, at)
 	}
 	counted := func(id record.ServerID) uint64 {
-		h, ok := m.acks.Load(id)
-		if !ok {
-			return 0
-		}
-		n, _, _ := h.(*histogram).read()
+		n, _ := observed(t, m.acks.WithLabelValues(id.String()))
 		return n
 	}
 	const ms = replica.Time(time.Millisecond)
@@ -83,13 +68,13 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		t.Errorf("%d records of a measured, want 3", n)
 	}
 	m.committed(7, 9*ms)
-	if n, sum, _ := m.commit.read(); n != 3 || sum < 0.0239 || sum > 0.0241 {
+	if n, sum := observed(t, m.commit()); n != 3 || sum < 0.0239 || sum > 0.0241 {
 		t.Errorf("%d commits measured, %v s together, want 3 of 8 ms", n, sum)
 	}
 	// A slave numbers nothing.
 	m.numbered(b, epoch, batch(3, 9, 9), 10*ms)
 	m.committed(9, 11*ms)
-	if n, _, _ := m.commit.read(); n != 4 {
+	if n, _ := observed(t, m.commit()); n != 4 {
 		t.Errorf("%d commits measured, want 4", n)
 	}
 }
@@ -134,6 +119,12 @@ func TestMetricsSayWhereTheTimeGoes(t *testing.T) {
 		if got := value(name); got < least {
 			t.Errorf("%s is %v, want at least %v", name, got, least)
 		}
+	}
+	for _, le := range []string{"1.6e-05", "0.001024", "16.777216"} { // dashboards depend on the bounds
+		value(`volume_commit_seconds_bucket{cluster="lab",volume="vol0",le="` + le + `"}`)
+	}
+	if strings.Contains(rec.Body.String(), `kind="trim"`) {
+		t.Error("metrics have a histogram of trims, although there were none")
 	}
 	// Each write is as slow as the slowest server.
 	if commit, ack := value(`volume_commit_seconds_sum{cluster="lab",volume="vol0"}`), value(`server_ack_seconds_sum{cluster="lab",server="a",volume="vol0"}`); commit < ack/2 || commit <= 0 {

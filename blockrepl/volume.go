@@ -109,6 +109,7 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 		broken: make(chan struct{}),
 	}
 	v.works.Clock = s.opt.Clock
+	v.times = newTimes()
 	v.names.Store(namesOf(&opt))
 	v.logr = slog.New(named{s.opt.Logger.Handler(), v})
 	v.finding.Keep = v.keepFinding

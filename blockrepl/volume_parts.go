@@ -88,7 +88,7 @@ type copying struct {
 type watching struct {
 	finding finding
 	ages    ages
-	times   times
+	times   *times
 	blind   unreadable
 	lines   loglimit.Lines // of the log, and of the recent events
 	waits   waits

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -38,13 +37,8 @@ var (
 	descPeerLag   = metric("peer_lag_records", "Records that the peer lacks; the master knows.", "volume", "peer")
 	descPeerLagB  = metric("peer_lag_bytes", "Their bytes.", "volume", "peer")
 	descLagTime   = metric("peer_lag_seconds", "Age of the oldest record that the peer lacks.", "volume", "peer")
-	descRequest   = metric("volume_request_seconds", "How long requests of clients here took.", "volume", "kind")
 	descRead      = metric("volume_read_bytes_total", "Bytes that clients here have read.", "volume")
 	descWritten   = metric("volume_written_bytes_total", "Bytes that clients here have written.", "volume")
-	descCommit    = metric("volume_commit_seconds", "From a record's number until it was durable on every server in sync; on the master.", "volume")
-	descAck       = metric("server_ack_seconds", "From a record's number until the server had acknowledged it; on the master.", "volume", "server")
-	descFsync     = metric("volume_fsync_seconds", "How long fsyncs took here, of the journal or the image.", "volume", "of")
-	descApply     = metric("volume_apply_seconds", "How long writes to the image took here.", "volume")
 	descResynced  = metric("volume_resync_sent_bytes_total", "Bytes of this server's image that were sent to servers in resync.", "volume")
 	descCert      = metric("certificate_left_days", "Days until the first certificate of this door ends.", "door")
 	descWait      = metric("server_wait_seconds", "How long writes waited for the server's journal in the last minute; the master knows.", "volume", "server", "quantile")
@@ -59,10 +53,7 @@ var (
 	descArchFail  = metric("archive_failures_total", "Attempts to bring it records that failed.", "volume")
 	descArchGaps  = metric("archive_gaps_total", "Times at which records were lost for it.", "volume")
 	descDisk      = metric("journal_disk_bytes", "Bytes that the journal takes on disk.")
-	allDescs      = []*prometheus.Desc{descState, descMaster, descSize, descNumber, descInSync, descMembers, descHistory, descJournal, descClients,
-		descCounter, descClientOps, descResync, descDiffer, descPeerUp, descPeerLag, descPeerLagB, descFlaps, descWait, descWaitMean, descRing, descFree, descDisk,
-		descLagTime, descRequest, descRead, descWritten, descCommit, descAck, descFsync, descApply, descResynced, descCert, descArchLag, descArchRecs, descArchBase, descArchOld, descArchFail, descArchGaps}
-	volumeStates = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing, client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed}
+	volumeStates  = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing, client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed}
 )
 
 func (d *Door) metrics() http.Handler {
@@ -72,12 +63,9 @@ func (d *Door) metrics() http.Handler {
 	return promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
 }
 
-// Describe implements prometheus.Collector.
-func (m metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range allDescs {
-		ch <- d
-	}
-}
+// Describe implements prometheus.Collector. It sends nothing, which makes the collector unchecked:
+// the descriptors of the histograms come and go with the volumes.
+func (metrics) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (m metrics) Collect(ch chan<- prometheus.Metric) {
@@ -91,9 +79,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		archived(&st.Volumes[i], gauge, ch)
 	}
 	for _, v := range m.d.server.Volumes() {
-		for _, t := range v.Timings() {
-			timing(v.Name(), &t, ch)
-		}
+		v.CollectTimings(ch)
 		read, written, resynced := v.Traffic()
 		for d, n := range map[*prometheus.Desc]uint64{descRead: read, descWritten: written, descResynced: resynced} {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), v.Name())
@@ -166,17 +152,6 @@ func (m metrics) volume(v *client.VolumeStatus, gauge func(*prometheus.Desc, flo
 		gauge(descPeerLagB, float64(p.LagBytes), v.Name, p.Server)
 		gauge(descLagTime, p.LagSeconds, v.Name, p.Server)
 	}
-}
-
-// timing gives how long one kind of work took.
-func timing(volume string, t *blockrepl.Timing, ch chan<- prometheus.Metric) {
-	desc := map[blockrepl.Timed]*prometheus.Desc{blockrepl.TimedRequest: descRequest, blockrepl.TimedCommit: descCommit,
-		blockrepl.TimedAck: descAck, blockrepl.TimedFsync: descFsync, blockrepl.TimedApply: descApply}[t.Of]
-	labels := []string{volume}
-	if t.Label != "" {
-		labels = append(labels, t.Label)
-	}
-	ch <- prometheus.MustNewConstHistogram(desc, t.Count, t.Seconds, t.Buckets, labels...)
 }
 
 // waits gives how long writes waited for each server, as far as the volume's master knows.
