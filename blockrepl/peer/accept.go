@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// accept takes links from other servers, until ln is closed.
+// accept accepts links from peers until ln is closed.
 func (ls *Links) accept(ln net.Listener) {
 	pause := backoffMin
 	for {
@@ -31,7 +31,7 @@ func (ls *Links) accept(ln net.Listener) {
 		ls.handshakes.enter(conn)
 		ls.wg.Go(func() {
 			l, err := ls.handshake(conn, nil)
-			ls.handshakes.leave(conn) // it may not have got as far as a link
+			ls.handshakes.leave(conn) // in case the handshake failed early
 			if errors.Is(err, errGuest) {
 				return
 			}
@@ -52,8 +52,8 @@ type handshakes struct {
 	list []net.Conn // at most handshakesMax
 }
 
-// enter adds one. At one too many the oldest makes room: a server is done within milliseconds, and
-// connections that say nothing must not keep servers apart.
+// enter adds a connection and evicts the oldest if the list is full. A real peer finishes within
+// milliseconds, and idle connections must not lock peers out.
 func (h *handshakes) enter(conn net.Conn) {
 	var oldest net.Conn
 	h.mu.Lock()
@@ -76,8 +76,8 @@ func (h *handshakes) leave(conn net.Conn) {
 	}
 }
 
-// refused logs why a link was not accepted. Strangers that probe the port come again and again, so their
-// lines are for debugging. The trouble of a server of ours is logged as such.
+// refused logs why a link was not accepted. Port scans are frequent, so unknown callers are logged at debug
+// level. Failures of a known peer go to troubled.
 func (ls *Links) refused(addr string, err error) {
 	var r *wire.RefusedError
 	if errors.As(err, &r) {
@@ -87,7 +87,7 @@ func (ls *Links) refused(addr string, err error) {
 		}
 	}
 	level := slog.LevelDebug
-	if expired(err) { // the side that dialled hears no more than that it is refused
+	if expired(err) { // the dialler learns only that it was refused
 		if _, ok := ls.expired.Pass(ls.cfg.Clock(), ""); ok {
 			level = slog.LevelWarn
 		}

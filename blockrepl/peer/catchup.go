@@ -7,29 +7,28 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// CatchUpLimit is what kept records may be sent of a volume while its clients write:
-// catchUpBusy, and twice what the clients write, since a server that gains nothing on them
-// never comes to the end.
+// CatchUpLimit limits a volume's catch-up traffic while clients write. The rate is catchUpBusy plus twice the
+// clients' rate, because a peer that does not gain on them never catches up.
 type CatchUpLimit struct {
-	steady *rate.Limiter // for all servers that catch up together
+	steady *rate.Limiter // shared by all peers that catch up
 
 	mu   sync.Mutex
-	more int64 // bytes beside it; at most catchUpMore
+	more int64 // extra bytes earned by client writes; at most catchUpMore
 }
 
-// NewCatchUpLimit gives the limit of one volume.
+// NewCatchUpLimit returns a limit for one volume.
 func NewCatchUpLimit() CatchUpLimit {
 	return CatchUpLimit{steady: rate.NewLimiter(catchUpBusy, 4*FrameBytes)}
 }
 
-// Wrote counts what clients wrote, in bytes.
+// Wrote records that clients wrote n bytes.
 func (l *CatchUpLimit) Wrote(n int64) {
 	l.mu.Lock()
 	l.more = min(l.more+2*n, catchUpMore)
 	l.mu.Unlock()
 }
 
-// Delay takes one frame's part of it, and gives how long that has to wait.
+// Delay reserves one frame and returns how long to wait before sending it.
 func (l *CatchUpLimit) Delay(now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// reach begins to look for a server. The caller holds using.
+// reach starts connecting to a peer. The caller holds configMu.
 func (ls *Links) reach(p *server) {
 	if ls.cfg.Self.Compare(p.id) < 0 {
 		ls.wg.Go(func() { ls.keepLinked(p) })
@@ -24,10 +24,10 @@ func (ls *Links) reach(p *server) {
 	}
 }
 
-// Seek makes this server dial those, too, that dial it: they may know it by an earlier address only.
+// Seek makes this server also dial the peers that normally dial it, since they may know only its old address.
 func (ls *Links) Seek() {
-	ls.using.Lock()
-	defer ls.using.Unlock()
+	ls.configMu.Lock()
+	defer ls.configMu.Unlock()
 	if ls.seeking || ls.ctx.Err() != nil {
 		return
 	}
@@ -39,7 +39,7 @@ func (ls *Links) Seek() {
 	}
 }
 
-// seek dials a server that dials this one, whenever it has not come for long.
+// seek dials a peer that normally dials this server, whenever the link has been down for a while.
 func (ls *Links) seek(p *server) {
 	for clock.Sleep(ls.ctx, seekAfter/2+time.Duration(ls.cfg.Rand()%uint64(seekAfter/2))) && !p.left.Load() {
 		l := p.link.Load()
@@ -54,14 +54,14 @@ func (ls *Links) seek(p *server) {
 	}
 }
 
-// announce dials a server that dials this one: at the start it may just be waiting before its next attempt. A
-// failure is for that server to report, which tries again.
+// announce makes one attempt to dial a peer that normally dials this server, and that may be backing off when
+// this server starts. The peer retries and reports failures itself.
 func (ls *Links) announce(p *server) {
 	err := ls.dial(p)
 	var r *wire.RefusedError
 	switch {
 	case errors.As(err, &r) && r.Cause == wire.CauseSameID:
-		p.troubled(ls, err) // that one dials the other server of this id
+		p.troubled(ls, err) // the peer dials the other server with this id
 	case err != nil:
 		ls.cfg.Logger.Debug("server not reached; it is waited for", "peer", p.id.String(), "err", err)
 	}
@@ -84,8 +84,7 @@ func (ls *Links) keepLinked(p *server) {
 		if ls.cfg.Clock().Sub(began) > backoffCalm {
 			wait = backoffMin
 		}
-		// Between half of it and all of it, so that servers that lost each other
-		// at once do not come back at once.
+		// Jitter keeps servers that lost their links together from redialling together.
 		jitter := time.Duration(ls.cfg.Rand() % uint64(wait/2))
 		if !clock.Sleep(ls.ctx, wait/2+jitter) {
 			return
@@ -94,7 +93,7 @@ func (ls *Links) keepLinked(p *server) {
 	}
 }
 
-// dialError is one of package net without the address, which is told already.
+// dialError strips the address from a net error, because the caller's message already has it.
 type dialError struct{ error }
 
 func (e dialError) Unwrap() error { return e.error }
@@ -110,7 +109,7 @@ func (e dialError) Error() string {
 	return err.Error()
 }
 
-// dial opens a link and lives as long as it does.
+// dial opens a link and blocks until it closes.
 func (ls *Links) dial(p *server) error {
 	ctx, cancel := context.WithTimeout(ls.ctx, dialTimeout)
 	addr := p.addr()
@@ -123,7 +122,7 @@ func (ls *Links) dial(p *server) error {
 	l, err := ls.handshake(conn, p)
 	if err != nil {
 		conn.Close()
-		p.tried.Add(1) // another one may have its old address by now
+		p.tried.Add(1) // another server may have taken over the address
 		return fmt.Errorf("open a link to server %s at %s: %w", p.id, addr, withClock(err))
 	}
 	l.run()

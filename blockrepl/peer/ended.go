@@ -13,10 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// lookWhetherEnded tells the volumes when nobody listens at p's addresses any more: its process has ended, and
-// if it was a master another server need not wait for a word from it. Where links break again and again it is
-// not looked: each look is one more connection.
-func (ls *Links) lookWhetherEnded(p *server) {
+// probeExit notifies the volumes if nothing listens at p's addresses. Then p's process has exited, and a
+// takeover need not wait for the timeout. Flapping links are not probed, because each probe is another
+// connection.
+func (ls *Links) probeExit(p *server) {
 	p.mu.Lock()
 	often := p.flaps.row >= flapMany
 	p.mu.Unlock()
@@ -31,7 +31,7 @@ func (ls *Links) lookWhetherEnded(p *server) {
 	}
 }
 
-// Ended reports whether a server's process has ended, since nobody listens at its addresses.
+// Ended reports whether a peer's process has exited, that is, all its addresses refuse connections.
 func (ls *Links) Ended(ctx context.Context, id record.ServerID) bool {
 	p := ls.others()[id]
 	return p != nil && ls.ended(ctx, p)
@@ -49,7 +49,7 @@ func (ls *Links) ended(ctx context.Context, p *server) bool {
 	return len(addrs) > 0
 }
 
-// refuses reports whether nobody listens at addr.
+// refuses reports whether nothing listens at addr.
 func (ls *Links) refuses(ctx context.Context, addr string) bool {
 	for {
 		conn, err := ls.cfg.Net.Dial(ctx, addr)
@@ -62,11 +62,11 @@ func (ls *Links) refuses(ctx context.Context, addr string) bool {
 	}
 }
 
-// closes reports whether the other side closes a new connection at once, as the kernel does while it takes
-// down a killed process: the sockets that listen may be the last. A server waits for a word.
+// closes reports whether the other side closes a new connection at once. The kernel does that while it tears
+// down a killed process, whose listening sockets may close last. A live server waits for the handshake.
 func closes(ctx context.Context, conn net.Conn) bool {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })() // the server stops
+	defer context.AfterFunc(ctx, func() { conn.Close() })() // on shutdown
 	if err := conn.SetReadDeadline(time.Now().Add(endedPause)); err != nil {
 		return false
 	}

@@ -141,8 +141,8 @@ func (v *fakeVolume) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	return m, false, err
 }
 
-// heard gives what the volume has heard since the last call.
-func (v *fakeVolume) heard() (events []replica.Event, messages []wire.Message) {
+// received gives what the volume has heard since the last call.
+func (v *fakeVolume) received() (events []replica.Event, messages []wire.Message) {
 	synctest.Wait()
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -153,7 +153,7 @@ func (v *fakeVolume) heard() (events []replica.Event, messages []wire.Message) {
 
 // down gives the reason of the last LinkDown that the volume heard.
 func (v *fakeVolume) down() (reason string) {
-	events, _ := v.heard()
+	events, _ := v.received()
 	for _, ev := range events {
 		if d, ok := ev.(replica.LinkDown); ok {
 			reason = d.Reason

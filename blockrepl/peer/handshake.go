@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handshake does that of TLS and that of the protocol, and makes the link its server's present one. p is the
-// server that was dialled, nil when accepting.
+// handshake runs the TLS and protocol handshakes and installs the link as the peer's current one. p is the
+// dialled peer, or nil when accepting.
 func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	ctx, cancel := context.WithTimeout(ls.ctx, handshakeTimeout)
 	defer cancel()
@@ -61,10 +61,10 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	return p.install(ls, &Link{raw: raw, conn: conn, inc: theirs.Incarnation, version: version})
 }
 
-// errGuest says that the connection is no link, and in other hands.
+// errGuest means that the connection is not a link and was passed to Config.Guest.
 var errGuest = errors.New("the connection is a guest's")
 
-// receive hands on a connection that is no link.
+// receive passes a connection that is not a link to Config.Guest.
 func (ls *Links) receive(raw, conn net.Conn) error {
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
@@ -74,9 +74,8 @@ func (ls *Links) receive(raw, conn net.Conn) error {
 	return errGuest
 }
 
-// unpace takes congestion control that paces, such as BBR, from a link within this
-// host: there is no bottleneck to find, and its timers cost CPU (three servers on one
-// host: 5 % of a write of 4 KiB).
+// unpace turns off pacing congestion control, such as BBR, on a link within this host. There is no bottleneck
+// to find, and the timers cost CPU (5 % of a 4 KiB write with three servers on one host).
 func unpace(conn net.Conn) {
 	t, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -91,7 +90,7 @@ func unpace(conn net.Conn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // every kernel has it, for every user
+		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // always available, even unprivileged
 	})
 }
 
@@ -115,7 +114,7 @@ func (ls *Links) secure(ctx context.Context, conn net.Conn, dialled record.Serve
 	return t, nil
 }
 
-// certified checks that the certificate is that of the server that speaks.
+// certified checks that the peer's certificate matches the id that it claims.
 func certified(conn net.Conn, id record.ServerID) error {
 	t, ok := conn.(*tls.Conn)
 	if !ok {
@@ -131,13 +130,13 @@ func certified(conn net.Conn, id record.ServerID) error {
 	return nil
 }
 
-// expired reports whether a certificate of err's handshake is not valid yet, or no more.
+// expired reports whether err is about a certificate that has expired or is not yet valid.
 func expired(err error) bool {
 	var invalid x509.CertificateInvalidError
 	return errors.As(err, &invalid) && invalid.Reason == x509.Expired
 }
 
-// withClock says, of a handshake that failed by a certificate, that a clock may be why.
+// withClock adds to a certificate error the hint that a clock may be wrong.
 func withClock(err error) error {
 	var alert *net.OpError
 	switch {

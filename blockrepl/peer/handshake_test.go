@@ -36,7 +36,7 @@ func TestServersSpeakTLS(t *testing.T) {
 		a := newSide(t, buffered{n}, "a", withKeys(keys.config("a"))).start()
 		b := newSide(t, buffered{n}, "b", withKeys(keys.config("b"))).start()
 		a.await("b").Send(a.volumes[0].tag, &wire.Query{})
-		if _, got := b.volumes[0].heard(); len(got) != 1 {
+		if _, got := b.volumes[0].received(); len(got) != 1 {
 			t.Errorf("b heard %+v, want one message", got)
 		}
 	})

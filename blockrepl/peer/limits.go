@@ -2,7 +2,7 @@ package peer
 
 import "time"
 
-// Bounds of links. Each says what happens when it is reached.
+// Limits of links, and what happens when they are reached.
 const (
 	// FrameBytes is how many record bytes one Append carries; a single larger
 	// record goes alone. Control messages wait behind at most one such frame.
@@ -21,57 +21,52 @@ const (
 	// dialTimeout and handshakeTimeout bound the opening of a link.
 	dialTimeout      = 5 * time.Second
 	handshakeTimeout = 5 * time.Second
-	// endedTimeout bounds the look at a server whose link has just closed.
+	// endedTimeout bounds the probe of a peer whose link has just closed.
 	endedTimeout = time.Second
 	endedPause   = 100 * time.Millisecond
-	// handshakesMax bounds the links that are being accepted; at one more the one
-	// that has been at it longest is closed.
+	// handshakesMax bounds concurrent incoming handshakes. Beyond it the oldest is closed.
 	handshakesMax = 32
-	// backoffMin and backoffMax bound the wait before a link is tried again; the
-	// wait doubles from one to the other and is drawn between its half and itself.
+	// backoffMin and backoffMax bound the exponential backoff between dials. Jitter shortens each wait by up
+	// to half.
 	backoffMin = 50 * time.Millisecond
 	backoffMax = 500 * time.Millisecond
-	// seekAfter is how long a server that has moved waits for one that dials it, before it dials itself; it is
-	// drawn between its half and itself.
+	// seekAfter is how long a server with a new address waits to be dialled before it dials the peer itself.
+	// Jitter shortens it by up to half.
 	seekAfter = 4 * time.Second
-	// backoffCalm is how long a link must have lived for the wait to begin anew
-	// at backoffMin; one that is opened and closed again and again backs off too.
+	// backoffCalm is how long a link must last to reset the backoff, so that flapping links back off too.
 	backoffCalm = 10 * time.Second
 
-	// holdBackMin and holdBackMax bound how long a volume that closed the link to a
-	// server more than once does not use a new one; it doubles from one to the other,
-	// and begins anew after closingsForgotten.
+	// holdBackMin and holdBackMax bound how long a volume that repeatedly closed a link waits before it uses
+	// the next. The wait doubles each time and resets after closingsForgotten.
 	holdBackMin       = time.Second
 	holdBackMax       = time.Minute
 	closingsForgotten = 5 * time.Minute
-	// flapLife is how long a link must have lived to count as one that held; flapMany in
-	// a row that did not are told as such, then once in flapEvery, in place of their
-	// comings and goings. A server that is stopped and started again breaks up to three.
+	// flapLife is how long a link must last to count as stable. After flapMany unstable links in a row, the
+	// log has one summary per flapEvery instead of each up and down. A restart of the peer breaks up to three
+	// links.
 	flapLife  = 30 * time.Second
 	flapMany  = 5
 	flapEvery = time.Minute
-	// troubleEvery is how often each kind of trouble that keeps links from coming up is told, where
-	// several take turns.
+	// troubleEvery is how often each kind of connection failure is logged when several kinds alternate.
 	troubleEvery = time.Minute
-	// swapEvery is how often it is told that another data directory answers under a server's id.
+	// swapEvery is how often a change of a peer's data directory is logged.
 	swapEvery = time.Minute
-	// expiredEvery is how often it is told that a certificate is not valid yet, or no more.
+	// expiredEvery is how often an expired or not yet valid certificate is logged.
 	expiredEvery = time.Hour
-	// lackedMax bounds the log lines about volumes for which another server counts on
-	// this one, which lacks them: one for each. That server is told of all.
+	// lackedMax bounds the log lines, one per volume, about volumes that a peer expects here but this server
+	// lacks. The peer still gets a reply for each.
 	lackedMax = 64
 
-	// catchUpBusy is what kept records may be sent of a volume in a second while
-	// its clients write, in bytes, beside twice what they write; catchUpMore bounds
-	// what of that may be sent at once.
+	// catchUpBusy is a volume's base catch-up rate while clients write, in bytes per second. Twice the
+	// clients' rate is added; catchUpMore bounds the burst of that addition.
 	catchUpBusy = 64 << 20
 	catchUpMore = 8 << 20
 
-	// leaveTimeout bounds how long a stopping server's last words may take.
+	// leaveTimeout bounds how long a stopping server waits for its Leaving messages to be sent.
 	leaveTimeout = 500 * time.Millisecond
-	// aloneEvery is how often a stopping server looks whether anybody is left.
+	// aloneEvery is how often a stopping server checks whether any link is left.
 	aloneEvery = 50 * time.Millisecond
-	// deadAfter: a link over which nothing has come for so many timeouts is closed. An idle
-	// one is spoken over once in each.
+	// deadAfter is the number of silent timeouts after which a link is closed. An idle link carries one
+	// heartbeat per timeout.
 	deadAfter = 4
 )

@@ -20,27 +20,27 @@ import (
 
 // Link is one connection to another server, for all volumes.
 //
-// Comes from: the network. Does: reads and checks frames, and tells volumes of its beginning and end.
-// Goes to: Volume.Receive. What is sent is in outbox.go.
+// Comes from: the network. Does: reads and checks frames, and posts LinkUp and LinkDown to the volumes. Goes
+// to: Volume.Receive. For sending, see outbox.go.
 //
-// A link has three goroutines: the reader (run, in the goroutine that opened it),
-// the writer and the watch. It ends as a whole: whoever closes it makes the others
-// fail; run waits for them and then, as the last word of the session, posts LinkDown.
+// A link has three goroutines: the reader (run, in the goroutine that opened it), the writer and the
+// watchdog. Closing the link stops all three. run waits for the other two and then posts LinkDown, the
+// session's last event.
 type Link struct {
-	links   *Links
-	server  *server
-	session uint64
-	inc     record.Incarnation
-	up      replica.Time
-	version uint16 // of the protocol, as agreed
-	conn    net.Conn
-	raw     net.Conn      // below TLS: closing it never waits
-	heard   atomic.Int64  // replica.Time of the last bytes from the peer
-	spoke   atomic.Int64  // likewise to the peer
-	looked  atomic.Int64  // replica.Time at which watch looked last
-	done    chan struct{} // closed when all of it has ended
-	written chan struct{} // closed when the writer has ended
-	told    bool          // the volumes use it; guarded by links.telling
+	links     *Links
+	server    *server
+	session   uint64
+	inc       record.Incarnation
+	up        replica.Time
+	version   uint16 // negotiated protocol version
+	conn      net.Conn
+	raw       net.Conn      // below TLS: closing it never waits
+	lastRead  atomic.Int64  // replica.Time of the last bytes from the peer
+	lastWrite atomic.Int64  // likewise to the peer
+	lastCheck atomic.Int64  // replica.Time of watch's last check
+	done      chan struct{} // closed when the link has fully shut down
+	written   chan struct{} // closed when the writer has ended
+	announced bool          // the volumes use the link; guarded by links.notifyMu
 
 	out outbox
 
@@ -51,23 +51,23 @@ type Link struct {
 // Peer is the other server.
 func (l *Link) Peer() record.ServerID { return l.server.id }
 
-// Session tells this link from others of this server's life.
+// Session identifies the link among all links of this process.
 func (l *Link) Session() uint64 { return l.session }
 
 // Since is when the link came up.
 func (l *Link) Since() replica.Time { return l.up }
 
-// Private reports whether nobody but the other server can have sent what comes over the link.
+// Private reports whether the link is safe from forgery over the network: it uses TLS or stays on this host.
 func (l *Link) Private() bool {
 	if _, ok := l.conn.(*tls.Conn); ok {
 		return true
 	}
 	tcp, ok := l.conn.RemoteAddr().(*net.TCPAddr)
-	return !ok || tcp.IP.IsLoopback() // what is not TCP does not leave this host
+	return !ok || tcp.IP.IsLoopback() // other transports are local
 }
 
-// Send adds a message about the volume of that tag to what goes out, unless the peer runs a version that
-// does not know it. It never waits; when too much waits for the peer the link is closed.
+// Send queues a message for the volume with that tag, or drops it if the peer's version does not support it.
+// Send never blocks; if the queue overflows, the link is closed.
 func (l *Link) Send(tag uint64, msg wire.Message) {
 	if wire.TypeOf(msg).Since() <= l.version {
 		l.out.control(tag, msg)
@@ -91,7 +91,7 @@ func (l *Link) Close(reason string) {
 	})
 }
 
-// leave sends the last words of every volume and waits for a short time until they are out.
+// leave sends each volume's Leaving message and waits briefly for them to be written.
 func (l *Link) leave() {
 	for _, v := range l.links.cfg.Volumes() {
 		l.Send(v.Tag(), v.Leaving())
@@ -105,12 +105,12 @@ func (l *Link) leave() {
 	}
 }
 
-// run is the link's life, from the handshake to LinkDown.
+// run serves the link from the end of the handshake until LinkDown.
 func (l *Link) run() {
 	l.log(l.server.upLevel(l.up), "link up", "addr", l.conn.RemoteAddr().String(), "incarnation", l.inc.String(), "version", l.version)
 	var others sync.WaitGroup
 	quit := make(chan struct{})
-	l.links.telling.Lock()
+	l.links.notifyMu.Lock()
 	volumes := l.links.cfg.Volumes()
 	for _, v := range volumes {
 		d := l.server.holdBack(v, len(volumes) == 1, l.links.cfg.Clock())
@@ -118,10 +118,10 @@ func (l *Link) run() {
 			others.Go(func() { l.upLater(v, d, quit) })
 			continue
 		}
-		v.Post(l.begins())
+		v.Post(l.upEvent())
 	}
-	l.told = true
-	l.links.telling.Unlock()
+	l.announced = true
+	l.links.notifyMu.Unlock()
 	others.Go(func() {
 		defer close(l.written)
 		l.runWriter()
@@ -131,24 +131,24 @@ func (l *Link) run() {
 	close(quit)
 	others.Wait()
 	l.down()
-	l.links.telling.Lock()
-	l.told = false
+	l.links.notifyMu.Lock()
+	l.announced = false
 	for _, v := range l.links.cfg.Volumes() {
 		v.Post(replica.LinkDown{Peer: l.server.id, Session: l.session, Reason: l.reason})
 	}
-	l.links.telling.Unlock()
+	l.links.notifyMu.Unlock()
 	l.server.link.CompareAndSwap(l, nil)
 	close(l.done)
-	l.links.wg.Go(func() { l.links.lookWhetherEnded(l.server) })
+	l.links.wg.Go(func() { l.links.probeExit(l.server) })
 }
 
-// begins is how a volume hears of the link.
-func (l *Link) begins() replica.LinkUp {
+// upEvent returns the event that announces the link to a volume.
+func (l *Link) upEvent() replica.LinkUp {
 	return replica.LinkUp{Peer: l.server.id, Session: l.session, Incarnation: l.inc}
 }
 
-// upLater keeps a volume that has closed several links from this one for a while. What the other
-// side said to it meanwhile was dropped, so it is asked to begin anew.
+// upLater delays LinkUp for a volume that has closed several links. The peer's messages to the volume are
+// dropped meanwhile, so upLater then asks the peer to start over.
 func (l *Link) upLater(v Volume, d time.Duration, quit chan struct{}) {
 	v.Warn("volume closed the link again and again; it waits before it uses the new one", "peer", l.server.id.String(), "wait", d)
 	t := time.NewTimer(d)
@@ -158,20 +158,20 @@ func (l *Link) upLater(v Volume, d time.Duration, quit chan struct{}) {
 		return
 	case <-t.C:
 	}
-	v.Post(l.begins())
+	v.Post(l.upEvent())
 	l.Send(v.Tag(), &wire.Query{})
 }
 
-// Read notes when the peer was heard. It is wire.Reader's source.
+// Read reads from the connection for wire.Reader and records when data last arrived.
 func (l *Link) Read(p []byte) (int, error) {
 	n, err := l.conn.Read(p)
 	if n > 0 {
-		l.heard.Store(int64(l.links.cfg.Clock()))
+		l.lastRead.Store(int64(l.links.cfg.Clock()))
 	}
 	return n, err
 }
 
-// read hands frames to their volumes until the link ends; it gives the reason.
+// read dispatches frames to their volumes until the link ends, and returns the reason.
 func (l *Link) read() string {
 	r := wire.NewReader(l)
 	for {
@@ -189,8 +189,8 @@ func (l *Link) read() string {
 	}
 }
 
-// broke is the reason of a link whose connection has failed. How it did is for who debugs; what the peer
-// sent wrongly is not.
+// broke returns the close reason for a failed connection. Protocol errors are returned in full; the details
+// of network errors go to the debug log.
 func (l *Link) broke(err error) string {
 	if errors.Is(err, wire.ErrCorrupt) || errors.Is(err, wire.ErrTooLarge) {
 		return err.Error()
@@ -212,16 +212,16 @@ func (l *Link) dispatch(f wire.Frame) {
 	} // else a keep-alive, or about a volume that this server does not have
 }
 
-// lacks answers another server that counts on this one for a volume which is not here:
-// without an answer this server would be taken for a silent one.
+// lacks replies to a peer that expects a volume which this server does not have. Without a reply, the peer
+// would consider this server silent.
 func (l *Link) lacks(tag uint64, g *wire.Greeting) {
 	members := g.State.MemberIDs()
-	if g.UUID.IsZero() { // of a blank server: what its configuration says
+	if g.UUID.IsZero() { // a blank peer sends its configured servers
 		members = g.Servers
 	}
 	self := l.links.cfg.Self
 	if !slices.Contains(members, self) {
-		if g.UUID.IsZero() && wire.Tag(g.Name) == tag && !l.links.cfg.Named(g.Name) { // it asks before it creates the volume
+		if g.UUID.IsZero() && wire.Tag(g.Name) == tag && !l.links.cfg.Named(g.Name) { // the peer asks before creating the volume
 			l.Send(tag, &wire.Leaving{Reason: fmt.Sprintf("server %s has no volume %q", self, g.Name)})
 		}
 		return
@@ -235,7 +235,7 @@ func (l *Link) lacks(tag uint64, g *wire.Greeting) {
 		l.Send(tag, &wire.Leaving{Reason: fmt.Sprintf("server %s cannot have the volume: %s", self, why)})
 		return
 	}
-	if comes || wire.Tag(g.Name) != tag { // no table makes it
+	if comes || wire.Tag(g.Name) != tag { // not a table's volume
 		return
 	}
 	if l.links.cfg.Named(g.Name) {
@@ -251,11 +251,11 @@ func (l *Link) lacks(tag uint64, g *wire.Greeting) {
 	}
 }
 
-// deny says that there is no such volume here. False: one has just come (Exchange), and what it says of itself must
-// not be taken back behind it.
+// deny replies that the volume does not exist here. It returns false instead if Exchange has just added the
+// volume, because a late denial would override the volume's own messages.
 func (l *Link) deny(tag uint64, m *wire.Leaving) bool {
-	l.links.telling.Lock()
-	defer l.links.telling.Unlock()
+	l.links.notifyMu.Lock()
+	defer l.links.notifyMu.Unlock()
 	if l.links.cfg.Volume(tag) != nil {
 		return false
 	}
@@ -263,8 +263,7 @@ func (l *Link) deny(tag uint64, m *wire.Leaving) bool {
 	return true
 }
 
-// watch closes a link over which nothing comes, and sends a little over one that
-// has been idle, so that the other side can tell silence from death.
+// watch closes a silent link, and sends heartbeats on an idle one so that the peer does not consider it dead.
 func (l *Link) watch(quit chan struct{}) {
 	timeout := l.links.cfg.Timeout
 	t := time.NewTicker(timeout)
@@ -277,23 +276,23 @@ func (l *Link) watch(quit chan struct{}) {
 		}
 		now := l.links.cfg.Clock()
 		silent := l.silent(now)
-		l.looked.Store(int64(now))
+		l.lastCheck.Store(int64(now))
 		if silent > deadAfter*timeout {
 			l.Close("nothing was heard for too long")
 			return
 		}
-		if now.Sub(replica.Time(l.spoke.Load())) >= timeout {
+		if now.Sub(replica.Time(l.lastWrite.Load())) >= timeout {
 			l.out.control(0, &wire.Heartbeat{})
 		}
-		l.holds(now)
+		l.checkStable(now)
 	}
 }
 
-// silent is for how long nothing has come from the peer. It counts anew after a pause of this
-// process, which watch's last look tells of: what came meanwhile waits to be read.
+// silent returns how long nothing has arrived from the peer. It restarts the count if watch is overdue: then
+// this process was paused, and data may be waiting to be read.
 func (l *Link) silent(now replica.Time) time.Duration {
-	if now.Sub(replica.Time(l.looked.Load())) > 2*l.links.cfg.Timeout {
-		l.heard.Store(int64(now))
+	if now.Sub(replica.Time(l.lastCheck.Load())) > 2*l.links.cfg.Timeout {
+		l.lastRead.Store(int64(now))
 	}
-	return now.Sub(replica.Time(l.heard.Load()))
+	return now.Sub(replica.Time(l.lastRead.Load()))
 }

@@ -22,16 +22,16 @@ func TestLinkCarriesWhatVolumesSay(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, l := pair(t, n)
 		for _, v := range b.volumes {
-			if events, _ := v.heard(); len(events) != 1 || events[0] != (replica.LinkUp{Peer: mustID("a"), Session: b.To(mustID("a")).Session(), Incarnation: record.Incarnation{'a'}}) {
+			if events, _ := v.received(); len(events) != 1 || events[0] != (replica.LinkUp{Peer: mustID("a"), Session: b.To(mustID("a")).Session(), Incarnation: record.Incarnation{'a'}}) {
 				t.Errorf("b's volume heard %+v, want one LinkUp from a", events)
 			}
 		}
 		a.Send(mustID("b"), l.Session(), a.volumes[0].Tag(), &wire.Query{})
 		a.Send(mustID("b"), l.Session()+1, a.volumes[0].Tag(), &wire.Query{}) // of a link that has ended
-		if _, got := b.volumes[0].heard(); len(got) != 1 {
+		if _, got := b.volumes[0].received(); len(got) != 1 {
 			t.Errorf("vol0 heard %d messages, want 1", len(got))
 		}
-		if _, got := b.volumes[1].heard(); len(got) != 0 {
+		if _, got := b.volumes[1].received(); len(got) != 0 {
 			t.Errorf("vol1 heard %+v, which was for vol0", got)
 		}
 		l.Close("enough")
@@ -77,7 +77,7 @@ func TestLinkStreamsRecords(t *testing.T) {
 		next := record.Seq(1)
 		want := func(upto record.Seq, what string) {
 			t.Helper()
-			_, messages := b.volumes[0].heard()
+			_, messages := b.volumes[0].received()
 			for _, m := range messages {
 				for _, rec := range m.(*wire.Append).Records {
 					if rec.Seq != next {
@@ -174,13 +174,13 @@ func TestIdleLinkStays(t *testing.T) {
 func TestPausedServerTakesNoPeerForSilent(t *testing.T) {
 	now := replica.Time(time.Hour)
 	l := &Link{links: &Links{cfg: Config{Timeout: time.Second, Clock: func() replica.Time { return now }}}, inc: record.Incarnation{1}}
-	l.heard.Store(int64(now))
-	l.looked.Store(int64(now))
+	l.lastRead.Store(int64(now))
+	l.lastCheck.Store(int64(now))
 	now = now.Add(time.Second)
 	if d := l.silent(now); d != time.Second {
 		t.Errorf("silent for %v, want 1 s", d)
 	}
-	l.looked.Store(int64(now))
+	l.lastCheck.Store(int64(now))
 	now = now.Add(time.Minute)
 	p := newServer(mustID("b"), nil)
 	p.link.Store(l)
@@ -198,7 +198,7 @@ func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, _, _ := pair(t, n)
 		ups := func(v *fakeVolume) (n int) {
-			events, _ := v.heard()
+			events, _ := v.received()
 			for _, ev := range events {
 				if _, ok := ev.(replica.LinkUp); ok {
 					n++
@@ -231,28 +231,28 @@ func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {
 func TestVolumeInThePlaceOfAnotherHearsOfLinks(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, _ := pair(t, n)
-		b.volumes[0].heard()
+		b.volumes[0].received()
 		again := &fakeVolume{tag: a.volumes[0].tag}
 		a.Exchange(func() Volume { return again })
-		if events, _ := again.heard(); len(events) != 1 || events[0].(replica.LinkUp).Peer != mustID("b") {
+		if events, _ := again.received(); len(events) != 1 || events[0].(replica.LinkUp).Peer != mustID("b") {
 			t.Errorf("it heard %+v, want one LinkUp", events)
 		}
-		if _, got := b.volumes[0].heard(); len(got) != 1 {
+		if _, got := b.volumes[0].received(); len(got) != 1 {
 			t.Errorf("b heard %+v, want one Query", got)
 		}
 	})
 }
 
 func TestStoppingServerSaysGoodBye(t *testing.T) {
-	for _, words := range []bool{true, false} {
+	for _, graceful := range []bool{true, false} {
 		inBubble(t, func(t *testing.T, n *peertest.Net) {
 			a, b := newSide(t, n, "a", nil).start(), newSide(t, n, "b", nil).start()
 			a.await("b")
-			a.Stop(words)
+			a.Stop(graceful)
 			synctest.Wait()
 			for _, v := range b.volumes {
-				if _, got := v.heard(); len(got) == 1 != words {
-					t.Errorf("stopped with words %t, b heard %+v", words, got)
+				if _, got := v.received(); len(got) == 1 != graceful {
+					t.Errorf("stopped with words %t, b heard %+v", graceful, got)
 				}
 			}
 		})

@@ -1,13 +1,13 @@
-// Package peer keeps one link with each other server, and sends over it what the volumes of both have to
-// say to each other. It knows a volume as a Volume, and decides nothing about it.
+// Package peer maintains one link to each other server and carries the messages of all volumes over it. It
+// sees volumes only through the Volume interface and makes no replication decisions.
 //
 //	listen.go            the address for other servers
-//	dial.go, accept.go   bring a link about, from either side
-//	handshake.go         both servers say who they are; TLS
-//	server.go            what is kept of another server between links
-//	link.go              a link's life: its reader and its watch
-//	outbox.go, writer.go what is to be sent, and the sending
-//	trouble.go           what log and status say when links do not come up or break
+//	dial.go, accept.go   open a link, from either side
+//	handshake.go         both servers identify themselves; TLS
+//	server.go            peer state that outlasts a link
+//	link.go              a running link: its reader and its watchdog
+//	outbox.go, writer.go the send queue and its writer
+//	trouble.go           log and status for links that fail or flap
 package peer
 
 import (
@@ -29,32 +29,32 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Config is what Links are made from.
+// Config configures Links.
 type Config struct {
 	Cluster     string // must be equal on every server
 	Self        record.ServerID
 	Incarnation record.Incarnation // of this server's data directory
-	Software    string             // name and version, for people
+	Software    string             // name and version, for display
 	Listen      string             // address
 	Servers     []ServerAddr       // this server may be among them
 
-	Timeout time.Duration // an idle link is spoken over once in each
+	Timeout time.Duration // also the heartbeat interval of an idle link
 	TLS     *tls.Config   // nil: plain TCP
 	Net     Net
 	Clock   func() replica.Time
 	Rand    func() uint64
 	Logger  *slog.Logger
 
-	// Guest takes a connection whose TLS handshake has agreed on another protocol than that of links; nil: TLS
-	// agrees on none.
+	// Guest receives connections that negotiated another application protocol in the TLS handshake. It is nil
+	// if TLS offers none.
 	Guest func(net.Conn)
 
-	Relay   func(*Link, wire.Message) // takes Ask and Answer, which concern no volume
-	Volumes func() []Volume           // of now
+	Relay   func(*Link, wire.Message) // handles Ask and Answer, which belong to no volume
+	Volumes func() []Volume           // the current volumes
 	Volume  func(tag uint64) Volume   // nil: this server has none with that tag
-	Named   func(name string) bool    // reports whether it has one of that name
-	// Unknown hears of a volume that this server does not have, and that counts on it. It reports whether the
-	// volume is about to come, and why it cannot, where something is in its way. Nil: none comes.
+	Named   func(name string) bool    // reports whether a local volume has that name
+	// Unknown is called when a peer expects a volume that this server lacks. It returns whether the volume is
+	// about to be added, or why it cannot be. If Unknown is nil, no volume is added.
 	Unknown func(tag uint64, g *wire.Greeting) (comes bool, why string)
 }
 
@@ -65,7 +65,7 @@ type ServerAddr struct {
 	Addr string // host:port
 }
 
-// byServer gives the addresses of each server, in the order of the list.
+// byServer groups the addresses by server, keeping their order.
 func byServer(list []ServerAddr) map[record.ServerID][]string {
 	at := map[record.ServerID][]string{}
 	for _, a := range list {
@@ -80,32 +80,31 @@ type Net interface {
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Links brings about one link with each other server: of two servers the one with the lower id dials,
-// again and again; the other listens, and dials once, when it starts. A newer link replaces an older one,
-// since a server that dials anew has lost the old one.
+// Links maintains one link to each peer. The server with the lower id dials and redials; the other listens,
+// and dials only once, at startup. A new link replaces the old one, since a peer that redials has lost it.
 //
 // Goroutines: one for each server that is dialled, one that accepts, one for each link that is being
 // accepted or was. All end with Stop.
 type Links struct {
 	cfg        Config
 	nonce      wire.Nonce
-	servers    atomic.Pointer[map[record.ServerID]*server] // the other ones; exchanged as a whole, while using is held
+	servers    atomic.Pointer[map[record.ServerID]*server] // the peers; replaced as a whole under configMu
 	sessions   atomic.Uint64
-	using      sync.Mutex
-	ln         atomic.Pointer[net.Listener] // nil: this server does not listen; exchanged while using is held
-	at         string                       // where it listens, or would; guarded by using
-	seeking    bool                         // see Seek; guarded by using
+	configMu   sync.Mutex
+	ln         atomic.Pointer[net.Listener] // nil if not listening; replaced under configMu
+	at         string                       // the listen address; guarded by configMu
+	seeking    bool                         // see Seek; guarded by configMu
 	handshakes handshakes
-	expired    loglimit.Lines // of certificates that are not valid yet, or no more: anyone may show one
-	// telling is held while volumes are told that a link begins or ends: a volume that takes another
-	// one's place hears of each once. No link is waited for under it.
-	telling sync.Mutex
-	ctx     context.Context // ends with Stop
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	expired    loglimit.Lines // limits warnings about expired certificates, which anyone can present
+	// notifyMu is held while LinkUp and LinkDown are posted, so that a volume that replaces another receives
+	// each exactly once. It is never held while waiting for a link.
+	notifyMu sync.Mutex
+	ctx      context.Context // ends with Stop
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
 }
 
-// New makes Links that do nothing before Start.
+// New returns Links that stay idle until Start.
 func New(cfg Config) *Links {
 	ls := &Links{cfg: cfg, expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
 	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
@@ -119,16 +118,16 @@ func New(cfg Config) *Links {
 		}
 	}
 	ls.servers.Store(&servers)
-	// Sessions of an earlier run must not be taken for this one's: not even by a
-	// volume's state, which does not outlive the run, but by people reading logs.
+	// Start at a random session number, so that sessions of different runs are distinct in the logs.
+	// Correctness does not need it: no session state survives a restart.
 	ls.sessions.Store(cfg.Rand() >> 40 << 8)
 	return ls
 }
 
 // Start listens and dials, when there are other servers, or guests.
 func (ls *Links) Start(ctx context.Context) error {
-	ls.using.Lock()
-	defer ls.using.Unlock()
+	ls.configMu.Lock()
+	defer ls.configMu.Unlock()
 	alone := len(ls.others()) == 0
 	if alone && ls.cfg.Guest == nil {
 		return nil
@@ -147,19 +146,19 @@ func (ls *Links) Start(ctx context.Context) error {
 	return nil
 }
 
-// Stop closes all links and waits for their ends. With words, the other servers are told first that this
-// one stops in order and will be back.
-func (ls *Links) Stop(words bool) {
+// Stop closes all links and waits for them. If graceful, it first notifies the peers that this server is
+// stopping cleanly and will return.
+func (ls *Links) Stop(graceful bool) {
 	ls.cancel()
-	ls.using.Lock() // nothing is opened after this
+	ls.configMu.Lock() // nothing is opened after this
 	if ln := ls.ln.Load(); ln != nil {
 		(*ln).Close()
 	}
-	ls.using.Unlock()
+	ls.configMu.Unlock()
 	var all sync.WaitGroup
 	for _, l := range ls.Up() {
 		all.Go(func() {
-			if words {
+			if graceful {
 				l.leave()
 			}
 			l.Close("this server stops")
@@ -169,25 +168,24 @@ func (ls *Links) Stop(words bool) {
 	ls.wg.Wait()
 }
 
-// Go runs f in a goroutine that Stop waits for; ctx ends with Stop. Only a Volume or Relay may call it, while
-// it takes a message: a link runs then.
+// Go runs f in a goroutine that Stop cancels and waits for. Only a Volume or Relay may call it, while
+// handling a message, because a link is running then.
 func (ls *Links) Go(f func(ctx context.Context)) { ls.wg.Go(func() { f(ls.ctx) }) }
 
-// others are the other servers. Nobody changes the map.
+// others returns the peers. The map is read-only.
 func (ls *Links) others() map[record.ServerID]*server { return *ls.servers.Load() }
 
-// Others are the ids of the other servers, in no order.
+// Others returns the ids of the peers, in no particular order.
 func (ls *Links) Others() []record.ServerID { return slices.Collect(maps.Keys(ls.others())) }
 
 // Knows reports whether id is this server or one whose address is known.
 func (ls *Links) Knows(id record.ServerID) bool { return id == ls.cfg.Self || ls.others()[id] != nil }
 
-// Use makes the servers of list the ones of the cluster, of which this one may be one. A link that stands goes
-// on when its server has another address now; that counts for the next one. A server that did not listen
-// begins to. After an error nothing has changed.
+// Use sets the cluster's servers; list may include this one. An established link survives a change of
+// address, which applies to the next dial. Use starts the listener if necessary. On error nothing changes.
 func (ls *Links) Use(ctx context.Context, list []ServerAddr) error {
-	ls.using.Lock()
-	defer ls.using.Unlock()
+	ls.configMu.Lock()
+	defer ls.configMu.Unlock()
 	if !ls.Listens() {
 		if err := ls.listen(ctx, ls.at); err != nil {
 			return err
@@ -221,7 +219,7 @@ func (ls *Links) Use(ctx context.Context, list []ServerAddr) error {
 	return nil
 }
 
-// To gives the present link to a server, nil when there is none.
+// To returns the current link to a server, or nil.
 func (ls *Links) To(id record.ServerID) *Link {
 	if p := ls.others()[id]; p != nil {
 		return p.link.Load()
@@ -229,7 +227,7 @@ func (ls *Links) To(id record.ServerID) *Link {
 	return nil
 }
 
-// Up are the present links.
+// Up returns the current links.
 func (ls *Links) Up() []*Link {
 	var up []*Link
 	for _, p := range ls.others() {
@@ -240,7 +238,7 @@ func (ls *Links) Up() []*Link {
 	return up
 }
 
-// session gives the present link if it is the session's.
+// session returns the current link if it belongs to the session.
 func (ls *Links) session(to record.ServerID, session uint64) *Link {
 	if l := ls.To(to); l != nil && l.session == session {
 		return l
@@ -248,28 +246,29 @@ func (ls *Links) session(to record.ServerID, session uint64) *Link {
 	return nil
 }
 
-// Send sends a message over the link of a session, and drops it when that has ended. It never waits.
+// Send queues a message on a session's link, or drops it if the session has ended. It never blocks.
 func (ls *Links) Send(to record.ServerID, session uint64, tag uint64, msg wire.Message) {
 	if l := ls.session(to, session); l != nil {
 		l.Send(tag, msg)
 	}
 }
 
-// Stream sends a volume's records over the link of a session, from st.From on (0: from where it is).
+// Stream sends a volume's records over a session's link, starting at st.From, or at the current position if
+// that is 0.
 func (ls *Links) Stream(v Volume, st *replica.Stream) {
 	if l := ls.session(st.To, st.Session); l != nil {
 		l.out.stream(v, st)
 	}
 }
 
-// Unstream ends all streams of a volume: its numbers are about to mean other records.
+// Unstream stops all streams of a volume before its numbers are reused for other records.
 func (ls *Links) Unstream(v Volume) {
 	for _, l := range ls.Up() {
 		l.out.unstream(v)
 	}
 }
 
-// Forget lets go of a volume that has ended.
+// Forget drops all references to a stopped volume.
 func (ls *Links) Forget(v Volume) {
 	ls.Unstream(v)
 	for _, p := range ls.others() {
@@ -277,15 +276,15 @@ func (ls *Links) Forget(v Volume) {
 	}
 }
 
-// Restream continues the streams of a volume whose Frame had nothing.
+// Restream resumes a volume's streams after its Frame returned nil.
 func (ls *Links) Restream(v Volume) {
 	for _, l := range ls.Up() {
 		l.out.restream(v)
 	}
 }
 
-// Close ends the link of a session because v cannot go on over it. All volumes lose it for a moment; one
-// that does so again and again uses a new link later each time.
+// Close closes a session's link because v cannot continue on it. That interrupts all volumes, so a volume
+// that does it repeatedly waits longer each time before it uses the new link.
 func (ls *Links) Close(v Volume, to record.ServerID, session uint64, reason string) {
 	if l := ls.session(to, session); l != nil {
 		l.server.closedBy(v, ls.cfg.Clock())
@@ -293,19 +292,18 @@ func (ls *Links) Close(v Volume, to record.ServerID, session uint64, reason stri
 	}
 }
 
-// Exchange calls f, which may put another volume into the place of one and gives that, else nil. No volume
-// is told meanwhile that a link begins or ends. The new one then hears of the links that stand, and the
-// other servers are asked to say anew what they said to the one before.
+// Exchange calls f with link events blocked. f may replace a volume, and returns the new one or nil. The new
+// volume then receives LinkUp for each established link, and the peers are asked to resend their state.
 func (ls *Links) Exchange(f func() Volume) {
-	ls.telling.Lock()
-	defer ls.telling.Unlock()
+	ls.notifyMu.Lock()
+	defer ls.notifyMu.Unlock()
 	v := f()
 	if v == nil {
 		return
 	}
 	for _, l := range ls.Up() {
-		if l.told {
-			v.Post(l.begins())
+		if l.announced {
+			v.Post(l.upEvent())
 			l.Send(v.Tag(), &wire.Query{})
 		}
 	}

@@ -14,15 +14,15 @@ import (
 // Comes from: the configuration, at the start and at a reload. Does: opens the address for other servers. Goes
 // to: accept.go.
 
-// Listen makes other servers come to addr from now on. It opens that address before it closes the one before,
-// and links that stand go on. After an error nothing has changed.
+// Listen moves the peer listener to addr. It opens the new address before closing the old, and keeps
+// established links. On error nothing changes.
 func (ls *Links) Listen(ctx context.Context, addr string) error {
-	ls.using.Lock()
-	defer ls.using.Unlock()
+	ls.configMu.Lock()
+	defer ls.configMu.Unlock()
 	return ls.listen(ctx, addr)
 }
 
-// listen is Listen; the caller holds using.
+// listen implements Listen. The caller holds configMu.
 func (ls *Links) listen(ctx context.Context, addr string) error {
 	if ls.ctx.Err() != nil {
 		return errors.New("this server stops")
@@ -39,17 +39,17 @@ func (ls *Links) listen(ctx context.Context, addr string) error {
 	ls.at = addr
 	ls.wg.Go(func() { ls.accept(ln) })
 	if old != nil {
-		(*old).Close() // accept ends by it
+		(*old).Close() // stops its accept loop
 	}
 	return nil
 }
 
-// Listens reports whether this server takes links, and commands from other hosts. One that is alone and has no
-// TLS does not, until Use names another server.
+// Listens reports whether this server accepts links and remote commands. A single server without TLS does not
+// until Use adds a peer.
 func (ls *Links) Listens() bool { return ls.ln.Load() != nil }
 
-// ListenTCP listens at host:port. Package net takes "0.0.0.0" for every address of the
-// host, those of IPv6 too, which whoever wrote it may not have thought of guarding.
+// ListenTCP listens at host:port. Unlike package net, it limits "0.0.0.0" to IPv4, because the operator may
+// not have protected the IPv6 addresses.
 func ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
 	return listenTCP(ctx, addr, new(net.ListenConfig))
 }
@@ -63,7 +63,7 @@ func ListenBeside(ctx context.Context, addr string, old net.Listener) (net.Liste
 	}
 	if t, ok := old.(*net.TCPListener); ok {
 		if c, err := t.SyscallConn(); err == nil {
-			_ = share(c) // else the address is in use, which is said below
+			_ = share(c) // on failure, listenTCP reports that the address is in use
 		}
 	}
 	return listenTCP(ctx, addr, &net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return share(c) }})

@@ -10,16 +10,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volumes' loops, as control messages (Sends) and as cursors over
-// records (Streams). Does: packs both into frames, control first, then one frame
-// of one volume after the other in turn; one writev each time it wakes.
-// Goes to: the network, with the records' bytes as they were encoded once.
+// Comes from: the volumes' loops, as control messages (Sends) and record cursors (Streams). Does: packs both
+// into frames, control messages first, then one frame per volume in round-robin order; one writev per wakeup.
+// Goes to: the network, without re-encoding the records.
 //
 // Back-pressure: a slow peer's cursors stay where they are, since their records
 // wait in the ring or the journal and cost nothing. Control messages are bounded;
 // beyond that the link is closed.
 
-// outbox is what a link has to send.
+// outbox is a link's send queue.
 type outbox struct {
 	overflow func(reason string) // closes the link; not called under mu
 
@@ -29,7 +28,7 @@ type outbox struct {
 	queue   []outgoing
 	bytes   int64
 	cursors map[Volume]*cursor
-	ready   []*cursor // with records to send, each once, in turn
+	ready   []*cursor // round-robin queue of the cursors with records to send
 }
 
 // outgoing is one control message.
@@ -39,15 +38,15 @@ type outgoing struct {
 	bytes int64
 }
 
-// cursor is how far a volume's records went to this peer.
+// cursor tracks how far a volume's records have been sent to this peer.
 type cursor struct {
 	v     Volume
 	epoch record.Epoch
 	next  record.Seq // the first one not sent
 	end   record.Seq
 	ready bool        // Invariant: true iff it is in outbox.ready
-	turn  *time.Timer // ends its wait for the limit of kept records; nil: it does not wait
-	paid  bool        // its next frame of kept records has waited for the limit
+	turn  *time.Timer // ends the wait for the catch-up limit; nil if not waiting
+	paid  bool        // the next frame has already waited for the catch-up limit
 }
 
 func (o *outbox) init(overflow func(string)) {
@@ -72,7 +71,7 @@ func (o *outbox) control(tag uint64, msg wire.Message) {
 	}
 }
 
-// messageBytes is about what a message takes, in bytes.
+// messageBytes estimates the size of a message.
 func messageBytes(msg wire.Message) int64 {
 	n := int64(256)
 	switch m := msg.(type) {
@@ -120,7 +119,7 @@ func (o *outbox) stream(v Volume, st *replica.Stream) {
 	o.queueLocked(c)
 }
 
-// queueLocked gives a cursor its turn, if it has something to send and does not wait.
+// queueLocked queues a cursor that has records to send and is not waiting.
 func (o *outbox) queueLocked(c *cursor) {
 	if c.ready || c.turn != nil || c.next > c.end || o.closed {
 		return
@@ -130,7 +129,7 @@ func (o *outbox) queueLocked(c *cursor) {
 	o.wake.Signal()
 }
 
-// unstream forgets a volume's cursor: its numbers are about to mean other records.
+// unstream drops a volume's cursor before its numbers are reused for other records.
 func (o *outbox) unstream(v Volume) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -140,8 +139,8 @@ func (o *outbox) unstream(v Volume) {
 	}
 }
 
-// later makes a cursor wait for its turn at the limit of kept records, whatever is
-// numbered meanwhile. One that was moved behind at does not wait.
+// later pauses a cursor for d to honour the catch-up limit, even if new records arrive. A cursor that has
+// moved since the snapshot at is not paused.
 func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -207,8 +206,8 @@ func (o *outbox) take(dst []outgoing) (queue []outgoing, c *cursor, at cursor, o
 	return dst, c, at, true
 }
 
-// sent moves a cursor behind what went out, unless it was moved meanwhile, and
-// queues it again when there is more.
+// sent advances a cursor past the sent records, unless it has moved meanwhile, and requeues it if more
+// remain.
 func (o *outbox) sent(c *cursor, at cursor, next record.Seq) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

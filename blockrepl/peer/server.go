@@ -13,18 +13,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// server is what is kept of another server between links.
+// server holds the state of a peer that outlasts a link.
 type server struct {
 	id    record.ServerID
 	addrs atomic.Pointer[[]string] // at least one; tried in turn
-	tried atomic.Uint32            // addresses at which it was not found
-	link  atomic.Pointer[Link]     // the present one
-	left  atomic.Bool              // the cluster: there will be no link any more
+	tried atomic.Uint32            // failed dials; selects the next address
+	link  atomic.Pointer[Link]     // the current link
+	left  atomic.Bool              // the peer has left the cluster
 
-	installing sync.Mutex // one link at a time takes the place of another
+	installing sync.Mutex // serializes replacing the link
 
-	swaps  loglimit.Lines // of data directories: two servers of one id may take turns
-	lacked loglimit.Lines // of volumes that it counts on this server for, which lacks them
+	swaps  loglimit.Lines // limits warnings about a changed data directory: duplicate ids may alternate
+	lacked loglimit.Lines // limits warnings about volumes that the peer expects here in vain
 
 	mu       sync.Mutex
 	trouble  trouble
@@ -60,13 +60,13 @@ func (p *server) end() {
 	}
 }
 
-// closings are how often a volume has closed the link to a server.
+// closings counts how often a volume has closed the link to a peer.
 type closings struct {
 	times int
 	at    replica.Time // the last time
 }
 
-// closedBy counts that v closed the link.
+// closedBy records that v closed the link.
 func (p *server) closedBy(v Volume, now replica.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +86,8 @@ func (p *server) forget(v Volume) {
 	delete(p.closings, v)
 }
 
-// holdBack is how long v does not use a new link. The only volume of two servers (alone) harms no other.
+// holdBack returns how long v must wait before it uses a new link. The only volume (alone) disturbs no other
+// and never waits.
 func (p *server) holdBack(v Volume, alone bool, now replica.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,10 +98,10 @@ func (p *server) holdBack(v Volume, alone bool, now replica.Time) time.Duration 
 	return min(holdBackMin<<min(c.times-2, 16), holdBackMax)
 }
 
-// admit refuses a second server of p's id while the first one is heard: in the
-// handshake, so that the second one's operator reads why.
+// admit rejects a second server with p's id while the first is alive. It runs in the handshake so that the
+// second server's operator sees the reason.
 func (p *server) admit(ls *Links, inc record.Incarnation) error {
-	if p == nil || p.left.Load() { // since the look whether it is known
+	if p == nil || p.left.Load() { // removed since the handshake checked the id
 		return errLeft
 	}
 	old := p.link.Load()
@@ -111,13 +112,13 @@ func (p *server) admit(ls *Links, inc record.Incarnation) error {
 		Reason: fmt.Sprintf("two servers are called %s: incarnation %s is linked, %s wants to be; give one another id", p.id, old.inc, inc)}
 }
 
-// errLeft says that a server left the cluster while it opened a link.
+// errLeft means that the peer left the cluster during the handshake.
 var errLeft = &wire.RefusedError{Cause: wire.CauseUnknown, Reason: "the server has left the cluster"}
 
-// newerLink is why a link ends that another one replaces.
+// newerLink is the close reason of a replaced link.
 const newerLink = "a newer link"
 
-// install makes l the link of p, after the present one has ended.
+// install closes p's current link, waits for it, and replaces it with l.
 func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	p.installing.Lock()
 	defer p.installing.Unlock()
@@ -136,9 +137,9 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	l.links, l.server, l.session = ls, p, ls.sessions.Add(1)
 	l.up = now
 	l.done, l.written = make(chan struct{}), make(chan struct{})
-	l.heard.Store(int64(now))
-	l.spoke.Store(int64(now))
-	l.looked.Store(int64(now))
+	l.lastRead.Store(int64(now))
+	l.lastWrite.Store(int64(now))
+	l.lastCheck.Store(int64(now))
 	l.out.init(l.Close)
 	p.link.Store(l)
 	p.mu.Lock()
@@ -156,7 +157,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 		}
 	}
 	if ls.ctx.Err() != nil {
-		l.Close("this server stops") // stop may have looked before the link was there
+		l.Close("this server stops") // Stop may have missed this link
 	}
 	return l, nil
 }

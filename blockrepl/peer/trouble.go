@@ -13,16 +13,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// trouble is what keeps links to a server from coming up. Each kind of it is logged once, and once more when
-// another kind came between.
+// trouble tracks why links to a peer fail to come up. Each kind of failure is logged once, and again only
+// after a different kind.
 type trouble struct {
 	now   error  // nil when there is a link
 	last  string // the kind that was logged last
 	lines loglimit.Lines
 }
 
-// news reports whether a kind is to be logged.
-func (t *trouble) news(now replica.Time, kind string) bool {
+// shouldLog reports whether a failure of this kind should be logged.
+func (t *trouble) shouldLog(now replica.Time, kind string) bool {
 	if kind == t.last {
 		return false
 	}
@@ -33,26 +33,25 @@ func (t *trouble) news(now replica.Time, kind string) bool {
 	return ok
 }
 
-// end makes all kinds news again, when a link holds.
+// end resets the log suppression once a link is stable.
 func (t *trouble) end() {
 	t.last = ""
 	t.lines.Reset()
 }
 
-// flaps are the links to another server that broke soon after they were up, as where a
-// firewall resets them. It happens as often as the back-off lets it, so after the first
-// ones the log says that it does, then once a minute how often, and when a link holds;
-// status says it all the time.
+// flaps counts links that broke soon after coming up, for example because a firewall resets them. That
+// repeats as fast as the backoff allows, so the log reports only the start of the flapping, a count once a
+// minute, and the recovery. Status shows it throughout.
 type flaps struct {
-	total  uint64 // of this server's life
-	row    int    // one after the other, none that held between
-	going  bool   // it was logged; ups and downs are for debugging meanwhile
+	total  uint64 // since this server started
+	row    int    // since the last stable link
+	going  bool   // flapping was logged; ups and downs now log at debug level
 	lines  loglimit.Lines
 	last   replica.Time
 	reason string
 }
 
-// broke counts a link that lived so long. fresh > 0: that many are to be logged.
+// broke records a closed link and its lifetime. It returns the number of flaps to log now, or 0.
 func (f *flaps) broke(now replica.Time, lived time.Duration, reason string) (fresh int) {
 	if lived >= flapLife {
 		f.over()
@@ -75,8 +74,8 @@ func (f *flaps) broke(now replica.Time, lived time.Duration, reason string) (fre
 	return left + 1
 }
 
-// over ends it when a link holds, or when none comes up any more; it gives how often
-// links broke, 0 if that was not logged.
+// over ends the flapping, when a link is stable or none comes up. It returns the number of flaps, or 0 if
+// they were never logged.
 func (f *flaps) over() (row int) {
 	if f.going {
 		row = f.row
@@ -86,7 +85,7 @@ func (f *flaps) over() (row int) {
 	return row
 }
 
-// settleLocked ends the flapping of a server that was away meanwhile: not even that any more.
+// settleLocked ends the flapping state if no link has broken for flapEvery, as when the peer is down.
 func (p *server) settleLocked(now replica.Time) {
 	if p.flaps.going && now.Sub(p.flaps.last) >= flapEvery {
 		p.flaps.over()
@@ -94,7 +93,7 @@ func (p *server) settleLocked(now replica.Time) {
 	}
 }
 
-// upLevel is how loud a link is that comes up.
+// upLevel returns the log level for "link up".
 func (p *server) upLevel(now replica.Time) slog.Level {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -109,10 +108,10 @@ func (p *server) upLevel(now replica.Time) slog.Level {
 func (l *Link) down() {
 	p, now := l.server, l.links.cfg.Clock()
 	level, fresh := slog.LevelInfo, 0
-	l.holds(now) // the watch may not have looked
+	l.checkStable(now) // watch may not have checked yet
 
-	// Else it is this server's doing, and the last one. One that a newer link replaces has
-	// broken, too: on the other side, or another server has its id.
+	// A link closed by shutdown is not a flap. A replaced link is: either it broke on the peer's side, or two
+	// servers share an id.
 	if l.links.ctx.Err() == nil {
 		p.mu.Lock()
 		fresh = p.flaps.broke(now, now.Sub(l.up), l.reason)
@@ -127,8 +126,8 @@ func (l *Link) down() {
 	}
 }
 
-// holds is called now and then while the link lives.
-func (l *Link) holds(now replica.Time) {
+// checkStable clears the failure state once the link has lasted flapLife. It is called periodically.
+func (l *Link) checkStable(now replica.Time) {
 	if now.Sub(l.up) < flapLife {
 		return
 	}
@@ -154,7 +153,7 @@ func (p *server) status(now replica.Time) (trouble string, total uint64) {
 	return trouble, p.flaps.total
 }
 
-// troubled notes, and now and then logs, why there is no link.
+// troubled records why there is no link, and logs it at a limited rate.
 func (p *server) troubled(ls *Links, err error) {
 	if ls.ctx.Err() != nil {
 		return
@@ -166,23 +165,22 @@ func (p *server) troubled(ls *Links, err error) {
 	case errors.As(err, &r):
 		kind = fmt.Sprintf("server does not agree (cause %d)", r.Cause)
 	case errors.As(err, &dial) && dial.Op == "dial":
-		kind = "server not reached" // news when it was: it may be starting, then refuse our certificate
+		kind = "server not reached" // a kind of its own: the peer may be starting, then refuse our certificate
 	}
 	now := ls.cfg.Clock()
 	p.mu.Lock()
 	p.settleLocked(now)
 	p.trouble.now = err
 	level := slog.LevelDebug
-	if p.trouble.news(now, kind) {
+	if p.trouble.shouldLog(now, kind) {
 		level = slog.LevelWarn
 	}
 	p.mu.Unlock()
 	ls.cfg.Logger.Log(ls.ctx, level, kind, "peer", p.id.String(), "err", err)
 }
 
-// Status says for status what keeps links to a server from coming up or from holding, ""
-// while one holds or where the other server makes them, and how many have broken soon
-// after they were up.
+// Status returns why links to a peer fail or flap, and the total number of flaps. The reason is "" while a
+// link is stable or if the peer is the dialling side.
 func (ls *Links) Status(id record.ServerID) (trouble string, flaps uint64) {
 	if p := ls.others()[id]; p != nil {
 		return p.status(ls.cfg.Clock())

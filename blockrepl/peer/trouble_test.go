@@ -83,7 +83,7 @@ func TestTroubleThatLastsIsTheLogsLastWord(t *testing.T) {
 
 	// A link that holds ends it all: the next time is news.
 	l := &Link{links: ls, server: p, up: now, conn: nil}
-	l.holds(now.Add(flapLife))
+	l.checkStable(now.Add(flapLife))
 	log.Reset()
 	if p.troubled(ls, dial); !strings.Contains(log.String(), "not reached") {
 		t.Error("a server that is gone, after a link that held, was not told")

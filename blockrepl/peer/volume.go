@@ -9,28 +9,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Volume is what a link knows of a volume. Values are compared: two are equal when they are the same
-// volume. Links call its methods from several goroutines.
+// Volume is a link's view of a volume. Values must be comparable, and equal for the same volume. The methods
+// are called concurrently.
 type Volume interface {
 	// Tag marks the volume's frames.
 	Tag() uint64
-	// Post adds to the events that the volume's loop takes in turn: LinkUp and LinkDown. It never waits.
+	// Post queues an event, such as LinkUp or LinkDown, for the volume's loop. It never blocks.
 	Post(replica.Event)
-	// Receive takes a message that came over l. While it waits nothing more is read from l.
+	// Receive handles a message from l. Nothing more is read from l until it returns.
 	Receive(l *Link, m wire.Message)
-	// Leaving is what other servers hear last when this one stops in order.
+	// Leaving returns the last message to send to peers on a clean shutdown.
 	Leaving() *wire.Leaving
-	// Warn writes a line to the volume's log, unless it has written many like it.
+	// Warn writes a rate-limited line to the volume's log.
 	Warn(text string, args ...any)
 
 	// CatchUpDelay is how long the records from next on must wait, so that clients' work goes first.
 	CatchUpDelay(next record.Seq) time.Duration
-	// Frame gives records from..to of an epoch, at most FrameRecords of them and FrameBytes (but at least
-	// one), appended to dst. It gives nil when they cannot be had now: Restream or another Stream goes on.
-	// own says that nobody else has them, so that they are freed once they are sent.
-	// ErrEpoch says that another epoch is followed; any other error ends the link.
+	// Frame appends an epoch's records from..to to dst: at least one, and otherwise at most FrameRecords and
+	// FrameBytes. It returns nil if they are unavailable; Restream or Stream then resumes. If own is true,
+	// the caller owns the records and frees them after sending. ErrEpoch stops the stream; any other error
+	// closes the link.
 	Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error)
 }
 
-// ErrEpoch says that the numbers of a stream may mean other records by now.
+// ErrEpoch means that the volume follows another epoch, so a stream's numbers may refer to other records.
 var ErrEpoch = errors.New("another epoch is followed")

@@ -10,13 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// runWriter sends until the link is closed. What it holds of records is one frame.
+// runWriter sends until the link is closed. It holds at most one frame of records.
 func (l *Link) runWriter() {
 	var (
 		w     wire.Writer
 		queue []outgoing
 		recs  []*record.Record
-		own   bool // nobody else has recs
+		own   bool // recs must be freed here
 		flat  []byte
 	)
 	for {
@@ -62,7 +62,7 @@ func (l *Link) runWriter() {
 	}
 }
 
-// addFrame adds one Append of a cursor's volume, and gives its records.
+// addFrame adds one Append for a cursor's volume and returns its records.
 func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Record) (recs []*record.Record, own bool, err error) {
 	if at.next > at.end || at.turn != nil {
 		return dst, false, nil
@@ -88,8 +88,7 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 	return m.Records, own, nil
 }
 
-// write sends what w collected, in one system call where the connection has
-// writev. flat is scratch for the others.
+// write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 	if err := l.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
@@ -105,7 +104,7 @@ func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 	if err != nil {
 		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
 	}
-	l.spoke.Store(int64(l.links.cfg.Clock()))
+	l.lastWrite.Store(int64(l.links.cfg.Clock()))
 	if cap(flat) > flatMax {
 		flat = nil
 	}
