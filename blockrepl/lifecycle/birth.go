@@ -12,10 +12,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a part of a creation. Does: puts the new volume into this running server, and takes it
-// out again unless it comes into being. Goes to: the server's volumes, and the entry.
+// Comes from: one step of a creation. Does: adds the new volume to this running server, and removes it again
+// if the creation does not commit. Goes to: the server's volumes and the catalog.
 
-// add makes a volume of this server, and keeps it from then on. again: its image may be there.
+// add starts a volume on this server and records it in the catalog. With again, its image may already exist.
 func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	done, err := l.claim(ctx, e.Name)
 	if err != nil {
@@ -23,17 +23,17 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	}
 	defer done()
 	if kept, ok := l.Entry(e.UUID); ok && kept.State == datadir.EntryRemoved && kept.Left > nothingKept {
-		return l.takeUp(&kept, &e)
+		return l.reuseCopy(&kept, &e)
 	}
 	file := e.Image
 	if e = asCreated(&e); again || !e.Table {
-		e.Image = file // who creates it may name one beside the others
+		e.Image = file // the creator may have chosen a file name
 	}
 	if err := l.mayAdd(&e, again); err != nil {
 		return err
 	}
 	e.State, e.OwnImage = datadir.EntryNew, !l.IsThere(e.Path(l.Data))
-	if e.OwnImage && !again && l.Server.Had(e.UUID) { // of an image that is gone: the new one lacks what they tell
+	if e.OwnImage && !again && l.Server.Had(e.UUID) { // the records belong to a lost image, and the new image lacks their data
 		if err := l.Server.DropRecords(e.UUID); err != nil {
 			return err
 		}
@@ -44,23 +44,23 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	}
 	if err := l.Server.Start(&e); err != nil {
 		l.setYoung(e.UUID, false)
-		l.Server.End(e.UUID, func(Life) { err = errors.Join(err, l.unmake(&e)) }) // else the next start does it
+		l.Server.End(e.UUID, func(Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
 		return err
 	}
 	l.Logger.Info("volume added", "volume", e.Name, "uuid", e.UUID.String(), "bytes", e.Size, "image", e.Path(l.Data))
-	l.Server.Go(func(ctx context.Context) { l.awaitBirth(ctx, e, 2*l.PeerTimeout) })
+	l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
 	return nil
 }
 
-// takeUp makes this server's copy of a volume, which was removed here and is kept, one of the volume again: it
-// needs only what it has missed since.
-func (l *Volumes) takeUp(kept, e *datadir.Entry) error {
+// reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
+// the writes it missed.
+func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Name, kept.Also, kept.Former, kept.Change, kept.Tell = e.Name, e.Also, e.Former, e.Change, nil
 	return l.restoreHere(kept)
 }
 
-// clearLeftover takes back what is here of another creation of that name: this server died, and the others
-// have withdrawn it since. awaitBirth would do that a little later.
+// clearLeftover removes the remains of an earlier creation under this name, which the peers withdrew while
+// this server was down. awaitCreation would do the same, but later.
 func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 	v := l.Server.Volume(name)
 	if v == nil {
@@ -78,8 +78,8 @@ func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 	}
 }
 
-// mayAdd says what keeps a volume from being added. It finds a place for the image, where one that was
-// renamed has the usual one.
+// mayAdd returns an error if the volume cannot be added. It picks another image path if a renamed volume
+// occupies the default one.
 func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	return l.Server.MayAdd(e, again)
 }
 
-// holder names the living volume whose image is at path, "" when there is none.
+// holder returns the name of the live volume whose image is at path, or "".
 func (l *Volumes) holder(path string) string {
 	l.mu.Lock()
 	for _, e := range l.entries {
@@ -103,13 +103,14 @@ func (l *Volumes) holder(path string) string {
 	return l.Server.ImageOf(path)
 }
 
-// awaitBirth waits until a new volume has come into being. One that cannot any more, or has not
-// in time, goes; unless an epoch has begun: then the others may have it. While it may still be on
-// its way to the others (young), that one of them lacks it means nothing.
-func (l *Volumes) awaitBirth(ctx context.Context, e datadir.Entry, young time.Duration) {
+// awaitCreation waits until the creation of a volume commits. It removes the volume if the creation can no
+// longer commit, or if it times out before an epoch has begun (after that, the peers may have the volume).
+// For the duration young, the request may still be on its way to the peers, so a peer that lacks the volume
+// proves nothing.
+func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time.Duration) {
 	began := time.Now()
 	defer l.setYoung(e.UUID, false)
-	for wait := birthLook; ; wait = min(2*wait, time.Second) {
+	for wait := creationPoll; ; wait = min(2*wait, time.Second) {
 		v := l.Server.ByID(e.UUID)
 		if v == nil {
 			return // it was removed
@@ -137,8 +138,8 @@ func (l *Volumes) awaitBirth(ctx context.Context, e datadir.Entry, young time.Du
 	}
 }
 
-// settle notes that a new volume has come into being, or takes it back: late, also without a word
-// from others. Not settled is one of which this server does not know enough.
+// settle records that a creation has committed, or undoes it. With late, it undoes a blank volume without
+// asking the peers. It returns false if this server cannot decide yet.
 func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (settled bool, err error) {
 	done, err := l.claim(ctx, e.Name)
 	if err != nil {
@@ -164,18 +165,19 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 	case !life.Unborn || !l.orphaned(ctx, e, life.Blank):
 		return false, nil
 	}
-	gone, err := l.takeBack(e, func(life Life) bool { return life.Unborn })
+	gone, err := l.undoCreate(e, func(life Life) bool { return life.Unborn })
 	if gone && err == nil {
 		l.Logger.Warn("the new volume could not be created, and is removed again", "volume", e.Name, "uuid", e.UUID.String())
 	}
 	return gone, err
 }
 
-// takeBack removes a new volume, if what it is at its end still lets it. Else it goes on.
-func (l *Volumes) takeBack(e *datadir.Entry, may func(Life) bool) (gone bool, err error) {
+// undoCreate stops a new volume and removes it if may accepts its final state. Otherwise it restarts the
+// volume.
+func (l *Volumes) undoCreate(e *datadir.Entry, may func(Life) bool) (gone bool, err error) {
 	ran := l.Server.End(e.UUID, func(life Life) {
 		if gone = may(life); gone {
-			err = l.unmake(e)
+			err = l.purge(e)
 		}
 	})
 	if !ran {
@@ -187,8 +189,8 @@ func (l *Volumes) takeBack(e *datadir.Entry, may func(Life) bool) (gone bool, er
 	return false, l.Server.Start(e)
 }
 
-// orphaned reports whether a new volume cannot come into being any more: that takes all its
-// servers, and one has taken it back. Once an epoch has begun it is the first server's to say.
+// orphaned reports whether a creation can no longer commit: it needs all servers, and one has withdrawn. Once
+// an epoch has begun, only the first server's answer counts.
 func (l *Volumes) orphaned(ctx context.Context, e *datadir.Entry, blank bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()

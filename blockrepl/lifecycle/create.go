@@ -11,12 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume create, at whichever server was asked. Does: has all servers of the new
-// volume examine it, then add it; when one cannot, the others take it back. Goes to: birth.go, here
-// and on the other servers.
+// Comes from: volume create, on any server. Does: asks all servers of the new volume to check it and then to
+// add it; if one fails, the others withdraw it. Goes to: birth.go, here and on the peers.
 
-// Create makes a volume on all its servers, and returns when clients can use it. After an error
-// nothing is left of it, on a server that is away after BirthTimeout.
+// Create creates a volume on all its servers and returns once clients can use it. A failed creation leaves
+// nothing behind; an unreachable server cleans up after BirthTimeout.
 func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error {
 	q := Request{Do: partCheck, Entry: e, Force: force}
 	all := serversOf(&e)
@@ -30,13 +29,13 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 		_, err = l.askAll(ctx, l.usable(&e), q)
 	}
 	if err == nil || l.withdrawAll(q) {
-		return nil // perhaps it came into being at the last moment
+		return nil // the creation may have committed at the last moment
 	}
 	return err
 }
 
-// usable are the servers at which clients must find a new volume when the command ends: the one
-// that was asked, and the master.
+// usable returns the servers that must be serving a new volume when the command returns: the master and the
+// server that received the command.
 func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
 	list := []record.ServerID{e.Servers[0]}
 	if l.ID != e.Servers[0] && slices.Contains(slices.Concat(e.Servers, e.Async), l.ID) {
@@ -47,7 +46,7 @@ func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
 
 // awaitUse waits until clients can write to a new volume.
 func (l *Volumes) awaitUse(ctx context.Context, name string) error {
-	for wait := useLook; ; wait = min(wait*5/4, time.Second) {
+	for wait := usePoll; ; wait = min(wait*5/4, time.Second) {
 		v := l.Server.Volume(name)
 		if v == nil {
 			return fmt.Errorf("volume %s could not be created within %v, and is removed again; the servers' logs say why", name, BirthTimeout)
@@ -61,10 +60,10 @@ func (l *Volumes) awaitUse(ctx context.Context, name string) error {
 	}
 }
 
-// withdrawAll takes a new volume back. Only the first server can bring it into being, so that one
-// says whether it is too late. A server that does not answer does the same by itself.
+// withdrawAll aborts a creation. Only the first server can commit it, so that server decides whether it is
+// too late. An unreachable server aborts on its own.
 func (l *Volumes) withdrawAll(q Request) (born bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // also when nobody waits any more
+	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // even if the caller has gone
 	defer cancel()
 	q.Do = partWithdraw
 	if a, err := l.ask(ctx, q.Entry.Servers[0], q); err == nil && a.Born {
@@ -76,7 +75,7 @@ func (l *Volumes) withdrawAll(q Request) (born bool) {
 	return false
 }
 
-// withdraw takes a new volume back here, unless it has come into being.
+// withdraw aborts a creation on this server, unless it has committed.
 func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, err error) {
 	done, err := l.claim(ctx, e.Name)
 	if err != nil {
@@ -87,6 +86,6 @@ func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, er
 	if !ok || l.Server.ByID(e.UUID) == nil {
 		return false, nil
 	}
-	gone, err := l.takeBack(&own, func(life Life) bool { return life.Unborn })
+	gone, err := l.undoCreate(&own, func(life Life) bool { return life.Unborn })
 	return !gone, err
 }

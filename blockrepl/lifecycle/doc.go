@@ -1,29 +1,28 @@
-// Package lifecycle has volumes come and go while their servers run: create, rename, remove and restore,
-// at whichever server somebody asks.
+// Package lifecycle creates, renames, removes and restores volumes while their servers run. Any server
+// accepts these commands.
 //
 //	new ───► living ◄───► removed ───► gone
-//	 └─► nothing, unless it comes into being in time
+//	 └─► nothing, if the creation does not commit in time
 //
-// It promises that a command ends on all servers of the volume or on none, whichever of them die, and
-// leaves nothing behind. A server that was away does what it missed when it is back.
+// A command takes effect on all servers of the volume or on none, whichever of them crash, and leaves no
+// debris. A server that was down applies the changes it missed when it returns.
 //
-// Each server keeps an entry for each such volume (datadir.Entry). The entry says first what the volume
-// is from then on, and that is done then: a start does what a crash left. No server has to remember a
-// creation, since a volume comes into being when all its servers have it, and each takes back by itself
-// what does not. What happens to a volume later is numbered: of two servers the one with the lower
-// number does what the other says.
+// Each server keeps a catalog entry (datadir.Entry) for each such volume. The entry is written before the
+// change is carried out, so a restart can finish an interrupted change. A creation needs no coordinator
+// state: it commits once all servers have the volume, and otherwise each server undoes it on its own. Later
+// changes are numbered, and the entry with the higher number wins.
 //
-//	volumes.go  Volumes: the entries of one server, and who works on which name
-//	part.go     what servers ask of each other
+//	volumes.go  Volumes: the entries of one server, and locks on names
+//	part.go     requests between servers
 //	create.go   Create: all servers examine the new volume, then add it
-//	place.go    which servers get a volume for which nobody has named any
-//	birth.go    a new volume on one server, until it has come into being or is gone
-//	rename.go   Rename, and how long the old name goes on working
+//	place.go    choosing servers if the operator names none
+//	birth.go    a new volume on one server, until its creation commits or is undone
+//	rename.go   Rename, and how long the old name stays valid
 //	table.go    volumes that a table of the configuration makes
 //	remove.go   Remove and Restore; what is kept in between, and for how long
-//	word.go     telling those who were away
+//	notify.go   sending changes to peers, including those that were down
 //	rejoin.go   a server that lost its disk, or is new to a volume
-//	files.go    images that get another name or go
+//	files.go    renaming and deleting images
 //
-// The package knows its server, with the volumes that live there, as a [Server].
+// The package reaches its server and the running volumes through [Server].
 package lifecycle

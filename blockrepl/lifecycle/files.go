@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 )
 
-// Comes from: a volume that is removed, restored, or goes for good. Does: gives the file that is its
-// image another name, or removes it. A device is left alone. Goes to: the file system.
+// Comes from: a volume that is removed, restored or deleted. Does: renames or deletes its image file; never
+// touches a device. Goes to: the file system.
 
 // IsThere reports whether a file is at path.
 func (l *Volumes) IsThere(path string) bool {
@@ -28,9 +28,9 @@ func IsDevice(path string) bool {
 	return err == nil && st.Mode().Type() == fs.ModeDevice
 }
 
-// unmake leaves nothing of a volume that has ended: the entry goes last, so that a start does
-// what a crash left.
-func (l *Volumes) unmake(e *datadir.Entry) error {
+// purge deletes everything of a stopped volume. The entry is deleted last, so that a restart can finish the
+// job after a crash.
+func (l *Volumes) purge(e *datadir.Entry) error {
 	if e.OwnImage {
 		if err := l.removeFile(e.Path(l.Data)); err != nil {
 			return err
@@ -42,7 +42,7 @@ func (l *Volumes) unmake(e *datadir.Entry) error {
 	return l.forget(e)
 }
 
-// removeFile removes an image, durably. That there is none is no error.
+// removeFile durably removes an image. A missing file is not an error.
 func (l *Volumes) removeFile(path string) error {
 	err := l.Files.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -57,8 +57,8 @@ func (l *Volumes) removeFile(path string) error {
 	return nil
 }
 
-// MoveImage renames an image's file, durably. That there is none is no error: a witness has
-// none, and a disk may be missing. A device keeps its name.
+// MoveImage durably renames an image file. A missing file is not an error: a witness has none, and a disk may
+// be absent. Devices are not renamed.
 func (l *Volumes) MoveImage(from, to string) error {
 	if IsDevice(from) {
 		return nil

@@ -31,7 +31,7 @@ func inWorld(t *testing.T, seed uint64, n int, f func(t *testing.T, w *world)) {
 
 // create asks server i for a volume on all servers.
 func (w *world) create(ctx context.Context, i int, name string) error {
-	l := w.at(i).lives()
+	l := w.at(i).manager()
 	if l == nil {
 		return errDead
 	}
@@ -50,7 +50,7 @@ func (w *world) settle() {
 	w.deadly = 0
 	w.mu.Unlock()
 	for _, id := range w.ids() {
-		if n := w.nodes[id]; n.lives() == nil {
+		if n := w.nodes[id]; n.manager() == nil {
 			n.start()
 		}
 	}
@@ -84,12 +84,12 @@ func (w *world) wantNoTrace() {
 	w.ending = true
 	w.mu.Unlock()
 	for _, name := range w.names() {
-		if _, err := w.at(0).lives().Remove(w.t.Context(), name, true); err != nil {
+		if _, err := w.at(0).manager().Remove(w.t.Context(), name, true); err != nil {
 			w.t.Errorf("remove %s: %v", name, err)
 		}
 	}
 	for _, id := range w.ids() {
-		w.nodes[id].lives().Expire(w.t.Context(), RemovedKept)
+		w.nodes[id].manager().Expire(w.t.Context(), RemovedKept)
 	}
 	time.Sleep(10 * time.Second) // for words that are still to be heard
 	for _, id := range w.ids() {
@@ -99,8 +99,8 @@ func (w *world) wantNoTrace() {
 				w.t.Errorf("server %s has %s", id, path)
 			}
 		}
-		if len(n.records) > 0 || len(n.run.lives.entries) > 0 {
-			w.t.Errorf("server %s has records of %v and entries of %v", id, n.records, n.run.lives.entries)
+		if len(n.records) > 0 || len(n.run.manager.entries) > 0 {
+			w.t.Errorf("server %s has records of %v and entries of %v", id, n.records, n.run.manager.entries)
 		}
 	}
 }
@@ -115,10 +115,10 @@ func TestRenameIsKnownToAllServersAndFreesTheOldName(t *testing.T) {
 		}
 		client := w.at(2).run.Volume("vol0").(*volume)
 		client.clients["vol0"] = true
-		if err := w.at(1).lives().Rename(ctx, "vol0", "vol1"); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
+		if err := w.at(1).manager().Rename(ctx, "vol0", "vol1"); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
 			t.Errorf("renamed to the name of another volume: %v", err)
 		}
-		if err := w.at(1).lives().Rename(ctx, "vol0", "vol9"); err != nil {
+		if err := w.at(1).manager().Rename(ctx, "vol0", "vol9"); err != nil {
 			t.Fatal(err)
 		}
 		if got := w.names(); !slices.Equal(got, []string{"vol1", "vol9"}) {
@@ -145,10 +145,10 @@ func TestRenameIsKnownToAllServersAndFreesTheOldName(t *testing.T) {
 			t.Error("both volumes have one image")
 		}
 		for _, name := range []string{"vol0", "vol9"} { // whose images are each other's neighbours
-			if _, err := w.at(1).lives().Remove(ctx, name, false); err != nil {
+			if _, err := w.at(1).manager().Remove(ctx, name, false); err != nil {
 				t.Error(err)
 			}
-			if _, err := w.at(2).lives().Restore(ctx, name); err != nil {
+			if _, err := w.at(2).manager().Restore(ctx, name); err != nil {
 				t.Error(err)
 			}
 		}
@@ -168,7 +168,7 @@ func TestRenameWantsAllServers(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.at(2).kill()
-		err := w.at(0).lives().Rename(t.Context(), "vol0", "vol9")
+		err := w.at(0).manager().Rename(t.Context(), "vol0", "vol9")
 		if err == nil || !strings.Contains(err.Error(), "server c of volume vol0 does not answer") {
 			t.Errorf("renamed without a server: %v", err)
 		}
@@ -196,7 +196,7 @@ func TestCommandsThatAreCutOffAreFinishedOrUndone(t *testing.T) {
 					case <-time.After(3 * time.Second):
 					}
 					for _, id := range w.ids() {
-						if n := w.nodes[id]; n.lives() == nil {
+						if n := w.nodes[id]; n.manager() == nil {
 							n.start()
 						}
 					}
@@ -223,7 +223,7 @@ func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 	for range 15 {
 		name, to := fmt.Sprintf("v%d-%d", c, r.IntN(2)), fmt.Sprintf("v%d-%d", r.IntN(4), r.IntN(2))
 		n := w.at(r.IntN(3))
-		if l := n.lives(); l != nil {
+		if l := n.manager(); l != nil {
 			switch r.IntN(5) { // what is refused may leave nothing: the end tells
 			case 0, 1:
 				_ = w.create(ctx, r.IntN(3), name)
@@ -256,19 +256,19 @@ func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
 		if err := w.create(ctx, 0, "vol0"); err != nil {
 			t.Fatal(err)
 		}
-		c := w.at(2).lives()
+		c := w.at(2).manager()
 		if err := c.Create(ctx, datadir.Entry{Name: "vol9", UUID: record.VolumeID{9}, Size: 512, Servers: []record.ServerID{c.ID}, OnDegraded: "suspend"}, false); err != nil {
 			t.Fatal(err)
 		}
-		a := w.at(0).lives()
+		a := w.at(0).manager()
 		next, _ := a.Entry(w.at(0).run.Volume("vol0").ID())
 		next.Also = []string{next.Name}
 		next.Rename("vol9")
 		next.Change, next.Members, next.Tell = next.Change+1, w.ids(), w.ids()[1:]
-		if err := a.callHere(&next); err != nil {
+		if err := a.applyNames(&next); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.tell(ctx, next); !errors.Is(err, ErrExists) {
+		if err := a.notify(ctx, next); !errors.Is(err, ErrExists) {
 			t.Errorf("told it: %v", err)
 		}
 		time.Sleep(5 * time.Second)
@@ -291,24 +291,24 @@ func TestRemovedVolumeIsDeletedForGoodByItsOwnName(t *testing.T) {
 			if err := w.create(ctx, 0, "vol0"); err != nil {
 				t.Fatal(err)
 			}
-			if kept, err := w.at(1).lives().Remove(ctx, "vol0", true); err != nil || !kept {
+			if kept, err := w.at(1).manager().Remove(ctx, "vol0", true); err != nil || !kept {
 				t.Fatalf("kept %v: %v", kept, err)
 			}
 			time.Sleep(time.Second)
 		}
-		if _, err := w.at(0).lives().Remove(ctx, "vol0", true); !errors.Is(err, ErrNotFound) {
+		if _, err := w.at(0).manager().Remove(ctx, "vol0", true); !errors.Is(err, ErrNotFound) {
 			t.Errorf("by the name that it had: %v", err)
 		}
 		w.mu.Lock()
 		w.ending = true // records may go
 		w.mu.Unlock()
-		for i, e := range w.at(0).lives().Removed() {
-			if _, err := w.at(i).lives().Remove(ctx, e.Aside(e.Name), true); err != nil {
+		for i, e := range w.at(0).manager().Removed() {
+			if _, err := w.at(i).manager().Remove(ctx, e.Aside(e.Name), true); err != nil {
 				t.Error(err)
 			}
 			for _, id := range w.ids() {
 				n := w.nodes[id]
-				if left := len(n.lives().Removed()); left != 1-i || len(n.records) != left || n.lives().IsThere(e.Aside(e.Path("/data"))) {
+				if left := len(n.manager().Removed()); left != 1-i || len(n.records) != left || n.manager().IsThere(e.Aside(e.Path("/data"))) {
 					t.Errorf("server %s keeps %d volumes, and records of %v", id, left, n.records)
 				}
 			}
@@ -320,7 +320,7 @@ func TestRemovedVolumeIsDeletedForGoodByItsOwnName(t *testing.T) {
 // What clients wrote between the look whether a volume is new and its end was dropped.
 func TestVolumeThatComesIntoBeingWhileItIsRemovedIsKept(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
-		l, e := w.at(0).lives(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
+		l, e := w.at(0).manager(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
 		if _, err := l.Part(t.Context(), e.Name, &Request{Do: partAdd, Entry: e}); err != nil {
 			t.Fatal(err)
 		}
@@ -340,7 +340,7 @@ func TestVolumeThatComesIntoBeingWhileItIsRemovedIsKept(t *testing.T) {
 func TestPartOfARefusedCreationIsNotInTheWay(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		if _, err := w.at(2).lives().Part(t.Context(), e.Name, &Request{Do: partAdd, Entry: e}); err != nil {
+		if _, err := w.at(2).manager().Part(t.Context(), e.Name, &Request{Do: partAdd, Entry: e}); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.create(t.Context(), 0, "vol0"); err == nil || !strings.Contains(err.Error(), "exists") {
@@ -365,7 +365,7 @@ func TestVolumesAreSpreadOverRoomAndMasters(t *testing.T) {
 		}{{9, 3}, {5, 0}, {8, 1}, {7, 2}, {1, 0}} {
 			w.at(i).free, w.at(i).leads = about.free<<30, about.leads
 		}
-		got, err := w.at(0).lives().Place(t.Context(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, OnDegraded: "suspend"}, false)
+		got, err := w.at(0).manager().Place(t.Context(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, OnDegraded: "suspend"}, false)
 		if want := []record.ServerID{w.at(2).id, w.at(3).id, w.at(0).id}; err != nil || !slices.Equal(got, want) {
 			t.Errorf("placed on %v, want those with the most room, the least busy master first: %v; %v", got, want, err)
 		}

@@ -12,15 +12,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a volume that was removed, restored or renamed on this server. Does: tells its other
-// servers until each has heard it, so that one that was away does not bring it back. Goes to:
-// hear, there.
+// Comes from: a volume that was removed, restored or renamed on this server. Does: notifies the other members
+// until each acknowledges, so that a server that was down does not revert the change. Goes to: applyChange on
+// those members.
 //
-// Each removal, restoration and rename has a number in the entry. Of two servers the one with the
-// lower number does what the other says.
+// Each removal, restore and rename increments a number in the entry. The higher number wins.
 
-// newer reports whether a server with b has to follow a. Where both have the same number, since two
-// people asked two servers at once, all choose the same one.
+// newer reports whether a supersedes b. Concurrent commands on two servers can produce equal numbers; all
+// servers break the tie the same way.
 func newer(a, b *datadir.Entry) bool {
 	switch {
 	case a.Change != b.Change:
@@ -31,17 +30,17 @@ func newer(a, b *datadir.Entry) bool {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), slices.Compare(a.Also, b.Also)) > 0
 }
 
-// hear does what another server says of a volume, and answers what is so here then.
-func (l *Volumes) hear(ctx context.Context, e *datadir.Entry) (a Answer, err error) {
+// applyChange applies a peer's entry if it is newer, and returns the resulting local entry.
+func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry) (a Answer, err error) {
 	own, known := l.Entry(e.UUID)
 	v := l.Server.ByID(e.UUID)
 	if !known && v != nil {
 		own = v.Entry()
 	} else if !known {
-		list := l.Server.Untabled() // once: it may change meanwhile
+		list := l.Server.Untabled() // read once: it may change
 		i := slices.IndexFunc(list, func(o datadir.Entry) bool { return o.UUID == e.UUID })
 		if i < 0 || !e.IsRemoved() {
-			return Answer{Entry: e}, nil // there is nothing of it here, or nothing that counts
+			return Answer{Entry: e}, nil // nothing to change here
 		}
 		own = list[i]
 	}
@@ -76,7 +75,7 @@ func (l *Volumes) hear(ctx context.Context, e *datadir.Entry) (a Answer, err err
 		a.Taken = true
 		return a, nil
 	default:
-		err = l.callHere(&next)
+		err = l.applyNames(&next)
 	}
 	if err != nil {
 		return a, err
@@ -88,11 +87,11 @@ func (l *Volumes) hear(ctx context.Context, e *datadir.Entry) (a Answer, err err
 	return a, nil
 }
 
-// runTelling tells those who were away.
-func (l *Volumes) runTelling(ctx context.Context) {
+// runNotifier retries notifications to peers that were unreachable.
+func (l *Volumes) runNotifier(ctx context.Context) {
 	for clock.Sleep(ctx, l.PeerTimeout) {
-		for _, e := range l.untold() {
-			if err := l.tell(ctx, e); err != nil {
+		for _, e := range l.unacked() {
+			if err := l.notify(ctx, e); err != nil {
 				l.Logger.Warn("volume has its old name again", "volume", e.Name, "err", err)
 			}
 		}
@@ -100,8 +99,8 @@ func (l *Volumes) runTelling(ctx context.Context) {
 	}
 }
 
-// untold gives the volumes of which some server has not heard.
-func (l *Volumes) untold() (list []datadir.Entry) {
+// unacked returns the entries that some peer has not acknowledged, and those that only remain to be dropped.
+func (l *Volumes) unacked() (list []datadir.Entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
@@ -112,34 +111,34 @@ func (l *Volumes) untold() (list []datadir.Entry) {
 	return list
 }
 
-// tell tells everyone who can be reached now. Where a server has another volume of a new name, all take
-// the old one back: that is the error.
-func (l *Volumes) tell(ctx context.Context, e datadir.Entry) error {
-	taken := l.tellOnce(ctx, e)
+// notify sends e to all reachable peers in e.Tell. If one has another volume with the new name, notify undoes
+// the rename everywhere and returns an error.
+func (l *Volumes) notify(ctx context.Context, e datadir.Entry) error {
+	taken := l.notifyOnce(ctx, e)
 	if taken.IsZero() {
 		return nil
 	}
-	l.takeNameBack(ctx, &e)
+	l.undoRename(ctx, &e)
 	return fmt.Errorf("%w: server %s has %s", ErrExists, taken, e.Name)
 }
 
-// tellOnce notes who has heard it. taken is a server that has another volume of the name, zero when none
-// has.
-func (l *Volumes) tellOnce(ctx context.Context, e datadir.Entry) (taken record.ServerID) {
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+// notifyOnce sends e and records the acknowledgements. It returns a peer that has another volume of that
+// name, or zero.
+func (l *Volumes) notifyOnce(ctx context.Context, e datadir.Entry) (taken record.ServerID) {
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
-	heard, refused := make([]bool, len(e.Tell)), make([]bool, len(e.Tell))
+	acked, refused := make([]bool, len(e.Tell)), make([]bool, len(e.Tell))
 	var all sync.WaitGroup
 	for i, id := range e.Tell {
 		if !l.Server.Linked(id) {
 			continue
 		}
 		all.Go(func() {
-			a, err := l.ask(ctx, id, Request{Do: partHear, Entry: e})
+			a, err := l.ask(ctx, id, Request{Do: partNotify, Entry: e})
 			if err == nil && a.Entry != nil && newer(a.Entry, &e) {
-				_, err = l.hear(ctx, a.Entry)
+				_, err = l.applyChange(ctx, a.Entry)
 			}
-			if heard[i], refused[i] = err == nil && !a.Taken, a.Taken; err != nil {
+			if acked[i], refused[i] = err == nil && !a.Taken, a.Taken; err != nil {
 				l.Logger.Debug("server not told what became of a volume", "volume", e.Name, "peer", id.String(), "err", err)
 			}
 		})
@@ -148,13 +147,13 @@ func (l *Volumes) tellOnce(ctx context.Context, e datadir.Entry) (taken record.S
 	if i := slices.Index(refused, true); i >= 0 {
 		return e.Tell[i]
 	}
-	if slices.Contains(heard, true) || len(e.Tell) == 0 {
-		l.noteHeard(ctx, &e, heard)
+	if slices.Contains(acked, true) || len(e.Tell) == 0 {
+		l.recordAcks(ctx, &e, acked)
 	}
 	return taken
 }
 
-func (l *Volumes) noteHeard(ctx context.Context, e *datadir.Entry, heard []bool) {
+func (l *Volumes) recordAcks(ctx context.Context, e *datadir.Entry, acked []bool) {
 	done, err := l.claim(ctx, e.Name)
 	if err != nil {
 		return
@@ -166,7 +165,7 @@ func (l *Volumes) noteHeard(ctx context.Context, e *datadir.Entry, heard []bool)
 	}
 	now.Tell = slices.DeleteFunc(slices.Clone(now.Tell), func(id record.ServerID) bool {
 		i := slices.Index(e.Tell, id)
-		return i >= 0 && heard[i]
+		return i >= 0 && acked[i]
 	})
 	if now.State == datadir.EntryGone && len(now.Tell) == 0 && !now.Shadows {
 		err = l.forget(&now)

@@ -12,10 +12,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a server that carries out a command. Does: what this one can say or do for it. Goes to:
-// the other files of this package, and the answer.
+// Comes from: the server that coordinates a command. Does: runs one step of it on this server. Goes to: the
+// other files of this package, and the reply.
 
-// Request is what one server does for a command that concerns several.
+// Request asks one server to run a step of a command that involves several.
 type Request struct {
 	Do    string        `json:"do"`
 	Entry datadir.Entry `json:"entry"`
@@ -23,15 +23,15 @@ type Request struct {
 	To    string        `json:"to,omitempty"` // another name for the volume
 }
 
-// What a server can be asked to do.
+// Values of Request.Do.
 const (
 	partCheck    = "check"    // could the volume be added?
 	partAdd      = "add"      // add it
 	partAwait    = "await"    // answer when clients can use it
-	partWithdraw = "withdraw" // take it back, unless it has come into being
+	partWithdraw = "withdraw" // abort its creation, unless committed
 	partHas      = "has"      // is it there?
 	partUnused   = "unused"   // refuse while clients are attached
-	partHear     = "hear"     // it was removed, restored or renamed
+	partNotify   = "hear"     // it was removed, restored or renamed
 	partRename   = "rename"   // have all its servers rename it
 	partName     = "name"     // refuse where another volume has the name
 	partUses     = "uses"     // by which old names are clients attached?
@@ -39,19 +39,19 @@ const (
 	partFind     = "find"     // is there one of this name, living or removed?
 )
 
-// Answer is what comes back. What was not asked for is zero.
+// Answer is the reply to a Request. Fields that do not apply to the request are zero.
 type Answer struct {
 	FreeBytes int64          `json:"free_bytes,omitempty"` // where the image would be
 	Leads     int            `json:"leads,omitempty"`      // volumes of which the server is master
 	Born      bool           `json:"born,omitempty"`       // too late to withdraw
 	Has       bool           `json:"has,omitempty"`
 	Removed   bool           `json:"removed,omitempty"` // one that can be restored
-	Taken     bool           `json:"taken,omitempty"`   // another volume here has the name that it heard
+	Taken     bool           `json:"taken,omitempty"`   // another volume here has the new name
 	Uses      []string       `json:"uses,omitempty"`    // old names
 	Entry     *datadir.Entry `json:"entry,omitempty"`
 }
 
-// Part does this server's part of a command that another one carries out.
+// Part runs this server's step of a command that another server coordinates.
 func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, err error) {
 	e := &q.Entry
 	switch {
@@ -92,14 +92,14 @@ func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, 
 		if v := l.Server.ByID(e.UUID); v != nil {
 			err = inUse(e.Name, v.Clients())
 		}
-	case partHear:
-		a, err = l.hear(ctx, e)
+	case partNotify:
+		a, err = l.applyChange(ctx, e)
 	case partDiscard:
 		err = l.discardHere(ctx, e)
 	case partRename:
 		err = l.renameAll(ctx, e, q.To)
 	case partName:
-		if v := l.Server.Volume(q.To); !e.IsRemoved() || v == nil || !v.ID().IsZero() { // else that gives way to one that comes back
+		if v := l.Server.Volume(q.To); !e.IsRemoved() || v == nil || !v.ID().IsZero() { // a table's unfinished volume yields to a restored one
 			err = l.Free(q.To, e.UUID)
 		}
 	case partUses:
@@ -112,7 +112,7 @@ func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, 
 	return a, err
 }
 
-// ask has a server do its part, this one or another. The error names the server.
+// ask runs a request on a server, which may be this one. The error names the server.
 func (l *Volumes) ask(ctx context.Context, to record.ServerID, q Request) (a Answer, err error) {
 	if to != l.ID {
 		return l.Server.Ask(ctx, to, &q)
@@ -124,12 +124,12 @@ func (l *Volumes) ask(ctx context.Context, to record.ServerID, q Request) (a Ans
 	return a, err
 }
 
-// Names reports whether a sentence says which server it is about.
+// Names reports whether text already mentions the server.
 func Names(text string, id record.ServerID) bool {
 	return strings.Contains(text, "server "+id.String())
 }
 
-// askAll asks several servers at once. The error has all of theirs, in one line.
+// askAll asks several servers in parallel and joins their errors into one line.
 func (l *Volumes) askAll(ctx context.Context, to []record.ServerID, q Request) ([]Answer, error) {
 	answers, errs := make([]Answer, len(to)), make([]error, len(to))
 	var all sync.WaitGroup
@@ -140,7 +140,7 @@ func (l *Volumes) askAll(ctx context.Context, to []record.ServerID, q Request) (
 	return answers, inOneLine(errs)
 }
 
-// inOneLine joins what servers say, each sentence once.
+// inOneLine joins errors, omitting duplicates.
 func inOneLine(errs []error) error {
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	switch len(errs) {
@@ -158,17 +158,17 @@ func inOneLine(errs []error) error {
 	return errors.New(strings.Join(texts, "; "))
 }
 
-// without gives the ids of a list but for one.
+// without returns a copy of list without id.
 func without(list []record.ServerID, id record.ServerID) []record.ServerID {
 	return slices.DeleteFunc(slices.Clone(list), func(o record.ServerID) bool { return o == id })
 }
 
-// serversOf are the servers that a volume was created on.
+// serversOf returns the servers that a volume was created on.
 func serversOf(e *datadir.Entry) []record.ServerID {
 	return slices.Concat(e.Servers, e.Witnesses, e.Async)
 }
 
-// Holder finds another server that has a volume of that name, or, with removed, one to restore.
+// Holder finds a peer that has a live volume of that name or, if removed is set, a restorable one.
 func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id record.ServerID, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()

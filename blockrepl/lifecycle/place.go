@@ -11,11 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// PlacedOn is how many servers a volume gets for which nobody has named any.
+// PlacedOn is the number of servers that a volume gets if the operator names none.
 const PlacedOn = 3
 
-// Place chooses the servers of a volume for which nobody has named any: those with the most
-// room, beginning with the one that leads the fewest volumes.
+// Place chooses servers for a volume if the operator names none. It picks those with the most free space, and
+// puts the one that leads the fewest volumes first.
 func (l *Volumes) Place(ctx context.Context, e datadir.Entry, force bool) ([]record.ServerID, error) {
 	type place struct {
 		id record.ServerID
@@ -47,7 +47,7 @@ func (l *Volumes) Place(ctx context.Context, e datadir.Entry, force bool) ([]rec
 		if want == 1 {
 			return nil, errs[0]
 		}
-		return nil, fmt.Errorf("volume %s needs %d servers, but only %d can have it: %w", e.Name, want, len(good), errs[0]) // the others say much the same
+		return nil, fmt.Errorf("volume %s needs %d servers, but only %d can have it: %w", e.Name, want, len(good), errs[0]) // the other errors are usually alike
 	}
 	slices.SortStableFunc(good, func(a, b place) int { return cmp.Compare(b.FreeBytes>>30, a.FreeBytes>>30) })
 	good = good[:min(PlacedOn, len(good))]

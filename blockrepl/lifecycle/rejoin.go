@@ -12,35 +12,35 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a volume that counts on a server that does not have it: its data directory is new, as after
-// the loss of a disk, or it has just become a member. Does: adds it there, as the others have it, which
-// then fill it. Goes to: birth.go.
+// Comes from: a peer that lists this server as a member of a volume it lacks, because its data directory is
+// new (after a disk loss) or it has just been added. Does: adds the volume as the peers describe it; they
+// then send the data. Goes to: birth.go.
 
-// Membership is what another server says of a volume that does not take part here, and of which this server is a
-// member.
+// Membership is a peer's claim that this server is a member of a volume that is not running here.
 type Membership struct {
-	Name    string // the first one
+	Name    string // the volume's original name
 	ID      record.VolumeID
 	Members []record.ServerID
 	Role    roster.Role
-	// Table: a table of the configuration made the volume.
+	// Table is set if a table in the configuration created the volume.
 	Table bool
-	// Joined: by all that this server has kept it was no member before: it never had the volume, or was taken out
-	// of it and has been added again since.
+	// Joined is set if the membership is new according to this server's stored state: it never had the
+	// volume, or was removed from it and then added again.
 	Joined bool
 }
 
-// Rejoin adds such a volume here. comes reports that it is under way, and why what has kept it away so far.
+// Rejoin adds the volume of m in the background. It returns whether the volume is expected to appear, and why
+// the last attempt failed, if it did.
 //
-// It does not where the volume was removed, and the other server has not heard it yet. Nor does it where the table
-// of the volume was taken out of this server's configuration, which alone may say where the image is: people are
-// told that.
+// It does not add a removed volume whose removal has yet to reach the peer. Nor does it add a volume whose
+// table was deleted from this server's configuration, because only that table may locate the image; the
+// operator gets a warning instead.
 func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	e, known := l.Entry(m.ID)
 	switch {
 	case known && !e.IsRemoved():
 		return true, "" // it is just being added
-	case known && (len(e.Members) > 0 || !m.Joined): // else it was a copy that was removed, and the volume went on
+	case known && (len(e.Members) > 0 || !m.Joined): // otherwise only this server's copy was removed
 		return false, ""
 	case !known && l.Has(m.ID):
 		return false, "the volume's file is damaged there"
@@ -50,7 +50,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	l.mu.Unlock()
 	l.Server.Go(func(ctx context.Context) {
 		err := l.rejoin(ctx, &m)
-		if l.lives(m.ID) || errors.Is(err, errNoTable) {
+		if l.isLive(m.ID) || errors.Is(err, errNoTable) {
 			err = nil
 		}
 		if ctx.Err() == nil && l.refuse(m.ID, err) {
@@ -60,13 +60,13 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	return (m.Joined || !m.Table) && why == "", why
 }
 
-// lives reports whether the catalog has a volume that was not removed.
-func (l *Volumes) lives(id record.VolumeID) bool {
+// isLive reports whether the volume is in the catalog and not removed.
+func (l *Volumes) isLive(id record.VolumeID) bool {
 	e, ok := l.Entry(id)
 	return ok && !e.IsRemoved()
 }
 
-// errNoTable is for people to mend, who are told by the link.
+// errNoTable needs the operator's action. The link reports it.
 var errNoTable = errors.New("its table is missing from the configuration")
 
 func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
@@ -83,8 +83,9 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 		if e.Table && len(e.Former) == 0 && !m.Joined {
 			return errNoTable
 		}
-		// A table here may have the volume's name, by which the others do not know it: since it was renamed, or a
-		// command made it. Or it has an old one, of when a table made the volume.
+		// A local table may use the volume's name although the peers do not know the volume by it, because it
+		// was renamed or created by command. A table may also use a former name of a volume that a table
+		// created.
 		names := []string{e.Name}
 		if e.Table {
 			names = e.Names()
@@ -103,9 +104,9 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 	return errors.New("no other server describes it")
 }
 
-// Meet says whether the volume that another server has is the one that a table here has begun to make by that name. One
-// that is called otherwise by now is added as what it is, in the place of that one. One that was removed here is not
-// the same, and the other server will hear of that.
+// Meet reports whether a peer's volume is the one that a local table has begun to create under that name. If
+// the volume has since been renamed, Meet adds it under its current name in place of the unfinished one. A
+// volume that was removed here is not the same; the peer will be notified of the removal.
 func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error) {
 	if l.Has(id) {
 		return false, nil
@@ -116,7 +117,7 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 	switch {
 	case wait.Err() != nil:
 		return false, fmt.Errorf("ask server %s: %w", from, wait.Err())
-	case err != nil: // it takes no such question over this link, or is too old for it: then names are all that there is
+	case err != nil: // the peer rejects the request on this link, or is too old for it: go by the name
 		return true, nil
 	case !a.Has || a.Entry == nil:
 		return false, errors.New("it is being removed there")
@@ -126,7 +127,8 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 	return false, l.rejoin(ctx, &Membership{Name: name, ID: id, Members: []record.ServerID{from}, Role: role, Table: true, Joined: true})
 }
 
-// refuse notes why a volume could not be added, nil where it was, and reports whether that is news.
+// refuse records why a volume could not be added (nil on success), and reports whether this is its first
+// failure.
 func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -141,9 +143,9 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 	return was == ""
 }
 
-// Invite has another server add a volume, so that it can become a member. Unless it does, the volume goes
-// from there again. A server whose own table makes the volume needs no invitation. One that does not run
-// adds the volume when it comes (Rejoin).
+// Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
+// volume again. A server with its own table for the volume needs no invitation, and a server that is down
+// adds the volume when it returns (see Rejoin).
 func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, id record.ServerID, role roster.Role) error {
 	if id != l.ID && !l.Server.Linked(id) {
 		return nil
@@ -166,12 +168,12 @@ func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, id record.ServerI
 	return err
 }
 
-// asCreated is what of another server's entry counts for every server. A table names the image of its own host:
-// another one may have something else in that place.
+// asCreated returns the fields of a peer's entry that are valid on every server. It omits a table's image
+// path, which may hold something else on another host.
 func asCreated(e *datadir.Entry) datadir.Entry {
 	c := datadir.Entry{Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
 		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, Table: e.Table, Former: e.Former, Also: e.Also, Change: e.Change}
-	if filepath.IsAbs(e.Image) && !e.Table { // else a name that only that server needs
+	if filepath.IsAbs(e.Image) && !e.Table { // other paths are local to that server
 		c.Image = e.Image
 	}
 	return c

@@ -14,21 +14,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume remove and restore. Does: sets aside what this server has of a volume, and
-// brings it back, or lets it go for good after RemovedKept. Goes to: the catalog, the image's
-// file, the journal.
+// Comes from: volume remove and restore. Does: sets this server's copy aside, then restores it or deletes it
+// after RemovedKept. Goes to: the catalog, the image file, the journal.
 //
-// The records stay where they are in the journal, under the uuid. A file that is the image gets
-// another name beside it. A device is left alone.
+// The records stay in the journal under the uuid. An image file is renamed within its directory. A device is
+// left alone.
 
-// Remove ends a volume on all its servers, and sends its clients away: with force only, where there
-// are some. A server that is away does it when it is back. What they held can be restored for
-// RemovedKept; kept is false where the volume had never come into being.
+// Remove stops a volume on all its servers. If clients are attached, it requires force and disconnects them.
+// A server that is down follows when it returns. The data can be restored for RemovedKept; kept is false if
+// the volume's creation never committed.
 func (l *Volumes) Remove(ctx context.Context, name string, force bool) (kept bool, err error) {
 	return l.remove(ctx, name, force, false)
 }
 
-// RemoveCopy removes what this server still has of a volume from which it was taken out. The volume goes on.
+// RemoveCopy removes the leftover copy of a volume of which this server is no longer a member. The volume
+// itself is unaffected.
 func (l *Volumes) RemoveCopy(ctx context.Context, name string, force bool) (kept bool, err error) {
 	return l.remove(ctx, name, force, true)
 }
@@ -50,7 +50,7 @@ func (l *Volumes) remove(ctx context.Context, name string, force, copy bool) (ke
 	}
 	members := life.Members
 	if !slices.Contains(members, l.ID) {
-		members = nil // it was removed from the volume: what the others have is not its business
+		members = nil // a former member must not remove the peers' copies
 	} else if copy {
 		return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; first type `blockrepl member remove %[3]s %[2]s`", ErrInUse, l.ID, name)
 	}
@@ -79,12 +79,13 @@ func (l *Volumes) remove(ctx context.Context, name string, force, copy bool) (ke
 	}
 	done()
 	if err == nil && len(e.Tell) > 0 {
-		err = l.tell(ctx, e)
+		err = l.notify(ctx, e)
 	}
 	return e.State == datadir.EntryRemoved, err
 }
 
-// removeUntabled removes a volume that nobody serves any more, since its table was taken out of the configuration.
+// removeUntabled removes a volume that is no longer served because its table was deleted from the
+// configuration.
 func (l *Volumes) removeUntabled(ctx context.Context, name string) (kept bool, err error) {
 	done, err := l.claim(ctx, name)
 	if err != nil {
@@ -102,7 +103,7 @@ func (l *Volumes) removeUntabled(ctx context.Context, name string) (kept bool, e
 		}
 		done()
 		if err == nil {
-			err = l.tell(ctx, e)
+			err = l.notify(ctx, e)
 		}
 		return err == nil, err
 	}
@@ -110,7 +111,7 @@ func (l *Volumes) removeUntabled(ctx context.Context, name string) (kept bool, e
 	return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 }
 
-// putAside is removeHere for a volume that takes no part, and is on the disks.
+// putAside is removeHere for a volume that is on disk but not running.
 func (l *Volumes) putAside(e *datadir.Entry) error {
 	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryRemoved, l.Wall().UTC(), RemovedKept, l.hasTable(e)
 	if err := l.Keep(*e); err != nil {
@@ -119,13 +120,13 @@ func (l *Volumes) putAside(e *datadir.Entry) error {
 	l.Logger.Info("volume removed", "volume", e.Name, "uuid", e.UUID.String(), "kept", e.Left)
 	path := e.Path(l.Data)
 	if l.holder(path) != "" {
-		return nil // it has none of its own there
+		return nil // the image belongs to another volume
 	}
 	return l.MoveImage(path, e.Aside(path))
 }
 
-// removeHere does what is to be done on this server, with the name claimed. Of a volume that had
-// not come into being nothing is kept, but a file that was there before it.
+// removeHere removes a volume on this server. The caller has claimed the name. If the creation never
+// committed, only a pre-existing image file is kept.
 func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	if v.ID().IsZero() {
 		return l.removeBegun(v, e)
@@ -145,8 +146,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	}
 	l.Logger.Info("volume removed", "volume", e.Name, "uuid", e.UUID.String(), "kept", e.Left)
 	err = nil
-	l.Server.End(e.UUID, func(life Life) { // else the next start does it
-		if blank && !life.Blank { // it came into being meanwhile
+	l.Server.End(e.UUID, func(life Life) { // if End does not run, the next start finishes the removal
+		if blank && !life.Blank { // the creation went ahead meanwhile
 			blank, e.State, e.Left = false, datadir.EntryRemoved, RemovedKept
 			if err = l.Keep(*e); err != nil {
 				return
@@ -164,7 +165,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	return err
 }
 
-// removeBegun is removeHere for a volume that a table has begun to make. The entry keeps the table from making another.
+// removeBegun is removeHere for a volume that a table has only begun to create. The entry prevents the table
+// from creating another.
 func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	if l.Server.GiveWay(e.Name); l.Server.Volume(e.Name) == v {
 		return fmt.Errorf("volume %s has just changed; try again", e.Name)
@@ -177,8 +179,8 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	return nil
 }
 
-// unused refuses while clients are attached anywhere. Those of a master that does not answer are
-// not known.
+// unused returns an error if clients are attached to any server, or if the master is unreachable and so may
+// have some.
 func (l *Volumes) unused(ctx context.Context, v Volume, master record.ServerID, members []record.ServerID) error {
 	e := v.Entry()
 	if len(members) == 0 {
@@ -199,7 +201,7 @@ func (l *Volumes) unused(ctx context.Context, v Volume, master record.ServerID, 
 	return inOneLine(errs)
 }
 
-// inUse names the clients that are attached, nil when there are none.
+// inUse returns an error that lists the attached clients, or nil if there are none.
 func inUse(volume string, clients []string) error {
 	if len(clients) == 0 {
 		return nil
@@ -208,9 +210,8 @@ func inUse(volume string, clients []string) error {
 	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --force", ErrInUse, volume, slices.Compact(clients))
 }
 
-// Restore brings a removed volume back on all its servers, as it was. Of several that had the name it
-// is the last one; an earlier one has its uuid behind the name (datadir.Entry.Aside). plain is the
-// volume's name.
+// Restore restores a removed volume on all its servers and returns its plain name. If several removed volumes
+// had the name, it picks the latest; a uuid suffix (datadir.Entry.Aside) selects an earlier one.
 func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err error) {
 	plain, _, _ = strings.Cut(name, "~")
 	done, err := l.claim(ctx, plain)
@@ -222,11 +223,11 @@ func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err e
 		done()
 		return plain, fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name)
 	}
-	if now, at := l.livesAt(ctx, &e); now != "" {
+	if now, at := l.findLive(ctx, &e); now != "" {
 		done()
 		return plain, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
 	}
-	var others []record.ServerID // also those that take no part: a client could mean their volume
+	var others []record.ServerID // including non-members: the name must be unambiguous for clients
 	for _, id := range l.Server.Others() {
 		if l.Server.Linked(id) {
 			others = append(others, id)
@@ -246,21 +247,21 @@ func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err e
 		return plain, err
 	}
 	if len(e.Tell) > 0 {
-		if err := l.tell(ctx, e); err != nil {
+		if err := l.notify(ctx, e); err != nil {
 			return plain, err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
-	_ = l.awaitUse(ctx, plain) // it is back in any case; status says what it may wait for
+	_ = l.awaitUse(ctx, plain) // the restore has succeeded either way; status shows any delay
 	return plain, nil
 }
 
-// livesAt finds another server where a volume lives, and its name there, "" where it does not: this server was taken
-// out of it, and then removed its copy.
-func (l *Volumes) livesAt(ctx context.Context, e *datadir.Entry) (name string, at record.ServerID) {
+// findLive returns the volume's name on a peer that still runs it, or "". That happens if this server left
+// the volume and then removed its copy.
+func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, at record.ServerID) {
 	if slices.Contains(e.Members, l.ID) {
-		return "", at // it was removed everywhere, though some server may not have heard it yet
+		return "", at // removed everywhere, though some peers may not know yet
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
@@ -275,16 +276,16 @@ func (l *Volumes) livesAt(ctx context.Context, e *datadir.Entry) (name string, a
 	return "", at
 }
 
-// restoreHere brings back what this server has, with the name claimed.
+// restoreHere restores this server's copy. The caller has claimed the name.
 func (l *Volumes) restoreHere(e *datadir.Entry) error {
-	l.Server.GiveWay(e.Name) // what a table has begun to make meanwhile, and nobody has
+	l.Server.GiveWay(e.Name) // drop a volume that a table has only begun to create
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
 		return fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
 	}
 	path := e.Path(l.Data)
 	aside, other := e.Aside(path), l.holder(path)
 	switch taken := l.IsThere(path) && l.IsThere(aside); {
-	case !filepath.IsAbs(e.Image) && (taken || other != ""): // this one stays aside
+	case !filepath.IsAbs(e.Image) && (taken || other != ""): // keep the image under its set-aside name
 		e.Image = filepath.Base(aside)
 		path = aside
 	case other != "":
@@ -308,19 +309,19 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 	return err
 }
 
-// Removed are the volumes that this server keeps for a restore.
+// Removed returns the removed volumes that this server can restore.
 func (l *Volumes) Removed() []datadir.Entry {
 	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return e.Left <= nothingKept })
 }
 
-// Keeps reports whether one of them has that name.
+// Keeps reports whether a restorable volume has that name.
 func (l *Volumes) Keeps(name string) bool {
 	_, ok := l.lastRemoved(name)
 	return ok
 }
 
-// Restores reports whether this server has the volume of that name that was removed last. Another one may have that, of
-// which this one had given up its copy.
+// Restores reports whether this server holds the most recently removed volume of that name. A peer may hold a
+// later one, of which this server had dropped its copy.
 func (l *Volumes) Restores(ctx context.Context, name string) bool {
 	own, ok := l.whole(name)
 	if !ok {
@@ -337,14 +338,14 @@ func (l *Volumes) Restores(ctx context.Context, name string) bool {
 	})
 }
 
-// whole gives the last removed volume of that name that is more than a mere copy.
+// whole is like lastRemoved but ignores the leftover copies of a former member.
 func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
 	e, ok = l.lastRemoved(name)
 	return e, ok && slices.Contains(e.Members, l.ID)
 }
 
-// lastRemoved gives the volume of that name that was removed last. A mere copy, of a volume from which this server was
-// taken out, comes after all others.
+// lastRemoved returns the most recently removed volume of that name. The leftover copy of a volume that this
+// server had left ranks below all others.
 func (l *Volumes) lastRemoved(name string) (last datadir.Entry, ok bool) {
 	for _, e := range l.Removed() {
 		whole, before := slices.Contains(e.Members, l.ID), slices.Contains(last.Members, l.ID)
@@ -356,7 +357,7 @@ func (l *Volumes) lastRemoved(name string) (last datadir.Entry, ok bool) {
 	return last, ok
 }
 
-// runExpiry lets removed volumes go when their time has come.
+// runExpiry deletes removed volumes when their retention ends.
 func (l *Volumes) runExpiry(ctx context.Context) {
 	l.Expire(ctx, 0)
 	for clock.Sleep(ctx, expiryEvery) {
@@ -364,7 +365,8 @@ func (l *Volumes) runExpiry(ctx context.Context) {
 	}
 }
 
-// Expire counts the time that has passed. What cannot be written counts again.
+// Expire deducts passed from the retention of each removed volume and deletes the expired ones. If an entry
+// cannot be written, its retention stays unchanged.
 func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	for _, e := range l.in(datadir.EntryRemoved) {
 		if passed == 0 && e.Left > nothingKept {
@@ -388,11 +390,11 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	}
 }
 
-// discardAll deletes a removed volume for good on all its servers, before its time. One that is away keeps it
-// until then.
+// discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server
+// keeps it until it expires.
 func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry) error {
 	var to []record.ServerID
-	for _, id := range append(without(e.Members, l.ID), l.ID) { // this one last: it can be asked again
+	for _, id := range append(without(e.Members, l.ID), l.ID) { // this server last, so that the command can be retried here
 		if id == l.ID || l.Server.Linked(id) {
 			to = append(to, id)
 		}
@@ -405,7 +407,7 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry) error {
 	return nil
 }
 
-// discardHere does this server's part of that.
+// discardHere is this server's step of discardAll.
 func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 	done, err := l.claim(ctx, e.Name)
 	if err != nil {
@@ -419,7 +421,7 @@ func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 	return l.discard(&now)
 }
 
-// discard removes for good what was kept of a removed volume.
+// discard permanently deletes the data of a removed volume.
 func (l *Volumes) discard(e *datadir.Entry) error {
 	if path := e.Path(l.Data); !IsDevice(path) {
 		if err := l.removeFile(e.Aside(path)); err != nil {

@@ -9,14 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume rename, at whichever server was asked. Does: has one server, the same for everybody,
-// ask all others whether the name is free, and then say the new one. Goes to: word.go, which tells those
-// that were cut off in between.
+// Comes from: volume rename, on any server. Does: the member with the lowest id coordinates: it checks that
+// the name is free everywhere, then announces it. Goes to: notify.go, which also reaches servers that were
+// cut off meanwhile.
 //
-// The old name goes on working on all servers until no client is attached by it, or may come back: then
-// the same server says that it is free.
+// The old name stays valid on all servers until no client uses it or may reconnect with it. The coordinator
+// then frees it.
 
-// Rename gives a volume another name, on all its servers or on none.
+// Rename renames a volume on all its servers or on none.
 func (l *Volumes) Rename(ctx context.Context, name, to string) error {
 	v := l.Server.Volume(name)
 	if v == nil {
@@ -26,7 +26,7 @@ func (l *Volumes) Rename(ctx context.Context, name, to string) error {
 		return fmt.Errorf("%w: %s has that name already", ErrBadRequest, to)
 	}
 	if err := l.Free(to, v.ID()); err != nil {
-		return err // the other servers would say the same
+		return err // the peers would return the same error
 	}
 	life, err := v.Life(ctx)
 	if err != nil {
@@ -45,28 +45,27 @@ func (l *Volumes) Rename(ctx context.Context, name, to string) error {
 	return err
 }
 
-// renameAll does it, on the server to which all others pass it: two renames of a volume come one after
-// the other.
+// renameAll runs on the coordinator, which serializes the renames of a volume.
 func (l *Volumes) renameAll(ctx context.Context, e *datadir.Entry, to string) error {
 	done, err := l.claim(ctx, e.Name, to)
 	if err != nil {
 		return err
 	}
-	next, err := l.renamed(ctx, e, to)
+	next, err := l.commitRename(ctx, e, to)
 	done()
 	if err != nil {
 		return err
 	}
-	if err := l.tell(ctx, next); err != nil {
+	if err := l.notify(ctx, next); err != nil {
 		return err
 	}
 	l.freeName(ctx, next.UUID)
 	return nil
 }
 
-// renamed decides it, with both names claimed: what is written here then, the others are told until they
-// have heard it.
-func (l *Volumes) renamed(ctx context.Context, e *datadir.Entry, to string) (next datadir.Entry, err error) {
+// commitRename checks and commits a rename. The caller has claimed both names. Once the entry is written, the
+// peers are notified until they acknowledge it.
+func (l *Volumes) commitRename(ctx context.Context, e *datadir.Entry, to string) (next datadir.Entry, err error) {
 	v := l.Server.ByID(e.UUID)
 	if v == nil || v.Name() != e.Name {
 		return next, fmt.Errorf("volume %s has just changed; try again", e.Name)
@@ -75,7 +74,7 @@ func (l *Volumes) renamed(ctx context.Context, e *datadir.Entry, to string) (nex
 	if err != nil {
 		return next, err
 	}
-	var ask []record.ServerID // also those that take no part: a client could mean their volume
+	var ask []record.ServerID // including non-members: the name must be unambiguous for clients
 	for _, id := range append(l.Server.Others(), l.ID) {
 		if id == l.ID || l.Server.Linked(id) || slices.Contains(life.Members, id) {
 			ask = append(ask, id)
@@ -95,15 +94,15 @@ func (l *Volumes) renamed(ctx context.Context, e *datadir.Entry, to string) (nex
 	was := next
 	next.Rename(to)
 	next.Change, next.Members, next.Tell = next.Change+1, life.Members, without(life.Members, l.ID)
-	if err = l.callHere(&next); err == nil {
+	if err = l.applyNames(&next); err == nil {
 		l.Changed(&was, &next, false)
 	}
 	return next, err
 }
 
-// callHere gives a volume the names of its entry here, with all of them claimed.
-func (l *Volumes) callHere(e *datadir.Entry) error {
-	if e.State == "" { // a table made it, and nothing was kept of it so far
+// applyNames saves the entry and applies its names to the running volume. The caller has claimed the names.
+func (l *Volumes) applyNames(e *datadir.Entry) error {
+	if e.State == "" { // created by a table, so it has no entry yet
 		e.State = datadir.EntryLiving
 	}
 	was := l.Server.ByID(e.UUID)
@@ -123,16 +122,16 @@ func (l *Volumes) callHere(e *datadir.Entry) error {
 	return nil
 }
 
-// takeNameBack undoes a rename, when another server turns out to have a volume of that name: it was made
-// there while that server was cut off.
-func (l *Volumes) takeNameBack(ctx context.Context, e *datadir.Entry) {
+// undoRename reverts a rename when a peer turns out to have another volume of the new name, created while the
+// peer was cut off.
+func (l *Volumes) undoRename(ctx context.Context, e *datadir.Entry) {
 	if len(e.Also) == 0 {
 		return
 	}
 	was := e.Also[len(e.Also)-1]
 	done, err := l.claim(ctx, e.Name, was)
 	if err != nil {
-		return // it is tried again
+		return // retried later
 	}
 	next, ok := l.Entry(e.UUID)
 	if !ok || next.Change != e.Change || next.Name != e.Name {
@@ -142,17 +141,17 @@ func (l *Volumes) takeNameBack(ctx context.Context, e *datadir.Entry) {
 	next.Also = append(slices.Clone(next.Also[:len(next.Also)-1]), next.Name)
 	next.Rename(was)
 	next.Change, next.Tell = next.Change+1, without(next.Members, l.ID)
-	err = l.callHere(&next)
+	err = l.applyNames(&next)
 	done()
 	if err != nil {
 		l.Logger.Warn("the volume cannot be given its old name back", "volume", e.Name, "old", was, "err", err)
 		return
 	}
 	l.Changed(e, &next, false)
-	l.tellOnce(ctx, next)
+	l.notifyOnce(ctx, next)
 }
 
-// freeNames frees the old names of all volumes that are this server's to say.
+// freeNames frees the unused old names of all volumes that this server coordinates.
 func (l *Volumes) freeNames(ctx context.Context) {
 	for _, e := range l.in(datadir.EntryLiving) {
 		v := l.Server.ByID(e.UUID)
@@ -165,8 +164,7 @@ func (l *Volumes) freeNames(ctx context.Context) {
 	}
 }
 
-// freeName frees the old names of a volume by which no client is attached at any of its servers, or may
-// come back.
+// freeName frees those old names of a volume that no client on any server uses or may reconnect with.
 func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
 	e, ok := l.Entry(id)
 	v := l.Server.ByID(id)
@@ -179,7 +177,7 @@ func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
 	}
 	answers, err := l.askAll(ctx, life.Members, Request{Do: partUses, Entry: e})
 	if err != nil {
-		return // its clients are not known
+		return // a server's clients are unknown
 	}
 	used := slices.DeleteFunc(slices.Clone(e.Also), func(name string) bool {
 		return !slices.ContainsFunc(answers, func(a Answer) bool { return slices.Contains(a.Uses, name) })
@@ -197,10 +195,10 @@ func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
 		return
 	}
 	next.Also, next.Change, next.Members, next.Tell = used, e.Change+1, life.Members, without(life.Members, l.ID)
-	err = l.callHere(&next)
+	err = l.applyNames(&next)
 	done()
 	if err == nil {
-		err = l.tell(ctx, next)
+		err = l.notify(ctx, next)
 	}
 	if err != nil {
 		l.Logger.Warn("old name of a volume not freed yet", "volume", e.Name, "err", err)

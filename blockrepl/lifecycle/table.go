@@ -11,11 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a configuration that was read again. Does: says which of its tables make no volume, since a
-// command has removed or renamed theirs. Goes to: the server, which makes the others.
+// Comes from: a reloaded configuration. Does: finds the tables that must not create a volume because a
+// command removed or renamed theirs. Goes to: the server, which creates the rest.
 
-// List notes that the configuration has a table of that name: if its volume is removed it must not
-// make an empty one.
+// List records that the configuration has a table of that name, so that the table does not create an empty
+// volume after its own is removed.
 func (l *Volumes) List(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -29,8 +29,8 @@ func (l *Volumes) Listed(name string) bool {
 	return l.listed[name]
 }
 
-// ListOnly notes the names that the configuration has now. Where the table of a removed volume is gone, a
-// later one of its name makes a new volume. What a table had only begun to make goes with it.
+// ListOnly replaces the set of configured names. Once the table of a removed volume is gone, a later table of
+// that name creates a new volume. A volume that a deleted table had only begun to create is dropped.
 func (l *Volumes) ListOnly(ctx context.Context, names []string) error {
 	l.mu.Lock()
 	was := slices.Collect(maps.Keys(l.listed))
@@ -70,7 +70,7 @@ func (l *Volumes) ListOnly(ctx context.Context, names []string) error {
 	return nil
 }
 
-// AddTable has add make the volume of a table, unless a command has removed or renamed it.
+// AddTable calls add to create a table's volume, unless a command has removed or renamed that volume.
 func (l *Volumes) AddTable(ctx context.Context, name string, add func() error) error {
 	done, err := l.claim(ctx, name)
 	if err != nil {
@@ -93,14 +93,15 @@ func (l *Volumes) AddTable(ctx context.Context, name string, add func() error) e
 	return add()
 }
 
-// TableOf gives the volume for which a table of that name stands; nil: one that no command has touched, or none.
+// TableOf returns the entry that a table of that name refers to. It returns nil if there is no such volume or
+// no command has changed it.
 func (l *Volumes) TableOf(name string) *datadir.Entry {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return datadir.TableOf(slices.Collect(maps.Values(l.entries)), name)
 }
 
-// hasTable reports whether the configuration has a table that stands for the volume, by whichever of its names.
+// hasTable reports whether a table in the configuration refers to the volume by any of its names.
 func (l *Volumes) hasTable(e *datadir.Entry) bool {
 	return slices.ContainsFunc(e.Names(), func(name string) bool {
 		of := l.TableOf(name)

@@ -15,86 +15,86 @@ import (
 )
 
 var (
-	// ErrExists says that there is a volume of that name.
+	// ErrExists is returned if the name is taken.
 	ErrExists = errors.New("a volume of that name exists")
-	// ErrNotFound says that there is none.
+	// ErrNotFound is returned if no volume has the name.
 	ErrNotFound = errors.New("not found")
-	// ErrBadRequest says that what was asked for makes no sense, now or later.
+	// ErrBadRequest is returned for an invalid request; a retry cannot succeed.
 	ErrBadRequest = errors.New("bad request")
-	// ErrInUse says that clients are attached, or may be.
+	// ErrInUse is returned if clients are, or may be, attached.
 	ErrInUse = errors.New("refused")
-	// ErrStopped says that the server stops: nothing was done, or the next start does it.
+	// ErrStopped is returned while the server shuts down. Either nothing was done, or the next start finishes
+	// the change.
 	ErrStopped = errors.New("the server stops")
 )
 
-// Server is the one whose volumes these are.
+// Server is the server that runs the volumes.
 type Server interface {
-	// Others are the other servers of the cluster, Linked reports whether one answers now.
+	// Others returns the other servers of the cluster. Linked reports whether one is reachable.
 	Others() []record.ServerID
 	Linked(id record.ServerID) bool
-	// Ask has another server do its part.
+	// Ask runs a request on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
 
-	// Volume gives the volume that takes part here and that clients find by that name, ByID the one
-	// of that uuid; nil when there is none.
+	// Volume and ByID return the running volume with that client-visible name or that uuid, or nil.
 	Volume(name string) Volume
 	ByID(id record.VolumeID) Volume
-	// MayAdd says what keeps a volume from being added, nil when nothing does. again: its image may
-	// be there, of before the data directory was lost. Where a table of this server names an image, e
-	// gets that one, and another name where an empty image has the usual one.
+	// MayAdd returns an error if the volume cannot be added. With again, the image may exist from before the
+	// data directory was lost. MayAdd sets e's image to the one that a local table names, or to another name
+	// if an empty image occupies the default.
 	MayAdd(e *datadir.Entry, again bool) error
-	// Room gives the bytes that are free where the image would be, and why they are too few.
+	// Room returns the free bytes on the image's file system, and an error if they are too few.
 	Room(e *datadir.Entry) (int64, error)
-	// ImageOf names the volume that takes part here and has its image at path, "" when none has.
+	// ImageOf returns the name of the running volume whose image is at path, or "".
 	ImageOf(path string) string
 	// Leads counts the volumes of which this server is master.
 	Leads() int
 
-	// Start has a volume take part. It does also with an error, but for ErrStopped: then it has
-	// failed, and says so.
+	// Start starts a volume. After any error but ErrStopped the volume is still registered, and shows as
+	// failed.
 	Start(e *datadir.Entry) error
-	// End ends a volume, whoever uses it, and calls then, before the server itself can end. False
-	// when the server stops: then nothing was done.
+	// End stops a volume even if it is in use, and calls then before the server can shut down. It does
+	// nothing and returns false if the server is already stopping.
 	End(id record.VolumeID, then func(Life)) bool
-	// GiveWay ends a volume that a table made and that has not come into being.
+	// GiveWay stops a volume that a table has only begun to create.
 	GiveWay(name string)
-	// Call has clients find a volume by the names that its entry has now.
+	// Call makes a volume available to clients under the names in e.
 	Call(e *datadir.Entry)
-	// Had reports whether the journal has records of a volume, which may take no part here now.
+	// Had reports whether the journal has records of a volume, running or not.
 	Had(id record.VolumeID) bool
-	// Untabled are the volumes on this server's disks that a table made, and that none names any more.
+	// Untabled returns the volumes on disk that were created by a table which no longer exists.
 	Untabled() []datadir.Entry
-	// DropRecords removes what the journal keeps of a volume that has ended.
+	// DropRecords deletes a stopped volume's data from the journal.
 	DropRecords(id record.VolumeID) error
-	// Go runs f until it returns; the server's end ends its context, and waits for it.
+	// Go runs f in a goroutine. On shutdown the server cancels f's context and waits for it.
 	Go(f func(context.Context))
 }
 
-// Volume is one that takes part here.
+// Volume is a volume that runs on this server.
 type Volume interface {
 	Name() string
 	ID() record.VolumeID // zero before it has one
-	// Entry is what the catalog is to keep of a volume that a table of the configuration made.
+	// Entry returns the catalog entry for a volume that a table created.
 	Entry() datadir.Entry
 	Life(ctx context.Context) (Life, error)
-	Clients() []string // the names of those that are attached
-	// Uses reports whether clients are attached by that name of the volume, or were cut off and may
-	// come back by it.
+	Clients() []string // names of the attached clients
+	// Uses reports whether clients are attached under that name, or lost their connection and may reconnect
+	// with it.
 	Uses(name string) bool
 }
 
-// Life is how far a volume has come on this server.
+// Life describes how far a volume's creation has progressed on this server.
 type Life struct {
-	Blank  bool // it knows nothing of the volume but its options
-	Born   bool // the volume exists, for good
-	Unborn bool // nobody can have used it: not even its first epoch is committed
+	Blank  bool // the server knows only the volume's options
+	Born   bool // the creation has committed
+	Unborn bool // the first epoch is not committed, so no client can have used it
 	Usable bool // clients can write
 	// Members are its servers, Master the one that leads it.
 	Members []record.ServerID
 	Master  record.ServerID
 }
 
-// Options are what Volumes are made from.
+// Options configures Volumes.
 type Options struct {
 	ID          record.ServerID
 	Server      Server
@@ -102,25 +102,25 @@ type Options struct {
 	Catalog     *datadir.Catalog
 	Files       datadir.Files
 	PeerTimeout time.Duration
-	Wall        func() time.Time // for people
+	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger
-	// Changed hears of each volume that was removed, restored or renamed here; heard: by the word of
-	// another server. was is its entry before. It must not wait.
-	Changed func(was, e *datadir.Entry, heard bool)
+	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
+	// after. remote is set if the change came from a peer. Changed must not block.
+	Changed func(was, e *datadir.Entry, remote bool)
 }
 
-// Volumes are those of one server that were created, renamed or removed by command.
+// Volumes manages the volumes of one server that were created, renamed or removed by command.
 type Volumes struct {
 	Options
 
-	mu      sync.Mutex // guards what follows; nothing waits under it
+	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries map[record.VolumeID]datadir.Entry
-	damaged map[string]error           // by the name that the journal tells
-	lost    map[record.VolumeID]Lost   // those that are damaged
-	busy    map[string]chan struct{}   // names that a command works on; closed when it has ended
-	listed  map[string]bool            // names of the configuration
-	young   map[record.VolumeID]bool   // new ones that may still be on their way to other servers
-	refused map[record.VolumeID]string // this server belongs to them, and could not add them: why
+	damaged map[string]error           // by the name found in the journal
+	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
+	busy    map[string]chan struct{}   // names claimed by a command; closed on release
+	listed  map[string]bool            // names in the configuration
+	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
+	refused map[record.VolumeID]string // why this member could not add the volume
 }
 
 func (l *Volumes) setYoung(id record.VolumeID, young bool) {
@@ -131,7 +131,7 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 	}
 }
 
-// New makes the Volumes of a server from what its catalog has.
+// New returns the Volumes for a server's catalog entries.
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
@@ -142,16 +142,16 @@ func New(o Options, entries []datadir.Entry) *Volumes {
 	return l
 }
 
-// Start goes on with what the last run left, and lets time pass for what is removed.
+// Start resumes unfinished creations and notifications, and starts expiring removed volumes.
 func (l *Volumes) Start() {
 	l.Server.Go(l.runExpiry)
-	l.Server.Go(l.runTelling)
+	l.Server.Go(l.runNotifier)
 	for _, e := range l.in(datadir.EntryNew) {
-		l.Server.Go(func(ctx context.Context) { l.awaitBirth(ctx, e, 0) })
+		l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 0) })
 	}
 }
 
-// Lose notes a volume whose entry is damaged: nothing else gets its name.
+// Lose records a volume whose entry is damaged, and reserves its name.
 func (l *Volumes) Lose(id record.VolumeID, name string, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,14 +164,14 @@ type Lost struct {
 	Err  error
 }
 
-// Lost gives them.
+// Lost returns the volumes whose entries are damaged.
 func (l *Volumes) Lost() map[record.VolumeID]Lost {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.lost)
 }
 
-// claim keeps names for one command at a time, until done is called.
+// claim locks names for one command until done is called.
 func (l *Volumes) claim(ctx context.Context, names ...string) (done func(), err error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	for {
@@ -212,7 +212,7 @@ func (l *Volumes) claim(ctx context.Context, names ...string) (done func(), err 
 	}, nil
 }
 
-// Has reports whether the catalog knows a volume, also one that was removed, or is damaged.
+// Has reports whether the catalog knows a volume, even a removed or damaged one.
 func (l *Volumes) Has(id record.VolumeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -221,7 +221,7 @@ func (l *Volumes) Has(id record.VolumeID) bool {
 	return known || lost
 }
 
-// Entry gives what the catalog has of a volume.
+// Entry returns a volume's catalog entry.
 func (l *Volumes) Entry(id record.VolumeID) (datadir.Entry, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -229,7 +229,7 @@ func (l *Volumes) Entry(id record.VolumeID) (datadir.Entry, bool) {
 	return e, ok
 }
 
-// in gives the volumes of a state.
+// in returns the entries in the given state.
 func (l *Volumes) in(state datadir.EntryState) (list []datadir.Entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -262,8 +262,8 @@ func (l *Volumes) forget(e *datadir.Entry) error {
 	return nil
 }
 
-// Free says why a volume cannot have a name here, nil when it can; id is its own. A living volume has its name also
-// while it takes no part.
+// Free returns an error if volume id cannot take the name on this server. A live volume holds its name even
+// while it is not running.
 func (l *Volumes) Free(name string, id record.VolumeID) error {
 	v := l.Server.Volume(name)
 	if v != nil && v.Name() != name && v.ID() != id {

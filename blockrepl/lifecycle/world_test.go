@@ -54,12 +54,12 @@ type node struct {
 
 // run is the life of a server between start and death.
 type run struct {
-	n      *node
-	lives  *Volumes
-	set    map[record.VolumeID]*volume
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	n       *node
+	manager *Volumes
+	set     map[record.VolumeID]*volume
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
 }
 
 type volume struct {
@@ -87,13 +87,13 @@ func (w *world) ids() []record.ServerID {
 func (w *world) at(i int) *node { return w.nodes[w.ids()[i]] }
 
 // lives gives the Volumes of a server, nil while it is dead.
-func (n *node) lives() *Volumes {
+func (n *node) manager() *Volumes {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	if n.run == nil {
 		return nil
 	}
-	return n.run.lives
+	return n.run.manager
 }
 
 func (n *node) start() {
@@ -110,12 +110,12 @@ func (n *node) start() {
 	if err != nil || len(damaged) > 0 {
 		n.w.t.Errorf("server %v: %v, %v", n.id, err, damaged)
 	}
-	lives := New(Options{ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
+	manager := New(Options{ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
-		r.lives = lives
+		r.manager = manager
 		n.w.mu.Unlock()
-		lives.Start()
+		manager.Start()
 	}()
 	for _, e := range list {
 		path := e.Path("/data")
@@ -126,12 +126,12 @@ func (n *node) start() {
 			r.set[e.UUID] = &volume{run: r, e: e, clients: map[string]bool{}}
 			n.w.mu.Unlock()
 		}
-		if e.State != datadir.EntryGone && (!e.IsRemoved() || lives.holder(path) == "") && lives.IsThere(from) && !lives.IsThere(to) {
-			if err := lives.MoveImage(from, to); err != nil && !errors.Is(err, errDead) {
+		if e.State != datadir.EntryGone && (!e.IsRemoved() || manager.holder(path) == "") && manager.IsThere(from) && !manager.IsThere(to) {
+			if err := manager.MoveImage(from, to); err != nil && !errors.Is(err, errDead) {
 				n.w.t.Error(err)
 			}
 		}
-		if !e.IsRemoved() && !lives.IsThere(path) {
+		if !e.IsRemoved() && !manager.IsThere(path) {
 			n.w.mu.Lock()
 			n.files[path] = ""
 			n.w.mu.Unlock()
@@ -180,7 +180,7 @@ func (r *run) Linked(id record.ServerID) bool {
 	r.n.w.mu.Lock()
 	defer r.n.w.mu.Unlock()
 	to := r.n.w.nodes[id]
-	return r.n.run == r && to != nil && to.run != nil && to.run.lives != nil
+	return r.n.run == r && to != nil && to.run != nil && to.run.manager != nil
 }
 
 func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (a Answer, err error) {
@@ -196,7 +196,7 @@ func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (a Answer
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(to.ctx, cancel)()
-	a, err = to.lives.Part(ctx, q.Entry.Name, q)
+	a, err = to.manager.Part(ctx, q.Entry.Name, q)
 	if to.ctx.Err() != nil || r.ctx.Err() != nil {
 		return Answer{}, errDead
 	}
@@ -228,7 +228,7 @@ func (r *run) ByID(id record.VolumeID) Volume {
 }
 
 func (r *run) MayAdd(e *datadir.Entry, _ bool) error {
-	if r.lives.IsThere(e.Path("/data")) {
+	if r.manager.IsThere(e.Path("/data")) {
 		return fmt.Errorf("a file is where the image of %s is to be", e.Name)
 	}
 	return nil
