@@ -13,7 +13,7 @@ type Addr string
 
 const unixPrefix = "unix:"
 
-// Network and Target are what net.Listen and net.Dial want.
+// Network returns the network argument for net.Listen and net.Dial.
 func (a Addr) Network() string {
 	if strings.HasPrefix(string(a), unixPrefix) {
 		return "unix"
@@ -27,7 +27,7 @@ func (a Addr) Target() string { return strings.TrimPrefix(string(a), unixPrefix)
 // maxUnixPath is the size of sockaddr_un.sun_path without its final NUL.
 const maxUnixPath = 107
 
-// Check says what is wrong with the address, nil when nothing is.
+// Check returns an error if the address is malformed.
 func (a Addr) Check() error {
 	if a.Network() == "unix" {
 		path := a.Target()
@@ -55,7 +55,7 @@ func (a Addr) Check() error {
 	return nil
 }
 
-// bracketed is how an IPv6 address is written that lacks brackets or port, "" for all others.
+// bracketed returns the correct spelling of an IPv6 address that lacks brackets or a port, or "".
 func (a Addr) bracketed() string {
 	text := strings.NewReplacer("[", "", "]", "").Replace(string(a))
 	i := max(strings.LastIndex(text, ":"), 0)
@@ -64,7 +64,7 @@ func (a Addr) bracketed() string {
 	switch {
 	case right == string(a):
 		return ""
-	case isIPv6(text) && (err != nil || port < 1000 || !isIPv6(text[:i])): // else the end is rather a port, such as 8080
+	case isIPv6(text) && (err != nil || port < 1000 || !isIPv6(text[:i])): // otherwise the last group is probably a port, such as 8080
 		return net.JoinHostPort(text, "PORT")
 	case isIPv6(text[:i]) && err == nil:
 		return right
@@ -77,7 +77,7 @@ func isIPv6(s string) bool {
 	return err == nil && ip.Is6()
 }
 
-// Local reports whether nobody outside this host can reach the address.
+// Local reports whether the address is reachable only from this host.
 func (a Addr) Local() bool {
 	if a.Network() == "unix" {
 		return true
@@ -93,8 +93,8 @@ func (a Addr) Local() bool {
 	return ip != nil && ip.IsLoopback()
 }
 
-// Reachable reports whether the address can be connected to: one to listen at may
-// leave host or port open.
+// Reachable reports whether the address can be dialled. A listen address may leave the host or port
+// unspecified.
 func (a Addr) Reachable() bool {
 	host, port, err := net.SplitHostPort(string(a))
 	if err != nil || host == "" || port == "0" {

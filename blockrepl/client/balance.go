@@ -8,14 +8,14 @@ import (
 	"slices"
 )
 
-// Move is a mastership that goes from one server to another.
+// Move transfers a volume's mastership from one server to another.
 type Move struct {
 	Volume string `json:"volume"`
 	From   string `json:"from"`
 	To     string `json:"to"`
 }
 
-// Leads counts for each server that answers the volumes that it leads.
+// Leads returns the number of volumes that each responding server leads.
 func (s *ClusterStatus) Leads() map[string]int {
 	leads := map[string]int{}
 	for i := range s.Servers {
@@ -31,9 +31,9 @@ func (s *ClusterStatus) Leads() map[string]int {
 	return leads
 }
 
-// Moves gives the fewest moves it finds after which no server leads two volumes more than another one that
-// could take one over. Each volume counts the same. One that is not healthy stays where it is, and only a
-// server in sync is moved to. The same status gives the same moves.
+// Moves returns a short list of moves after which no server leads two more volumes than a server that could
+// take one over. All volumes weigh the same. Only healthy volumes move, and only to in-sync servers. The
+// result is deterministic.
 func (s *ClusterStatus) Moves() []Move {
 	b := balance{leads: s.Leads(), master: map[string]string{}, able: map[string][]string{}}
 	for i := range s.ClusterVolumes {
@@ -56,12 +56,12 @@ func (s *ClusterStatus) Moves() []Move {
 	return moves
 }
 
-// balance is who leads what while moves are looked for.
+// balance is the assignment of masters during the search for moves.
 type balance struct {
 	leads   map[string]int
-	volumes []string // that may be moved, by name
+	volumes []string // movable volumes, sorted
 	master  map[string]string
-	able    map[string][]string // who could lead a volume
+	able    map[string][]string // the servers that could lead each volume
 }
 
 func (b *balance) mayLead(v *ClusterVolume) (able []string) {
@@ -73,16 +73,16 @@ func (b *balance) mayLead(v *ClusterVolume) (able []string) {
 	return able
 }
 
-// improve takes a volume from a server and gives one to another that leads two less. Between them others
-// may pass one on each: not every server has every volume. False when there is no such way.
+// improve shifts one mastership to a server that leads at least two fewer volumes, and reports whether it
+// could. That may take a chain of moves, because not every server has every volume.
 func (b *balance) improve() bool {
 	servers := slices.Sorted(maps.Keys(b.leads))
 	slices.SortStableFunc(servers, func(x, y string) int { return cmp.Compare(b.leads[y], b.leads[x]) })
 	for _, from := range servers {
-		if way := b.way(from); way != nil {
+		if chain := b.chain(from); chain != nil {
 			b.leads[from]--
-			b.leads[way[len(way)-1].To]++
-			for _, m := range way {
+			b.leads[chain[len(chain)-1].To]++
+			for _, m := range chain {
 				b.master[m.Volume] = m.To
 			}
 			return true
@@ -91,22 +91,23 @@ func (b *balance) improve() bool {
 	return false
 }
 
-// way finds the shortest one to the server that leads the fewest, nil when there is none.
-func (b *balance) way(from string) (best []Move) {
+// chain returns the shortest chain of moves to the least loaded server that it can reach, or nil if none
+// helps.
+func (b *balance) chain(from string) (best []Move) {
 	least := b.leads[from] - 1
-	ways := map[string][]Move{from: nil}
+	chains := map[string][]Move{from: nil}
 	for next := []string{from}; len(next) > 0; next = next[1:] {
 		for _, v := range b.volumes {
 			if b.master[v] != next[0] {
 				continue
 			}
 			for _, to := range b.able[v] {
-				if _, seen := ways[to]; seen {
+				if _, seen := chains[to]; seen {
 					continue
 				}
-				ways[to] = append(slices.Clone(ways[next[0]]), Move{Volume: v, From: next[0], To: to})
+				chains[to] = append(slices.Clone(chains[next[0]]), Move{Volume: v, From: next[0], To: to})
 				if b.leads[to] < least {
-					best, least = ways[to], b.leads[to]
+					best, least = chains[to], b.leads[to]
 				}
 				next = append(next, to)
 			}
@@ -115,11 +116,11 @@ func (b *balance) way(from string) (best []Move) {
 	return best
 }
 
-// Promoter has a server become the master of a volume.
+// Promoter makes a server the master of a volume.
 type Promoter func(ctx context.Context, server, volume string, q PromoteRequest) (PromoteReport, error)
 
-// Carry has the volume's master hand over. It does nothing, with an error, when that would not be in order,
-// as when the master has gone since. The volume's clients wait for some milliseconds.
+// Carry performs the move. If a graceful handover is impossible, for example because the master has gone, it
+// changes nothing and returns an error. The volume's clients pause for a few milliseconds.
 func (m Move) Carry(ctx context.Context, promote Promoter) error {
 	for _, dryRun := range []bool{true, false} {
 		r, err := promote(ctx, m.To, m.Volume, PromoteRequest{DryRun: dryRun})
@@ -145,7 +146,7 @@ func refusedMove(format string, args ...any) error {
 	return &CommandError{Code: CodeRefused, Text: fmt.Sprintf(format, args...)}
 }
 
-// Move has a volume's master hand over; see [Move.Carry].
+// Move transfers a volume's mastership; see [Move.Carry].
 func (c *Client) Move(ctx context.Context, m Move) error {
 	return m.Carry(ctx, func(ctx context.Context, server, volume string, q PromoteRequest) (PromoteReport, error) {
 		there := *c

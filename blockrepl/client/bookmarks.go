@@ -9,28 +9,28 @@ import (
 	"time"
 )
 
-// Bookmarks name a moment of a volume, to which one can look back while the volume is in use. As far as
-// servers keep the records behind a bookmark, they can show each moment there, too.
+// A bookmark names a past state of a volume, which can be read while the volume is in use. Servers that still
+// have the records after a bookmark can also show every moment that they cover.
 
-// Bookmark is one of them, or a moment between two: that has its number as its name.
+// Bookmark describes a bookmark, or a moment between two, whose name is then its number.
 type Bookmark struct {
 	Name      string    `json:"name"`
 	Seq       uint64    `json:"seq"` // the number of the last record before it
 	Time      time.Time `json:"time"`
-	SizeBytes int64     `json:"size_bytes"` // of the volume then
-	// LeftSeconds is for how long it is still kept at least; 0: until it is removed. Where the disk has no room
-	// for old contents it goes earlier.
+	SizeBytes int64     `json:"size_bytes"` // the volume's size at that time
+	// LeftSeconds is the minimum remaining retention; 0 means until removed. The bookmark is dropped earlier
+	// if the disk has no room for old contents.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
-	// Servers have what the volume held then. One that was resynced since has not.
+	// Servers lists the servers that have its content. A resync removes a server from the list.
 	Servers []string `json:"servers"`
-	// Automatic: it was taken for the volume's history, by no person.
+	// Automatic is set if the bookmark was taken for the volume's history, not by an operator.
 	Automatic bool `json:"automatic,omitempty"`
-	// BackTo is the number of the bookmark to which the volume is going back from this one; 0 once it is there.
+	// BackTo is the target number of a rollback that started at this bookmark; 0 once it has finished.
 	BackTo uint64 `json:"back_to,omitempty"`
 }
 
-// ValidBookmark reports whether a bookmark may have this name: that of a volume, but with a letter at
-// the beginning, so that it cannot be taken for a number or a time.
+// ValidBookmark reports whether s is a valid bookmark name: a valid volume name that starts with a letter, so
+// that it cannot be mistaken for a number or a time.
 func ValidBookmark(s string) bool {
 	return ValidName(s) && (s[0] < '0' || s[0] > '9')
 }
@@ -38,19 +38,18 @@ func ValidBookmark(s string) bool {
 // BookmarkRequest is the body of POST /v1/volumes/{name}/bookmark.
 type BookmarkRequest struct {
 	Name string `json:"name"`
-	// KeepSeconds is for how long it is kept; 0: until it is removed.
+	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
-	Remove      bool  `json:"remove,omitempty"` // it is not taken but removed
+	Remove      bool  `json:"remove,omitempty"` // remove the bookmark instead of taking it
 }
 
-// BookmarkReport is its answer.
+// BookmarkReport is the response to a BookmarkRequest.
 type BookmarkReport struct {
 	Volume   string   `json:"volume"`
 	Bookmark Bookmark `json:"bookmark"`
 }
 
-// Bookmark names the present moment of a volume, on all its servers at the same number, while clients write;
-// or removes the name.
+// Bookmark takes or removes a bookmark. It has the same number on all servers, and clients may keep writing.
 func (c *Client) Bookmark(ctx context.Context, volume string, q BookmarkRequest) (BookmarkReport, error) {
 	return command[BookmarkReport](ctx, c, volume, "bookmark", q)
 }
@@ -61,34 +60,35 @@ type BookmarkList struct {
 	Bookmarks []Bookmark `json:"bookmarks"` // the oldest first
 	// Silent are the servers of the volume that did not answer, and why.
 	Silent map[string]string `json:"silent,omitempty"`
-	// Moment is what was asked for with at=, such as at=-15m, or the last one before that can be shown; nil
-	// where that is a bookmark.
+	// Moment is the moment requested with at=, such as at=-15m, or the latest earlier one that is available.
+	// It is nil if that is a bookmark.
 	Moment *Bookmark `json:"moment,omitempty"`
-	// History says of each server how far back one can go there, where that is wanted.
+	// History is how far back each server's history reaches, if history is enabled.
 	History map[string]HistoryStatus `json:"history,omitempty"`
 	// RoomBytes is how much more old content each server could keep.
 	RoomBytes map[string]int64 `json:"room_bytes,omitempty"`
-	// Differing are the servers, fewer than half of them, of whose image a verify found that it differs from the
-	// master's. They are not among a bookmark's Servers where another server has it, too.
+	// Differing lists the servers, fewer than half, whose image a verify found to differ from the master's. A
+	// bookmark's Servers omits them if another server has the bookmark.
 	Differing []string `json:"differing,omitempty"`
-	// Clients are those that have the volume of now open at each server, be it to read.
+	// Clients lists, per server, the clients that have the live volume open, even read-only.
 	Clients map[string][]string `json:"clients,omitempty"`
-	// Left are those whose connection to a server broke a moment ago, and who did not detach: they may come back.
+	// Left lists, per server, the clients that just lost their connection without detaching, and may
+	// reconnect.
 	Left map[string][]string `json:"left,omitempty"`
-	// UpSeconds is for how long each server has had the volume open.
+	// UpSeconds is how long each server has had the volume open.
 	UpSeconds map[string]float64 `json:"up_seconds,omitempty"`
 }
 
-// HistoryStatus is how far back one can go on a server without a bookmark of one's own.
+// HistoryStatus is how far back a server's automatic history reaches.
 type HistoryStatus struct {
 	WantedSeconds int64 `json:"wanted_seconds"`
-	// Since is the time of the oldest automatic bookmark. From ExactSince on each moment can be shown. Either may
-	// be missing, where the disk has no room.
+	// Since is the time of the oldest automatic bookmark. Every moment after ExactSince is available. Either
+	// may be zero if the disk has no room.
 	Since      time.Time `json:"since,omitzero"`
 	ExactSince time.Time `json:"exact_since,omitzero"`
 }
 
-// Bookmarks gives the bookmarks of a volume, of all its servers.
+// Bookmarks returns a volume's bookmarks from all its servers.
 func (c *Client) Bookmarks(ctx context.Context, volume string) (BookmarkList, error) {
 	return get[BookmarkList](ctx, c, volumePath(volume, "bookmarks"))
 }
@@ -99,8 +99,7 @@ type Moment struct {
 	Time time.Time
 }
 
-// ParseMoment reads a number, a time such as 2026-01-31T15:04 of this host, or how long ago it was, such as
-// -15m.
+// ParseMoment parses a record number, a local time such as 2026-01-31T15:04, or a relative time such as -15m.
 func ParseMoment(at string, now time.Time) (Moment, error) {
 	if seq, err := strconv.ParseUint(at, 10, 64); err == nil && seq > 0 {
 		return Moment{Seq: seq}, nil
@@ -121,7 +120,7 @@ func ParseMoment(at string, now time.Time) (Moment, error) {
 	return Moment{}, fmt.Errorf("%q: want the name of a bookmark, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", at)
 }
 
-// Before reports whether a record with a number and a time is not behind the moment.
+// Before reports whether a record with this number and time is at or before the moment.
 func (m Moment) Before(seq uint64, t time.Time) bool {
 	if m.Seq != 0 {
 		return seq <= m.Seq
@@ -129,7 +128,7 @@ func (m Moment) Before(seq uint64, t time.Time) bool {
 	return !t.After(m.Time)
 }
 
-// String is what ParseMoment reads, on any host.
+// String formats the moment so that ParseMoment reads it the same on any host.
 func (m Moment) String() string {
 	if m.Seq != 0 {
 		return strconv.FormatUint(m.Seq, 10)
@@ -137,7 +136,7 @@ func (m Moment) String() string {
 	return m.Time.UTC().Format(time.RFC3339Nano)
 }
 
-// Find gives the bookmark that at names: by its name; or the newest one that is not behind a Moment.
+// Find returns the bookmark named at or, if at is a Moment, the newest bookmark at or before it.
 func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 	if ValidBookmark(at) {
 		for _, b := range l.Bookmarks {
@@ -177,29 +176,32 @@ func (l *BookmarkList) names() string {
 type RollbackRequest struct {
 	To     string `json:"to"` // the name of a bookmark, or a Moment
 	DryRun bool   `json:"dry_run"`
-	Force  bool   `json:"force"` // although clients are attached
+	Force  bool   `json:"force"` // proceed even if clients are attached
 }
 
-// RollbackReport is its answer.
+// RollbackReport is the response to a RollbackRequest.
 type RollbackReport struct {
 	Volume string   `json:"volume"`
 	To     Bookmark `json:"to"`
-	// What was changed since, at most: it may hold the same again.
+	// Upper bounds on the changes since To: a rewritten extent may hold the same data.
 	Extents int    `json:"extents"`
 	Bytes   int64  `json:"bytes"`
 	Records uint64 `json:"records"`
 	// Attached are the clients that have the volume open, or may write to it.
 	Attached []string `json:"attached,omitempty"`
-	// Short are the servers that may lack room to keep what the volume holds now, so that the rollback can be
-	// undone, and how many bytes they have for that. Data that compress need less than Bytes.
+	// Short maps the servers that may lack room for the undo data to the bytes they have available.
+	// Compressible data needs less than Bytes.
 	Short map[string]int64 `json:"short,omitempty"`
-	// Undo is the bookmark that was taken before: to go back to it undoes the rollback. "" after a dry run.
+	// Undo is the bookmark taken before the rollback; rolling back to it undoes the rollback. It is "" after
+	// a dry run.
 	Undo string `json:"undo,omitempty"`
-	// Done: the volume holds what it held then. Else it goes on by itself, and no client is let in before.
+	// Done is set if the rollback has finished. Otherwise it continues in the background, and clients cannot
+	// attach until it ends.
 	Done bool `json:"done"`
 }
 
-// Rollback gives a volume the content back that it had at a bookmark. Its master does it, also after a crash.
+// Rollback restores a volume to its content at a bookmark. The master does the work, and resumes it after a
+// crash.
 func (c *Client) Rollback(ctx context.Context, volume string, q RollbackRequest) (RollbackReport, error) {
 	return command[RollbackReport](ctx, c, volume, "rollback", q)
 }

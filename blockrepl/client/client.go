@@ -14,34 +14,34 @@ import (
 	"strings"
 )
 
-// DefaultAddr is where a server is asked unless its configuration says otherwise.
+// DefaultAddr is a server's default admin address.
 const DefaultAddr = Addr("127.0.0.1:10811")
 
 const (
-	// answerMax bounds what is read of one answer, in bytes: a status of 1024 volumes with
-	// seven peers each has some 4 MiB. Records of a journal are streamed, and not bounded by it.
+	// answerMax bounds the size of a response, in bytes. The status of 1024 volumes with seven peers each
+	// takes about 4 MiB. Journal records are streamed and exempt.
 	answerMax = 64 << 20
-	// refusalMax bounds what is read of an answer that is an error.
+	// refusalMax bounds the size of an error response.
 	refusalMax = 64 << 10
 )
 
-// Client asks one server at its admin address. It may be used by several goroutines.
+// Client sends requests to one server's admin address. It is safe for concurrent use.
 type Client struct {
 	addr Addr
 	http *http.Client
-	// remote: the server is on another host, and asked by certificate.
+	// remote is set if the server is on another host and requires a certificate.
 	remote bool
-	// Server is the id of another server that is to answer, which the one at the address then asks.
+	// Server, if set, is the id of the server to which requests are forwarded.
 	Server string
-	// Passed, if it is set, is called when another server than the asked one carried a command out.
+	// Passed, if set, is called when a command was forwarded to another server and run there.
 	Passed func(server string)
 }
 
-// ServerHeader names in an answer the server that gave it, where that is not the one that was asked.
+// ServerHeader is the response header that names the server which handled a forwarded request.
 const ServerHeader = "Blockrepl-Server"
 
-// New makes a Client for the server at addr. Nothing is asked yet; what is wrong with an
-// address, addr.Check tells.
+// New returns a Client for the server at addr. It neither connects nor validates the address; see
+// [Addr.Check].
 func New(addr Addr) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, addr.Network(), addr.Target())
@@ -49,13 +49,13 @@ func New(addr Addr) *Client {
 	return &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: dial}}}
 }
 
-// Addr is where the server is asked.
+// Addr returns the server's address.
 func (c *Client) Addr() Addr { return c.addr }
 
-// Close closes the connections that wait for another question.
+// Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Get asks for what has no method of its own, as /metrics. The caller closes the answer.
+// Get fetches a path that has no method of its own, such as /metrics. The caller closes the body.
 func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 	return c.open(ctx, http.MethodGet, path, nil)
 }
@@ -65,21 +65,20 @@ const (
 	CodeRefused    = "refused"     // the server cannot, or must not, do it now
 	CodeSplitBrain = "split-brain" // refused until Resolve has chosen a side
 	CodeNotFound   = "not-found"   // no such volume, record or quarantine
-	CodeBadRequest = "bad-request" // what was asked makes no sense
-	CodeTimeout    = "timeout"     // the server did not hear the outcome; it may still come
+	CodeBadRequest = "bad-request" // the request is invalid
+	CodeTimeout    = "timeout"     // the outcome is unknown; the command may still complete
 )
 
-// CommandError is a server's answer to what it did not do: the JSON body of every answer
-// that is not 2xx.
+// CommandError is an error returned by a server: the JSON body of every non-2xx response.
 type CommandError struct {
 	Text string `json:"error"` // one line
 	Next string `json:"next"`  // what the operator can do, or ""
-	Code string `json:"code"`  // CodeRefused, …; "" when the answer is not a blockrepl server's
-	// Needs is the flag without which it is refused, as of PromoteReport.
+	Code string `json:"code"`  // CodeRefused, …; "" if the response is not from a blockrepl server
+	// Needs is the flag that would override the refusal, as in PromoteReport.
 	Needs string `json:"needs,omitempty"`
 }
 
-// Error gives the text and the way out in one line.
+// Error returns the text and the advice in one line.
 func (e *CommandError) Error() string {
 	if e.Next == "" {
 		return e.Text
@@ -87,22 +86,21 @@ func (e *CommandError) Error() string {
 	return e.Text + "; " + e.Next
 }
 
-// NoAnswerError says that no answer came: the server cannot be reached, or the context
-// ended before it had answered.
+// NoAnswerError means that the server is unreachable, or that the context ended before it responded.
 type NoAnswerError struct {
 	Addr Addr
-	// Command: what was asked is a command, which may have reached the server and may still
-	// be carried out.
+	// Command is set if the request was a command, which may have reached the server and may still take
+	// effect.
 	Command bool
 	Err     error  // context.Canceled or context.DeadlineExceeded when the context ended
-	Next    string // what to do, where more can be said than that the server may not run
+	Next    string // advice, if there is any beyond checking that the server runs
 }
 
 // Error names the address and the reason.
 func (e *NoAnswerError) Error() string {
 	err := e.Err
 	if op, ok := errors.AsType[*net.OpError](err); ok {
-		err = op.Err // without the address once more
+		err = op.Err // do not repeat the address
 	}
 	if call, ok := errors.AsType[*os.SyscallError](err); ok {
 		err = call.Err
@@ -110,15 +108,15 @@ func (e *NoAnswerError) Error() string {
 	return fmt.Sprintf("ask %s: %v", e.Addr, err)
 }
 
-// Unwrap gives the reason.
+// Unwrap returns the cause.
 func (e *NoAnswerError) Unwrap() error { return e.Err }
 
-// open sends a request and gives the body of a good answer.
+// open sends a request and returns the body of a successful response.
 func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (io.ReadCloser, error) {
 	if rest, ok := strings.CutPrefix(path, "/v1/"); ok && c.Server != "" {
 		path = "/v1/servers/" + url.PathEscape(c.Server) + "/" + rest
 	}
-	// The host is for the server's guard against browsers, which cannot come by this name.
+	// The server's guard against browsers accepts this host name, which a web page cannot use.
 	req, err := http.NewRequestWithContext(ctx, method, "http://blockrepl"+path, in)
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
@@ -129,13 +127,13 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 	resp, err := c.http.Do(req)
 	if err != nil {
 		if uerr, ok := errors.AsType[*url.Error](err); ok {
-			err = uerr.Err // without method and URL, which mean nothing to people
+			err = uerr.Err // method and URL mean nothing to the user
 		}
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
 		if c.remote && ctx.Err() == nil {
-			if err := remotely(c.addr, err); err != nil {
+			if err := explainRemote(c.addr, err); err != nil {
 				return nil, err
 			}
 		}
@@ -152,7 +150,7 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 }
 
 func refusal(resp *http.Response) error {
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, refusalMax)) // half of it is better than an error about it
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, refusalMax)) // a partial body is more useful than the read error
 	e := new(CommandError)
 	if err := json.Unmarshal(text, e); err != nil || e.Text == "" {
 		return &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
@@ -161,7 +159,7 @@ func refusal(resp *http.Response) error {
 	return e
 }
 
-// get asks and gives the answer.
+// get sends a GET request and decodes the response.
 func get[A any](ctx context.Context, c *Client, path string) (answer A, err error) {
 	body, err := c.open(ctx, http.MethodGet, path, nil)
 	if err != nil {
@@ -171,7 +169,7 @@ func get[A any](ctx context.Context, c *Client, path string) (answer A, err erro
 	return answer, c.decode(path, body, &answer)
 }
 
-// command has a volume's command carried out and gives the report.
+// command runs a command on a volume and returns the report.
 func command[Report any](ctx context.Context, c *Client, volume, name string, request any) (Report, error) {
 	return post[Report](ctx, c, volumePath(volume, name), request)
 }

@@ -5,23 +5,22 @@ import (
 	"net/url"
 )
 
-// ClusterStatus is what `blockrepl status --json` prints: what the asked server knows of its own
-// volumes, and the whole cluster as all its servers see it. The shape is stable, as that of Status.
+// ClusterStatus is the output of `blockrepl status --json`: the queried server's own Status, and the combined
+// view of all servers. Like Status, its shape is stable.
 type ClusterStatus struct {
 	Status
-	// Servers are all of the cluster, also those that do not answer; nil where the asked one is of
-	// a version that knows only its own volumes.
+	// Servers lists all servers, including unresponsive ones. It is nil if the queried server's version
+	// reports only its own volumes.
 	Servers []ServerStatus `json:"servers"`
 	// ClusterVolumes has one entry for each volume of the cluster, by name.
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
 }
 
-// ServerStatus is how one server is doing. Of one that does not answer no more than Server, Reason
-// and Next are known.
+// ServerStatus is the status of one server. For an unresponsive one, only Server, Reason and Next are known.
 type ServerStatus struct {
 	Server    string       `json:"server"`
 	Answers   bool         `json:"answers"`
-	Linked    bool         `json:"linked"` // it runs, but must not or cannot be asked over the link to it
+	Linked    bool         `json:"linked"` // it is running, but cannot or may not be queried over its link
 	Reason    string       `json:"reason"` // why it does not answer, which of its disks are full, or which links it lacks
 	Next      string       `json:"next"`   // what to do about that
 	Version   string       `json:"version"`
@@ -37,10 +36,10 @@ type LinkStatus struct {
 	Server    string `json:"server"`
 	Up        bool   `json:"up"`
 	UpSeconds int64  `json:"up_seconds"`
-	Reason    string `json:"reason"` // why there is none, or none that holds
+	Reason    string `json:"reason"` // why the link is down or unstable
 }
 
-// ClusterVolume is a volume as its servers see it together.
+// ClusterVolume is the combined view of a volume from all its servers.
 type ClusterVolume struct {
 	Name      string      `json:"name"`
 	UUID      string      `json:"uuid"`
@@ -49,7 +48,7 @@ type ClusterVolume struct {
 	// Reason and Next name every server, so they can be read anywhere.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
-	// Server is the one whose word State is: the master, unless that does not answer.
+	// Server is the source of State: the master, if it responds.
 	Server      string             `json:"server"`
 	Master      string             `json:"master"` // "" when none is known to lead
 	Epoch       string             `json:"epoch"`
@@ -58,18 +57,18 @@ type ClusterVolume struct {
 	Shared      bool               `json:"shared"`
 	Holder      string             `json:"holder"`
 	Slowest     *ServerWait        `json:"slowest,omitempty"` // nil while nothing is written
-	Lags        []ServerLag        `json:"lags,omitempty"`    // of servers that the master reaches, and that lack records
+	Lags        []ServerLag        `json:"lags,omitempty"`    // connected servers that lack records
 	Resyncs     []ServerResync     `json:"resyncs,omitempty"`
 	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
 	Served      []ServedStatus     `json:"served"` // by each server that answers and holds a copy
-	// Detail is all that Server knows of the volume. It is there for the one that was asked for.
+	// Detail is Server's full status of the volume. It is set only for the requested volume.
 	Detail *VolumeStatus `json:"detail,omitempty"`
 }
 
 // Runs reports whether the server is known to run.
 func (s *ServerStatus) Runs() bool { return s.Answers || s.Linked }
 
-// Clients is how many connections clients have to the volume, at all servers that answer.
+// Clients returns the number of client connections to the volume on all responding servers.
 func (v *ClusterVolume) Clients() (n int) {
 	for i := range v.Served {
 		n += v.Served[i].Clients
@@ -83,7 +82,7 @@ type ServerWait struct {
 	WaitStatus
 }
 
-// ServerLag is what a server lacks.
+// ServerLag is how far a server is behind.
 type ServerLag struct {
 	Server  string  `json:"server"`
 	Records uint64  `json:"records"`
@@ -91,31 +90,30 @@ type ServerLag struct {
 	Seconds float64 `json:"seconds"` // age of the oldest record
 }
 
-// ServerResync is the copying of a server's image.
+// ServerResync is the progress of a server's resync.
 type ServerResync struct {
 	Server string `json:"server"`
 	ResyncStatus
 }
 
-// ServerQuarantine is what a server has set aside.
+// ServerQuarantine is a quarantine on a server.
 type ServerQuarantine struct {
 	Server string `json:"server"`
 	QuarantineStatus
 }
 
-// ServedStatus is what a server has done for clients of a volume since its start.
+// ServedStatus counts a volume's client traffic on one server since it started.
 type ServedStatus struct {
 	Server       string `json:"server"`
-	Clients      int    `json:"clients"` // connections of now
+	Clients      int    `json:"clients"` // current connections
 	Reads        uint64 `json:"reads"`
 	Writes       uint64 `json:"writes"` // and trims
 	ReadBytes    uint64 `json:"read_bytes"`
 	WrittenBytes uint64 `json:"written_bytes"`
 }
 
-// ClusterStatus asks for the state of all servers and volumes. A server that does not answer is an
-// entry in the answer, which it delays by a second or two at most. With detail, the name of a volume,
-// that one's entry has its Detail.
+// ClusterStatus returns the state of all servers and volumes. An unresponsive server is listed as such, and
+// delays the response by at most two seconds. If detail names a volume, its entry includes Detail.
 func (c *Client) ClusterStatus(ctx context.Context, detail string) (ClusterStatus, error) {
 	query := url.Values{"cluster": {"1"}}
 	if detail != "" {
@@ -124,7 +122,7 @@ func (c *Client) ClusterStatus(ctx context.Context, detail string) (ClusterStatu
 	return get[ClusterStatus](ctx, c, "/v1/status?"+query.Encode())
 }
 
-// ClusterVolume gives the entry of the volume of that name, nil when the cluster has none.
+// ClusterVolume returns the entry of the named volume, or nil.
 func (s *ClusterStatus) ClusterVolume(name string) *ClusterVolume {
 	for i := range s.ClusterVolumes {
 		if s.ClusterVolumes[i].Name == name {

@@ -2,40 +2,38 @@ package client
 
 import "context"
 
-// Each command of a volume: what it is asked, what it answers, and the method that asks.
-// A refusal is a CommandError.
+// Each volume command has a request, a report and a method of Client. A refusal is returned as a
+// CommandError.
 
-// PromoteRequest is the body of POST /v1/volumes/{name}/promote, asked of the
-// server that shall become master.
+// PromoteRequest is the body of POST /v1/volumes/{name}/promote, sent to the server that is to become master.
 type PromoteRequest struct {
 	DryRun        bool `json:"dry_run"`
 	OldMasterDead bool `json:"old_master_dead"` // the operator asserts it
 	AcceptLoss    bool `json:"accept_loss"`
 }
 
-// PromoteReport is its answer, what --dry-run prints, and the answer to a ResolveRequest.
+// PromoteReport is the response to a PromoteRequest or a ResolveRequest. --dry-run prints it.
 type PromoteReport struct {
 	Volume    string          `json:"volume"`
 	Candidate string          `json:"candidate"`
 	Graceful  bool            `json:"graceful"` // the old master answers and steps down itself
-	Already   bool            `json:"already"`  // the candidate is the master, as before: nothing changes
+	Already   bool            `json:"already"`  // the candidate is already the master; nothing changes
 	Allowed   bool            `json:"allowed"`
-	Split     bool            `json:"split_brain"` // refused until a side of it is chosen
-	Needs     string          `json:"needs"`       // the flag without which it is refused, or ""
+	Split     bool            `json:"split_brain"` // refused until the split brain is resolved
+	Needs     string          `json:"needs"`       // the flag that would override the refusal, or ""
 	Reason    string          `json:"reason"`
 	Servers   []PromoteServer `json:"servers"`
-	// MissingFirst..MissingLast are the numbers that could be lost, as far as
-	// anyone who answers knows; 0 when nothing can be missing. MissingBytes is about their
-	// size, 0 where nothing tells it. What could be lost was written in the last
-	// MissingSeconds, also what nobody who answers knows of.
+	// MissingFirst..MissingLast are the records that could be lost, as far as the responding servers know; 0
+	// if none can be missing. MissingBytes estimates their size, and is 0 if unknown. All writes at risk,
+	// including those unknown to these servers, happened in the last MissingSeconds.
 	MissingFirst   uint64  `json:"missing_first"`
 	MissingLast    uint64  `json:"missing_last"`
 	MissingBytes   int64   `json:"missing_bytes"`
 	MissingSeconds float64 `json:"missing_seconds"`
 	Epoch          string  `json:"epoch"` // of the candidate's mastership; "" when it has none, as in a dry run elsewhere
-	// InSync are the servers that the epoch began with, or goes on with (Already); empty
-	// where Epoch is. Warning names those that must not be promoted now, since they are not
-	// among them; and what verify found in the candidate's image, also in a dry run.
+	// InSync is the in-sync set of the new epoch (the current set if Already), and is empty if Epoch is.
+	// Warning names the servers outside it, which must not be promoted now. It also reports any verify
+	// finding in the candidate's image, even in a dry run.
 	InSync  []string `json:"in_sync"`
 	Warning string   `json:"warning"`
 }
@@ -47,26 +45,26 @@ type PromoteServer struct {
 	Role    string `json:"role"`
 	Last    uint64 `json:"last"`
 	Epoch   string `json:"epoch"`
-	InSync  bool   `json:"in_sync"` // in the newest state that anyone who answers knows
+	InSync  bool   `json:"in_sync"` // in the newest roster known to a responding server
 }
 
-// Promote makes the asked server the volume's master. A refusal that a flag lifts is no
-// error: the report says Allowed false, and what it Needs.
+// Promote makes the server the volume's master. A refusal that a flag can override is not an error: Allowed
+// is false and Needs names the flag.
 func (c *Client) Promote(ctx context.Context, volume string, q PromoteRequest) (PromoteReport, error) {
 	return command[PromoteReport](ctx, c, volume, "promote", q)
 }
 
-// ForgetRequest is the body of POST /v1/volumes/{name}/forget, asked of the master.
+// ForgetRequest is the body of POST /v1/volumes/{name}/forget, handled by the master.
 type ForgetRequest struct {
 	Server string `json:"server"`
-	Force  bool   `json:"force"` // although no majority of the members can note it
-	// Undo: it is taken back as soon as it keeps up, without a trial.
+	Force  bool   `json:"force"` // proceed even without a majority of the members
+	// Undo readmits the server as soon as it keeps up, without probation.
 	Undo bool `json:"undo,omitempty"`
 }
 
-// ForgetReport is its answer: it is done. Warning names the server that must not be promoted now, and
-// says so where that was the last other copy in sync. InSync is empty when the server was too slow to
-// tell it. Waits is why writes wait all the same, as for another server that is away; "" when they go on.
+// ForgetReport is the response to a successful ForgetRequest. Warning names the server that must not be
+// promoted now, and notes if it was the last other in-sync copy. InSync is empty if reading it timed out.
+// Waits explains why writes are still blocked, for example by another missing server, or is "".
 type ForgetReport struct {
 	Volume  string   `json:"volume"`
 	InSync  []string `json:"in_sync"`
@@ -79,45 +77,44 @@ func (c *Client) Forget(ctx context.Context, volume string, q ForgetRequest) (Fo
 	return command[ForgetReport](ctx, c, volume, "forget", q)
 }
 
-// ResolveRequest is the body of POST /v1/volumes/{name}/resolve, asked of the
-// server whose side is kept.
+// ResolveRequest is the body of POST /v1/volumes/{name}/resolve, handled by the server whose side is kept.
 type ResolveRequest struct {
 	Keep string `json:"keep"`
-	// AcceptLoss: also what other servers of that side, which are away, may have written without it.
+	// AcceptLoss accepts losing writes that unreachable servers of the kept side may have made without this
+	// one.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// Force: although clients are attached on the side that is given up.
+	// Force proceeds even if clients are attached to the discarded side.
 	Force bool `json:"force,omitempty"`
 }
 
-// Resolve ends a split brain: the asked server's side is kept, the others set theirs aside.
+// Resolve ends a split brain. The side of q.Keep survives; the others quarantine their diverged records.
 func (c *Client) Resolve(ctx context.Context, volume string, q ResolveRequest) (PromoteReport, error) {
 	return command[PromoteReport](ctx, c, volume, "resolve", q)
 }
 
-// ResizeRequest is the body of POST /v1/volumes/{name}/resize, asked of any server.
+// ResizeRequest is the body of POST /v1/volumes/{name}/resize, sent to any server.
 type ResizeRequest struct {
 	SizeBytes int64 `json:"size_bytes"`
-	// Force: although a server's file system lacks bytes for all of it, or a server
-	// cannot be asked.
+	// Force proceeds even if a server lacks the disk space for the full size, or is unreachable.
 	Force bool `json:"force"`
 }
 
-// SetRequest is the body of POST /v1/volumes/{name}/set, asked of the master. What
-// is empty or 0 stays as it is.
+// SetRequest is the body of POST /v1/volumes/{name}/set, handled by the master. Zero fields leave their
+// option unchanged.
 type SetRequest struct {
 	OnDegraded string `json:"on_degraded"` // suspend, continue, majority
 	KeepBytes  int64  `json:"keep_bytes"`
-	// HistorySeconds is for how long one can go back to any moment; 0: not at all; nil: as it is.
+	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
+	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 }
 
-// SetReport is its answer: what is in force now. When the server is too slow to tell,
-// what was not to be changed is empty or 0.
+// SetReport holds the options now in force. If reading them timed out, the unchanged ones are zero.
 type SetReport struct {
 	Volume     string `json:"volume"`
 	OnDegraded string `json:"on_degraded"`
 	KeepBytes  int64  `json:"keep_bytes"`
-	// HistorySeconds is told where it is wanted, or was changed.
+	// HistorySeconds is set if history is enabled or was just changed.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 }
 
@@ -126,71 +123,71 @@ func (c *Client) Set(ctx context.Context, volume string, q SetRequest) (SetRepor
 	return command[SetReport](ctx, c, volume, "set", q)
 }
 
-// MemberRequest is the body of POST /v1/volumes/{name}/member, asked of the master: another server for the
-// volume, another role for one, or one less.
+// MemberRequest is the body of POST /v1/volumes/{name}/member, handled by the master. It adds a server,
+// changes its role or removes it.
 type MemberRequest struct {
 	Server string `json:"server"`
 	Role   string `json:"role"` // RoleCopy, RoleWitness, RoleAsync; "": it is removed
 	DryRun bool   `json:"dry_run"`
-	// Yes: although only the master holds all of the data then.
+	// Yes proceeds even if the master is then left with the only full copy.
 	Yes bool `json:"yes,omitempty"`
 }
 
-// What a server does in a volume.
+// The roles of a volume's members.
 const (
 	RoleCopy    = "copy"    // in sync, writes wait for it
 	RoleWitness = "witness" // votes and holds no data
-	RoleAsync   = "async"   // a copy that nobody waits for, and that does not vote
+	RoleAsync   = "async"   // a copy that does not vote and that writes do not wait for
 )
 
-// MemberReport is its answer: what came of it, and the servers of the volume.
+// MemberReport holds the outcome of a MemberRequest and the volume's members.
 type MemberReport struct {
 	Volume string         `json:"volume"`
 	Done   bool           `json:"done"` // false: it was a dry run
 	Note   string         `json:"note"`
-	Roster []MemberStatus `json:"roster"` // empty where the server was too slow to tell it
+	Roster []MemberStatus `json:"roster"` // empty if reading it timed out
 }
 
-// Member adds a server to a volume in use, gives it another role, or removes it.
+// Member adds a server to a volume in use, changes its role, or removes it.
 func (c *Client) Member(ctx context.Context, volume string, q MemberRequest) (MemberReport, error) {
 	return command[MemberReport](ctx, c, volume, "member", q)
 }
 
-// ResizeReport is its answer. Warning is what Force went past, "" when nothing was.
+// ResizeReport is the response to a ResizeRequest. Warning lists the checks that Force overrode, if any.
 type ResizeReport struct {
 	Volume    string `json:"volume"`
 	SizeBytes int64  `json:"size_bytes"`
 	Warning   string `json:"warning"`
 }
 
-// Resize gives a volume another size on all its servers.
+// Resize changes a volume's size on all its servers.
 func (c *Client) Resize(ctx context.Context, volume string, q ResizeRequest) (ResizeReport, error) {
 	return command[ResizeReport](ctx, c, volume, "resize", q)
 }
 
-// InitRequest is the body of POST /v1/volumes/{name}/init, asked of the server
-// whose image the volume shall come from.
+// InitRequest is the body of POST /v1/volumes/{name}/init, sent to the server that provides the initial
+// content.
 type InitRequest struct {
 	Content string `json:"content"` // InitKeep, InitZero or InitCopy
 	From    string `json:"from"`    // with InitCopy: a path on the server's host
 }
 
-// What a new volume holds.
+// The initial content of a volume.
 const (
-	InitKeep = "keep" // what the image holds now
-	InitZero = "zero" // nothing
-	InitCopy = "copy" // what a file or device holds
+	InitKeep = "keep" // the image's current content
+	InitZero = "zero" // zeroes
+	InitCopy = "copy" // a copy of a file or device
 )
 
-// InitReport is its answer.
+// InitReport is the response to an InitRequest.
 type InitReport struct {
 	Volume    string `json:"volume"`
 	Content   string `json:"content"`
 	SizeBytes int64  `json:"size_bytes"`
-	Existed   bool   `json:"existed,omitempty"` // it was there, empty: every server in sync has the content
+	Existed   bool   `json:"existed,omitempty"` // the volume existed and was empty; every in-sync server now has the content
 }
 
-// Init brings a volume into being with the content that the request names.
+// Init creates a volume with the requested content.
 func (c *Client) Init(ctx context.Context, volume string, q InitRequest) (InitReport, error) {
 	return command[InitReport](ctx, c, volume, "init", q)
 }
@@ -207,8 +204,8 @@ type VerifyReport struct {
 	Source         string `json:"source"` // the master
 	ComparedBytes  int64  `json:"compared_bytes"`
 	DifferentBytes int64  `json:"different_bytes"`
-	Repaired       bool   `json:"repaired"` // what differed was copied from the master
-	// Different is where, in blocks of 64 KiB, ascending; the first 64 extents.
+	Repaired       bool   `json:"repaired"` // the differing blocks were copied from the master
+	// Different lists the first 64 differing extents in ascending order, at a granularity of 64 KiB.
 	Different []DifferentExtent `json:"different"`
 }
 
@@ -218,24 +215,23 @@ type DifferentExtent struct {
 	Length int64 `json:"length"`
 }
 
-// Verify compares the asked server's image with the master's. It reads the whole image.
+// Verify compares the server's image with the master's. It reads the whole image.
 func (c *Client) Verify(ctx context.Context, volume string, q VerifyRequest) (VerifyReport, error) {
 	return command[VerifyReport](ctx, c, volume, "verify", q)
 }
 
-// DropRequest is the body of POST /v1/volumes/{name}/drop: removes a quarantine
-// of the asked server for ever.
+// DropRequest is the body of POST /v1/volumes/{name}/drop, sent to the server that has the quarantine.
 type DropRequest struct {
 	Quarantine string `json:"quarantine"`
 }
 
-// DropReport is its answer.
+// DropReport is the response to a DropRequest.
 type DropReport struct {
 	Volume     string `json:"volume"`
 	Quarantine string `json:"quarantine"`
 }
 
-// DropQuarantine removes what was set aside, for ever.
+// DropQuarantine permanently deletes a quarantine.
 func (c *Client) DropQuarantine(ctx context.Context, volume string, q DropRequest) (DropReport, error) {
 	return command[DropReport](ctx, c, volume, "drop", q)
 }

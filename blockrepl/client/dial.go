@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// dial connects to a server and negotiates, within its patience.
+// dial connects to a server and negotiates, with patience as the timeout.
 func (o *Opener) dial(ctx context.Context, server Addr, patience time.Duration, open func(*nbdclient.Handshake) (*nbdclient.Conn, error)) (*nbdclient.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("%w within %v", errSilent, patience))
 	defer cancel()
@@ -46,10 +46,10 @@ func (o *Opener) negotiate(ctx context.Context, raw net.Conn, server Addr, open 
 	if err == nil {
 		conn, err = open(h)
 	}
-	return conn, lasting(err)
+	return conn, markPermanent(err)
 }
 
-// tlsFor is the configuration for one server: its certificate has the name by which it is dialed.
+// tlsFor returns a TLS configuration that expects the dialled host name in the server's certificate.
 func tlsFor(conf *tls.Config, server Addr) *tls.Config {
 	if conf.ServerName != "" || conf.InsecureSkipVerify {
 		return conf
@@ -62,8 +62,8 @@ func tlsFor(conf *tls.Config, server Addr) *tls.Config {
 	return conf
 }
 
-// lasting marks the errors that will be the same the next time.
-func lasting(err error) error {
+// markPermanent wraps errors that a retry will not change in a refusedError.
+func markPermanent(err error) error {
 	var no *nbdclient.Refusal
 	var cert *tls.CertificateVerificationError
 	switch {
@@ -80,11 +80,11 @@ func lasting(err error) error {
 // attach opens the volume over a new connection, with a new token.
 func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	s.mu.Lock()
-	first, size := !s.course.open, s.size
+	first, size := !s.failover.open, s.size
 	s.mu.Unlock()
 	if !first && !s.as.ReadOnly {
-		// A newer token than our last is another program's, and a still newer one would only take the
-		// volume back from it.
+		// A token newer than our last belongs to a program that has replaced us. Attaching with a fresh token
+		// would steal the volume back.
 		if _, err := h.Info(s.exportName(s.token, false)); oldToken(err) != nil {
 			return nil, fmt.Errorf("%w (%w)", ErrReplaced, oldToken(err))
 		}
@@ -115,7 +115,7 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	return nil, err
 }
 
-// oldToken is the refusal of a token that another program's connection has outdated, nil: err is another.
+// oldToken returns the OldTokenError in a server's refusal, or nil for any other error.
 func oldToken(err error) *OldTokenError {
 	var no *nbdclient.Refusal
 	if errors.As(err, &no) && no.Kind == nbdclient.NotPermitted {
@@ -124,28 +124,28 @@ func oldToken(err error) *OldTokenError {
 	return nil
 }
 
-// askSize has the servers tell the volume's size: that of after every resize that has completed.
+// askSize fetches the volume's size from a server. The result reflects every completed resize.
 func (s *session) askSize(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	s.mu.Lock()
-	way := newCourse(s.course.servers, s.course.at, s.as.Silence)
+	search := newFailover(s.failover.servers, s.failover.at, s.as.Silence)
 	s.mu.Unlock()
 	for {
-		conn, err := s.as.dial(ctx, way.server(), way.patience(), func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
+		conn, err := s.as.dial(ctx, search.server(), search.patience(), func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, At: s.as.At}.String())
 		})
 		if err == nil {
 			size := conn.Export.Size
-			_ = conn.Disconnect() // else the server finds out by itself
+			_ = conn.Disconnect() // best effort; the server notices the close
 			conn.Close()
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.size = max(s.size, size)
 			return s.size, nil
 		}
-		wait, final := way.lost(time.Now(), err, 1)
+		wait, final := search.lost(time.Now(), err, 1)
 		if final != nil {
 			return 0, final
 		}
@@ -155,7 +155,7 @@ func (s *session) askSize(ctx context.Context) (int64, error) {
 			<-s.ended
 			return 0, s.err
 		case ctx.Err() != nil:
-			return 0, fmt.Errorf("%w; no server tells the size (%w)", ctx.Err(), way.reason())
+			return 0, fmt.Errorf("%w; no server tells the size (%w)", ctx.Err(), search.reason())
 		}
 	}
 }

@@ -7,26 +7,27 @@ import (
 	"strconv"
 )
 
-// DiffRequest names two moments of a volume, each as BookmarkList.Find has it, in any order.
+// DiffRequest names two moments of a volume, in either order, in the syntax of BookmarkList.Find.
 type DiffRequest struct {
 	From string
 	To   string // "": the present
 }
 
-// DiffReport is what differs between them, and the answer to GET /v1/volumes/{name}/diff?from=…&to=…&off=….
+// DiffReport lists the changes between two moments. It is the response to GET
+// /v1/volumes/{name}/diff?from=…&to=…&off=….
 type DiffReport struct {
 	Volume string   `json:"volume"`
 	From   Bookmark `json:"from"` // the earlier one
 	To     Bookmark `json:"to"`   // without a name: the present
 	Bytes  int64    `json:"bytes"`
-	// Extents were changed in between, ascending. They may hold the same again.
+	// Extents lists the ranges written in between, in ascending order. Their data may be unchanged.
 	Extents []DifferentExtent `json:"extents"`
-	// Next is the offset from which to ask on, 0 when that was all. Client.Diff does so by itself.
+	// Next is the offset of the next page, or 0 after the last. Client.Diff fetches all pages.
 	Next int64 `json:"next,omitempty"`
 }
 
-// Diff gives the extents that were changed between two moments of a volume, without reading them. For the
-// present it has every write that completed before the call, and perhaps later ones.
+// Diff returns the extents written between two moments of a volume, without reading them. The present
+// includes every write that completed before the call, and possibly later ones.
 func (c *Client) Diff(ctx context.Context, volume string, q DiffRequest) (all DiffReport, err error) {
 	for off := int64(0); ; {
 		args := url.Values{"from": {q.From}, "to": {q.To}, "off": {strconv.FormatInt(off, 10)}}

@@ -12,24 +12,24 @@ import (
 )
 
 const (
-	// pieceBytes is the longest read or write in one request. A piece is copied, so that a caller who
-	// gives up can go at once.
+	// pieceBytes is the largest read or write in one request. Pieces are copied, so that a cancelled call can
+	// return at once.
 	pieceBytes = 512 << 10
 	// pieceRange is the longest range without data in one request: a multiple of every block size.
 	pieceRange = 1 << 30
-	// piecesMax bounds the requests of one call under way, so that a long one leaves room to others.
+	// piecesMax bounds one call's requests in flight, so that a large call does not starve others.
 	piecesMax = 16
 )
 
 // Disk is an open volume. Its methods may be called by several goroutines at once.
 //
-// A write that returned nil is durable on every server in sync, and every read that begins after it
-// sees it. A call returns no error because a server stops, hangs, is full or waits for a master: it
-// waits, and goes on at another server. To bound it use WithContext.
+// A write that returned nil is durable on every in-sync server, and visible to every later read. Calls do not
+// fail when a server stops, hangs, is full or has no master: they wait and fail over to another server. Use
+// WithContext to bound the wait.
 //
-// After an error of the context, or of a disk that was closed, a change may have happened, or happen
-// later, but never over one that began after the error. On a shared volume a change that was under way
-// when a server failed may be done twice, the second time over another client's.
+// If a change fails because its context ended or the disk was closed, it may have taken effect or may do so
+// later, but it never overwrites a change that began after the error. On a shared volume, a change in flight
+// during a server failure may be applied twice, the second time over another client's write.
 type Disk struct {
 	s   *session
 	ctx context.Context
@@ -41,10 +41,10 @@ var (
 	_ io.Closer   = (*Disk)(nil)
 )
 
-// WithContext gives the same disk, whose calls end with ctx.
+// WithContext returns a handle to the same disk whose calls are cancelled with ctx.
 func (d *Disk) WithContext(ctx context.Context) *Disk { return &Disk{d.s, ctx} }
 
-// RangeError refuses a range that is not in the volume.
+// RangeError is returned for a range outside the volume.
 type RangeError struct {
 	Off, Len int64
 	Size     int64 // of the volume
@@ -55,7 +55,7 @@ func (e *RangeError) Error() string {
 	return fmt.Sprintf("%d bytes at %d are outside the volume, which has %d", e.Len, e.Off, e.Size)
 }
 
-// ReadAt implements io.ReaderAt. At the volume's end it gives io.EOF.
+// ReadAt implements io.ReaderAt. It returns io.EOF at the end of the volume.
 func (d *Disk) ReadAt(p []byte, off int64) (int, error) {
 	size, err := d.sizeFor(off, int64(len(p)))
 	var done int64
@@ -74,20 +74,20 @@ func (d *Disk) WriteAt(p []byte, off int64) (int, error) {
 	return int(n), err
 }
 
-// Trim says that nobody needs the range any more. It reads as zeroes then, and takes no space.
+// Trim discards a range, which then reads as zeroes and takes no space.
 func (d *Disk) Trim(off, n int64) error {
 	_, err := d.change("trim", nbdclient.Trim, nil, off, n)
 	return err
 }
 
-// Zero has the range read as zeroes. A long one takes no space.
+// Zero sets a range to zeroes. A large range takes no space.
 func (d *Disk) Zero(off, n int64) error {
 	_, err := d.change("zero", nbdclient.Zero, nil, off, n)
 	return err
 }
 
-// Flush returns when every write that has returned is durable. With blockrepl's servers it is when it
-// returns; a program that also writes to other disks can do as if it were not.
+// Flush returns once all completed writes are durable. On blockrepl they already are; Flush exists for
+// programs that also support other disks.
 func (d *Disk) Flush() error {
 	r := &request{Request: nbdclient.Request{Cmd: nbdclient.Flush}, done: make(chan struct{})}
 	err := d.s.submit(d.ctx, r)
@@ -97,14 +97,13 @@ func (d *Disk) Flush() error {
 	return d.explain("flush", err)
 }
 
-// Size asks the servers how many bytes the volume has now. It grows with `blockrepl resize`, and what it
-// has grown by can be used at once.
+// Size fetches the volume's current size in bytes. Space added by `blockrepl resize` is usable at once.
 func (d *Disk) Size() (int64, error) {
 	size, err := d.s.askSize(d.ctx)
 	return size, d.explain("ask for the size of", err)
 }
 
-// Close ends the disk, for all its users: calls under way end with os.ErrClosed.
+// Close closes the disk for all its users. Calls in progress return os.ErrClosed.
 func (d *Disk) Close() error {
 	d.s.close()
 	return nil
@@ -127,7 +126,7 @@ func (d *Disk) change(what string, cmd nbdclient.Cmd, p []byte, off, n int64) (d
 	return done, d.explain(what, err)
 }
 
-// sizeFor gives the volume's size: the present one if the range is not in what was known before.
+// sizeFor returns the cached size of the volume, and refreshes it first if the range extends beyond it.
 func (d *Disk) sizeFor(off, n int64) (size int64, err error) {
 	d.s.mu.Lock()
 	size = d.s.size
@@ -141,41 +140,42 @@ func (d *Disk) sizeFor(off, n int64) (size int64, err error) {
 	return size, nil
 }
 
-// transfer does a range in pieces, several at a time. It gives how many bytes from its beginning are done.
+// transfer splits a range into pieces and runs several at a time. It returns the length of the completed
+// prefix.
 func (d *Disk) transfer(cmd nbdclient.Cmd, p []byte, off, n int64) (done int64, err error) {
 	piece := int64(pieceRange)
 	if p != nil {
 		piece = pieceBytes
 	}
-	var way []*request
+	var inFlight []*request
 	defer func() {
-		for _, r := range way { // after an error nobody waits for them
+		for _, r := range inFlight { // abandon the rest after an error
 			d.s.leave(r)
 		}
 	}()
-	for given := int64(0); done < n; {
-		if given < n && len(way) < piecesMax {
-			r := &request{Request: nbdclient.Request{Cmd: cmd, Off: off + given, Len: min(piece, n-given)}, done: make(chan struct{})}
+	for submitted := int64(0); done < n; {
+		if submitted < n && len(inFlight) < piecesMax {
+			r := &request{Request: nbdclient.Request{Cmd: cmd, Off: off + submitted, Len: min(piece, n-submitted)}, done: make(chan struct{})}
 			switch cmd {
 			case nbdclient.Read:
 				r.Data = make([]byte, r.Len)
 			case nbdclient.Write:
-				r.Data = slices.Clone(p[given : given+r.Len])
+				r.Data = slices.Clone(p[submitted : submitted+r.Len])
 			}
 			if err := d.s.submit(d.ctx, r); err != nil {
 				return done, err
 			}
-			way, given = append(way, r), given+r.Len
+			inFlight, submitted = append(inFlight, r), submitted+r.Len
 			continue
 		}
-		r := way[0]
+		r := inFlight[0]
 		if err := d.s.wait(d.ctx, r); err != nil {
 			return done, err
 		}
 		if cmd == nbdclient.Read {
 			copy(p[done:], r.Data)
 		}
-		way, done = way[1:], done+r.Len
+		inFlight, done = inFlight[1:], done+r.Len
 	}
 	return done, nil
 }

@@ -1,10 +1,9 @@
-// Package client is what a program imports that uses blockrepl: it creates volumes, asks how
-// they are doing, tells servers what to do, and reads and writes. It holds no server code.
+// Package client is the Go client library of blockrepl. It creates volumes, queries their status, sends
+// commands, and reads and writes data. It contains no server code.
 //
-// There are two doors. A [Client] asks one server at its admin address (its key admin). Each
-// server tells what it knows itself: lags and waits are known to a volume's master, and a
-// command is for the server that its request names. [Open] gives a [Disk] over the servers' NBD
-// addresses (their key nbd):
+// There are two entry points. A [Client] talks to one server's admin address (configuration key admin). Each
+// server reports its own view: only a volume's master knows lags and waits, and each request type documents
+// which server handles it. [Open] returns a [Disk] that uses the servers' NBD addresses (key nbd):
 //
 //	disk, err := client.Open(ctx, "vol0", "10.0.0.1:10809", "10.0.0.2:10809", "10.0.0.3:10809")
 //	if err != nil {
@@ -13,24 +12,23 @@
 //	defer disk.Close()
 //	_, err = disk.WriteAt(data, 0) // durable on every server in sync
 //
-// When a server dies, hangs or is full the disk waits and goes on at the next one. Its calls
-// return no error for that: bound them with [Disk.WithContext]. [Opener] has what else can be
-// chosen, as TLS and who the client is.
+// When a server dies, hangs or is full, the disk waits and fails over to the next without returning an error;
+// use [Disk.WithContext] to bound calls. [Opener] has further options, such as TLS and the client's name.
 //
 //	status.go   Status and what is in it: GET /v1/status
-//	cluster.go  ClusterStatus: all servers and volumes, as any server tells them
+//	cluster.go  ClusterStatus: all servers and volumes, from any server
 //	events.go   what happened, and the kinds of events; event_log.go reads the logs of all servers
 //	volumes.go  creating, listing and removing volumes
-//	command.go  for each command its request, its report and the method that asks
+//	command.go  for each command its request, its report and its method
 //	bookmarks.go, diff.go, clone.go  looking back at a volume, what changed, and new volumes of it
 //	journal.go  records of a server's journal
-//	client.go   asking, and the errors that a question can end with
-//	remote.go   asking a server of another host
-//	addr.go     where a server is asked
+//	client.go   requests and their errors
+//	remote.go   requests to a server on another host
+//	addr.go     server addresses
 //	open.go     opening a volume
 //	disk.go     reading and writing it; session.go keeps its connection, dial.go makes one,
-//	            course.go decides at which server, flight.go what is sent there
-//	token.go    the numbers of a client's connections; exportname.go, what else it says of itself
+//	            failover.go picks the server, flight.go the requests to send
+//	token.go    the numbers of a client's connections; exportname.go has its other options
 //
 // The shapes are stable: fields are added, never renamed, and an older server leaves new
 // ones empty.

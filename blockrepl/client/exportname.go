@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// ExportName is what an NBD client asks a server for:
+// ExportName is the export name that an NBD client sends:
 //
 //	NAME [ "?" OPTION { "&" OPTION } ]
 //
@@ -29,7 +29,7 @@ func ValidClient(s string) bool {
 	return s != "" && len(s) <= ClientMax && strings.IndexFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' }) < 0
 }
 
-// String gives the name as a server takes it.
+// String formats the name for a server.
 func (n ExportName) String() string {
 	var options []string
 	add := func(set bool, option string) {

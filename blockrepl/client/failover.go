@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// Bounds of looking for a server.
+// Limits of the search for a server.
 const (
-	pauseFirst = 50 * time.Millisecond // after a round over all servers, doubled with each
-	pauseMost  = 2 * time.Second       // so a server that is back is found at most this late
-	// doublings bounds how patience grows, to eight times Opener.Silence: still less than a server lets
-	// a request wait.
+	pauseFirst = 50 * time.Millisecond // after each round over all servers; doubles every round
+	pauseMost  = 2 * time.Second       // the longest delay in finding a server that is back
+	// doublings caps timeouts at eight times Opener.Silence, which is still less than a server's own limit
+	// for a request.
 	doublings = 3
-	// What all servers say must last, before it counts: one that lags behind speaks of what was. For
-	// a disk that is open longer, since its callers have writes under way.
+	// A refusal must persist this long to be final, because a lagging server may answer from stale state. An
+	// open disk waits longer, since it has writes in flight.
 	refusedOpening = 2 * time.Second
 	refusedOpen    = 10 * time.Second
 )
@@ -24,56 +24,56 @@ const (
 // errSilent ends a connection to a server that does not answer and does not close it either.
 var errSilent = errors.New("no answer")
 
-// refusedError is an answer that will be the same the next time.
+// refusedError is a refusal that a retry will not change.
 type refusedError struct {
 	error
-	opening bool // counts before the disk was open only: later it is no reason to lose writes
+	opening bool // final only while opening; later it does not justify losing writes
 }
 
-// Unwrap gives the answer.
+// Unwrap returns the underlying error.
 func (e refusedError) Unwrap() error { return e.error }
 
-// course decides at which server a disk is attached next, how long that one may be silent, and when
-// their refusals are final. It has no clock, randomness or I/O.
-type course struct {
+// failover decides which server a disk tries next, how long to wait for it, and when refusals are final. It
+// has no clock, randomness or I/O.
+type failover struct {
 	servers []Addr
 	silence time.Duration
 
 	at      int       // the server in use, or to try next
-	prefer  Addr      // tried after that one, since it serves; "": the one that follows
-	why     []error   // for each server why it did not serve, when it was tried last
-	serving bool      // the one in use has let the disk in
-	open    bool      // one has
-	tried   int       // servers in vain, since the last answer to a request
-	silent  int       // of them without a word, since the last that let the disk in
-	refused time.Time // since when they refuse; zero: they do not
+	prefer  Addr      // known to be serving, so tried next; "" for round-robin order
+	why     []error   // the last error of each server
+	serving bool      // the disk is attached to the current server
+	open    bool      // the disk has been attached at least once
+	tried   int       // failed attempts since the last reply to a request
+	silent  int       // attempts that timed out since the last attach
+	refused time.Time // when the servers began to refuse, or zero
 }
 
-func newCourse(servers []Addr, at int, silence time.Duration) course {
-	return course{servers: servers, silence: silence, at: at, why: make([]error, len(servers))}
+func newFailover(servers []Addr, at int, silence time.Duration) failover {
+	return failover{servers: servers, silence: silence, at: at, why: make([]error, len(servers))}
 }
 
-// server is the one in use, or to try next.
-func (c *course) server() Addr { return c.servers[c.at] }
+// server returns the server in use, or the next to try.
+func (c *failover) server() Addr { return c.servers[c.at] }
 
-// patience is how long the server may take to let the disk in. It grows while all are silent: then the
-// network is slow, and to begin anew again and again would help nobody.
-func (c *course) patience() time.Duration { return grown(c.silence, c.silent) }
+// patience returns the timeout for attaching. It grows while all servers time out, because then the network
+// is slow and starting over does not help.
+func (c *failover) patience() time.Duration { return grown(c.silence, c.silent) }
 
-// grown doubles a patience for each time that it was not enough.
+// grown doubles a timeout for each time it has expired.
 func grown(patience time.Duration, times int) time.Duration { return patience << min(times, doublings) }
 
-// attached notes that the server in use has let the disk in.
-func (c *course) attached() {
+// attached records that the current server accepted the disk.
+func (c *failover) attached() {
 	c.open, c.serving, c.silent, c.refused = true, true, 0, time.Time{}
 }
 
-// answered notes an answer to a request.
-func (c *course) answered() { c.tried = 0 }
+// answered records a reply to a request.
+func (c *failover) answered() { c.tried = 0 }
 
-// lost notes why the server in use does not serve, and goes to the next one, after a pause. A final
-// error ends the search. Jitter is from 0 to 1.
-func (c *course) lost(now time.Time, why error, jitter float64) (pause time.Duration, final error) {
+// lost records why the current server failed and advances to the next. It returns the pause before the next
+// attempt, or a final error that ends the search. jitter is between 0 and 1.
+func (c *failover) lost(now time.Time, why error, jitter float64) (pause time.Duration, final error) {
 	if errors.Is(why, errSilent) && !c.serving {
 		c.silent++
 	}
@@ -105,9 +105,9 @@ func (c *course) lost(now time.Time, why error, jitter float64) (pause time.Dura
 	return pause/2 + time.Duration(jitter*float64(pause/2)), nil
 }
 
-// verdict is what the servers agree on, nil when it is worth to go on. That another client holds the
-// volume one of them knows; of all else one that is away may think differently.
-func (c *course) verdict() error {
+// verdict returns the refusal that the servers agree on, or nil if a retry may help. One ErrHeld is enough.
+// Other refusals must be unanimous, because an unreachable server may disagree.
+func (c *failover) verdict() error {
 	all := true
 	for _, why := range c.why {
 		if errors.Is(why, ErrHeld) {
@@ -122,8 +122,8 @@ func (c *course) verdict() error {
 	return c.reason()
 }
 
-// reason is why no server serves the volume, nil when one does or none was tried.
-func (c *course) reason() error {
+// reason returns why no server serves the volume, or nil if one does or none was tried.
+func (c *failover) reason() error {
 	var list reasons
 	for _, why := range c.why {
 		if why != nil {
@@ -136,10 +136,10 @@ func (c *course) reason() error {
 	return list
 }
 
-// reasons are errors in one line.
+// reasons is a list of errors that prints on one line.
 type reasons []error
 
-// Error joins them.
+// Error joins the errors with semicolons.
 func (r reasons) Error() string {
 	texts := make([]string, len(r))
 	for i, err := range r {
@@ -148,5 +148,5 @@ func (r reasons) Error() string {
 	return strings.Join(texts, "; ")
 }
 
-// Unwrap gives all of them.
+// Unwrap returns the errors.
 func (r reasons) Unwrap() []error { return r }

@@ -9,7 +9,7 @@ import (
 
 var errAway = errors.New("connection refused")
 
-func threeServers() course { return newCourse([]Addr{"a:1", "b:1", "c:1"}, 0, time.Second) }
+func threeServers() failover { return newFailover([]Addr{"a:1", "b:1", "c:1"}, 0, time.Second) }
 
 func TestNextServerIsAskedAtOnceAndAllAfterAPause(t *testing.T) {
 	c := threeServers()
@@ -34,7 +34,7 @@ func TestNextServerIsAskedAtOnceAndAllAfterAPause(t *testing.T) {
 }
 
 func TestJitterHalvesAPauseAtMost(t *testing.T) {
-	c := newCourse([]Addr{"a:1"}, 0, time.Second)
+	c := newFailover([]Addr{"a:1"}, 0, time.Second)
 	if pause, _ := c.lost(time.Time{}, errAway, 0); pause != pauseFirst/2 {
 		t.Errorf("the shortest pause is %v", pause)
 	}

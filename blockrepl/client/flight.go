@@ -10,30 +10,30 @@ import (
 // request is a piece of a caller's read or change.
 type request struct {
 	nbdclient.Request
-	sent time.Time     // on the present connection
+	sent time.Time     // on the current connection
 	late int           // how often it was overdue
-	left bool          // its caller has gone: nobody waits for the answer
+	left bool          // abandoned by its caller
 	done chan struct{} // closed with the answer
 }
 
 // changes reports whether the request changes the disk.
 func (r *request) changes() bool { return r.Cmd != nbdclient.Read && r.Cmd != nbdclient.Flush }
 
-// flight is the requests under way. It has no clock and no I/O. Whoever takes a request out of it
-// answers it.
+// flight tracks the requests in flight. It has no clock and no I/O. A caller that removes a request must
+// complete it.
 //
-// Two rules keep an old write from reverting a newer one. A request goes to another server over a
-// newer attachment, by which the servers discard what the old connection still holds. And of two
-// changes to one place the later waits for the earlier, also if nobody else does any more: NBD has no
-// order between them, and one whose answer was lost is done twice.
+// Two rules keep an old write from reverting a newer one. First, a request is resent only over a newer
+// attachment, which makes the servers discard everything still queued on the old connection. Second, a change
+// waits for earlier overlapping changes, even abandoned ones, because NBD does not order them and a change
+// whose reply was lost runs twice.
 type flight struct {
 	unsent []*request // the oldest first
 	out    []*request // sent and not answered, the oldest first
 	served int64      // requests that were answered
-	late   int        // how often a request was overdue since the last answer: then the volume waits
+	late   int        // timeouts since the last reply; they suggest that the volume is blocked
 }
 
-// next takes the request to send now, nil when there is none.
+// next returns the next request to send and marks it as sent, or returns nil.
 func (f *flight) next(now time.Time) *request {
 	for i, r := range f.unsent {
 		if !r.follows(f.out) && !r.follows(f.unsent[:i]) {
@@ -46,20 +46,20 @@ func (f *flight) next(now time.Time) *request {
 	return nil
 }
 
-// follows reports whether the request changes what one of the earlier ones changes.
+// follows reports whether r is a change that overlaps one of the earlier changes.
 func (r *request) follows(earlier []*request) bool {
 	return r.changes() && slices.ContainsFunc(earlier, func(e *request) bool { return e.changes() && overlap(e, r) })
 }
 
 func overlap(a, b *request) bool { return a.Off < b.Off+b.Len && b.Off < a.Off+a.Len }
 
-// answered takes out a request that was answered.
+// answered removes a request that got its reply.
 func (f *flight) answered(r *request) {
 	f.out, f.late = remove(f.out, r), 0
 	f.served++
 }
 
-// leave notes that the caller of r has gone. True: it was not sent, and is out.
+// leave marks r as abandoned. If r is still unsent, it removes r and returns true.
 func (f *flight) leave(r *request) bool {
 	r.left = true
 	before := len(f.unsent)
@@ -67,8 +67,8 @@ func (f *flight) leave(r *request) bool {
 	return len(f.unsent) < before
 }
 
-// cut takes back what the lost connection left unanswered, so that it is sent again, before all that
-// is newer. Requests that nobody waits for are out, and given to the caller.
+// cut requeues the unanswered requests of a lost connection ahead of newer ones. It removes and returns the
+// abandoned ones.
 func (f *flight) cut() (dropped []*request) {
 	var again []*request
 	for _, r := range f.out {
@@ -82,15 +82,15 @@ func (f *flight) cut() (dropped []*request) {
 	return dropped
 }
 
-// end takes out all.
+// end removes and returns all requests.
 func (f *flight) end() []*request {
 	all := append(f.out, f.unsent...)
 	f.out, f.unsent = nil, nil
 	return all
 }
 
-// overdue reports whether the server has left a request unanswered for too long. At the next server
-// that request has more time: it may be one that takes long everywhere, while others are answered.
+// overdue reports whether a request has timed out. That request gets more time on the next server, since it
+// may be slow everywhere even while others complete.
 func (f *flight) overdue(now time.Time, silence time.Duration) (overdue bool) {
 	for _, r := range f.out {
 		if now.Sub(r.sent) >= grown(silence, r.late) {

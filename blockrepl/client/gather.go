@@ -9,18 +9,19 @@ import (
 )
 
 const (
-	// gatherGap is the longest time between two of them, gatherSpan that between the first and the last.
+	// gatherGap is the longest gap between two merged events, and gatherSpan the longest time from the first
+	// to the last.
 	gatherGap  = 3 * time.Second
 	gatherSpan = time.Minute
-	// gatherOver is how soon a server that is silent must be excluded for that to be the whole event.
+	// gatherOver is how soon an exclusion must follow a silence event to replace it.
 	gatherOver = time.Second
 	// gatherNamed bounds the volumes that the text of an event names; its Volumes has all.
 	gatherNamed = 100
 )
 
-// Gather makes one event of those that tell the same of several volumes, as when a server dies: the
-// first of them, with all in Volumes and in its text. The events are in the order of their times, and
-// those of one volume stay in it.
+// Gather merges events that report the same thing for several volumes, as when a server dies. It keeps the
+// first and lists all the volumes in its Volumes and Text. The input must be sorted by time; each volume's
+// events stay in order.
 func Gather(list []StateChange) []StateChange {
 	var g Gathering
 	for i := range list {
@@ -29,33 +30,33 @@ func Gather(list []StateChange) []StateChange {
 	return g.Take()
 }
 
-// Gathering does what Gather does for events that come one by one. The zero value is ready. It is not
-// safe for concurrent use.
+// Gathering is the incremental form of Gather. The zero value is ready to use. It is not safe for concurrent
+// use.
 type Gathering struct {
-	// Gap is the longest time between two events that are told as one; 0: three seconds.
+	// Gap is the longest gap between two merged events; 0 means three seconds.
 	Gap time.Duration
 
-	list   []StateChange    // Text of each is still that of one volume
-	until  []time.Time      // of each: the last that it was made of
+	list   []StateChange    // each Text still describes one volume
+	until  []time.Time      // time of the last event merged into each
 	newest map[string]int   // by reason: the last event in list
 	last   map[string]place // by volume
 }
 
-// place is where in the list a volume's last event is, and where the one before it; -1: nowhere.
+// place holds the list indexes of a volume's last two events, or -1.
 type place struct{ last, before int }
 
-// Len is how many events there are.
+// Len returns the number of events after merging.
 func (g *Gathering) Len() int { return len(g.list) }
 
-// Joins reports whether an event would make no new one.
+// Joins reports whether Add would merge e into an existing event.
 func (g *Gathering) Joins(e *StateChange) bool {
 	i, ok := g.newest[reason(e)]
-	// Else it has happened to this volume again, or something else since.
+	// Merging across a later event of the same volume, or with a repeat, would break its order.
 	return ok && e.Volume != "" && e.Time.Sub(g.list[i].Time) <= gatherSpan && e.Time.Sub(g.until[i]) <= cmp.Or(g.Gap, gatherGap) &&
 		g.placeOf(e).last < i
 }
 
-// placeOf is where the last event of e's volume is that e leaves there.
+// placeOf returns the place of the volume's last event, skipping one that e replaces.
 func (g *Gathering) placeOf(e *StateChange) place {
 	p, ok := g.last[e.Volume]
 	switch {
@@ -67,13 +68,12 @@ func (g *Gathering) placeOf(e *StateChange) place {
 	return p
 }
 
-// ends reports whether e takes the place of what was told a moment before: that writes wait for a server that
-// is excluded now.
+// ends reports whether e excludes a server that last has just reported silent, and so replaces last.
 func (g *Gathering) ends(e, last *StateChange) bool {
 	return e.Kind == EventExcluded && last.Kind == EventSilent && e.Args["member"] == last.Args["member"] && e.Time.Sub(last.Time) < gatherOver
 }
 
-// Add puts an event behind those that there are, or into one of them.
+// Add appends an event or merges it into an earlier one.
 func (g *Gathering) Add(e *StateChange) {
 	if g.newest == nil {
 		g.newest, g.last = map[string]int{}, map[string]place{}
@@ -94,7 +94,7 @@ func (g *Gathering) Add(e *StateChange) {
 	}
 	i := g.newest[why]
 	g.until[i] = e.Time
-	if first := &g.list[i]; first.Heard && !e.Heard { // who did it knows why
+	if first := &g.list[i]; first.Heard && !e.Heard { // the server that acted knows the reason
 		at, volumes := first.Time, first.Volumes
 		*first = *e
 		first.Time, first.Volumes = at, append([]string{e.Volume}, volumes...)
@@ -104,7 +104,7 @@ func (g *Gathering) Add(e *StateChange) {
 	g.last[e.Volume] = place{i, before.last}
 }
 
-// Take gives the events, and forgets them.
+// Take returns the events and resets g.
 func (g *Gathering) Take() []StateChange {
 	list := slices.DeleteFunc(g.list, func(e StateChange) bool { return e.Volume != "" && len(e.Volumes) == 0 })
 	*g = Gathering{Gap: g.Gap}
@@ -133,8 +133,8 @@ func someNames(volumes []string) string {
 	return text
 }
 
-// reason is equal for events that have one reason: names of volumes, as in a path, and what is counted do
-// not matter. That a server is out of sync says enough: each master has words of its own for why.
+// reason returns a key that is equal for events with the same cause. It ignores numbers and volume names,
+// also in paths. For an exclusion it ignores the whole text, which differs from master to master.
 func reason(e *StateChange) string {
 	what := ""
 	if e.Kind != EventExcluded {
@@ -144,7 +144,7 @@ func reason(e *StateChange) string {
 		}
 	}
 	server := e.Server
-	if e.Order != "" { // the volume's servers agree on it, whichever tells it
+	if e.Order != "" { // the volume's servers agree on it, so the reporter is irrelevant
 		server = ""
 	}
 	return strings.Join([]string{string(e.Kind), server, e.Args["member"], e.Args["master"], what}, "\x00")

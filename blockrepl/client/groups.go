@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// Comes from: ClusterStatus. Does: puts what needs people first, and what many volumes have in common
-// together. Goes to: `blockrepl status`, and the web page.
+// Comes from: ClusterStatus. Does: groups volumes with the same problem, worst first. Goes to: `blockrepl
+// status` and the web page.
 
-// VolumeGroup are volumes in the same state with the same trouble, or with none.
+// VolumeGroup is a set of volumes with the same state and the same problem, if any.
 type VolumeGroup struct {
 	Volumes []*ClusterVolume // by name, disk2 before disk10
-	// Reason and Next are said once for all. Where there are several, commands have VOLUME in the
-	// place of the name.
+	// Reason and Next apply to the whole group. If it has several volumes, commands show VOLUME instead of a
+	// name.
 	Reason, Next string
 }
 
@@ -23,8 +23,8 @@ type VolumeGroup struct {
 var badness = []VolumeState{StateSplitBrain, StateFailed, StateSuspended, StateDiverged,
 	StateDegraded, StateResyncing, StateCatchingUp, StateHealthy}
 
-// Groups gives all volumes, those that need people first. With idleLast, volumes that nobody uses stand
-// behind others of their group.
+// Groups returns all volumes in groups, worst first. With idleLast, volumes without clients come last in
+// their group.
 func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 	type entry struct {
 		*ClusterVolume
@@ -59,7 +59,7 @@ func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 	return groups
 }
 
-// explain finds one text for all volumes.
+// explain sets the group's Reason and Next.
 func (g *VolumeGroup) explain() {
 	v, n := g.Volumes[0], len(g.Volumes)
 	g.Reason, g.Next = v.Reason, v.Next
@@ -78,7 +78,7 @@ func (g *VolumeGroup) explain() {
 	}
 }
 
-// ByNumber orders names as people count: disk2 before disk10.
+// ByNumber compares names in natural order: disk2 before disk10.
 func ByNumber(a, b string) int {
 	digits := func(s string) int { return len(s) - len(strings.TrimLeft(s, "0123456789")) }
 	for a != "" && b != "" {
@@ -101,8 +101,8 @@ func ByNumber(a, b string) int {
 
 var figure = regexp.MustCompile(`\b([0-9]+(\.[0-9]+)*(ms|µs|[smhd]|\b))+`)
 
-// alike is the same for volumes that have the same trouble: their names and what is counted do not
-// matter, but who is missing does.
+// alike returns a key that is equal for volumes with the same problem. It ignores volume names and numbers,
+// but not which servers are missing.
 func alike(v *ClusterVolume) string {
 	if v.Reason == "" {
 		return ""
@@ -116,7 +116,7 @@ func alike(v *ClusterVolume) string {
 	return fmt.Sprint(missing, figure.ReplaceAllString(v.Reason+"\n"+general(v), "#"))
 }
 
-// general is Next for any volume: its commands have VOLUME in the place of the name.
+// general returns v.Next with the volume's name in commands replaced by VOLUME.
 func general(v *ClusterVolume) string {
 	command := regexp.MustCompile(`(blockrepl [a-z]+(?: [a-z]+)?) ` + regexp.QuoteMeta(v.Name) + `\b`)
 	return command.ReplaceAllString(v.Next, "$1 VOLUME")

@@ -16,10 +16,10 @@ import (
 	"strings"
 )
 
-// A new server joins the cluster: one that runs invites it, and gives out a token. With that the new one asks,
-// at the address for other servers, for all that it needs. The token proves both to each other.
+// To add a server to the cluster, a running server issues an invitation token. The new server presents it at
+// the peer address and receives its keys and settings. The token authenticates both sides.
 
-// JoinProtocol is what a new server asks for by ALPN. It has no certificate yet.
+// JoinProtocol is the ALPN protocol of a joining server, which has no certificate yet.
 const JoinProtocol = "blockrepl-join"
 
 // JoinToken is an invitation, as it is typed on the new host.
@@ -30,13 +30,13 @@ type JoinToken struct {
 
 const joinTokenVersion = 1
 
-// ErrJoinToken says that a text is no token, or not the whole one.
+// ErrJoinToken is returned for a malformed or truncated token.
 var ErrJoinToken = errors.New("this is not a whole token: copy the line that `blockrepl invite` printed")
 
-// joinText is for people who read it to each other.
+// joinText is an encoding that is easy to read aloud.
 var joinText = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// NewJoinToken draws one for the cluster of that CA.
+// NewJoinToken returns a random token for the cluster of that CA.
 func NewJoinToken(authority *x509.Certificate) JoinToken {
 	t := JoinToken{authority: fingerprint(authority)}
 	_, _ = rand.Read(t.secret[:]) // it never fails
@@ -48,7 +48,7 @@ func fingerprint(c *x509.Certificate) [16]byte {
 	return [16]byte(sum[:16])
 }
 
-// Text is the token in letters and digits. Whoever reads it can join.
+// Text encodes the token in letters and digits. The result is a secret: it is enough to join.
 func (t JoinToken) Text() string {
 	b := append([]byte{joinTokenVersion}, t.authority[:]...)
 	b = append(b, t.secret[:]...)
@@ -59,7 +59,7 @@ func (t JoinToken) Text() string {
 // String keeps the token out of logs.
 func (t JoinToken) String() string { return "token" }
 
-// ParseJoinToken reads Text.
+// ParseJoinToken parses the output of Text.
 func ParseJoinToken(text string) (t JoinToken, err error) {
 	b, err := joinText.DecodeString(strings.ToLower(strings.TrimSpace(text)))
 	if err != nil || len(b) != 35 {
@@ -74,7 +74,7 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 	return JoinToken{[16]byte(b[1:17]), [16]byte(b[17:33])}, nil
 }
 
-// Proof is what the inviting server keeps of a token: who reads it cannot join.
+// Proof returns the hash that the inviting server stores. It is not enough to join.
 func (t JoinToken) Proof() []byte {
 	sum := sha256.Sum256(t.secret[:])
 	return sum[:]
@@ -82,25 +82,25 @@ func (t JoinToken) Proof() []byte {
 
 // InviteRequest is the body of POST /v1/invite.
 type InviteRequest struct {
-	Server string `json:"server"` // the new one's id
-	Addr   string `json:"addr"`   // at which the others will reach it, host:port
+	Server string `json:"server"` // the new server's id
+	Addr   string `json:"addr"`   // its peer address, host:port
 	// Keys are the CA's certificate, the server's and its key, as PEM blocks. They are kept in memory only.
 	Keys         string `json:"keys"`
 	Proof        []byte `json:"proof"`
 	ValidSeconds int64  `json:"valid_seconds"`
 }
 
-// InviteReport is its answer: where the new server has to ask.
+// InviteReport holds the address that the new server must contact.
 type InviteReport struct {
 	Addr Addr `json:"addr"`
 }
 
-// Invite has the asked server let another one join.
+// Invite registers an invitation for a new server.
 func (c *Client) Invite(ctx context.Context, q InviteRequest) (InviteReport, error) {
 	return post[InviteReport](ctx, c, "/v1/invite", q)
 }
 
-// JoinPath is where new servers ask. The token is all that they need for it.
+// JoinPath is the endpoint for joining servers. It requires only the token.
 const JoinPath = "/v1/join"
 
 // JoinRequest is the body of POST JoinPath.
@@ -108,16 +108,16 @@ type JoinRequest struct {
 	Secret []byte `json:"secret"`
 }
 
-// JoinReport is its answer: what a new server's configuration has to say.
+// JoinReport holds the configuration for a new server.
 type JoinReport struct {
 	Cluster       string          `json:"cluster"`
 	Server        string          `json:"server"`
 	Addr          Addr            `json:"addr"`
-	Servers       []ServerAddress `json:"servers"` // the others that the configuration is to name
+	Servers       []ServerAddress `json:"servers"` // the peers to list in its configuration
 	Keys          string          `json:"keys"`    // as in InviteRequest
 	PeerTimeoutMS int64           `json:"peer_timeout_ms"`
-	// Shared is what else all servers of the cluster have alike, in TOML: the program writes and reads it. It
-	// names files, and has no secrets.
+	// Shared holds the other cluster-wide settings as TOML, which the blockrepl command writes and reads. It
+	// has file names but no secrets.
 	Shared string `json:"shared,omitempty"`
 }
 
@@ -127,14 +127,14 @@ type ServerAddress struct {
 	Addr   Addr   `json:"addr"`
 }
 
-// Join takes up an invitation, at the server that gave it. Nothing is said to a server that cannot prove, by a
-// certificate of the CA that the token names, that it is of the cluster.
+// Join redeems an invitation at the server that issued it. It sends the secret only after the server has
+// shown a certificate from the CA that the token identifies.
 func Join(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{JoinProtocol},
-		InsecureSkipVerify: true, // VerifyConnection does it, by what the token says
+		InsecureSkipVerify: true, // VerifyConnection verifies against the token
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if s.NegotiatedProtocol != JoinProtocol {
-				return nil // dialRemote says what that means
+				return nil // dialRemote reports the mismatch
 			}
 			if err := t.verify(s.PeerCertificates); err != nil {
 				return &remoteError{err: err, next: "type the line that `blockrepl invite` printed, as it is"}
@@ -149,8 +149,8 @@ func Join(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
 	return post[JoinReport](ctx, c, JoinPath, JoinRequest{t.secret[:]})
 }
 
-// verify looks whether a server is of the cluster that the token names. It shows the CA's certificate at the
-// end of its own.
+// verify checks that a server belongs to the token's cluster. The server's chain must end with the CA's
+// certificate.
 func (t JoinToken) verify(chain []*x509.Certificate) error {
 	authority := chain[len(chain)-1]
 	sum := fingerprint(authority)
@@ -165,11 +165,11 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 // RetireRequest is the body of POST /v1/retire.
 type RetireRequest struct {
 	Server string `json:"server"`
-	// Force: although other servers do not answer, which may have volumes together with this one.
+	// Force proceeds even if other servers, which may share volumes with this one, do not respond.
 	Force bool `json:"force,omitempty"`
 }
 
-// RetireReport is its answer: the server is out.
+// RetireReport confirms that the server has left the cluster.
 type RetireReport struct {
 	Server string `json:"server"`
 }

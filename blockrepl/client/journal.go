@@ -63,12 +63,12 @@ type JournalVerify struct {
 // the rest.
 const recordLineMax = 64 << 20
 
-// JournalQuery says which records of a volume's journal are wanted.
+// JournalQuery selects records of a volume's journal.
 type JournalQuery struct {
 	// From and To are the first and the last number. Both 0: all that are kept.
 	From, To   uint64
-	Data       bool   // with what was written
-	Quarantine string // of a tail that was set aside, by its id; "": of the journal
+	Data       bool   // include the payload
+	Quarantine string // id of a quarantine to read instead of the journal
 }
 
 func (q *JournalQuery) values() url.Values {
@@ -86,18 +86,18 @@ func (q *JournalQuery) values() url.Values {
 	return values
 }
 
-// JournalInfo tells which records a volume's journal keeps.
+// JournalInfo returns the range of records that a volume's journal keeps.
 func (c *Client) JournalInfo(ctx context.Context, volume string) (JournalInfo, error) {
 	return get[JournalInfo](ctx, c, volumePath(volume, "journal/info"))
 }
 
-// JournalVerify has every record of a volume's journal read, and its sums checked.
+// JournalVerify asks the server to verify the checksums of all records in a volume's journal.
 func (c *Client) JournalVerify(ctx context.Context, volume string) (JournalVerify, error) {
 	return get[JournalVerify](ctx, c, volumePath(volume, "journal/verify"))
 }
 
-// JournalPage gives each record of one answer to f. The server bounds an answer: ask again
-// from behind the last record, until none comes. An error of f ends it.
+// JournalPage calls f for each record of one page, and stops if f returns an error. To read on, query again
+// after the last record until a page is empty.
 func (c *Client) JournalPage(ctx context.Context, volume string, q JournalQuery, f func(*JournalRecord) error) error {
 	body, err := c.Get(ctx, volumePath(volume, "journal")+"?"+q.values().Encode())
 	if err != nil {
@@ -128,8 +128,8 @@ func (c *Client) JournalPage(ctx context.Context, volume string, q JournalQuery,
 	return nil
 }
 
-// JournalRaw gives the records as they are stored, all in one answer. The caller closes it;
-// one that ends with an error is not whole.
+// JournalRaw streams all selected records in their stored form. The caller closes the stream. A read error
+// means that it is incomplete.
 func (c *Client) JournalRaw(ctx context.Context, volume string, q JournalQuery) (io.ReadCloser, error) {
 	values := q.values()
 	values.Set("raw", "1")

@@ -1,8 +1,7 @@
 package client
 
-// ValidName reports whether a volume, or a cluster, may have this name: 1 to 64 letters, digits,
-// dots, dashes and underscores, of which the first is a letter or digit. A volume's becomes a
-// file's and an NBD export's.
+// ValidName reports whether s is a valid volume or cluster name: 1 to 64 letters, digits, dots, dashes and
+// underscores, starting with a letter or digit. Volume names become file and NBD export names.
 func ValidName(s string) bool {
 	if s == "" || len(s) > 64 {
 		return false

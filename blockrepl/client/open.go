@@ -15,55 +15,54 @@ import (
 	"time"
 )
 
-// Opener opens volumes. The zero value is a client that nobody else is, over TCP without TLS.
+// Opener opens volumes. The zero value uses a unique client name and no TLS.
 type Opener struct {
-	// Client is who writes, as in `blockrepl attach --client`; a server that demands certificates
-	// takes the name in that instead. Of two programs with one name the one that opened the volume later
-	// replaces the other, whose writes are refused from then on; so one that is started again after its
-	// host died can go on at once. "": a name of its own for each disk, so that a second program finds
-	// the volume held.
+	// Client is the writer's name, as in `blockrepl attach --client`. A server that requires certificates
+	// uses the certificate's name instead. If two programs use one name, the later one replaces the earlier,
+	// whose writes are then rejected; so a program restarted after a host crash can resume at once. If Client
+	// is "", each disk gets a unique name, and a second program finds the volume held.
 	Client string
-	// Takeover takes the volume from the client that holds it, which can never write again over the
-	// connections that it has.
+	// Takeover takes the volume from its current holder, whose existing connections can never write again.
 	Takeover bool
-	// ReadOnly asks for reading only. It can be had while another client holds the volume.
+	// ReadOnly opens the volume for reading only, which works while another client holds it.
 	ReadOnly bool
-	// Stale is ReadOnly, answered at once from each server's own copy, which may be a little old.
+	// Stale implies ReadOnly. Reads are served at once from the server's own copy, which may lag.
 	Stale bool
-	// At is ReadOnly, and shows what the volume held at a bookmark or another Moment.
+	// At implies ReadOnly, and selects the volume's content at a bookmark or another Moment.
 	At string
 	// TLS is used if it is set; see LoadTLS.
 	TLS *tls.Config
-	// Silence is how long a server may leave a request unanswered before the next one is asked. There
-	// the same request has twice the time, and so on up to eight times. 0: 5 seconds.
+	// Silence is how long a request may go unanswered before the disk tries the next server. The timeout
+	// doubles with each retry of the request, up to eight times Silence. 0 means 5 seconds.
 	Silence time.Duration
-	// Log tells where the disk is attached, and why it waits. Nil: nowhere.
+	// Log, if set, reports where the disk is attached and why it waits.
 	Log *slog.Logger
 }
 
 // defaultSilence is longer than a majority needs to replace a master, with the servers' defaults.
 const defaultSilence = 5 * time.Second
 
-// What servers say of a volume. Errors of Open and of a Disk wrap them.
+// Errors of Open and of a Disk wrap these.
 var (
-	// ErrHeld refuses writing: another client holds the volume, or this one may only read it.
+	// ErrHeld means that another client holds the volume, or that this client may only read it.
 	ErrHeld = errors.New("another client holds the volume, or this one may only read it: open it with Takeover or ReadOnly")
-	// ErrReplaced ends a disk: a program that opened the volume later, by the same name, writes now.
+	// ErrReplaced means that another program opened the volume later under the same client name. The disk is
+	// then unusable.
 	ErrReplaced = errors.New("another program of this client's name opened the volume later")
-	// ErrNoVolume says that no server has a volume of that name, or none that this client may see.
+	// ErrNoVolume means that no server has a volume of that name that is visible to this client.
 	ErrNoVolume = errors.New("no such volume")
-	// ErrReadOnly refuses a change of a disk that was opened with ReadOnly or Stale.
+	// ErrReadOnly is returned for a change to a disk opened with ReadOnly or Stale.
 	ErrReadOnly = errors.New("opened for reading only")
 )
 
-// Open opens a volume for reading and writing, at any of its servers: addrs are those of the key nbd,
-// as 10.0.0.1:10809. See Opener for more than that.
+// Open opens a volume for reading and writing. addrs are the NBD addresses of its servers (configuration key
+// nbd), such as 10.0.0.1:10809. See Opener for options.
 func Open(ctx context.Context, volume string, addrs ...Addr) (*Disk, error) {
 	return new(Opener).Open(ctx, volume, addrs...)
 }
 
-// Open opens a volume at the first of the servers that serves it. It waits for one as long as ctx
-// lives, but not where they refuse. After it ctx means nothing to the disk.
+// Open opens a volume on the first server that serves it. It retries until ctx ends or the servers refuse.
+// ctx does not affect the disk after Open returns.
 func (o *Opener) Open(ctx context.Context, volume string, addrs ...Addr) (*Disk, error) {
 	if !ValidName(volume) {
 		return nil, fmt.Errorf("open volume: %q is no volume's name", volume)
@@ -92,8 +91,8 @@ func (o *Opener) Open(ctx context.Context, volume string, addrs ...Addr) (*Disk,
 	}
 }
 
-// LoadTLS reads what `blockrepl cert --client NAME` made: the directory's ca-cert.pem, by which servers
-// are known, client-cert.pem and client-key.pem.
+// LoadTLS loads the files that `blockrepl cert --client NAME` wrote to dir: ca-cert.pem, which verifies
+// servers, client-cert.pem and client-key.pem.
 func LoadTLS(dir string) (*tls.Config, error) {
 	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "client-cert.pem"), filepath.Join(dir, "client-key.pem"))
 	if err != nil {
@@ -111,9 +110,9 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: roots, MinVersion: tls.VersionTLS12}, nil
 }
 
-// identity is a name that no other disk has, and by which people find this program.
+// identity returns a unique client name from which an operator can identify the host and program.
 func identity() string {
-	host, _ := os.Hostname() // "" is a name, too
+	host, _ := os.Hostname() // an empty name will do
 	var b [4]byte
 	rand.Read(b[:])
 	return fmt.Sprintf("%s/%s-%s", start(host), start(filepath.Base(os.Args[0])), hex.EncodeToString(b[:]))
@@ -121,7 +120,7 @@ func identity() string {
 
 func start(name string) string { return strings.ToValidUTF8(name[:min(len(name), 50)], "") }
 
-// exportName is what a connection asks a server for.
+// exportName returns the export name for a new connection.
 func (s *session) exportName(token uint64, takeover bool) string {
 	n := ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, At: s.as.At}
 	if !n.ReadOnly {

@@ -2,15 +2,15 @@ package client
 
 import "time"
 
-// Rate is what clients of a volume did in a second.
+// Rate is a volume's client traffic per second.
 type Rate struct {
 	Writes, Reads           float64 // requests
 	WrittenBytes, ReadBytes float64
 }
 
-// RatesSince compares with an answer of the time took ago, by volume. One that no server was there for
-// all the time is left out: a server that was restarted counts from 0 again, and one that was away is
-// no news.
+// RatesSince returns each volume's rates since an earlier status; took is the time between the two. It skips
+// servers that are missing from either status or whose counters were reset by a restart, and omits volumes
+// with no server left.
 func (s *ClusterStatus) RatesSince(before *ClusterStatus, took time.Duration) map[string]Rate {
 	rates := map[string]Rate{}
 	if before == nil || took <= 0 {

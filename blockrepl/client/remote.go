@@ -13,33 +13,32 @@ import (
 	"time"
 )
 
-// Asking a server of another host: at the address at which it listens for other servers, over TLS. A
-// certificate says who asks, and what that one may do.
+// Requests to a server on another host go to its peer address, over TLS. The client certificate identifies
+// the caller and its permissions.
 
-// PeersPort is the port at which servers listen for each other, unless their configuration says otherwise.
+// PeersPort is the default port for links between servers.
 const PeersPort = "10810"
 
-// AdminProtocol is what a connection that brings commands asks for by ALPN; one between servers asks for
-// nothing.
+// AdminProtocol is the ALPN protocol for commands. Links between servers use none.
 const AdminProtocol = "blockrepl-admin"
 
-// What the holder of a certificate is.
+// The roles of certificate holders.
 const (
 	HolderServer = "server" // of the cluster
-	HolderClient = "client" // opens volumes, and commands nothing
-	HolderAdmin  = "admin"  // gives commands
-	HolderView   = "view"   // sees what an admin does, but for what clients have written
+	HolderClient = "client" // may open volumes but not send commands
+	HolderAdmin  = "admin"  // may send commands
+	HolderView   = "view"   // may read everything that an admin can, except volume data
 )
 
-// Holder is whom a certificate of `blockrepl cert` belongs to.
+// Holder is the owner of a certificate issued by `blockrepl cert`.
 type Holder struct{ Cluster, Role, Name string }
 
-// URL is how the certificate says it.
+// URL returns the holder as encoded in a certificate.
 func (h Holder) URL() *url.URL {
 	return &url.URL{Scheme: "blockrepl", Host: h.Cluster, Path: "/" + h.Role + "/" + h.Name}
 }
 
-// HolderOf reads it; zero when the certificate says nothing of the kind.
+// HolderOf returns a certificate's holder, or the zero Holder if it names none.
 func HolderOf(cert *x509.Certificate) Holder {
 	for _, u := range cert.URIs {
 		role, name, ok := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
@@ -50,8 +49,9 @@ func HolderOf(cert *x509.Certificate) Holder {
 	return Holder{}
 }
 
-// NewRemote makes a Client for a server of another host. At addr it listens for other servers; dir holds what
-// `blockrepl cert --admin NAME` or `--view NAME` made. An error says what is wrong with that certificate.
+// NewRemote returns a Client for a server on another host. addr is the server's peer address, and dir holds
+// the output of `blockrepl cert --admin NAME` or `--view NAME`. It returns an error if that certificate is
+// unusable.
 func NewRemote(addr Addr, dir string) (*Client, error) {
 	conf, err := LoadTLS(dir)
 	if err != nil {
@@ -61,23 +61,22 @@ func NewRemote(addr Addr, dir string) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("certificate in %s: %w", dir, err)
 	}
-	who := HolderOf(leaf)
+	holder := HolderOf(leaf)
 	switch {
-	case who.Role != HolderAdmin && who.Role != HolderView:
-		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert --admin NAME`", leaf.Subject.CommonName, dir, orOther(who.Role))
+	case holder.Role != HolderAdmin && holder.Role != HolderView:
+		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert --admin NAME`", leaf.Subject.CommonName, dir, orOther(holder.Role))
 	case time.Now().After(leaf.NotAfter):
 		return nil, fmt.Errorf("certificate %q in %s expired %s: make a new one with `blockrepl cert --%s %s`", leaf.Subject.CommonName, dir,
-			leaf.NotAfter.UTC().Format("2006-01-02 15:04 MST"), who.Role, who.Name)
+			leaf.NotAfter.UTC().Format("2006-01-02 15:04 MST"), holder.Role, holder.Name)
 	case time.Now().Before(leaf.NotBefore):
 		return nil, fmt.Errorf("certificate %q in %s is valid from %s: correct this host's clock", leaf.Subject.CommonName, dir, leaf.NotBefore.UTC().Format("2006-01-02 15:04 MST"))
 	}
 	conf.MinVersion, conf.NextProtos = tls.VersionTLS13, []string{AdminProtocol}
-	// Any server of the cluster will do, whatever its host is called now, so not its name is verified but
-	// what it is.
+	// Any server of the cluster will do, so verify its role and cluster instead of its host name.
 	conf.InsecureSkipVerify = true
 	conf.VerifyConnection = func(s tls.ConnectionState) error {
-		if err := verifyServer(s.PeerCertificates, conf.RootCAs, who.Cluster); err != nil {
-			return &remoteError{err: err, next: "name a server of cluster " + who.Cluster + ", for which the certificate in " + dir + " was made"}
+		if err := verifyServer(s.PeerCertificates, conf.RootCAs, holder.Cluster); err != nil {
+			return &remoteError{err: err, next: "name a server of cluster " + holder.Cluster + ", for which the certificate in " + dir + " was made"}
 		}
 		return nil
 	}
@@ -101,13 +100,13 @@ func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, cluster strin
 	if _, err := chain[0].Verify(o); err != nil {
 		return err
 	}
-	if who := HolderOf(chain[0]); who.Role != HolderServer || who.Cluster != cluster {
+	if holder := HolderOf(chain[0]); holder.Role != HolderServer || holder.Cluster != cluster {
 		return fmt.Errorf("certificate %q does not belong to a server of cluster %s", chain[0].Subject.CommonName, cluster)
 	}
 	return nil
 }
 
-// remoteError is why a connection to another host brought no answer, with the way out.
+// remoteError is a failed connection to another host, with advice.
 type remoteError struct {
 	err  error
 	next string
@@ -140,14 +139,15 @@ func dialRemote(ctx context.Context, addr Addr, conf *tls.Config) (net.Conn, err
 		next: "name the port at which it listens for other servers (" + PeersPort + "); it needs [peer_tls] for this"}
 }
 
-// isAlert reports that the other side refused the handshake. With TLS 1.3 that may come only with the answer.
+// isAlert reports whether the other side rejected the handshake. With TLS 1.3 the alert may arrive only with
+// the first read.
 func isAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
-// remotely puts into words why another host gave no answer; nil when there is no more to say than err.
-func remotely(addr Addr, err error) error {
+// explainRemote adds advice to a failed remote request, or returns nil if it has none.
+func explainRemote(addr Addr, err error) error {
 	var e *remoteError
 	switch {
 	case isAlert(err):

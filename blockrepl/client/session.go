@@ -14,44 +14,44 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// Comes from: a Disk's calls, as requests. Does: keeps one connection to one of the servers, sends and
-// receives over it, and brings what is unanswered to the next one. Decides nothing: course.go says where
-// to go, flight.go what to send.
+// Comes from: a Disk's calls, as requests. Does: keeps one connection to one server, sends and receives on
+// it, and resends unanswered requests on the next. Goes to: failover.go, which picks the server, and
+// flight.go, which picks the requests.
 
 const (
-	// requestsMax bounds the requests of a disk; more wait. With pieceBytes each they hold 64 MiB,
-	// which is what a server takes from one connection.
+	// requestsMax bounds a disk's outstanding requests; further ones wait. At pieceBytes each they total 64
+	// MiB, the server's limit per connection.
 	requestsMax = 128
-	// goodbye bounds what Close waits to tell the server that it is no failure.
-	goodbye = 200 * time.Millisecond
-	// silenceMin is the least Opener.Silence.
+	// disconnectTimeout bounds how long Close waits for a clean disconnect.
+	disconnectTimeout = 200 * time.Millisecond
+	// silenceMin is the minimum of Opener.Silence.
 	silenceMin = 10 * time.Millisecond
-	// lookEvery is how often the session looks whether the server is silent, if not more often.
-	lookEvery = 250 * time.Millisecond
+	// checkEvery is the longest interval between checks for a silent server.
+	checkEvery = 250 * time.Millisecond
 )
 
-// session is an open disk, over one connection after another. Goroutines: run, which ends with close or
-// a final error, and two for each connection, for which it waits.
+// session is an open disk across reconnects. Its run goroutine ends on close or a final error; it starts two
+// goroutines per connection and waits for them.
 type session struct {
 	as     Opener
 	volume string
 
 	ctx    context.Context // ends with close
 	stop   context.CancelFunc
-	opened chan struct{} // closed when a server has let the disk in
-	ended  chan struct{} // closed behind run; then err is set
-	room   chan struct{} // one in it for each request that is not answered
-	wake   chan struct{} // something may be to send
+	opened chan struct{} // closed after the first attach
+	ended  chan struct{} // closed when run has returned and err is set
+	room   chan struct{} // semaphore: one slot per outstanding request
+	wake   chan struct{} // wakes the sender
 
-	token   uint64  // run's own: that of the newest connection
-	shows   string  // run's own: what a server called the export, with Opener.At
-	lookout Lookout // run's own
+	token   uint64  // owned by run: the newest connection's token
+	shows   string  // owned by run: the export name that the server resolved Opener.At to
+	lookout Lookout // owned by run
 
-	mu     sync.Mutex // guards what follows; nothing waits under it
-	flight flight
-	course course
-	size   int64 // the largest that a server told
-	err    error // final
+	mu       sync.Mutex // guards the fields below; never held while blocking
+	flight   flight
+	failover failover
+	size     int64 // the largest size that a server has reported
+	err      error // final
 }
 
 func newSession(o Opener, volume string, addrs []Addr) *session {
@@ -68,10 +68,10 @@ func newSession(o Opener, volume string, addrs []Addr) *session {
 	o.Log = o.Log.With("volume", volume)
 	o.ReadOnly = o.ReadOnly || o.Stale || o.At != ""
 	if m, err := ParseMoment(o.At, time.Now()); err == nil {
-		o.At = m.String() // that of now, also when it attaches again
+		o.At = m.String() // pin a relative time, so that reconnects see the same moment
 	}
 	s := &session{as: o, volume: volume, opened: make(chan struct{}), ended: make(chan struct{}), room: make(chan struct{}, requestsMax),
-		wake: make(chan struct{}, 1), course: newCourse(addrs, 0, o.Silence)}
+		wake: make(chan struct{}, 1), failover: newFailover(addrs, 0, o.Silence)}
 	s.lookout = Lookout{As: o, Volume: volume, Servers: addrs}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	go s.run()
@@ -84,7 +84,7 @@ func (s *session) close() {
 	<-s.ended
 }
 
-// submit gives a request to the session. It waits while there are too many.
+// submit queues a request. It blocks while requestsMax are outstanding.
 func (s *session) submit(ctx context.Context, r *request) error {
 	select {
 	case s.room <- struct{}{}:
@@ -104,7 +104,7 @@ func (s *session) submit(ctx context.Context, r *request) error {
 	return nil
 }
 
-// wait gives a request's answer. When ctx ends first the request is left to itself.
+// wait returns a request's result. If ctx ends first, it abandons the request.
 func (s *session) wait(ctx context.Context, r *request) error {
 	select {
 	case <-r.done:
@@ -123,17 +123,17 @@ func (s *session) leave(r *request) {
 	}
 }
 
-// waiting is the error of an ended context, with what was waited for.
+// waiting wraps ctx.Err() with the reason for the wait.
 func (s *session) waiting(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if why := s.course.reason(); why != nil {
+	if why := s.failover.reason(); why != nil {
 		return fmt.Errorf("%w; no server serves it (%w)", ctx.Err(), why)
 	}
-	return fmt.Errorf("%w; %s has not answered yet", ctx.Err(), s.course.server())
+	return fmt.Errorf("%w; %s has not answered yet", ctx.Err(), s.failover.server())
 }
 
-// settle ends requests that are out of the flight; mu is held.
+// settle completes requests that were removed from the flight. The caller holds mu.
 func (s *session) settle(list ...*request) {
 	for _, r := range list {
 		close(r.done)
@@ -151,10 +151,10 @@ func (s *session) awake() {
 // run attaches the disk at one server after another.
 func (s *session) run() {
 	defer close(s.ended)
-	said := ""
+	logged := ""
 	for {
 		s.mu.Lock()
-		server, patience := s.course.server(), s.course.patience()
+		server, patience := s.failover.server(), s.failover.patience()
 		s.mu.Unlock()
 		why := s.serveAt(server, patience)
 		if s.ctx.Err() != nil {
@@ -162,26 +162,26 @@ func (s *session) run() {
 			return
 		}
 		s.mu.Lock()
-		served := s.course.serving
-		wait, final := s.course.lost(time.Now(), why, rand.Float64())
-		reason := s.course.reason().Error()
+		served := s.failover.serving
+		wait, final := s.failover.lost(time.Now(), why, rand.Float64())
+		reason := s.failover.reason().Error()
 		s.mu.Unlock()
 		switch {
 		case final != nil:
 			s.end(final)
 			return
 		case served:
-			said = ""
+			logged = ""
 			s.as.Log.Info("connection lost; trying the next server", "addr", server, "reason", why)
-		case wait > 0 && reason != said: // all were asked
-			said = reason
+		case wait > 0 && reason != logged: // every server has been tried
+			logged = reason
 			s.as.Log.Warn("no server serves the volume yet", "reason", reason)
 		}
 		pause(s.ctx, wait)
 	}
 }
 
-// end answers all requests, and those that come, with err.
+// end fails all current and future requests with err.
 func (s *session) end(err error) {
 	s.stop()
 	s.mu.Lock()
@@ -194,16 +194,15 @@ func (s *session) end(err error) {
 	s.settle(all...)
 }
 
-// serveAt opens the volume at a server and serves requests there, until the connection is lost. It
-// gives the reason.
+// serveAt attaches to a server and runs requests there until the connection is lost. It returns the cause.
 func (s *session) serveAt(server Addr, patience time.Duration) error {
 	conn, err := s.as.dial(s.ctx, server, patience, s.attach)
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
-	first := !s.course.open
-	s.course.attached()
+	first := !s.failover.open
+	s.failover.attached()
 	s.size = max(s.size, conn.Export.Size)
 	s.mu.Unlock()
 	if first {
@@ -217,8 +216,8 @@ func (s *session) serveAt(server Addr, patience time.Duration) error {
 	both.Go(func() { ends <- s.receive(conn) })
 	err = s.watch(server, ends)
 	close(quit)
-	if s.ctx.Err() != nil { // the server answers what it has begun, and closes
-		cutOff := time.AfterFunc(goodbye, func() { conn.Close() })
+	if s.ctx.Err() != nil { // wait for the server to finish its requests and close
+		cutOff := time.AfterFunc(disconnectTimeout, func() { conn.Close() })
 		both.Wait()
 		cutOff.Stop()
 	}
@@ -233,7 +232,7 @@ func (s *session) serveAt(server Addr, patience time.Duration) error {
 
 // watch waits until sender or receiver ends, the server is silent, or the disk is closed.
 func (s *session) watch(server Addr, ends <-chan error) error {
-	tick := time.NewTicker(min(s.as.Silence/8, lookEvery))
+	tick := time.NewTicker(min(s.as.Silence/8, checkEvery))
 	defer tick.Stop()
 	defer s.lookout.Close()
 	if s.lookout.Token = s.token; s.as.ReadOnly {
@@ -258,7 +257,7 @@ func (s *session) watch(server Addr, ends <-chan error) error {
 		}
 		if next := s.lookout.Look(now, server, waits, served); next != "" && next != server {
 			s.mu.Lock()
-			s.course.prefer = next
+			s.failover.prefer = next
 			s.mu.Unlock()
 			return fmt.Errorf("%w, while %s serves the volume", errSilent, next)
 		}
@@ -291,7 +290,7 @@ func (s *session) send(conn *nbdclient.Conn, quit <-chan struct{}) error {
 	}
 }
 
-// receive takes answers until the connection ends.
+// receive reads replies until the connection ends.
 func (s *session) receive(conn *nbdclient.Conn) error {
 	for {
 		answer, err := conn.Recv()
@@ -299,8 +298,8 @@ func (s *session) receive(conn *nbdclient.Conn) error {
 			return err
 		}
 		s.mu.Lock()
-		if err = s.again(answer, conn.Export.Size); err == nil {
-			s.course.answered()
+		if err = s.retryReason(answer, conn.Export.Size); err == nil {
+			s.failover.answered()
 			s.answer(answer)
 		}
 		s.mu.Unlock()
@@ -310,8 +309,8 @@ func (s *session) receive(conn *nbdclient.Conn) error {
 	}
 }
 
-// again gives the reason not to believe an answer, and to ask anew over another connection.
-func (s *session) again(r *nbdclient.Request, size int64) error {
+// retryReason returns an error if the reply must be ignored and the request resent on another connection.
+func (s *session) retryReason(r *nbdclient.Request, size int64) error {
 	switch {
 	case errors.Is(r.Err, syscall.ESHUTDOWN):
 		return r.Err
@@ -321,14 +320,14 @@ func (s *session) again(r *nbdclient.Request, size int64) error {
 	return nil
 }
 
-// answer finds the request again that was sent; mu is held.
+// answer completes the request that a reply belongs to. The caller holds mu.
 func (s *session) answer(answer *nbdclient.Request) {
 	for _, r := range s.flight.out {
 		if &r.Request == answer {
 			s.flight.answered(r)
 			s.settle(r)
 			if len(s.flight.unsent) > 0 {
-				s.awake() // one may have waited for it
+				s.awake() // an overlapping change may be waiting
 			}
 			return
 		}

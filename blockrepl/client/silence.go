@@ -11,36 +11,36 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// A server that hangs keeps its connections, and one that is cut off from the others keeps its clients:
-// their requests wait there for good, while another server has become master. This is how a client
-// finds that out, and does not mistake a slow server for one.
+// A hung or partitioned server keeps its client connections open, so requests could wait there forever while
+// another server has become master. This file detects that with probes, without mistaking a slow server for a
+// dead one.
 
 const (
-	// silenceFirst is how long requests may wait without an answer to any of them before the server is
-	// asked; the second question comes silenceAgain after the first, and each later one after twice that.
+	// silenceFirst is how long requests may go without any reply before the server is probed. The second
+	// probe follows after silenceAgain, and the interval then doubles up to silenceMost.
 	silenceFirst = time.Second
 	silenceAgain = 2 * time.Second
 	silenceMost  = 30 * time.Second
-	// silenceHere is how long the server may leave the question unanswered before others are asked.
+	// silenceHere is how long a probe may go unanswered before the other servers are probed.
 	silenceHere = 500 * time.Millisecond
-	// silenceGrace is how long it may still do so after another one has answered: when a master that all
-	// waited for is back, all servers answer within moments.
+	// silenceGrace is the extra time that the current server gets after another has answered. When a missing
+	// master returns, all servers answer at almost the same moment.
 	silenceGrace = 200 * time.Millisecond
-	// questionWait bounds one question, so that it gets over a connection that was lost.
-	questionWait = 10 * time.Second
-	questionRest = 500 * time.Millisecond // before the same server is asked again
-	questionRead = 512                    // bytes
+	// probeTimeout bounds one probe, in case its connection is lost.
+	probeTimeout = 10 * time.Second
+	probePause   = 500 * time.Millisecond // between probes of one server
+	probeBytes   = 512                    // bytes
 )
 
-// silence decides when a server that answers no request is asked whether it serves the volume. It has no
-// clock and no I/O. The zero value is ready.
+// silence decides when to probe a server that answers no requests. It has no clock and no I/O. The zero value
+// is ready.
 type silence struct {
-	ask   time.Time // the next question; zero: nothing waits
-	asked int       // questions since the last answer to a request
+	ask   time.Time // time of the next probe; zero if no request is pending
+	asked int       // probes since the last reply to a request
 }
 
-// look takes what a look at the requests found: whether some wait, and whether any was answered since the
-// look before. It reports whether to ask now.
+// look reports whether to probe now, given whether requests are pending and whether any was answered since
+// the last call.
 func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 	switch {
 	case !wait || answered:
@@ -55,22 +55,22 @@ func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 	return false
 }
 
-// hearsay is what servers have answered to the question whether they serve the volume.
-type hearsay struct {
-	at        Addr          // the server in use
-	unheard   time.Duration // since that was asked
-	here      bool          // it has answered
-	elsewhere Addr          // the first other one that takes this client; "": none yet
-	since     time.Duration // since that one has answered
+// probeResults holds the servers' answers to a round of probes.
+type probeResults struct {
+	at         Addr          // the server in use
+	unanswered time.Duration // time since it was probed
+	here       bool          // it has answered
+	elsewhere  Addr          // the first other server that accepts this client, or ""
+	since      time.Duration // time since that server answered
 }
 
-// verdict gives the server to use, "" as long as that is open. With others the other ones are to be asked:
-// as long as the one in use may only be slow, nobody is troubled.
-func (h hearsay) verdict() (next Addr, others bool) {
+// verdict returns the server to use, or "" if undecided, and whether to probe the other servers. They are
+// left alone while the current server may merely be slow.
+func (h probeResults) verdict() (next Addr, others bool) {
 	switch {
 	case h.here:
 		return h.at, false
-	case h.unheard < silenceHere:
+	case h.unanswered < silenceHere:
 		return "", false
 	case h.since < silenceGrace:
 		return "", true
@@ -78,31 +78,31 @@ func (h hearsay) verdict() (next Addr, others bool) {
 	return h.elsewhere, true
 }
 
-// Lookout asks whether the server in use serves the volume at all while it answers no request. One
-// goroutine uses it. An idle or healthy connection costs nothing.
+// Lookout probes whether a server that answers no requests still serves the volume. It is not safe for
+// concurrent use. An idle or healthy connection causes no probes.
 type Lookout struct {
 	As      Opener // its Client and TLS
 	Volume  string
 	Servers []Addr
-	// Token is that of the connection in use; 0: it only reads. With it a server takes this client also while
-	// it misses its master, and not only when there is a new one: that is soon where this one hangs.
+	// Token is the current connection's token, or 0 if it is read-only. With a token, another server accepts
+	// the client before a new master is elected, which follows soon if the current server hangs.
 	Token uint64
 
 	silence silence
 	answers int64
-	// Of the question under way; nil: none is.
+	// State of the running probe; nil if there is none.
 	found    chan Addr
-	answered chan struct{} // closed behind found
+	answered chan struct{} // closed after the send on found
 	stop     context.CancelFunc
 }
 
-// Answered tells when to call Look next, if that is before its time.
+// Answered returns a channel that is closed when Look should be called early.
 func (l *Lookout) Answered() <-chan struct{} { return l.answered }
 
-// Look is called a few times a second: at is the server in use, waits whether requests are under way, and
-// answers how many have been answered. It gives "" as long as there is nothing to do; at, if that server
-// lives and is only slow; and another server to go to, if that one serves the volume while this one does
-// not, or if this one does not even greet a new connection, and that one takes this client.
+// Look must be called a few times a second with the current server, whether requests are pending, and the
+// total number of replies. It returns "" if there is nothing to do, or at if that server is merely slow. It
+// returns another server to switch to if that server serves the volume while at does not, or if it accepts
+// this client while at does not even greet new connections.
 func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next Addr) {
 	answered := answers != l.answers
 	l.answers = answers
@@ -130,7 +130,7 @@ func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next 
 	return next
 }
 
-// Close ends the question under way, and waits for its goroutine.
+// Close cancels a running probe and waits for its goroutine.
 func (l *Lookout) Close() {
 	if l.stop == nil {
 		return
@@ -140,37 +140,37 @@ func (l *Lookout) Close() {
 	l.stop, l.found, l.answered = nil, nil, nil
 }
 
-// serving asks whether the server at, which answers no request, serves the volume at all, over a new
-// connection and by reading a little. It gives that server if it answers, and another one if that does while
-// this one is silent. "": ctx ended before anybody answered. One that greets is not left for a
-// server that misses the master as it does: a client would go round among them for as long.
+// serving probes the server at with a small read on a new connection. It returns at if it answers, another
+// server if that answers while at stays silent, or "" if ctx ends first. It does not leave a server that
+// still greets for another that has no master either, or the client would cycle among them until a master is
+// back.
 func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []Addr, token uint64) Addr {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
-	heard := make(chan Addr, 1+len(servers))
-	var lives atomic.Bool // at does
+	replies := make(chan Addr, 1+len(servers))
+	var alive atomic.Bool // at has sent a greeting
 	ask := func(server Addr, token uint64, enough func(error) bool) {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				err := o.serves(ctx, volume, server, token, func() { lives.Store(lives.Load() || server == at) })
+				err := o.serves(ctx, volume, server, token, func() { alive.Store(alive.Load() || server == at) })
 				if ctx.Err() == nil && enough(err) {
-					heard <- server
+					replies <- server
 					return
 				}
-				pause(ctx, questionRest)
+				pause(ctx, probePause)
 			}
 		})
 	}
-	h, began := hearsay{at: at}, time.Now()
-	ask(at, 0, func(err error) bool { return !unheard(err) })
+	h, began := probeResults{at: at}, time.Now()
+	ask(at, 0, func(err error) bool { return !unanswered(err) })
 	patience := time.NewTimer(silenceHere)
 	defer patience.Stop()
 	var answered time.Time
 	for asked := false; ; {
 		select {
-		case server := <-heard:
+		case server := <-replies:
 			if server == at {
 				h.here = true
 			} else if h.elsewhere == "" {
@@ -181,7 +181,7 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 		case <-ctx.Done():
 			return ""
 		}
-		h.unheard = time.Since(began)
+		h.unanswered = time.Since(began)
 		if h.elsewhere != "" {
 			h.since = time.Since(answered)
 		}
@@ -189,7 +189,7 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 		if next != "" {
 			return next
 		}
-		if lives.Load() {
+		if alive.Load() {
 			token = 0
 		}
 		for _, server := range servers {
@@ -201,17 +201,17 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 	}
 }
 
-// unheard reports whether a question ended without a word of the server.
-func unheard(err error) bool {
+// unanswered reports whether a probe failed without any response from the server.
+func unanswered(err error) bool {
 	return errors.Is(err, errSilent) || errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.ETIMEDOUT)
 }
 
-// serves reads a little of the volume at a server: it reads only while it has a master that a majority
-// believes in. With a token it is enough to be let in for writing. It calls greeted when the server speaks.
+// serves probes a server with a small read, which succeeds only if it has a master backed by a majority. With
+// a token, being admitted as a writer is enough. It calls greeted when the server's greeting arrives.
 func (o *Opener) serves(ctx context.Context, volume string, server Addr, token uint64, greeted func()) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, questionWait, errSilent)
+	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, errSilent)
 	defer cancel()
-	conn, err := o.dial(ctx, server, questionWait, func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
+	conn, err := o.dial(ctx, server, probeTimeout, func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 		greeted()
 		return h.Go(ExportName{Volume: volume, Client: o.Client, ReadOnly: token == 0, Token: token, At: o.At}.String())
 	})
@@ -226,7 +226,7 @@ func (o *Opener) serves(ctx context.Context, volume string, server Addr, token u
 		return conn.Disconnect()
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	r := &nbdclient.Request{Cmd: nbdclient.Read, Len: questionRead, Data: make([]byte, questionRead)}
+	r := &nbdclient.Request{Cmd: nbdclient.Read, Len: probeBytes, Data: make([]byte, probeBytes)}
 	if err = errors.Join(conn.Send(r), conn.Flush()); err == nil {
 		_, err = conn.Recv()
 	}
@@ -234,7 +234,7 @@ func (o *Opener) serves(ctx context.Context, volume string, server Addr, token u
 		return context.Cause(ctx)
 	}
 	if err = errors.Join(err, r.Err); err == nil {
-		_ = conn.Disconnect() // else the server finds out by itself
+		_ = conn.Disconnect() // best effort; the server notices the close
 	}
 	return err
 }

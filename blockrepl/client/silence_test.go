@@ -44,17 +44,17 @@ func TestOnlyAServerThatSaysNothingIsLeft(t *testing.T) {
 	const short, long, grace = silenceHere - 1, silenceHere, silenceGrace
 	for _, tt := range []struct {
 		name   string
-		h      hearsay
+		h      probeResults
 		next   Addr
 		others bool
 	}{
-		{"just asked", hearsay{"a", 0, false, "", 0}, "", false},
-		{"may be slow", hearsay{"a", short, false, "b", grace}, "", false},
-		{"slow, but lives", hearsay{"a", long, true, "", 0}, "a", false},
-		{"lives, as others do", hearsay{"a", long, true, "b", grace}, "a", false},
-		{"nobody serves: there is no master", hearsay{"a", long, false, "", 0}, "", true},
-		{"another one serves", hearsay{"a", long, false, "b", grace}, "b", true},
-		{"all are about to answer", hearsay{"a", long, false, "b", grace - 1}, "", true},
+		{"just asked", probeResults{"a", 0, false, "", 0}, "", false},
+		{"may be slow", probeResults{"a", short, false, "b", grace}, "", false},
+		{"slow, but lives", probeResults{"a", long, true, "", 0}, "a", false},
+		{"lives, as others do", probeResults{"a", long, true, "b", grace}, "a", false},
+		{"nobody serves: there is no master", probeResults{"a", long, false, "", 0}, "", true},
+		{"another one serves", probeResults{"a", long, false, "b", grace}, "b", true},
+		{"all are about to answer", probeResults{"a", long, false, "b", grace - 1}, "", true},
 	} {
 		if next, others := tt.h.verdict(); next != tt.next || others != tt.others {
 			t.Errorf("%s: go to %q, ask others %v; want %q, %v", tt.name, next, others, tt.next, tt.others)

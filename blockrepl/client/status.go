@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Status is what GET /v1/status answers and `blockrepl status --json` prints.
-// The shape is stable: fields are added, never renamed.
+// Status is the response to GET /v1/status and the output of `blockrepl status --json`. The shape is stable:
+// fields are added, never renamed.
 type Status struct {
 	Cluster string         `json:"cluster"`
 	Server  string         `json:"server"`
@@ -14,12 +14,12 @@ type Status struct {
 	Volumes []VolumeStatus `json:"volumes"`
 }
 
-// Status asks the server how its volumes are doing.
+// Status returns the status of the server's volumes.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	return get[Status](ctx, c, "/v1/status")
 }
 
-// Volume gives the volume of that name, nil when the server has none.
+// Volume returns the named volume, or nil.
 func (s *Status) Volume(name string) *VolumeStatus {
 	for i := range s.Volumes {
 		if s.Volumes[i].Name == name {
@@ -29,18 +29,18 @@ func (s *Status) Volume(name string) *VolumeStatus {
 	return nil
 }
 
-// VolumeState is the one word on how a volume is doing, as this server sees it.
+// VolumeState summarizes a volume's health as one server sees it.
 type VolumeState string
 
 // The volume states, from best to worst.
 const (
 	StateHealthy    VolumeState = "healthy"     // every member is in sync
-	StateDegraded   VolumeState = "degraded"    // serving, a member is missing, or verify found that the image here differs
+	StateDegraded   VolumeState = "degraded"    // serving, but a member is missing or verify found that this image differs
 	StateCatchingUp VolumeState = "catching-up" // this server lacks records
 	StateResyncing  VolumeState = "resyncing"   // this server's image is being copied
-	StateSuspended  VolumeState = "suspended"   // writes wait; Reason and Next say for what
-	StateDiverged   VolumeState = "diverged"    // this server's past is not what the others remember
-	StateSplitBrain VolumeState = "split-brain" // two masterships both went on; needs resolve
+	StateSuspended  VolumeState = "suspended"   // writes are blocked; see Reason and Next
+	StateDiverged   VolumeState = "diverged"    // this server's history differs from the one its peers remember
+	StateSplitBrain VolumeState = "split-brain" // two masters continued independently; needs resolve
 	StateFailed     VolumeState = "failed"      // disk or journal failed here
 )
 
@@ -48,14 +48,14 @@ const (
 type VolumeStatus struct {
 	Name      string      `json:"name"`
 	UUID      string      `json:"uuid"`
-	SizeBytes int64       `json:"size_bytes"` // 0 on a witness, which is not told
+	SizeBytes int64       `json:"size_bytes"` // 0 on a witness, which does not track it
 	Role      string      `json:"role"`       // master, slave, candidate, failed
 	State     VolumeState `json:"state"`
 	Reason    string      `json:"reason"`
-	Next      string      `json:"next"` // the command that gets on, "" when none is needed
-	// LocalReason is the part of Reason that no other server can know: of disks and clients here.
+	Next      string      `json:"next"` // the suggested next command, or ""
+	// LocalReason is the part of Reason that concerns this server's own disks and clients.
 	LocalReason string `json:"local_reason,omitempty"`
-	// Facts are what Reason leaves out, such as epochs: words of the program, which may change.
+	// Facts holds details that Reason omits, such as epochs. Its format is not stable.
 	Facts      string   `json:"facts,omitempty"`
 	Epoch      string   `json:"epoch"`
 	Last       uint64   `json:"last"`
@@ -66,17 +66,17 @@ type VolumeStatus struct {
 	FirstKept  uint64   `json:"first_kept"`
 	InSync     []string `json:"in_sync"`
 	Members    []string `json:"members"`
-	// Roster is what each server of the volume does in it.
+	// Roster lists the members and their roles.
 	Roster       []MemberStatus `json:"roster"`
 	Votes        VoteStatus     `json:"votes"`
 	Master       string         `json:"master"`
 	Authority    string         `json:"authority"` // operator, or majority: of the servers
 	OnDegraded   string         `json:"on_degraded"`
-	KeepBytes    int64          `json:"keep_bytes"` // records are kept for servers that are away up to this
+	KeepBytes    int64          `json:"keep_bytes"` // limit on the records kept for absent servers
 	Shared       bool           `json:"shared"`
 	Holder       string         `json:"holder"`
 	JournalBytes int64          `json:"journal_bytes"`
-	// History is how far back one can go on this server; nil where that is not wanted.
+	// History is how far back this server's history reaches, or nil if it is disabled.
 	History *HistoryStatus `json:"history,omitempty"`
 	// Waits is how long writes waited for this server's own journal; nil unless it is the
 	// master and something was written in the last minute.
@@ -86,11 +86,11 @@ type VolumeStatus struct {
 	// Work is nil unless a verify, an init, or the zeroing of what a device grew by is
 	// under way here.
 	Work *WorkStatus `json:"work,omitempty"`
-	// Verify is nil unless a verify found that the image here differs, and neither a
-	// later one nor a resync has mended it. It outlives a restart.
+	// Verify is set if a verify found that this image differs, until a later verify or a resync repairs it.
+	// It survives a restart.
 	Verify      *VerifyFinding     `json:"verify,omitempty"`
 	Quarantines []QuarantineStatus `json:"quarantines,omitempty"`
-	// Archive is nil where this server brings the volume to no archive, and stands by for none.
+	// Archive is nil unless this server archives the volume or is a standby for that.
 	Archive  *ArchiveStatus    `json:"archive,omitempty"`
 	Counters map[string]uint64 `json:"counters"` // requests_sent, requests_served, records_early, records_duplicate, forwards, resync_bytes, …
 	Clients  []ClientStatus    `json:"clients"`
@@ -100,12 +100,12 @@ type VolumeStatus struct {
 // MemberStatus is one server of a volume.
 type MemberStatus struct {
 	Server string `json:"server"`
-	Role   string `json:"role"` // copy; witness: votes and holds no data; async: a copy that nobody waits for
+	Role   string `json:"role"` // RoleCopy, RoleWitness or RoleAsync
 	Votes  bool   `json:"votes"`
 	InSync bool   `json:"in_sync"`
 }
 
-// VoteStatus is whether enough servers answer to change who leads and who is in sync.
+// VoteStatus shows whether enough servers respond to change the master or the in-sync set.
 type VoteStatus struct {
 	Answer int `json:"answer"`
 	Of     int `json:"of"`
@@ -129,7 +129,7 @@ type PeerStatus struct {
 	State      string  `json:"state"` // down, probe, catch-up, live, resync
 	Reason     string  `json:"reason"`
 	Facts      string  `json:"facts,omitempty"` // as VolumeStatus.Facts
-	Link       string  `json:"link"`            // why there is no link, as this server found, or none that holds; "" when there is one
+	Link       string  `json:"link"`            // why the link is down or unstable, as seen from this server, or ""
 	SinceMilli int64   `json:"since_ms"`        // how long it has been in this state
 	InSync     bool    `json:"in_sync"`
 	Role       string  `json:"role"` // copy, witness, async
@@ -139,8 +139,8 @@ type PeerStatus struct {
 	LagBytes   int64   `json:"lag_bytes"`
 	LagSeconds float64 `json:"lag_seconds"` // age of the oldest record that it lacks
 	LinkFlaps  uint64  `json:"link_flaps"`  // links to it that broke soon after they were up, since this server's start
-	// Waits is how long writes waited for its acknowledgement; nil unless the asked server is
-	// the master, this one in sync, and something was written in the last minute.
+	// Waits is how long writes waited for the peer's acknowledgement. It is nil unless the reporting server
+	// is the master, the peer is in sync, and there were writes in the last minute.
 	Waits *WaitStatus `json:"waits,omitempty"`
 }
 
@@ -152,25 +152,25 @@ type WaitStatus struct {
 	P99Milli    float64 `json:"p99_ms"`
 }
 
-// ResyncStatus is how far the copying of the image is.
+// ResyncStatus is the progress of a resync.
 type ResyncStatus struct {
 	Source      string  `json:"source"`
 	DoneBytes   int64   `json:"done_bytes"`
 	TotalBytes  int64   `json:"total_bytes"`
-	SentBytes   int64   `json:"sent_bytes"` // what differed and travelled
+	SentBytes   int64   `json:"sent_bytes"` // differing bytes transferred
 	LeftSeconds float64 `json:"left_seconds"`
 }
 
-// WorkStatus is how far a command is that reads or writes a large part of an image.
+// WorkStatus is the progress of a command that reads or writes a large part of an image.
 type WorkStatus struct {
 	What        string  `json:"what"` // verify, init, resize, archive, restore; look: whether a new image is blank
 	DoneBytes   int64   `json:"done_bytes"`
 	TotalBytes  int64   `json:"total_bytes"`
 	LeftSeconds float64 `json:"left_seconds"`
-	Waits       string  `json:"waits,omitempty"` // why it does not go on, such as an archive that does not answer
+	Waits       string  `json:"waits,omitempty"` // why it is stalled, such as an unresponsive archive
 }
 
-// VerifyFinding is what a verify found in this server's image.
+// VerifyFinding describes the differences that a verify found in this server's image.
 type VerifyFinding struct {
 	Source         string            `json:"source"` // the master then
 	Number         uint64            `json:"number"` // of the last record applied when it ended

@@ -7,23 +7,22 @@ import (
 	"time"
 )
 
-// A client's token says which of its connections is the newer one, and the volume
-// keeps the highest for good. A clock that was ahead once leaves one that no other
-// connection of this client would pass for as long.
+// Tokens order a client's connections, and the volume remembers the highest forever. Tokens come from the
+// clock, so a clock that was once ahead would lock the client out until that time arrives.
 
-// OldTokenText is how a server says, to whoever connects with an older token, which
-// is the newest. NBD has no other field for it: both sides are written here.
+// OldTokenText is the format of the message in which a server rejects an old token and reports the newest.
+// NBD has no field for that, so server and client share this format.
 const OldTokenText = "token %d is older than %d"
 
-// OldTokenError is that refusal, as the client reads it.
+// OldTokenError is the parsed form of OldTokenText.
 type OldTokenError struct{ Token, Newest uint64 }
 
-// Error gives both tokens and the two causes.
+// Error names both tokens and the two possible causes.
 func (e *OldTokenError) Error() string {
 	return fmt.Sprintf(OldTokenText+", with which a client of this name has written: it was attached later, or a clock was ahead", e.Token, e.Newest)
 }
 
-// ReadOldToken finds the refusal in a server's words; nil: it is another one.
+// ReadOldToken parses OldTokenText within a server's message, or returns nil.
 func ReadOldToken(text string) *OldTokenError {
 	e := &OldTokenError{}
 	if i := strings.Index(text, "token "); i >= 0 {
@@ -34,18 +33,17 @@ func ReadOldToken(text string) *OldTokenError {
 	return nil
 }
 
-// tokenRaiseMax bounds what is raised: no clock gives more (the year 2262), and who
-// names that as its token must not leave others without one.
+// tokenRaiseMax is the highest token that Raised will exceed. No clock yields more (the year 2262), and
+// raising beyond it could exhaust the tokens.
 const tokenRaiseMax = math.MaxInt64
 
-// NextToken gives a token above last and, while the clock is right, above those of all programs
-// before this one.
+// NextToken returns a token above last and, if the clock is right, above those of all earlier programs.
 func NextToken(last uint64, now time.Time) uint64 { return max(last+1, uint64(now.UnixNano())) }
 
-// Raised gives a token above the newest, where there can be one. Only a program that was just
-// started may take it: by that it is the newest client of its name.
+// Raised returns a token above the newest, if there is one. Only a program that has just started may use it,
+// because it makes the program the newest client of its name.
 func (e *OldTokenError) Raised(now time.Time) (token uint64, ok bool) {
-	// By the present milliseconds, not by one: of two programs that were told the same
-	// number the later one is above, also above the other's connections.
+	// Add the current milliseconds rather than one. If two programs saw the same Newest, the later one then
+	// outranks all connections of the earlier.
 	return e.Newest + uint64(now.UnixMilli()), e.Newest >= e.Token && e.Newest <= tokenRaiseMax
 }

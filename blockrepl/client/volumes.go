@@ -2,13 +2,13 @@ package client
 
 import "context"
 
-// Creating, listing, renaming and removing volumes. Any server can be asked, also one that takes no part
-// in the volume.
+// Creating, listing, renaming and removing volumes. Any server accepts these requests, even if it is not a
+// member of the volume.
 
 // CreateRequest is the body of POST /v1/volumes/{name}/create.
 type CreateRequest struct {
 	SizeBytes int64 `json:"size_bytes"`
-	// Servers hold a copy each, the first leads at the beginning. None: the server chooses.
+	// Servers each hold a copy, and the first is the initial master. If empty, the server chooses.
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
@@ -16,15 +16,15 @@ type CreateRequest struct {
 	// vote, else suspend.
 	OnDegraded string `json:"on_degraded,omitempty"`
 	KeepBytes  int64  `json:"keep_bytes,omitempty"` // 0: the default
-	// HistorySeconds is for how long one can go back to any moment; 0: not at all.
+	// HistorySeconds is how long every past moment stays available; 0 disables history.
 	HistorySeconds int64  `json:"history_seconds,omitempty"`
 	Shared         bool   `json:"shared,omitempty"`
 	Image          string `json:"image,omitempty"` // the same path on every server; "": below its data directory
-	// Force: although a file system lacks space for all of it.
+	// Force proceeds even if a server lacks the disk space for the full size.
 	Force bool `json:"force,omitempty"`
 }
 
-// CreateReport is its answer: the volume can be used.
+// CreateReport describes the new volume, which is ready for use.
 type CreateReport struct {
 	Volume     string   `json:"volume"`
 	UUID       string   `json:"uuid"`
@@ -35,8 +35,7 @@ type CreateReport struct {
 	OnDegraded string   `json:"on_degraded"`
 }
 
-// Create makes a volume, and returns when clients can use it. After a refusal nothing of it is
-// left on any server.
+// Create creates a volume and returns once clients can use it. A refusal leaves nothing behind on any server.
 func (c *Client) Create(ctx context.Context, volume string, q CreateRequest) (CreateReport, error) {
 	return command[CreateReport](ctx, c, volume, "create", q)
 }
@@ -46,32 +45,31 @@ type RenameRequest struct {
 	To string `json:"to"`
 }
 
-// RenameReport is its answer.
+// RenameReport is the response to a RenameRequest.
 type RenameReport struct {
 	Volume string `json:"volume"`
-	// OldNames go on working for the clients that are attached by them. Each is free when they have
-	// detached.
+	// OldNames stay valid until the clients that use them have detached.
 	OldNames []string `json:"old_names"`
 }
 
-// Rename gives a volume another name. Attached clients go on.
+// Rename renames a volume without interrupting attached clients.
 func (c *Client) Rename(ctx context.Context, volume string, q RenameRequest) (RenameReport, error) {
 	return command[RenameReport](ctx, c, volume, "rename", q)
 }
 
 // RemoveRequest is the body of POST /v1/volumes/{name}/remove.
 type RemoveRequest struct {
-	// Force: although clients are attached; they are sent away.
+	// Force disconnects attached clients instead of refusing.
 	Force bool `json:"force,omitempty"`
-	// Copy: only what the asked server still has of a volume from which it was taken out; refused while it
-	// belongs to the volume.
+	// Copy removes only the server's leftover copy of a volume that it has left. It is refused while the
+	// server is a member.
 	Copy bool `json:"copy,omitempty"`
 }
 
-// RemoveReport is its answer.
+// RemoveReport is the response to a RemoveRequest.
 type RemoveReport struct {
 	Volume string `json:"volume"`
-	// KeptSeconds is for how long Restore can bring it back; 0: nothing was kept.
+	// KeptSeconds is how long Restore can bring the volume back; 0 if nothing was kept.
 	KeptSeconds int64 `json:"kept_seconds"`
 }
 
@@ -83,7 +81,7 @@ func (c *Client) Remove(ctx context.Context, volume string, q RemoveRequest) (Re
 // RestoreRequest is the body of POST /v1/volumes/{name}/restore.
 type RestoreRequest struct{}
 
-// RestoreReport is its answer.
+// RestoreReport is the response to a RestoreRequest.
 type RestoreReport struct {
 	Volume string `json:"volume"`
 }
@@ -96,7 +94,7 @@ func (c *Client) Restore(ctx context.Context, volume string, q RestoreRequest) (
 // VolumeList is the answer to GET /v1/volumes.
 type VolumeList struct {
 	Volumes []VolumeLine `json:"volumes"` // by name
-	Removed []KeptVolume `json:"removed"` // what can be restored
+	Removed []KeptVolume `json:"removed"` // restorable volumes
 }
 
 // VolumeLine is a volume in a list.
@@ -115,8 +113,8 @@ type KeptVolume struct {
 	Name        string `json:"name"` // with a part of its uuid, as Restore takes it
 	UUID        string `json:"uuid"`
 	SizeBytes   int64  `json:"size_bytes"`
-	KeptSeconds int64  `json:"kept_seconds"` // for how long still
-	// Copy: the volume goes on, and this is what a server held that was taken out of it. Nothing is to be restored.
+	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
+	// Copy marks a former member's leftover copy of a volume that still exists. It cannot be restored.
 	Copy bool `json:"copy,omitempty"`
 }
 
