@@ -17,10 +17,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: door.go, a request that was read. Does: asks the volume's loop, or has the work done
-// that a command wants of the disks. Goes to: the command's report. One method a command.
+// Comes from: door.go, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
+// work. Goes to: the command's report. There is one method per command.
 
-// promote tells a refusal by the report, with all it found.
+// promote returns a refusal in the report rather than as an error, to include the findings.
 func (d *Door) promote(ctx context.Context, v *blockrepl.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
 		return replica.Promote{ID: id, DryRun: q.DryRun, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
@@ -47,10 +47,10 @@ func (d *Door) forget(ctx context.Context, v *blockrepl.Volume, q client.ForgetR
 	if err != nil {
 		return out, err
 	}
-	// It is done: the warning is told also when the loop is too slow for the rest.
+	// The command succeeded, so return the warning even if reading the status times out.
 	st := d.volume(ctx, v)
 	out = client.ForgetReport{Volume: v.Name(), Warning: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), InSync: st.InSync}
-	if st.State == client.StateSuspended && st.Next != "" { // else it is about to go on
+	if st.State == client.StateSuspended && st.Next != "" { // without advice, writes are about to resume
 		out.Waits = st.Reason + "; next: " + st.Next
 	}
 	return out, nil
@@ -121,7 +121,7 @@ func (d *Door) set(ctx context.Context, v *blockrepl.Volume, q client.SetRequest
 			return out, err
 		}
 	}
-	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // it is done
+	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the view times out
 	if view, err := v.ViewSoon(ctx); err == nil {
 		out.OnDegraded, out.KeepBytes = view.Config.OnDegraded.String(), view.Config.Keep
 	}
@@ -133,7 +133,7 @@ func (d *Door) set(ctx context.Context, v *blockrepl.Volume, q client.SetRequest
 	return out, nil
 }
 
-// setHistory wants servers that know bookmarks.
+// setHistory sets the history's length. Enabling it requires that all servers support bookmarks.
 func setHistory(ctx context.Context, v *blockrepl.Volume, seconds int64) error {
 	if _, old := v.AllBookmarks(ctx); old != "" && seconds > 0 {
 		return fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
@@ -141,9 +141,8 @@ func setHistory(ctx context.Context, v *blockrepl.Volume, seconds int64) error {
 	return v.SetHistory(ctx, time.Duration(min(seconds, math.MaxInt64/int64(time.Second)))*time.Second)
 }
 
-// resize refuses a size that a server cannot take: once it is numbered every server must take it,
-// at each start again, and there is no way back. What happens between the answers and the number is
-// not guarded against.
+// resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every
+// server must apply it, again at each start. Conditions may still change between the check and the numbering.
 func (d *Door) resize(ctx context.Context, v *blockrepl.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
 	if err := blockrepl.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", blockrepl.ErrBadRequest, err)
@@ -159,11 +158,11 @@ func (d *Door) resize(ctx context.Context, v *blockrepl.Volume, q client.ResizeR
 	return client.ResizeReport{Volume: v.Name(), SizeBytes: q.SizeBytes, Warning: warning}, nil
 }
 
-// mayResize asks all servers. It refuses a size that one cannot take, or, unless forced, may not be
-// able to take. Forced, it gives what was gone past.
+// mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, force turns the
+// error into a warning.
 func mayResize(ctx context.Context, v *blockrepl.Volume, size int64, force bool) (warning string, err error) {
 	if size <= v.Size() {
-		return "", nil // smaller or late: the state machine says it
+		return "", nil // the state machine answers requests that do not grow the volume
 	}
 	answers, err := v.AskSize(ctx, size)
 	if err != nil {
@@ -223,7 +222,7 @@ func parseServer(name string) (record.ServerID, error) {
 	return id, nil
 }
 
-// parseRole gives 0 for "", which removes a server.
+// parseRole parses a role. "" yields 0, which removes a server.
 func parseRole(name string) (roster.Role, error) {
 	for role, known := range roleNames {
 		if name == known {

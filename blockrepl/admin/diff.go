@@ -10,9 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 )
 
-// Comes from: door.go. Does: reads which moments of a volume are to be compared. Goes to: the volume.
+// Comes from: door.go. Does: parses the two moments to compare. Goes to: the volume.
 
-// diff has another server answer where this one does not have the volume.
+// diff serves a diff, or forwards the request if this server lacks the volume.
 func (d *Door) diff(w http.ResponseWriter, r *http.Request) {
 	if d.seek(w, r, passed, nil) {
 		return
@@ -40,7 +40,7 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error
 	return nil
 }
 
-// changes answers other servers, which know less of the past than this one.
+// changes serves peers that have less history than this server.
 func changes(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error {
 	var q blockrepl.ChangesQuery
 	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {

@@ -1,10 +1,10 @@
-// Package admin is a server's door for people and their programs: status, commands, metrics,
-// recent events and the journal's records, by HTTP, in the shapes of package client.
+// Package admin is a server's HTTP API: status, commands, metrics, recent events and journal records, using
+// the types of package client.
 //
-// It decides nothing. A command becomes an event for the volume's state machine, or a call of
-// package blockrepl where it works on disks; what comes back as facts is put into words here.
+// It makes no decisions. A command becomes an event for the volume's state machine or, for disk work, a call
+// into package blockrepl. This package turns the resulting facts into text.
 //
-//	door.go     Door: what is served where, and how a refusal is told
+//	door.go     Door: routes and error responses
 //	commands.go one function for each command
 //	report.go   the status of a volume, and the report of a promotion
 //	survey.go   the status of the whole cluster
@@ -13,18 +13,18 @@
 //	journal.go  records and quarantines, also for a stopped server's journal
 //	metrics.go  the status as numbers
 //	pass.go     what another server must answer
-//	guard.go    the HTTP servers: who may ask, and how much
+//	guard.go    the HTTP servers: access checks and limits
 //
 // # A new command
 //
-//  1. In package client, command.go: the request, the report and the method that asks.
-//  2. Here, in commands.go: a method of Door that takes the request and gives the report.
-//     An error that wraps blockrepl.ErrBadRequest or replica.ErrRefused tells whose fault it
-//     is; it names the way out.
+//  1. In package client, command.go: the request, the report and the method.
+//  2. Here, in commands.go: a method of Door that takes the request and returns the report.
+//     An error that wraps blockrepl.ErrBadRequest or replica.ErrRefused selects the error
+//     code; its text should name the next step.
 //  3. In New: its line in the list of commands.
 //  4. In cmd/blockrepl: a file of its own, with the help text.
 //
-// A command for which no volume exists yet, as create, stands in volumes.go.
+// Commands for a volume that does not exist yet, such as create, belong in volumes.go.
 //
-// What status is to show besides goes into client.VolumeStatus, and is filled in report.go.
+// To extend the status, add a field to client.VolumeStatus and set it in report.go.
 package admin

@@ -23,33 +23,32 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 )
 
-// Comes from: package client, by HTTP. Does: asks the server and its volumes. Goes to: JSON, in
-// the shapes of package client. Who may reach the address is the program's business (guard.go).
+// Comes from: package client, over HTTP. Does: routes requests to the server and its volumes. Goes to: JSON
+// in the types of package client. Access control is up to the program (see guard.go).
 
-// Options are what a Door serves beside its server.
+// Options configures a Door.
 type Options struct {
-	Logger *slog.Logger // of commands; nil: nowhere
+	Logger *slog.Logger // logs commands; may be nil
 	Pprof  bool         // /debug/pprof
-	// CertificateEnds gives, for the metrics, when the first certificate of each door ends; nil
+	// CertificateEnds returns the earliest certificate expiry of each listener, for the metrics. It is nil
 	// without TLS.
 	CertificateEnds func() map[string]time.Time
 }
 
-// Door is what one server shows to people, and takes from them. It is an http.Handler, for any
-// number of goroutines.
+// Door is the http.Handler of a server's admin API. It is safe for concurrent use.
 type Door struct {
 	server *blockrepl.Server
 	opt    Options
 	mux    *http.ServeMux
-	// epochs are those of the first records of quarantines: a quarantine never changes, and pebble
-	// works for some 50 ms at each read of a damaged block.
+	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
+	// damaged block costs pebble about 50 ms.
 	epochs sync.Map // quarantine → string
-	// surveys has one for each survey of the cluster.
+	// surveys is a semaphore that bounds concurrent cluster surveys.
 	surveys chan struct{}
 }
 
-// New makes the Door of a server, which may be started later. Commands that other servers pass
-// on come through it, too.
+// New returns the Door of a server, which need not be started yet. The Door also handles commands that peers
+// forward.
 func New(s *blockrepl.Server, o Options) *Door {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -103,14 +102,14 @@ func New(s *blockrepl.Server, o Options) *Door {
 	return d
 }
 
-// ServeHTTP is part of http.Handler.
+// ServeHTTP implements http.Handler.
 func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTTP(w, r) }
 
-// anywhere are the commands that any server takes, also one without the volume. The others are about the
-// server that is asked.
+// anywhere lists the commands that any server accepts, even without the volume. The others act on the server
+// that receives them.
 var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback"}
 
-// command serves POST /v1/volumes/{name}/what: do takes the request and gives the report.
+// command registers do as the handler of POST /v1/volumes/{name}/what.
 func command[Request, Report any](d *Door, what string, do func(context.Context, *blockrepl.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
@@ -142,7 +141,7 @@ func command[Request, Report any](d *Door, what string, do func(context.Context,
 		}
 		if p, ok := any(report).(client.PromoteReport); ok && !p.Allowed {
 			log.Warn("command refused", "command", what, "err", p.Reason)
-		} else if !ok || p.Epoch != "" { // else it was only asked what would be
+		} else if !ok || p.Epoch != "" { // otherwise it was a dry run
 			log.Info("command done", "command", what)
 		}
 		answer(w, report)
@@ -193,7 +192,7 @@ func readBody(body io.Reader, into any) error {
 
 func answer(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", mediaType)
-	// An error here means that the asker has gone.
+	// An error here means that the client has gone.
 	_ = json.NewEncoder(w).Encode(v)
 }
 
@@ -203,7 +202,7 @@ func answerError(w http.ResponseWriter, status int, e client.CommandError) {
 	_ = json.NewEncoder(w).Encode(e) // as above
 }
 
-// said is an error without its kind, which the code tells.
+// said returns an error's text without the prefix that the error code already conveys.
 func said(err error) string {
 	text := err.Error()
 	for _, kind := range []error{blockrepl.ErrBadRequest, blockrepl.ErrNotFound} {
@@ -212,8 +211,7 @@ func said(err error) string {
 	return text
 }
 
-// refuse answers with an error: it finds the code for it, and the way out that the volume's
-// state names.
+// refuse sends an error response with the matching code, and advice based on the volume's state.
 func (d *Door) refuse(ctx context.Context, w http.ResponseWriter, v *blockrepl.Volume, err error) {
 	e := client.CommandError{Text: said(err), Code: client.CodeRefused}
 	status := http.StatusConflict
@@ -227,12 +225,12 @@ func (d *Door) refuse(ctx context.Context, w http.ResponseWriter, v *blockrepl.V
 	case errors.Is(err, blockrepl.ErrStopped), errors.Is(err, replica.ErrFailed):
 		status = http.StatusServiceUnavailable
 	}
-	// What the volume needs is no way out of a request that was wrong.
-	// Nor is it where the error names a flag: what status advises is the command without it.
+	// The volume's advice does not help with an invalid request. Nor does it if a flag is needed: it would
+	// suggest the same command without the flag.
 	if errors.Is(err, replica.ErrNeedsFlag) {
 		e.Needs = "--force"
 	} else if e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
-		// A healthy volume needs nothing that could be in the way: status may still name a slow server.
+		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
 		if view, err := v.ViewSoon(ctx); err == nil && view.State != health.Healthy {
 			_, e.Next = explain.View(&view, d.server.Passes)
 			if view.State == health.SplitBrain && e.Code == client.CodeRefused {

@@ -7,13 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Events gives what the servers keep of what happened.
+// Events returns the events stored on all servers.
 func (d *Door) Events(ctx context.Context, q client.EventQuery) (client.EventLog, error) {
 	return d.server.EventLog(ctx, &q, false), nil
 }
 
-// eventLog serves what the servers keep of what happened; with the parameter here, and for another
-// server, this one alone.
+// eventLog serves the events of all servers, or only the local ones if the request has the parameter "here"
+// or was forwarded.
 func (d *Door) eventLog(w http.ResponseWriter, r *http.Request) {
 	params := r.URL.Query()
 	q, err := client.ParseEventQuery(params)

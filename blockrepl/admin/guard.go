@@ -10,14 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: the admin and the metrics address. Does: refuses who must not ask, and bounds the
-// rest. Goes to: the Door, or what the program puts before it.
+// Comes from: the admin and metrics addresses. Does: rejects forbidden requests and limits the size of the
+// rest. Goes to: the Door, or the program's wrapper around it.
 
-// mediaType is that of commands and answers.
+// mediaType is the content type of commands and responses.
 const mediaType = "application/json"
 
-// NewServer serves commands. A browser on this host must not be made to send
-// them: by a page that posts to 127.0.0.1, or by a name that is resolved to it.
+// NewServer returns the HTTP server for commands. It keeps a web page from sending commands through a browser
+// on this host, whether by posting to 127.0.0.1 or by DNS rebinding.
 func NewServer(h http.Handler) *http.Server {
 	return newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		refused := func(status int, text, next string) {
@@ -44,7 +44,7 @@ func Refuse(w http.ResponseWriter, text, next string) {
 	answerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 }
 
-// NewMetricsServer serves what monitoring reads, and nothing that changes.
+// NewMetricsServer returns an HTTP server for the read-only monitoring endpoints.
 func NewMetricsServer(h http.Handler) *http.Server {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", h)
@@ -55,8 +55,8 @@ func NewMetricsServer(h http.Handler) *http.Server {
 	return newHTTPServer(mux)
 }
 
-// ListenMetrics bounds the connections to the metrics address, which is often open to a
-// network. That of the admin is for this host and its owner.
+// ListenMetrics bounds the connections to the metrics address, which is often exposed to a network. The admin
+// address is local and needs no bound.
 func ListenMetrics(ln net.Listener) net.Listener {
 	return &boundedListener{Listener: ln, max: metricsConnMax}
 }
@@ -65,13 +65,12 @@ func newHTTPServer(h http.Handler) *http.Server {
 	return &http.Server{Handler: h, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, MaxHeaderBytes: headerMax}
 }
 
-// healthz says that the process serves; how the volumes are is in the status.
+// healthz reports only that the process is up. Volume health is in the status.
 func healthz(w io.Writer) {
-	_, _ = io.WriteString(w, "ok\n") // an error means that the asker has gone
+	_, _ = io.WriteString(w, "ok\n") // an error means that the client has gone
 }
 
-// directHost reports whether a request names its host by address, or by a name
-// that no foreign DNS server can give out.
+// directHost reports whether host is an IP address or a name that a foreign DNS server cannot control.
 func directHost(host string) bool {
 	name, _, err := net.SplitHostPort(host)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 // Comes from: the journal endpoints, and the journal commands on a stopped server.
 // Does: writes records as JSON. Goes to: the operator.
 
-// errEnough ends a reading.
+// errEnough stops an iteration over records early.
 var errEnough = errors.New("enough")
 
 // RecordOf describes a record; with data, its payload too.
@@ -81,8 +81,8 @@ func quarantines(l *journal.Log, epoch epochReader) ([]client.QuarantineStatus, 
 	return out, nil
 }
 
-// firstEpoch is that of a quarantine's first record, "" when it is damaged: such records
-// are what some were made for.
+// firstEpoch returns the epoch of a quarantine's first record, or "" if the record is damaged, which may be
+// why it was quarantined.
 func firstEpoch(l *journal.Log, q journal.Quarantine) (epoch string, err error) {
 	err = l.ReadQuarantine(q.Name, func(rec *record.Record) error {
 		epoch = rec.Epoch.String()
@@ -95,15 +95,15 @@ func firstEpoch(l *journal.Log, q journal.Quarantine) (epoch string, err error) 
 	return epoch, err
 }
 
-// aside names a quarantine among those of all volumes.
-type aside struct {
+// quarantineKey identifies a quarantine across volumes.
+type quarantineKey struct {
 	volume record.VolumeID
 	journal.Quarantine
 }
 
-// epochOf is firstEpoch, read once.
+// epochOf is firstEpoch with a cache.
 func (d *Door) epochOf(l *journal.Log, q journal.Quarantine) (string, error) {
-	key := aside{l.Volume(), q}
+	key := quarantineKey{l.Volume(), q}
 	if epoch, ok := d.epochs.Load(key); ok {
 		return epoch.(string), nil
 	}
@@ -114,7 +114,7 @@ func (d *Door) epochOf(l *journal.Log, q journal.Quarantine) (string, error) {
 	return epoch, err
 }
 
-// journalOf is for who needs one.
+// journalOf returns a volume's journal, or ErrNotFound if it has none yet.
 func journalOf(v *blockrepl.Volume) (*journal.Log, error) {
 	if log := v.Journal(); log != nil {
 		return log, nil
@@ -122,8 +122,8 @@ func journalOf(v *blockrepl.Volume) (*journal.Log, error) {
 	return nil, fmt.Errorf("volume %q has no journal yet: %w", v.Name(), blockrepl.ErrNotFound)
 }
 
-// streamJournal answers with one JournalRecord a line. After the first line an
-// error can only end the answer; it is told by a last line that is a CommandError.
+// streamJournal writes one JournalRecord per line. An error after the first line is sent as a final
+// CommandError line.
 func streamJournal(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error {
 	log, err := journalOf(v)
 	if err != nil {
@@ -149,7 +149,7 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) 
 	}
 	enc := json.NewEncoder(w)
 	lines := uint64(0)
-	give := func(rec *record.Record) error {
+	emit := func(rec *record.Record) error {
 		if err := r.Context().Err(); err != nil {
 			return err
 		}
@@ -184,18 +184,18 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) 
 		return nil
 	}
 	if name := q.Get("quarantine"); name != "" {
-		// Its first and last are not the log's; what was given could be read above.
+		// A quarantine needs other defaults than the log. Both values were validated above.
 		from, _ = number(q.Get("from"), 1)
 		to, _ = number(q.Get("to"), math.MaxUint64)
-		err = log.ReadQuarantine(name, give)
+		err = log.ReadQuarantine(name, emit)
 	} else {
-		err = datadir.ReadRecords(log, record.Seq(from), min(record.Seq(to), log.Last().Seq), give)
+		err = datadir.ReadRecords(log, record.Seq(from), min(record.Seq(to), log.Last().Seq), emit)
 	}
 	switch {
 	case err == nil, errors.Is(err, errEnough):
 		return nil
 	case lines > 0 && raw:
-		panic(http.ErrAbortHandler) // the asker must not take what it has for all
+		panic(http.ErrAbortHandler) // the client must not mistake a truncated stream for a complete one
 	case lines > 0:
 		return enc.Encode(client.CommandError{Text: err.Error(), Code: client.CodeRefused})
 	case errors.Is(err, journal.ErrTrimmed), errors.Is(err, journal.ErrNotYet), errors.Is(err, journal.ErrNoQuarantine):
@@ -227,7 +227,7 @@ func (d *Door) journalInfo(w http.ResponseWriter, _ *http.Request, v *blockrepl.
 	return err
 }
 
-// VerifyOf writes what Verify found.
+// VerifyOf converts the report of a journal verification.
 func VerifyOf(name string, rep *journal.Report) client.JournalVerify {
 	out := client.JournalVerify{Volume: name, First: uint64(rep.First), Last: uint64(rep.Last), Records: rep.Records,
 		Bytes: rep.Bytes, Damaged: rep.Damaged, Quarantined: rep.Quarantined}

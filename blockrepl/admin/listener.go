@@ -9,10 +9,9 @@ import (
 // Comes from: an address that anybody may reach. Does: keeps the number of its
 // connections bounded. Goes to: the HTTP server behind it.
 
-// boundedListener is a listener with at most max connections. At one more the oldest is closed:
-// a scrape takes milliseconds, and who says nothing must not keep others out. Without
-// a bound they could take all file descriptors, and a journal that cannot create its
-// next file has failed.
+// boundedListener keeps at most max connections open and closes the oldest to admit another. A scrape takes
+// milliseconds, and idle connections must not lock others out. Unbounded, they could use up the file
+// descriptors, and the journal fails if it cannot create a file.
 type boundedListener struct {
 	net.Listener
 	max int
@@ -21,13 +20,13 @@ type boundedListener struct {
 	open []*boundedConn // the oldest first
 }
 
-// boundedConn is one of its connections.
+// boundedConn is a connection of a boundedListener.
 type boundedConn struct {
 	net.Conn
 	of *boundedListener
 }
 
-// Accept is part of net.Listener.
+// Accept implements net.Listener.
 func (l *boundedListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
@@ -42,12 +41,12 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 	l.open = append(l.open, c)
 	l.mu.Unlock()
 	if oldest != nil {
-		_ = oldest.Close() // it may have ended by itself
+		_ = oldest.Close() // it may be closed already
 	}
 	return c, nil
 }
 
-// Close is part of net.Conn.
+// Close implements net.Conn.
 func (c *boundedConn) Close() error {
 	c.of.mu.Lock()
 	c.of.open = slices.DeleteFunc(c.of.open, func(o *boundedConn) bool { return o == c })

@@ -22,10 +22,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: each volume's loop, as a View; its journal; what the server knows beside. Does:
-// writes it in the shapes of package client. Goes to: GET /v1/status, and the metrics.
+// Comes from: each volume's View, its journal and the server's local state. Does: converts them to the types
+// of package client. Goes to: GET /v1/status and the metrics.
 
-// Status asks every volume how it is doing.
+// Status returns the status of all local volumes.
 func (d *Door) Status(ctx context.Context) client.Status {
 	volumes := d.server.Volumes()
 	st := d.about()
@@ -39,7 +39,7 @@ func (d *Door) Status(ctx context.Context) client.Status {
 	return st
 }
 
-// report is what this server says of itself and its volumes, beside the status that it is made of.
+// report returns this server's status, and the report derived from it for a cluster survey.
 func (d *Door) report(ctx context.Context) (client.Status, overview.Report) {
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
@@ -48,7 +48,7 @@ func (d *Door) report(ctx context.Context) (client.Status, overview.Report) {
 	st.Volumes = make([]client.VolumeStatus, len(volumes))
 	var all sync.WaitGroup
 	for i, v := range volumes {
-		all.Go(func() { st.Volumes[i], words[i] = d.look(ctx, v) })
+		all.Go(func() { st.Volumes[i], words[i] = d.inspect(ctx, v) })
 	}
 	all.Wait()
 	words = append(words, d.unserved(&st)...)
@@ -68,8 +68,8 @@ func (d *Door) report(ctx context.Context) (client.Status, overview.Report) {
 	return st, r
 }
 
-// fullDisks says which disks of this server have no room, and what to do, for people who read it elsewhere: the
-// reason that all volumes there have in common.
+// fullDisks describes this server's full disks and what to do about them, worded for a reader on another
+// server. It is the cause that all local volumes share.
 func (d *Door) fullDisks(volumes []*blockrepl.Volume) (why, next string) {
 	full := d.server.FullDisks()
 	if len(full) == 0 || len(volumes) == 0 {
@@ -82,12 +82,12 @@ func (d *Door) fullDisks(volumes []*blockrepl.Volume) (why, next string) {
 	return strings.Join(whys, "; "), roomAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 }
 
-// about is a status without volumes.
+// about returns a status without volumes.
 func (d *Door) about() client.Status {
 	return client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
 }
 
-// Volume is what Status says of the volume of that name; false when the server has none.
+// Volume returns the status of the named volume, or false if the server has none.
 func (d *Door) Volume(ctx context.Context, name string) (client.VolumeStatus, bool) {
 	v := d.server.Volume(name)
 	if v == nil {
@@ -96,15 +96,15 @@ func (d *Door) Volume(ctx context.Context, name string) (client.VolumeStatus, bo
 	return d.volume(ctx, v), true
 }
 
-// volume asks a volume how it is doing.
+// volume returns a volume's status.
 func (d *Door) volume(ctx context.Context, v *blockrepl.Volume) client.VolumeStatus {
-	st, _ := d.look(ctx, v)
+	st, _ := d.inspect(ctx, v)
 	return st
 }
 
-// look asks a volume how it is doing, and gives the words for other servers, too. One whose loop does not
-// answer waits for its disk; that is told as failed.
-func (d *Door) look(ctx context.Context, v *blockrepl.Volume) (client.VolumeStatus, overview.Words) {
+// inspect returns a volume's status, and its explanation worded for other servers. A volume whose loop does
+// not respond is blocked on its disk, and is reported as failed.
+func (d *Door) inspect(ctx context.Context, v *blockrepl.Volume) (client.VolumeStatus, overview.Words) {
 	say := explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
 	away := say
 	away.Away = true
@@ -121,9 +121,9 @@ func (d *Door) look(ctx context.Context, v *blockrepl.Volume) (client.VolumeStat
 		st.Reason, st.Next = say.Text(why), say.Text(next)
 		return st, overview.Words{Seen: []string{away.Text(why)}, Next: away.Text(next)}
 	}
-	fill(&st, &view)
+	copyView(&st, &view)
 	if m, ok := view.Config.Member(d.server.ID()); ok && m.Role == roster.Witness {
-		st.SizeBytes = 0 // a resize is a record, and it gets none
+		st.SizeBytes = 0 // a witness receives no records, so it misses resizes
 	}
 	for i := range view.Peers {
 		p := &view.Peers[i]
@@ -143,16 +143,16 @@ func (d *Door) look(ctx context.Context, v *blockrepl.Volume) (client.VolumeStat
 	}
 	st.Archive = v.Archived()
 	there := st
-	words := tell(&there, &here, &view, away)
-	tell(&st, &here, &view, say)
+	words := diagnose(&there, &here, &view, away)
+	diagnose(&st, &here, &view, say)
 	for what, n := range here.Counters {
 		st.Counters[what] += n
 	}
 	return st, words
 }
 
-// fill writes what the state machine knows.
-func fill(st *client.VolumeStatus, view *replica.View) {
+// copyView copies the state machine's view into st.
+func copyView(st *client.VolumeStatus, view *replica.View) {
 	c := &view.Config
 	st.UUID = c.UUID.String()
 	st.SizeBytes = view.Size
@@ -217,10 +217,10 @@ func roleName(r wire.Role) string {
 	return "slave"
 }
 
-// roleNames are what a server does for a volume as its member.
+// roleNames maps member roles to their names in the API.
 var roleNames = map[roster.Role]string{roster.Copy: client.RoleCopy, roster.Witness: client.RoleWitness, roster.Async: client.RoleAsync}
 
-// Members says what each server of a volume does in it.
+// Members returns a volume's members and their roles.
 func Members(st *wire.State) []client.MemberStatus {
 	list := []client.MemberStatus{}
 	for _, m := range st.Members {
@@ -232,7 +232,7 @@ func Members(st *wire.State) []client.MemberStatus {
 	return list
 }
 
-// promoteReport writes what the state machine found in the operator's words.
+// promoteReport converts the state machine's result into a report for the operator.
 func (d *Door) promoteReport(v *blockrepl.Volume, res *replica.Result) client.PromoteReport {
 	here, r, say := v.Local(), res.Report, explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
 	out := client.PromoteReport{Volume: v.Name(), Candidate: d.server.ID().String(), Servers: []client.PromoteServer{}, InSync: []string{}}

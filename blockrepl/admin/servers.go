@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator's retire, and other servers that say who belongs to the cluster. Does: looks whether
-// a volume needs the server. Goes to: the server, which keeps it and tells it.
+// Comes from: the retire command, and peers that send cluster membership. Does: checks that no volume needs a
+// retiring server. Goes to: the server, which stores and propagates the change.
 
-// serverCommands serves them.
+// serverCommands registers the cluster membership endpoints.
 func (d *Door) serverCommands() {
 	d.mux.HandleFunc("POST "+blockrepl.JoinedPath, func(w http.ResponseWriter, r *http.Request) {
 		var list []datadir.Joined
@@ -63,8 +63,8 @@ func (d *Door) retire(ctx context.Context, q *client.RetireRequest) error {
 	return d.server.Retire(ctx, id)
 }
 
-// needed says which volume needs a server, or who may know of one; nil when it can go. force: those who do not
-// answer need not be asked.
+// needed returns an error if a volume needs the server or, unless force is set, if an unresponsive server
+// might have such a volume.
 func needed(s *client.ClusterStatus, id record.ServerID, force bool) error {
 	name := id.String()
 	for i := range s.ClusterVolumes {

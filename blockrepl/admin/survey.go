@@ -15,11 +15,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: GET /v1/status?cluster, at any server. Does: has all others report at once, over the
-// links between servers, and waits a short time for it. Goes to: package overview, which makes one
-// picture of what they say.
+// Comes from: GET /v1/status?cluster, on any server. Does: fetches all peers' reports in parallel over the
+// links, with a short timeout. Goes to: package overview, which merges them.
 
-// status serves what this server sees, of all its volumes or of one, and with cluster what all do.
+// status serves the local status of one or all volumes or, with the parameter "cluster", a survey.
 func (d *Door) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	switch {
@@ -36,8 +35,8 @@ func (d *Door) status(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Survey asks all servers how they and their volumes are doing. One that does not answer is told as
-// such. The volume called detail gets all that the server knows whose word counts for it.
+// Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
+// named detail also gets the full status from its authoritative server.
 func (d *Door) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	select {
 	case d.surveys <- struct{}{}:
@@ -56,19 +55,19 @@ func (d *Door) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	return out
 }
 
-// ask has this server and the others report. away are those that did not.
+// ask collects the reports of this server and the others. away lists the servers that sent none.
 func (d *Door) ask(ctx context.Context, others []record.ServerID) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
-	heard, errs := make([]overview.Report, len(others)), make([]error, len(others))
+	fetched, errs := make([]overview.Report, len(others)), make([]error, len(others))
 	var all sync.WaitGroup
 	for i, id := range others {
-		all.Go(func() { heard[i], errs[i] = d.reportOf(ctx, id, "/v1/") })
+		all.Go(func() { fetched[i], errs[i] = d.reportOf(ctx, id, "/v1/") })
 	}
 	own, report := d.report(ctx)
 	all.Wait()
 	reports = append(reports, report)
 	for i, err := range errs {
 		if err == nil {
-			reports = append(reports, heard[i])
+			reports = append(reports, fetched[i])
 		}
 	}
 	direct := reports
@@ -100,7 +99,8 @@ func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, 
 	return by, false
 }
 
-// reportOf asks one server, or through it the one that path names. A version before this has a status only.
+// reportOf fetches a peer's report or, through the peer, that of the server in path. It falls back to the
+// status endpoint for older versions.
 func (d *Door) reportOf(ctx context.Context, to record.ServerID, path string) (r overview.Report, err error) {
 	code, text, err := d.server.Ask(ctx, to, http.MethodGet, path+"report", nil)
 	if err != nil {
@@ -121,7 +121,7 @@ func (d *Door) reportOf(ctx context.Context, to record.ServerID, path string) (r
 	return r, err
 }
 
-// absent says why a server did not report.
+// absent explains why a server did not report.
 func (d *Door) absent(id record.ServerID, err error) client.ServerStatus {
 	st := client.ServerStatus{Server: id.String(), Reason: err.Error()}
 	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
@@ -135,8 +135,7 @@ func (d *Door) absent(id record.ServerID, err error) client.ServerStatus {
 	return st
 }
 
-// detail asks the server whose word counts for a volume for all that it knows of it; nil when that
-// does not answer any more.
+// detail fetches a volume's full status from its authoritative server, or returns nil if that fails.
 func (d *Door) detail(ctx context.Context, own *client.Status, v *client.ClusterVolume) *client.VolumeStatus {
 	if v.Server == own.Server {
 		return own.Volume(v.Name)

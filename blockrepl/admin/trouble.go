@@ -17,42 +17,41 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Comes from: blockrepl.Local, what a server's disks and clients have to say. Does: puts it into
-// English, where the status says nothing worse. Goes to: the status.
+// Comes from: blockrepl.Local, the state of a server's disks and clients. Does: describes local problems,
+// unless the status already shows a worse one. Goes to: the status.
 
-// journalFull is what the state machine hears of with the next look at the disk.
+// Messages for a full journal, which the state machine learns of only at the next disk check.
 const (
 	journalFull = "{at}no room for the journal; what was numbered waits in memory"
 	makeRoom    = "{on}make room on the file system of %s"
 )
 
-// archiveLate is when people hear that records do not reach the archive: less may be a restart.
+// archiveLate is the archive lag above which the status warns. A shorter lag may be just a restart.
 const archiveLate = 5 * time.Minute
 
-// telling is what a server says of a volume while it is put together. The status has what people can do,
-// and all that is known beside the reasons.
-type telling struct {
+// diagnosis builds the reasons and advice of a volume's status. The embedded status supplies the other facts.
+type diagnosis struct {
 	*client.VolumeStatus
 	say explain.Speaker
 	overview.Words
 }
 
-// tell puts a volume's state, the reasons and what to do into st, and gives the words: first what the state
-// machine finds, then what it does not know, the worst last.
-func tell(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View, say explain.Speaker) overview.Words {
-	t := &telling{VolumeStatus: st, say: say}
+// diagnose sets the state, reasons and advice in st, and returns the texts. It starts with the state
+// machine's findings and then applies local problems, the worst last.
+func diagnose(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View, say explain.Speaker) overview.Words {
+	t := &diagnosis{VolumeStatus: st, say: say}
 	t.State, t.Words.Next = client.VolumeState(view.State), say.Advice(view.Next)
 	if len(view.Reasons) > 0 {
 		t.Seen = []string{say.Reasons(view.Reasons)}
 	}
 	if slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
-		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // a table of the configuration may have nothing to do with it
+		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // the volume need not come from a table in the configuration
 	}
-	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // else it says what is needed
+	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // other states already carry advice
 	if fine && here.JournalFull {
 		t.instead(client.StateSuspended, say.Text(journalFull), t.room(here, here.DataDir))
 	}
-	// A new master says only that it waits for its disk.
+	// A new master reports only that it is waiting for its disk.
 	waits := slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
 	switch {
 	case !here.ImageFull || !fine && !waits:
@@ -62,7 +61,7 @@ func tell(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View, sa
 		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.room(here, here.Image))
 	}
 	if fine && t.leads() && here.GoesBack {
-		t.back(here.Astray)
+		t.rollback(here.Astray)
 	}
 	t.late(here)
 	t.unseen(here, view.Reasons)
@@ -79,8 +78,8 @@ func tell(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View, sa
 	return t.Words
 }
 
-// archiveTrouble says why people should look after an archive; "": they need not. Of the servers that reach it the one
-// that sends says so.
+// archiveTrouble returns why an archive needs attention, or "". Among the servers that can reach the archive,
+// only the sender reports it.
 func archiveTrouble(a *client.ArchiveStatus) string {
 	if a == nil || !a.Sends && !a.Unseen && a.Failure == "" {
 		return ""
@@ -98,8 +97,8 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 	return ""
 }
 
-// back says why no client is let in while the volume goes back to an earlier state.
-func (t *telling) back(lost *blockrepl.Astray) {
+// rollback explains why clients cannot attach during a rollback.
+func (t *diagnosis) rollback(lost *blockrepl.Astray) {
 	if lost == nil {
 		t.add("the volume is going back to an earlier state; clients are let in when it is there", "")
 		return
@@ -121,8 +120,8 @@ func (t *telling) back(lost *blockrepl.Astray) {
 	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which no server that answers can show", lost.To), strings.Join(next, "; "))
 }
 
-// room is what makes some where path is. A removed volume takes its space for days.
-func (t *telling) room(here *blockrepl.Local, path string) string { return roomAt(t.say, here, path) }
+// room returns advice on freeing space at path. A removed volume occupies its space for days.
+func (t *diagnosis) room(here *blockrepl.Local, path string) string { return roomAt(t.say, here, path) }
 
 func roomAt(say explain.Speaker, here *blockrepl.Local, path string) string {
 	next := say.Text(makeRoom, path)
@@ -132,26 +131,26 @@ func roomAt(say explain.Speaker, here *blockrepl.Local, path string) string {
 	return next
 }
 
-// instead takes the place of all reasons that there are.
-func (t *telling) instead(state client.VolumeState, why, next string) {
+// instead replaces the state, all reasons and the advice.
+func (t *diagnosis) instead(state client.VolumeState, why, next string) {
 	t.State, t.Words = state, overview.Words{Local: []string{why}, Next: next}
 }
 
-// add puts one more reason behind those that there are, and the next step if there is none.
-func (t *telling) add(why, next string) {
+// add appends a reason, and sets the advice if there is none yet.
+func (t *diagnosis) add(why, next string) {
 	t.Local, t.Words.Next = append(t.Local, why), cmp.Or(t.Words.Next, next)
 }
 
-// others gives the servers in sync but one.
-func (t *telling) others(server string) []string {
+// others returns the in-sync servers except server.
+func (t *diagnosis) others(server string) []string {
 	return slices.DeleteFunc(slices.Clone(t.InSync), func(id string) bool { return id == server })
 }
 
 // leads reports whether this server is the master.
-func (t *telling) leads() bool { return t.Master == t.say.Self.String() }
+func (t *diagnosis) leads() bool { return t.Master == t.say.Self.String() }
 
-// late says why the image could not be opened the last time.
-func (t *telling) late(here *blockrepl.Local) {
+// late reports why the last attempt to open the image failed.
+func (t *diagnosis) late(here *blockrepl.Local) {
 	if here.Late == "" {
 		return
 	}
@@ -162,16 +161,16 @@ func (t *telling) late(here *blockrepl.Local) {
 	t.instead(t.State, t.say.Text("{at}%s", here.Late), next)
 }
 
-// unseen takes the place of a status that calls the image one with content.
-func (t *telling) unseen(here *blockrepl.Local, reasons []health.Reason) {
+// unseen replaces the claim that the image has content while the check for a blank image is still running.
+func (t *diagnosis) unseen(here *blockrepl.Local, reasons []health.Reason) {
 	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
 		t.instead(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
 	}
 }
 
-// hang tells a disk that hangs below the image: nothing fails then, the journal takes every
-// write, and no other server can see it.
-func (t *telling) hang(here *blockrepl.Local) {
+// hang reports a hung image disk. Nothing else reveals it: the journal still accepts writes, and peers cannot
+// see it.
+func (t *diagnosis) hang(here *blockrepl.Local) {
 	if here.Hangs == 0 || t.State != client.StateHealthy && t.State != client.StateDegraded && t.State != client.StateCatchingUp {
 		return
 	}
@@ -183,8 +182,8 @@ func (t *telling) hang(here *blockrepl.Local) {
 	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes", here.Hangs), next)
 }
 
-// unreadable tells what could not be read of an image on which the volume depends.
-func (t *telling) unreadable(u *blockrepl.Unreadable) {
+// unreadable reports read errors in an image that the volume depends on.
+func (t *diagnosis) unreadable(u *blockrepl.Unreadable) {
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}
@@ -198,7 +197,7 @@ func (t *telling) unreadable(u *blockrepl.Unreadable) {
 	if u.Stuck.IsZero() || !slices.ContainsFunc(t.Peers, waits) {
 		return
 	}
-	// Before all else that status may advise: nothing else ends it.
+	// This overrides other advice, because nothing else unblocks the resync.
 	t.Words.Next = "write over these bytes from a client (what they held is lost), and the resync goes on by itself"
 	if others := t.others(t.Master); len(others) > 0 {
 		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
@@ -206,8 +205,8 @@ func (t *telling) unreadable(u *blockrepl.Unreadable) {
 	t.add(fmt.Sprintf("the resync of %s cannot pass: %s", u.Stuck, u.Why), "")
 }
 
-// finding tells what verify found in this server's image.
-func (t *telling) finding(x *client.VerifyFinding, role wire.Role) {
+// finding reports the differences that verify found in this server's image.
+func (t *diagnosis) finding(x *client.VerifyFinding, role wire.Role) {
 	t.Verify = x
 	if x == nil || t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
@@ -229,8 +228,8 @@ func found(x *client.VerifyFinding) string {
 		many, len(x.Different), x.Number, x.DifferentBytes, x.Source, x.Different[0].Offset)
 }
 
-// warnOf adds what verify found to what an operator is told who makes this server the master, or
-// asks whether it could be: the others are then compared with this image.
+// warnOf appends a verify finding to the warning of a promotion or its dry run, because this image would
+// become the reference for the others.
 func warnOf(x *client.VerifyFinding, warning string) string {
 	if x == nil {
 		return warning

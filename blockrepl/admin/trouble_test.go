@@ -26,7 +26,7 @@ func TestRollbackThatGetsNoFurtherSaysWhatToDo(t *testing.T) {
 		{blockrepl.Astray{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback goes on by itself"},
 	} {
 		st := client.VolumeStatus{Name: "vol0", Master: "b"}
-		tell(&st, &blockrepl.Local{GoesBack: true, Astray: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
+		diagnose(&st, &blockrepl.Local{GoesBack: true, Astray: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
 		if st.State != client.StateSuspended || st.Next != c.next {
 			t.Errorf("%+v: %s, next %q, want %q", c.lost, st.State, st.Next, c.next)
 		}
@@ -59,9 +59,9 @@ func TestTroublesNameTheServerElsewhere(t *testing.T) {
 		}
 		say := explain.Speaker{Volume: "vol0", Self: self}
 		st := client.VolumeStatus{Name: "vol0", Master: "zeta", InSync: []string{"zeta", "b"}}
-		home := tell(&st, &c.here, c.view, say)
+		home := diagnose(&st, &c.here, c.view, say)
 		say.Away = true
-		away := tell(&st, &c.here, c.view, say)
+		away := diagnose(&st, &c.here, c.view, say)
 		if strings.Contains(home.Reason(), "zeta") || len(home.Local) != 1 || st.LocalReason != away.Reason() {
 			t.Errorf("%s: at home it says %q, %q", c.name, home.Reason(), st.LocalReason)
 		}

@@ -9,10 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/overview"
 )
 
-// Comes from: volumes that this server has on its disks and does not serve. Does: reports each as one that has failed
-// here. Goes to: the status, so that nobody makes an empty one in its place.
+// Comes from: volumes that are on this server's disks but not served. Does: reports each as failed here. Goes
+// to: the status, so that the operator does not create an empty volume in its place.
 
-// unserved adds them to a status, and gives the words for other servers.
+// unserved adds these volumes to st, and returns their explanations worded for other servers.
 func (d *Door) unserved(st *client.Status) (words []overview.Words) {
 	for _, u := range d.server.Unserved() {
 		say := explain.Speaker{Volume: u.Name, Self: d.server.ID(), Passes: d.server.Passes}

@@ -42,7 +42,7 @@ func (d *Door) volumeCommands() {
 	})
 	cluster(d, "rename", d.rename, isHere)
 	cluster(d, "clone", d.clone, isHere)
-	cluster(d, "fill", d.fill, isHere)
+	cluster(d, "fill", d.copyView, isHere)
 	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lives().Restores(context.Background(), name) })
 	cluster(d, "part", func(ctx context.Context, name string, q lifecycle.Request) (lifecycle.Answer, error) {
 		return d.server.Lives().Part(ctx, name, &q)
@@ -126,7 +126,7 @@ func (d *Door) clone(ctx context.Context, name string, q client.CloneRequest) (o
 	return d.server.CloneVolume(ctx, v, &q, o)
 }
 
-func (d *Door) fill(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
+func (d *Door) copyView(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
 	v, err := d.volumeHere(name)
 	if err != nil {
 		return out, err

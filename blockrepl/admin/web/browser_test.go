@@ -22,7 +22,7 @@ func TestPageRunsInABrowser(t *testing.T) {
 		}
 		t.Skip("needs chromium")
 	}
-	h, looked := New(ill()), make(chan struct{})
+	h, looked := New(unhealthy()), make(chan struct{})
 	var once sync.Once
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// picture is what the page shows.
+// picture is the data for the page's template.
 type picture struct {
 	Cluster  string
-	Summary  string // for who has no time
+	Summary  string // one-line overview
 	Well     bool
 	Troubles []trouble
 	Servers  []client.ServerStatus
@@ -26,7 +26,7 @@ type picture struct {
 	Events   []client.StateChange
 }
 
-// trouble is something that needs people.
+// trouble is a problem that needs the operator's attention.
 type trouble struct {
 	Who  string
 	Kind string // a state of volumes, for its colour
@@ -35,7 +35,7 @@ type trouble struct {
 	Next []piece
 }
 
-// piece is a part of an advice: words, or a command to copy.
+// piece is a part of the advice: plain text, or a command to copy.
 type piece struct{ Text, Command string }
 
 // volume is a row.
@@ -45,10 +45,10 @@ type volume struct {
 	away []string     // servers that do not run
 }
 
-// standing is what a server is to a volume: a class for its colour, and words.
+// standing is a member's badge: a CSS class and a label.
 type standing struct{ Class, Words string }
 
-// Standing is that of one member. An asynchronous copy is never in sync, and well nevertheless.
+// Standing returns a member's badge. An asynchronous copy is healthy although it is never in sync.
 func (v *volume) Standing(m client.MemberStatus) standing {
 	switch {
 	case m.Server == v.Master:
@@ -63,7 +63,7 @@ func (v *volume) Standing(m client.MemberStatus) standing {
 	return standing{"out", cmp.Or(v.Lag(m.Server), "out of sync")}
 }
 
-// Lag says how far behind a server is that is not in sync; "" where that is not known.
+// Lag describes how far an out-of-sync server is behind, or returns "" if that is unknown.
 func (v *volume) Lag(server string) string {
 	for _, l := range v.Lags {
 		if l.Server == server {
@@ -73,7 +73,7 @@ func (v *volume) Lag(server string) string {
 	return ""
 }
 
-// rowsMax bounds the volumes on the page; those that need people come first.
+// rowsMax bounds the volumes on the page. Those with problems come first.
 const rowsMax = 200
 
 func draw(s *client.ClusterStatus, rates map[string]client.Rate, events []client.StateChange) *picture {
@@ -91,11 +91,11 @@ func draw(s *client.ClusterStatus, rates map[string]client.Rate, events []client
 		}
 		p.Troubles = append(p.Troubles, trouble{"server " + v.Server, string(kind), what, v.Reason, commands(v.Next)})
 	}
-	ill := 0
+	unhealthy := 0
 	for _, g := range s.Groups(true) {
 		state := g.Volumes[0].State
 		if state != client.StateHealthy {
-			ill += len(g.Volumes)
+			unhealthy += len(g.Volumes)
 		}
 		if g.Reason != "" {
 			p.Troubles = append(p.Troubles, trouble{names(g.Volumes), string(state), string(state), g.Reason, commands(g.Next)})
@@ -112,13 +112,13 @@ func draw(s *client.ClusterStatus, rates map[string]client.Rate, events []client
 			p.Volumes = append(p.Volumes, row)
 		}
 	}
-	// Of a healthy volume there may be something to say, as that a server is slow. That wakes nobody.
-	p.Well = !slices.ContainsFunc(p.Troubles, func(t trouble) bool { return t.Kind != string(client.StateHealthy) }) && ill == 0
-	p.Summary = summary(len(s.ClusterVolumes), ill, s.Servers)
+	// A note on a healthy volume, such as a slow server, is not an alarm.
+	p.Well = !slices.ContainsFunc(p.Troubles, func(t trouble) bool { return t.Kind != string(client.StateHealthy) }) && unhealthy == 0
+	p.Summary = summary(len(s.ClusterVolumes), unhealthy, s.Servers)
 	return p
 }
 
-// rank is less for a server that needs people more. What it lacks is the cause of what its volumes do.
+// rank sorts the servers with the worst problems first, since they cause those of the volumes.
 func rank(v *client.ServerStatus) int {
 	switch {
 	case !v.Runs():
@@ -129,7 +129,7 @@ func rank(v *client.ServerStatus) int {
 	return 2
 }
 
-func summary(volumes, ill int, servers []client.ServerStatus) string {
+func summary(volumes, unhealthy int, servers []client.ServerStatus) string {
 	up := 0
 	for i := range servers {
 		if servers[i].Runs() {
@@ -140,8 +140,8 @@ func summary(volumes, ill int, servers []client.ServerStatus) string {
 	switch {
 	case volumes == 0:
 		state = "none yet"
-	case ill > 0:
-		state = fmt.Sprintf("%d not healthy", ill)
+	case unhealthy > 0:
+		state = fmt.Sprintf("%d not healthy", unhealthy)
 	}
 	count := func(n int, what string) string {
 		if n != 1 {
@@ -152,7 +152,7 @@ func summary(volumes, ill int, servers []client.ServerStatus) string {
 	return fmt.Sprintf("%d of %s answer; %s, %s", up, count(len(servers), "server"), count(volumes, "volume"), state)
 }
 
-// Title is that of the browser's tab: seen from afar.
+// Title returns the title of the browser tab, which shows the health at a glance.
 func (p *picture) Title() string {
 	if p.Well {
 		return p.Cluster + ": healthy"
@@ -174,10 +174,10 @@ func names(volumes []*client.ClusterVolume) string {
 	return text
 }
 
-// command is one in an advice: it ends with the advice, or where other words go on.
+// command matches a command within advice, up to the next punctuation.
 var command = regexp.MustCompile("blockrepl [a-z]+[^;,`()]*")
 
-// commands parts an advice.
+// commands splits advice into text and commands.
 func commands(next string) (pieces []piece) {
 	for next != "" {
 		at := command.FindStringIndex(next)

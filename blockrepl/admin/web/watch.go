@@ -9,27 +9,26 @@ import (
 )
 
 const (
-	// lookEvery is how often the cluster is looked at while somebody watches.
-	lookEvery = 2 * time.Second
-	// pointsMax bounds what the charts remember: a quarter of an hour. It outlives the browser
-	// that it was measured for.
+	// pollEvery is how often the cluster is polled while a browser is connected.
+	pollEvery = 2 * time.Second
+	// pointsMax bounds the chart history to a quarter of an hour. The history is kept after a browser
+	// disconnects.
 	pointsMax = 450
-	// eventsMax bounds the events on the page, eventsRead those of single volumes from which they are
-	// gathered, and eventsSince how old they are.
+	// eventsMax bounds the events on the page, eventsRead the per-volume events that they are merged from,
+	// and eventsSince their age.
 	eventsMax   = 30
 	eventsRead  = 3000
 	eventsSince = 7 * 24 * time.Hour
 )
 
-// watch looks at the cluster for all who want to know, never more often than lookEvery, and not at all
-// when nobody does.
+// watch polls the cluster on behalf of all browsers, on demand and at most once per pollEvery.
 type watch struct {
 	source Source
 	events *client.EventReader
-	turn   chan struct{} // holds one token: whoever has it may use what is below
+	turn   chan struct{} // a cancellable lock; its token guards the fields below
 	now    view
-	happen []client.StateChange // the newest last
-	shown  []client.StateChange // what the page has of them
+	recent []client.StateChange // the newest last
+	shown  []client.StateChange // the events on the page
 }
 
 // view is the cluster at one moment.
@@ -40,14 +39,14 @@ type view struct {
 	points  []point // the newest last; never changed, only replaced
 }
 
-// point is what the charts have of one moment. What is not known yet is null.
+// point is one sample of the charts. Unknown values are null.
 type point struct {
 	At           int64    `json:"at"` // Unix time
 	Writes       *float64 `json:"writes"`
 	Reads        *float64 `json:"reads"`
 	WrittenBytes *float64 `json:"written"`
 	ReadBytes    *float64 `json:"read"`
-	Wait         *float64 `json:"wait"` // of writes for the slowest server, in ms: median and
+	Wait         *float64 `json:"wait"` // median wait of writes for the slowest server, in ms
 	WaitP99      *float64 `json:"wait99"`
 }
 
@@ -58,9 +57,9 @@ func newWatch(s Source) *watch {
 	return w
 }
 
-// look gives a view that is newer than last, and waits for it until it is due.
+// look returns a view newer than last, waiting until one is due.
 func (w *watch) look(ctx context.Context, last time.Time) (view, error) {
-	if d := time.Until(last.Add(lookEvery)); d > 0 {
+	if d := time.Until(last.Add(pollEvery)); d > 0 {
 		t := time.NewTimer(d)
 		defer t.Stop()
 		select {
@@ -75,28 +74,28 @@ func (w *watch) look(ctx context.Context, last time.Time) (view, error) {
 	case <-ctx.Done():
 		return view{}, ctx.Err()
 	}
-	if time.Since(w.now.at) < lookEvery && w.now.at.After(last) {
+	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) {
 		return w.now, nil
 	}
-	w.take(ctx)
+	w.poll(ctx)
 	return w.now, ctx.Err()
 }
 
-// take looks at the cluster.
-func (w *watch) take(ctx context.Context) {
+// poll takes a new view of the cluster.
+func (w *watch) poll(ctx context.Context) {
 	status := w.source.Survey(ctx, "")
 	list, _, err := w.events.Next(ctx)
-	if err == nil && len(list) > 0 { // else they come with the next look
-		w.happen = append(w.happen, list...)
-		w.happen = slices.Clone(w.happen[max(0, len(w.happen)-eventsRead):])
-		w.shown = newest(w.happen)
+	if err == nil && len(list) > 0 { // after an error the next poll fetches them
+		w.recent = append(w.recent, list...)
+		w.recent = slices.Clone(w.recent[max(0, len(w.recent)-eventsRead):])
+		w.shown = newest(w.recent)
 	}
 	if ctx.Err() != nil {
-		return // what was left out then is no news
+		return // a cancelled survey is incomplete
 	}
 	at := time.Now()
 	var rates map[string]client.Rate
-	if took := at.Sub(w.now.at); took < 5*lookEvery { // else it tells of a time that nobody watched
+	if took := at.Sub(w.now.at); took < 5*pollEvery { // otherwise the rate would average over a gap in polling
 		rates = status.RatesSince(&w.now.status, took)
 	}
 	points := append(slices.Clone(w.now.points), measure(at, &status, rates))
@@ -104,14 +103,14 @@ func (w *watch) take(ctx context.Context) {
 	w.now = view{at: at, status: status, picture: draw(&status, rates, w.shown), points: points}
 }
 
-// newest gives what the page has of the events, the newest first.
+// newest returns the events to show, newest first.
 func newest(list []client.StateChange) []client.StateChange {
 	list = client.Gather(list)
 	slices.Reverse(list)
 	return list[:min(len(list), eventsMax)]
 }
 
-// since gives the points after a moment.
+// since returns the points after at.
 func (v *view) since(at time.Time) []point {
 	i := slices.IndexFunc(v.points, func(p point) bool { return p.At > at.Unix() })
 	if i < 0 {
@@ -120,7 +119,7 @@ func (v *view) since(at time.Time) []point {
 	return v.points[i:]
 }
 
-// measure adds up what all volumes do.
+// measure sums the traffic of all volumes.
 func measure(at time.Time, s *client.ClusterStatus, rates map[string]client.Rate) point {
 	p := point{At: at.Unix()}
 	if len(rates) > 0 {

@@ -1,12 +1,12 @@
-// Package web shows the cluster in a browser: a page that changes by itself, and changes nothing.
+// Package web shows the cluster in a browser, on a read-only page that updates itself.
 //
-//	web.go      the handler, and what it promises to browsers
-//	watch.go    one look at the cluster for all who watch, and what was measured lately
-//	picture.go  what the page has of it, trouble first
+//	web.go      the handler, and its security headers
+//	watch.go    polling shared by all browsers, and the chart history
+//	picture.go  the data on the page, problems first
 //	assets/     the page, its style and script; uPlot draws the charts
 //
-// What servers, volumes and clients are called comes from people. It goes through html/template, and
-// the script adds only HTML that came that way.
+// Names of servers, volumes and clients are untrusted input. html/template escapes them, and the script
+// inserts only HTML that it rendered.
 package web
 
 import (
@@ -25,18 +25,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Source is where the page learns of the cluster.
+// Source provides the page's data.
 type Source interface {
 	Survey(ctx context.Context, detail string) client.ClusterStatus
 	Events(ctx context.Context, q client.EventQuery) (client.EventLog, error)
 }
 
 const (
-	// Path is where the page's files and its news are.
+	// Path is the prefix of the page's assets and its update stream.
 	Path = "/web/"
-	// watchersMax bounds the browsers that get news at once. Each costs a connection, but no look.
+	// watchersMax bounds the browsers that receive updates. Each costs a connection but no extra poll.
 	watchersMax = 32
-	// writeWait bounds how long a browser may take for one piece of news.
+	// writeWait bounds the sending of one update.
 	writeWait = 10 * time.Second
 )
 
@@ -79,7 +79,7 @@ type pages struct {
 	watchers chan struct{}
 }
 
-// page serves all of it as it is now: enough for a browser without scripts.
+// page renders the current state in full, so that it works without scripts.
 func (p *pages) page(w http.ResponseWriter, r *http.Request) {
 	now, err := p.watch.look(r.Context(), time.Time{})
 	if err != nil {
@@ -94,14 +94,14 @@ func (p *pages) page(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(b.Bytes()) // an error means that the browser has gone, here and below
 }
 
-// update is one piece of news.
+// update is one server-sent event.
 type update struct {
 	HTML   string  `json:"html"`   // of the page's main part
 	Title  string  `json:"title"`  // of the page
 	Points []point `json:"points"` // new ones; at first all that are kept
 }
 
-// news sends an update at each look, as server-sent events, until the browser goes.
+// news streams an update after each poll until the browser disconnects.
 func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 	select {
 	case p.watchers <- struct{}{}:
@@ -127,14 +127,14 @@ func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		_ = out.SetWriteDeadline(time.Now().Add(writeWait)) // a server that has none waits for TCP
+		_ = out.SetWriteDeadline(time.Now().Add(writeWait)) // if unsupported, TCP's timeout applies
 		if _, err := fmt.Fprintf(w, "data: %s\n\n", text); err != nil || out.Flush() != nil {
 			return
 		}
 	}
 }
 
-// file serves one asset; a browser asks each time whether it has changed with the program.
+// file serves one asset. Browsers revalidate it each time, since an upgrade may change it.
 func file(files fs.FS, name string) http.Handler {
 	text, err := fs.ReadFile(files, name)
 	if err != nil {

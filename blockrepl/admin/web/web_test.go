@@ -42,7 +42,7 @@ func (f *fakeCluster) Events(_ context.Context, q client.EventQuery) (client.Eve
 
 const evil = `<img src=x onerror=alert(1)>`
 
-func ill() *fakeCluster {
+func unhealthy() *fakeCluster {
 	return &fakeCluster{status: client.ClusterStatus{
 		Status:  client.Status{Cluster: "lab", Server: "a"},
 		Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "c", Reason: "connection refused", Next: "start it"}},
@@ -61,7 +61,7 @@ func get(h http.Handler, path string) *httptest.ResponseRecorder {
 }
 
 func TestPageHasTroubleFirstAndNamesStayText(t *testing.T) {
-	w := get(New(ill()), "/")
+	w := get(New(unhealthy()), "/")
 	text := w.Body.String()
 	at := 0
 	for _, want := range []string{"<title>(2) lab: needs you</title>", "1 of 2 servers answer; 2 volumes, 1 not healthy", "server c", "connection refused",
@@ -85,7 +85,7 @@ func TestPageHasTroubleFirstAndNamesStayText(t *testing.T) {
 
 // The page of a healthy volume turned red since one disk was slower than another.
 func TestSlowServerOfAHealthyVolumeAlarmsNobody(t *testing.T) {
-	f := ill()
+	f := unhealthy()
 	f.status.Servers = f.status.Servers[:1]
 	f.status.ClusterVolumes = []client.ClusterVolume{{Name: "vol0", State: client.StateHealthy, Reason: "b is slow", Next: "check the disk of b"}}
 	text := get(New(f), "/").Body.String()
@@ -97,7 +97,7 @@ func TestSlowServerOfAHealthyVolumeAlarmsNobody(t *testing.T) {
 }
 
 func TestPageServesItsFilesAndNothingElse(t *testing.T) {
-	h := New(ill())
+	h := New(unhealthy())
 	for path, want := range map[string]int{"page.js": 200, "page.css": 200, "uplot.js": 200, "uplot.css": 200, "page.html": 404, "": 404} {
 		if got := get(h, Path+path).Code; got != want {
 			t.Errorf("%q: status %d, want %d", path, got, want)
@@ -114,7 +114,7 @@ func TestPageServesItsFilesAndNothingElse(t *testing.T) {
 // Many who watch cost one look, and nobody costs none.
 func TestAllWhoWatchShareOneLook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := ill()
+		f := unhealthy()
 		w := newWatch(f)
 		var views [3][]view
 		for i := range views {
@@ -155,7 +155,7 @@ func TestAllWhoWatchShareOneLook(t *testing.T) {
 }
 
 func TestNewsComesAsTheClusterChanges(t *testing.T) {
-	s := httptest.NewServer(New(ill()))
+	s := httptest.NewServer(New(unhealthy()))
 	defer s.Close()
 	res, err := http.Get(s.URL + Path + "news")
 	if err != nil {
@@ -173,7 +173,7 @@ func TestNewsComesAsTheClusterChanges(t *testing.T) {
 }
 
 func TestOneBrowserTooManyIsRefused(t *testing.T) {
-	p := &pages{watch: newWatch(ill()), watchers: make(chan struct{}, 1)}
+	p := &pages{watch: newWatch(unhealthy()), watchers: make(chan struct{}, 1)}
 	p.watchers <- struct{}{}
 	w := httptest.NewRecorder()
 	p.news(w, httptest.NewRequest(http.MethodGet, Path+"news", nil))
