@@ -10,25 +10,25 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// said is a Word with who says it.
-type said struct {
+// view is a Word together with the server that reported it.
+type view struct {
 	*Word
 	by    string
 	epoch record.Epoch
 }
 
-// Volumes merges what servers say of each volume, by name. asked is the server that people asked: of
-// two whose words are worth the same, its counts.
+// Volumes merges the servers' reports into one entry per volume, sorted by name. asked is the server that the
+// operator queried; its report wins ties.
 func Volumes(asked string, reports []Report) []client.ClusterVolume {
-	words := map[string][]said{} // by uuid
+	words := map[string][]view{} // by uuid
 	uuids := map[string]string{} // by name
-	var without []said           // of servers that do not have the volume yet, or do not tell
+	var without []view           // views without an epoch: the server lacks the volume so far, or cannot report it
 	for i := range reports {
 		r := &reports[i]
 		for j := range r.Volumes {
 			w := &r.Volumes[j]
-			epoch, _ := record.ParseEpoch(w.Epoch) // else as one that follows nobody
-			s := said{w, r.Server.Server, epoch}
+			epoch, _ := record.ParseEpoch(w.Epoch) // an invalid epoch counts as none
+			s := view{w, r.Server.Server, epoch}
 			if epoch.IsZero() {
 				without = append(without, s)
 				continue
@@ -40,13 +40,13 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 	for _, s := range without {
 		uuid, ok := uuids[s.Name]
 		if !ok {
-			uuid = s.Name // which is no uuid
+			uuid = s.Name // cannot collide with a uuid
 		}
 		words[uuid] = append(words[uuid], s)
 	}
 	list := make([]client.ClusterVolume, 0, len(words))
 	for _, all := range words {
-		slices.SortFunc(all, func(a, b said) int { return worth(asked, b, a) })
+		slices.SortFunc(all, func(a, b view) int { return compareAuthority(asked, b, a) })
 		list = append(list, merge(all))
 	}
 	slices.SortFunc(list, func(a, b client.ClusterVolume) int {
@@ -55,11 +55,11 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 	return list
 }
 
-// worth orders words: more than 0 where a's counts before b's. The newest epoch comes first, since an
-// old master that is cut off does not know that it was replaced; then its master, who alone knows what
-// the others lack; then servers in sync, then those with a copy.
-func worth(asked string, a, b said) int {
-	truth := func(f func(said) bool) int {
+// compareAuthority is positive if a's view outranks b's. After a reported split brain, the newest epoch ranks
+// first, because a partitioned old master does not know that it was replaced. Next comes that epoch's master,
+// which alone knows the lags, then in-sync servers, then other copies.
+func compareAuthority(asked string, a, b view) int {
+	truth := func(f func(view) bool) int {
 		switch x, y := f(a), f(b); {
 		case x == y:
 			return 0
@@ -69,19 +69,19 @@ func worth(asked string, a, b said) int {
 		return -1
 	}
 	return cmp.Or(
-		truth(func(s said) bool { return s.State == client.StateSplitBrain }),
+		truth(func(s view) bool { return s.State == client.StateSplitBrain }),
 		a.epoch.Compare(b.epoch),
-		truth(func(s said) bool { return s.Role == "master" }),
-		truth(func(s said) bool { return s.State != client.StateFailed }),
-		truth(func(s said) bool { return slices.Contains(s.InSync, s.by) }),
-		truth(func(s said) bool { return s.member() != client.RoleWitness }),
-		truth(func(s said) bool { return s.by == asked }),
+		truth(func(s view) bool { return s.Role == "master" }),
+		truth(func(s view) bool { return s.State != client.StateFailed }),
+		truth(func(s view) bool { return slices.Contains(s.InSync, s.by) }),
+		truth(func(s view) bool { return s.member() != client.RoleWitness }),
+		truth(func(s view) bool { return s.by == asked }),
 		strings.Compare(b.by, a.by),
 	)
 }
 
-// member is what the server does for the volume; "": it takes no part.
-func (s *said) member() string {
+// member returns the reporting server's role, or "" if it is not a member.
+func (s *view) member() string {
 	for i := range s.Roster {
 		if s.Roster[i].Server == s.by {
 			return s.Roster[i].Role
@@ -90,8 +90,8 @@ func (s *said) member() string {
 	return ""
 }
 
-// merge makes one entry; the first of all is the word that counts.
-func merge(all []said) client.ClusterVolume {
+// merge combines the views of one volume. all[0] is the authoritative one.
+func merge(all []view) client.ClusterVolume {
 	first := all[0]
 	v := client.ClusterVolume{
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
@@ -108,7 +108,7 @@ func merge(all []said) client.ClusterVolume {
 	}
 	for i := range all {
 		w := &all[i]
-		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness is not told
+		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness reports 0
 		if w.Resync != nil {
 			v.Resyncs = append(v.Resyncs, client.ServerResync{Server: w.by, ResyncStatus: *w.Resync})
 		}
@@ -127,8 +127,8 @@ func merge(all []said) client.ClusterVolume {
 	return v
 }
 
-// leader is the master as far as the word tells: one that is only remembered does not lead.
-func leader(w *said) string {
+// leader returns the active master according to w, or "" if w only remembers a past one.
+func leader(w *view) string {
 	switch {
 	case w.Role == "master":
 		return w.by
@@ -138,11 +138,11 @@ func leader(w *said) string {
 	return ""
 }
 
-// rival is another master that takes writes without the first, nil when there is none. One that waits for
-// the first, or counts it among those in sync, can complete no write: that one was replaced, and is
-// about to hear of it.
-func rival(all []said) *said {
-	leads := func(w *said) bool {
+// rival returns a second master that accepts writes independently of the first, or nil. A master that waits
+// for the first or counts it as in sync is no rival: it cannot commit, and will soon learn that it was
+// replaced.
+func rival(all []view) *view {
+	leads := func(w *view) bool {
 		return w.Role == "master" && (w.State == client.StateHealthy || w.State == client.StateDegraded)
 	}
 	if !leads(&all[0]) {
@@ -156,9 +156,9 @@ func rival(all []said) *said {
 	return nil
 }
 
-// add puts into words what another server has to say for itself: trouble with its own disks and clients,
-// or that it does not belong to the volume. What links and lags look like from there, the master knows better.
-func add(v *client.ClusterVolume, words *Words, w *said) {
+// add appends the problems that only w's server knows: those of its disks and clients, or that it is not a
+// member. For links and lags the master's view is better.
+func add(v *client.ClusterVolume, words *Words, w *view) {
 	own := w.words()
 	stranger := w.member() == "" && w.State != client.StateHealthy
 	if len(own.Local) == 0 && (w.State == client.StateFailed || stranger) {
@@ -174,8 +174,9 @@ func add(v *client.ClusterVolume, words *Words, w *said) {
 	}
 }
 
-// words are the server's for people who read them elsewhere. An older one speaks as if they stood before it.
-func (s *said) words() Words {
+// words returns the server's explanation for a reader elsewhere. Older servers word it for a local reader, so
+// their name is prefixed.
+func (s *view) words() Words {
 	if s.Away != nil {
 		return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next}
 	}

@@ -1,8 +1,8 @@
-// Package overview makes one picture of a cluster from what each server says of itself and of its
-// volumes. It decides whose word counts when they differ, and names every server in what they say,
-// so that it can be read anywhere. It is pure: data in, data out.
+// Package overview merges the servers' reports into one view of the cluster. It decides which report wins
+// when they differ, and names the server in every message so that it can be read anywhere. It is pure: data
+// in, data out.
 //
-//	report.go   Report: what one server says, and how a status becomes one
+//	overview.go Report: the view of one server, built from its status
 //	merge.go    Volumes: one entry a volume
 //	servers.go  Servers: which are there, and which links are missing between them
 package overview
@@ -14,13 +14,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Report is what one server says. Its JSON travels between servers of different versions.
+// Report is one server's view of itself and its volumes. Servers of different versions exchange it as JSON.
 type Report struct {
 	Server  client.ServerStatus `json:"server"`
 	Volumes []Word              `json:"volumes"`
 }
 
-// Word is what one server says of a volume: a client.VolumeStatus without what only its details show.
+// Word is one server's view of a volume: a client.VolumeStatus without the details.
 type Word struct {
 	Name      string             `json:"name"`
 	UUID      string             `json:"uuid"`
@@ -29,10 +29,10 @@ type Word struct {
 	State     client.VolumeState `json:"state"`
 	Reason    string             `json:"reason,omitempty"`
 	Next      string             `json:"next,omitempty"`
-	// Local is the part of Reason that lies with this server's disks and clients alone. Older servers
-	// read it, and say no more.
+	// Local is the part of Reason that concerns this server's own disks and clients. Older servers read it,
+	// and send no Away.
 	Local string `json:"local,omitempty"`
-	// Away is the same for people who read it at another server.
+	// Away is the explanation worded for a reader on another server.
 	Away        *Words                    `json:"away,omitempty"`
 	Epoch       string                    `json:"epoch"`
 	Master      string                    `json:"master,omitempty"`
@@ -47,18 +47,18 @@ type Word struct {
 	Served      client.ServedStatus       `json:"served"`
 }
 
-// Words are why a volume is as it is, and what people can do.
+// Words explains a volume's state and what the operator can do.
 type Words struct {
-	Seen  []string `json:"seen,omitempty"`  // what all servers may know
-	Local []string `json:"local,omitempty"` // what lies with one server's disks and clients alone
+	Seen  []string `json:"seen,omitempty"`  // reasons that any server may know
+	Local []string `json:"local,omitempty"` // reasons in one server's own disks and clients
 	Next  string   `json:"next,omitempty"`
 }
 
-// Reason has all in one line.
+// Reason joins all reasons into one line.
 func (w *Words) Reason() string { return strings.Join(slices.Concat(w.Seen, w.Local), "; ") }
 
-// Of makes the report of a server from its status. What that does not tell of the server itself is
-// zero, and of Served only the connections are there.
+// Of builds a server's report from its status. Fields that the status lacks stay zero; Served has only the
+// connection count.
 func Of(st *client.Status) Report {
 	r := Report{Server: client.ServerStatus{Server: st.Server, Answers: true, Version: st.Version, Volumes: len(st.Volumes)},
 		Volumes: make([]Word, len(st.Volumes))}
@@ -80,7 +80,7 @@ func word(v *client.VolumeStatus, server string) Word {
 	}
 }
 
-// lags are the servers that lack records, as the master sees them.
+// lags returns the servers that lack records, as the master sees them.
 func lags(v *client.VolumeStatus) (list []client.ServerLag) {
 	for _, p := range v.Peers {
 		if v.Role == "master" && p.LagRecords > 0 && p.State != "down" {
@@ -90,7 +90,7 @@ func lags(v *client.VolumeStatus) (list []client.ServerLag) {
 	return list
 }
 
-// slowest is the server for which writes waited longest, as the master measured; nil elsewhere.
+// slowest returns the server that writes waited for longest, or nil unless v is the master's status.
 func slowest(v *client.VolumeStatus, self string) (most *client.ServerWait) {
 	one := func(server string, w *client.WaitStatus) {
 		if w != nil && (most == nil || w.MedianMilli > most.MedianMilli) {

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Servers lists the servers by id: those that answered, and in away those that did not. Where two that
-// answer have no link between them, that is told once.
+// Servers lists the reporting servers and those in away, sorted by id. A missing link between two responding
+// servers is reported once.
 func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus {
 	list := slices.Clone(away)
 	answers := map[string]bool{}
@@ -17,7 +17,7 @@ func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus
 		answers[reports[i].Server.Server] = true
 	}
 	slices.SortFunc(list, func(a, b client.ServerStatus) int { return strings.Compare(a.Server, b.Server) })
-	told := map[[2]string]bool{}
+	reported := map[[2]string]bool{}
 	for i := range list {
 		s := &list[i]
 		if s.Links == nil {
@@ -25,17 +25,17 @@ func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus
 		}
 		for _, l := range s.Links {
 			pair := [2]string{min(s.Server, l.Server), max(s.Server, l.Server)}
-			if l.Up && l.Reason == "" || !answers[l.Server] || told[pair] { // one that is away has its own line
+			if l.Up && l.Reason == "" || !answers[l.Server] || reported[pair] { // an absent server has its own entry
 				continue
 			}
-			told[pair] = true
+			reported[pair] = true
 			link(s, l)
 		}
 	}
 	return list
 }
 
-// link notes one that is missing, or does not hold.
+// link adds a missing or unstable link to the server's reason.
 func link(s *client.ServerStatus, l client.LinkStatus) {
 	why := "no link to " + l.Server
 	if l.Up {
