@@ -16,18 +16,18 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: the commands that create and remove volumes of a running server. Does: keeps
-// what no configuration names, in a small file for each volume. Goes to: the start, check.
+// Comes from: the commands that create and remove volumes on a running server. Does: stores the volumes that
+// are not in the configuration, one small file each. Goes to: startup and `blockrepl check`.
 //
-// The files of one volume are equal on all its servers, but for what each has still to do:
-// where one is damaged, that of another server can be put in its place.
+// A volume's file is the same on all its servers, apart from pending work, so a damaged file can be replaced
+// with a peer's.
 
 // Entry is a volume that was created or removed by command: the file DATA/volumes/UUID.json.
 type Entry struct {
 	Version int             `json:"version"`
 	Name    string          `json:"name"`
 	UUID    record.VolumeID `json:"uuid"`
-	// What it was created with. Later these are its own, but for the image.
+	// The options at creation. Later the volume's own state holds them, except for Image.
 	Size       int64             `json:"size"`
 	Servers    []record.ServerID `json:"servers"`
 	Witnesses  []record.ServerID `json:"witnesses,omitempty"`
@@ -35,56 +35,56 @@ type Entry struct {
 	OnDegraded string            `json:"on_degraded"`
 	Keep       int64             `json:"keep"`
 	Shared     bool              `json:"shared,omitempty"`
-	Image      string            `json:"image,omitempty"` // a path below DATA/images, or from the root; "": NAME.img
-	// OwnImage: nothing was in the image's place, so it goes with the volume.
+	Image      string            `json:"image,omitempty"` // absolute, or relative to DATA/images; "" means NAME.img
+	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
-	// Table: a table of the configuration made it. Servers speak of such a volume by its
-	// name, of others by the uuid.
+	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,
+	// and others by uuid.
 	Table bool `json:"table,omitempty"`
-	// Shadows: the configuration had a table of this name when the volume was removed, which
-	// must not make an empty one in its place.
+	// Shadows is set if the volume still had a table when it was removed. That table must not create an empty
+	// volume in its place.
 	Shadows bool       `json:"shadows,omitempty"`
 	State   EntryState `json:"state"`
-	// Removed is when it was, for people, and to tell which was last.
+	// Removed is the time of removal, for display and for finding the latest.
 	Removed time.Time `json:"removed,omitzero"`
-	// Left is for how long a removed volume is still kept, counted while the server runs: a
-	// clock that is wrong must not end it.
+	// Left is the remaining retention of a removed volume. It counts uptime, so that a wrong clock cannot
+	// expire it.
 	Left time.Duration `json:"left,omitempty"`
-	// Change counts removals, restorations and renames: of two servers the lower one follows.
+	// Change counts removals, restores and renames. The entry with the higher count wins.
 	Change uint64 `json:"change,omitempty"`
-	// Former are the names that the volume had, the oldest first. It keeps the first one in the
-	// journal and among servers.
+	// Former lists the volume's earlier names, oldest first. The journal and the peer protocol keep using the
+	// first.
 	Former []string `json:"former,omitempty"`
-	// Also are those of them by which clients can still attach.
+	// Also lists the former names under which clients can still attach.
 	Also []string `json:"also,omitempty"`
-	// Members had the volume at the last of them.
+	// Members lists the volume's servers at the last change.
 	Members []record.ServerID `json:"members,omitempty"`
-	// Tell are those of them that may not have heard of it yet.
+	// Tell lists the members that have not acknowledged that change.
 	Tell []record.ServerID `json:"tell,omitempty"`
 	Sum  string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
-// EntryState is where a volume is in its life.
+// EntryState is a volume's lifecycle state.
 type EntryState string
 
 // The states of an entry.
 const (
-	EntryNew     EntryState = "new"     // it may not have come into being yet, and goes unless it does
-	EntryLiving  EntryState = "living"  // it has
+	EntryNew     EntryState = "new"     // being created; removed again unless the creation commits
+	EntryLiving  EntryState = "living"  // the creation has committed
 	EntryRemoved EntryState = "removed" // image and records are kept aside
-	EntryGone    EntryState = "gone"    // only the word is left, for servers that have not heard it
+	EntryGone    EntryState = "gone"    // a tombstone, for servers that have missed the removal
 )
 
 const (
 	entryVersion = 1
 	entrySuffix  = ".json"
-	// formerMax bounds the former names of a volume that are kept; beyond it the second oldest goes.
+	// formerMax bounds Entry.Former. Beyond it the second oldest name is dropped.
 	formerMax = 16
 	// EntriesMax bounds the volumes of a catalog, removed ones included.
 	EntriesMax = 4 * VolumesMax
 )
 
-// ErrEntry says that the file of a volume is damaged.
+// ErrEntry means that a volume's catalog file is damaged.
 var ErrEntry = errors.New("the volume's file is damaged")
 
 // Catalog is the directory DATA/volumes.
@@ -93,7 +93,7 @@ type Catalog struct {
 	files Files
 }
 
-// OpenCatalog gives the catalog of a data directory, which need not have one yet.
+// OpenCatalog returns the catalog of a data directory. It need not exist yet.
 func OpenCatalog(data string, files Files) *Catalog {
 	return &Catalog{dir: filepath.Join(data, "volumes"), files: files}
 }
@@ -101,11 +101,11 @@ func OpenCatalog(data string, files Files) *Catalog {
 // IsRemoved reports whether the volume has been removed.
 func (e *Entry) IsRemoved() bool { return e.State == EntryRemoved || e.State == EntryGone }
 
-// Aside is what a name becomes, of a volume or a file, while what it names is kept aside. No
-// living volume can have it.
+// Aside returns the name that a volume or its file has while it is removed but restorable. It is never a
+// valid name for a live volume.
 func (e *Entry) Aside(name string) string { return name + "~" + e.UUID.String()[:8] }
 
-// Path is where the volume's image lies, on the server whose data directory is data.
+// Path returns the path of the volume's image, given the server's data directory.
 func (e *Entry) Path(data string) string {
 	switch {
 	case e.Image == "":
@@ -116,7 +116,7 @@ func (e *Entry) Path(data string) string {
 	return filepath.Join(filepath.Dir(ImageFile(data, e.Name)), e.Image)
 }
 
-// Rename gives the volume another name. Its image stays where it is: clients use it.
+// Rename changes the volume's name. The image keeps its path, because it is in use.
 func (e *Entry) Rename(to string) {
 	if e.Name == to {
 		return
@@ -130,10 +130,10 @@ func (e *Entry) Rename(to string) {
 	e.Name = to
 }
 
-// Names are the names that the volume has or had: a table of the configuration may have any of them.
+// Names returns the volume's former and current names. A table may use any of them.
 func (e *Entry) Names() []string { return append(slices.Clone(e.Former), e.Name) }
 
-// First is the name that the volume came into being with.
+// First returns the name that the volume was created with.
 func (e *Entry) First() string {
 	if len(e.Former) > 0 {
 		return e.Former[0]
@@ -169,7 +169,7 @@ func (c *Catalog) Put(e Entry) error {
 	return writeFile(c.files, c.path(e.UUID), append(b, '\n'))
 }
 
-// Drop forgets a volume, durably. That it is not known is no error.
+// Drop durably deletes a volume's entry. A missing entry is not an error.
 func (c *Catalog) Drop(id record.VolumeID) error {
 	err := c.files.Remove(c.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -184,18 +184,17 @@ func (c *Catalog) Drop(id record.VolumeID) error {
 	return nil
 }
 
-// Tidy removes what a crash has left of files that were being written. Nobody may write to the catalog.
+// Tidy removes temporary files left by a crash. It must not run concurrently with writes.
 func (c *Catalog) Tidy() {
-	names, _ := c.files.List(c.dir) // Load tells the error
+	names, _ := c.files.List(c.dir) // Load reports the error
 	for _, name := range names {
 		if strings.HasSuffix(name, entrySuffix+tempSuffix) {
-			_ = c.files.Remove(filepath.Join(c.dir, name)) // it does no harm
+			_ = c.files.Remove(filepath.Join(c.dir, name)) // a leftover is harmless
 		}
 	}
 }
 
-// Load reads all entries, in the order of their names. Damage is for the volume to which it
-// happened: damaged has why, by the uuid.
+// Load reads all entries, sorted by name. A damaged file affects only its volume, and is reported in damaged.
 func (c *Catalog) Load() (list []Entry, damaged map[record.VolumeID]error, err error) {
 	names, err := c.files.List(c.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -209,7 +208,7 @@ func (c *Catalog) Load() (list []Entry, damaged map[record.VolumeID]error, err e
 		var id record.VolumeID
 		text, ours := strings.CutSuffix(name, entrySuffix)
 		if !ours || id.UnmarshalText([]byte(text)) != nil || id.String() != text {
-			continue // what a crash left of writeFile, or somebody's copy
+			continue // a temporary file left by a crash, or an operator's copy
 		}
 		if len(list)+len(damaged) == EntriesMax {
 			return nil, nil, fmt.Errorf("%s has the files of more than %d volumes", c.dir, EntriesMax)
@@ -247,8 +246,8 @@ func (c *Catalog) read(id record.VolumeID) (e Entry, err error) {
 	return e, nil
 }
 
-// TellApart gives the logs of volumes the names that these have now. Those of removed ones are
-// the names that they have aside: a living volume may have theirs. It leaves out nothing. known are the uuids of the whole catalog.
+// TellApart updates logs to the volumes' current names. Removed volumes get their Aside names, since a live
+// volume may have reused theirs. It drops no log, and returns all uuids in the catalog.
 func (c *Catalog) TellApart(logs []NamedLog) (known map[record.VolumeID]bool, err error) {
 	list, damaged, err := c.Load()
 	known = map[record.VolumeID]bool{}

@@ -1,6 +1,5 @@
-// Package datadir keeps what a server must know after a restart, beside the records
-// themselves: who it is, how far each volume's journal once was, and the state of each
-// volume.
+// Package datadir stores the state that a server needs after a restart, other than the records: its identity,
+// how far each volume's journal had reached, and each volume's state.
 //
 //	DATA/lock          held while a server runs
 //	DATA/identity      cluster, server, incarnation; written once
@@ -13,8 +12,8 @@
 //	DATA/invitations   of servers to come, with their keys (the program's own)
 //	DATA/images/N.img  the volume N, unless it was given another file
 //
-// A file is written durably, and damage in it is found and named. Nothing that is damaged is
-// made anew: a server that forgot must not pass for one that knows.
+// Files are written durably, and damage is detected and reported. Damaged state is not recreated, because a
+// server that lost data must not appear intact.
 package datadir
 
 import (
@@ -28,7 +27,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Options says which data directory it is, and whose.
+// Options identifies a data directory and its server.
 type Options struct {
 	Dir     string
 	Cluster string
@@ -36,11 +35,11 @@ type Options struct {
 	Files   Files
 	Logger  *slog.Logger
 	Wall    func() time.Time
-	// Draw gives the incarnation of a new directory.
+	// Draw returns the incarnation for a new directory.
 	Draw func() record.Incarnation
 }
 
-// Dir is an open data directory. No other process has it.
+// Dir is an open data directory, locked against other processes.
 type Dir struct {
 	Identity Identity
 	Marks    *Marks
@@ -48,8 +47,8 @@ type Dir struct {
 	lock     io.Closer
 }
 
-// Open makes the data directory where there is none, locks it, and reads whose it is.
-// ErrInUse and ErrIdentity say why it cannot be had.
+// Open creates the data directory if necessary, locks it and checks its identity. It returns ErrInUse if it
+// is locked and ErrIdentity if it is not this server's.
 func Open(o *Options) (*Dir, error) {
 	for _, dir := range []string{o.Dir, filepath.Dir(ImageFile(o.Dir, ""))} {
 		if err := o.Files.MkdirAll(dir); err != nil {
@@ -71,7 +70,7 @@ func Open(o *Options) (*Dir, error) {
 	return d, nil
 }
 
-// Close gives the directory back. Marks.Run has ended before.
+// Close releases the directory. Marks.Run must have returned.
 func (d *Dir) Close() error {
 	err := d.Marks.close()
 	if err != nil {
@@ -83,11 +82,11 @@ func (d *Dir) Close() error {
 	return err
 }
 
-// JournalDir is where a data directory's journal lies.
+// JournalDir returns the path of a data directory's journal.
 func JournalDir(data string) string { return filepath.Join(data, "journal") }
 
 // LockFile is the file that a running server holds locked.
 func LockFile(data string) string { return filepath.Join(data, "lock") }
 
-// ImageFile is the image of a volume for which the configuration names no other.
+// ImageFile returns the default path of a volume's image.
 func ImageFile(data, volume string) string { return filepath.Join(data, "images", volume+".img") }

@@ -10,15 +10,14 @@ import (
 	"strconv"
 )
 
-// Comes from: package events, which keeps what happened. Does: appends lines to a file of a bounded
-// size, with the one before beside it. Goes to: the next start.
+// Comes from: package events. Does: appends lines to a file of bounded size, and keeps one rotated file. Goes
+// to: the next start.
 //
 //	blockrepl events 1 LF
 //	CRC-32C of the rest, 8 hexadecimal digits  SP  text LF
 //	…
 //
-// People may read it. A line that is damaged, or was not written to its end, is passed over: nothing
-// depends on this file.
+// The file is human-readable. Damaged or incomplete lines are skipped, since nothing depends on them.
 
 const (
 	eventsHeader = "blockrepl events 1\n"
@@ -30,8 +29,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// EventFile is the files DATA/events and DATA/events.old. Its methods may wait as long as a disk does.
-// They are for one goroutine.
+// EventFile writes DATA/events and rotates it to DATA/events.old. Its methods block on the disk and are not
+// safe for concurrent use.
 type EventFile struct {
 	path  string
 	files Files
@@ -39,8 +38,8 @@ type EventFile struct {
 	end   int64 // where the next line goes; 0: into a new file
 }
 
-// OpenEventFile gives what the files hold, the oldest line first. An error says what of them cannot be
-// read; the file can be used all the same.
+// OpenEventFile opens the files and returns their lines, oldest first. f is usable even if err reports an
+// unreadable file.
 func OpenEventFile(data string, files Files) (f *EventFile, lines [][]byte, err error) {
 	f = &EventFile{path: filepath.Join(data, "events"), files: files}
 	for _, path := range []string{f.old(), f.path} {
@@ -57,7 +56,7 @@ func OpenEventFile(data string, files Files) (f *EventFile, lines [][]byte, err 
 
 func (f *EventFile) old() string { return f.path + ".old" }
 
-// eventLines gives the good lines of a file, and where the last one ends.
+// eventLines returns a file's valid lines and the offset after the last.
 func eventLines(text []byte) (lines [][]byte, end int64) {
 	rest, ok := bytes.CutPrefix(text, []byte(eventsHeader))
 	if !ok {
@@ -76,7 +75,7 @@ func eventLines(text []byte) (lines [][]byte, end int64) {
 	return lines, end
 }
 
-// Append writes lines, durably. After an error it may be tried again; some are there twice then.
+// Append durably writes lines. A retry after an error may duplicate some.
 func (f *EventFile) Append(lines [][]byte) error {
 	var b []byte
 	for _, line := range lines {
@@ -88,7 +87,7 @@ func (f *EventFile) Append(lines [][]byte) error {
 			if err := f.write(b); err != nil {
 				return err
 			}
-			if err := f.turn(); err != nil {
+			if err := f.rotate(); err != nil {
 				return err
 			}
 			b = nil
@@ -98,8 +97,8 @@ func (f *EventFile) Append(lines [][]byte) error {
 	return f.write(b)
 }
 
-// turn makes the file the old one.
-func (f *EventFile) turn() error {
+// rotate renames the file to events.old.
+func (f *EventFile) rotate() error {
 	if err := f.Close(); err != nil {
 		return err
 	}
@@ -133,13 +132,13 @@ func (f *EventFile) write(b []byte) error {
 		err = f.files.SyncDir(filepath.Dir(f.path))
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("write %s: %w", f.path, err), f.Close()) // the next try opens it anew
+		return errors.Join(fmt.Errorf("write %s: %w", f.path, err), f.Close()) // the next attempt reopens it
 	}
 	f.end += int64(len(b))
 	return nil
 }
 
-// Close closes the file. It may be used again.
+// Close closes the file. A later Append reopens it.
 func (f *EventFile) Close() error {
 	if f.file == nil {
 		return nil

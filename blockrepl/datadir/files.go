@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrInUse says that another process has the data directory open.
+// ErrInUse means that another process has the data directory open.
 var ErrInUse = errors.New("in use by another process")
 
 // File is an open small file.
@@ -23,28 +23,27 @@ type File interface {
 	Close() error
 }
 
-// Files is what the server needs of a file system, beside the journal and the
-// images: identity, marks and the lock. The simulator gives one that loses what
-// was not synced.
+// Files is the file system for the small files, such as identity, marks and the lock. The simulator provides
+// one that loses unsynced data.
 type Files interface {
-	// MkdirAll makes dir and its parents, durable in their parents.
+	// MkdirAll durably creates dir and its parents.
 	MkdirAll(dir string) error
-	// Lock takes path as a lock that the process loses when it dies; ErrInUse
-	// when another one has it.
+	// Lock locks path until it is closed or the process dies. It returns ErrInUse if another process holds
+	// the lock.
 	Lock(path string) (io.Closer, error)
 	// Create makes or empties a file, Open opens one that exists (fs.ErrNotExist).
 	Create(path string) (File, error)
 	Open(path string) (File, error)
 	Rename(from, to string) error
 	Remove(path string) error
-	// List gives the names in a directory, fs.ErrNotExist where there is none.
+	// List returns the names in a directory, or fs.ErrNotExist.
 	List(dir string) ([]string, error)
 	SyncDir(dir string) error
 	// Free is how many bytes can still be written to path's file system.
 	Free(path string) (int64, error)
 }
 
-// OSFiles are those of the host.
+// OSFiles implements Files on the host's file system.
 type OSFiles struct{}
 
 // MkdirAll syncs each parent that got a new entry, from the top.
@@ -137,11 +136,10 @@ func readFile(files Files, path string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// tempSuffix is behind the names of files that are being written.
+// tempSuffix marks files that are being written.
 const tempSuffix = ".new"
 
-// writeFile makes or replaces a small file at once: after a crash it is there
-// whole, or the old one is.
+// writeFile atomically creates or replaces a small file: a crash leaves the old or the new content.
 func writeFile(files Files, path string, b []byte) error {
 	temp := path + tempSuffix
 	f, err := files.Create(temp)

@@ -12,13 +12,12 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// ErrIdentity says that a data directory belongs to another server or cluster,
-// or that its identity file is damaged.
+// ErrIdentity means that a data directory belongs to another server or cluster, or that its identity file is
+// damaged.
 var ErrIdentity = errors.New("data directory is not this server's")
 
-// Identity is the file DATA/identity: written once, when the data directory is
-// made. A directory that was lost and made anew is another incarnation, and no
-// peer takes it for the old one.
+// Identity is the file DATA/identity, written once when the data directory is created. A recreated directory
+// has a new incarnation, so peers do not mistake it for the lost one.
 type Identity struct {
 	Version     int                `json:"version"`
 	Cluster     string             `json:"cluster"`
@@ -30,8 +29,7 @@ type Identity struct {
 
 const identityVersion = 1
 
-// CheckIdentity says whether a data directory is that of server id of the cluster, or of
-// nobody yet: nil, or ErrIdentity.
+// CheckIdentity returns ErrIdentity unless the data directory is new or belongs to this server and cluster.
 func CheckIdentity(dir, cluster string, id record.ServerID) error {
 	_, err := readIdentity(&Options{Dir: dir, Cluster: cluster, Server: id, Files: OSFiles{}})
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,16 +65,16 @@ func readIdentity(o *Options) (Identity, error) {
 	case id.Sum != id.sum() || id.Incarnation.IsZero():
 		return Identity{}, fmt.Errorf("%w: %s is damaged: its checksum does not match", ErrIdentity, path)
 	case id.Cluster != o.Cluster:
-		return Identity{}, fmt.Errorf("%w: %s is of cluster %q, the configuration says %q: %s", ErrIdentity, o.Dir, id.Cluster, o.Cluster, wayOut(o.Dir))
+		return Identity{}, fmt.Errorf("%w: %s is of cluster %q, the configuration says %q: %s", ErrIdentity, o.Dir, id.Cluster, o.Cluster, mismatchAdvice(o.Dir))
 	case id.Server != o.Server:
-		return Identity{}, fmt.Errorf("%w: %s is of server %s, the configuration says %s: %s", ErrIdentity, o.Dir, id.Server, o.Server, wayOut(o.Dir))
+		return Identity{}, fmt.Errorf("%w: %s is of server %s, the configuration says %s: %s", ErrIdentity, o.Dir, id.Server, o.Server, mismatchAdvice(o.Dir))
 	}
 	return id, nil
 }
 
-// wayOut is what people can do about a directory of another name. It may have been made by a start with a
-// misspelt one.
-func wayOut(dir string) string {
+// mismatchAdvice returns the advice for a directory with another identity, which a start with a misspelt name
+// may have created.
+func mismatchAdvice(dir string) string {
 	return fmt.Sprintf("correct the configuration; or, if `blockrepl journal list %s` names no volume, move the directory away", dir)
 }
 

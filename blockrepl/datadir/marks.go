@@ -21,14 +21,11 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: the committers, after each batch that became durable.
-// Does: remembers, in a file of its own beside the journal, how far each volume's
-// journal once was.
-// Goes to: saved.Start.Forgot at the next start (Forgotten).
+// Comes from: the committers, after each durable batch. Does: records how far each volume's journal has
+// reached, in a file outside the journal. Goes to: saved.Start.Forgot at the next start (see Forgotten).
 //
-// A journal that lost its end without a word (a flipped bit near the end of a
-// live log is taken for a torn tail), or that was restored from an old copy, is
-// found out by it: also on the only server of a volume, which no peer remembers.
+// The marks detect a journal that was restored from an old copy or silently lost its end (a flipped bit near
+// the end of a live log looks like a torn tail). That works even for a volume with no peer to remember it.
 //
 // The file DATA/marks has two slots of 64 KiB; the one with the older generation
 // is written, so that a torn write leaves the other. Little-endian:
@@ -50,7 +47,7 @@ const (
 	markSlot   = 64 << 10
 	markHead   = 16
 	markSize   = 64
-	// marksEvery is how often the file is written at most.
+	// marksEvery is the minimum interval between writes of the file.
 	marksEvery = 200 * time.Millisecond
 )
 
@@ -58,8 +55,7 @@ const (
 // refused at the start.
 const VolumesMax = 1000
 
-// Mark is what is remembered of one volume. All of it was durable in the journal
-// when it was noted.
+// Mark is one volume's high-water mark. All of it was durable in the journal when it was set.
 type Mark struct {
 	Durable   record.Pos
 	Following record.Epoch
@@ -73,8 +69,8 @@ type Marks struct {
 
 	mu    sync.Mutex
 	byVol map[record.VolumeID]Mark
-	// used orders volumes by when they were last asked for or set; 0: not since the
-	// start, so no volume of this server any more.
+	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
+	// the volume.
 	used  map[record.VolumeID]uint64
 	uses  uint64
 	dirty bool
@@ -110,8 +106,8 @@ func openMarks(o *Options) (*Marks, error) {
 		}
 	}
 	if valid == 0 {
-		// Nothing to compare with is no reason to refuse the journal: the peers
-		// remember as well. But it is no accident that a single crash explains.
+		// Missing marks are no reason to reject the journal, since the peers remember too. But a single crash
+		// cannot damage both slots, so warn.
 		o.Logger.Warn("marks file is damaged; what this server once held is known to its peers only", "file", path)
 	}
 	return m, nil
@@ -134,7 +130,7 @@ func (m *Marks) create(o *Options, path string) error {
 	return nil
 }
 
-// Get gives what is remembered of a volume; the zero mark if nothing is.
+// Get returns a volume's mark, or the zero Mark.
 func (m *Marks) Get(v record.VolumeID) Mark {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -147,10 +143,9 @@ func (m *Marks) useLocked(v record.VolumeID) {
 	m.used[v] = m.uses
 }
 
-// Set notes what is durable in the journal. It does no I/O. Within one epoch a
-// mark goes back only when the server itself knows that it lost its past or is
-// being resynced (lower): else a journal that lost its end would wipe out the
-// proof with its first fsync.
+// Set records the journal's durable position, without I/O. Within an epoch the mark moves back only with
+// lower, which the server passes if it knows that it lost data or is being resynced. Otherwise a truncated
+// journal would erase the evidence with its first fsync.
 func (m *Marks) Set(v record.VolumeID, k Mark, lower bool) {
 	m.mu.Lock()
 	m.useLocked(v)
@@ -199,7 +194,7 @@ func (m *Marks) Run(ctx context.Context) {
 		}
 		failing = err != nil
 		if failing {
-			m.notify() // once more, after marksEvery
+			m.notify() // retry after marksEvery
 		}
 	}
 	timer := time.NewTimer(0)
@@ -251,8 +246,8 @@ func (m *Marks) write() error {
 	return nil
 }
 
-// makeRoomLocked forgets what the file has no room for: marks of volumes that this
-// server does not have any more, those before that were not used for longest.
+// makeRoomLocked evicts the least recently used marks that do not fit the file. They belong to volumes that
+// the server no longer has.
 func (m *Marks) makeRoomLocked() (gone []record.VolumeID) {
 	if len(m.byVol) <= VolumesMax {
 		return nil
@@ -318,12 +313,12 @@ func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]Mark, ok bool)
 	return le.Uint64(b[8:]), byVol, true
 }
 
-// forgot compares a mark with what the journal holds now and says what the
-// journal lost; "" if nothing is missing. sumAt gives a kept record's header sum.
+// forgot compares a mark with the journal and describes the loss, or returns "". sumAt returns a kept
+// record's header sum.
 //
-// A journal is cut only in a batch that also follows a newer epoch. So a journal
-// that follows a newer epoch than the mark may be shorter, one that follows the
-// same may not; one that follows or promised less has lost that batch.
+// A journal is cut only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if
+// it follows a newer epoch, but not if it follows the same. If it follows or has promised an older epoch, it
+// has lost a batch.
 func (k Mark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
 	switch {
 	case k == Mark{}:
@@ -343,8 +338,8 @@ func (k Mark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uin
 	return ""
 }
 
-// Forgotten says what a volume's journal has lost since it was noted, "" if nothing. The
-// volume has its mark from now on.
+// Forgotten describes what a volume's journal has lost since its mark was set, or returns "". It also
+// protects the mark from eviction.
 func (m *Marks) Forgotten(l *journal.Log, s *saved.Start) string {
 	k := m.Get(s.Hard.State.UUID)
 	return k.forgot(&s.Hard, s.Last, func(seq record.Seq) (uint64, bool) {

@@ -20,10 +20,10 @@ import (
 // records, in the same journal batches, and reads it at the start.
 // Goes to: saved.Start.
 //
-// Each value is one byte of version, the XXH3-64 of the rest (little-endian), and
-// JSON: it is small, seldom written, and people look at it with `journal show`.
+// Each value is a version byte, the XXH3-64 of the rest (little-endian), and JSON. JSON suits values that are
+// small, rarely written, and inspected with `journal show`.
 
-// ErrState says that what the journal keeps about a volume is damaged.
+// ErrState means that a volume's saved state in the journal is damaged.
 var ErrState = errors.New("volume's saved state is damaged")
 
 // The keys of a volume's metadata in the journal.
@@ -31,7 +31,7 @@ const (
 	keyHard   = "hard"
 	keyTable  = "table"
 	keyMemory = "memory"
-	keyVerify = "verify" // what a verify found: for people, the state machine knows nothing of it
+	keyVerify = "verify" // the last verify finding; for status only, unknown to the state machine
 	keySeal   = "seal"   // the sum of "hard" as this program wrote it (Sealed)
 )
 
@@ -42,7 +42,7 @@ const (
 	SamplesMax = 16
 )
 
-// metaVersion is that of a value: the small state has a newer one (saved.go).
+// metaVersion returns the format version of a key's value. For version 1 of "hard", see saved.go.
 func metaVersion(key string) byte {
 	if key == keyHard {
 		return 2
@@ -82,7 +82,7 @@ func decodeMeta(key string, b []byte, v any) error {
 	return nil
 }
 
-// MetaOps are the parts of a Store that are metadata.
+// MetaOps returns the metadata operations of a Store.
 func MetaOps(s *saved.Store) []journal.MetaOp {
 	var ops []journal.MetaOp
 	if s.Hard != nil {
@@ -104,9 +104,8 @@ func hardOps(h *saved.Hard) []journal.MetaOp {
 
 func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }
 
-// Sealed reports whether a program that keeps the past of the image was the last to store the
-// volume's small state. An older one writes that without the seal, and changes the image without
-// keeping what it held.
+// Sealed reports whether the volume's state was last stored by a version that supports bookmarks. Older
+// versions write no seal, and change the image without saving its old contents.
 func Sealed(l *journal.Log) (bool, error) {
 	hard, _, err := l.Meta(keyHard)
 	if err != nil {
@@ -125,19 +124,18 @@ func loadMeta(l *journal.Log, key string, v any) (bool, error) {
 	return true, decodeMeta(key, b, v)
 }
 
-// LoadHard reads the small state that a journal keeps of a volume: its name, its
-// epochs, its in-sync set. It is for inspection; false when nothing is kept.
+// LoadHard reads a volume's saved state (name, epochs, in-sync set) for inspection. It returns false if there
+// is none.
 func LoadHard(l *journal.Log) (saved.Hard, bool, error) {
 	var h saved.Hard
 	ok, err := loadMeta(l, keyHard, &h)
 	return h, ok, err
 }
 
-// LoadFinding reads into v what the last verify found in this server's image; false when
-// nothing.
+// LoadFinding reads the last verify finding into v. It returns false if there is none.
 func LoadFinding(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyVerify, v) }
 
-// FindingOp keeps what a verify found; with nil nothing is kept any more.
+// FindingOp returns the operation that stores a verify finding, or deletes it if v is nil.
 func FindingOp[T any](v *T) journal.MetaOp {
 	op := journal.MetaOp{Key: keyVerify}
 	if v != nil {
@@ -146,24 +144,21 @@ func FindingOp[T any](v *T) journal.MetaOp {
 	return op
 }
 
-// Image is what a volume's journal expects of its image.
+// Image describes the image that a volume's journal expects.
 type Image struct {
 	Size    int64          // bytes; 0: the volume does not exist yet
 	Grow    bool           // its file may be shorter, after a crash
-	Samples []saved.Sample // of the checkpoint, as far as no record above touches them
+	Samples []saved.Sample // the checkpoint's samples that no later record touches
 }
 
-// LoadSaved reads all that the journal knows of a volume. Records are read from
-// the checkpoint and from the table on only, so that a start costs what was
-// written since and not what is kept.
+// LoadSaved reads a volume's startup state from the journal. It reads only the records after the checkpoint
+// or the table, so startup time depends on recent writes and not on the journal's size.
 //
-// Nothing that is damaged here is made anew; the volume takes no part instead. The
-// records that made the table are trimmed soon after it was stored, and with an empty
-// one a volume that grew would have the size of its creation again. A resync would
-// bring the table, but an operator who accepts a loss of records may choose this server
-// before, and would lose the volume's end. The memory is in no record either, and
-// whoever goes on without it gives its word for a member that was restored from an old
-// copy (rule 10). A server that starts blank instead gives none.
+// Damaged state is never recreated; the volume stays offline instead. The table cannot be rebuilt, because
+// its records are trimmed soon after it is stored, and an empty table would shrink a grown volume to its
+// initial size. A resync would restore it, but an operator who accepts a loss might promote this server first
+// and lose the end of the volume. The memory is in no record either, and a server without it would vouch for
+// a member that was restored from an old copy (rule M10). A server that starts blank vouches for no one.
 func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 	hard, _, err := LoadHard(l)
 	if err != nil {
@@ -197,10 +192,9 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 	return s, img, nil
 }
 
-// loadRecords reads the sums and marks above checkpoint and table. A damaged
-// record does not stop the server: the one behind it tells its sum, and whoever
-// needs its content asks the other servers for it (resync/mend.go), before the image has it:
-// whether it was a mark or a resize is told with that.
+// loadRecords reads the sums and marks after the checkpoint and the table. A damaged record does not stop the
+// server: its successor holds its sum, and package resync fetches it from a peer before it is applied. That
+// also reveals whether it was a mark or a resize.
 func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	img.Samples = slices.Clone(s.Hard.Image)
 	from := max(s.First, min(s.Table.AsOf, s.Hard.Checkpoint)+1)
@@ -220,7 +214,7 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			}
 			if rec.Seq > s.Hard.Checkpoint {
 				img.Samples = untouched(img.Samples, rec)
-				// The table is of what was applied, the checkpoint of what was fsynced.
+				// The table reflects applied records, the checkpoint only fsynced ones.
 				img.Grow = img.Grow || rec.Kind == record.KindResize && rec.Seq <= s.Table.AsOf
 			}
 			next = rec.Seq + 1
@@ -237,12 +231,12 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			s.Missed = append(s.Missed, c.Seq)
 		}
 		if c.Seq > s.Hard.Checkpoint {
-			img.Samples = nil // nobody knows what it touches
+			img.Samples = nil // its extent is unknown
 		}
-		if hole { // two in a row: nobody here knows the sum of the first
+		if hole { // two in a row: the first one's sum is unknown
 			s.Sums = s.Sums[:0]
 		}
-		s.Sums = append(s.Sums, 0) // the next record, or the journal's end, says which
+		s.Sums = append(s.Sums, 0) // set from the next record or the journal's end
 		first, hole = false, true
 		next = c.Seq + 1
 	}
@@ -252,7 +246,7 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	return img, nil
 }
 
-// untouched leaves the samples that rec says nothing about.
+// untouched returns the samples that rec does not affect.
 func untouched(samples []saved.Sample, rec *record.Record) []saved.Sample {
 	return slices.DeleteFunc(samples, func(x saved.Sample) bool {
 		switch {
@@ -265,8 +259,7 @@ func untouched(samples []saved.Sample, rec *record.Record) []saved.Sample {
 	})
 }
 
-// readBytes is how much of the journal one iterator reads, in bytes: it keeps
-// what was trimmed meanwhile on disk.
+// readBytes bounds the bytes read through one iterator, because an open iterator pins trimmed data on disk.
 const readBytes = 8 << 20
 
 // ReadRecords calls fn for the records from..to, however many bytes they are.
@@ -281,7 +274,7 @@ func ReadRecords(l *journal.Log, from, to record.Seq, fn func(*record.Record) er
 	return nil
 }
 
-// sumOf gives the header sum of number seq among those that saved.Start carries.
+// sumOf returns the header sum of record seq, if s has it.
 func sumOf(s *saved.Start, seq record.Seq) (uint64, bool) {
 	i := int64(seq) - int64(s.Last.Seq) + int64(len(s.Sums)) - 1
 	if i < 0 || i >= int64(len(s.Sums)) {

@@ -11,20 +11,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a journal's logs by name. Does: finds volumes that were renamed in the
-// configuration: nothing renames them elsewhere, and an empty one of the new name would come
-// into being, healthy, while clients look for their data. Goes to: the start, check.
+// Comes from: a journal's logs, by name. Does: detects a volume that was renamed only in the configuration,
+// which would create an empty, healthy volume where clients expect their data. Goes to: startup and
+// `blockrepl check`.
 
-// Volume is one that the configuration names.
+// Volume is a volume in the configuration.
 type Volume struct {
 	Name    string
 	Size    int64             // bytes
 	Servers []record.ServerID // all that take part, in any order
 }
 
-// Renamed says of which volume v may be the new name, "" when of none: v is in no log, and
-// one of its size and servers is, which the configured volumes no longer name. data is the
-// data directory, for the text.
+// Renamed returns a warning if v looks like a renamed volume, or "". That is the case if v has no log, while
+// a log with the same size and servers is no longer configured. data is the data directory, for the message.
 func Renamed(data string, v *Volume, configured []Volume, logs map[string]*journal.Log) string {
 	if logs[v.Name] != nil {
 		return ""
@@ -42,7 +41,7 @@ func Renamed(data string, v *Volume, configured []Volume, logs map[string]*journ
 	return ""
 }
 
-// looksLike compares v with what a log keeps of a volume that exists.
+// looksLike reports whether log belongs to an existing volume with v's size and servers.
 func looksLike(v *Volume, log *journal.Log) bool {
 	hard, ok, err := LoadHard(log)
 	if err != nil || !ok || hard.State.Epoch.IsZero() {

@@ -11,11 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the small state of a volume as releases before 0.2.0 wrote it. Does: makes a roster of what
-// those kept in its place. Goes to: persist.go, which writes it in the present form with the next change.
+// Comes from: a volume's state as releases before 0.2.0 wrote it. Does: converts it to a roster. Goes to:
+// persist.go, which stores the current format with the next change.
 //
-// All servers of a volume are upgraded together, after whatever happened to them, so each makes the same
-// roster of the same state: nothing is taken from what a server alone knew.
+// All servers of a volume are upgraded together, in whatever state they are, and must derive the same roster
+// from the same state. So the conversion uses nothing that only one server knew.
 
 // state1 is a volume's state in version 1.
 type state1 struct {
@@ -29,11 +29,11 @@ type state1 struct {
 	Keep       int64
 	UUID       record.VolumeID
 	Name       string
-	Forced     bool // no majority could note it
+	Forced     bool // changed without a majority
 	Overruled  record.Epoch
 }
 
-// hard1 is what version 1 kept, as far as it still means something.
+// hard1 holds the fields of version 1 that are still relevant.
 type hard1 struct {
 	State     state1
 	Promised  record.Epoch
@@ -65,7 +65,7 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 		st = p // every commit waited for both sets
 	}
 	h := saved.Hard{
-		State: st.now(), Promised: old.Promised, Following: old.Following, Checkpoint: old.Checkpoint,
+		State: st.convert(), Promised: old.Promised, Following: old.Following, Checkpoint: old.Checkpoint,
 		Resync: old.Resync, Match: old.Match, Vow: old.Vow, Lease: old.Lease, Image: old.Image, Forgot: old.Forgot, KeptOut: old.Held,
 	}
 	for _, e := range old.Rivals { // any of them may have begun
@@ -85,9 +85,10 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 	return h, nil
 }
 
-// now is the roster that stands for a state. Of a server that was not in sync the incarnation was not kept,
-// so it votes in any. Where a person had let the servers in sync go on without a majority these alone vote.
-func (s *state1) now() wire.State {
+// convert returns the equivalent roster. Version 1 did not store the incarnation of an out-of-sync server, so
+// it votes with any. If an operator forced the in-sync servers to continue without a majority, only they
+// vote.
+func (s *state1) convert() wire.State {
 	st := wire.State{UUID: s.UUID, Name: s.Name, Size: s.Size, Shared: s.Shared}
 	if s.Epoch.IsZero() {
 		return st

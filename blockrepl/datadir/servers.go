@@ -11,14 +11,14 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: servers that joined or left the cluster by command, on any server of it. Does: keeps what no
-// configuration names, in one small file. Goes to: the start.
+// Comes from: join and retire commands on any server. Does: stores the membership changes that are not in the
+// configuration, in one small file. Goes to: startup.
 
-// Joined is a server that joined the cluster by command, or left it so.
+// Joined is a server that joined or left the cluster by command.
 type Joined struct {
 	ID   record.ServerID `json:"id"`
 	Addr string          `json:"addr"` // host:port, at which it listens for the others
-	// Change counts what was said of it: of two servers the one with the lower number follows.
+	// Change counts the updates of this entry. The higher count wins.
 	Change uint64 `json:"change"`
 	Left   bool   `json:"left,omitempty"`
 }
@@ -32,10 +32,10 @@ type joinedFile struct {
 
 const joinedVersion = 1
 
-// ErrJoined says that the file is damaged. The other servers know what it held.
+// ErrJoined means that the file is damaged. The peers have its content.
 var ErrJoined = errors.New("the list of servers that joined is damaged")
 
-// JoinedFile is where a data directory has the list.
+// JoinedFile returns the path of the list.
 func JoinedFile(data string) string { return filepath.Join(data, "servers") }
 
 func (f joinedFile) sum() string {
@@ -47,7 +47,7 @@ func (f joinedFile) sum() string {
 	return fmt.Sprintf("%016x", xxh3.Hash(b))
 }
 
-// LoadJoined reads the list, nothing where there is none.
+// LoadJoined reads the list. A missing file yields an empty list.
 func LoadJoined(data string, files Files) ([]Joined, error) {
 	path := JoinedFile(data)
 	b, err := readFile(files, path)

@@ -2,14 +2,14 @@ package datadir
 
 import "slices"
 
-// Comes from: the names of a configuration's tables. Does: finds the volumes for which they stand. A name may
-// have had several volumes one after the other. Goes to: the start, a reload, check.
+// Comes from: the names of the configuration's tables. Does: finds the volume that each refers to, since a
+// name may have been reused. Goes to: startup, reload and `blockrepl check`.
 
-// TableOf gives the volume of the catalog for which a table of the configuration stands. It is nil where the
-// table makes one of its own, or has made one that no command has touched.
+// TableOf returns the catalog entry that a table refers to. It returns nil if the table creates a new volume,
+// or if no command has changed its volume.
 //
-// The volume that was removed while the table stood there comes first (Entry.Shadows): the table made it, and
-// has nothing to do with a later one of that name.
+// A volume that was removed while the table existed takes precedence (Entry.Shadows): the table created it,
+// and is unrelated to later volumes of that name.
 func TableOf(list []Entry, table string) *Entry {
 	var now, before *Entry
 	for i := range list {

@@ -15,23 +15,21 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: the journal, as the last run or a bad disk left it. Does: makes whole
-// what is damaged, and finds the volumes' names. Goes to: the start, and the journal
-// commands on a stopped server, which only look.
+// Comes from: the journal, as the last run or a bad disk left it. Does: salvages damaged logs and finds the
+// volumes' names. Goes to: startup, and the read-only journal commands on a stopped server.
 
-// Salvage gives the volumes whose journal has a damaged end or state another one. What
-// they lost is gone, so that they are not believed, but the others are not kept from
-// starting.
+// Salvage repairs logs whose end or state is damaged. The affected volumes have lost data and are distrusted,
+// but do not keep the others from starting.
 func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error {
 	ids, err := j.Volumes()
-	if err != nil && !errors.Is(err, journal.ErrIncomplete) { // FindLogs tells that
+	if err != nil && !errors.Is(err, journal.ErrIncomplete) { // FindLogs reports ErrIncomplete
 		return fmt.Errorf("list volumes of the journal: %w", err)
 	}
 	for _, id := range ids {
 		l, err := j.Log(id)
 		var damage *journal.CorruptError
 		if !errors.As(err, &damage) {
-			continue // FindLogs tells all other errors
+			continue // FindLogs reports all other errors
 		}
 		if _, isPast, err := l.Meta(past.MetaKey); isPast && err == nil {
 			logr.Warn("old contents of a volume are damaged in the journal: its bookmarks are gone from this server", "log", id.String(), "err", damage)
@@ -42,7 +40,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 		}
 		h, _, err := LoadHard(l)
 		if err != nil {
-			continue // nothing can be noted; FindLogs tells it
+			continue // the loss cannot be recorded; FindLogs reports it
 		}
 		part := "end"
 		if damage.Seq == 0 {
@@ -53,7 +51,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 			Quarantine: QuarantineID(wall(), damage.Seq), Reason: "damaged " + part + " of the journal", Time: wall().UnixNano(),
 		}, MetaOps(&saved.Store{Hard: &h}))
 		if errors.As(err, &damage) {
-			continue // FindLogs tells it
+			continue // FindLogs reports it
 		}
 		if err != nil {
 			return fmt.Errorf("volume %q: %w", h.State.Name, err)
@@ -64,16 +62,15 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 	return nil
 }
 
-// NamedLog is what a journal has of a volume.
+// NamedLog is a volume's log with its name.
 type NamedLog struct {
-	Name string // the volume's, its uuid where the name is damaged, too
+	Name string // the volume's name, or its uuid if the name is damaged
 	Log  *journal.Log
-	Err  error // damage: there is no more than Meta and quarantines; nil: all can be read
+	Err  error // if set, the log is damaged and only Meta and quarantines are readable
 }
 
-// NamedLogs gives the logs of a journal's volumes, also damaged ones, by name. The
-// error is about the journal as a Whole: what volumes it has is not known; with
-// journal.ErrIncomplete there are those that are given, and there may be more.
+// NamedLogs returns the logs of all volumes, including damaged ones, sorted by name. An error means that the
+// volumes cannot be listed; with journal.ErrIncomplete the result is valid but may be partial.
 func NamedLogs(j *journal.Journal) ([]NamedLog, error) {
 	ids, listErr := j.Volumes()
 	if listErr != nil {
@@ -93,7 +90,7 @@ func NamedLogs(j *journal.Journal) ([]NamedLog, error) {
 		n := NamedLog{Name: h.State.Name, Log: l, Err: errors.Join(err, metaErr)}
 		if n.Name == "" {
 			if n.Err == nil {
-				continue // a promise for a volume that did not come into being
+				continue // a promise for a volume that was never created
 			}
 			n.Name = id.String()
 		}
@@ -103,9 +100,8 @@ func NamedLogs(j *journal.Journal) ([]NamedLog, error) {
 	return logs, listErr
 }
 
-// RemoveVolume removes from a stopped server's journal all that it keeps of a volume: what
-// was promised and remembered under the name before the volume existed, then the log that
-// it is found by. A new volume may have the name then.
+// RemoveVolume deletes a volume from a stopped server's journal, which frees its name. It first deletes the
+// state stored under the name before creation, and last the log by which the volume is found.
 func RemoveVolume(j *journal.Journal, name string, uuid record.VolumeID) error {
 	if err := j.DropVolume(NameID(name)); err != nil {
 		return err
@@ -121,7 +117,7 @@ func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
 	return j.DropVolume(uuid)
 }
 
-// LogsByName is NamedLogs where no damage can be gone on with.
+// LogsByName is like NamedLogs but fails on any damage.
 func LogsByName(j *journal.Journal) (map[string]*journal.Log, error) {
 	list, err := NamedLogs(j)
 	if err != nil {
@@ -140,15 +136,15 @@ func LogsByName(j *journal.Journal) (map[string]*journal.Log, error) {
 	return logs, nil
 }
 
-// FoundLogs are a journal's logs as the volumes of the configuration look for them.
+// FoundLogs indexes a journal's logs by name, for the configured volumes.
 type FoundLogs struct {
 	Whole    map[string]*journal.Log
 	Damaged  map[string]error
 	nameless []error // damage of logs whose volumes are not known
 }
 
-// FindLogs is LogsByName for a start: damage is for the volume to which it happened. Those of
-// the catalog are left out, which are found by their uuid.
+// FindLogs is LogsByName for startup: damage affects only its own volume. It skips volumes in the catalog,
+// which are found by uuid.
 func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.VolumeID) bool, logr *slog.Logger) (*FoundLogs, error) {
 	f := &FoundLogs{Whole: map[string]*journal.Log{}, Damaged: map[string]error{}}
 	list, err := NamedLogs(j)
@@ -158,7 +154,7 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 	} else if err != nil {
 		return nil, err
 	}
-	promises := map[record.VolumeID]bool{} // these volumes find by themselves (NameID)
+	promises := map[record.VolumeID]bool{} // logs that the volumes look up themselves, by NameID
 	configured := map[string]bool{}
 	for _, v := range volumes {
 		promises[NameID(v.Name)], configured[v.Name] = true, true
@@ -187,8 +183,8 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 	return f, nil
 }
 
-// Of gives a volume's log, nil when the journal has none. A volume without one may be
-// any of those whose names are damaged: it must not be taken for new.
+// Of returns a volume's log, or nil if it has none. If some log has a damaged name, it returns an error
+// instead of nil, because the volume must not be mistaken for a new one.
 func (f *FoundLogs) Of(name string) (*journal.Log, error) {
 	if err := f.Damaged[name]; err != nil {
 		return nil, err
@@ -200,20 +196,20 @@ func (f *FoundLogs) Of(name string) (*journal.Log, error) {
 	return log, nil
 }
 
-// NameID is what the little is kept under that a server must remember of a volume before it
-// has a uuid: the promise to the server that creates it.
+// NameID returns the journal id for a volume's state before it has a uuid: the promise to the server that
+// creates it.
 func NameID(name string) record.VolumeID {
 	h := xxh3.HashString128("blockrepl volume " + name)
 	return record.VolumeID(h.Bytes())
 }
 
-// PastID is what the old contents of a volume are kept under (package past).
+// PastID returns the journal id for a volume's old contents (package past).
 func PastID(uuid record.VolumeID) record.VolumeID {
 	h := xxh3.HashString128("blockrepl past " + uuid.String())
 	return record.VolumeID(h.Bytes())
 }
 
-// QuarantineID names a tail that is set aside: by its time, for people, and its end.
+// QuarantineID builds a quarantine's name from the time and its last number.
 func QuarantineID(now time.Time, last record.Seq) string {
 	return fmt.Sprintf("%s-%d", now.UTC().Format("20060102T150405.000"), last)
 }
