@@ -259,7 +259,7 @@ func (a *archiver) send(ctx context.Context, now time.Time) error {
 		a.status.Gaps++
 		a.status.Gap, a.status.BehindGap = gap, true
 		a.mu.Unlock()
-		a.v.tellLater(&replica.Note{Text: "the archive has a gap; a new base ends it", Args: []any{"reason", gap}, Warn: true})
+		a.v.PostNote(&replica.Note{Text: "the archive has a gap; a new base ends it", Args: []any{"reason", gap}, Warn: true})
 	}
 	a.lag(now)
 	return err

@@ -142,17 +142,17 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 		c.start(0, 1)
 		c.awaitHealthy(0, 1)
 		s := store.Store.String()
-		if r, err := c.vol(0).FromArchive(t.Context(), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}, DryRun: true}); err != nil || r.Done || r.Number <= number {
+		if r, err := NewRefill(c.vol(0).s).FromArchive(t.Context(), c.vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}, DryRun: true}); err != nil || r.Done || r.Number <= number {
 			t.Fatalf("dry run: %+v %v", r, err)
 		}
-		if r, err := c.vol(0).FromArchive(t.Context(), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err != nil || !r.Done {
+		if r, err := NewRefill(c.vol(0).s).FromArchive(t.Context(), c.vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err != nil || !r.Done {
 			t.Fatalf("restore: %+v %v", r, err)
 		}
 		c.wantVolume(held, 0, 1)
 		cl := c.connect(0, "db1")
 		cl.write(0, held[:512])
 		cl.Close()
-		if _, err := c.vol(0).FromArchive(t.Context(), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err == nil {
+		if _, err := NewRefill(c.vol(0).s).FromArchive(t.Context(), c.vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: s}}); err == nil {
 			t.Error("an archive replaced what a client had written")
 		}
 	})
@@ -170,7 +170,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 	c.start(0, 1)
 	c.awaitLinks(0, 1)
 	to := client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.Store.String()}, To: strconv.FormatUint(number, 10)}
-	if r, err := c.vol(0).FromArchive(t.Context(), to); err != nil || r.Number != number {
+	if r, err := NewRefill(c.vol(0).s).FromArchive(t.Context(), c.vol(0), to); err != nil || r.Number != number {
 		t.Fatalf("restore number %d: %+v %v", number, r, err)
 	}
 	c.awaitHealthy(0, 1)

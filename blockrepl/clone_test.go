@@ -2,22 +2,23 @@ package blockrepl
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/time/rate"
 )
 
 // cloneTo fills the partial clone of a bookmark by way of server i, from the beginning.
 func (c *cluster) cloneTo(i int, at, to string) (client.CloneReport, error) {
-	r, err := c.servers[i].CloneVolume(c.t.Context(), c.vol(i), &client.CloneRequest{At: at, To: to}, VolumeOptions{})
+	r, err := NewRefill(c.servers[i]).CreatePartial(c.t.Context(), c.vol(i), &client.CloneRequest{At: at, To: to}, VolumeOptions{})
 	if err != nil {
 		return r, err
 	}
@@ -26,7 +27,7 @@ func (c *cluster) cloneTo(i int, at, to string) (client.CloneReport, error) {
 		servers = servers[:1]
 	}
 	for off := int64(0); off < r.Bookmark.SizeBytes; {
-		part, err := c.servers[i].Volume(r.Partial).Fill(c.t.Context(), &client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: servers, Offset: off})
+		part, err := NewRefill(c.servers[i]).CopyPart(c.t.Context(), c.servers[i].Volume(r.Partial), &client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: servers, Offset: off})
 		if err != nil {
 			return r, err
 		}
@@ -132,7 +133,7 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 		c.bookmark(0, "a")
 		off := int64(0)
 		for name, wanted := range map[string]*int64{"same": nil, "none": &off} {
-			r, err := c.servers[0].CloneVolume(t.Context(), c.vol(0), &client.CloneRequest{At: "a", To: name, HistorySeconds: wanted}, VolumeOptions{Servers: []record.ServerID{mustID("b"), mustID("c")}})
+			r, err := NewRefill(c.servers[0]).CreatePartial(t.Context(), c.vol(0), &client.CloneRequest{At: "a", To: name, HistorySeconds: wanted}, VolumeOptions{Servers: []record.ServerID{mustID("b"), mustID("c")}})
 			if err != nil || r.HistorySeconds != 20*60 && wanted == nil || r.HistorySeconds != 0 && wanted != nil {
 				t.Fatalf("%s: %+v, %v", name, r, err)
 			}
@@ -144,29 +145,70 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 	})
 }
 
-func TestClonesGiveWayToClientsOfOtherVolumes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &Server{opt: Options{Clock: func() replica.Time { return 1 }}, filling: rate.NewLimiter(fillBusy, fillStep)}
-		filled, other := &Volume{s: s}, &Volume{s: s}
-		s.set.Store(&volumeSet{list: []*Volume{filled, other}})
-		filled.busyAt.Store(1) // by the clone itself
-		for _, c := range []struct {
-			busy bool
-			name string
-			want time.Duration
-		}{{false, "vol0", 0}, {true, "vol0", 1300 * time.Millisecond}, {true, "vol1" + client.PartialSuffix, 0}} {
-			other.names.Store(&names{now: c.name})
-			if c.busy {
-				other.busyAt.Store(1)
+func TestOnlyClientsOfOtherVolumesThrottleAClone(t *testing.T) {
+	s := &Server{opt: Options{Clock: func() replica.Time { return 1 }}}
+	clone, other := &Volume{s: s}, &Volume{s: s}
+	s.set.Store(&volumeSet{list: []*Volume{clone, other}})
+	clone.busyAt.Store(1)
+	for _, c := range []struct {
+		busyAt int64
+		name   string
+		want   bool
+	}{{0, "vol0", false}, {1, "vol0", true}, {1, "vol1" + client.PartialSuffix, false}} {
+		other.names.Store(&names{now: c.name})
+		other.busyAt.Store(c.busyAt)
+		if got := s.BusyBeside(clone); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
+// One request runs the whole clone. It moves on to the next server when one cannot copy, and
+// its last line reports how it ended.
+func TestCloneIsOneCommand(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1, 2)
+		want := noise(seeded(t), 1<<20)
+		c.connect(0, "db1").write(0, want)
+		c.bookmark(0, "a")
+		door := NewDoor(c.servers[0])
+		clone := func(broken string, at ...int) (last client.CloneUpdate) {
+			for _, i := range at {
+				next := NewDoor(c.servers[i])
+				defer c.servers[i].SetHandler(next)
+				c.servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if strings.HasSuffix(r.URL.Path, broken) {
+						http.Error(w, `{"error":"broken"}`, http.StatusConflict)
+						return
+					}
+					next.ServeHTTP(w, r)
+				}))
 			}
-			began := time.Now()
-			if err := filled.giveWay(t.Context(), fillBusy+fillStep); err != nil {
-				t.Fatal(err)
+			rec := httptest.NewRecorder()
+			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol0/clone?wait",
+				strings.NewReader(`{"at":"a","to":"test","servers":["b","c"],"history_seconds":600}`)))
+			for line := range bytes.Lines(rec.Body.Bytes()) {
+				last = client.CloneUpdate{}
+				if err := json.Unmarshal(line, &last); err != nil || !rec.Flushed {
+					t.Fatalf("answer %d %s, flushed %v: %v", rec.Code, line, rec.Flushed, err)
+				}
 			}
-			filled.rest(t.Context(), 1-replica.Time(100*time.Millisecond))
-			if took := time.Since(began); took.Round(time.Millisecond) != c.want {
-				t.Errorf("%+v: it takes %v for a second's bytes, of which the disk took 100 ms", c, took)
-			}
+			return last
+		}
+		if u := clone("/rename", 0); u.Failure == nil || !u.Copied {
+			t.Errorf("the rename fails: %+v", u)
+		}
+		if u := clone("/fill", 1, 2); u.Failure == nil || u.Copied || u.Partial != "test.partial" || c.servers[1].Volume("test") != nil {
+			t.Errorf("no server can copy: %+v", u)
+		}
+		if _, err := c.servers[1].Lives().Remove(t.Context(), "test.partial", true); err != nil {
+			t.Fatal(err)
+		}
+		if u := clone("/fill", 1); u.Failure != nil || u.Partial != "" || u.Work != nil {
+			t.Fatalf("the first server cannot copy: %+v, %v", u, u.Failure)
+		}
+		if !bytes.Equal(c.connectTo(1, "test").read(0, len(want)), want) || c.servers[1].Volume("test").History() == nil {
+			t.Error("the clone has the wrong content or no history")
 		}
 	})
 }

@@ -144,7 +144,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("volume %q: wait until it is created: %w", v.Name(), ctx.Err())
 	}
-	if err := v.goingBack(); err != nil && !info.rollback {
+	if err := v.rollbackAbort(); err != nil && !info.rollback {
 		return nil, err
 	}
 	readOnly, holder, err := v.Offers(ctx, info)

@@ -25,33 +25,33 @@ const (
 	comeBackLook = 500 * time.Millisecond
 )
 
-// users are the clients that a volume has, by what is known of them.
-type users struct {
-	open    []string          // they have it open
-	awaited []string          // their connection broke a moment ago
-	unheard map[string]string // they wrote through a server that does not answer: which
+// Users are the clients that a volume has, by what is known of them.
+type Users struct {
+	open        []string          // they have it open
+	awaited     []string          // their connection broke a moment ago
+	unreachable map[string]string // they wrote through a server that does not answer: which
 }
 
-// names gives all of them, each once.
-func (u *users) names() []string {
-	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unheard)))
+// Names gives all of them, each once.
+func (u *Users) Names() []string {
+	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
-// refusal says why the volume may not change below them; "": it may.
-func (u *users) refusal() string {
+// Refusal says why the volume may not change below them; "": it may.
+func (u *Users) Refusal() string {
 	if open := slices.Concat(u.open, u.awaited); len(open) > 0 {
 		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --force", strings.Join(open, ", "))
 	}
-	for _, name := range slices.Sorted(maps.Keys(u.unheard)) {
-		return fmt.Sprintf("client %s may still be attached at server %s, which does not answer: start that server, or, if the volume is not mounted on %[1]s any more, add --force", name, u.unheard[name])
+	for _, name := range slices.Sorted(maps.Keys(u.unreachable)) {
+		return fmt.Sprintf("client %s may still be attached at server %s, which does not answer: start that server, or, if the volume is not mounted on %[1]s any more, add --force", name, u.unreachable[name])
 	}
 	return ""
 }
 
-// awaitUsers gives the volume's clients. Unless it is to be at once, it waits for those that may come back.
-func (v *Volume) awaitUsers(ctx context.Context, atOnce bool) (u users, err error) {
+// AwaitUsers gives the volume's clients. Unless it is to be at once, it waits for those that may come back.
+func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err error) {
 	began := v.s.opt.Clock()
 	for {
 		list, _ := v.AllBookmarks(ctx)
@@ -75,9 +75,9 @@ func (v *Volume) awaitUsers(ctx context.Context, atOnce bool) (u users, err erro
 
 // usersOf finds the clients in what the servers say of theirs, and in the table of those that may write. ended
 // reports whether a server that does not answer is known to have ended.
-func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) users {
-	u := users{unheard: map[string]string{}}
-	own := func(name string) bool { return name == rollbackIdentity || name == initIdentity }
+func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) Users {
+	u := Users{unreachable: map[string]string{}}
+	own := func(name string) bool { return name == RollbackIdentity || name == InitIdentity }
 	for _, id := range slices.Sorted(maps.Keys(list.Clients)) {
 		u.open = append(u.open, list.Clients[id]...)
 	}
@@ -91,7 +91,7 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(rec
 			continue
 		}
 		if _, silent := list.Silent[server]; silent && !ended(e.Server) {
-			u.unheard[e.Identity] = server
+			u.unreachable[e.Identity] = server
 		} else if up, said := list.UpSeconds[server]; !said || up < comeBack.Seconds() {
 			u.awaited = append(u.awaited, e.Identity)
 		}
@@ -101,7 +101,7 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(rec
 	u.open = slices.Compact(u.open)
 	there := func(name string) bool { _, found := slices.BinarySearch(u.open, name); return found }
 	u.awaited = slices.DeleteFunc(slices.Compact(u.awaited), func(name string) bool { return own(name) || there(name) })
-	maps.DeleteFunc(u.unheard, func(name, _ string) bool { return there(name) })
+	maps.DeleteFunc(u.unreachable, func(name, _ string) bool { return there(name) })
 	return u
 }
 

@@ -70,7 +70,7 @@ func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) 
 // on, and find it by the old name as well, until they have detached: old has the names that work so.
 func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []string, err error) {
 	if !client.ValidName(to) {
-		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, errName)
+		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, ErrName)
 	}
 	if err := s.lives.Rename(ctx, name, to); err != nil {
 		return nil, err

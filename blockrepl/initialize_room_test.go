@@ -25,13 +25,13 @@ func TestInitWorksAfterOneThatFoundNoRoom(t *testing.T) {
 	}
 	full.on.Store(true)
 	q := client.InitRequest{Content: client.InitCopy, From: src}
-	if _, err := c.vol(0).Init(t.Context(), q); err == nil {
+	if _, err := Init(t.Context(), c.vol(0), q); err == nil {
 		t.Fatal("init on a full disk succeeds")
 	} else {
 		t.Logf("init on a full disk: %v", err)
 	}
 	full.on.Store(false)
-	if _, err := c.vol(0).Init(t.Context(), q); err != nil {
+	if _, err := Init(t.Context(), c.vol(0), q); err != nil {
 		t.Errorf("init after room was made: %v", err)
 	}
 }

@@ -74,11 +74,11 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 	defer open()
 	late := make(chan error, 1)
 	go func() {
-		_, err := c.vol(1).Init(t.Context(), client.InitRequest{Content: client.InitCopy, From: from})
+		_, err := Init(t.Context(), c.vol(1), client.InitRequest{Content: client.InitCopy, From: from})
 		late <- err
 	}()
 	<-gate.began
-	if _, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
 	c.await(0, "refused by b", func(s VolumeStatus) bool {
@@ -98,10 +98,10 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 // A server joins the volume after an init of its own that failed in the middle.
 func TestServerJoinsAfterItsInitFailed(t *testing.T) {
 	c, from := twoWithContent(t, nil)
-	if _, err := c.vol(1).Init(t.Context(), client.InitRequest{Content: client.InitCopy, From: from + "x"}); !errors.Is(err, os.ErrNotExist) {
+	if _, err := Init(t.Context(), c.vol(1), client.InitRequest{Content: client.InitCopy, From: from + "x"}); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("init b from a missing file: %v", err)
 	}
-	if _, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
 	c.awaitHealthy(0, 1)
@@ -121,7 +121,7 @@ func TestMissingImageAfterInitIsWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.start(0)
-		if _, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitHealthy(0)
@@ -153,7 +153,7 @@ func TestOtherImageAfterInitIsNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.start(0)
-		if _, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		c.await(0, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > 0 })
@@ -179,10 +179,10 @@ func TestInitFillsAVolumeThatNobodyHasWrittenTo(t *testing.T) {
 			if err := os.WriteFile(path, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			_, err := c.vol(i).Init(t.Context(), client.InitRequest{Content: client.InitCopy, From: path})
+			_, err := Init(t.Context(), c.vol(i), client.InitRequest{Content: client.InitCopy, From: path})
 			return err
 		}
-		wrong, right := noise(r, testSize), append(make([]byte, initStep), noise(r, initStep+1234)...)
+		wrong, right := noise(r, testSize), append(make([]byte, 4<<20), noise(r, 4<<20+1234)...)
 		if err := errors.Join(fill(1, "wrong", wrong), fill(0, "right", right)); err != nil {
 			t.Fatal(err)
 		}
@@ -204,11 +204,11 @@ func TestInitFillsAVolumeThatNobodyHasWrittenTo(t *testing.T) {
 
 func TestInitFillsNoVolumeThatWasCreatedWithContent(t *testing.T) {
 	c, from := twoWithContent(t, nil)
-	if _, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
 	c.awaitHealthy(0, 1)
-	_, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitCopy, From: from})
+	_, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 	if !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), "created with content") {
 		t.Errorf("got %v, want it refused", err)
 	}

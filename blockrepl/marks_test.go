@@ -277,7 +277,7 @@ func TestKeptImageIsDurableBeforeTheVolumeExists(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.start(0)
-		if _, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		if syncs.Load() == 0 {
@@ -300,7 +300,7 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 		}
 		c.start(0)
 		for _, from := range []string{c.imagePath(0), link} {
-			_, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}
@@ -361,7 +361,7 @@ func TestInitFromWhatIsNoDiskIsRefused(t *testing.T) {
 		}
 		c.start(0)
 		for _, from := range []string{"/dev/zero", t.TempDir(), pipe} {
-			_, err := c.vol(0).Init(t.Context(), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}

@@ -244,11 +244,11 @@ func CheckSize(size int64) error {
 	return nil
 }
 
-var errName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
+var ErrName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
 
 func (v *VolumeOptions) check(known map[record.ServerID]bool) error {
 	if !client.ValidName(v.Name) {
-		return errName
+		return ErrName
 	}
 	if err := CheckSize(v.Size); err != nil {
 		return err

@@ -27,9 +27,9 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr, Room: v.pastRoom,
 		Trim:    func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.blend.Load()) },
-		Scratch: v.scratch, Busy: func() bool { return v.s.busyBeside(nil) },
+		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
 		Gone: func(b *past.Bookmark, why string) {
-			v.tellLater(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
+			v.PostNote(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
 	})
 	if v.uuid.Load() == nil {
@@ -54,8 +54,8 @@ func (v *Volume) openPast(start *saved.Start) error {
 	return nil
 }
 
-// tellLater has the loop note something, for log and events.
-func (v *Volume) tellLater(n *replica.Note) { v.in.call(func() { v.note(n) }) }
+// PostNote has the loop note something, for log and events.
+func (v *Volume) PostNote(n *replica.Note) { v.in.call(func() { v.note(n) }) }
 
 // Bookmarks are those of which this server has the past, the oldest first.
 func (v *Volume) Bookmarks() []past.Bookmark {
@@ -137,7 +137,7 @@ func (v *Volume) tidyPast() {
 	now := v.s.opt.Clock()
 	v.held.release(now)
 	passed := now.Sub(v.tidying.at)
-	if v.past == nil || v.past.Idle() && v.goesBack() == nil || v.tidying.at == 0 {
+	if v.past == nil || v.past.Idle() && v.PendingRollback() == nil || v.tidying.at == 0 {
 		v.tidying.at = now
 		return
 	}
@@ -148,6 +148,6 @@ func (v *Volume) tidyPast() {
 	v.wg.Go(func() {
 		defer v.tidying.busy.Store(false)
 		v.past.Tidy(passed)
-		v.goBack()
+		v.driveRollback()
 	})
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -189,4 +191,10 @@ func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.
 		return list, errOlder
 	}
 	return list, &refusal
+}
+
+// CommitBookmark commits a record that takes or removes a bookmark, or starts or ends a rollback.
+func (v *Volume) CommitBookmark(ctx context.Context, b writers.Bookmark) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b} })
+	return err
 }

@@ -68,7 +68,7 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 	if h.Wanted == 0 {
 		return v.opt.History, leads && v.opt.History > 0 // it is the first one
 	}
-	if v.goesBack() != nil || h.Wanted < 0 {
+	if v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false
 	}
 	if v.lost(h, now) || leads && v.newer.Swap(false) {
@@ -117,7 +117,7 @@ func (v *Volume) mark(ctx context.Context, keep time.Duration) error {
 	if keep == 0 {
 		b = writers.Bookmark{Name: past.NoHistory, Remove: true}
 	}
-	return v.bookmark(ctx, b)
+	return v.CommitBookmark(ctx, b)
 }
 
 // SetHistory has all servers of the volume keep what it takes to go back to any moment of a time; 0: of none.
@@ -125,7 +125,7 @@ func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
 	if err := CheckHistory(keep); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadRequest, err)
 	}
-	if err := v.GoesBack(); err != nil {
+	if err := v.CheckNoRollback(); err != nil {
 		return err
 	}
 	return v.mark(ctx, keep)

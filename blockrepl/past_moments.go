@@ -80,8 +80,8 @@ func newestBefore(log *journal.Log, m client.Moment, above, last record.Seq) (fo
 	return found, err
 }
 
-// clockSkew is how far ahead the clock may be by which somebody names a moment.
-const clockSkew = time.Minute
+// ClockSkew is how far ahead the clock may be by which somebody names a moment.
+const ClockSkew = time.Minute
 
 // FindMoment gives the state of the volume that at names: a bookmark by its name, else the newest one that
 // any server can show until a moment. below is the newest bookmark until then.
@@ -92,7 +92,7 @@ func (v *Volume) FindMoment(ctx context.Context, at string) (found, below client
 		if m, err = client.ParseMoment(at, now); err != nil {
 			return found, below, err
 		}
-		if m.Time.Sub(now) > clockSkew {
+		if m.Time.Sub(now) > ClockSkew {
 			return found, below, fmt.Errorf("%s is in the future: it is %s now", m.Time.Local().Format(time.DateTime), now.Local().Format(time.DateTime))
 		}
 		at = m.String()

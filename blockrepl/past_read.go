@@ -5,28 +5,37 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
 	"github.com/blockrepl/blockrepl/blockrepl/past"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a client that opens the volume as it was. Does: reads it here, or, where
-// this server has no past that far, has another one read it. Goes to: the client.
+// Comes from: an NBD client that opens a past state, a clone, or a rollback. Does: reads that state
+// locally, or from a peer if this server lacks it. Goes to: package past, here or on the peer.
 
-// LookBack is the volume as it was at a bookmark or between two, for one connection. Its methods may be called at once.
+// LookBack reads a volume as it was at a bookmark, or between two. It is safe for concurrent use.
 type LookBack struct {
 	client.Bookmark
-	v    *Volume
-	view *past.View      // nil: another server has it
-	from record.ServerID // which
+	s      *Server
+	v      *Volume         // nil if this server does not have the volume
+	volume string          // its name in that case
+	from   record.ServerID // the server that reads
+	view   *past.View      // nil if that is a peer, or if the view is borrowed from v.held
+	// zero is set if the last remote read returned only zeroes. Only then is it worth a round
+	// trip to ask how far they extend.
+	zero atomic.Bool
 }
 
 // looksMax is how often a moment is looked for whose records are trimmed before they can be held. Then its
@@ -43,42 +52,68 @@ func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
 		if try == looksMax {
 			found = below
 		}
-		l, err := v.lookBack(ctx, found)
+		l, err := v.OpenBookmark(ctx, found)
 		if err == nil || found.Seq == below.Seq || ctx.Err() != nil {
 			return l, err
 		}
 	}
 }
 
-func (v *Volume) lookBack(ctx context.Context, b client.Bookmark) (l *LookBack, err error) {
-	l = &LookBack{Bookmark: b, v: v}
-	v.s.eachOf(b.Servers, func(id record.ServerID) bool {
-		if l.from = id; id == v.s.opt.ID {
-			l.view, err = v.LookAt(ctx, record.Seq(b.Seq))
-		} else {
-			_, err = l.ask(ctx, nil, 0) // it opens it now, if it can
-		}
-		return err == nil || ctx.Err() != nil
+// OpenBookmark opens b on the first of b.Servers that can read it, preferring this server.
+func (v *Volume) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, s: v.s, v: v}
+	return l, l.open(ctx, func() (err error) {
+		l.view, err = v.LookAt(ctx, record.Seq(b.Seq))
+		return err
 	})
-	return l, err
 }
 
-// former is the same for who reads all that has changed.
-func (l *LookBack) former() *former {
-	f := &former{s: l.v.s, volume: l.v.Name(), seq: record.Seq(l.Seq), name: l.Name, size: l.SizeBytes, at: l.Server()}
-	if l.view != nil {
-		f.view = func(context.Context) (*past.View, error) { return l.view, nil }
-	}
-	return f
+// BorrowBookmark is like OpenBookmark, but this server need not have the volume, and a local view
+// stays cached after Close. It suits a series of short requests.
+func (s *Server) BorrowBookmark(ctx context.Context, volume string, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, s: s, v: s.Volume(volume), volume: volume}
+	return l, l.open(ctx, func() error {
+		_, err := l.localView(ctx)
+		return err
+	})
 }
 
-// Server is the one that reads it.
-func (l *LookBack) Server() record.ServerID {
-	if l.view != nil {
-		return l.v.s.opt.ID
+// open sets l.from.
+func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
+	self := l.s.opt.ID
+	err := fmt.Errorf("%w: no server has number %d of %s", ErrBadRequest, l.Seq, l.volumeName())
+	if l.v != nil && slices.Contains(l.Servers, self.String()) {
+		l.from, err = self, openLocal()
 	}
-	return l.from
+	for _, name := range l.Servers {
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+		if id, bad := record.ParseServerID(name); bad == nil && id != self {
+			l.from = id
+			_, err = l.ask(ctx, "past", 0, 1) // makes the peer open its view
+		}
+	}
+	return err
 }
+
+// volumeName follows a rename where it can.
+func (l *LookBack) volumeName() string {
+	if l.v != nil {
+		return l.v.Name()
+	}
+	return l.volume
+}
+
+func (l *LookBack) localView(ctx context.Context) (*past.View, error) {
+	if l.view != nil {
+		return l.view, nil
+	}
+	return l.v.heldView(ctx, record.Seq(l.Seq))
+}
+
+// Server returns the server that reads the old content.
+func (l *LookBack) Server() record.ServerID { return l.from }
 
 // Close ends it.
 func (l *LookBack) Close() {
@@ -89,32 +124,76 @@ func (l *LookBack) Close() {
 
 // ReadAt fills p with what the volume held at off.
 func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
-	if l.view != nil {
-		return readPast(ctx, l.view, p, off)
-	}
-	for len(p) > 0 {
-		n, err := l.ask(ctx, p, off)
+	if l.from == l.s.opt.ID {
+		view, err := l.localView(ctx)
 		if err != nil {
 			return err
 		}
-		p, off = p[n:], off+int64(n)
+		return readPast(ctx, view, p, off)
 	}
+	for part := range slices.Chunk(p, pastReadMax) {
+		data, err := l.ask(ctx, "past", off, int64(len(part)))
+		if err != nil {
+			return err
+		}
+		if len(data) != len(part) {
+			return fmt.Errorf("server %v returned %d bytes of %s instead of %d", l.from, len(data), l.volumeName(), len(part))
+		}
+		off += int64(copy(part, data))
+	}
+	l.zero.Store(record.IsZero(p))
 	return nil
 }
 
-// ask has the other server read the beginning of p.
-func (l *LookBack) ask(ctx context.Context, p []byte, off int64) (n int, err error) {
-	n = min(len(p), pastReadMax)
-	path := fmt.Sprintf("/v1/volumes/%s/past?seq=%d&off=%d&len=%d", url.PathEscape(l.v.Name()), l.Seq, off, n)
-	code, text, err := l.v.s.Ask(ctx, l.from, http.MethodGet, path, nil)
-	if err != nil {
-		return 0, err
+// Zeroes returns how many bytes at the start of [off, end) are known to be zero without reading them.
+func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err error) {
+	if l.from == l.s.opt.ID {
+		view, err := l.localView(ctx)
+		if err != nil {
+			return 0, err
+		}
+		return zeroesIn(view, off, end)
 	}
-	if refusal := (client.CommandError{}); code != http.StatusOK || len(text) != n {
-		_ = json.Unmarshal(text, &refusal) // what is no refusal has no text
-		return 0, fmt.Errorf("server %v does not read %s as it was at %s: answer %d of %d bytes: %s", l.from, l.v.Name(), l.Name, code, len(text), refusal.Text)
+	if !l.zero.Load() {
+		return 0, nil
 	}
-	return copy(p, text), nil
+	text, err := l.ask(ctx, "zeroes", off, end-off)
+	if err == nil {
+		err = json.Unmarshal(text, &n)
+	}
+	return min(n, end-off), err
+}
+
+// Changed yields, in ascending order, the extents written between l and the current commit number.
+// They may hold the same data again. Space added by a resize is left out. This server must have the volume.
+func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
+	c := Changes{v: l.v, at: l.from, From: l.Bookmark, view: l.view}
+	reach := l.v.commit.Load()
+	return func(yield func(record.Extent, error) bool) {
+		for next, more := int64(0), true; more; more = next != 0 {
+			var list []record.Extent
+			var err error
+			if list, next, err = c.until(ctx, reach, next, changesMax); err != nil {
+				yield(record.Extent{}, err)
+				return
+			}
+			for _, x := range list {
+				if x.Hi = min(x.Hi, l.SizeBytes); x.Lo < x.Hi && !yield(x, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// ask sends a query about a range to the peer.
+func (l *LookBack) ask(ctx context.Context, query string, off, n int64) ([]byte, error) {
+	path := fmt.Sprintf("/v1/volumes/%s/%s?seq=%d&off=%d&len=%d", url.PathEscape(l.volumeName()), query, l.Seq, off, n)
+	status, body, err := l.s.Ask(ctx, l.from, http.MethodGet, path, nil)
+	if err == nil && status != http.StatusOK {
+		err = fmt.Errorf("server %v cannot read number %d of %s: %s", l.from, l.Seq, l.volumeName(), relay.Refusal(status, body).Text)
+	}
+	return body, err
 }
 
 // pastReadMax bounds what another server is asked for at once, in bytes.
@@ -171,6 +250,23 @@ func (v *Volume) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64
 		return err
 	}
 	return readPast(ctx, view, p, off)
+}
+
+// ZeroesAt gives how many bytes from off on are known to have been zeroes behind number seq.
+func (v *Volume) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
+	view, err := v.heldView(ctx, seq)
+	if err != nil {
+		return 0, err
+	}
+	return zeroesIn(view, off, end)
+}
+
+func zeroesIn(view *past.View, off, end int64) (int64, error) {
+	to, zero, err := view.Segment(off, end)
+	if !zero || errors.Is(err, image.ErrNoSpace) {
+		return 0, nil // to read it waits for room, or says what is wrong
+	}
+	return to - off, err
 }
 
 func (v *Volume) heldView(ctx context.Context, seq record.Seq) (*past.View, error) {

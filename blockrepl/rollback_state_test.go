@@ -55,10 +55,10 @@ func (c *cluster) beginRollback(master int, to string, seenBy ...int) (end func(
 	v, answered := c.vol(master), make(chan struct{})
 	go func() {
 		defer close(answered)
-		_, _ = v.RollBack(ctx, client.RollbackRequest{To: to}) // the master dies
+		_, _ = NewRefill(v.s).RollBack(ctx, v, client.RollbackRequest{To: to}) // the master dies
 	}()
 	for _, i := range seenBy {
-		c.await(i, "going back", func(VolumeStatus) bool { return c.vol(i).goesBack() != nil })
+		c.await(i, "going back", func(VolumeStatus) bool { return c.vol(i).PendingRollback() != nil })
 	}
 	return func() { cancel(); <-answered }
 }
@@ -66,7 +66,7 @@ func (c *cluster) beginRollback(master int, to string, seenBy ...int) (end func(
 func (c *cluster) awaitBack(which ...int) {
 	c.t.Helper()
 	for _, i := range which {
-		c.await(i, "back", func(VolumeStatus) bool { return c.vol(i).goesBack() == nil })
+		c.await(i, "back", func(VolumeStatus) bool { return c.vol(i).PendingRollback() == nil })
 	}
 }
 
@@ -111,11 +111,11 @@ func TestRollbackTakesTheOldContentFromWhoeverHasIt(t *testing.T) {
 			c := newDiskCluster(t, 3, nil)
 			c.volume.Size = 8 << 20
 			old, _ := c.gone()
-			if c.vol(1).goesBack() == nil {
+			if c.vol(1).PendingRollback() == nil {
 				return // a was faster
 			}
-			c.await(1, "told that nobody can show it", func(VolumeStatus) bool { return c.vol(1).astray.Load() != nil })
-			if lost := c.vol(1).Local().Astray; len(lost.Silent) != 1 || lost.Silent[0] != "a" || lost.Undo == "" {
+			c.await(1, "told that nobody can show it", func(VolumeStatus) bool { return c.vol(1).rollbackStall.Load() != nil })
+			if lost := c.vol(1).Local().RollbackStall; len(lost.Silent) != 1 || lost.Silent[0] != "a" || lost.Undo == "" {
 				t.Errorf("nobody can show the old content: %+v", lost)
 			}
 			c.wantNobodyLetIn(1)
@@ -123,7 +123,7 @@ func TestRollbackTakesTheOldContentFromWhoeverHasIt(t *testing.T) {
 			c.awaitBack(0, 1, 2)
 			c.awaitHealthy(0, 1, 2)
 			c.wantVolume(old, 0, 1, 2)
-			if c.vol(1).Local().Astray != nil {
+			if c.vol(1).Local().RollbackStall != nil {
 				t.Error("status still says that the rollback gets no further")
 			}
 		})
@@ -136,10 +136,10 @@ func TestServerThatIsResyncedDuringARollbackKnowsOfIt(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.volume.Size = 8 << 20
 		_, now := c.gone()
-		if c.vol(1).goesBack() == nil {
+		if c.vol(1).PendingRollback() == nil {
 			return
 		}
-		undo := c.vol(1).goesBack().Name
+		undo := c.vol(1).PendingRollback().Name
 		c.renew(2, 1)
 		c.wantNobodyLetIn(2)
 		c.kill(1)
@@ -164,11 +164,11 @@ func TestRollbackThatNobodyCanEndIsUndone(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.volume.Size = 8 << 20
 		_, now := c.gone()
-		if c.vol(1).goesBack() == nil {
+		if c.vol(1).PendingRollback() == nil {
 			return
 		}
-		c.await(1, "told that nobody can show it", func(VolumeStatus) bool { return c.vol(1).astray.Load() != nil })
-		undo := c.vol(1).goesBack().Name
+		c.await(1, "told that nobody can show it", func(VolumeStatus) bool { return c.vol(1).rollbackStall.Load() != nil })
+		undo := c.vol(1).PendingRollback().Name
 		if r, err := c.rollback(1, `{"to":"`+undo+`"}`); err != nil || !r.Done || r.Undo != "" {
 			t.Fatalf("undo a rollback that is under way: %+v, %v", r, err)
 		}
@@ -216,18 +216,6 @@ func TestRollbackToAMomentThatTheMasterCannotShow(t *testing.T) {
 	})
 }
 
-// Two rollbacks in one second had the same bookmark, and the second lost what it was to go back to.
-func TestRollbacksInARowKeepEachStateBefore(t *testing.T) {
-	var list client.BookmarkList
-	for _, want := range []string{"before-rollback-19700101-000001", "before-rollback-19700101-000001-2", "before-rollback-19700101-000001-3"} {
-		name := undoName(time.Unix(1, 0), &list)
-		if name != want {
-			t.Errorf("got %s, want %s", name, want)
-		}
-		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: name})
-	}
-}
-
 // Servers die and are replaced in the middle of a rollback, in any order. It ends by itself when they are back, and
 // nobody is let in to a mixture.
 func TestRollbackOutlivesAnyServers(t *testing.T) {
@@ -266,7 +254,7 @@ func TestRollbackOutlivesAnyServers(t *testing.T) {
 					c.start(which)
 				}
 				for i := range 3 {
-					if c.servers[i] == nil || c.vol(i).goesBack() == nil {
+					if c.servers[i] == nil || c.vol(i).PendingRollback() == nil {
 						continue
 					}
 					if conn, err := c.vol(i).Connect(t.Context(), ClientInfo{Identity: "db1", ReadOnly: true}); err == nil {

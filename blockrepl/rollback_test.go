@@ -119,7 +119,7 @@ func TestRollbackOutlivesTheMaster(t *testing.T) {
 			master, answered := c.vol(0), make(chan struct{})
 			go func() {
 				defer close(answered)
-				_, _ = master.RollBack(ctx, client.RollbackRequest{To: "old"}) // the master dies
+				_, _ = NewRefill(master.s).RollBack(ctx, master, client.RollbackRequest{To: "old"}) // the master dies
 			}()
 			c.await(1, "going back", func(VolumeStatus) bool { _, goes := c.vol(1).past.Back(); return goes })
 			time.Sleep(time.Duration(r.Int64N(int64(1100 * time.Millisecond))))

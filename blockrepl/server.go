@@ -20,7 +20,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/time/rate"
 )
 
 // Server is one daemon's part of the cluster: its volumes, and the links to the
@@ -57,7 +56,7 @@ type Server struct {
 	// copyings has one for each volume that is being resynced.
 	copyings  resync.Turns
 	archiving archiving
-	filling   *rate.Limiter // of volumes that a clone or a restore fills
+	rollback  atomic.Pointer[RollbackFunc] // nil until OnRollback
 
 	background sync.WaitGroup // marks, space and images that come late
 	quit       context.CancelFunc
@@ -80,7 +79,6 @@ func NewServer(o Options) (*Server, error) {
 	}
 	s := &Server{opt: o, stopped: make(chan struct{}), copyings: resync.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
-	s.filling = rate.NewLimiter(fillBusy, fillStep)
 	s.archiving = archiving{make(chan struct{}, archivesAtOnce), make(chan struct{}, 1)}
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
 	return s, nil

@@ -18,7 +18,19 @@ type Door interface {
 	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
 }
 
-var NewDoor func(*Server) Door
+// Refill is a refill.Service, which these tests cannot import either.
+type Refill interface {
+	CreatePartial(context.Context, *Volume, *client.CloneRequest, VolumeOptions) (client.CloneReport, error)
+	CopyPart(context.Context, *Volume, *client.FillRequest) (client.FillReport, error)
+	FromArchive(context.Context, *Volume, client.FromArchiveRequest) (client.FromArchiveReport, error)
+	RollBack(context.Context, *Volume, client.RollbackRequest) (client.RollbackReport, error)
+}
+
+var (
+	NewDoor   func(*Server) Door
+	NewRefill func(*Server) Refill
+	Init      func(context.Context, *Volume, client.InitRequest) (client.InitReport, error)
+)
 
 // The shapes that nearly every test here asks a status for.
 type VolumeStatus = client.VolumeStatus

@@ -43,17 +43,17 @@ type Local struct {
 	Clash          string             // why two connections look like two clients under one name; "": none do
 	Work           *client.WorkStatus // nil: none is under way
 
-	Retry       time.Duration         // an image that could not be opened is tried again within this
-	Late        string                // why the image could not be opened the last time; "": it is not tried again
-	Unseen      string                // why an image is not believed that is being read for that; "": none is
-	JournalFull bool                  // what was numbered waits in memory for room
-	ImageFull   bool                  // what is committed waits for room in the image
-	GoesBack    bool                  // to a bookmark: what it held before needs room, too
-	Astray      *Astray               // why that gets no further; nil: it does, or another server is the master
-	Kept        string                // the largest removed volume that this server keeps; "": none
-	Hangs       time.Duration         // for how long the image has not answered; 0: it does
-	Unreadable  Unreadable            // what could not be read of the image
-	Verify      *client.VerifyFinding // what verify found in the image; nil: nothing
+	Retry         time.Duration         // an image that could not be opened is tried again within this
+	Late          string                // why the image could not be opened the last time; "": it is not tried again
+	Unseen        string                // why an image is not believed that is being read for that; "": none is
+	JournalFull   bool                  // what was numbered waits in memory for room
+	ImageFull     bool                  // what is committed waits for room in the image
+	GoesBack      bool                  // to a bookmark: what it held before needs room, too
+	RollbackStall *RollbackStall        // why that gets no further; nil: it does, or another server is the master
+	Kept          string                // the largest removed volume that this server keeps; "": none
+	Hangs         time.Duration         // for how long the image has not answered; 0: it does
+	Unreadable    Unreadable            // what could not be read of the image
+	Verify        *client.VerifyFinding // what verify found in the image; nil: nothing
 
 	Counters map[string]uint64 // beside those of the View
 }
@@ -90,7 +90,7 @@ func (v *Volume) Local() Local {
 	if v.looking.Load() {
 		l.Unseen = unseen(v.opt.Image)
 	}
-	l.GoesBack, l.Astray = v.goesBack() != nil, v.astray.Load()
+	l.GoesBack, l.RollbackStall = v.PendingRollback() != nil, v.rollbackStall.Load()
 	var size int64
 	for _, e := range v.s.lives.Removed() {
 		if e.Size > size {

@@ -53,19 +53,19 @@ type Volume struct {
 
 	in *inbox
 
-	catchUp peer.CatchUpLimit // kept records sent while clients write
-	clients clients
-	results pending.Answers[replica.Result] // of commands
-	sizing  sizing
-	tidying tidying
-	marking tidying         // of automatic bookmarks
-	roomy   replica.Time    // since when there has been room for history, but none; 0: not so. The sweep's own
-	met     []roster.Server // were in sync with this server; the loop's own
-	newer   atomic.Bool     // one of them is new, and knows of no history yet
-	held    heldViews
-	meeting meeting
-	astray  atomic.Pointer[Astray] // nil: a rollback gets on, or there is none
-	looking atomic.Bool            // whether the image is blank (volume_blank.go)
+	catchUp       peer.CatchUpLimit // kept records sent while clients write
+	clients       clients
+	results       pending.Answers[replica.Result] // of commands
+	sizing        sizing
+	tidying       tidying
+	marking       tidying         // of automatic bookmarks
+	roomy         replica.Time    // since when there has been room for history, but none; 0: not so. The sweep's own
+	met           []roster.Server // were in sync with this server; the loop's own
+	newer         atomic.Bool     // one of them is new, and knows of no history yet
+	held          heldViews
+	meeting       meeting
+	rollbackStall atomic.Pointer[RollbackStall] // nil: a rollback gets on, or there is none
+	looking       atomic.Bool                   // whether the image is blank (volume_blank.go)
 
 	archiver *archiver    // nil: there is no archive
 	recorded atomic.Int64 // bytes of clients' changes since the start

@@ -38,7 +38,7 @@ func TestRenamedVolumeDoesNotComeIntoBeingAnew(t *testing.T) {
 	c.awaitHealthy(0, 1)
 	c.connect(0, "client").wantRead(0, []byte("precious"))
 	rename("vol9") // and it is meant
-	if _, err := c.servers[0].Volume("vol9").Init(t.Context(), client.InitRequest{Content: client.InitZero}); err != nil {
+	if _, err := Init(t.Context(), c.servers[0].Volume("vol9"), client.InitRequest{Content: client.InitZero}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 {

@@ -18,10 +18,10 @@ import (
 
 func (d *Door) archiveCommands() {
 	command(d, "from-archive", func(ctx context.Context, v *blockrepl.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return v.FromArchive(ctx, q)
+		return d.refill.FromArchive(ctx, v, q)
 	})
 	cluster(d, "plan-restore", func(ctx context.Context, name string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return d.server.PlanRestore(ctx, name, &q)
+		return d.refill.PlanRestore(ctx, name, &q)
 	}, nil)
 	look := func(path string, do func(context.Context, archive.Store, archive.Key, *http.Request) (any, error)) {
 		d.mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {

@@ -31,7 +31,7 @@ func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookm
 	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
 		return out, fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", blockrepl.ErrBadRequest, q.KeepSeconds)
 	}
-	if err := v.GoesBack(); err != nil {
+	if err := v.CheckNoRollback(); err != nil {
 		return out, err // it holds a mixture, and may need each bookmark that there is
 	}
 	list, old := v.AllBookmarks(ctx)
@@ -66,10 +66,6 @@ func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookm
 
 // keepMax bounds the time that a bookmark is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
-
-func (d *Door) rollback(ctx context.Context, v *blockrepl.Volume, q client.RollbackRequest) (client.RollbackReport, error) {
-	return v.RollBack(ctx, q)
-}
 
 // bookmarks serves the list of them. Other servers ask for what this one has itself.
 func (d *Door) bookmarks(w http.ResponseWriter, r *http.Request) {

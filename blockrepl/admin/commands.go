@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal"
@@ -196,7 +197,7 @@ func (d *Door) verify(ctx context.Context, v *blockrepl.Volume, q client.VerifyR
 func (d *Door) init(ctx context.Context, v *blockrepl.Volume, q client.InitRequest) (client.InitReport, error) {
 	switch q.Content {
 	case client.InitKeep, client.InitZero, client.InitCopy:
-		return v.Init(ctx, q)
+		return refill.Init(ctx, v, q)
 	}
 	return client.InitReport{}, fmt.Errorf("%w: content %q; want %q, %q or %q", blockrepl.ErrBadRequest, q.Content, client.InitKeep, client.InitZero, client.InitCopy)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 )
@@ -38,6 +39,7 @@ type Options struct {
 // Door is the http.Handler of a server's admin API. It is safe for concurrent use.
 type Door struct {
 	server *blockrepl.Server
+	refill *refill.Service
 	opt    Options
 	mux    *http.ServeMux
 	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
@@ -53,7 +55,7 @@ func New(s *blockrepl.Server, o Options) *Door {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Door{server: s, opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d := &Door{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
 		_, report := d.report(r.Context())
@@ -71,7 +73,7 @@ func New(s *blockrepl.Server, o Options) *Door {
 	command(d, "resize", d.resize)
 	command(d, "set", d.set)
 	command(d, "bookmark", d.bookmark)
-	command(d, "rollback", d.rollback)
+	command(d, "rollback", d.refill.RollBack)
 	command(d, "verify", d.verify)
 	command(d, "init", d.init)
 	command(d, "drop", d.drop)

@@ -61,7 +61,7 @@ func diagnose(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View
 		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.room(here, here.Image))
 	}
 	if fine && t.leads() && here.GoesBack {
-		t.rollback(here.Astray)
+		t.rollback(here.RollbackStall)
 	}
 	t.late(here)
 	t.unseen(here, view.Reasons)
@@ -98,7 +98,7 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 }
 
 // rollback explains why clients cannot attach during a rollback.
-func (t *diagnosis) rollback(lost *blockrepl.Astray) {
+func (t *diagnosis) rollback(lost *blockrepl.RollbackStall) {
 	if lost == nil {
 		t.add("the volume is going back to an earlier state; clients are let in when it is there", "")
 		return

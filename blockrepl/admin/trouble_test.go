@@ -17,16 +17,16 @@ import (
 // A rollback that gets no further kept all clients out, and status called the volume healthy.
 func TestRollbackThatGetsNoFurtherSaysWhatToDo(t *testing.T) {
 	for _, c := range []struct {
-		lost blockrepl.Astray
+		lost blockrepl.RollbackStall
 		next string
 	}{
-		{blockrepl.Astray{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback goes on by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
-		{blockrepl.Astray{Undo: "before-1"}, "bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
-		{blockrepl.Astray{Others: true}, "go back to another bookmark: blockrepl bookmark list vol0"},
-		{blockrepl.Astray{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback goes on by itself"},
+		{blockrepl.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback goes on by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{blockrepl.RollbackStall{Undo: "before-1"}, "bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{blockrepl.RollbackStall{Others: true}, "go back to another bookmark: blockrepl bookmark list vol0"},
+		{blockrepl.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback goes on by itself"},
 	} {
 		st := client.VolumeStatus{Name: "vol0", Master: "b"}
-		diagnose(&st, &blockrepl.Local{GoesBack: true, Astray: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
+		diagnose(&st, &blockrepl.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
 		if st.State != client.StateSuspended || st.Next != c.next {
 			t.Errorf("%+v: %s, next %q, want %q", c.lost, st.State, st.Next, c.next)
 		}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -41,8 +43,16 @@ func (d *Door) volumeCommands() {
 		return isHere(name) || strings.Contains(name, "~") && d.server.Lives().Keeps(name)
 	})
 	cluster(d, "rename", d.rename, isHere)
-	cluster(d, "clone", d.clone, isHere)
-	cluster(d, "fill", d.copyView, isHere)
+	createPartial := clusterHandler(d, "clone", d.createPartial, isHere)
+	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
+		// A relayed answer is buffered and could show no progress, so that client requests the steps itself.
+		if q := r.URL.Query(); q.Has("wait") && !q.Has(passed) {
+			d.clone(w, r)
+		} else {
+			createPartial(w, r)
+		}
+	})
+	cluster(d, "fill", d.copyPart, isHere)
 	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lives().Restores(context.Background(), name) })
 	cluster(d, "part", func(ctx context.Context, name string, q lifecycle.Request) (lifecycle.Answer, error) {
 		return d.server.Lives().Part(ctx, name, &q)
@@ -52,7 +62,11 @@ func (d *Door) volumeCommands() {
 // cluster serves POST /v1/volumes/{name}/what, which concerns several servers. Where this one does not
 // have what it takes, another one that has it answers; nil: any server can.
 func cluster[Request, Report any](d *Door, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
+	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))
+}
+
+func clusterHandler[Request, Report any](d *Door, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
 		name := r.PathValue("name")
 		var q Request
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
@@ -75,7 +89,7 @@ func cluster[Request, Report any](d *Door, what string, do func(context.Context,
 			return
 		}
 		answer(w, report)
-	})
+	}
 }
 
 // refuseVolume answers with an error that no volume's state explains.
@@ -96,7 +110,7 @@ func refuseVolume(w http.ResponseWriter, err error) {
 }
 
 func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) (out client.CreateReport, err error) {
-	o, err := wanted(name, &q)
+	o, err := volumeOptions(name, &q)
 	if err == nil {
 		o, err = d.server.CreateVolume(ctx, o, q.Force)
 	}
@@ -114,24 +128,62 @@ func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) 
 	}, nil
 }
 
-func (d *Door) clone(ctx context.Context, name string, q client.CloneRequest) (out client.CloneReport, err error) {
-	v, err := d.volumeHere(name)
-	if err != nil {
-		return out, err
+// clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
+func (d *Door) clone(w http.ResponseWriter, r *http.Request) {
+	var q client.CloneRequest
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
+	if err = cmp.Or(err, readBody(bytes.NewReader(body), &q)); err != nil {
+		refuseVolume(w, err)
+		return
 	}
-	o, err := wanted(name, &client.CreateRequest{Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async})
-	if err != nil {
-		return out, err
+	report, err := d.refill.Clone(r.Context(), r.PathValue("name"), q, func(report client.CloneReport, work client.WorkStatus) {
+		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
+		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
+	})
+	last := client.CloneUpdate{CloneReport: report}
+	if failed, ok := errors.AsType[*client.CloneError](err); ok {
+		last.Copied, last.Failure = failed.Copied, stepError(failed.Err)
+	} else if err != nil {
+		e := stepError(err)
+		answerError(w, cmp.Or(statusOfCode[e.Code], http.StatusConflict), *e)
+		return
 	}
-	return d.server.CloneVolume(ctx, v, &q, o)
+	answer(w, last)
 }
 
-func (d *Door) copyView(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
+var statusOfCode = map[string]int{
+	client.CodeBadRequest: http.StatusBadRequest, client.CodeNotFound: http.StatusNotFound, client.CodeTimeout: http.StatusGatewayTimeout,
+}
+
+// stepError converts the error of a clone's step for the client.
+func stepError(err error) *client.CommandError {
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		return e
+	}
+	if _, ok := errors.AsType[*relay.NoReplyError](err); ok {
+		return &client.CommandError{Text: err.Error(), Code: client.CodeTimeout}
+	}
+	return &client.CommandError{Text: err.Error(), Code: client.CodeRefused}
+}
+
+func (d *Door) createPartial(ctx context.Context, name string, q client.CloneRequest) (out client.CloneReport, err error) {
 	v, err := d.volumeHere(name)
 	if err != nil {
 		return out, err
 	}
-	return v.Fill(ctx, &q)
+	o, err := volumeOptions(name, &client.CreateRequest{Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async})
+	if err != nil {
+		return out, err
+	}
+	return d.refill.CreatePartial(ctx, v, &q, o)
+}
+
+func (d *Door) copyPart(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
+	v, err := d.volumeHere(name)
+	if err != nil {
+		return out, err
+	}
+	return d.refill.CopyPart(ctx, v, &q)
 }
 
 func (d *Door) volumeHere(name string) (*blockrepl.Volume, error) {
@@ -160,7 +212,7 @@ func (d *Door) beginHistory(ctx context.Context, name string, server record.Serv
 }
 
 // wanted puts a request into the words of a configuration.
-func wanted(name string, q *client.CreateRequest) (o blockrepl.VolumeOptions, err error) {
+func volumeOptions(name string, q *client.CreateRequest) (o blockrepl.VolumeOptions, err error) {
 	o = blockrepl.VolumeOptions{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
 	for _, part := range []struct {
 		to   *[]record.ServerID

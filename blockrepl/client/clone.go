@@ -1,10 +1,14 @@
 package client
 
 import (
+	"bufio"
+	"bytes"
+	"cmp"
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
-	"time"
+	"io"
+	"net/http"
 )
 
 // PartialSuffix is behind the name of a clone until it is whole.
@@ -68,74 +72,46 @@ func (e *CloneError) Error() string {
 // Unwrap gives the reason.
 func (e *CloneError) Unwrap() error { return e.Err }
 
-// fillAgain is how long to wait before another server is asked to go on.
-const fillAgain = time.Second
+// CloneUpdate is one line of the answer to POST /v1/volumes/{name}/clone?wait, which runs the whole
+// clone. Every line but the last has Work. If the last has Partial and no Failure, the server has
+// ignored "wait" and only created the partial volume.
+type CloneUpdate struct {
+	CloneReport
+	Work    *WorkStatus   `json:"work,omitempty"`
+	Failure *CommandError `json:"failure,omitempty"`
+	Copied  bool          `json:"copied,omitempty"` // as in CloneError
+}
 
-// Clone makes a new volume with what one held at a bookmark, and returns when it can be used. Until then it has
-// the name To with PartialSuffix. progress, which may be nil, hears now and then how far it is.
+// Clone creates a volume with the content of a bookmark, and returns when it is ready for use. Until
+// then its name is To plus PartialSuffix. progress, if not nil, is called every few seconds.
+// Canceling ctx stops the copy.
 func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progress func(WorkStatus)) (r CloneReport, err error) {
-	if r, err = command[CloneReport](ctx, c, volume, "clone", q); err != nil {
+	request, err := json.Marshal(q)
+	if err != nil {
+		return r, fmt.Errorf("encode request: %w", err)
+	}
+	body, err := c.open(ctx, http.MethodPost, volumePath(volume, "clone?wait"), bytes.NewReader(request))
+	if err != nil {
 		return r, err
 	}
-	if err := c.fill(ctx, &r, progress); err != nil {
-		return r, &CloneError{r.Partial, false, err}
-	}
-	if err := c.beginHistory(ctx, &r); err != nil {
-		return r, &CloneError{r.Partial, false, err}
-	}
-	if _, err := c.Rename(ctx, r.Partial, RenameRequest{To: r.Volume}); err != nil {
-		return r, &CloneError{r.Partial, true, err}
-	}
-	r.Partial = ""
-	return r, nil
-}
-
-// beginHistory turns the history on when all is copied: it would keep each copied byte.
-func (c *Client) beginHistory(ctx context.Context, r *CloneReport) (err error) {
-	if r.HistorySeconds == 0 {
-		return nil
-	}
-	for _, server := range r.Servers {
-		at := *c
-		at.Server, at.Passed = server, nil
-		if _, err = at.Set(ctx, r.Partial, SetRequest{HistorySeconds: &r.HistorySeconds}); err == nil {
-			return nil
+	defer body.Close()
+	lines := bufio.NewScanner(body) // bounds the length of a line
+	for lines.Scan() && lines.Err() == nil {
+		var u CloneUpdate
+		if err := c.decode("clone", bytes.NewReader(lines.Bytes()), &u); err != nil {
+			return r, err
+		}
+		switch r = u.CloneReport; {
+		case u.Failure != nil:
+			return r, &CloneError{r.Partial, u.Copied, u.Failure}
+		case u.Work == nil && r.Partial != "":
+			return c.cloneInSteps(ctx, r, progress)
+		case u.Work == nil:
+			return r, nil
+		case progress != nil:
+			progress(*u.Work)
 		}
 	}
-	return fmt.Errorf("begin its history: %w", err)
-}
-
-// fill has one server after the other copy, until all is there or none of them can.
-func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkStatus)) error {
-	began, total := time.Now(), r.Bookmark.SizeBytes
-	if len(r.Servers) == 0 {
-		return errors.New("no server has a copy of it yet")
-	}
-	for off, server, failed := int64(0), 0, 0; off < total; {
-		at := *c
-		at.Server, at.Passed = r.Servers[server], nil
-		q := FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: r.Bookmark.Servers, Offset: off}
-		part, err := command[FillReport](ctx, &at, r.Partial, "fill", q)
-		if err == nil && (part.Next <= off || part.Next > total) {
-			err = fmt.Errorf("server %s copied from byte %d to %d of %d", at.Server, off, part.Next, total)
-		}
-		if err != nil {
-			if failed++; failed > len(r.Servers) || ctx.Err() != nil {
-				return err
-			}
-			server = (server + 1) % len(r.Servers)
-			select {
-			case <-time.After(fillAgain):
-			case <-ctx.Done():
-				return err
-			}
-			continue
-		}
-		failed, off = 0, part.Next
-		if progress != nil {
-			left := time.Since(began).Seconds() / float64(off) * float64(total-off)
-			progress(WorkStatus{What: "clone", DoneBytes: off, TotalBytes: total, LeftSeconds: left})
-		}
-	}
-	return nil
+	lost := &NoAnswerError{Addr: c.addr, Command: true, Err: cmp.Or(ctx.Err(), lines.Err(), io.ErrUnexpectedEOF)}
+	return r, &CloneError{q.To + PartialSuffix, false, lost}
 }

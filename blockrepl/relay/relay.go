@@ -95,6 +95,32 @@ func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string
 	}
 }
 
+// Post sends a command as a long call and decodes the answer into report. If the server rejects
+// the command, the error is a *client.CommandError.
+func (r *Relay) Post(ctx context.Context, to record.ServerID, path string, request, report any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return fmt.Errorf("encode request: %w", err)
+	}
+	status, answer, err := r.AskLong(ctx, to, http.MethodPost, path, body)
+	if err != nil {
+		return err
+	}
+	if status != http.StatusOK {
+		return Refusal(status, answer)
+	}
+	return json.Unmarshal(answer, report)
+}
+
+// Refusal decodes the body of an unsuccessful answer.
+func Refusal(status int, body []byte) *client.CommandError {
+	e := new(client.CommandError)
+	if json.Unmarshal(body, e) != nil || e.Text == "" {
+		e.Text = fmt.Sprintf("the answer has status %d; if that server runs an older version, upgrade it", status)
+	}
+	return e
+}
+
 // NoReplyError says that another server was asked, and may have done it: only its answer did not come.
 type NoReplyError struct{ why error }
 

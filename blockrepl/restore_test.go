@@ -30,7 +30,7 @@ func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 		c.start(0)
 		c.awaitHealthy(0)
 		for _, dry := range []bool{true, false} {
-			_, err := c.vol(0).FromArchive(t.Context(), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.String()}, DryRun: dry})
+			_, err := NewRefill(c.vol(0).s).FromArchive(t.Context(), c.vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.String()}, DryRun: dry})
 			if err == nil || !strings.Contains(err.Error(), "blockrepl resize vol0 8388608") {
 				t.Errorf("restore, dry %v: %v; want the size that it needs", dry, err)
 			}

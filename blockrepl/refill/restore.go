@@ -1,13 +1,13 @@
-package blockrepl
+package refill
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
@@ -18,29 +18,8 @@ import (
 // Comes from: the operator, whose cluster lost a volume. Does: fills a new one with what an archive has, as an init
 // does with a file. Goes to: the image, or records where the volume exists already.
 
-// OpenArchive gives the archive of a place. What it does not name is that of the configuration.
-func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
-	if o := s.opt.Archive; o != nil {
-		store, key = o.Store, o.Key
-	}
-	if p.URL != "" {
-		if store, err = archive.Open(p.URL); err != nil {
-			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
-		}
-	}
-	if p.Key != "" {
-		if key, err = archive.ReadKey(p.Key); err != nil {
-			return nil, nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
-		}
-	}
-	if store == nil {
-		return nil, nil, fmt.Errorf("%w: this server's configuration has no archive: name one with --from URL", ErrBadRequest)
-	}
-	return archive.Patient(store, archive.PersonPatience, nil), key, nil
-}
-
 // PlanRestore says what FromArchive would give a volume that does not exist yet.
-func (s *Server) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
+func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
 	plan, at, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
 	if err != nil {
 		return r, err
@@ -56,26 +35,23 @@ func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client
 }
 
 // FromArchive gives the volume the content that one of an archive had.
-func (v *Volume) FromArchive(ctx context.Context, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
-	if v.img == nil {
-		return r, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+func (s *Service) FromArchive(ctx context.Context, v *blockrepl.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
+	size, err := v.ImageSize()
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
-	began := v.s.opt.Clock()
-	if err := v.onlyFilled(ctx); errors.Is(err, replica.ErrRefused) {
+	began, slow := time.Now(), s.throttle(v)
+	if err := checkUnused(ctx, v); errors.Is(err, replica.ErrRefused) {
 		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or go back on it: blockrepl rollback %s", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	} else if err != nil {
 		return r, err
 	}
-	var own record.VolumeID
-	if id := v.uuid.Load(); id != nil {
-		own = *id
-	}
-	plan, at, err := v.s.planRestore(ctx, v.Name(), own, &q)
+	plan, at, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
 	if err != nil {
 		return r, err
 	}
 	r = planned(plan, at, &q)
-	r.Volume, r.VolumeBytes = v.Name(), v.img.Size()
+	r.Volume, r.VolumeBytes = v.Name(), size
 	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown behind the base
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
 	}
@@ -84,19 +60,18 @@ func (v *Volume) FromArchive(ctx context.Context, q client.FromArchiveRequest) (
 	}
 	var end archive.Place
 	from := &content{from: at, copy: func(ctx context.Context, put func(image.Change) error) error {
-		work := v.works.Begin("restore", r.ReadBytes)
+		work := v.BeginWork("restore", r.ReadBytes)
 		defer work.End()
 		to := &restored{put: func(c image.Change) error {
-			if err := v.giveWay(ctx, int64(len(c.Data))); err != nil {
+			if err := slow.wait(ctx, int64(len(c.Data))); err != nil {
 				return err
 			}
-			began := v.s.opt.Clock()
-			defer v.rest(ctx, began) // the archive may be slow; who has to wait for the disk is in others' way
+			defer slow.rest(ctx, time.Now()) // the archive may be slow; who has to wait for the disk is in others' way
 			return put(c)
 		}, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
 		plan.Waits = func(err error) {
 			if work.Wait(err); err != nil {
-				v.say(slog.LevelWarn, "the restore waits for the archive", "archive", at, "err", err)
+				v.Warn("the restore waits for the archive", "archive", at, "err", err)
 			}
 		}
 		end, err = plan.Restore(ctx, to, func(steps int) { work.Reach(int64(steps) * archive.ChunkBytes) })
@@ -108,21 +83,21 @@ func (v *Volume) FromArchive(ctx context.Context, q client.FromArchiveRequest) (
 		r.WrittenBytes = to.wrote
 		return err
 	}}
-	if _, err := v.initWith(ctx, client.InitCopy, func() (*content, error) { return from, nil }); err != nil {
+	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return from, nil }}); err != nil {
 		return r, err
 	}
 	r.Number, r.Time, r.Done = uint64(end.Seq), time.Unix(0, end.Time).UTC(), true
-	r.Seconds = time.Duration(v.s.opt.Clock() - began).Seconds()
+	r.Seconds = time.Since(began).Seconds()
 	if view, err := v.ViewSoon(ctx); err == nil { // else it is all the same there
 		r.UUID, r.State, r.Servers = view.Config.UUID.String(), client.VolumeState(view.State), copiesOf(&view)
 	}
-	v.tellLater(&replica.Note{Text: "volume was restored from an archive", Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
+	v.PostNote(&replica.Note{Text: "volume was restored from an archive", Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
 	return r, nil
 }
 
 // planRestore finds what gives the moment that is asked for, to the volume of that name and uuid.
-func (s *Server) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (plan *archive.Plan, at string, err error) {
-	store, key, err := s.OpenArchive(q.ArchivePlace)
+func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (plan *archive.Plan, at string, err error) {
+	store, key, err := s.server.OpenArchive(q.ArchivePlace)
 	if err != nil {
 		return nil, "", err
 	}
@@ -130,10 +105,10 @@ func (s *Server) planRestore(ctx context.Context, name string, own record.Volume
 	if q.To != "" {
 		m, err := client.ParseMoment(q.To, time.Now())
 		if err != nil {
-			return nil, "", fmt.Errorf("%w: an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", ErrBadRequest, q.To)
+			return nil, "", fmt.Errorf("%w: an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", blockrepl.ErrBadRequest, q.To)
 		}
-		if now := time.Now(); m.Time.Sub(now) > clockSkew {
-			return nil, "", fmt.Errorf("%w: %s is in the future: it is %s now", ErrBadRequest, m.Time.Local().Format("2006-01-02 15:04:05 MST"), now.Local().Format("2006-01-02 15:04:05 MST"))
+		if now := time.Now(); m.Time.Sub(now) > blockrepl.ClockSkew {
+			return nil, "", fmt.Errorf("%w: %s is in the future: it is %s now", blockrepl.ErrBadRequest, m.Time.Local().Format("2006-01-02 15:04:05 MST"), now.Local().Format("2006-01-02 15:04:05 MST"))
 		}
 		until, number = m.Before, record.Seq(m.Seq)
 	}
@@ -150,7 +125,7 @@ func (s *Server) planRestore(ctx context.Context, name string, own record.Volume
 		return nil, "", notFound(err)
 	}
 	if !plan.Reaches(number) {
-		return nil, "", fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", ErrNotFound, number, name, plan.End.Seq)
+		return nil, "", fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", blockrepl.ErrNotFound, number, name, plan.End.Seq)
 	}
 	return plan, store.String(), nil
 }
@@ -158,9 +133,9 @@ func (s *Server) planRestore(ctx context.Context, name string, own record.Volume
 func notFound(err error) error {
 	switch {
 	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
-		return fmt.Errorf("%w: %w", ErrNotFound, err)
+		return fmt.Errorf("%w: %w", blockrepl.ErrNotFound, err)
 	case errors.Is(err, archive.ErrSeveral), errors.Is(err, archive.ErrKey):
-		return fmt.Errorf("%w: %w", ErrBadRequest, err)
+		return fmt.Errorf("%w: %w", blockrepl.ErrBadRequest, err)
 	}
 	return err
 }
