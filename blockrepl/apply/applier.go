@@ -18,72 +18,70 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, as a number through which records are committed
-// and durable here. Does: takes the records in order from the ring, else from the
-// journal, decompresses them, and gives neighbours to the image in one call.
-// Goes to: the loop (Applied) and the checkpointer. One goroutine a volume.
+// Comes from: the volume's loop, as the highest number that is committed and durable here. Does: reads the
+// records in order from the ring or the journal, decompresses them, and writes them to the image in batches.
+// Goes to: the loop (Applied) and the checkpointer. One goroutine per volume.
 
-// The bounds of one call of the image, so that Applied comes often, and scratch memory stays
-// small and in the processor's cache: records, and their bytes, encoded and plain. A single
-// larger record goes alone.
+// Limits of one batch to the image, in records and in bytes, both encoded and plain. They keep Applied
+// frequent and the scratch memory within the CPU cache. A larger record forms a batch of its own.
 const (
 	RecordsMax = 512
 	BytesMax   = 1 << 20
 )
 
-// Applier brings committed records to the image.
+// Applier writes committed records to the image.
 type Applier struct {
 	v     Volume
-	img   *image.Image // nil: there is none here, and nothing to apply
+	img   *image.Image // nil if this server has no image, and so nothing to apply
 	seen  *Sampler
 	ring  *Ring
 	log   func() *journal.Log
-	past  *past.Past // nil: none is kept
+	past  *past.Past // may be nil
 	check *Checkpointer
 
 	mu     sync.Mutex
 	wake   sync.Cond // target, closed or busy changed
 	target record.Seq
 	busy   bool // between taking records and Applied
-	held   int  // who wants the image to stay as it is
-	resets int  // counts the beginnings and ends of reset
+	held   int  // number of active Holds
+	resets int  // incremented at the start and at the end of each Reset
 	stuck  bool // at a damaged record, until reset
 	closed bool
 
-	// applied is what the image holds. applying is at least as high as anything
-	// a reader of the image can have seen: it is raised before the image changes.
+	// applied is the last number in the image. applying is raised before the image changes, so it is an upper
+	// bound on anything that a reader has seen.
 	//
 	// Invariant: applied <= applying; equal while nothing is under way.
 	applied  atomic.Uint64
 	applying atomic.Uint64
 
-	calls // that change the image
+	calls // times the writes to the image
 
-	missed []record.Seq     // that the start could not read
-	found  []*record.Record // such as the call under way applies
+	missed []record.Seq     // records that were unreadable at startup
+	found  []*record.Record // the missed records in the current batch
 
 	// Scratch of the goroutine.
 	recs    []*record.Record
 	changes []image.Change
 	plain   []byte
-	taken   [][]byte // payloads that the records had uncompressed
+	taken   [][]byte // cached uncompressed payloads, taken from the records
 }
 
-// Options is what a volume's applier and checkpointer begin with.
+// Options configures a volume's applier and checkpointer.
 type Options struct {
-	Image   *image.Image        // nil: there is none here
+	Image   *image.Image        // nil if this server has none
 	Samples *Sampler            // of the image
 	Ring    *Ring               // the newest records; older ones are read from Log
-	Log     func() *journal.Log // gives nil before there is one
-	Past    *past.Past          // what the image held at bookmarks; nil: none is kept
-	Applied record.Seq          // what the image holds
-	Missed  []record.Seq        // that the start could not read: told with Applied
+	Log     func() *journal.Log // returns nil until the log exists
+	Past    *past.Past          // saves old contents for bookmarks; may be nil
+	Applied record.Seq          // the last number in the image
+	Missed  []record.Seq        // records unreadable at startup; later passed to Volume.Applied
 	Clock   func() replica.Time
-	// TookApply and TookSync hear how long calls of the image took.
+	// TookApply and TookSync receive the duration of each image write and fsync.
 	TookApply, TookSync func(time.Duration)
 }
 
-// New makes the two that keep a volume's image. Their Runs must be started.
+// New returns a volume's applier and checkpointer. The caller must start both Run methods.
 func New(v Volume, o Options) (*Applier, *Checkpointer) {
 	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, past: o.Past, target: o.Applied, missed: o.Missed}
 	a.calls.now, a.calls.took = o.Clock, o.TookApply
@@ -95,13 +93,13 @@ func New(v Volume, o Options) (*Applier, *Checkpointer) {
 	return a, a.check
 }
 
-// Applied is the number that the image holds.
+// Applied returns the last number in the image.
 func (a *Applier) Applied() record.Seq { return record.Seq(a.applied.Load()) }
 
-// Applying is a number that nothing in the image is newer than.
+// Applying returns an upper bound on the number of any data in the image.
 func (a *Applier) Applying() record.Seq { return record.Seq(a.applying.Load()) }
 
-// To lets everything through seq go to the image.
+// To allows all records through seq to be applied.
 func (a *Applier) To(seq record.Seq) {
 	a.mu.Lock()
 	if seq > a.target {
@@ -111,19 +109,19 @@ func (a *Applier) To(seq record.Seq) {
 	a.mu.Unlock()
 }
 
-// Reset starts anew behind seq: the journal was dropped. It waits for the call of
-// the image that is under way, and for those who hold it.
+// Reset restarts the applier after seq, once the journal was dropped. It waits for the current batch and for
+// all Holds to end.
 func (a *Applier) Reset(seq record.Seq) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.target = a.Applied() // nothing more is begun
-	a.resets++             // nor held once more by who sees that
+	a.target = a.Applied() // start no further batch
+	a.resets++             // holders that see this do not hold again
 	for a.busy || a.held > 0 {
 		a.wake.Wait()
 	}
 	a.resets++
 	if a.img != nil {
-		a.img.ForgetTorn() // what found no room is not applied again
+		a.img.ForgetTorn() // a change that ran out of space will not be retried
 	}
 	a.target, a.stuck = seq, false
 	a.applied.Store(uint64(seq))
@@ -157,7 +155,7 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 	return a.Applied() + 1, a.target, true
 }
 
-// Run ends with Close, or when a disk failed.
+// Run applies records until Close or a disk failure.
 func (a *Applier) Run() {
 	for {
 		from, to, ok := a.next()
@@ -166,12 +164,12 @@ func (a *Applier) Run() {
 		}
 		gen, resets := a.v.Generation(), a.Place().Resets
 		last, bytes, err := a.step(from, to)
-		if err != nil && a.mended(gen, err.err) {
+		if err != nil && a.repair(gen, err.err) {
 			continue
 		}
 		if err != nil && errors.Is(err.err, image.ErrNoSpace) {
 			a.v.Full(err.err)
-			a.rest()
+			a.backOff()
 			continue
 		}
 		var c *journal.CorruptError
@@ -187,18 +185,17 @@ func (a *Applier) Run() {
 			a.mu.Unlock()
 			return
 		}
-		a.v.Applied(gen, last, a.found) // first: the loop drops a checkpoint above what it knows of
+		a.v.Applied(gen, last, a.found) // report first: the loop ignores a checkpoint above its applied number
 		a.applied.Store(uint64(last))
 		a.v.Fits()
 		a.check.Dirtied(bytes)
 	}
 }
 
-// stick waits behind a damaged record until the journal begins anew, as the state
-// machine may have it, which is told.
+// stick reports a damaged record to the state machine, and pauses until that resets the journal.
 func (a *Applier) stick(resets int, seq record.Seq, damage error) {
 	a.mu.Lock()
-	if a.resets == resets { // else it did already
+	if a.resets == resets { // otherwise the reset has already happened
 		a.stuck = true
 		a.v.Unreadable(seq, damage)
 	}
@@ -211,10 +208,9 @@ type failure struct {
 	err  error
 }
 
-// mended asks the other servers for a damaged record; true: try again. Meanwhile the
-// image is let go of: the loop may have to drop the journal, and must not wait for
-// servers that do not answer. If it did, the record is no longer of interest.
-func (a *Applier) mended(gen uint64, err error) bool {
+// repair fetches a damaged record from the peers and reports whether to retry. It clears busy meanwhile, so
+// that a Reset does not wait for unresponsive peers. After a Reset the record no longer matters.
+func (a *Applier) repair(gen uint64, err error) bool {
 	var c *journal.CorruptError
 	if !errors.As(err, &c) {
 		return false
@@ -226,7 +222,7 @@ func (a *Applier) mended(gen uint64, err error) bool {
 	return a.v.Mend(err) || a.v.Generation() != gen
 }
 
-// step applies some records from from on, at most through to.
+// step applies one batch, a prefix of the records from..to.
 func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, failed *failure) {
 	recs, own, err := a.read(from, to)
 	if err != nil {
@@ -234,8 +230,8 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	}
 	all := recs
 	recs = recs[:fits(recs, BytesMax)]
-	// A resize goes alone: what finds no room is made again from its first change on. So does a
-	// bookmark: the image must be the state after it.
+	// A resize is applied alone, because a batch that runs out of space is retried from its start. So is a
+	// bookmark, which needs the image exactly at its number.
 	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.BookmarkOf(rec) != nil }); i >= 0 {
 		recs = recs[:max(1, i)]
 	}
@@ -279,12 +275,13 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	clear(all)
 	a.recs = all
 	if cap(a.plain) > BytesMax {
-		a.plain = nil // a large write's: a server may have a thousand volumes
+		a.plain = nil // drop oversized scratch: a server may have a thousand volumes
 	}
 	return last, bytes, nil
 }
 
-// read gives records from the ring, else from the journal: then nobody else has them.
+// read returns records from the ring or, failing that, the journal. In the second case own is true and the
+// caller must free them.
 func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, err error) {
 	if recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, BytesMax); len(recs) > 0 {
 		return recs, false, nil
@@ -293,7 +290,7 @@ func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, er
 	return recs, true, err
 }
 
-// free gives back the memory of records, but of those that the loop is told of.
+// free frees the records, except those passed to the loop.
 func (a *Applier) free(recs []*record.Record) {
 	for _, rec := range recs {
 		if !slices.Contains(a.found, rec) {
@@ -302,8 +299,8 @@ func (a *Applier) free(recs []*record.Record) {
 	}
 }
 
-// fits is how many of the records write at most plainMax bytes together, at least
-// one. What compresses well is small in the journal, and may be any size here.
+// fits returns how many records, at least one, decompress to at most plainMax bytes. Their encoded size is no
+// bound on that.
 func fits(recs []*record.Record, plainMax int64) int {
 	n := int64(0)
 	for i, rec := range recs {
@@ -360,8 +357,7 @@ func (a *Applier) flush() *failure {
 	return nil
 }
 
-// Wait waits until everything that may go to the image is there; false when that
-// does not come about before ctx ends.
+// Wait blocks until the applier has no more work. It returns false if ctx ends or the applier closes first.
 func (a *Applier) Wait(ctx context.Context) bool {
 	stop := context.AfterFunc(ctx, func() {
 		a.mu.Lock()
@@ -377,13 +373,13 @@ func (a *Applier) Wait(ctx context.Context) bool {
 	return !a.closed && ctx.Err() == nil
 }
 
-// Place says which image it is: the number it holds, and of which journal.
+// Place identifies a state of the image: its last number, and the journal that the number belongs to.
 type Place struct {
 	Seq    record.Seq
-	Resets int // how many journals were dropped before
+	Resets int // changes whenever the journal is dropped
 }
 
-// Place gives the image's present one.
+// Place returns the image's current Place.
 func (a *Applier) Place() Place {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -392,8 +388,8 @@ func (a *Applier) Place() Place {
 
 func (a *Applier) placeLocked() Place { return Place{a.Applied(), a.resets} }
 
-// Hold keeps the image as it is until Release, which must not wait for the loop, and
-// gives its place.
+// Hold pauses the applier until Release and returns the image's Place. The caller must not wait for the
+// volume's loop in between.
 func (a *Applier) Hold() Place {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -412,7 +408,7 @@ func (a *Applier) Release() {
 	a.mu.Unlock()
 }
 
-// ErrStopped says that the server is stopping or has stopped.
+// ErrStopped means that the server is stopping or has stopped.
 var ErrStopped = errors.New("server has stopped")
 
 // Reach waits until the image holds everything through seq.
@@ -437,8 +433,8 @@ func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
 	return nil
 }
 
-// rest waits a little, and lets go of the image meanwhile.
-func (a *Applier) rest() {
+// backOff waits before a retry, without blocking Hold or Reset.
+func (a *Applier) backOff() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.busy = false

@@ -1,13 +1,13 @@
-// Package apply brings the records of a volume to this server's disks.
+// Package apply writes a volume's records to this server's disks.
 //
 //	Writer        batches to the journal, in order; waits for their fsyncs
-//	Ring          keeps the newest records in memory, for who reads them next
+//	Ring          keeps the newest records in memory, for the applier and the senders
 //	Applier       committed records to the image, neighbours in one call
 //	Checkpointer  fsyncs the image, so that records need not be kept
-//	Sampler       notes what some blocks hold, by which the image is known again
+//	Sampler       hashes a few blocks, to recognize the image after a restart
 //
-// It decides nothing: what is committed, and what may go, the volume's state machine says. The
-// volume hears of each end by a number: all up to it is done.
+// It makes no decisions: the volume's state machine determines what is committed and what may be trimmed.
+// Progress is reported as a number through which all work is done.
 package apply
 
 import (
@@ -19,42 +19,43 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Volume is what applier and checkpointer know of theirs. Only Mend and Resize wait.
+// Volume is the applier's and checkpointer's view of their volume. Only Mend and Resize may block.
 type Volume interface {
-	// Generation counts the resets of the journal. It is read before work that Applied or Synced then
-	// tells of: what was done to another journal's image says nothing.
+	// Generation counts the journal's resets. It is read before the work and passed to Applied or Synced, so
+	// that results from before a reset can be ignored.
 	Generation() uint64
-	// Applied says that the image holds all through seq; missed are records which the start could not read.
+	// Applied reports that the image holds all records through seq. missed are those that were unreadable at
+	// startup.
 	Applied(gen uint64, seq record.Seq, missed []*record.Record)
-	// Synced says that all through seq is fsynced there, and what some blocks hold.
+	// Synced reports that the image is fsynced through seq, with samples of its blocks.
 	Synced(gen uint64, seq record.Seq, image []saved.Sample)
 
-	// Mend has a damaged record fetched from another server. False: nobody has it.
+	// Mend fetches a damaged record from a peer. It returns false if none has it.
 	Mend(damage error) bool
-	// Unreadable says that a record which must be applied was not mended.
+	// Unreadable reports that a record which must be applied could not be repaired.
 	Unreadable(seq record.Seq, damage error)
-	// Resize gives the image another size.
+	// Resize changes the image's size.
 	Resize(size int64) error
-	// Full says that the image's file system has no room for a change, which is tried again; Fits that
-	// changes were made.
+	// Full reports that a change found the image's file system full and will be retried. Fits reports that a
+	// change succeeded.
 	Full(err error)
 	Fits()
-	// Fail ends this server's part in the volume. What failed is "journal" or "image".
+	// Fail fails the volume on this server. what is "journal" or "image".
 	Fail(what string, err error)
 }
 
-// calls are those of the image by one goroutine, one after the other.
+// calls times one goroutine's calls to the image.
 type calls struct {
 	now   func() replica.Time
-	took  func(time.Duration) // hears how long each one was under way
-	since atomic.Int64        // replica.Time; 0: none is
+	took  func(time.Duration) // receives each call's duration
+	since atomic.Int64        // replica.Time at which the current call began, or 0
 }
 
 func (c *calls) begin() { c.since.Store(int64(c.now())) }
 
 func (c *calls) end() { c.took(c.now().Sub(replica.Time(c.since.Swap(0)))) }
 
-// Waits is for how long the call under way has waited for its disk; 0: none is.
+// Waits returns how long the current call has been running, or 0 if there is none.
 func (c *calls) Waits() time.Duration {
 	if since := replica.Time(c.since.Load()); since != 0 {
 		return c.now().Sub(since)

@@ -8,18 +8,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, as bytes that went to the image, and the loop, when it
-// needs the image on disk. Does: fsyncs the image now and then, beside the
-// applying. Goes to: the loop (ImageSynced), which stores the number. One
-// goroutine a volume.
+// Comes from: the applier, as a count of bytes written, and the loop, when it needs the image durable. Does:
+// fsyncs the image periodically, concurrently with the applier. Goes to: the loop (ImageSynced), which stores
+// the number. One goroutine per volume.
 //
 // No acknowledgement waits for it: it bounds the redo after a crash and lets
 // records be trimmed.
 
-// The image is fsynced when either has been reached since the last time. They bound the redo
-// after a crash, and let records be trimmed while half of the journal's memtable is still to be
-// filled: with 64 MiB more of them reached a table (disk bytes a client byte of half-compressible
-// data 1.75 instead of 1.63).
+// The image is fsynced when either limit is reached. They bound the redo after a crash, and allow records to
+// be trimmed while the journal's memtable is only half full. With 64 MiB, more records were flushed to
+// tables: write amplification was 1.75 instead of 1.63 for half-compressible data.
 const (
 	checkpointBytes = 32 << 20
 	checkpointEvery = 5 * time.Second
@@ -34,9 +32,9 @@ type Checkpointer struct {
 	wake  chan struct{} // capacity 1
 	quit  chan struct{} // closed by Close
 	dirty atomic.Int64  // bytes applied since the last fsync began
-	want  atomic.Uint64 // an fsync of this number is asked for; 0: no
+	want  atomic.Uint64 // the number for which an fsync is requested, or 0
 
-	calls // by Run
+	calls // times Run's fsyncs
 }
 
 func (c *Checkpointer) notify() {
@@ -54,13 +52,13 @@ func (c *Checkpointer) Dirtied(n int64) {
 	}
 }
 
-// Ask wants an fsync once everything through seq is applied.
+// Ask requests an fsync once all records through seq are applied.
 func (c *Checkpointer) Ask(seq record.Seq) {
 	c.want.Store(uint64(seq))
 	c.notify()
 }
 
-// Run ends with Close, or when an fsync failed.
+// Run takes checkpoints until Close or a failed fsync.
 func (c *Checkpointer) Run() {
 	timer := time.NewTimer(checkpointEvery)
 	defer timer.Stop()
@@ -96,7 +94,7 @@ func (c *Checkpointer) Run() {
 	}
 }
 
-// Sync makes what is applied now durable in the image.
+// Sync fsyncs the image and reports the number that is now durable in it.
 func (c *Checkpointer) Sync() error {
 	gen := c.v.Generation()
 	c.dirty.Store(0)

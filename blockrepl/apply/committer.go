@@ -14,32 +14,32 @@ import (
 // order. Does: waits, in that order, until each is fsynced.
 // Goes to: the loop (Stored) and the marks file. One goroutine a volume.
 //
-// While one fsync runs the loop hands on the next batches, and the journal syncs
-// all that came meanwhile at once: groups form by themselves.
+// While one fsync runs, the loop submits further batches, and the next fsync covers them all. Group commit
+// needs no timer.
 type committer struct {
 	v     Journaled
 	clock func() replica.Time
 	took  func(time.Duration)
 	queue chan storing // closed by the loop, its only sender
-	at    datadir.Mark // what is durable, noted in the marks file
-	lower bool         // the mark may go back: the state says that the past is lost or replaced
+	at    datadir.Mark // the durable position, for the marks file
+	lower bool         // the mark may move back, because data was lost or is being resynced
 }
 
-// Journaled is a volume as its writer knows it. None of it waits.
+// Journaled is the Writer's view of its volume. No method may block.
 type Journaled interface {
-	// Stored says that a batch, and all before it, is fsynced.
+	// Stored reports that a batch and all earlier ones are fsynced.
 	Stored(id uint64)
-	// Mark remembers beside the journal how far it is. It may go back where lower is set.
+	// Mark records the journal's position in the marks file. With lower, it may move back.
 	Mark(k datadir.Mark, lower bool)
-	// Fail ends this server's part in the volume. What failed is "journal".
+	// Fail fails the volume on this server. what is "journal".
 	Fail(what string, err error)
 }
 
-// storing is a batch under way.
+// storing is a batch that awaits its fsync.
 type storing struct {
 	id      uint64
 	pending *journal.Pending
-	last    record.Pos   // the journal's end behind the batch
+	last    record.Pos   // the journal's end after the batch
 	hard    *saved.Hard  // when the batch carries it
 	at      replica.Time // when the journal got it
 }
@@ -52,7 +52,8 @@ func (c *committer) Run() {
 			continue
 		}
 		if err := s.pending.Wait(); err != nil {
-			// Final: no retry is believed. Nothing later may be called durable.
+			// A failed fsync is final, since a retry proves nothing. No later batch may be reported as
+			// durable.
 			failed = true
 			c.v.Fail("journal", err)
 			continue

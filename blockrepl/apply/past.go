@@ -10,10 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier. Does: tells the past what is about to be replaced in the image, and
-// of each bookmark that is reached. Goes to: package past, which has made it durable then.
+// Comes from: the applier. Does: passes on each bookmark, and each change before it reaches the image. Goes
+// to: package past, which makes the old contents durable before it returns.
 
-// keep has the old contents kept that the changes replace. They are of records from number from on.
+// keep saves the old contents that a.changes will overwrite. from is the first record of the batch.
 func (a *Applier) keep(from record.Seq) *failure {
 	if a.past == nil || len(a.changes) == 0 {
 		return nil
@@ -21,7 +21,7 @@ func (a *Applier) keep(from record.Seq) *failure {
 	return pastFailed(a.past.Keep(from, a.changes))
 }
 
-// bookmark takes, changes or removes one, if that is what the record says.
+// bookmark takes, updates or removes a bookmark if rec is a bookmark record.
 func (a *Applier) bookmark(rec *record.Record) *failure {
 	b := writers.BookmarkOf(rec)
 	switch {

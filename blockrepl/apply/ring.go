@@ -11,34 +11,33 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, with every record handed to the journal.
-// Does: keeps the newest records in memory, within a budget of bytes; those that
-// applier and senders have yet to read, within twice as many.
-// Goes to: applier and senders, which so seldom read the journal.
+// Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records
+// within a byte budget, or twice that for records not yet applied. Goes to: the applier and the senders,
+// which then rarely read the journal.
 
 // Budget is the memory that the rings of all volumes share.
 type Budget struct {
 	max   int64
-	share atomic.Int64 // what each volume may always keep
+	share atomic.Int64 // guaranteed bytes per volume
 	used  atomic.Int64
 }
 
-// ringShareMin is what a volume may always keep, in bytes.
+// ringShareMin is the minimum share of a volume, in bytes.
 const ringShareMin = 256 << 10
 
-// NewBudget shares bytesMax among so many volumes.
+// NewBudget returns a budget of bytesMax for the given number of volumes.
 func NewBudget(bytesMax int64, volumes int) *Budget {
 	b := &Budget{max: bytesMax}
 	b.Share(volumes)
 	return b
 }
 
-// Share sets among how many volumes it is shared from now on.
+// Share updates the number of volumes that share the budget.
 func (b *Budget) Share(volumes int) {
 	b.share.Store(max(ringShareMin, b.max/int64(max(1, volumes))))
 }
 
-// Used is how much of it is taken, in bytes.
+// Used returns the bytes in use.
 func (b *Budget) Used() int64 { return b.used.Load() }
 
 // Ring holds the records first .. first+count-1 of one volume.
@@ -56,9 +55,8 @@ type Ring struct {
 	bytes int64
 }
 
-// Add appends records that follow each other; a hole before them empties the
-// ring first. The oldest go until the budget is kept, those above applied only when
-// twice the budget is used; the newest stays in any case.
+// Add appends consecutive records, and first empties the ring if they leave a gap. It evicts the oldest
+// records to meet the budget, but those above applied only at twice the budget, and never the newest.
 func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 	if len(recs) == 0 {
 		return
@@ -88,7 +86,7 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 	}
 }
 
-// cost is what a record takes of the budget, in bytes: its array and the slot.
+// cost returns the bytes charged for a record: its buffer plus overhead.
 func cost(rec *record.Record) int64 { return int64(cap(rec.Raw)) + 256 }
 
 func (r *Ring) accountLocked(n int64) {
@@ -167,8 +165,8 @@ func (r *Ring) Has(seq record.Seq) bool {
 	return seq >= r.first && seq < r.first+record.Seq(r.count)
 }
 
-// Read gives records from..to, at least the first, from the ring, else from the journal, which
-// may be nil. ErrTrimmed and the like are the journal's.
+// Read returns a non-empty prefix of the records from..to, from the ring or else from log, which may be nil.
+// It passes on journal errors such as ErrTrimmed.
 func (r *Ring) Read(log *journal.Log, dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
 	if dst = r.Get(dst, from, to, recordsMax, bytesMax); len(dst) > 0 {
 		return dst, nil
@@ -176,8 +174,8 @@ func (r *Ring) Read(log *journal.Log, dst []*record.Record, from, to record.Seq,
 	return ReadLog(log, dst, from, to, recordsMax, bytesMax)
 }
 
-// ReadLog gives records from..to, at least the first, from the journal: nobody else has them. An
-// empty dst is appended to.
+// ReadLog appends a non-empty prefix of the journal's records from..to to dst, which must be empty. The
+// caller owns the records.
 func ReadLog(log *journal.Log, dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
 	if log == nil {
 		return dst, fmt.Errorf("record %d: %w", from, journal.ErrNotYet)
@@ -201,5 +199,5 @@ func ReadLog(log *journal.Log, dst []*record.Record, from, to record.Seq, record
 	return dst, nil
 }
 
-// errEnough ends a reading.
+// errEnough stops an iteration over records early.
 var errEnough = errors.New("enough")

@@ -13,43 +13,39 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: the applier (where it wrote last) and the checkpointer. Does: notes
-// with each checkpoint what a few blocks of the image hold: its first and its last,
-// and those that were written last. Goes to: Hard.Image, in the batch of the
-// checkpoint; at the next start those blocks are looked at again.
+// Comes from: the applier (its latest offsets) and the checkpointer. Does: hashes a few image blocks at each
+// checkpoint: the first, the last and the most recently written. Goes to: Hard.Image, stored with the
+// checkpoint and checked at the next start.
 //
-// Nothing in an image says which volume it is, or after which number: it is the
-// client's, to the last byte. So another disk under the same device name, or an
-// image that was put back from a backup without its journal, would be taken for
-// the state at the checkpoint, and the redo would make a mixture of it. What was
-// written last is what an older copy lacks.
+// Every byte of an image belongs to the client, so it has no header with its volume or number. Without
+// samples, a different disk under the same device name, or an image restored without its journal, would pass
+// as the checkpoint, and the redo would mix two states. Recently written blocks are the ones that an old copy
+// lacks.
 //
-// A block says nothing once a record above the checkpoint touches it: that record
-// may have been in the image when the block was looked at, or have come into it
-// before the crash. Such records are in the journal, since they are kept above the
-// checkpoint, and nothing else writes to an image but a resync (which has no
-// samples until all is copied) and a repair (which is followed by a checkpoint).
+// A sample is void once a record above the checkpoint touches its block, because that record may have been
+// applied before or after the sampling. The journal keeps all such records. The only other writers are a
+// resync, which has no samples until it ends, and a repair, which is followed by a checkpoint.
 
 const (
-	// samplesRecent is how many of the blocks that were written last are noted with a
-	// checkpoint, beside the first and the last one.
+	// samplesRecent is the number of recently written blocks in a checkpoint's samples, in addition to the
+	// first and last block.
 	samplesRecent = datadir.SamplesMax - 2
 	// sampleBytes is how large a block is: each costs a read from the page cache every
 	// checkpointEvery, and about 60 bytes of the saved state.
 	sampleBytes = 4096
 )
 
-// Sampler knows by what an image is known again.
+// Sampler takes the samples that identify an image.
 type Sampler struct {
 	img *image.Image
 	log *slog.Logger
 
 	mu     sync.Mutex
 	recent [samplesRecent]int64 // offsets; a ring
-	n      int                  // noted so far
+	n      int                  // offsets recorded in total
 }
 
-// NewSampler makes the one of an image.
+// NewSampler returns a Sampler for img.
 func NewSampler(img *image.Image, log *slog.Logger) *Sampler { return &Sampler{img: img, log: log} }
 
 // Note remembers where a group of changes ended.
@@ -60,7 +56,7 @@ func (s *Sampler) Note(off int64) {
 	s.mu.Unlock()
 }
 
-// Take looks at the image. The caller has just fsynced it.
+// Take samples the image. The caller has just fsynced it.
 func (s *Sampler) Take() []saved.Sample {
 	size := s.img.Size()
 	s.mu.Lock()
@@ -87,8 +83,8 @@ func (s *Sampler) Take() []saved.Sample {
 	return list
 }
 
-// Begin goes on with the blocks of the last run: until as many were written anew
-// they say most.
+// Begin seeds the recent offsets from the last run's samples, which remain the best evidence until new writes
+// replace them.
 func (s *Sampler) Begin(samples []saved.Sample) {
 	for _, x := range samples {
 		if x.Off != 0 {
@@ -97,8 +93,8 @@ func (s *Sampler) Begin(samples []saved.Sample) {
 	}
 }
 
-// Unlike says in what the image is not the one that the samples were taken of, ""
-// if it may be. A block that cannot be read is no proof.
+// Unlike describes how the image differs from the samples, or returns "". An unreadable block does not count
+// as a difference.
 func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	for _, x := range samples {
 		if x.Len <= 0 || x.Len > sampleBytes || x.Off < 0 || x.Off > s.img.Size()-x.Len {

@@ -16,9 +16,8 @@ import (
 // Comes from: the loop, Effects.Stores. Does: hands each batch to the journal, in order.
 // Goes to: the committer, which waits for its fsync.
 //
-// A batch that finds no space waits in memory, and all behind it: nothing of it is
-// durable, so nobody is told so, and writes wait as they do for a server that is
-// away. It is tried again with every round. Any other error is final.
+// A batch that finds the disk full waits in memory, as do all later ones, and is retried every round. It is
+// not acknowledged, so writes block as they do for a missing server. Any other error is final.
 
 const (
 	// storesMax bounds the journal batches under way. Beyond it the volume's loop
@@ -29,32 +28,32 @@ const (
 	backlogMax = 256 << 20
 )
 
-// Writer brings a volume's batches to its journal. All but Run is for the volume's loop.
+// Writer writes a volume's batches to its journal. All methods but Run must be called from the volume's loop.
 type Writer struct {
 	committer
 	log        func() *journal.Log
 	wall       func() time.Time
 	waiting    backlog
-	checkpoint record.Seq // the last one that the journal took
-	dead       bool       // no batch is taken any more: the journal would have a hole
+	checkpoint record.Seq // the last checkpoint written to the journal
+	dead       bool       // failed: another batch would leave a hole in the journal
 }
 
-// backlog is the batches that wait for space.
+// backlog holds the batches that wait for space.
 type backlog struct {
 	list  []saved.Store
 	bytes int64
 }
 
-// WriterOptions is what a volume's writer begins with.
+// WriterOptions configures a Writer.
 type WriterOptions struct {
-	Log   func() *journal.Log // not nil with the first batch
-	Saved *saved.Start        // what the journal had at the start
+	Log   func() *journal.Log // must return a log by the first batch
+	Saved *saved.Start        // the journal's state at startup
 	Clock func() replica.Time
 	Wall  func() time.Time
-	Took  func(time.Duration) // hears how long the journal took for each batch
+	Took  func(time.Duration) // receives each batch's commit latency
 }
 
-// NewWriter makes one. Its Run must be started.
+// NewWriter returns a Writer. The caller must start Run.
 func NewWriter(v Journaled, o WriterOptions) *Writer {
 	hard := &o.Saved.Hard
 	return &Writer{
@@ -66,17 +65,17 @@ func NewWriter(v Journaled, o WriterOptions) *Writer {
 	}
 }
 
-// Dead reports whether it failed: no batch is taken after that.
+// Dead reports whether the writer has failed and accepts no more batches.
 func (w *Writer) Dead() bool { return w.dead }
 
-// Fail has it take no batch any more, and gives the reason as an error.
+// Fail marks the writer as dead, and returns err with the batch's details.
 func (w *Writer) Fail(s *saved.Store, err error) error {
 	w.dead, w.waiting = true, backlog{}
 	return fmt.Errorf("store batch %d of %d records: %w", s.ID, len(s.Records), err)
 }
 
-// Write takes one batch. With full it waits, as all do that come behind it, until Retry finds
-// space; failed is final.
+// Write submits a batch. If it returns full, this batch and all later ones are queued until Retry finds
+// space. A non-nil failed is final.
 func (w *Writer) Write(s *saved.Store) (full, failed error) {
 	if len(w.waiting.list) > 0 {
 		return nil, w.postpone(s)
@@ -93,8 +92,8 @@ func (w *Writer) Write(s *saved.Store) (full, failed error) {
 
 func (w *Writer) write(s *saved.Store) error {
 	log := w.log()
-	// Urgent: what is numbered must be kept. Clients' writes that do not fit are
-	// refused by the state machine, which knows the free space of all servers.
+	// Urgent, because numbered records must be stored. Holding back writes that do not fit is the job of the
+	// state machine, which knows every server's free space.
 	b := journal.Batch{Records: s.Records, Meta: datadir.MetaOps(s), Reset: s.Reset, Urgent: true}
 	if s.Cut != nil {
 		now := w.wall()
@@ -121,7 +120,7 @@ func (w *Writer) postpone(s *saved.Store) (failed error) {
 	return nil
 }
 
-// size is what a waiting batch counts, in bytes.
+// size returns the bytes charged for a queued batch.
 func size(s *saved.Store) int64 {
 	n := int64(1024)
 	for _, r := range s.Records {
@@ -130,7 +129,7 @@ func size(s *saved.Store) int64 {
 	return n
 }
 
-// Retry writes what waited for space. found: something did, and nothing does any more.
+// Retry writes the queued batches. found is true if this call emptied the backlog.
 func (w *Writer) Retry() (found bool, failed error) {
 	for len(w.waiting.list) > 0 {
 		s := &w.waiting.list[0]
@@ -152,10 +151,9 @@ func (w *Writer) Retry() (found bool, failed error) {
 	return found, nil
 }
 
-// Trim lets records go. What waits for space is trimmed by a later call, and so is
-// what ends among damaged records, which nobody may have needed until now: a
-// *journal.CorruptError, for the records through trimmed. While batches
-// wait only what the stored checkpoint covers goes: they may wait for that room.
+// Trim trims the journal through upto and returns the number that it used. While batches wait for space, it
+// trims only through the stored checkpoint, which may free that space. If the range ends in damaged records,
+// it returns a *journal.CorruptError. In both cases a later call trims the rest.
 func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 	if w.dead {
 		return 0, nil
@@ -163,7 +161,7 @@ func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 	log := w.log()
 	if len(w.waiting.list) > 0 {
 		if slices.ContainsFunc(w.waiting.list, func(s saved.Store) bool { return s.Cut != nil || s.Reset != nil }) {
-			return 0, nil // upto is a number of the journal behind them
+			return 0, nil // upto refers to the journal after the queued cut or reset
 		}
 		upto = min(upto, w.checkpoint, log.Last().Seq)
 	}
