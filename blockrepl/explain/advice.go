@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// commands are what to type.
+// commands maps advice to the command to type.
 var commands = map[health.Do]string{
 	health.DoStatus:    "blockrepl status {volume}",
 	health.DoPromote:   "blockrepl promote {volume}",
@@ -21,7 +21,7 @@ var commands = map[health.Do]string{
 	health.DoAddMember: "blockrepl member add {volume} {id}",
 }
 
-// acts are what is done by other means.
+// acts maps advice that is not a command to its text.
 var acts = map[health.Do]string{
 	health.DoWait:         "wait for a minute",
 	health.DoStopClients:  "stop the clients of {volume} and compare both sides",
@@ -46,12 +46,12 @@ var acts = map[health.Do]string{
 	health.DoUnconfigure:  "remove the volume from this server's configuration, and restart this server",
 }
 
-// Advice puts what people can do into one line: ways out parted by "or", their steps by "then".
+// Advice formats advice as one line, with "or" between alternatives and "then" between steps.
 func (s Speaker) Advice(list []health.Advice) string {
 	var b strings.Builder
 	for i := range list {
 		if i > 0 && list[i].Then && list[i-1].Do == health.DoStop {
-			s.Passes = nil // it has stopped
+			s.Passes = nil // a stopped server forwards nothing
 		}
 		text := s.advice(&list[i])
 		switch {
@@ -68,7 +68,7 @@ func (s Speaker) Advice(list []health.Advice) string {
 	return b.String()
 }
 
-// advice is one step.
+// advice formats one step.
 func (s Speaker) advice(a *health.Advice) string {
 	text := cmp.Or(acts[a.Do], string(a.Do))
 	if command, ok := commands[a.Do]; ok {
@@ -91,7 +91,7 @@ func (s Speaker) advice(a *health.Advice) string {
 	).Replace(s.template(text))
 }
 
-// place says where a command is given: in words, or by flags where this server passes it on.
+// place returns where to run a command: as text, or as flags if this server can forward it.
 func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 	passes := func(id record.ServerID) bool { return s.Passes != nil && s.Passes(id) }
 	by := slices.IndexFunc(a.At, passes)
@@ -104,7 +104,7 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 		return "", nil
 	case a.Do == health.DoResolve:
 		return "on " + s.name(a.Servers[0]), nil
-	case by >= 0 && a.Do == health.DoForget: // any server has the master do it
+	case by >= 0 && a.Do == health.DoForget: // any server forwards it to the master
 		return "", nil
 	case by >= 0:
 		return "", []string{"--server", a.At[by].String()}
@@ -116,7 +116,7 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 	return "on " + s.list(a.At, "or"), nil
 }
 
-// before says when a command is given, what for, and where.
+// before returns a command's prefix: its condition or purpose, and where to run it.
 func before(a *health.Advice, off, where string) string {
 	var words []string
 	switch what := purpose(a); {
@@ -136,7 +136,7 @@ func before(a *health.Advice, off, where string) string {
 	return strings.Join(words, ", ") + ": "
 }
 
-// purpose is what a command is for, where it does not say so itself.
+// purpose returns a command's purpose, or "" if it is obvious.
 func purpose(a *health.Advice) string {
 	switch a.Do {
 	case health.DoPromote:

@@ -10,10 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// details are the sentences of what happens between servers, and between a server and its clients. {0}
-// is the first of what the fact is about, {cause} the fact behind it.
+// details holds the templates for events between servers, or between a server and its clients. {0} is
+// Reason.About[0], and so on; {cause} is the underlying reason.
 var details = map[health.Why]string{
-	// How a link is, or why it ended.
+	// The state of a link, or why it closed.
 	health.WhyNoLinkYet:   "no link yet",
 	health.WhyNewerLink:   "a newer link",
 	health.WhyLinkClosed:  "link closed",
@@ -42,7 +42,7 @@ var details = map[health.Why]string{
 	health.WhyRefuses:      "server {0} refuses: {1}",
 	health.WhyOutBy:        "in sync are {2} now",
 
-	// Why a promise is refused, or a handover.
+	// Why a promise or a handover is refused.
 	health.WhyNoPromise:     "it refuses the promise: {0}",
 	health.WhyNotItsEpoch:   "it takes itself for {1}",
 	health.WhyIsPromised:    "it has promised to follow another server already",
@@ -57,7 +57,7 @@ var details = map[health.Why]string{
 	health.WhyHandsOverTo:   "it hands over to {0} already",
 	health.WhyNotSynced:     "{0} is not in the in-sync set ({1})",
 
-	// Why a server does not follow, or only by a resync.
+	// Why a server does not follow, or needs a resync.
 	health.WhyDoesNotJoin:   "it does not join: {0}",
 	health.WhyCopying:       "its image is still being copied",
 	health.WhyBeingCopied:   "its image is being copied",
@@ -82,7 +82,7 @@ var details = map[health.Why]string{
 	health.WhyWasWitness:    "it was a witness, and opens its image first",
 	health.WhyFilling:       "an init is preparing its image",
 
-	// In what a server contradicts itself, or this one. Its link is closed.
+	// Inconsistent messages from a peer, which close its link.
 	health.WhyCommitAbove:  "it calls number {0} committed; by its own word its last is {1}",
 	health.WhyJoinAbove:    "to join epoch {0} it tells of number {1}; by its own word its last is {2}",
 	health.WhyJoinedAbove:  "it joined at number {0}, above our last {1}",
@@ -95,7 +95,7 @@ var details = map[health.Why]string{
 	health.WhyRecordEpoch:  "record {0} is of epoch {1}; {2} is followed here",
 	health.WhyRecordPrev:   "record {0} of epoch {1} follows {2}; ours ends at {3}",
 
-	// Why a client is sent away, or refused.
+	// Why a client is disconnected or refused.
 	health.WhyNewerClient:   "a newer attachment of this client was heard",
 	health.WhyWroteThere:    "split brain: it has written on the side of {0}, and would miss that here",
 	health.WhyRemovedHere:   "this server was removed from the volume",
@@ -107,7 +107,7 @@ var details = map[health.Why]string{
 	health.WhyHolder:        "client {0} holds the volume through server {1}",
 	health.WhyShrinks:       "the volume has {0} bytes; shrinking would cut off data",
 
-	// Why the past of a server is not believed.
+	// Why a server's data is distrusted.
 	health.WhyMarks:          "its own marks say that it held more",
 	health.WhyDirReplaced:    "its data directory was replaced",
 	health.WhyOldCopy:        "its data directory is an older copy",
@@ -127,8 +127,8 @@ var details = map[health.Why]string{
 	health.WhyImageLacks:     "record {0}, which its image lacks, is damaged in its journal, and no other server has it",
 }
 
-// Facts is what the sentences leave out, such as epochs and incarnations: for programs, and for whoever looks
-// for a mistake of this one. "" where there is no more.
+// Facts returns the raw details that the sentences omit, such as epochs and incarnations, for programs and
+// for debugging. It returns "" if there are none.
 func Facts(list ...health.Reason) string {
 	var parts []string
 	for i := range list {

@@ -12,9 +12,9 @@ var (
 	thisCopy   = regexp.MustCompile(`\bthis asynchronous copy\b`)
 )
 
-// template makes a sentence fit for where people read it: elsewhere it names the server that it calls
-// "this server" and "here" at home. Sentences that do neither begin with {at} or {on}, which name it
-// elsewhere, and vanish at home. What is filled in later stays as it is.
+// template adapts a template to the reader's location. For a reader on another server it replaces "this
+// server" and "here" with the server's name. Templates with neither start with {at} or {on}, which expand to
+// the name there and to nothing locally. Values substituted later are not rewritten.
 func (s Speaker) template(text string) string {
 	at, on := "", ""
 	if s.Away {
@@ -27,7 +27,7 @@ func (s Speaker) template(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(text, "{at}", at), "{on}", on)
 }
 
-// Text writes a sentence of the caller's, as those of this package are written.
+// Text formats the caller's template with the same adaptation to the reader's location as this package's own.
 func (s Speaker) Text(format string, args ...any) string {
 	return fmt.Sprintf(s.template(format), args...)
 }

@@ -1,8 +1,8 @@
-// Package explain puts into English what the state machine finds: why a volume is as it is, what
-// people can do, and what their commands are answered. It decides nothing, and knows neither clock nor disk.
+// Package explain turns the state machine's findings into English: the reasons for a volume's state, advice
+// for the operator, and the replies to commands. It makes no decisions and uses no clock or disk.
 //
-// A reason says what happened, and to what. An advice ends with the command to type. The sentences
-// stand in two tables; words in braces stand for what the fact holds.
+// A reason states what happened, and to what. Advice ends with the command to type. The sentences are
+// templates in tables, with placeholders in braces.
 package explain
 
 import (
@@ -14,24 +14,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Speaker writes for people at one server, about one volume.
+// Speaker formats messages about one volume from one server's point of view.
 type Speaker struct {
 	Volume string
-	Self   record.ServerID // zero: the text may be read at any server, and names this one, too
-	// Passes reports whether this server passes commands on to another one; nil: to none.
+	Self   record.ServerID // if zero, the text names every server and can be read anywhere
+	// Passes reports whether this server can forward commands to a peer. If nil, it forwards none.
 	Passes func(record.ServerID) bool
-	// Away: people read it at another server.
+	// Away is set if the text will be read on another server.
 	Away bool
 }
 
-// View says why a volume is as v shows it, and what to do at a server that passes commands on as
-// Speaker.Passes tells. Each is "" when there is nothing to say.
+// View returns the reason for a volume's state and the advice; either may be "". For passes, see
+// Speaker.Passes.
 func View(v *replica.View, passes func(record.ServerID) bool) (reason, next string) {
 	s := Speaker{Volume: v.Name, Self: v.Self, Passes: passes}
 	return s.Reasons(v.Reasons), s.Advice(v.Next)
 }
 
-// Detail puts one fact into words, "" where there is none: for the log, and for other servers.
+// Detail formats one reason for the log or a peer. The zero Reason yields "".
 func Detail(r health.Reason) string {
 	if r.Why == "" {
 		return ""
@@ -39,7 +39,7 @@ func Detail(r health.Reason) string {
 	return Speaker{}.reason(&r)
 }
 
-// Args are those of a log line, with the facts among them in words.
+// Args returns a copy of a log line's arguments with reasons and advice formatted as text.
 func (s Speaker) Args(args []any) []any {
 	out := slices.Clone(args)
 	for i, a := range out {
@@ -53,7 +53,7 @@ func (s Speaker) Args(args []any) []any {
 	return out
 }
 
-// name is how the text calls a server.
+// name returns a server's id, or "this server".
 func (s Speaker) name(id record.ServerID) string {
 	if id == s.Self && !s.Away {
 		return "this server"

@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// reasons are the sentences. {server} is the first server, {servers} are all, {others} all but the
-// first. {because} is the text in brackets, where there is one.
+// reasons holds the templates. {server} is the first server, {servers} all of them, and {others} all but the
+// first. {because} is the cause in parentheses, if any.
 var reasons = map[health.Why]string{
 	// What keeps this server from taking part.
 	health.WhyFailed:      "{at}{text}",
@@ -28,7 +28,7 @@ var reasons = map[health.Why]string{
 	health.WhyRemoved:     "this server is no longer one of the volume's servers ({servers})",
 	health.WhyDiskHangs:   "this server's journal has not finished an fsync for {time}; its last durable number is {number}",
 
-	// What a volume waits for that was never created.
+	// Why a volume has not been created yet.
 	health.WhyExists:         "the volume exists on {server}",
 	health.WhyMayExist:       "no link to {servers}, where the volume may exist",
 	health.WhyNotMember:      "the volume exists on {server}, but this server is not one of its servers ({others})",
@@ -64,7 +64,7 @@ var reasons = map[health.Why]string{
 	health.WhyLease:    "it waits until the old master can serve no more reads",
 	health.WhyVotes:    "{have} of {voters} votes answer, {need} are needed",
 
-	// What a volume lacks that serves.
+	// Why a serving volume is degraded.
 	health.WhyWitnessDown: "the witness {server} does not answer{because}",
 	health.WhyAsyncDown:   "the asynchronous copy {server} does not answer{because}",
 	health.WhyOutOfSync:   "{servers} {are} not in sync{state}",
@@ -77,7 +77,7 @@ var reasons = map[health.Why]string{
 	health.WhySlowed:      "writes are slowed down until it has caught up",
 	health.WhySlow:        "{server} is slow: each write waits {wait} for it, and {least} for the others",
 
-	// What a slave says.
+	// A slave's view.
 	health.WhyBehind:     "this server has reached number {number} of {of}",
 	health.WhyAsyncAt:    "this asynchronous copy has reached number {number} of {of}",
 	health.WhyNotYet:     "this server has reached number {number}, and is not in sync yet",
@@ -123,7 +123,7 @@ var reasons = map[health.Why]string{
 	health.WhyLedAlone:    "{server} has led this volume by itself; if nobody needs what was written there, stop {server} and type there: blockrepl journal remove DATA {volume}",
 	health.WhyMayCreate:   "{server} may just be creating the volume; look at the status, then try again",
 
-	// What speaks for a promotion, or against it.
+	// Arguments for and against a promotion.
 	health.WhyLeads:        "this server is the master already",
 	health.WhyStepsDown:    "the master, {server}, answers, and steps down for this server",
 	health.WhyMasterSilent: "the master, {server}, does not answer",
@@ -134,7 +134,7 @@ var reasons = map[health.Why]string{
 	health.WhyMayGoOn:      "with on_degraded = continue, another server may have gone on without this server",
 	health.WhyMayTakeOver:  "the others may have taken over by themselves",
 
-	// What is told of a command that is done.
+	// Notes on a successful command.
 	health.WhyBarred:    "{servers} must not be promoted before {they are} in sync again",
 	health.WhyUnchanged: "nothing changes",
 	health.WhyIsInSync:  "{server} is in sync",
@@ -144,7 +144,7 @@ var reasons = map[health.Why]string{
 	health.WhyAwaitsAll: "writes wait for {server} once it has the data",
 }
 
-// roles are what a server is for a volume.
+// roles describes the member roles.
 var roles = map[roster.Role]string{
 	0:              "removed from the volume",
 	roster.Copy:    "a copy",
@@ -152,7 +152,7 @@ var roles = map[roster.Role]string{
 	roster.Async:   "an asynchronous copy",
 }
 
-// Refusal is the error of a command that was not carried out, nil where it was.
+// Refusal returns a command's error with its reasons, or nil if it succeeded.
 func (s Speaker) Refusal(res *replica.Result) error {
 	if res.Err == nil || len(res.Why) == 0 {
 		return res.Err
@@ -199,7 +199,7 @@ func because(text string) string {
 	return " (" + text + ")"
 }
 
-// room says how much there is, where that is known.
+// room describes a disk's free and needed space, if known.
 func room(d *wire.Disk) string {
 	const mib = 1 << 20
 	if d.Need == 0 {
@@ -208,7 +208,7 @@ func room(d *wire.Disk) string {
 	return fmt.Sprintf(": %d MiB are free in %s, %d MiB are needed", d.Free/mib, d.Path, (d.Need+mib-1)/mib)
 }
 
-// cause is what lies behind a reason, or the text that came with it.
+// cause returns a reason's formatted Cause, or else its Text.
 func (s Speaker) cause(r *health.Reason) string {
 	if r.Cause == nil || r.Cause.Why == "" {
 		return r.Text
@@ -216,7 +216,7 @@ func (s Speaker) cause(r *health.Reason) string {
 	return s.reason(r.Cause)
 }
 
-// peer is what another server does, or why it does not.
+// peer describes a peer's state and the reason for it.
 func peer(state health.PeerState, why string) string {
 	switch state {
 	case health.CatchUp:
@@ -231,7 +231,7 @@ func peer(state health.PeerState, why string) string {
 	return cmp.Or(why, "it does not answer")
 }
 
-// state is that of a server that is out of sync, where it tells something.
+// state returns the suffix that describes an out-of-sync peer, or "" if it adds nothing.
 func state(is health.PeerState, why string) string {
 	if is == 0 || is == health.Live && why == "" {
 		return ""
@@ -239,7 +239,7 @@ func state(is health.PeerState, why string) string {
 	return ": " + peer(is, why)
 }
 
-// long rounds a time that lasts, as people write it: 10m, not 10m0s.
+// long formats a long duration, rounded: 10m, not 10m0s.
 func long(d time.Duration) string {
 	step := time.Second
 	if d >= time.Hour {
@@ -255,7 +255,7 @@ func long(d time.Duration) string {
 	return text
 }
 
-// fine rounds a time for which a write waits.
+// fine formats a write latency.
 func fine(d time.Duration) string {
 	if d < 10*time.Millisecond {
 		return d.Round(100 * time.Microsecond).String()
