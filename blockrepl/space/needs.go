@@ -6,12 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// imageReserveMost is what suits a large file system, in bytes.
+// imageReserveMost is the image reserve on a large file system, in bytes.
 const imageReserveMost = 256 << 20
 
-// ImageReserve is what is left free on a file system of total bytes for images there, unless
-// they cannot take as much any more. It is what may be written before anybody looks again.
-// 0: the size is not known.
+// ImageReserve returns the space kept free for growing images on a file system of total bytes (0 if unknown).
+// It covers the writes between two checks. Images that can grow by less need less.
 func ImageReserve(total int64) int64 {
 	if total <= 0 {
 		return imageReserveMost
@@ -19,20 +18,20 @@ func ImageReserve(total int64) int64 {
 	return min(max(total/8, 4*replica.SpaceReserve), imageReserveMost)
 }
 
-// Needs is what one file system is asked for, in bytes.
+// Needs sums the demands on one file system, in bytes.
 type Needs struct {
 	Total   int64 // its size
 	Journal bool  // a data directory is there
-	Ballast int64 // what its ballast has already
-	Left    int64 // what images there may still take
-	Spare   int64 // what they may take for what they have; see image.Room
+	Ballast int64 // the ballast's current size
+	Left    int64 // how much the images can still grow
+	Spare   int64 // extra space for overwriting allocated blocks; see image.Room
 }
 
-// Add counts an image in.
+// Add adds an image's demands.
 func (n *Needs) Add(r image.Room) { n.Left, n.Spare = n.Left+r.Left, max(n.Spare, r.Spare) }
 
-// Now is what must be free for clients to write. Images and journal are there for the same
-// writes that are under way, so the larger reserve is enough.
+// Now returns the free space required for clients to write. The image and journal reserves cover the same
+// writes in flight, so the larger one suffices.
 func (n *Needs) Now() int64 {
 	need := n.images()
 	if n.Journal {
@@ -41,7 +40,7 @@ func (n *Needs) Now() int64 {
 	return need + replica.SpaceReserve
 }
 
-// Full is what must be free when the images have taken all that they may, with the ballast.
+// Full returns the free space required once the images are fully allocated, including any missing ballast.
 func (n *Needs) Full() int64 {
 	full := *n
 	full.Left = 0
@@ -51,5 +50,5 @@ func (n *Needs) Full() int64 {
 	return full.Now() + max(0, journal.SizesOf(n.Total).Reserve-n.Ballast)
 }
 
-// images is what must stay free for them: no more than they can ask for.
+// images returns the image reserve, capped at what the images can still use.
 func (n *Needs) images() int64 { return min(n.Left+n.Spare, ImageReserve(n.Total)) }

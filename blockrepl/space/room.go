@@ -13,23 +13,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: journal and image, where a file system turned out to be full although the
-// last look found room. Does: waits, tries again, and tells people. Nothing fails by it,
-// and no client is told: the state machine, which hears of it, numbers no more until there
-// is room. Goes to: the volume.
+// Comes from: the journal or the image, when a file system is full although the last check found room. Does:
+// waits, retries and warns the operator. Nothing fails and clients see no error; the state machine stops
+// numbering writes until there is room. Goes to: the volume.
 
-// Volume is what a Room knows of its volume. None of it waits.
+// Volume is a Room's view of its volume. No method may block.
 type Volume interface {
-	// Applied is the number that the image holds.
+	// Applied returns the last number in the image.
 	Applied() record.Seq
-	// Space tells the state machine what may be promised.
+	// Space reports the available space to the state machine.
 	Space(replica.Space)
-	// Full tells people that a part found no room, for a reason, or that it has found some
-	// again: nil.
+	// Full notifies the operator that a part is out of space or, if err is nil, has space again.
 	Full(p Part, err error)
 }
 
-// Image is what a Room asks of an image.
+// Image is a Room's view of an image.
 type Image interface {
 	Device() bool
 	Size() int64
@@ -37,7 +35,7 @@ type Image interface {
 	KeepBlocks(bool)
 }
 
-// Part is what needs room.
+// Part is a part of a volume that needs disk space.
 type Part int
 
 // The parts of a volume.
@@ -47,25 +45,25 @@ const (
 	parts
 )
 
-// Room is the space of one volume.
+// Room tracks the disk space of one volume.
 type Room struct {
 	w      *Watch
 	volume Volume
-	image  Image  // nil: there is none here
-	dir    string // where it lies
+	image  Image  // nil if this server has none
+	dir    string // the image's directory
 	full   [parts]atomic.Bool
-	asked  record.Seq // what the image held when the watch asked it last, or neverAsked; the watch's own
+	asked  record.Seq // applied number at the last refresh, or neverAsked; owned by the Watch
 
 	// Guarded by w.mu.
-	told  bool // last was
-	last  replica.Space
-	still *image.Room // what the image was last known to take still
+	reported bool // the volume has received last
+	last     replica.Space
+	still    *image.Room // how much the image can still grow, as of the last refresh
 }
 
-// neverAsked is no number that an image holds.
+// neverAsked differs from every applied number.
 const neverAsked = record.Seq(math.MaxUint64)
 
-// Add gives a volume its room. Its image, which may be nil, lies at path.
+// Add registers a volume and returns its Room. img, which may be nil, is the image at path.
 func (w *Watch) Add(v Volume, img Image, path string) *Room {
 	r := &Room{w: w, volume: v, image: img, asked: neverAsked}
 	if img != nil {
@@ -77,7 +75,7 @@ func (w *Watch) Add(v Volume, img Image, path string) *Room {
 	return r
 }
 
-// Close ends it. The volume may still be told what was being looked at.
+// Close unregisters the room. A check in progress may still call the volume.
 func (r *Room) Close() {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
@@ -86,14 +84,14 @@ func (r *Room) Close() {
 	}
 }
 
-// Now looks, and gives what may be promised.
+// Now checks and returns the available space.
 func (r *Room) Now() replica.Space {
 	r.refresh()
-	now, _ := r.w.freeOf(r, newAnswers())
+	now, _ := r.w.freeOf(r, newCheckCache())
 	return now
 }
 
-// refresh asks what the image may still take. One that answers no question just now is taken as it was.
+// refresh updates how much the image can still grow. If the image cannot answer now, the old value stays.
 func (r *Room) refresh() {
 	if r.image == nil || r.image.Device() {
 		return
@@ -108,29 +106,29 @@ func (r *Room) refresh() {
 // Full reports whether a part waits for room.
 func (r *Room) Full(p Part) bool { return r.full[p].Load() }
 
-// Missing notes that a write found no room: the state machine hears at once what it would by
-// the next look.
+// Missing records that a write ran out of space, and notifies the state machine without waiting for the next
+// check.
 func (r *Room) Missing(p Part, err error) {
 	if !r.full[p].Swap(true) {
 		r.volume.Full(p, err)
 	}
 	r.w.mu.Lock()
 	now := r.last
-	r.told = false // so that the next look is news
+	r.reported = false // the next check must report again
 	r.w.mu.Unlock()
 	now.Free = 1
 	r.volume.Space(now)
 }
 
-// Found notes that a write did.
+// Found records that a write succeeded.
 func (r *Room) Found(p Part) {
 	if r.full[p].Load() && r.full[p].Swap(false) {
 		r.volume.Full(p, nil)
 	}
 }
 
-// Await has do use the image until it finds room, or ctx ends. Of a change that found none a part may
-// have been made: nothing of the image can be read before all of it is.
+// Await retries do until it no longer fails for lack of space, or ctx ends. A failed change may be partly
+// applied, and the image cannot be read until it is complete.
 func (r *Room) Await(ctx context.Context, do func() error) error {
 	for {
 		err := do()

@@ -1,14 +1,14 @@
-// Package space says whether there is room for what clients write, on the file systems below
-// the journal and the images. It is the one place that knows what must stay free there:
+// Package space tracks whether the file systems of the journal and the images have room for client writes. It
+// is the only place that knows all the reserves:
 //
 //	replica.SpaceReserve   by the master, on every server in sync: 16 MiB
 //	journal.SizesOf        where the journal is, and as much again as ballast
 //	ImageReserve           where images are that may still take room
 //
-// Needs adds that up for one file system. A Watch looks at all of them now and then, and tells
-// each volume's state machine what may still be promised: the master numbers no more before any
-// server's disk is full (rule 11). A Room is one volume's part of it. There a write that finds no
-// room all the same is told at once, and waits: nothing fails by it, and no client is told.
+// Needs sums them for one file system. A Watch checks all file systems periodically and reports the available
+// space to each volume's state machine, so that the master stops numbering writes before any server's disk is
+// full (rule M11). A Room is one volume's part of the Watch. If a write runs out of space anyway, the Room
+// reports that at once and the write waits; nothing fails and clients see no error.
 package space
 
 import (
@@ -19,13 +19,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FileSystem is what a path lies on.
+// FileSystem describes a mounted file system.
 type FileSystem struct {
 	ID          uint64
 	Free, Total int64 // bytes
 }
 
-// Below asks for the file system of path, or of the nearest directory above it that exists.
+// Below returns the file system of path, or of its nearest existing parent.
 func Below(path string) (FileSystem, error) {
 	var st unix.Stat_t
 	err := unix.Stat(path, &st)

@@ -15,45 +15,43 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the file systems below journal and images. Does: looks now and then
-// how many bytes may still be promised. Goes to: each volume's state machine,
-// which tells the master: it lets writes wait before any server's disk
-// is full (rule 11). The journal and this room keep reserves of their own.
+// Comes from: the file systems of the journal and the images. Does: periodically checks the available space.
+// Goes to: each volume's state machine and from there to the master, which blocks writes before any server's
+// disk is full (rule M11). The journal and this package keep reserves of their own.
 
 const (
-	// Every is how often free space is looked at, and how long a write that found none waits
-	// before it is tried again.
+	// Every is the interval between checks of the free space, and between retries of a write that found none.
 	Every = 250 * time.Millisecond
-	// step is the change that is worth an event, in bytes of a file system. Where much is free it is newsParts of
-	// that: a server with 1,000 volumes would wake all of them at every look otherwise. A volume that is written
-	// to hears of each look anyway.
-	step      = 1 << 20
-	newsParts = 16
-	// restLooks is at how many looks an image is asked once that has nothing new, for how much it may still take.
-	restLooks = 8
-	// boundless is the room of an image that asks for none, in bytes.
+	// step is the smallest change of free space that is reported, in bytes. With much free space the
+	// threshold is 1/stepDivisor of it, or every check would wake all of a server's 1,000 volumes. A volume
+	// that is being written gets every result.
+	step        = 1 << 20
+	stepDivisor = 16
+	// idleChecks is the number of checks between two refreshes of an idle image.
+	idleChecks = 8
+	// boundless is the room reported for an image that needs none, in bytes.
 	boundless = math.MaxInt64 / 4
 )
 
-// Watch looks at the space of a server.
+// Watch monitors a server's free disk space.
 type Watch struct {
 	Data    string                          // the data directory
-	Volumes int                             // how many there will be, for as long as not all are known
+	Volumes int                             // expected number of volumes, used until all are registered
 	Journal func() (free, reserve int64)    // journal.Journal.Space
 	Free    func(dir string) (int64, error) // of dir's file system, in bytes
 	Logger  *slog.Logger
 
-	mu    sync.Mutex // guards rooms, and what changes of them
-	rooms []*Room
-	looks int // so far; Run's
+	mu     sync.Mutex // guards rooms and their mutable fields
+	rooms  []*Room
+	checks int // checks so far; owned by Run
 }
 
-// Run ends with ctx.
+// Run checks the space periodically until ctx ends.
 func (w *Watch) Run(ctx context.Context) {
 	t := time.NewTicker(Every)
 	defer t.Stop()
 	for {
-		w.look() // at once: while they were opened not all were known that share
+		w.check() // at once: shares computed during startup did not count all volumes
 		select {
 		case <-ctx.Done():
 			return
@@ -62,61 +60,59 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 }
 
-// look tells the volumes whose free space changed.
-func (w *Watch) look() {
+// check notifies the volumes whose available space has changed.
+func (w *Watch) check() {
 	w.mu.Lock()
 	rooms := slices.Clone(w.rooms)
 	w.mu.Unlock()
-	// All before the first question: what is applied meanwhile may be in the answer or not.
+	// Read all applied numbers before measuring, so that the measurement covers at least those records.
 	at := make([]record.Seq, len(rooms))
 	for i, r := range rooms {
 		at[i] = r.volume.Applied()
 	}
-	w.looks++
+	w.checks++
 	for i, r := range rooms {
-		if r.asked != at[i] || (w.looks+i)%restLooks == 0 {
+		if r.asked != at[i] || (w.checks+i)%idleChecks == 0 {
 			r.refresh()
 			r.asked = at[i]
 		}
 	}
-	seen := newAnswers()
+	seen := newCheckCache()
 	for i, r := range rooms {
 		now, takers := w.freeOf(r, seen)
 		now.Image.At = at[i]
-		if r.news(&now, takers) {
+		if r.shouldReport(&now, takers) {
 			r.volume.Space(now)
 		}
 	}
 }
 
-// news notes what is told to a volume, if it is worth that.
-func (r *Room) news(now *replica.Space, takers int64) bool {
+// shouldReport reports whether now differs enough from the last report, and if so records it.
+func (r *Room) shouldReport(now *replica.Space, takers int64) bool {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
 	old := &r.last
-	// Each number counts against the room until a look has seen what it took.
-	if r.told && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, takers) &&
-		!far(now.Disk.Free, old.Disk.Free, 1) { // people see it below the reserve, too
+	// A record is charged against the room until a check has covered it, so always report a new At.
+	if r.reported && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, takers) &&
+		!far(now.Disk.Free, old.Disk.Free, 1) { // status shows changes below the reserve too
 		return false
 	}
-	r.last, r.told = *now, true
+	r.last, r.reported = *now, true
 	return true
 }
 
 func far(a, b, takers int64) bool {
-	near := max(step/takers, (min(a, b)-replica.SpaceReserve)/newsParts)
+	near := max(step/takers, (min(a, b)-replica.SpaceReserve)/stepDivisor)
 	return a-b >= near || b-a >= near
 }
 
-// shareParts: of several images each may take that part of its share until the next look. One
-// that is slow may then still have on its way what it was allowed before, while the others have
-// taken theirs and are allowed more.
+// shareParts divides each image's share when several use one file system. The margin covers a slow image that
+// still has an earlier allowance in flight while the others have used theirs and received more.
 const shareParts = 4
 
-// share is what one of several images on a file system may take of the room there until
-// the next look. A master waits, and refuses nothing, while more than this less
-// SpaceReserve would be on its way: what all of them have on their way fits then, but for
-// one change of each, of whatever size, which the reserve is for.
+// share returns how much of a file system's room one image may use until the next check. The master delays
+// writes, without failing them, while more than the share minus SpaceReserve would be in flight. So all
+// images' writes in flight fit, except for one change of any size each, which the reserve covers.
 func share(room, takers int64) int64 {
 	if takers > 1 {
 		takers *= shareParts
@@ -124,8 +120,8 @@ func share(room, takers int64) int64 {
 	return min(room, replica.SpaceReserve) + max(0, room-replica.SpaceReserve)/takers
 }
 
-// dirOf is the directory in which an image lies, not that of a link to it. What does
-// not lie on the host is taken by its name.
+// dirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used
+// as is.
 func dirOf(path string) string {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
@@ -133,23 +129,23 @@ func dirOf(path string) string {
 	return filepath.Dir(path)
 }
 
-// answers are those of one look: each file system is asked once, whatever number of images it has.
-type answers struct {
+// checkCache caches results during one check, so that each file system is queried once for all its images.
+type checkCache struct {
 	free   map[string]int64  // by directory
-	taking map[uint64]taking // by image.Room.FileSystem
+	demand map[uint64]demand // by image.Room.FileSystem
 }
 
-// taking is what the images of a file system may still take of it.
-type taking struct{ images, left int64 }
+// demand is the number of images that can still grow on a file system, and their total growth.
+type demand struct{ images, left int64 }
 
-func newAnswers() *answers { return &answers{map[string]int64{}, map[uint64]taking{}} }
+func newCheckCache() *checkCache { return &checkCache{map[string]int64{}, map[uint64]demand{}} }
 
-// freeOf is what may still be promised of a volume, and how much of that its image may take,
-// uncompressed: its share, as one of takers.
-func (w *Watch) freeOf(r *Room, seen *answers) (now replica.Space, takers int64) {
+// freeOf returns a volume's available space, including its image's share in uncompressed bytes, and the
+// number of images that share the file system.
+func (w *Watch) freeOf(r *Room, seen *checkCache) (now replica.Space, takers int64) {
 	free, reserve := w.Journal()
 	now.Disk = wire.Disk{Free: min(free, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: w.Data}
-	// One byte is as good as none; zero means unknown in a peer's eyes.
+	// Report at least one byte, because peers read zero as unknown.
 	now.Free = max(1, free-reserve)
 	if r.image == nil || r.image.Device() {
 		now.Image.Bytes = boundless // all of it is allocated
@@ -166,13 +162,13 @@ func (w *Watch) freeOf(r *Room, seen *answers) (now replica.Space, takers int64)
 	}
 	var still image.Room
 	still, reserve, takers = w.reserve(r, seen)
-	// Where little is free an image that is fully allocated stays so: TRIM gives nothing
-	// back that others could take before it is written again.
+	// When space is short, keep a fully allocated image allocated. Blocks freed by TRIM could be taken by
+	// others before they are rewritten.
 	most := ImageReserve(still.Total)
 	r.image.KeepBlocks(still.Left == 0 && reserve < most && n < 2*most)
 	now.Image.Bytes = max(1, share(n-reserve, takers))
 	if still.Left == 0 && still.Spare == 0 {
-		now.Image.Bytes = boundless // it is only written to
+		now.Image.Bytes = boundless // overwritten in place
 	}
 	if n-reserve < now.Free {
 		now.Free = max(1, n-reserve)
@@ -181,28 +177,27 @@ func (w *Watch) freeOf(r *Room, seen *answers) (now replica.Space, takers int64)
 	return now, takers
 }
 
-// reserve is what must stay free below a volume's image, what the image may still take,
-// and how many images there take something: no more is needed than they can ask for.
-// What is allocated is only written to, and the numbers follow each TRIM that gives blocks
-// back: then they must be had again.
-func (w *Watch) reserve(r *Room, seen *answers) (still image.Room, need, takers int64) {
+// reserve returns how much a volume's image can still grow, the reserve on its file system, and how many
+// images there can grow. The reserve is capped at their total growth. Allocated blocks need none, but blocks
+// freed by TRIM count again.
+func (w *Watch) reserve(r *Room, seen *checkCache) (still image.Room, need, takers int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if r.still == nil {
 		return image.Room{Left: r.image.Size()}, imageReserveMost, int64(w.Volumes)
 	}
 	still = *r.still
-	all, ok := seen.taking[still.FileSystem]
+	all, ok := seen.demand[still.FileSystem]
 	if !ok {
 		for _, o := range w.rooms {
 			if o.still != nil && o.still.FileSystem == still.FileSystem && (o.still.Left > 0 || o.still.Spare > 0) {
 				all.images, all.left = all.images+1, min(all.left+o.still.Left, boundless)
 			}
 		}
-		seen.taking[still.FileSystem] = all
+		seen.demand[still.FileSystem] = all
 	}
 	needs := Needs{Total: still.Total, Spare: still.Spare}
-	if still.Left > 0 { // the others there may be faster
+	if still.Left > 0 { // the other images may use the space first
 		needs.Left = all.left
 	}
 	return still, needs.images(), max(1, all.images)

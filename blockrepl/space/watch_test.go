@@ -19,9 +19,9 @@ type disk struct {
 	still image.Room
 	keeps bool // allocated blocks
 
-	applied record.Seq
-	told    []replica.Space
-	lines   []error
+	applied  record.Seq
+	reported []replica.Space
+	lines    []error
 }
 
 func (d *disk) Device() bool             { return false }
@@ -30,7 +30,7 @@ func (d *disk) Room() (image.Room, bool) { return d.still, true }
 func (d *disk) KeepBlocks(keep bool)     { d.keeps = keep }
 
 func (d *disk) Applied() record.Seq    { return d.applied }
-func (d *disk) Space(s replica.Space)  { d.told = append(d.told, s) }
+func (d *disk) Space(s replica.Space)  { d.reported = append(d.reported, s) }
 func (d *disk) Full(_ Part, err error) { d.lines = append(d.lines, err) }
 
 // watched gives a watch of images on a file system of 1 GiB, with free bytes on it; the journal
@@ -56,24 +56,24 @@ func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 	thin := func() *disk { return &disk{still: image.Room{Left: 1 << 40}} }
 	one := thin()
 	w, _ := watched(&free, one)
-	w.look()
+	w.check()
 	all := []*disk{thin(), thin(), thin()}
 	w, rooms := watched(&free, all...)
-	w.look() // before that not all are known
-	w.look()
+	w.check() // before that not all are known
+	w.check()
 	var promised int64
 	for _, d := range all {
-		promised += d.told[len(d.told)-1].Image.Bytes
+		promised += d.reported[len(d.reported)-1].Image.Bytes
 	}
-	alone := one.told[0].Image.Bytes
+	alone := one.reported[0].Image.Bytes
 	if alone != free-ImageReserve(1<<30) || promised > alone/2 {
 		t.Errorf("alone an image may take %d MiB, and three of them %d", alone/mib, promised/mib)
 	}
 	for _, r := range rooms[1:] {
 		r.Close()
 	}
-	w.look()
-	if got := all[0].told[len(all[0].told)-1].Image.Bytes; got != alone {
+	w.check()
+	if got := all[0].reported[len(all[0].reported)-1].Image.Bytes; got != alone {
 		t.Errorf("the last one left may take %d MiB, want %d", got/mib, alone/mib)
 	}
 }
@@ -83,12 +83,12 @@ func TestAllocatedImageAsksForNoRoom(t *testing.T) {
 	free := int64(20 * mib)
 	d := &disk{}
 	w, _ := watched(&free, d)
-	w.look()
-	if s := d.told[0]; s.Image.Bytes != boundless || s.Free != free || !d.keeps {
+	w.check()
+	if s := d.reported[0]; s.Image.Bytes != boundless || s.Free != free || !d.keeps {
 		t.Errorf("with 20 MiB free it may take %d bytes, %d of records; it keeps its blocks: %v", s.Image.Bytes, s.Free, d.keeps)
 	}
 	free = 900 * mib
-	w.look()
+	w.check()
 	if d.keeps {
 		t.Error("it keeps its blocks where there is room")
 	}
@@ -99,25 +99,25 @@ func TestWriteThatFindsNoRoomIsToldAtOnceAndMadeAgain(t *testing.T) {
 	free := int64(900 * mib)
 	d := &disk{still: image.Room{Left: 1 << 40}}
 	w, rooms := watched(&free, d)
-	w.look()
+	w.check()
 	tries := 0
 	err := rooms[0].Await(t.Context(), func() error {
 		if tries++; tries < 3 {
 			return image.ErrNoSpace
 		}
-		if !rooms[0].Full(InImage) || d.told[len(d.told)-1].Free != 1 {
-			t.Errorf("full: %v, told %+v", rooms[0].Full(InImage), d.told)
+		if !rooms[0].Full(InImage) || d.reported[len(d.reported)-1].Free != 1 {
+			t.Errorf("full: %v, told %+v", rooms[0].Full(InImage), d.reported)
 		}
 		return nil
 	})
 	if err != nil || rooms[0].Full(InImage) || len(d.lines) != 2 || !errors.Is(d.lines[0], image.ErrNoSpace) || d.lines[1] != nil {
 		t.Errorf("%v; full: %v, people read %v", err, rooms[0].Full(InImage), d.lines)
 	}
-	told := len(d.told)
-	if w.look(); len(d.told) != told+1 || d.told[told].Free == 1 {
+	reported := len(d.reported)
+	if w.check(); len(d.reported) != reported+1 || d.reported[reported].Free == 1 {
 		t.Error("the next look tells nothing, though it found room")
 	}
-	if w.look(); len(d.told) != told+1 {
+	if w.check(); len(d.reported) != reported+1 {
 		t.Error("what did not change is told again")
 	}
 }
@@ -152,8 +152,8 @@ func TestSmallChangeWhereMuchIsFreeWakesOnlyThoseWhoWrite(t *testing.T) {
 	}{{900 * mib, 1, 1}, {890 * mib, 1, 2}, {700 * mib, 2, 3}, {40 * mib, 3, 4}, {38 * mib, 4, 5}} {
 		free = step.free
 		busy.applied++
-		if w.look(); len(idle.told) != step.idle || len(busy.told) != step.busy {
-			t.Errorf("%d MiB free: the idle one was told %d times and the busy one %d times, want %d and %d", free/mib, len(idle.told), len(busy.told), step.idle, step.busy)
+		if w.check(); len(idle.reported) != step.idle || len(busy.reported) != step.busy {
+			t.Errorf("%d MiB free: the idle one was told %d times and the busy one %d times, want %d and %d", free/mib, len(idle.reported), len(busy.reported), step.idle, step.busy)
 		}
 	}
 }
