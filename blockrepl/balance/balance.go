@@ -1,9 +1,8 @@
-// Package balance has servers spread the masters of volumes by themselves, after one has returned.
+// Package balance automatically spreads the masters of volumes over the servers after one returns.
 //
-// A server that was away leads nothing when it is back, and the others do its work. Somebody must give
-// it some again, but neither while volumes catch up, nor to a server that comes and goes, nor against
-// people who moved a master on purpose. So nothing is moved before all has been well for a while, and
-// once for each return.
+// A server that was down leads no volumes when it returns. It should get some back, but not while volumes are
+// catching up, not if it keeps failing, and not against an operator who moved a master on purpose. So masters
+// move only after the cluster has been healthy for a while, and only once per return.
 package balance
 
 import (
@@ -18,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
 )
 
-// Cluster is what a Keeper sees and does of it.
+// Cluster is a Keeper's view of the cluster.
 type Cluster interface {
 	// Links are this server's links to all others.
 	Links() []client.LinkStatus
@@ -29,7 +28,7 @@ type Cluster interface {
 // moveWait bounds one move.
 const moveWait = 30 * time.Second
 
-// Keeper looks after the balance. Every server has one; that of the lowest id acts.
+// Keeper rebalances masters. Every server runs one, but only the server with the lowest id acts.
 type Keeper struct {
 	self    string
 	cluster Cluster
@@ -38,17 +37,17 @@ type Keeper struct {
 	on      atomic.Bool
 }
 
-// New makes a Keeper that is off. calm is how long all must have been well before it moves anything.
+// New returns a disabled Keeper. calm is how long the cluster must be healthy before it moves anything.
 func New(self string, c Cluster, calm time.Duration, log *slog.Logger) *Keeper {
 	return &Keeper{self: self, cluster: c, log: log, calm: calm}
 }
 
-// Set turns it on or off. Turned on it has masters spread once, without a return.
+// Set enables or disables the Keeper. Enabling it schedules one rebalance.
 func (k *Keeper) Set(on bool) { k.on.Store(on) }
 
-// Run ends with ctx.
+// Run watches the cluster until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
-	p, was := patience{calm: k.calm}, time.Now()
+	p, was := schedule{calm: k.calm}, time.Now()
 	on := false
 	for clock.Sleep(ctx, k.calm/8) {
 		now := time.Now()
@@ -57,7 +56,7 @@ func (k *Keeper) Run(ctx context.Context) {
 			continue
 		}
 		if !on {
-			on, p = true, patience{calm: k.calm}
+			on, p = true, schedule{calm: k.calm}
 			p.upset(now)
 		}
 		links := k.cluster.Links()
@@ -71,19 +70,19 @@ func (k *Keeper) Run(ctx context.Context) {
 		if !p.due {
 			continue
 		}
-		if st := k.cluster.Survey(ctx); p.now(now, well(&st)) {
+		if st := k.cluster.Survey(ctx); p.now(now, allHealthy(&st)) {
 			k.spread(ctx, st.Moves())
 		}
 	}
 }
 
-// well reports whether all servers answer, and all volumes are healthy.
-func well(st *client.ClusterStatus) bool {
+// allHealthy reports whether all servers respond and all volumes are healthy.
+func allHealthy(st *client.ClusterStatus) bool {
 	return !slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Answers }) &&
 		!slices.ContainsFunc(st.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State != client.StateHealthy })
 }
 
-// spread moves masters, one after the other, until the first surprise.
+// spread performs the moves in order and stops at the first error.
 func (k *Keeper) spread(ctx context.Context, moves []client.Move) {
 	for _, m := range moves {
 		bounded, cancel := context.WithTimeout(ctx, moveWait)
@@ -97,25 +96,25 @@ func (k *Keeper) spread(ctx context.Context, moves []client.Move) {
 	}
 }
 
-// patience says when to act.
-type patience struct {
+// schedule decides when to rebalance.
+type schedule struct {
 	calm time.Duration
-	due  bool          // a server was away since the last time
-	well time.Time     // since when all is; zero: it is not
-	wait time.Duration // how long it must have been
-	last time.Time     // when it was acted last; zero: never
+	due  bool          // a server has been down since the last rebalance
+	well time.Time     // since when the cluster has been healthy, or zero
+	wait time.Duration // how long it must stay healthy
+	last time.Time     // the last rebalance, or zero
 }
 
 const (
-	// A server that is away again within soon times the last wait has that made longer times longer,
-	// at most waitMax.
+	// If a server fails again within soon times the last wait, the wait is multiplied by longer, up to
+	// waitMax.
 	soon    = 20
 	longer  = 4
 	waitMax = time.Hour
 )
 
-// upset notes that a server is away, or has just returned.
-func (p *patience) upset(now time.Time) {
+// upset records that a server is down or has just returned.
+func (p *schedule) upset(now time.Time) {
 	p.well = time.Time{}
 	if p.due {
 		return
@@ -128,8 +127,9 @@ func (p *patience) upset(now time.Time) {
 	p.wait = p.calm
 }
 
-// now reports whether the time has come, after a look at the cluster. If so it was acted.
-func (p *patience) now(now time.Time, well bool) bool {
+// now takes the cluster's current health and reports whether to rebalance. If so, it records the rebalance as
+// done.
+func (p *schedule) now(now time.Time, well bool) bool {
 	switch {
 	case !well:
 		p.well = time.Time{}
