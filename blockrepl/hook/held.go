@@ -8,50 +8,51 @@ import (
 )
 
 const (
-	// holdLeast is how long an event is held back: what happens to one volume may happen to many.
+	// holdLeast is the minimum delay of an event, so that the same event for other volumes can be merged into
+	// it.
 	holdLeast = time.Second
-	// holdMost is the longest time, for a kind that comes again and again.
+	// holdMost is the maximum delay, for a kind that keeps recurring.
 	holdMost = time.Minute
 )
 
-// held are events that are held back, so that the program runs once for what happens to many volumes.
+// held delays events, so that the program runs once for an event that affects many volumes.
 type held struct {
 	events client.Gathering
-	due    time.Time // when all are told, if there are any
+	due    time.Time // when the held events are released
 	last   map[client.EventKind]hold
 }
 
-// hold is for how long events of a kind were held back the last time, and when they were told.
+// hold is the last delay for a kind of event, and when it ended.
 type hold struct {
-	long time.Duration
-	told time.Time
+	delay    time.Duration
+	released time.Time
 }
 
-// long is for how long an event of a kind is held back: twice as long as the last one if that was told lately.
-// Where volumes are in sync again one after the other, few programs tell it.
-func (h *held) long(now time.Time, kind client.EventKind) time.Duration {
+// delay returns how long to hold an event of this kind. It doubles while the kind keeps recurring, so volumes
+// that get back in sync one by one cause few runs.
+func (h *held) delay(now time.Time, kind client.EventKind) time.Duration {
 	last, ok := h.last[kind]
-	if !ok || now.Sub(last.told) > 2*holdMost {
+	if !ok || now.Sub(last.released) > 2*holdMost {
 		return holdLeast
 	}
-	return min(2*last.long, holdMost)
+	return min(2*last.delay, holdMost)
 }
 
 func (h *held) add(now time.Time, e *client.StateChange) {
-	if due := now.Add(h.long(now, e.Kind)); h.events.Len() == 0 || due.Before(h.due) {
+	if due := now.Add(h.delay(now, e.Kind)); h.events.Len() == 0 || due.Before(h.due) {
 		h.due = due
 	}
 	h.events.Add(e)
 }
 
-// take gives the events once they are due.
+// take removes and returns the events once they are due.
 func (h *held) take(now time.Time) []client.StateChange {
 	if h.events.Len() == 0 || now.Before(h.due) {
 		return nil
 	}
 	list, next := h.events.Take(), map[client.EventKind]hold{}
 	for i := range list {
-		next[list[i].Kind] = hold{h.long(now, list[i].Kind), now}
+		next[list[i].Kind] = hold{h.delay(now, list[i].Kind), now}
 	}
 	if h.last == nil {
 		h.last = map[client.EventKind]hold{}

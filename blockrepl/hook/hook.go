@@ -1,9 +1,9 @@
-// Package hook runs a program of the operator's at each event: it gets the event as JSON on its
-// standard input. What happens to many volumes for one reason is one event.
+// Package hook runs an operator's program for each event, with the event as JSON on its standard input.
+// Events of many volumes with one cause are merged.
 //
-// One program runs at a time, in the order of the events. Nothing waits for it: when it is behind,
-// events are left out, and the log says how many. One that takes too long is killed, and whatever a
-// program has started ends with it.
+// One program runs at a time, in event order. The server never waits for it: if it falls behind, events are
+// dropped and counted in the log. A program that runs too long is killed, and its children always end with
+// it.
 package hook
 
 import (
@@ -31,38 +31,38 @@ import (
 )
 
 const (
-	// DefaultTimeout is how long a program may run unless Options say otherwise.
+	// DefaultTimeout is the default of Options.Timeout.
 	DefaultTimeout = 10 * time.Second
-	// queueMax bounds the events that wait for the program. One more is left out.
+	// queueMax bounds the queued events. Further events are dropped.
 	queueMax = 1024
-	// outputMax bounds what is kept of a program's output, in bytes, for the log line of its failure.
+	// outputMax bounds the program output kept for logging a failure, in bytes.
 	outputMax = 4 << 10
-	// pipeWait is how long output may still come when everything that could write it was killed.
+	// pipeWait is how long to wait for output after the process group was killed.
 	pipeWait = 500 * time.Millisecond
 )
 
-// Options say what is run, and when.
+// Options selects the program and its events.
 type Options struct {
 	Command []string           // the program's path and its arguments; empty: none
 	Events  []client.EventKind // nil: all
 	Timeout time.Duration      // 0: DefaultTimeout
 }
 
-// Runner runs it. Its goroutine begins with New and ends with Close.
+// Runner runs the hook program. New starts its goroutine and Close stops it.
 type Runner struct {
 	log   *slog.Logger
 	clock *clock.Clock
-	lines loglimit.Lines // of failures
-	wake  chan struct{}  // has room for one
-	ends  chan struct{}  // closed by Close: what waits is still done
+	lines loglimit.Lines // limits failure logs
+	wake  chan struct{}  // capacity 1
+	ends  chan struct{}  // closed by Close; queued events still run
 	done  chan struct{}
 	kill  context.CancelFunc
 
-	mu      sync.Mutex // nothing is waited for under it
+	mu      sync.Mutex // never held while blocking
 	options Options
 	held    held
 	queue   []client.StateChange     // due
-	out     map[client.EventKind]int // left out since the last line about it
+	out     map[client.EventKind]int // events dropped since the last warning
 	ended   bool
 }
 
@@ -85,8 +85,8 @@ func (r *Runner) Set(o Options) {
 	r.options = o
 }
 
-// Tell has the program run for an event, unless another server did it: that one has a hook of its own.
-// It does not wait.
+// Tell queues an event without blocking. It skips events that originated on another server, which runs its
+// own hook.
 func (r *Runner) Tell(e client.StateChange) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +105,7 @@ func (r *Runner) Tell(e client.StateChange) {
 	}
 }
 
-// Close runs what waits, until ctx ends; then it kills the program.
+// Close runs the queued events until ctx ends, then kills the program.
 func (r *Runner) Close(ctx context.Context) {
 	r.mu.Lock()
 	if !r.ended {
@@ -140,8 +140,8 @@ func (r *Runner) run(ctx context.Context) {
 	}
 }
 
-// next takes an event from the queue, and says what was left out when there is room again. Where there is
-// none, due says when to look again; nil: only when one has come.
+// next dequeues an event, and logs the dropped ones once the queue has room again. If the queue is empty, due
+// fires when held events are ready, or is nil if there are none.
 func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -168,10 +168,10 @@ func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan ti
 	return e, r.options, true, nil
 }
 
-// once runs the program, and tells a failure.
+// once runs the program and logs a failure.
 func (r *Runner) once(ctx context.Context, o *Options, e *client.StateChange) {
 	if len(o.Command) == 0 {
-		return // a reload has ended it
+		return // a reload removed the hook
 	}
 	err := runProgram(ctx, o, e)
 	if err == nil {
@@ -204,8 +204,8 @@ func runProgram(ctx context.Context, o *Options, e *client.StateChange) error {
 		return err
 	}
 	pid := cmd.Process.Pid
-	// The server is spared when memory is short; what people run at it is not.
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0) // it may have ended, or have a higher one
+	// The hook must not inherit the server's protection from the OOM killer.
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0) // it may have exited, or have a higher score
 	ended := make(chan struct{})
 	go func() { // ends with the program
 		defer close(ended)
@@ -222,13 +222,13 @@ func runProgram(ctx context.Context, o *Options, e *client.StateChange) error {
 	case <-ctx.Done():
 		killed = errors.New("killed, because the server stops")
 	}
-	// The program is not reaped yet, so that the number of its group is nobody else's.
+	// The program is not reaped yet, so its process group id cannot have been reused.
 	_ = unix.Kill(-pid, unix.SIGKILL)
 	err = cmd.Wait()
 	switch {
 	case killed != nil:
 		err = killed
-	case errors.Is(err, exec.ErrWaitDelay): // something that left its group has the output still
+	case errors.Is(err, exec.ErrWaitDelay): // a child that left the group still holds the pipe
 		err = nil
 	}
 	if line := output.line(); err != nil && line != "" {
@@ -237,7 +237,7 @@ func runProgram(ctx context.Context, o *Options, e *client.StateChange) error {
 	return err
 }
 
-// environment is the server's, without what systemd tells the server alone.
+// environment removes the variables that systemd sets for the server alone.
 func environment(all []string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(v string) bool {
 		return strings.HasPrefix(v, "NOTIFY_SOCKET=") || strings.HasPrefix(v, "LISTEN_") || strings.HasPrefix(v, "WATCHDOG_")
@@ -253,7 +253,7 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// line is the last line that says something.
+// line returns the last non-blank line.
 func (t *tail) line() string {
 	lines := strings.Split(strings.TrimSpace(string(t.b)), "\n")
 	return strings.TrimSpace(lines[len(lines)-1])
