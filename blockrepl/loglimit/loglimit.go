@@ -1,5 +1,4 @@
-// Package loglimit keeps what happens again and again from filling a log: Lines says which of the lines that
-// speak of it are written.
+// Package loglimit rate-limits repeated log lines.
 package loglimit
 
 import (
@@ -12,41 +11,41 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// Lines counts log lines by their kind. Of one kind Burst lines pass, then one in each Every, until there
-// was none for that long.
+// Lines limits log lines by kind. For each kind it passes Burst lines and then one per Every. A kind resets
+// after it has been quiet for Every.
 //
 // The zero value is ready. Safe for concurrent use.
 type Lines struct {
 	Burst int           // 0: 12
 	Every time.Duration // 0: a minute
-	Kinds int           // that are counted each for itself; all further ones are one kind. 0: 256
+	Kinds int           // kinds tracked separately; the rest share one limit. 0: 256
 
-	mu    sync.Mutex // nothing is written under it
+	mu    sync.Mutex // never held while logging
 	kinds map[string]*kind
 }
 
-// Forever, as Every, says that a kind is written Burst times in all.
+// Forever, used as Every, limits a kind to Burst lines in total.
 const Forever = time.Duration(math.MaxInt64)
 
-// kind is one that was written lately.
+// kind is the state of one recently logged kind.
 type kind struct {
 	passed  int
 	seen    replica.Time   // the last line
 	written replica.Time   // the last one that passed
-	left    int            // out, since written
-	last    func(left int) // writes the newest of them
+	left    int            // lines suppressed since written
+	last    func(left int) // writes the newest suppressed line
 }
 
 func (l *Lines) burst() int           { return cmp.Or(l.Burst, 12) }
 func (l *Lines) every() time.Duration { return cmp.Or(l.Every, time.Minute) }
 
-// Pass reports whether a line may be written now, and how many of its kind were left out before it.
+// Pass reports whether a line may be written now, and how many of its kind were suppressed before it.
 func (l *Lines) Pass(now replica.Time, name string) (left int, ok bool) {
 	return l.pass(now, name, nil)
 }
 
-// Write calls write now, or leaves it to Due when it is the newest of its kind by then, so that the last word
-// in the log is true. left is how many lines were left out before.
+// Write calls write now if the limit allows. Otherwise Due returns it later, unless a newer line replaces it,
+// so that the log ends with the current state. left is the number of lines suppressed before it.
 func (l *Lines) Write(now replica.Time, name string, write func(left int)) {
 	if left, ok := l.pass(now, name, write); ok {
 		write(left)
@@ -58,7 +57,7 @@ func (l *Lines) pass(now replica.Time, name string, write func(left int)) (left 
 	defer l.mu.Unlock()
 	k := l.kinds[name]
 	if k == nil && len(l.kinds) >= cmp.Or(l.Kinds, 256)-1 {
-		name = "" // the last kind is that of all others
+		name = "" // the overflow kind
 		k = l.kinds[name]
 	}
 	if k == nil || k.left == 0 && now.Sub(k.seen) >= l.every() {
@@ -78,8 +77,8 @@ func (l *Lines) pass(now replica.Time, name string, write func(left int)) (left 
 	return left, true
 }
 
-// Due gives what Write left out and has waited long enough, in its order, to be called; with all, whatever
-// waits. It forgets the kinds that are over.
+// Due returns, in order, the deferred writes that are due, or all of them if all is set. The caller runs
+// them. Due also forgets idle kinds.
 func (l *Lines) Due(now replica.Time, all bool) []func() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,7 +105,7 @@ func (l *Lines) Due(now replica.Time, all bool) []func() {
 	return writes
 }
 
-// Reset forgets all kinds: what happens next is news.
+// Reset forgets all kinds, so the next line of each passes.
 func (l *Lines) Reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
