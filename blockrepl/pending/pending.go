@@ -1,38 +1,37 @@
-// Package pending brings answers to those who asked. A question goes out with an id, its answer
-// comes back with the same id, in another goroutine and perhaps never.
+// Package pending matches responses to requests by id. A response arrives on another goroutine, or never.
 //
 //	id, answer := answers.Ask()
 //	defer answers.Drop(id)
 //	// send the question with id
 //	select {
-//	case a := <-answer: // whoever hears it has called Deliver(id, a)
+//	case a := <-answer: // the receiver has called Deliver(id, a)
 //	case <-ctx.Done():
 //	}
 //
-// Nothing here waits: who delivers may be the only reader of a link. Each id gets at most one
-// answer. The package bounds nothing: who asks drops what is not answered in time.
+// Nothing here blocks, because the delivering goroutine may be a link's only reader. Each id gets at most one
+// response. The package sets no limits: callers must Drop requests that time out.
 package pending
 
 import "sync"
 
-// Answers are those to questions of one kind. The zero value is ready for use, by any number of
-// goroutines.
+// Answers tracks the pending requests of one kind. The zero value is ready to use, and safe for concurrent
+// use.
 type Answers[T any] struct {
 	mu     sync.Mutex
-	last   uint64            // the last id that was given
+	last   uint64            // the last id issued
 	asked  map[uint64]chan T // by id
 	closed bool
-	end    T // the answer to all once closed
+	end    T // the response to every request after Close
 }
 
-// Ask gives the id of a new question, never 0 and never used again, and where its answer will come.
+// Ask registers a request. It returns a unique non-zero id and the channel for the response.
 func (a *Answers[T]) Ask() (id uint64, answer <-chan T) {
 	ch := make(chan T, 1)
 	return a.AskInto(ch), ch
 }
 
-// AskInto is Ask for who reads the answers to several questions from one channel. It must have
-// room for all of them: an answer that finds none is lost.
+// AskInto is like Ask, but delivers to a channel that several requests may share. The channel needs capacity
+// for all their responses; those that do not fit are lost.
 func (a *Answers[T]) AskInto(answers chan T) (id uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -41,8 +40,8 @@ func (a *Answers[T]) AskInto(answers chan T) (id uint64) {
 	return a.last
 }
 
-// AskFor is Ask where the question has a number of its own. Two questions of one number must not
-// be under way at once, nor may other questions of these Answers have ids of Ask.
+// AskFor is like Ask, but the caller chooses the id. The id must not be pending already, and AskFor must not
+// be mixed with Ask on one Answers.
 func (a *Answers[T]) AskFor(id uint64) (answer <-chan T) {
 	ch := make(chan T, 1)
 	a.mu.Lock()
@@ -53,7 +52,7 @@ func (a *Answers[T]) AskFor(id uint64) (answer <-chan T) {
 
 func (a *Answers[T]) askLocked(id uint64, answer chan T) {
 	if a.closed {
-		give(answer, a.end)
+		trySend(answer, a.end)
 		return
 	}
 	if a.asked == nil {
@@ -62,31 +61,31 @@ func (a *Answers[T]) askLocked(id uint64, answer chan T) {
 	a.asked[id] = answer
 }
 
-// Deliver brings an answer to who waits for it. One that nobody waits for any more is lost.
+// Deliver passes a response to its request, or discards it if the request is no longer pending.
 func (a *Answers[T]) Deliver(id uint64, answer T) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if ch := a.asked[id]; ch != nil {
 		delete(a.asked, id)
-		give(ch, answer)
+		trySend(ch, answer)
 	}
 }
 
-// Drop gives a question up. It does nothing once that was answered.
+// Drop abandons a request. It does nothing if the request was answered.
 func (a *Answers[T]) Drop(id uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.asked, id)
 }
 
-// DeliverAll answers all questions that are open now.
+// DeliverAll answers all pending requests.
 func (a *Answers[T]) DeliverAll(answer T) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.deliverAllLocked(answer)
 }
 
-// Close answers all questions that are open now, and at once those that will be asked.
+// Close answers all pending requests, and future ones immediately.
 func (a *Answers[T]) Close(answer T) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -96,14 +95,14 @@ func (a *Answers[T]) Close(answer T) {
 
 func (a *Answers[T]) deliverAllLocked(answer T) {
 	for _, ch := range a.asked {
-		give(ch, answer)
+		trySend(ch, answer)
 	}
 	clear(a.asked)
 }
 
-func give[T any](ch chan T, answer T) {
+func trySend[T any](ch chan T, answer T) {
 	select {
 	case ch <- answer:
-	default: // AskInto says so
+	default: // see AskInto
 	}
 }
