@@ -1,5 +1,4 @@
-// Package clock has the clock by which servers judge each other's silence and leases, and a
-// wait that ends early.
+// Package clock provides the clock for leases and peer timeouts, and a cancellable sleep.
 package clock
 
 import (
@@ -12,30 +11,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Clock reads the boot-time clock, which goes on while the machine is suspended, as
-// leases need it, at the price of a clock that needs no system call. The two differ
-// by what was slept. A suspend that adds to that moves the wall clock against the
-// monotonic one by as much and at the same moment, and so does whoever sets the wall
-// clock; then, and only then, the difference is read again.
+// Clock reads the boot-time clock, which leases need because it keeps running during a suspend. To avoid a
+// system call, it adds a cached offset to the monotonic clock. Only a suspend changes that offset, and it
+// shifts the wall clock against the monotonic clock at the same moment. So the offset is read again only
+// after such a shift, which setting the wall clock also causes.
 //
-// Reads look at the lease each time: the system call was 3 % of a read of 4 KiB.
+// Every read checks the lease, and the system call cost 3 % of a 4 KiB read.
 type Clock struct {
 	now  func() (wall, mono int64) // ns
 	boot func() int64              // ns
 	last atomic.Pointer[reading]
 }
 
-// reading is how the clocks stood to each other, in ns.
+// reading holds the offsets between the clocks, in ns.
 type reading struct {
-	wall int64 // wall clock less monotonic clock
-	boot int64 // boot-time clock less monotonic clock
+	wall int64 // wall clock minus monotonic clock
+	boot int64 // boot-time clock minus monotonic clock
 }
 
-// leastStep is the least change that counts, in ns: far less than any lease, more
-// than what lies between the readings of two clocks as a rule.
+// leastStep is the smallest shift that counts, in ns: far below any lease, but above the usual delay between
+// reading two clocks.
 const leastStep = int64(time.Millisecond)
 
-// New gives a clock of this host.
+// New returns a Clock for this host.
 func New() *Clock {
 	start := time.Now()
 	return &Clock{
@@ -64,8 +62,8 @@ func (c *Clock) Now() replica.Time {
 		return replica.Time(mono + r.boot)
 	}
 	boot := c.boot()
-	// Kept only if this thread was not put aside meanwhile: the time must not go back
-	// when it is read anew.
+	// Cache the offset only if this thread was not preempted meanwhile, or a later refresh could move the
+	// time backwards.
 	if _, after := c.now(); after-mono < leastStep/8 {
 		c.last.Store(&reading{wall: wall - mono, boot: boot - mono})
 	}
@@ -74,7 +72,7 @@ func (c *Clock) Now() replica.Time {
 
 func abs(n int64) int64 { return max(n, -n) }
 
-// Sleep waits; false when ctx ended before.
+// Sleep waits for d. It returns false if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
