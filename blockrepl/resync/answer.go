@@ -13,32 +13,33 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Source is what an Answerer knows of the volume that others compare their images with.
+// Source is an Answerer's view of its volume.
 type Source interface {
-	// Leads reports whether this server is the master of an epoch, and its image the state after some record.
+	// Leads reports whether this server is the master of the epoch and its image is consistent.
 	Leads(record.Epoch) bool
 	// AwaitCommitted waits until the image holds all that is committed now.
 	AwaitCommitted(context.Context) error
-	// Applying is a number that no byte of the image is newer than. It is raised before the image changes.
+	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
+	// changes.
 	Applying() record.Seq
 	// Busy reports whether clients write.
 	Busy() bool
 }
 
-// Answerer answers servers that copy this one's image, or compare theirs with it, one query after the other,
-// in one goroutine that the first query starts.
+// Answerer serves the hash queries of peers that resync or verify against this image. It handles one at a
+// time, in a goroutine that the first query starts.
 //
 // Comes from: a peer's HashQuery, at the master. Does: compares the hashes with
 // its own image and reads what differs. Goes to: the peer, as ExtentData.
 //
-// The image goes on changing meanwhile. Each byte of the answer is at least as new
-// as the query, and none is newer than its Applied, which is taken after the last look.
+// The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer
+// than the response's Applied, which is sampled after the last read.
 type Answerer struct {
 	v      Source
 	img    *image.Image
 	tag    uint64
 	log    *slog.Logger
-	queue  chan question
+	queue  chan queuedQuery
 	start  sync.Once
 	wg     sync.WaitGroup
 	ctx    context.Context
@@ -59,24 +60,24 @@ type stuck struct {
 	why    string
 }
 
-type question struct {
+type queuedQuery struct {
 	link Link
 	msg  *wire.HashQuery
 }
 
-// NewAnswerer makes that of the volume with that tag.
+// NewAnswerer returns the Answerer for the volume with that tag.
 func NewAnswerer(v Source, img *image.Image, tag uint64, log *slog.Logger) *Answerer {
 	a := &Answerer{v: v, img: img, tag: tag, log: log,
-		queue: make(chan question, answersMax), limit: rate.NewLimiter(BusyBytes, queryMax)}
+		queue: make(chan queuedQuery, answersMax), limit: rate.NewLimiter(BusyBytes, queryMax)}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	return a
 }
 
-// Ask takes a query from a link's reader; it does not wait.
+// Ask queues a query from a link's reader without blocking.
 func (a *Answerer) Ask(l Link, m *wire.HashQuery) {
 	a.start.Do(func() { a.wg.Go(a.run) })
 	select {
-	case a.queue <- question{l, m}:
+	case a.queue <- queuedQuery{l, m}:
 	default:
 		a.dropped.Add(1)
 	}
@@ -84,12 +85,13 @@ func (a *Answerer) Ask(l Link, m *wire.HashQuery) {
 
 // Stop waits for the answer under way.
 func (a *Answerer) Stop() {
-	a.start.Do(func() {}) // a query that comes now starts nothing
+	a.start.Do(func() {}) // keep a late query from starting the goroutine
 	a.cancel()
 	a.wg.Wait()
 }
 
-// Sent is how many bytes differed in all answers, Dropped how many queries came while too many waited.
+// Sent returns the total of differing bytes. Dropped returns the number of queries dropped because the queue
+// was full.
 func (a *Answerer) Sent() uint64    { return a.sent.Load() }
 func (a *Answerer) Dropped() uint64 { return a.dropped.Load() }
 
@@ -108,30 +110,30 @@ func (a *Answerer) run() {
 
 func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
 	if !a.v.Leads(m.Epoch) {
-		return nil // it comes again
+		return nil // the peer retries
 	}
 	if m.Block != Block || m.Length <= 0 || m.Length > queryMax || int64(len(m.Hashes)) != (m.Length+m.Block-1)/m.Block {
 		l.Close("hash query of an unknown shape")
 		return nil
 	}
-	// Who asks has applied nothing that is not committed here. Waiting for that
-	// makes the answer at least as new as the question.
+	// The peer has applied only records that are committed here, so after this wait the image is at least as
+	// new as the query.
 	if err := a.v.AwaitCommitted(a.ctx); err != nil {
 		return err
 	}
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
 	read, err := a.compare(m, out)
 	if errors.Is(err, image.ErrNoSpace) {
-		return nil // it comes again, when the image is whole
+		return nil // the peer retries, and succeeds once the image is whole
 	}
 	if err != nil {
 		a.stick(stuck{l.Peer(), m.Offset, a.narrow(err).Error()})
-		return nil // it comes again
+		return nil // the peer retries
 	}
-	a.pass(l.Peer(), m.Offset)
+	a.unstick(l.Peer(), m.Offset)
 	out.Applied = a.v.Applying()
 	if !a.v.Leads(m.Epoch) {
-		return nil // the loop publishes before the image is touched: what was read may be another past's
+		return nil // the loop publishes this before touching the image, so the data may be from another history
 	}
 	if err := a.pause(read); err != nil {
 		return nil
@@ -140,7 +142,7 @@ func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
 	return nil
 }
 
-// stick notes that a query cannot be answered.
+// stick records that a query cannot be answered.
 func (a *Answerer) stick(at stuck) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -150,8 +152,8 @@ func (a *Answerer) stick(at stuck) {
 	a.stuck = at
 }
 
-// pass notes that one is answered.
-func (a *Answerer) pass(peer record.ServerID, off int64) {
+// unstick clears that record once the same query succeeds.
+func (a *Answerer) unstick(peer record.ServerID, off int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stuck.peer == peer && a.stuck.offset == off {
@@ -159,16 +161,16 @@ func (a *Answerer) pass(peer record.ServerID, off int64) {
 	}
 }
 
-// Stuck names the server whose resync or verify asks for what cannot be read of the image, and why it cannot;
-// zero when there is none.
+// Stuck returns the peer whose resync or verify is blocked by an unreadable part of the image, and the error.
+// peer is zero if there is none.
 func (a *Answerer) Stuck() (peer record.ServerID, why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.stuck.peer, a.stuck.why
 }
 
-// narrow finds the first block that cannot be read in the extent where err says that
-// reading failed: that much is to be written over by whoever gives it up.
+// narrow narrows a read error to the first unreadable block, so that the operator overwrites no more than
+// necessary.
 func (a *Answerer) narrow(err error) error {
 	var e *image.Error
 	if !errors.As(err, &e) {
@@ -180,10 +182,10 @@ func (a *Answerer) narrow(err error) error {
 			return err
 		}
 	}
-	return err // meanwhile all of it can be read
+	return err // the extent has become readable
 }
 
-// pause lets clients' work go first: while they write, resync has a budget.
+// pause rate-limits responses while clients write.
 func (a *Answerer) pause(n int64) error {
 	if !a.v.Busy() {
 		return nil
@@ -191,9 +193,8 @@ func (a *Answerer) pause(n int64) error {
 	return a.limit.WaitN(a.ctx, int(n))
 }
 
-// compare puts into out what differs, and gives how many bytes it had to read. A
-// volume that has become smaller meanwhile has zeroes behind its end: the record that
-// made it so is still to come for the peer.
+// compare adds the differing blocks to out and returns the number of bytes read. If the volume has shrunk,
+// the range past its end is sent as zeroes; the peer will receive the resize record later.
 func (a *Answerer) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
 	end := m.Offset + min(m.Length, max(0, a.img.Size()-m.Offset))
 	for off := m.Offset; off < end; off += chunkBytes {
@@ -209,7 +210,7 @@ func (a *Answerer) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64,
 	return read, nil
 }
 
-// piece compares n bytes at off. They are read once: what was hashed is what is sent.
+// piece compares n bytes at off. It reads them once, so it sends exactly the data that it hashed.
 func (a *Answerer) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) (read int64, err error) {
 	data, taken := record.Alloc(int(n)), false
 	defer func() {
@@ -247,8 +248,8 @@ func (a *Answerer) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) 
 	return n, nil
 }
 
-// join lengthens the last chunk, if it is one of those from first on and of the same
-// kind, or begins one.
+// join extends the last chunk if it is adjacent, of the same kind, and at index first or later. Otherwise it
+// starts a new chunk.
 func join(out *wire.ExtentData, first int, off, n int64, zero bool) {
 	if last := len(out.Chunks) - 1; last >= first {
 		if k := &out.Chunks[last]; k.Zero == zero && k.Offset+k.Length == off {
@@ -271,8 +272,7 @@ const (
 	isZero // and differs
 )
 
-// compareBlock compares a block of the image with the peer's hash of it. What p holds
-// of a hole does not count.
+// compareBlock compares an image block with the peer's hash. If hole is set, the content of p is ignored.
 func compareBlock(p []byte, hole bool, theirs uint64) comparison {
 	whole := len(p) == Block
 	if hole && !whole {

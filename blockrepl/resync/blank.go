@@ -2,18 +2,18 @@ package resync
 
 import "github.com/blockrepl/blockrepl/blockrepl/image"
 
-// Blankness is what a look at an image found.
+// Blankness is the result of LookBlank.
 type Blankness int
 
-// What LookBlank gives.
+// Values of Blankness.
 const (
-	Unknown    Blankness = iota // the look was ended, or failed
+	Unknown    Blankness = iota // the scan was cancelled or failed
 	Blank                       // nothing but zeroes
 	HasContent                  // a byte that is not zero
 )
 
-// LookBlank reads an image to see whether it is blank: nothing else tells that of a new device. It ends at the
-// first content, near off, and when over says so, which it asks now and then.
+// LookBlank scans an image for non-zero bytes, the only way to know that a new device is blank. It stops at
+// the first content, near off, or when over returns true; it polls over at each step.
 func LookBlank(img *image.Image, w *Work, over func() bool) (found Blankness, off int64, err error) {
 	size := img.Size()
 	for off = 0; off < size; off += blankStep {

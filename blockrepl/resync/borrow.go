@@ -10,11 +10,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// ErrNotKept says that a server has no such record.
+// ErrNotKept means that a peer does not have the record.
 var ErrNotKept = errors.New("it does not keep the record")
 
-// Borrow reads records from..to that this journal has let go of from another server's, at least one and about
-// bytesMax. They are not stored here. Nobody decides whether they are of the volume's past: the caller must.
+// Borrow fetches records from..to, which this journal has trimmed, from a peer: at least one, and up to about
+// bytesMax. It does not store them. The caller must check that they belong to the volume's history.
 func (m *Mender) Borrow(ctx context.Context, l Link, from, to record.Seq, bytesMax int64) (recs []*record.Record, err error) {
 	for bytes := int64(0); from <= to && (len(recs) == 0 || bytes < bytesMax); {
 		some, err := m.borrow(ctx, l, from, min(to, from+borrowedAtOnce-1))
@@ -32,7 +32,7 @@ func (m *Mender) Borrow(ctx context.Context, l Link, from, to record.Seq, bytesM
 	return recs, nil
 }
 
-// borrow asks for all of them at once, and gives those before the first that does not come.
+// borrow requests all the records at once, and returns those before the first missing one.
 func (m *Mender) borrow(ctx context.Context, l Link, from, to record.Seq) (recs []*record.Record, err error) {
 	var answers []<-chan *record.Record
 	for seq := from; seq <= to; seq++ {
@@ -40,7 +40,7 @@ func (m *Mender) borrow(ctx context.Context, l Link, from, to record.Seq) (recs 
 		defer m.answers.Drop(uint64(seq))
 		l.Send(m.tag, &wire.Fetch{Seq: seq})
 	}
-	timer := time.NewTimer(mendWait)
+	timer := time.NewTimer(fetchTimeout)
 	defer timer.Stop()
 	for _, answer := range answers {
 		select {
@@ -49,7 +49,7 @@ func (m *Mender) borrow(ctx context.Context, l Link, from, to record.Seq) (recs 
 				return recs, ErrNotKept
 			}
 			recs = append(recs, rec)
-			timer.Reset(mendWait)
+			timer.Reset(fetchTimeout)
 		case <-timer.C:
 			return recs, errors.New("it does not answer")
 		case <-l.Done():

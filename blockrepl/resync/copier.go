@@ -11,42 +11,41 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Answers brings the master's answers to HashQueries to who asked: one for each volume, which a Copier and a
-// Verification may use at once.
+// Answers matches the master's responses to HashQueries. Each volume has one, which a Copier and a
+// Verification may share.
 type Answers = pending.Answers[*wire.ExtentData]
 
 // Turns bounds how many volumes of a server are copied at once.
 type Turns chan struct{}
 
-// NewTurns makes those of one server.
+// NewTurns returns the Turns for one server.
 func NewTurns() Turns { return make(Turns, copiesMax) }
 
-// Target is what a Copier knows of the volume whose image it fills.
+// Target is a Copier's view of its volume.
 type Target interface {
 	Resize(size int64) error // of the image
 	Wrote(off int64)         // to the image
-	// Await has do use the image until its file system has room for that, or ctx ends.
+	// Await retries do until the image's file system has room for it, or ctx ends.
 	Await(ctx context.Context, do func() error) error
-	// Copied hears that all is copied and on disk, and gives what the image is known by from now on.
+	// Copied is called once the copy is complete and durable. It returns the image's new samples.
 	Copied() []saved.Sample
 }
 
-// Order is one to copy, and who hears of it. Its functions do not wait.
+// Order is a resync order with its callbacks, which must not block.
 type Order struct {
 	replica.ResyncOrder
-	Ask    func(*wire.HashQuery) // sends it to the server that is copied from
+	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
-	// Failed hears why the copying ended early, unless it was ended. An *image.Error is of this server's image,
-	// any other one of the other server's answers.
+	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local
+	// image, and any other error the source's responses.
 	Failed func(error)
 }
 
-// Copier replaces a volume's image by another server's, as it is ordered, one copying at a time.
+// Copier overwrites a volume's image with a peer's. It runs one copy at a time.
 //
-// Comes from: the state machine's orders, on a server whose image must be replaced. Does: begins and ends
-// the copying. Goes to: copying.go.
+// Comes from: the state machine's resync orders. Does: starts and stops copies. Goes to: copying.go.
 type Copier struct {
-	filled
+	destination
 	ctx    context.Context
 	cancel context.CancelFunc
 
@@ -54,8 +53,8 @@ type Copier struct {
 	cur *copying // nil when none was ordered yet
 }
 
-// filled is the image that is replaced, and what a copying needs beside it.
-type filled struct {
+// destination is the image to overwrite and the other dependencies of a copy.
+type destination struct {
 	v       Target
 	img     *image.Image
 	answers *Answers
@@ -63,15 +62,15 @@ type filled struct {
 	now     func() replica.Time
 }
 
-// NewCopier makes a volume's.
+// NewCopier returns the Copier for a volume.
 func NewCopier(v Target, img *image.Image, answers *Answers, turns Turns, now func() replica.Time) *Copier {
-	s := &Copier{filled: filled{v, img, answers, turns, now}}
+	s := &Copier{destination: destination{v, img, answers, turns, now}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// Order ends the copying under way and begins another one, unless o says Stop. It does not wait: a new copying
-// waits itself for the end of the one before.
+// Order cancels the current copy and, unless o.Stop is set, starts a new one. It does not block; the new copy
+// waits for the old one to end.
 func (s *Copier) Order(o Order) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +81,7 @@ func (s *Copier) Order(o Order) {
 	if o.Stop || s.ctx.Err() != nil {
 		return
 	}
-	c := &copying{filled: s.filled, order: o, began: s.now(), came: make(chan *wire.ExtentData, inFlight), done: make(chan struct{}), high: o.High}
+	c := &copying{destination: s.destination, order: o, began: s.now(), responses: make(chan *wire.ExtentData, inFlight), done: make(chan struct{}), high: o.High}
 	c.ctx, c.cancel = context.WithCancel(s.ctx)
 	c.copied.Store(o.From)
 	s.cur = c
@@ -98,7 +97,7 @@ func (s *Copier) Order(o Order) {
 	}()
 }
 
-// Stop ends the copying and waits for its end; none begins after it.
+// Stop cancels the current copy, waits for it, and prevents new ones.
 func (s *Copier) Stop() {
 	s.cancel()
 	s.mu.Lock()
@@ -109,7 +108,7 @@ func (s *Copier) Stop() {
 	}
 }
 
-// Progress is that of the copying under way; false when none is.
+// Progress returns the progress of the current copy, or false if there is none.
 func (s *Copier) Progress() (Progress, bool) {
 	s.mu.Lock()
 	c := s.cur

@@ -14,36 +14,35 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Comes from: an order to copy (copier.go). Does: walks the image in windows, in
-// three stages beside each other:
+// Comes from: a resync order (copier.go). Does: walks the image in windows, in three concurrent stages:
 //
 //	hash   reads windows ahead of the answers, and hashes their blocks
 //	walk   sends the hashes, and writes what comes back different
 //	save   fsyncs what was written
 //
-// Goes to: the loop, as ResyncProgress, so that the next link goes on from there. The
-// master's side is in answer.go.
+// Goes to: the loop, as ResyncProgress, so that the copy can resume after a reconnect. The master's side is
+// in answer.go.
 
 // copying is one order being carried out.
 type copying struct {
-	filled
-	order  Order
-	began  replica.Time
-	ctx    context.Context
-	cancel context.CancelFunc
-	came   chan *wire.ExtentData // room for an answer to each window
-	done   chan struct{}         // closed when its goroutines have ended
+	destination
+	order     Order
+	began     replica.Time
+	ctx       context.Context
+	cancel    context.CancelFunc
+	responses chan *wire.ExtentData // has capacity for one response per window
+	done      chan struct{}         // closed when its goroutines have ended
 
 	copied atomic.Int64 // everything below is copied
 	sent   atomic.Int64 // bytes that differed
 
-	room   chan struct{} // one for each window between its hashing and its end
-	hashed chan *window  // closed by hash behind the last
-	saves  chan synced   // closed by walk behind the last
+	room   chan struct{} // semaphore: one slot per window, from hashing to completion
+	hashed chan *window  // closed by hash after the last window
+	saves  chan synced   // closed by walk after the last window
 
-	// What follows is walk's.
+	// Owned by walk.
 	windows []*window  // under way, ascending by offset
-	high    record.Seq // highest number that any byte so far can hold
+	high    record.Seq // upper bound on the number of any data copied so far
 	unsaved int64      // bytes copied since the last fsync was ordered
 	plain   []byte     // scratch: the data of one chunk, decompressed
 }
@@ -57,7 +56,7 @@ type window struct {
 	askedAt  replica.Time
 }
 
-// synced is what an fsync makes durable.
+// synced is the progress that an fsync makes durable.
 type synced struct {
 	offset int64
 	high   record.Seq
@@ -72,7 +71,7 @@ func (c *copying) run() error {
 	case <-c.ctx.Done():
 		return c.ctx.Err()
 	}
-	c.img.ForgetTorn() // by the copying before; the extent is compared again
+	c.img.ForgetTorn() // left by the previous copy; the extent is compared again
 	if c.img.Size() != c.order.Size {
 		if err := c.v.Resize(c.order.Size); err != nil {
 			return err
@@ -130,10 +129,10 @@ func (c *copying) walk(ctx context.Context) error {
 				hashed = nil
 				continue
 			}
-			w.id = c.answers.AskInto(c.came)
+			w.id = c.answers.AskInto(c.responses)
 			c.windows = append(c.windows, w)
 			c.send(w)
-		case m := <-c.came:
+		case m := <-c.responses:
 			if err := c.take(m); err != nil {
 				return err
 			}
@@ -154,8 +153,7 @@ func (c *copying) send(w *window) {
 	c.order.Ask(&wire.HashQuery{Epoch: c.order.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
 }
 
-// repeat asks again what has not been answered for long: the master drops queries
-// when it has too many.
+// repeat resends overdue queries, since an overloaded master drops them.
 func (c *copying) repeat() {
 	now := c.now()
 	for _, w := range c.windows {
@@ -165,10 +163,10 @@ func (c *copying) repeat() {
 	}
 }
 
-// take writes what an answer brings.
+// take writes a response's data to the image.
 func (c *copying) take(m *wire.ExtentData) error {
 	i := slices.IndexFunc(c.windows, func(w *window) bool { return w.id == m.ID })
-	w := c.windows[i] // Answers brings what was asked for, and once
+	w := c.windows[i] // Answers delivers only pending ids, and each once
 	if m.Epoch != c.order.Epoch || m.Offset != w.off || m.Length != w.len {
 		return fmt.Errorf("answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.order.Epoch)
 	}
@@ -195,7 +193,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 	return nil
 }
 
-// within refuses a chunk that reaches out of the n bytes at off.
+// within rejects a chunk that extends outside the n bytes at off.
 func within(k *wire.Chunk, off, n int64) error {
 	if k.Length <= 0 || k.Length > n || k.Offset < off || k.Offset > off+n-k.Length {
 		return fmt.Errorf("chunk of %d bytes at %d is not within %d bytes at %d", k.Length, k.Offset, n, off)
@@ -203,8 +201,8 @@ func within(k *wire.Chunk, off, n int64) error {
 	return nil
 }
 
-// changeOf checks a chunk and makes it a change of the image. Its data is the chunk's,
-// or is decompressed into plain, which is given back.
+// changeOf validates a chunk and converts it to an image change. The change's data aliases the chunk or the
+// scratch buffer plain, which is returned for reuse.
 func changeOf(k *wire.Chunk, off, n int64, plain []byte) (image.Change, []byte, error) {
 	if err := within(k, off, n); err != nil {
 		return image.Change{}, plain, err
@@ -223,8 +221,8 @@ func changeOf(k *wire.Chunk, off, n int64, plain []byte) (image.Change, []byte, 
 	return image.Change{Kind: record.KindWrite, Off: k.Offset, Len: k.Length, Data: data}, plain, nil
 }
 
-// handOver gives what was copied to save, when that is enough or all of it. It waits
-// for the fsync before only when twice as much is unsaved.
+// handOver asks save for an fsync after syncBytes, or at the end. Before the end, it waits for the previous
+// fsync only once twice that amount is unsaved.
 func (c *copying) handOver(ctx context.Context, all bool) error {
 	p := synced{offset: c.copied.Load(), high: c.high, done: all}
 	switch {
@@ -247,7 +245,7 @@ func (c *copying) handOver(ctx context.Context, all bool) error {
 	return nil
 }
 
-// save makes what was copied durable, and tells how far that is.
+// save fsyncs the image and reports the durable progress.
 func (c *copying) save(ctx context.Context) error {
 	for p := range c.saves {
 		if err := c.img.Sync(); err != nil {

@@ -1,14 +1,15 @@
-// Package resync makes what one server holds of a volume equal to what the others hold.
+// Package resync repairs one server's copy of a volume from its peers.
 //
 //	Copier        replaces the image by the master's, window by window, when it is ordered
 //	Verification  compares the image with the master's while clients write, and repairs it if asked
 //	Answerer      the master's side of both
 //	Mender        fetches damaged journal records from any server
 //
-// Images are compared by hashes of Blocks, so that only what differs travels.
+// Images are compared by block hashes, so only differing blocks are transferred.
 //
-// It knows a volume by small interfaces, which stand beside their users, and other servers by a Link. It
-// decides nothing about numbers, epochs or sets: package replica orders a copying and hears of its end.
+// The package sees a volume through small interfaces, declared next to their users, and a peer through Link.
+// It makes no decisions about numbers, epochs or the in-sync set: package replica orders a copy and is
+// notified when it ends.
 package resync
 
 import (
@@ -16,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Link goes to one other server.
+// Link is a connection to one peer.
 type Link interface {
 	Peer() record.ServerID
 	Send(tag uint64, msg wire.Message) // about the volume of that tag; never waits

@@ -10,39 +10,38 @@ import (
 // Findings remembers what a Verification found in the image, until a later one finds it equal or repairs it, or a
 // Copier has compared the whole image.
 //
-// Comes from: the end of each. Goes to: the status; and the journal, so that a restart does not call
-// such an image healthy.
+// Comes from: the end of a verify or a resync. Goes to: the status, and the journal, so that a differing
+// image does not appear healthy after a restart.
 //
-// Hashes do not tell which of two images is the right one. So a server of which one is
-// known takes part as before, and only goes last where another one can do as well. A client that writes over the place
-// mends it, too; only the next verify knows.
+// Hashes cannot show which of two images is right. So a server with a finding stays in service, and is merely
+// chosen last when another can do the job. A client write may also remove the difference, but only the next
+// verify detects that.
 type Findings struct {
-	// Keep begins to make a finding durable, nil when there is none any more, and gives what waits for that.
-	// The last call counts.
+	// Keep starts storing a finding, or deleting it if nil, and returns a function that waits until that is
+	// durable. The last call wins.
 	Keep func(*client.VerifyFinding) (wait func())
 
 	now atomic.Pointer[client.VerifyFinding] // nil: nothing
 
-	mu sync.Mutex // held by who changes now, over the call of Keep
-	// copies counts those that ended: the outcome of a verify that began before says
-	// nothing of the image behind it.
+	mu sync.Mutex // held while changing now and calling Keep
+	// copies counts completed resyncs. A resync invalidates any verify that began before it ended.
 	copies int
 	lost   bool // see Restore
 }
 
-// Restore takes what the last run kept, nil when that was nothing. Where it is lost, since it cannot be read, only
-// a look at the whole image takes its place.
+// Restore sets the finding stored by the last run, which may be nil. lost means that it was unreadable; then
+// even a clean full comparison must overwrite it.
 func (f *Findings) Restore(kept *client.VerifyFinding, lost bool) {
 	f.now.Store(kept)
 	f.lost = lost
 }
 
-// Now is what was found last; nil: nothing.
+// Now returns the current finding, or nil.
 func (f *Findings) Now() *client.VerifyFinding { return f.now.Load() }
 
-// Begin is to be called before a Verification; its end is told to the function that it gives, with what differs
-// now: nil when nothing does, or it was repaired. One that ended with an error has not seen the whole image: what
-// was found before it stays.
+// Begin must be called before a Verification, and the returned function after it with the remaining
+// differences (nil if none, or repaired). A verify that failed has not seen the whole image, so an earlier
+// finding stays.
 func (f *Findings) Begin() (end func(found *client.VerifyFinding, err error)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -58,14 +57,15 @@ func (f *Findings) Begin() (end func(found *client.VerifyFinding, err error)) {
 	}
 }
 
-// Copied hears that the whole image was compared with the master's and is on disk.
+// Copied clears the finding after a complete, durable resync.
 func (f *Findings) Copied() {
 	f.mu.Lock()
 	f.copies++
 	f.changeLocked(f.now.Load(), nil, true)
 }
 
-// changeLocked unlocks, and waits until the change is durable. With whole the whole image was looked at.
+// changeLocked stores next, releases mu, and waits until the change is durable. whole means that the entire
+// image was compared.
 func (f *Findings) changeLocked(old, next *client.VerifyFinding, whole bool) {
 	if old == next && !(whole && f.lost) {
 		f.mu.Unlock()

@@ -2,61 +2,57 @@ package resync
 
 import "time"
 
-// Block is what one hash covers, in bytes, and so how exactly differences are known.
+// Block is the number of bytes per hash, and so the granularity of differences.
 const Block = 64 << 10
 
-// Bounds of the package. Each says what happens when it is reached.
+// Limits of the package, and what happens when they are reached.
 const (
-	// windowBytes is what one HashQuery covers, in bytes; inFlight is how many of them a copying has
-	// under way. A master answers queries of up to queryMax.
+	// windowBytes is the range of one HashQuery, and inFlight the number of outstanding queries per copy. A
+	// master accepts ranges up to queryMax.
 	windowBytes = 4 << 20
 	inFlight    = 6
 	queryMax    = 8 << 20
-	// copiesMax is how many volumes of a server are copied at once; further
-	// ones wait. It bounds the memory of both ends, which else would grow with the
-	// number of volumes that lost their disk.
+	// copiesMax bounds a server's concurrent resyncs; further ones wait. Otherwise memory on both ends would
+	// grow with the number of volumes on a lost disk.
 	copiesMax = 8
 	// chunkBytes bounds one chunk of an answer, in bytes.
 	chunkBytes = 1 << 20
-	// syncBytes is how many bytes are copied between two fsyncs of the progress; up
-	// to twice as many while one is under way, then the copying waits for it.
+	// syncBytes is the number of bytes copied between fsyncs. The copy runs on during an fsync, and blocks at
+	// twice that amount.
 	syncBytes = 64 << 20
-	// narrowBlock is how exactly an extent is named that cannot be read, in bytes: a
-	// page, since less cannot be written without reading the rest.
+	// narrowBlock is the granularity of reported read errors, in bytes. It is a page, because a smaller write
+	// would have to read the rest.
 	narrowBlock = 4096
 
 	// askAgain is how long an answer may take before the query is sent again.
 	askAgain = 20 * time.Second
-	// answersMax bounds the HashQueries that wait at the master; further ones are
-	// dropped and come again.
+	// answersMax bounds the HashQueries queued at the master. Further ones are dropped, and the peer resends
+	// them.
 	answersMax = 16
-	// BusyBytes is what answers may read of the image in a second while clients
-	// write, in bytes.
+	// BusyBytes limits the Answerer's image reads while clients write, in bytes per second.
 	BusyBytes = 64 << 20
 
-	// blankStep is how much a look whether an image is blank reads at a time, in bytes.
+	// blankStep is the number of bytes that LookBlank reads at a time.
 	blankStep = 4 << 20
 
-	// ExtentsMax bounds the extents that a verification names; the bytes are counted all.
+	// ExtentsMax bounds the extents that a verification lists. The byte count is not limited.
 	ExtentsMax = 64
 	// verifyTries is how often a verification asks again for one block that was written
 	// meanwhile, before it gives up.
 	verifyTries = 100
-	// verifyAsks is how often a verification sends one query that is not answered, askAgain
-	// apart, before it gives up; verifyLook is how often it looks meanwhile whether the
-	// master still is one.
+	// verifyAsks is how often a verification sends an unanswered query, askAgain apart, before it fails.
+	// verifyPoll is how often it checks meanwhile for a new epoch.
 	verifyAsks = 6
-	verifyLook = time.Second
+	verifyPoll = time.Second
 
-	// mendTries bounds how often all other servers are asked for a damaged record,
-	// mendAgain apart; mendWait is how long one may take to answer. Then the volume
-	// fails on this server.
-	mendTries = 10
-	mendAgain = 500 * time.Millisecond
-	mendWait  = 2 * time.Second
-	// mendRun bounds the damaged records behind one that are mended with it: those of
-	// half a megabyte of the smallest. More cannot be mended; the volume fails.
-	mendRun = 4096
-	// borrowedAtOnce is how many records another server is asked for at once. Each may have 32 MiB.
+	// repairTries bounds the rounds of asking all peers for a damaged record, repairPause apart; after that
+	// the volume fails on this server. fetchTimeout bounds one peer's response.
+	repairTries  = 10
+	repairPause  = 500 * time.Millisecond
+	fetchTimeout = 2 * time.Second
+	// repairRunMax bounds a run of consecutive damaged records: half a megabyte of the smallest ones. A
+	// longer run cannot be repaired, and the volume fails.
+	repairRunMax = 4096
+	// borrowedAtOnce bounds the records requested from a peer at once. Each may be 32 MiB.
 	borrowedAtOnce = 16
 )

@@ -15,23 +15,23 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Journal is what a Mender knows of the volume whose journal it mends.
+// Journal is a Mender's view of its volume.
 type Journal interface {
 	Log() *journal.Log
 	Record(seq record.Seq) (*record.Record, error) // from the journal, or from memory
 	Links() []Link                                 // that are up
 	Alone() bool                                   // the cluster has no other server
-	Mending(seq record.Seq)                        // the record is damaged, and the other servers are asked for it
-	Mended()                                       // records can be read that could not
+	Mending(seq record.Seq)                        // a damaged record is being fetched from the peers
+	Mended()                                       // damaged records are readable again
 	Unreadable(seq record.Seq)                     // no other server has the record, or the disk fails
 	Say(level slog.Level, text string, args ...any)
 }
 
 // Mender fetches damaged records of a journal from other servers.
 //
-// Comes from: whoever reads the journal and finds a damaged record. Does: asks the other servers for it,
-// one after the other. Goes to: journal.Replace, which takes only the very record that the chain of sums
-// expects; so nobody decides here what a number means, and a peer that lies changes nothing.
+// Comes from: any reader that finds a damaged journal record. Does: requests it from each peer in turn. Goes
+// to: journal.Replace, which accepts only the record that the checksum chain expects, so a wrong record from
+// a peer does no harm.
 type Mender struct {
 	v      Journal
 	tag    uint64
@@ -40,23 +40,23 @@ type Mender struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	run     chan struct{}                   // holds a token while a run of records is fetched: two would get into each other's way
-	answers pending.Answers[*record.Record] // by number; nil from a server that has no such record
-	mended  atomic.Uint64
+	run      chan struct{}                   // a lock: concurrent fetches of runs would interfere
+	answers  pending.Answers[*record.Record] // by number; nil from a server that has no such record
+	repaired atomic.Uint64
 
 	mu      sync.Mutex
-	begun   map[record.Seq]bool // in the background
-	looking map[record.Seq]bool // for MendThen
+	begun   map[record.Seq]bool // repairs started by Begin
+	looking map[record.Seq]bool // repairs started by MendThen
 }
 
-// NewMender makes the mender of the volume with that tag.
+// NewMender returns the Mender for the volume with that tag.
 func NewMender(v Journal, tag uint64, log *slog.Logger) *Mender {
 	m := &Mender{v: v, tag: tag, log: log, run: make(chan struct{}, 1), begun: map[record.Seq]bool{}, looking: map[record.Seq]bool{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
 }
 
-// Stop ends what is under way; nothing begins after it.
+// Stop cancels running repairs, waits for them, and prevents new ones.
 func (m *Mender) Stop() {
 	m.mu.Lock()
 	m.cancel() // under mu: Begin starts nothing while Wait is under way
@@ -64,34 +64,33 @@ func (m *Mender) Stop() {
 	m.wg.Wait()
 }
 
-// Count is how many records were mended.
-func (m *Mender) Count() uint64 { return m.mended.Load() }
+// Count returns the number of repaired records.
+func (m *Mender) Count() uint64 { return m.repaired.Load() }
 
-// Mend repairs the record that err says is damaged, and reports whether it did.
-// It waits for other servers, but not for long.
+// Mend repairs the damaged record that err names, and reports whether it succeeded. It waits a bounded time
+// for the peers.
 func (m *Mender) Mend(err error) bool {
 	var c *journal.CorruptError
 	if !errors.As(err, &c) {
 		return false
 	}
 	m.v.Say(slog.LevelWarn, "journal record is damaged; asking the other servers for it", "seq", c.Seq, "err", err)
-	for range mendTries {
+	for range repairTries {
 		for _, l := range m.v.Links() {
 			if m.fetchRun(l, c.Seq) {
 				return true
 			}
 		}
-		if m.v.Alone() || !clock.Sleep(m.ctx, mendAgain) {
+		if m.v.Alone() || !clock.Sleep(m.ctx, repairPause) {
 			return false
 		}
 	}
 	return false
 }
 
-// Begin mends in the background, for a reader that cannot wait: the writer of the
-// link over which the answer would have to come. Then the volume hears that it can read on, or
-// that it cannot, where no other server has what is missing, or where the disk gives nothing that
-// could be replaced. seq is where the reading began.
+// Begin repairs in the background, for a caller that must not block, such as the writer of the link that the
+// repair needs. It then calls Mended, or Unreadable if no peer has the record or err is a disk error rather
+// than damage. seq is where the failed read began.
 func (m *Mender) Begin(seq record.Seq, err error) {
 	var c *journal.CorruptError
 	if errors.As(err, &c) {
@@ -105,15 +104,15 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 	m.begun[seq] = true
 	m.wg.Go(func() {
 		m.v.Mending(seq)
-		mended := m.Mend(err)
+		repaired := m.Mend(err)
 		if c == nil {
-			clock.Sleep(m.ctx, mendAgain) // a disk that fails is not asked again at once
+			clock.Sleep(m.ctx, repairPause) // do not retry a failing disk at once
 		}
 		m.mu.Lock()
-		delete(m.begun, seq) // before those who wait go on
+		delete(m.begun, seq) // before the readers resume
 		m.mu.Unlock()
 		switch {
-		case mended:
+		case repaired:
 			m.v.Mended()
 		case m.ctx.Err() == nil:
 			m.log.Error("journal record cannot be read and was not mended", "seq", seq, "err", err)
@@ -122,9 +121,9 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 	})
 }
 
-// MendThen mends in the background what hides the sum of record seq, and calls again, whether it could or
-// not. While one call for a number is under way its again is for all who ask. False when err is no damage, or
-// the volume ends: again is not called then.
+// MendThen repairs, in the background, the damage that hides the sum of record seq, and then calls again
+// regardless of success. Concurrent calls for one number share the first call's again. It returns false, and
+// never calls again, if err is not damage or the Mender has stopped.
 func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
 	var c *journal.CorruptError
 	m.mu.Lock()
@@ -139,16 +138,15 @@ func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
 	m.wg.Go(func() {
 		m.Mend(err)
 		m.mu.Lock()
-		delete(m.looking, seq) // before again: who asks from now on is answered anew
+		delete(m.looking, seq) // before again, so that later callers start a new repair
 		m.mu.Unlock()
 		again()
 	})
 	return true
 }
 
-// fetchRun asks one server for a record and for the damaged ones behind it: a bad
-// block of a table has many. Each is the proof of the one before, so the last comes
-// first.
+// fetchRun fetches a record and the damaged ones after it from one peer, since a bad table block holds many.
+// It works backwards, because each record verifies its predecessor.
 func (m *Mender) fetchRun(l Link, seq record.Seq) bool {
 	select {
 	case m.run <- struct{}{}:
@@ -158,7 +156,7 @@ func (m *Mender) fetchRun(l Link, seq record.Seq) bool {
 		case <-m.ctx.Done():
 			return false
 		}
-		if rec, err := m.v.Log().Get(seq); err == nil { // the run before had it
+		if rec, err := m.v.Log().Get(seq); err == nil { // the previous run repaired it
 			rec.Free()
 			<-m.run
 			return true
@@ -177,7 +175,7 @@ func (m *Mender) fetchRun(l Link, seq record.Seq) bool {
 
 // damagedThrough is the last of the damaged records that follow seq without a gap.
 func (m *Mender) damagedThrough(seq record.Seq) record.Seq {
-	for n := 0; n < mendRun && m.ctx.Err() == nil; n++ {
+	for n := 0; n < repairRunMax && m.ctx.Err() == nil; n++ {
 		rec, err := m.v.Log().Get(seq + 1)
 		if err == nil {
 			rec.Free()
@@ -196,7 +194,7 @@ func (m *Mender) fetch(l Link, seq record.Seq) bool {
 	answer := m.answers.AskFor(uint64(seq))
 	defer m.answers.Drop(uint64(seq))
 	l.Send(m.tag, &wire.Fetch{Seq: seq})
-	timer := time.NewTimer(mendWait)
+	timer := time.NewTimer(fetchTimeout)
 	defer timer.Stop()
 	select {
 	case rec := <-answer:
@@ -213,11 +211,11 @@ func (m *Mender) replace(l Link, rec *record.Record) bool {
 		m.v.Say(slog.LevelWarn, "another server's record does not mend ours", "peer", l.Peer().String(), "seq", rec.Seq, "err", err)
 		return false
 	}
-	m.mended.Add(1)
+	m.repaired.Add(1)
 	return true
 }
 
-// Deliver takes another server's answer. It does not wait.
+// Deliver passes on a peer's response without blocking.
 func (m *Mender) Deliver(f *wire.Fetched) {
 	var rec *record.Record
 	if len(f.Records) == 1 && f.Records[0].Seq == f.Seq {

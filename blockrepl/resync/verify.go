@@ -13,21 +13,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Compared is what a Verification knows of the volume whose image it compares with the master's.
+// Compared is a Verification's view of its volume.
 type Compared interface {
-	Epoch() record.Epoch // that is followed now; it changes before the journal, or anything that is applied, does
+	Epoch() record.Epoch // the epoch followed now; changes before the journal or the image does
 	Place() Place        // of the image
 	Hold() Place         // keeps the image as it is until Release, which must come soon
 	Release()
 	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
-	// Records gives the first of the records from..to, at least one; an error when they are not kept.
+	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
 	Records(from, to record.Seq) ([]*record.Record, error)
 	Overwrite(image.Change) error // of the image
 	Sync() error                  // makes the image durable
 }
 
-// Place says which image it is: the number that it holds, and of which journal. Resets counts the journals that
-// were dropped.
+// Place identifies a state of the image: its last number, and the journal that the number belongs to. Resets
+// changes whenever the journal is dropped.
 type Place struct {
 	Seq    record.Seq
 	Resets int
@@ -38,16 +38,13 @@ type Place struct {
 // Comes from: the operator's verify. Does: finds out which blocks differ; with Repair, the master's bytes
 // replace them. Goes to: Difference.
 //
-// Neither side stops, so a difference may be a write that only one of them has
-// applied yet. What decides is the log. The master answers a query from an image
-// that holds at least what was committed when the query came, so at least what
-// this server had applied when it asked (asked), and at most Applied. Here the
-// image is looked at again when it holds Applied too, and then nothing is applied
-// for a moment (holds). If no record between asked and holds touches a block, both
-// images must have held the same bytes there all the time: a difference is real.
-// If one does, the block is asked for again. All this is said of one journal: when it
-// was dropped meanwhile, for a resync, nothing can be decided any more; nor when another
-// epoch has begun, which may have given up what the master's image held.
+// Neither side pauses, so a mismatch may be a write that only one has applied yet. The log settles that. The
+// master answers from an image that includes everything committed when the query arrived, hence everything
+// applied here when it was sent (asked), and nothing above Applied. This server waits until it has reached
+// Applied too, pauses its applier (at holds) and rereads the block. If no record between asked and holds
+// touches the block, both images should have been equal there throughout, so the difference is real.
+// Otherwise the block is queried again. The argument needs one unbroken history, so the verify fails if a
+// resync drops the journal, or if a new epoch begins, which may discard data that the master's image held.
 type Verification struct {
 	Volume   Compared
 	Image    *image.Image
@@ -56,21 +53,21 @@ type Verification struct {
 	Answers  *Answers
 	Epoch    record.Epoch // of that master
 	Repair   bool
-	Progress func(done int64) // hears how many bytes are compared
+	Progress func(done int64) // receives the number of bytes compared
 	Log      *slog.Logger
 
 	found Difference
 }
 
-// Difference is what a Verification found.
+// Difference is the result of a Verification.
 type Difference struct {
 	Compared int64           // bytes
 	Bytes    int64           // that differ, in whole Blocks
 	Extents  []record.Extent // where, ascending; the first ExtentsMax
-	Repaired bool            // they were replaced, and that is on disk
+	Repaired bool            // the blocks were durably replaced
 }
 
-// Run compares the whole image. With an error it gives what it found before.
+// Run compares the whole image. On error it also returns the differences found so far.
 func (r *Verification) Run(ctx context.Context) (Difference, error) {
 	size := r.Image.Size()
 	r.Image.DropCache()
@@ -81,7 +78,7 @@ func (r *Verification) Run(ctx context.Context) (Difference, error) {
 		r.Progress(off + windowBytes)
 	}
 	if r.Repair && r.found.Bytes > 0 {
-		// Nothing is called repaired that a power cut could take back.
+		// Report a repair only once it would survive a power cut.
 		if err := r.Volume.Sync(); err != nil {
 			return r.found, fmt.Errorf("make %d repaired bytes durable: %w", r.found.Bytes, err)
 		}
@@ -90,8 +87,7 @@ func (r *Verification) Run(ctx context.Context) (Difference, error) {
 	return r.found, nil
 }
 
-// window compares one window; blocks that seem to differ are looked at again, one
-// by one.
+// window compares one window, and rechecks each mismatching block.
 func (r *Verification) window(ctx context.Context, off, n int64) error {
 	asked, m, err := r.ask(ctx, off, n)
 	if err != nil {
@@ -126,8 +122,8 @@ func (r *Verification) block(ctx context.Context, asked Place, m *wire.ExtentDat
 	return fmt.Errorf("block at %d changes all the time: %w", off, replica.ErrTimeout)
 }
 
-// decide looks at the block while nothing is applied; false: it was touched
-// meanwhile, and has to be asked for again.
+// decide compares the block while the applier is paused. It returns false if the block was written meanwhile
+// and must be queried again.
 func (r *Verification) decide(asked Place, m *wire.ExtentData, off, n int64) (bool, error) {
 	holds := r.Volume.Hold()
 	defer r.Volume.Release()
@@ -174,8 +170,8 @@ func (r *Verification) differs(off, n int64) {
 	}
 }
 
-// touched reports whether one of the records first..last changes x. Records that
-// are no longer kept may have.
+// touched reports whether any record in first..last changes x. It assumes so for records that are no longer
+// kept.
 func (r *Verification) touched(first, last record.Seq, x record.Extent) (bool, error) {
 	for first <= last {
 		recs, err := r.Volume.Records(first, last)
@@ -193,8 +189,7 @@ func (r *Verification) touched(first, last record.Seq, x record.Extent) (bool, e
 	return false, nil
 }
 
-// bytesOf gives the bytes of a block in an answer, nil when it is not among the
-// differing ones.
+// bytesOf returns a block's data from a response, or nil if the block did not differ.
 func bytesOf(m *wire.ExtentData, off, n int64) ([]byte, error) {
 	for i := range m.Chunks {
 		k := &m.Chunks[i]
@@ -213,8 +208,8 @@ func bytesOf(m *wire.ExtentData, off, n int64) ([]byte, error) {
 	return nil, nil
 }
 
-// ask sends the hashes of a range to the master and waits for its answer. It gives
-// the place of this server's image before.
+// ask sends a range's hashes to the master and waits for the response. It also returns the local image's
+// Place from before the hashing.
 func (r *Verification) ask(ctx context.Context, off, n int64) (Place, *wire.ExtentData, error) {
 	asked := r.Volume.Place()
 	hashes, err := r.Image.HashBlocks(nil, off, n, Block)
@@ -223,7 +218,7 @@ func (r *Verification) ask(ctx context.Context, off, n int64) (Place, *wire.Exte
 	}
 	id, answer := r.Answers.Ask()
 	defer r.Answers.Drop(id)
-	for range verifyAsks { // a query is dropped where the master has too many
+	for range verifyAsks { // an overloaded master drops queries
 		r.Master.Send(r.Tag, &wire.HashQuery{Epoch: r.Epoch, ID: id, Offset: off, Block: Block, Length: n, Hashes: hashes})
 		m, err := r.await(ctx, answer)
 		if err != nil {
@@ -245,7 +240,7 @@ func (r *Verification) ask(ctx context.Context, off, n int64) (Place, *wire.Exte
 	return asked, nil, fmt.Errorf("%w: the master gave no answer for %v; its status and log may say why", replica.ErrTimeout, verifyAsks*askAgain)
 }
 
-// outdated is an error once another epoch is followed.
+// outdated returns an error once the epoch has changed.
 func (r *Verification) outdated() error {
 	if now := r.Volume.Epoch(); now != r.Epoch {
 		return fmt.Errorf("%w: epoch %v has ended, %v is followed now; verify against its master", replica.ErrRefused, r.Epoch, now)
@@ -253,12 +248,12 @@ func (r *Verification) outdated() error {
 	return nil
 }
 
-// await waits for one answer, nil after askAgain. A master of before answers nothing
-// any more, and its link may well live on.
+// await waits for a response, and returns nil after askAgain. It polls the epoch, because a deposed master
+// stops answering while its link stays up.
 func (r *Verification) await(ctx context.Context, answer <-chan *wire.ExtentData) (*wire.ExtentData, error) {
 	again := time.NewTimer(askAgain)
 	defer again.Stop()
-	look := time.NewTicker(verifyLook)
+	look := time.NewTicker(verifyPoll)
 	defer look.Stop()
 	for {
 		if err := r.outdated(); err != nil {

@@ -8,17 +8,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Progress is how far something is that goes over a whole image.
+// Progress is the progress of an operation on a whole image.
 type Progress struct {
 	What        string          // of a Work
-	Source      record.ServerID // of a copying
+	Source      record.ServerID // of a resync
 	Done, Total int64           // bytes
-	Sent        int64           // bytes of a copying that differed
-	Left        time.Duration   // by the pace so far; 0: nothing is done yet
-	Waits       string          // why a Work does not go on; "": it does
+	Sent        int64           // differing bytes of a resync
+	Left        time.Duration   // estimated from the rate so far; 0 if nothing is done yet
+	Waits       string          // why a Work is stalled, or ""
 }
 
-// left estimates the time for the rest, when done bytes took so long.
+// left estimates the time for rest bytes from the time that done bytes took.
 func left(took time.Duration, done, rest int64) time.Duration {
 	if done <= 0 {
 		return 0
@@ -26,15 +26,15 @@ func left(took time.Duration, done, rest int64) time.Duration {
 	return time.Duration(float64(took) / float64(done) * float64(rest))
 }
 
-// Works shows people that something reads or writes a whole image: a verify, an init, a look at a new device,
-// the zeroes of a device that grew. Of several at once the last is shown.
+// Works tracks long image operations for the status: a verify, an init, the scan of a new device, or the
+// zeroing of a grown one. If several run at once, it shows the newest.
 type Works struct {
 	Clock func() replica.Time
 
 	shown atomic.Pointer[Work]
 }
 
-// Work is one of them.
+// Work is one operation tracked by Works.
 type Work struct {
 	of    *Works
 	what  string
@@ -44,7 +44,7 @@ type Work struct {
 	waits atomic.Pointer[string]
 }
 
-// Begin shows what goes over total bytes, until End.
+// Begin registers an operation on total bytes, until End.
 func (s *Works) Begin(what string, total int64) *Work {
 	w := &Work{of: s, what: what, total: total, began: s.Clock()}
 	s.shown.Store(w)
@@ -54,7 +54,7 @@ func (s *Works) Begin(what string, total int64) *Work {
 // Reach notes that everything below an offset is done.
 func (w *Work) Reach(off int64) { w.done.Store(min(off, w.total)) }
 
-// Wait notes why it does not go on; nil: it does.
+// Wait records why the operation is stalled; nil clears it.
 func (w *Work) Wait(why error) {
 	text := ""
 	if why != nil {
@@ -63,10 +63,10 @@ func (w *Work) Wait(why error) {
 	w.waits.Store(&text)
 }
 
-// End takes it away.
+// End unregisters the operation.
 func (w *Work) End() { w.of.shown.CompareAndSwap(w, nil) }
 
-// Progress is that of the work shown; false when there is none.
+// Progress returns the progress of the shown operation, or false if there is none.
 func (s *Works) Progress() (Progress, bool) {
 	w := s.shown.Load()
 	if w == nil {
