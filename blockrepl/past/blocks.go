@@ -3,11 +3,10 @@ package past
 import "math/bits"
 
 const (
-	// blockBytes is what is kept at least of an old content. A record that changes less of it
-	// costs a whole block.
+	// blockBytes is the granularity of saved contents. A smaller change costs a whole block.
 	blockBytes = 4 << 10
-	// pageBlocks is how many blocks share a page of bits, which takes 4 KiB: 32 MiB for a TiB
-	// of which every 128 MiB were touched.
+	// pageBlocks is the number of blocks per 4 KiB bitmap page. A TiB that is touched every 128 MiB needs 32
+	// MiB.
 	pageBlocks = 1 << 15
 )
 
@@ -21,7 +20,7 @@ type blocks struct{ pages map[int64]*page }
 
 func (b *blocks) clear() { b.pages = nil }
 
-// add takes in the blocks [lo, hi).
+// add adds the blocks [lo, hi).
 func (b *blocks) add(lo, hi int64) {
 	if b.pages == nil {
 		b.pages = map[int64]*page{}
@@ -47,8 +46,7 @@ func (b *blocks) add(lo, hi int64) {
 	}
 }
 
-// next gives the first block of [lo, hi) that is in the set, or with in false that is not; hi
-// if there is none.
+// next returns the first block of [lo, hi) whose membership equals in, or hi.
 func (b *blocks) next(lo, hi int64, in bool) int64 {
 	for lo < hi {
 		i := lo / pageBlocks

@@ -9,50 +9,50 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bookmark names a number to which one can go back.
+// Bookmark names the volume's state at a record number.
 type Bookmark struct {
 	Name string     `json:"name"`
 	Seq  record.Seq `json:"seq"`  // the image held everything through it, and nothing else
-	Time int64      `json:"time"` // when it was taken, ns since 1970; for people
+	Time int64      `json:"time"` // when it was taken, in ns since 1970; informational
 	Size int64      `json:"size"` // of the volume then, in bytes
-	// Left is for how long it is still kept, counted while the server runs: a clock that is
-	// wrong must not end it. 0: until it is removed, or room is wanted.
+	// Left is the remaining retention. It counts uptime, so that a wrong clock cannot expire it. 0 keeps the
+	// bookmark until it is removed or space runs out.
 	Left time.Duration `json:"left,omitempty"`
-	// After is the end of the past's log when it was taken: the old contents lie behind it.
+	// After is the end of the past's log when the bookmark was taken. Its old contents follow that number.
 	After record.Seq `json:"after"`
-	// Back is set while the volume goes back from here to the bookmark of that number: it holds a
-	// mixture of the two. Nothing that this needs is given up meanwhile.
+	// Back is the target number while a rollback from this bookmark runs, and the volume holds a mix of both
+	// states. Data that the rollback needs is not evicted meanwhile.
 	Back record.Seq `json:"back,omitempty"`
 }
 
-// bookmarksMax bounds the bookmarks of a volume. Beyond it the oldest goes.
+// bookmarksMax bounds a volume's bookmarks. Beyond it one is evicted; see least.
 const bookmarksMax = 1024
 
-// stateVersion is that of the value "past".
+// stateVersion is the format version of the meta value "past".
 const stateVersion = 1
 
-// bookmarks is what must outlive a restart, beside the old contents.
+// bookmarks is the persistent state other than the old contents.
 type bookmarks struct {
 	Version int        `json:"version"`
 	List    []Bookmark `json:"bookmarks"` // ascending by Seq; no two of one name
-	// Passed is the highest number of a bookmark that was taken. After a crash the records above
-	// the checkpoint are applied again: what had been taken, and gone since, does not come back.
+	// Passed is the highest number of any bookmark taken. It keeps the redo after a crash from recreating
+	// bookmarks that have since been dropped.
 	Passed record.Seq `json:"passed"`
 	Lists  record.Seq `json:"lists"` // the newest list of contents in the log; 0: none
-	// History is for how long automatic bookmarks are kept, as the newest of them said. 0: there has
-	// been none; negative: people want none.
+	// History is the retention of automatic bookmarks, as set by the newest. It is 0 if there never was one,
+	// and negative if the operator disabled them.
 	History time.Duration `json:"history,omitempty"`
 }
 
-// take adds a bookmark, in the place of an earlier one of its name; false: it had been taken
-// before. gone are those that had to make room.
+// take adds a bookmark, replacing any of the same name, and returns those evicted to make room. taken is
+// false if the bookmark is a replay.
 func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 	if b.Seq <= s.Passed {
 		return nil, false
 	}
 	s.Passed = b.Seq
 	s.List = slices.DeleteFunc(slices.Clone(s.List), func(o Bookmark) bool { return o.Name == b.Name })
-	if b.Back != 0 { // in the place of an earlier way back
+	if b.Back != 0 { // supersedes an earlier rollback
 		for i := range s.List {
 			s.List[i].Back = 0
 		}
@@ -66,19 +66,19 @@ func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 	return gone, true
 }
 
-// least is the index of the bookmark that goes where there are too many: the oldest automatic one, or else the
-// oldest, but none by which the volume goes back.
+// least returns the index of the bookmark to evict: the oldest automatic one, or else the oldest, but never
+// one that a rollback needs.
 func (s *bookmarks) least() int {
 	back, goes := s.back()
 	to, _ := s.newest(back.Back)
 	free := func(b Bookmark) bool { return !goes || b.Seq != back.Seq && b.Seq != to.Seq }
 	if i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Automatic() && free(b) }); i >= 0 {
-		return i // people's own stay
+		return i // prefer to keep the operator's bookmarks
 	}
 	return slices.IndexFunc(s.List, free)
 }
 
-// remove takes one out that was taken below seq.
+// remove removes the named bookmark if it was taken before seq.
 func (s *bookmarks) remove(name string, seq record.Seq) bool {
 	list := slices.DeleteFunc(slices.Clone(s.List), func(b Bookmark) bool { return b.Name == name && b.Seq < seq })
 	removed := len(list) < len(s.List)
@@ -86,7 +86,7 @@ func (s *bookmarks) remove(name string, seq record.Seq) bool {
 	return removed
 }
 
-// back gives the bookmark from which the volume goes back.
+// back returns the bookmark at which a running rollback started.
 func (s *bookmarks) back() (Bookmark, bool) {
 	for _, b := range s.List {
 		if b.Back != 0 {
@@ -96,7 +96,7 @@ func (s *bookmarks) back() (Bookmark, bool) {
 	return Bookmark{}, false
 }
 
-// arrived ends that, by the word of record seq.
+// arrived marks the rollback as finished by record seq.
 func (s *bookmarks) arrived(name string, seq record.Seq) bool {
 	list := slices.Clone(s.List)
 	for i := range list {
@@ -108,14 +108,13 @@ func (s *bookmarks) arrived(name string, seq record.Seq) bool {
 	return false
 }
 
-// spare reports whether the oldest may go although nobody said so: not the one by which the volume
-// goes back.
+// spare reports whether the oldest bookmark may be evicted, that is, no rollback needs it.
 func (s *bookmarks) spare() bool {
 	b, goes := s.back()
 	return !goes || len(s.List) > 1 && s.List[1].Seq <= b.Back
 }
 
-// newest gives the newest bookmark that is not above seq.
+// newest returns the newest bookmark at or below seq.
 func (s *bookmarks) newest(seq record.Seq) (Bookmark, bool) {
 	for _, b := range slices.Backward(s.List) {
 		if b.Seq <= seq {
@@ -125,14 +124,14 @@ func (s *bookmarks) newest(seq record.Seq) (Bookmark, bool) {
 	return Bookmark{}, false
 }
 
-// spend counts time that has passed, and takes out those whose time is over. Of automatic ones the newest
-// of these stays: by it one can go back for the whole time.
+// spend deducts d from each retention, and removes and returns the expired bookmarks. The newest expired
+// automatic one stays, so that history covers its full length.
 func (s *bookmarks) spend(d time.Duration) (over []Bookmark) {
 	if _, goes := s.back(); goes {
 		return nil
 	}
 	list := s.List[:0:0]
-	stays := -1 // the newest automatic one whose time is over
+	stays := -1 // the newest expired automatic bookmark
 	for i, b := range s.List {
 		if b.Automatic() && b.Left <= d {
 			stays = i
@@ -154,10 +153,10 @@ func (s *bookmarks) spend(d time.Duration) (over []Bookmark) {
 	return over
 }
 
-// below reports whether any bookmark needs what a record replaces.
+// below reports whether a bookmark precedes record seq, and so needs the data that it overwrites.
 func (s *bookmarks) below(seq record.Seq) bool { return len(s.List) > 0 && s.List[0].Seq < seq }
 
-// needs is the number of the past's log up to which no bookmark needs anything.
+// needs returns the number through which the past's log can be trimmed.
 func (s *bookmarks) needs(last record.Seq) record.Seq {
 	if len(s.List) == 0 {
 		return last

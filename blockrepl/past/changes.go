@@ -6,13 +6,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: who asks what changed since a bookmark. Does: finds it in the list of old contents; the
-// image is not read. Goes to: diff, and backups that copy only that.
+// Comes from: a query for the changes since a bookmark. Does: derives them from the index of old contents,
+// without reading the image. Goes to: diff and incremental backups.
 
-// ChangesFrom gives at most limit extents that were changed since the bookmark, ascending, from byte lo on.
-// until is a later bookmark at which to end, nil: the present. next is where to go on; 0: that is all.
+// ChangesFrom returns up to limit extents written since the bookmark, ascending from byte lo. It ends at the
+// later bookmark until, or at the present if that is nil. next is the offset to continue from, or 0 at the
+// end.
 //
-// An extent may hold the same again. What the volume has grown by is changed.
+// A written extent may hold the same data as before. Space added by a resize counts as changed.
 func (v *View) ChangesFrom(lo int64, until *Bookmark, limit int) (list []record.Extent, next int64, err error) {
 	size := v.p.o.Image.Size()
 	if until != nil {
@@ -34,28 +35,28 @@ func (v *View) ChangesFrom(lo int64, until *Bookmark, limit int) (list []record.
 	}
 	for e, err := range ascending(&v.where, lo) {
 		if err != nil {
-			return nil, 0, v.whyNot(err)
+			return nil, 0, v.goneOr(err)
 		}
-		// The first content that was kept of a byte tells when it was first changed.
+		// A byte's first saved content marks its first change.
 		if until != nil && e.Seq > until.After {
 			continue
 		}
 		if add(record.Extent{Lo: max(e.Lo, lo), Hi: min(e.Hi, v.Size)}) {
-			return list, next, v.there()
+			return list, next, v.checkGone()
 		}
 	}
 	add(record.Extent{Lo: max(v.Size, lo), Hi: size})
-	return list, next, v.there() // once it is gone it hears of no change
+	return list, next, v.checkGone() // an ended view may have missed changes
 }
 
-// Changed gives the extents that were changed since, ascending. They may hold the same again.
+// Changed yields the extents written since the view's state, in ascending order. Their data may be unchanged.
 func (v *View) Changed() iter.Seq2[record.Extent, error] {
 	return func(yield func(record.Extent, error) bool) {
 		var run record.Extent
 		for e, err := range ascending(layers{&v.where, &v.written}, 0) {
 			switch {
 			case err != nil:
-				yield(run, v.whyNot(err))
+				yield(run, v.goneOr(err))
 				return
 			case run.Hi == e.Lo:
 				run.Hi = e.Hi
@@ -65,7 +66,7 @@ func (v *View) Changed() iter.Seq2[record.Extent, error] {
 			}
 			run = e.Extent
 		}
-		if gone := v.there(); gone != nil || run.Len() > 0 {
+		if gone := v.checkGone(); gone != nil || run.Len() > 0 {
 			yield(run, gone)
 		}
 	}

@@ -19,7 +19,7 @@ func TestChangesBetweenBookmarksAreWhatWasWrittenBetweenThem(t *testing.T) {
 	const blocks = 2048
 	r := fileRig(t, blocks*blockBytes)
 	r.listMax = 100 // so that lists are read, too
-	r.answersMost = 1 + rnd.IntN(200)
+	r.spillPieces = 1 + rnd.IntN(200)
 	var changed [][blocks]bool // since each bookmark, until the next
 	for i := range 5 {
 		r.take(string(rune('a' + i)))

@@ -1,37 +1,35 @@
-// Package past keeps what a volume's image held at its bookmarks.
+// Package past preserves a volume's contents at its bookmarks.
 //
 // # Promise
 //
-// The image at a bookmark can be read byte by byte while the volume is in use, also after a
-// crash at any moment. What cannot be kept is not half kept: the bookmark goes, and the log
-// says why. No client waits for room that the past takes, and without a bookmark nothing is
-// read, written or remembered.
+// The image at a bookmark can be read exactly while the volume is in use, and after a crash at any moment. A
+// bookmark is never partly kept: if it cannot be preserved, it is dropped and the reason logged. Clients
+// never wait for space that old contents occupy. Without bookmarks the package reads, writes and stores
+// nothing.
 //
 // # How
 //
-// Before the image changes a block of 4 KiB for the first time since the newest bookmark, the
-// block's old content goes to a log of its own in the journal, together with the number that
-// replaces it. The image changes once that is durable. So the volume at bookmark S is, for
-// each block, the first content in that log whose number is above S, else what the image holds.
+// Before a 4 KiB block changes for the first time since the newest bookmark, its old content is appended to a
+// separate log in the journal, with the number of the record that overwrites it. The image changes once that
+// is durable. So a block's content at bookmark S is its first entry in that log with a number above S or, if
+// there is none, its content in the image.
 //
-//	blocks      which blocks were kept since the newest bookmark: a bit each    blocks.go
-//	pieces      which record of the log answers for which bytes                pieces.go
-//	bookmarks   their list: what is taken, passed over, and goes first         bookmarks.go
-//	Past        keeps old contents, and lets bookmarks go                      past.go, keep.go
-//	View        reads the volume as it was                                     view.go, reading.go
-//	answers     the same for any number of pieces: most of them lie in files   answers.go, index.go
-//	layout      old contents by offset, for who reads much from a slow disk    layout.go, filler.go
+//	blocks     bitmap of the blocks saved since the newest bookmark  blocks.go
+//	pieces     maps byte ranges to records of the log                pieces.go
+//	bookmarks  the list of bookmarks: taking, replay, eviction       bookmarks.go
+//	Past       saves old contents and drops bookmarks                past.go, keep.go
+//	View       reads the volume as it was                            view.go, reading.go
+//	extentMap  like pieces, but spills to files                      extent_map.go, index.go
+//	layout     old contents sorted by offset, for bulk reads         layout.go, layout_builder.go
 //
 // blocks, pieces and bookmarks are pure.
 //
-// Between two bookmarks the volume at number S is, for each byte, what the newest record from the
-// lower one to S wrote there, else what the lower one has (moment.go). The volume keeps its records
-// from there on as long as somebody looks, or for the time of the volume's history (Past.Trim,
-// history.go).
+// For a number S between two bookmarks, each byte comes from the newest record that wrote it between the
+// lower bookmark and S, or else from that bookmark (moment.go). The volume retains those records while a view
+// needs them, or for the length of its history (Past.Trim, history.go).
 //
-// Bits are lost at a restart, and the records above the checkpoint are applied again: a block
-// may then be kept twice, the second time with content that is too new. That one stands behind
-// the first, so nobody finds it.
+// A restart loses the bitmap and reapplies the records above the checkpoint, so a block may be saved again
+// with content that is too new. That is harmless, because the first entry wins.
 //
 // # Format
 //
@@ -44,6 +42,6 @@
 //	members  a list of the contents since the list before: u64 number of that one, and of each
 //	         content u64 number, u64 offset, u64 length, u64 attachment, little-endian
 //
-// The log's meta value "past" is JSON: version 1, the bookmarks, the number of the newest list,
-// the number up to which bookmarks were taken, and for how long automatic ones are kept.
+// The log's meta value "past" is JSON with the version (1), the bookmarks, the number of the newest list, the
+// highest number of any bookmark taken, and the retention of automatic bookmarks.
 package past

@@ -8,38 +8,38 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: automatic bookmarks, which some server of the volume takes now and then. Does: remembers for how
-// long they are wanted, and holds the volume's records from the oldest of them on, so that each moment between
-// can be shown. Goes to: Past.Trim. Where room is short the oldest records go first, then the oldest bookmarks.
+// Comes from: automatic bookmarks, which one of the volume's servers takes periodically. Does: tracks their
+// retention, and retains the volume's records since the oldest, so that every moment in between can be shown.
+// Goes to: Past.Trim. When space is short, the oldest records are dropped first, then the oldest bookmarks.
 //
-// That history is wanted needs no other place: each automatic bookmark says for how long, and is a record, so all
-// servers know it from the same number on. Who was resynced hears of it by the next one.
+// The history setting needs no storage of its own. Each automatic bookmark carries the retention and is a
+// record, so all servers learn it at the same number. A resynced server learns it from the next one.
 
 const (
 	autoPrefix = "auto-"
 	autoForm   = "20060102-150405"
 )
 
-// NoHistory is the name by which all automatic bookmarks are removed, and no more are wanted. No bookmark of
-// people can have it.
+// NoHistory is a reserved name. Removing it removes all automatic bookmarks and disables history. It is not a
+// valid name for an operator's bookmark.
 const NoHistory = "all automatic"
 
-// AutomaticName is that of an automatic bookmark.
+// AutomaticName returns the name of an automatic bookmark taken at t.
 func AutomaticName(t time.Time) string { return autoPrefix + t.UTC().Format(autoForm) }
 
-// IsAutomaticName reports whether it can be that of an automatic bookmark.
+// IsAutomaticName reports whether name has the form of an automatic bookmark's.
 func IsAutomaticName(name string) bool {
 	text, ok := strings.CutPrefix(name, autoPrefix)
 	_, err := time.Parse(autoForm, text)
 	return ok && err == nil
 }
 
-// Automatic reports whether no person has taken it.
+// Automatic reports whether b was taken for history rather than by an operator.
 func (b Bookmark) Automatic() bool { return b.Left > 0 && IsAutomaticName(b.Name) }
 
-// wants takes in for how long an automatic bookmark that is about to be taken wants history. Those that there
-// are stay so long, too.
-func (s *bookmarks) wants(b *Bookmark) {
+// setRetention adopts the retention of an automatic bookmark that is about to be taken, and applies it to the
+// existing ones.
+func (s *bookmarks) setRetention(b *Bookmark) {
 	if !b.Automatic() || b.Seq <= s.Passed {
 		return
 	}
@@ -54,8 +54,8 @@ func (s *bookmarks) wants(b *Bookmark) {
 	s.History = b.Left
 }
 
-// wantsNone takes them all out, by the word of record seq.
-func (s *bookmarks) wantsNone(seq record.Seq) bool {
+// disableHistory removes all automatic bookmarks, as ordered by record seq.
+func (s *bookmarks) disableHistory(seq record.Seq) bool {
 	if seq <= s.Passed {
 		return false
 	}
@@ -64,7 +64,7 @@ func (s *bookmarks) wantsNone(seq record.Seq) bool {
 	return true
 }
 
-// automatic gives the oldest automatic bookmark from number seq on.
+// automatic returns the oldest automatic bookmark at or above seq.
 func (s *bookmarks) automatic(seq record.Seq) (Bookmark, bool) {
 	for _, b := range s.List {
 		if b.Seq >= seq && b.Automatic() {
@@ -74,7 +74,7 @@ func (s *bookmarks) automatic(seq record.Seq) (Bookmark, bool) {
 	return Bookmark{}, false
 }
 
-// Forgo lets all automatic bookmarks go, by the word of record seq.
+// Forgo removes all automatic bookmarks and disables history, as ordered by record seq.
 func (p *Past) Forgo(seq record.Seq) error {
 	p.turn <- struct{}{}
 	defer p.leave()
@@ -82,7 +82,7 @@ func (p *Past) Forgo(seq record.Seq) error {
 		return err
 	}
 	changed := false
-	p.change(func() { changed = p.marks.wantsNone(seq) })
+	p.change(func() { changed = p.marks.disableHistory(seq) })
 	if changed {
 		if err := p.store(nil); err != nil {
 			return err
@@ -92,20 +92,19 @@ func (p *Past) Forgo(seq record.Seq) error {
 	return p.settle()
 }
 
-// History is what automatic bookmarks give.
+// History describes the automatic bookmarks.
 type History struct {
-	// Wanted is for how long they are kept. 0: there has been none; negative: people want none.
+	// Wanted is their retention. It is 0 if there never was one, and negative if the operator disabled them.
 	Wanted time.Duration
-	// Newest is the number of the last one, also where this server could not keep it, and Taken when it was
-	// heard of here: a time that no clock changes.
+	// Newest is the number of the latest, even if this server could not keep it. Taken is when it arrived
+	// here, on the monotonic clock.
 	Newest record.Seq
 	Taken  time.Time
-	// Oldest is the first one that is kept, and Exact the one from which on each moment can be shown. Without a
-	// name there is none.
+	// Oldest is the oldest one kept. Every moment after Exact can be shown. An empty name means none.
 	Oldest, Exact Bookmark
 }
 
-// History gives it.
+// History returns the state of the automatic bookmarks.
 func (p *Past) History() History {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,15 +116,15 @@ func (p *Past) History() History {
 	return h
 }
 
-// heard notes an automatic bookmark. The caller holds mu.
-func (p *Past) heard(b *Bookmark) {
+// noteAutomatic records the arrival of an automatic bookmark. The caller holds mu.
+func (p *Past) noteAutomatic(b *Bookmark) {
 	if !b.Automatic() || b.Seq <= p.auto.seq {
 		return
 	}
 	p.auto.seq, p.auto.at = b.Seq, time.Now()
 }
 
-// loadHistory finds from where on the records of the last run are there. The caller holds mu.
+// loadHistory restores the history state from the bookmarks and records of the last run. The caller holds mu.
 func (p *Past) loadHistory() {
 	for _, b := range p.marks.List {
 		if b.Automatic() {
@@ -138,16 +137,17 @@ func (p *Past) loadHistory() {
 	}
 }
 
-// holdOn lets go of records that no automatic bookmark is below any more. The caller holds mu.
-func (p *Past) holdOn() {
+// advanceExact moves exact up to a bookmark that still exists, which releases the records below it. The
+// caller holds mu.
+func (p *Past) advanceExact() {
 	if p.exact != 0 {
 		b, _ := p.marks.automatic(p.exact)
 		p.exact = b.Seq
 	}
 }
 
-// shorten lets the oldest records go that are held for who looks back, up to the next automatic bookmark; false
-// when none are, but for others.
+// shorten releases the oldest records retained for history or views, up to the next automatic bookmark. It
+// returns false if no records are retained for those alone.
 func (p *Past) shorten() bool {
 	log := p.o.Records()
 	p.mu.Lock()
@@ -168,7 +168,7 @@ func (p *Past) shorten() bool {
 		}
 	}
 	p.change(func() { p.exact = next.Seq })
-	if n, err := log.BytesThrough(upto); err == nil { // else the next look says what it was
+	if n, err := log.BytesThrough(upto); err == nil { // otherwise the next space check shows the gain
 		p.credit(n)
 	}
 	p.release()

@@ -9,13 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: answers, when there are too many of them for the memory; the filler, which lays old contents out.
-// Does: has pieces by offset in a file without a name. Goes to: readers.
+// Comes from: an extentMap that spills, or a layoutBuilder. Does: stores pieces by offset in an unnamed file.
+// Goes to: readers.
 
 const (
-	// filedBytes is what a piece takes in the file: u64 lo, u64 hi, u64 number, u64 place, little-endian.
+	// filedBytes is the size of a piece in the file: u64 lo, u64 hi, u64 number, u64 place, little-endian.
 	filedBytes = 32
-	// indexPage is how many pieces are read at once: what a kernel reads at least.
+	// indexPage is the number of pieces per read: one kernel page.
 	indexPage = 4096 / filedBytes
 	// indexStep is how much is written at once, in bytes.
 	indexStep = 256 << 10
@@ -24,20 +24,20 @@ const (
 // filed is a piece in an index.
 type filed struct {
 	piece
-	at int64 // where its first byte is laid out
+	at int64 // offset in the layout's file
 }
 
-// index is a list of pieces, ascending, of which no two overlap. It takes 8 bytes of memory for each 128 of them. Who
-// makes it calls add and then flush; from then on it does not change.
+// index is a file of ascending, disjoint pieces. It needs 8 bytes of memory per 128 pieces. It is built with
+// add and flush, and is immutable afterwards.
 type index struct {
 	file  Scratch
-	first []int64 // of each page, where its first piece begins
+	first []int64 // the first offset of each page
 	count int
-	buf   []byte // is not written yet
-	tier  int    // how often what it has was merged
+	buf   []byte // not yet written
+	tier  int    // number of merges that its pieces went through
 }
 
-// add takes in a piece behind all others.
+// add appends a piece, which must follow all earlier ones.
 func (x *index) add(e piece, at int64) error {
 	if x.count%indexPage == 0 {
 		x.first = append(x.first, e.Lo)
@@ -67,11 +67,11 @@ func (x *index) write() error {
 	return nil
 }
 
-// pages reads an index, and keeps the page that it read last: who asks in order reads each once.
+// pages reads an index and caches the last page, so that ascending lookups read each page once.
 type pages struct {
 	*index
 	b []byte
-	n int // which page that is; -1: none
+	n int // the cached page, or -1
 }
 
 func (x *index) pages() pages { return pages{x, record.Alloc(indexPage * filedBytes), -1} }
@@ -91,7 +91,7 @@ func (p *pages) read(n int) ([]byte, error) {
 	return page, nil
 }
 
-// from gives the pieces that have bytes at or behind lo, ascending, until one cannot be read.
+// from yields the pieces that end after lo, in ascending order, and stops after an error.
 func (p *pages) from(lo int64) iter.Seq2[filed, error] {
 	return func(yield func(filed, error) bool) {
 		n := sort.Search(len(p.first), func(n int) bool { return p.first[n] > lo })
@@ -111,7 +111,7 @@ func (p *pages) from(lo int64) iter.Seq2[filed, error] {
 	}
 }
 
-// from is that of pages for who asks once.
+// from is pages.from for a single lookup.
 func (x *index) from(lo int64) iter.Seq2[filed, error] {
 	return func(yield func(filed, error) bool) {
 		p := x.pages()
@@ -126,7 +126,7 @@ func decodeFiled(b []byte) filed {
 	return filed{piece{x, record.Seq(le.Uint64(b[16:]))}, int64(le.Uint64(b[24:]))}
 }
 
-// within appends the pieces that have bytes of x to list, ascending.
+// within appends the pieces that overlap in to list, in ascending order.
 func (x *index) within(list []piece, in record.Extent) ([]piece, error) {
 	for e, err := range x.from(in.Lo) {
 		if err != nil {
@@ -140,7 +140,7 @@ func (x *index) within(list []piece, in record.Extent) ([]piece, error) {
 	return list, nil
 }
 
-// find gives the first piece that has bytes of x.
+// find returns the first piece that overlaps in.
 func (x *index) find(in record.Extent) (piece, bool, error) {
 	for e, err := range x.from(in.Lo) {
 		return e.piece, err == nil && e.Lo < in.Hi, err

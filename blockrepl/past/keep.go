@@ -13,18 +13,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, before each call that changes the image. Does: reads what blocks hold
-// that are changed for the first time since the newest bookmark, and keeps it. Goes to: the
-// past's log; the applier goes on when that is durable.
+// Comes from: the applier, before each batch of changes. Does: saves the blocks that change for the first
+// time since the newest bookmark. Goes to: the past's log; the applier continues once that is durable.
 
 const (
-	// pieceBytes bounds what one record keeps: a reader of 4 KiB unpacks all of it.
+	// pieceBytes bounds the content of one record, because even a 4 KiB read decompresses all of it.
 	pieceBytes = 256 << 10
-	// batchBytes and batchesMax bound what is in memory of a large change.
+	// batchBytes and batchesMax bound the memory used for a large change.
 	batchBytes = 4 << 20
 	batchesMax = 4
-	// listMax and listBytes are the contents between two lists: those behind the newest list are
-	// read at the start.
+	// listMax and listBytes bound the contents between two lists. Those after the newest list must be read at
+	// startup.
 	listMax   = 4096
 	listBytes = 16 << 20
 )
@@ -35,12 +34,12 @@ type content struct {
 	From record.Seq // the volume's first record that replaced it
 }
 
-// weight is about what its record takes, in bytes.
+// weight estimates the size of the content's record, in bytes.
 func (c *content) weight() int64 { return 160 + min(c.Len(), pieceBytes) }
 
-// Keep keeps what the image holds where records from number from on are about to change it. They
-// begin behind a bookmark, or above none, and have none between them. It returns when all is
-// durable. An error is the journal's or the image's: nothing may be changed then.
+// Keep saves the image data that changes will overwrite, and returns once it is durable. The changes come
+// from the records starting at from, which must not span a bookmark. After an error, from the journal or the
+// image, the caller must not apply them.
 func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 	if p.idle.Load() {
 		return nil
@@ -50,7 +49,7 @@ func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 	err := p.keep(from, changes)
 	p.batch, p.bytes = nil, 0
 	if err != nil {
-		p.since.clear() // what is kept twice does no harm
+		p.since.clear() // saving a block twice is harmless
 	}
 	return err
 }
@@ -69,7 +68,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	at := p.log.Load().Last().Seq
 	var kept []content
 	for _, x := range fresh {
-		runtime.Gosched() // clients' writes go first, which this would hold up on one processor
+		runtime.Gosched() // on a single CPU this loop would delay client writes
 		if err := p.read(x, func(rec *record.Record) error {
 			kept = append(kept, content{piece{rec.Extent(), 0}, from})
 			return p.add(rec, from)
@@ -87,10 +86,10 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 		at++
 		kept[i].Seq = at
 	}
-	return p.know(kept)
+	return p.publish(kept)
 }
 
-// fresh gives the extents of the blocks that are not kept yet, ascending, and takes them for kept.
+// fresh returns the changed blocks that are not saved yet, as ascending extents, and marks them as saved.
 func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
 	size := p.o.Image.Size()
 	for i := range changes {
@@ -119,8 +118,7 @@ func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
 	return joined
 }
 
-// makeRoom lets the oldest bookmarks go until there is room for what the extents hold; false when
-// none is left.
+// makeRoom evicts the oldest bookmarks until the extents' data fits. It returns false if no bookmark is left.
 func (p *Past) makeRoom(list []record.Extent) (there bool, err error) {
 	need := int64(0)
 	for _, x := range list {
@@ -131,14 +129,14 @@ func (p *Past) makeRoom(list []record.Extent) (there bool, err error) {
 		need += n
 	}
 	for p.lacks(need) {
-		if there, err := p.giveUp(noRoom); !there || err != nil {
+		if there, err := p.evict(noRoom); !there || err != nil {
 			return false, err
 		}
 	}
 	return len(p.marks.List) > 0, nil
 }
 
-// dataIn is how many bytes of x are no holes, at most.
+// dataIn returns an upper bound on the bytes of x that are not holes.
 func (p *Past) dataIn(x record.Extent) (n int64, err error) {
 	if x.Len() <= pieceBytes {
 		return x.Len(), nil
@@ -156,7 +154,7 @@ func (p *Past) dataIn(x record.Extent) (n int64, err error) {
 	return n, nil
 }
 
-// read gives records of what the image holds in x.
+// read calls fn with records that hold the image's content in x.
 func (p *Past) read(x record.Extent, fn func(*record.Record) error) error {
 	for x.Lo < x.Hi {
 		to, hole := x.Hi, false
@@ -182,8 +180,8 @@ func (p *Past) read(x record.Extent, fn func(*record.Record) error) error {
 	return nil
 }
 
-// readPiece reads at most pieceBytes. Where the disk cannot, it is asked for each block, and what
-// it does not give is noted as lost: the record that replaces it heals the image.
+// readPiece reads at most pieceBytes. After a read error it retries block by block and records unreadable
+// blocks as lost. The pending write then heals the image.
 func (p *Past) readPiece(x record.Extent, fn func(*record.Record) error) error {
 	b := record.Alloc(int(x.Len()))
 	err := p.o.Image.ReadBefore(b, x.Lo)
@@ -222,8 +220,8 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 	return p.settle()
 }
 
-// flush hands the batch to the journal. Where that has no room the oldest bookmarks go, and with
-// the last of them what was to be kept.
+// flush writes the batch to the journal. If that is full, it evicts the oldest bookmarks, and discards the
+// batch once none is left.
 func (p *Past) flush() error {
 	recs := p.batch
 	p.batch, p.bytes = nil, 0
@@ -239,7 +237,7 @@ func (p *Past) flush() error {
 			}
 			return err
 		}
-		there, err := p.giveUp(noRoom)
+		there, err := p.evict(noRoom)
 		if err != nil || !there || len(p.marks.List) == 0 {
 			return err
 		}
@@ -256,24 +254,24 @@ func (p *Past) seal(recs []*record.Record) {
 	}
 }
 
-// know tells the views of what is durable now, and makes a list of it when that is long enough.
-func (p *Past) know(kept []content) error {
+// publish passes newly durable contents to the views, and writes a list once enough have accumulated.
+func (p *Past) publish(kept []content) error {
 	p.change(func() {
 		for _, c := range kept {
 			p.tail = append(p.tail, c)
-			p.weigh += c.weight()
+			p.tailBytes += c.weight()
 		}
 		for v := range p.views {
-			v.hear(kept)
+			v.onSaved(kept)
 		}
 	})
-	if len(p.tail) < p.listMax && p.weigh < listBytes {
+	if len(p.tail) < p.listMax && p.tailBytes < listBytes {
 		return nil
 	}
 	return p.makeList()
 }
 
-// makeList writes down where the newest contents are, so that nobody need read them to know.
+// makeList writes an index of the newest contents, so that they can be located without reading them.
 func (p *Past) makeList() error {
 	for len(p.tail) > 0 && len(p.marks.List) > 0 {
 		n := min(len(p.tail), record.MaxState/contentBytes-1)
@@ -284,16 +282,16 @@ func (p *Past) makeList() error {
 		p.change(func() {
 			p.marks.Lists = p.log.Load().Last().Seq
 			p.tail = slices.Clone(p.tail[n:])
-			p.weigh = 0
+			p.tailBytes = 0
 		})
 	}
 	if len(p.marks.List) == 0 {
 		return nil
 	}
-	return p.store(nil) // it is durable with whatever comes next; until then the tail is read again
+	return p.store(nil) // durable with the next write; until then a restart rereads the tail
 }
 
-// contentBytes is what a content takes in a list.
+// contentBytes is the size of a list entry.
 const contentBytes = 32
 
 // encodeList makes the payload of a list.
@@ -326,14 +324,14 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 	return before, list, nil
 }
 
-// loadTail finds the contents behind the newest list.
+// loadTail finds the contents after the newest list.
 func (p *Past) loadTail() error {
 	from := max(p.log.Load().First(), p.marks.Lists+1)
 	for last := p.log.Load().Last().Seq; from <= last; {
 		next, err := p.log.Load().Read(from, last, listBytes, func(rec *record.Record) error {
 			if rec.Kind.ChangesImage() {
 				p.tail = append(p.tail, content{piece{rec.Extent(), rec.Seq}, record.Seq(rec.Attachment)})
-				p.weigh += p.tail[len(p.tail)-1].weight()
+				p.tailBytes += p.tail[len(p.tail)-1].weight()
 			}
 			return nil
 		})

@@ -12,36 +12,36 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: View, when its readers have looked up much, and waited long. Does: has a file without a name, in which
-// what they may still want of a log lies by offset (filler.go). Goes to: the readers.
+// Comes from: a View whose readers have made many or slow lookups. Does: keeps the log data that the view
+// needs in an unnamed file, sorted by offset (layout_builder.go). Goes to: the readers.
 //
-// What was replaced at random lies at random in the log: to look it up takes a read of its own for each block. A disk
-// that seeks, or one that is rented by the request, would need days for the backup of a TiB of which a twentieth was
-// replaced; so it takes hours. On an SSD it is the processor that the other reads spare: a backup has twice the rate.
+// Blocks overwritten at random are scattered over the log, so each costs a read. On a disk that seeks or has
+// limited IOPS, backing up a TiB with a twentieth overwritten would take days; with a layout it takes hours.
+// On an SSD the layout saves CPU time and doubles the backup rate.
 
 const (
-	// layLeast is how many times readers look something up before anything is laid out, and layShare the part of all
-	// that the view has: who wants a few files needs no more. Where they waited less than laySlow each time the part is
-	// layShareFast: to lay out all costs then about eight times what they have spent until there.
+	// A layout is built after at least layLeast lookups that amount to 1/layShare of the view's pieces, so
+	// reading a few files does not trigger it. If lookups average below laySlow, the share is 1/layShareFast;
+	// the layout then costs about eight times the lookups so far.
 	layLeast     = 1024
 	layShare     = 64
 	layShareFast = 32
 	laySlow      = 5 * time.Millisecond
-	// layStep is how much is written at once, in bytes: sorted, so that the disk need not seek as much. A view has
-	// twice as much in memory while it lays out, and the largest record beside it; one view of a volume does at a time.
+	// layStep is the number of bytes sorted and written at a time, to reduce seeks. Building a layout needs
+	// twice that in memory, plus the largest record. Each volume builds one at a time.
 	layStep = 8 << 20
-	// layAhead is how much the disk is asked for at once where readers go on in order, in bytes: else it seeks
-	// between image and file for each of them.
+	// layAhead is the read-ahead for sequential readers, in bytes. Without it the disk seeks between image
+	// and layout for each read.
 	layAhead = 4 << 20
-	// layGap is how many records that nobody wants are read in passing.
+	// layGap bounds the run of unneeded records that is read through rather than skipped.
 	layGap = 8
-	// layJoined is up to where neighbours are written or read together, in bytes.
+	// layJoined bounds a coalesced read or write, in bytes.
 	layJoined = 1 << 20
-	// layYield is how many times as long as it took a reader rests who looks something up meanwhile, and layYieldMax
-	// how long at most: on a disk that seeks a large request would take minutes.
+	// While a layout is built, a reader sleeps layYield times as long as its lookup took. layYieldMax caps
+	// that, or a large request would take minutes on a disk that seeks.
 	layYield    = 8
 	layYieldMax = time.Millisecond
-	// layRestMax is how long it rests between two steps, at most, while clients write.
+	// layRestMax bounds the builder's pause between steps while clients write.
 	layRestMax = time.Second
 )
 
@@ -53,30 +53,30 @@ type Scratch interface {
 	io.WriterAt
 	io.Closer
 	Truncate(size int64) error
-	// Ahead says that these bytes will be read soon.
+	// Ahead hints that these bytes will be read soon.
 	Ahead(off, n int64)
 }
 
-// layout is what a view would look up in one log.
+// layout is a copy, sorted by offset, of the data that a view needs from one log.
 type layout struct {
-	looked  atomic.Int64 // how many times readers looked something up in the log
-	spent   atomic.Int64 // nanoseconds that it took
-	begun   atomic.Bool  // it is tried once
-	filling atomic.Bool
-	turn    chan struct{} // has one for who looks something up while it is filled
+	looked   atomic.Int64 // number of lookups in the log
+	spent    atomic.Int64 // their total duration, in ns
+	begun    atomic.Bool  // a build is attempted only once
+	building atomic.Bool
+	turn     chan struct{} // serializes lookups during the build
 
-	// through is the number up to which all that the view wants of the log is in the file; 0: nothing can be read
-	// there. What follows was set before, and does not change.
+	// through is the last record whose data is in the file, or 0 if the file is unusable. file, index and
+	// files are set before it and never change.
 	through atomic.Uint64
 	file    Scratch
-	index   *index    // says where in file
-	files   []Scratch // both
+	index   *index    // locates pieces in file
+	files   []Scratch // the data file and the index file
 
-	bytes atomic.Int64 // that were written to the file
-	ahead atomic.Int64 // up to where readers that go on in order find it in memory
+	bytes atomic.Int64 // bytes written to the file
+	ahead atomic.Int64 // end of the read-ahead
 }
 
-// read fills parts of one log, ascending, from what is laid out, and gives the others.
+// read serves ascending parts of one log from the layout, and returns those that it cannot.
 func (l *layout) read(parts []part) (rest []part) {
 	through := record.Seq(l.through.Load())
 	if through == 0 || len(parts) == 0 {
@@ -101,7 +101,7 @@ func (l *layout) read(parts []part) (rest []part) {
 	return rest
 }
 
-// locate finds the place of each part, of those through a number.
+// locate sets the file offset of each part whose record is at or below through.
 func (l *layout) locate(parts []part, through record.Seq) {
 	for i := range parts {
 		parts[i].at = math.MinInt64
@@ -140,21 +140,21 @@ func (l *layout) readJoined(parts []part, at int64) error {
 	return nil
 }
 
-// readAhead has the disk read what follows the place at, in time.
+// readAhead prefetches the data after at for a sequential reader.
 func (l *layout) readAhead(at int64) {
 	switch ahead := l.ahead.Load(); {
-	case at > ahead || at < ahead-2*layAhead: // somebody reads elsewhere
+	case at > ahead || at < ahead-2*layAhead: // not sequential
 		l.ahead.CompareAndSwap(ahead, at)
 	case at > ahead-layAhead && l.ahead.CompareAndSwap(ahead, ahead+layAhead):
 		l.file.Ahead(ahead, layAhead)
 	}
 }
 
-// lookUp is readRun for who may have waited long enough.
+// lookUp calls readRun, and starts building a layout once lookups have cost enough.
 func (v *View) lookUp(parts []part) error {
 	own := parts[0].own
 	l := v.layout(own)
-	if l.filling.Load() {
+	if l.building.Load() {
 		return v.lookUpMeanwhile(l, parts)
 	}
 	began := time.Now()
@@ -167,7 +167,7 @@ func (v *View) lookUp(parts []part) error {
 	if spent < time.Duration(looked)*v.p.laySlow {
 		share = layShareFast
 	}
-	if looked < int64(v.wants(own)/share) || !l.begun.CompareAndSwap(false, true) {
+	if looked < int64(v.pieceCount(own)/share) || !l.begun.CompareAndSwap(false, true) {
 		return err
 	}
 	v.p.change(func() {
@@ -178,12 +178,12 @@ func (v *View) lookUp(parts []part) error {
 	return err
 }
 
-// lookUpMeanwhile is for who looks something up while the layout is filled. That needs disk and processor, and helps
-// all: so one reader does at a time, and rests then.
+// lookUpMeanwhile is lookUp while the layout is being built. The build benefits all readers, so they take
+// turns and then sleep, to leave it the disk and CPU.
 func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
-	if !l.filling.Load() { // while this one waited
+	if !l.building.Load() { // the build ended while this reader waited
 		slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.off, b.off) })
 		if parts = l.read(parts); len(parts) == 0 {
 			return nil
@@ -197,20 +197,20 @@ func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
 	return err
 }
 
-// wants is how many pieces of a log the view has.
-func (v *View) wants(own bool) int {
-	return v.answers(own).len()
+// pieceCount returns the number of pieces that the view has in a log.
+func (v *View) pieceCount(own bool) int {
+	return v.extentMap(own).len()
 }
 
-// answers says where in a log the view finds what it wants.
-func (v *View) answers(own bool) *answers {
+// extentMap returns the view's map for the volume's log if own is set, or else for the past's.
+func (v *View) extentMap(own bool) *extentMap {
 	if own {
 		return &v.written
 	}
 	return &v.where
 }
 
-// layOut fills the layout of a log, and keeps it until the view ends or others want the room.
+// layOut builds the layout of a log, and keeps it until the view ends or its space is needed.
 func (v *View) layOut(own bool) {
 	l := v.layout(own)
 	select {
@@ -218,14 +218,14 @@ func (v *View) layOut(own bool) {
 	case <-v.dropped:
 		return
 	}
-	l.filling.Store(true)
-	err := (&filler{v: v, l: l, own: own}).fill()
-	l.filling.Store(false)
+	l.building.Store(true)
+	err := (&layoutBuilder{v: v, l: l, own: own}).build()
+	l.building.Store(false)
 	<-v.p.laying
 	v.hold(l, err)
 }
 
-// hold keeps a layout, or what a failed try has left of it, until it is given up.
+// hold closes a layout's files once it is dropped, or at once if the build failed.
 func (v *View) hold(l *layout, err error) {
 	if err == nil {
 		<-v.dropped
@@ -234,6 +234,6 @@ func (v *View) hold(l *layout, err error) {
 	}
 	l.through.Store(0)
 	for _, f := range l.files {
-		_ = f.Close() // nobody needs what it holds
+		_ = f.Close() // scratch data
 	}
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: who looks at a number between two bookmarks. Does: finds what the volume's records wrote
-// from the bookmark below up to it. Goes to: View.
+// Comes from: a request to view a number between two bookmarks. Does: maps the extents that the volume's
+// records wrote between the lower bookmark and that number. Goes to: View.
 
 // writtenStep is how many headers of records are in memory at once.
 const writtenStep = 16 << 10
 
-// LookAt opens the volume as it was behind number seq, by the bookmark b, which is not above it, and the
-// volume's records from there on. Where these are not kept any more it gives journal.ErrTrimmed.
+// LookAt opens the volume as it was after record seq, using bookmark b at or below seq and the volume's
+// records since. It returns journal.ErrTrimmed if those records are gone.
 func (p *Past) LookAt(b Bookmark, seq record.Seq) (*View, error) {
 	v, found := p.join(b, seq)
 	if found {
-		<-v.opened // its lists are read
+		<-v.opened // wait until its lists are read
 	} else {
 		if v.err = v.open(); v.err == nil && seq != b.Seq {
 			if err := v.findWritten(); err != nil {
@@ -36,11 +36,11 @@ func (p *Past) LookAt(b Bookmark, seq record.Seq) (*View, error) {
 	return v, nil
 }
 
-// findWritten reads the records' headers, the newest first: of what was written twice only the newer
-// counts, and takes memory.
+// findWritten reads the record headers newest first, so that only the last write to each byte is mapped and
+// uses memory.
 func (v *View) findWritten() error {
 	log := v.p.o.Records()
-	if v.p.letGone(v.below.Seq) || log == nil {
+	if v.p.mayBeTrimmed(v.below.Seq) || log == nil {
 		return journal.ErrTrimmed
 	}
 	last, err := log.Header(v.Seq)
@@ -79,17 +79,17 @@ func (v *View) findWritten() error {
 		}
 		hi = lo - 1
 	}
-	// What the volume has grown by was zeroes, but for what these records wrote. Of a block that was kept
-	// before it grew the rest is not kept.
+	// Space added since the bookmark is zero unless these records wrote it. That includes the rest of a
+	// partial last block, which was not saved.
 	v.written.add(piece{record.Extent{Lo: v.below.Size, Hi: v.Size}, 0})
 	return nil
 }
 
-// Comes from: the state machine, by the volume, which would trim its journal. Does: holds back the
-// records that somebody looks at. Goes to: the volume's journal.
+// Comes from: the volume, when its state machine asks to trim the journal. Does: retains the records that
+// views still need. Goes to: the volume's journal.
 
-// Trim says how far the volume's journal may be trimmed, of whose records nobody else needs those
-// through upto. It is for the volume's loop.
+// Trim returns how far the volume's journal may be trimmed, given that nothing else needs the records through
+// upto. The volume's loop calls it.
 func (p *Past) Trim(upto record.Seq) record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,15 +99,15 @@ func (p *Past) Trim(upto record.Seq) record.Seq {
 	return upto
 }
 
-// Spared is what Trim was asked for last.
+// Spared returns the last argument of Trim.
 func (p *Past) Spared() record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.spared
 }
 
-// held is the number above which the volume's records are held: for history, for who looks at them, or
-// goes back by them. The caller holds mu.
+// held returns the number above which the volume's records are retained for history, views or a rollback. The
+// caller holds mu.
 func (p *Past) held() record.Seq {
 	from := record.Seq(math.MaxUint64)
 	if p.exact != 0 {
@@ -126,15 +126,15 @@ func (p *Past) held() record.Seq {
 	return from
 }
 
-// letGone reports whether records above seq may be trimmed already. From then on they are held, if a
-// view of them is there.
-func (p *Past) letGone(seq record.Seq) bool {
+// mayBeTrimmed reports whether records above seq may already be trimmed. If not, a registered view retains
+// them from now on.
+func (p *Past) mayBeTrimmed(seq record.Seq) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.trimmedTo > seq
 }
 
-// release has the volume trim its journal, where records are held no longer.
+// release asks the volume to trim its journal if records are no longer retained.
 func (p *Past) release() {
 	p.mu.Lock()
 	more := min(p.spared, p.held()) > p.trimmedTo

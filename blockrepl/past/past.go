@@ -13,86 +13,84 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, with what it is about to change, and with each bookmark; the volume,
-// when its image is given up. Does: keeps the list of bookmarks and the log of old contents.
-// Goes to: the journal, and to whoever looks at the volume as it was.
+// Comes from: the applier, with pending changes and bookmarks; the volume, when its image is discarded. Does:
+// maintains the list of bookmarks and the log of old contents. Goes to: the journal and the views.
 
-// MetaKey is the meta value by which a log in the journal is known to be a past.
+// MetaKey is the meta key that marks a journal log as a past.
 const MetaKey = "past"
 
-// Options is what a Past belongs to.
+// Options configures a Past.
 type Options struct {
 	Image *image.Image
 	Self  record.ServerID
 	Log   func() (*journal.Log, error) // opens the past's own log, or makes it
-	// Records gives the log of the volume's own records; nil while there is none.
+	// Records returns the volume's own log, or nil until it exists.
 	Records func() *journal.Log
-	// Trim has the volume trim that log once more, to where Past.Trim says. It must not wait.
+	// Trim asks the volume to trim that log again, as far as Past.Trim allows. It must not block.
 	Trim func()
 	Wall func() time.Time
-	// Room is how many bytes more the past may take of the journal's disk; negative: it has too
-	// much already.
+	// Room returns how many more bytes the past may use on the journal's disk. It is negative if the past
+	// uses too much.
 	Room func() int64
-	// Mixed is the number up to which the image is the state after no number, as while it is
-	// copied from another server; else 0.
+	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
 	Mixed func() record.Seq
-	// Scratch makes a file for what views lay out, on the journal's disk; nil: they do not.
+	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
 	Scratch func() (Scratch, error)
-	// Busy reports whether clients write, so that who lays out rests now and then.
+	// Busy reports whether clients are writing, in which case building a layout is throttled.
 	Busy   func() bool
 	Logger *slog.Logger
-	// Gone hears of each bookmark that goes without a command, and why. It must not wait.
+	// Gone is called with the reason when a bookmark is dropped without a command. It must not block.
 	Gone func(b *Bookmark, why string)
 }
 
-// Past is that of one volume on one server. Keep, Take and Remove are for whoever applies
-// records, the rest is for any goroutine.
+// Past holds one volume's bookmarks and old contents on one server. Only the applier may call Keep, Take and
+// Remove; the other methods are safe from any goroutine.
 type Past struct {
 	o    Options
-	idle atomic.Bool                 // there is no bookmark, nor anything of an earlier one that is not durable
-	log  atomic.Pointer[journal.Log] // changes with turn; nil: there is none yet
+	idle atomic.Bool                 // no bookmarks, and no writes awaiting durability
+	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
 
-	// turn is held by who changes bookmarks or log, also while it waits for the disk: a channel,
-	// since a bubble's time stands still while somebody waits for a mutex. It guards what follows.
+	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
+	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
 	turn    chan struct{}
 	pending []*journal.Pending
-	owed    bool // the journal still has bookmarks that are gone: it found no room for the word
+	owed    bool // the stored bookmarks are stale, because the update found the disk full
 	since   blocks
 	trimmed credit
-	told    bool          // that history is short of room
+	warned  bool          // the early loss of an automatic bookmark was reported
 	spent   time.Duration // not stored yet
 	batch   []*record.Record
 	bytes   int64 // of batch
 	habit   record.Habit
-	// What tests make smaller: contents between two lists, and of answers.go and layout.go.
+	// Limits that tests lower; see the constants of the same names.
 	listMax     int
-	answersMost int
+	spillPieces int
 	layLeast    int64
 	laySlow     time.Duration
 	layStep     int
 
-	mu    sync.Mutex // guards what follows, which changes only with turn; no I/O under it
-	marks bookmarks
-	tail  []content // behind the newest list
-	weigh int64     // bytes of their records
-	views map[*View]struct{}
-	// closed: no layout begins any more.
+	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
+	marks     bookmarks
+	tail      []content // contents after the newest list
+	tailBytes int64     // bytes of their records
+	views     map[*View]struct{}
+	// closed prevents new layouts.
 	closed bool
-	// Of the volume's own log: through which number nobody else needs the records, and through which
-	// they may be gone.
+	// In the volume's own log, only the past needs the records through spared, and those through trimmedTo
+	// may be gone.
 	spared, trimmedTo record.Seq
-	// exact is the automatic bookmark above which they are held; 0: none are for history.
+	// exact is the automatic bookmark above which records are retained for history, or 0.
 	exact record.Seq
-	auto  struct { // the newest automatic bookmark that was heard of
+	auto  struct { // the newest automatic bookmark seen
 		seq record.Seq
 		at  time.Time
 	}
 
 	layouts sync.WaitGroup // their goroutines
-	laying  chan struct{}  // has one for who fills a layout
+	laying  chan struct{}  // a lock: one layout is built at a time
 }
 
-// credit is room that was given back, and that the disk does not show yet.
+// credit is freed space that the file system does not show yet.
 type credit struct {
 	bytes int64
 	until time.Time
@@ -101,20 +99,19 @@ type credit struct {
 const (
 	// creditFor is how long the journal may take to free what was trimmed.
 	creditFor = 10 * time.Second
-	// spentMax is how much of a bookmark's time a crash may give back.
+	// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
 	spentMax = 10 * time.Minute
 )
 
 // New makes a past without bookmarks.
 func New(o Options) *Past {
-	p := &Past{o: o, turn: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, answersMost: answersMost, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
+	p := &Past{o: o, turn: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
 	p.idle.Store(true)
 	return p
 }
 
-// Load takes up what the last run kept, before anything is applied. With a reason given in
-// broken the image has been changed by somebody who kept nothing, perhaps by all records through
-// last: then the bookmarks go.
+// Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
+// changed without saving old contents, possibly for all records through last; Load then drops the bookmarks.
 func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	value, ok, err := log.Meta(MetaKey)
 	if err != nil || !ok {
@@ -137,20 +134,20 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	return nil
 }
 
-// leave ends a turn.
+// leave releases turn.
 func (p *Past) leave() {
 	p.idle.Store(len(p.marks.List) == 0 && len(p.pending) == 0 && !p.owed)
 	<-p.turn
 }
 
-// Bookmarks gives those that can be looked at here, the oldest first.
+// Bookmarks returns the bookmarks available on this server, oldest first.
 func (p *Past) Bookmarks() []Bookmark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return append([]Bookmark(nil), p.marks.List...)
 }
 
-// Bytes is what the old contents take in the journal.
+// Bytes returns the size of the old contents in the journal.
 func (p *Past) Bytes() int64 {
 	if log := p.log.Load(); log != nil {
 		return log.Bytes()
@@ -158,14 +155,14 @@ func (p *Past) Bytes() int64 {
 	return 0
 }
 
-// Take makes a bookmark behind the record with its number, which is the last one applied; it
-// returns when that is durable. Size and After are found here.
+// Take creates a bookmark at b.Seq, which must be the last applied record, and returns once it is durable. It
+// sets Size and After itself.
 func (p *Past) Take(b Bookmark) error {
 	p.turn <- struct{}{}
 	defer p.leave()
-	p.change(func() { p.heard(&b) })
+	p.change(func() { p.noteAutomatic(&b) })
 	if mixed := p.o.Mixed(); b.Seq <= mixed {
-		p.tell([]Bookmark{b}, "its image was being copied from another server when it was taken")
+		p.reportGone([]Bookmark{b}, "its image was being copied from another server when it was taken")
 		return p.settle()
 	}
 	if err := p.makeLog(); err != nil {
@@ -175,29 +172,29 @@ func (p *Past) Take(b Bookmark) error {
 	var gone []Bookmark
 	taken := false
 	p.change(func() {
-		p.marks.wants(&b)
+		p.marks.setRetention(&b)
 		if gone, taken = p.marks.take(b); taken && p.exact == 0 && b.Automatic() {
 			p.exact = b.Seq
 		}
 	})
-	p.since.clear() // also of one that was taken before: its blocks may only seem to be kept
+	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
 	if taken {
 		for p.lacks(0) && p.shorten() {
 		}
 		if p.lacks(0) && b.Back == 0 {
 			p.change(func() { p.marks.remove(b.Name, b.Seq+1) })
-			p.tell([]Bookmark{b}, noRoom)
+			p.reportGone([]Bookmark{b}, noRoom)
 		}
 		if err := p.store(nil); err != nil {
 			return err
 		}
-		p.tell(gone, fmt.Sprintf("a volume has at most %d bookmarks", bookmarksMax))
+		p.reportGone(gone, fmt.Sprintf("a volume has at most %d bookmarks", bookmarksMax))
 		p.forget()
 	}
 	return p.settle()
 }
 
-// makeLog opens the log of old contents, if nobody has yet.
+// makeLog opens the log of old contents unless it is open.
 func (p *Past) makeLog() error {
 	if p.log.Load() != nil {
 		return nil
@@ -210,7 +207,7 @@ func (p *Past) makeLog() error {
 	return nil
 }
 
-// Back gives the bookmark from which the volume is going back; false: it is not.
+// Back returns the bookmark at which a running rollback started, or false if there is none.
 func (p *Past) Back() (Bookmark, bool) {
 	if p.idle.Load() {
 		return Bookmark{}, false
@@ -220,17 +217,17 @@ func (p *Past) Back() (Bookmark, bool) {
 	return p.marks.back()
 }
 
-// Remove lets a bookmark go by the word of record seq.
+// Remove removes a bookmark, as ordered by record seq.
 func (p *Past) Remove(name string, seq record.Seq) error {
-	return p.obey(func() bool { return p.marks.remove(name, seq) })
+	return p.update(func() bool { return p.marks.remove(name, seq) })
 }
 
-// Arrived says that the volume has gone back from a bookmark, by the word of record seq.
+// Arrived marks the rollback from the named bookmark as finished by record seq.
 func (p *Past) Arrived(name string, seq record.Seq) error {
-	return p.obey(func() bool { return p.marks.arrived(name, seq) })
+	return p.update(func() bool { return p.marks.arrived(name, seq) })
 }
 
-func (p *Past) obey(do func() (changed bool)) error {
+func (p *Past) update(do func() (changed bool)) error {
 	if p.idle.Load() {
 		return nil
 	}
@@ -248,9 +245,8 @@ func (p *Past) obey(do func() (changed bool)) error {
 	return p.settle()
 }
 
-// Drop lets all bookmarks go: the journal begins anew, and the image is about to be changed by
-// other means than records. It does not wait for the disk: what is written to the journal after
-// it is durable later.
+// Drop removes all bookmarks, before the journal is reset and the image is changed other than by records. It
+// does not wait for the disk, because later journal writes become durable only after it.
 func (p *Past) Drop(why string) {
 	p.change(func() { p.spared, p.trimmedTo = 0, 0 })
 	if p.log.Load() == nil {
@@ -261,12 +257,12 @@ func (p *Past) Drop(why string) {
 	p.report(p.drop(why, bookmarks{}))
 }
 
-// drop leaves nothing but what now says.
+// drop replaces the state with now, and reports the old bookmarks as gone.
 func (p *Past) drop(why string, now bookmarks) error {
 	gone := p.marks.List
 	now.Lists = p.marks.Lists
 	p.change(func() { p.marks = now })
-	p.tell(gone, why)
+	p.reportGone(gone, why)
 	if err := p.store(nil); err != nil {
 		return err
 	}
@@ -277,14 +273,13 @@ func (p *Past) drop(why string, now bookmarks) error {
 // Idle reports whether there is nothing to tidy.
 func (p *Past) Idle() bool { return p.idle.Load() }
 
-// Tidy counts the time that bookmarks are kept, and gives room back when others want it. It is
-// called now and then, and may wait for the disk.
+// Tidy expires bookmarks and frees space if it is short. It is called periodically and may block on the disk.
 func (p *Past) Tidy(passed time.Duration) {
 	p.turn <- struct{}{}
 	defer p.leave()
 	var over []Bookmark
 	p.change(func() { over = p.marks.spend(passed) })
-	p.tell(over, timeOver)
+	p.reportGone(over, timeOver)
 	if p.spent += passed; len(over) > 0 || p.spent >= spentMax {
 		p.report(p.store(nil))
 	}
@@ -292,7 +287,7 @@ func (p *Past) Tidy(passed time.Duration) {
 		p.forget()
 	}
 	if p.lacks(0) && p.marks.spare() {
-		_, err := p.giveUp(noRoom)
+		_, err := p.evict(noRoom)
 		p.report(err)
 	}
 	p.report(p.settle())
@@ -304,7 +299,7 @@ func (p *Past) report(err error) {
 	}
 }
 
-// Close ends it, after whoever applies records has ended.
+// Close ends all views and waits for pending writes. The applier must have stopped.
 func (p *Past) Close() {
 	p.turn <- struct{}{}
 	defer p.leave()
@@ -318,20 +313,20 @@ func (p *Past) Close() {
 	p.layouts.Wait()
 }
 
-// change changes what others may look at.
+// change runs f under mu.
 func (p *Past) change(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f()
 }
 
-// Why bookmarks go that nobody removes.
+// Reasons for dropping a bookmark without a command.
 const (
 	noRoom   = "the journal's disk has no room for old contents"
 	timeOver = "its time is over"
 )
 
-// room is what the past may still take, in bytes.
+// room returns how many more bytes the past may use.
 func (p *Past) room() int64 {
 	if p.trimmed.bytes != 0 && time.Now().After(p.trimmed.until) {
 		p.trimmed = credit{}
@@ -339,7 +334,7 @@ func (p *Past) room() int64 {
 	return p.o.Room() + p.trimmed.bytes
 }
 
-// lacks reports whether the past may not take so many bytes more. What views have laid out goes first.
+// lacks reports whether n more bytes would not fit, even after dropping the views' layouts.
 func (p *Past) lacks(n int64) bool {
 	if p.room() >= n {
 		return false
@@ -357,9 +352,9 @@ func (p *Past) credit(n int64) {
 	p.trimmed = credit{p.trimmed.bytes + n, time.Now().Add(creditFor)}
 }
 
-// giveUp lets the oldest records go between bookmarks, or without any the oldest bookmark; false when there
-// is none.
-func (p *Past) giveUp(why string) (bool, error) {
+// evict frees the oldest retained records or, if there are none, the oldest bookmark. It returns false if
+// there is no bookmark.
+func (p *Past) evict(why string) (bool, error) {
 	if len(p.marks.List) == 0 {
 		return false, nil
 	}
@@ -371,7 +366,7 @@ func (p *Past) giveUp(why string) (bool, error) {
 	}
 	oldest := p.marks.List[:1]
 	p.change(func() { p.marks.List = p.marks.List[1:] })
-	p.tell(oldest, why)
+	p.reportGone(oldest, why)
 	if err := p.store(nil); err != nil {
 		return true, err
 	}
@@ -379,13 +374,13 @@ func (p *Past) giveUp(why string) (bool, error) {
 	return true, nil
 }
 
-// tell says that bookmarks went without a command. Automatic ones go all the time: of them one is told of
-// when there is no room for all.
-func (p *Past) tell(gone []Bookmark, why string) {
+// reportGone reports bookmarks that were dropped without a command. Automatic ones expire routinely, so it
+// reports only the first of a series that is dropped early.
+func (p *Past) reportGone(gone []Bookmark, why string) {
 	for i := range gone {
 		if gone[i].Automatic() {
-			told := p.told
-			if p.told = why != timeOver; told || !p.told {
+			warned := p.warned
+			if p.warned = why != timeOver; warned || !p.warned {
 				continue
 			}
 		}
@@ -393,7 +388,7 @@ func (p *Past) tell(gone []Bookmark, why string) {
 	}
 }
 
-// forget trims what no bookmark needs, and ends the views of bookmarks that are gone.
+// forget trims the contents that no bookmark needs, and ends the views of dropped bookmarks.
 func (p *Past) forget() {
 	there := map[record.Seq]bool{}
 	for _, b := range p.marks.List {
@@ -404,7 +399,7 @@ func (p *Past) forget() {
 			v.end("bookmark " + v.below.Name + " is gone")
 		}
 	}
-	p.change(p.holdOn)
+	p.change(p.advanceExact)
 	p.release()
 	log := p.log.Load()
 	upto := p.marks.needs(log.Last().Seq)
@@ -416,7 +411,7 @@ func (p *Past) forget() {
 	p.credit(before - log.Bytes())
 	p.change(func() {
 		for len(p.tail) > 0 && p.tail[0].Seq <= upto {
-			p.weigh -= p.tail[0].weight()
+			p.tailBytes -= p.tail[0].weight()
 			p.tail = p.tail[1:]
 		}
 		if p.marks.Lists <= upto {
@@ -434,7 +429,7 @@ func (p *Past) watchers() (list []*View) {
 	return list
 }
 
-// store hands records to the journal, and without any the bookmarks. Nothing is durable before settle.
+// store writes recs to the journal or, if recs is nil, the bookmarks. Call settle to make them durable.
 func (p *Past) store(recs []*record.Record) error {
 	b := journal.Batch{Records: recs}
 	if recs == nil {

@@ -14,16 +14,16 @@ type piece struct {
 	Seq record.Seq // of that record
 }
 
-// pieces says which record answers for which bytes: the first one that was added.
+// pieces maps byte ranges to records. Where pieces overlap, the first one added wins.
 //
-// They lie in runs, each ascending. No two overlap, of different runs neither. A run is at least
-// twice as long as the next, so that there are few, and a piece is moved seldom.
+// The pieces are disjoint and stored in sorted runs. Each run is at least twice as long as the next, so there
+// are few runs and a piece rarely moves.
 type pieces struct{ runs [][]piece }
 
 // runLeast is the length up to which pieces are inserted into the last run.
 const runLeast = 512
 
-// find gives the first piece that has bytes of x.
+// find returns the first piece that overlaps x.
 func (p *pieces) find(x record.Extent) (first piece, ok bool) {
 	for _, run := range p.runs {
 		i, _ := slices.BinarySearchFunc(run, x.Lo, func(e piece, lo int64) int { return cmp.Compare(e.Hi, lo+1) })
@@ -34,7 +34,7 @@ func (p *pieces) find(x record.Extent) (first piece, ok bool) {
 	return first, ok
 }
 
-// within appends the pieces that have bytes of x to list, ascending.
+// within appends the pieces that overlap x to list, in ascending order.
 func (p *pieces) within(list []piece, x record.Extent) []piece {
 	runs, from := 0, len(list)
 	for _, run := range p.runs {
@@ -52,7 +52,7 @@ func (p *pieces) within(list []piece, x record.Extent) []piece {
 	return list
 }
 
-// add takes in what of a piece no earlier one answers for.
+// add adds the parts of e that no earlier piece covers.
 func (p *pieces) add(e piece) {
 	for e.Lo < e.Hi {
 		covered, ok := p.find(e.Extent)
@@ -97,7 +97,7 @@ func merge(a, b []piece) []piece {
 	return append(append(out, a...), b...)
 }
 
-// len is how many there are.
+// len returns the number of pieces.
 func (p *pieces) len() (n int) {
 	for _, run := range p.runs {
 		n += len(run)

@@ -13,34 +13,36 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a reader. Does: reads from the image what is still there, and from records what is not: each record
-// once, neighbours in the journal in one go, several at a time; and keeps those of which a reader took only a part.
-// Goes to: the reader's buffer.
+// Comes from: a reader. Does: reads unchanged data from the image and the rest from records: each record
+// once, adjacent ones together, several runs in parallel. It caches partly read records. Goes to: the
+// reader's buffer.
 
 const (
-	// readersMax bounds how many runs are read at once for one reader. What was written at random lies at
-	// random in the journal: one after the other would wait for the disk each time.
+	// readersMax bounds the runs read in parallel for one request. Random writes are scattered over the
+	// journal, and serial reads would each wait for the disk.
 	readersMax = 8
-	// runBytes bounds what is wanted of a run: its records have numbers that follow each other.
+	// runBytes bounds the data read from one run of consecutive records.
 	runBytes = 128 << 10
 	// recentBytes and recentMax bound the records that a view keeps unpacked. One larger record is kept alone.
 	recentBytes = 4 << 20
 	recentMax   = 32
-	// imageGap is how many bytes that were replaced are read from the image in passing: to ask it once more costs more.
+	// imageGap is the largest overwritten range that an image read passes over, because a second read would
+	// cost more.
 	imageGap = 16 << 10
 )
 
-// part is what a reader wants of one record.
+// part is the range that a read needs from one record.
 type part struct {
 	b    []byte
 	off  int64
 	from *journal.Log
 	own  bool // from is the volume's log, not the past's
 	seq  record.Seq
-	at   int64 // where it is laid out; negative: nowhere
+	at   int64 // offset in the layout, or negative
 }
 
-// ReadAt fills b with what the volume held at off. ErrGone when the bookmark went, ErrLost.
+// ReadAt reads the view's content at off into b. It returns ErrGone if the bookmark was dropped, and ErrLost
+// if the content could not be saved.
 func (v *View) ReadAt(b []byte, off int64) error {
 	x := record.Extent{Lo: off, Hi: off + int64(len(b))}
 	if off < 0 || x.Hi > v.Size {
@@ -50,7 +52,7 @@ func (v *View) ReadAt(b []byte, off int64) error {
 	at := off
 	written, err := v.written.within(nil, x)
 	if err != nil {
-		return v.whyNot(err)
+		return v.goneOr(err)
 	}
 	for _, e := range written {
 		e.Lo, e.Hi = max(e.Lo, off), min(e.Hi, x.Hi)
@@ -69,7 +71,7 @@ func (v *View) ReadAt(b []byte, off int64) error {
 	return v.readParts(append(v.laid[0].read(old), v.laid[1].read(own)...))
 }
 
-// layout is where what the view wants of a log is laid out: of the volume's own, or of the past's.
+// layout returns the view's layout for the volume's log if own is set, or else for the past's.
 func (v *View) layout(own bool) *layout {
 	if own {
 		return &v.laid[1]
@@ -77,7 +79,8 @@ func (v *View) layout(own bool) *layout {
 	return &v.laid[0]
 }
 
-// readBelow reads what the volume held at the bookmark below, and adds to parts what of it lies in records.
+// readBelow reads the content at the base bookmark. It reads unchanged ranges from the image and appends the
+// others to parts.
 func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	if len(b) == 0 {
 		return nil
@@ -88,13 +91,14 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	if err != nil {
 		return err
 	}
-	if err = v.readImage(b, off, list, imageGap); err != nil && len(list) > 0 { // it may be about what was replaced
+	if err = v.readImage(b, off, list, imageGap); err != nil && len(list) > 0 { // the error may be in a range that is not needed
 		err = v.readImage(b, off, list, 0)
 	}
 	if err != nil {
 		return err
 	}
-	// What is replaced is heard of before: if nothing was, these are the old bytes.
+	// changes is incremented before the image is overwritten. If it has not moved, the bytes just read are
+	// the old ones.
 	if v.changes.Load() != changes {
 		if list, err = v.replaced(list[:0], x); err != nil {
 			return err
@@ -111,7 +115,8 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	return nil
 }
 
-// readImage reads from the image what no piece of the list has. Between two such runs it reads on over at most gap bytes.
+// readImage reads the ranges that list does not cover from the image, and merges those at most gap bytes
+// apart.
 func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 	var run record.Extent
 	at, end := off, off+int64(len(b))
@@ -141,7 +146,7 @@ func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 
 // readParts reads from records of the past's log, and of the volume's.
 func (v *View) readParts(parts []part) error {
-	if parts = v.recent.fill(parts); len(parts) == 0 {
+	if parts = v.recent.serve(parts); len(parts) == 0 {
 		return nil
 	}
 	slices.SortFunc(parts, func(a, b part) int {
@@ -154,13 +159,13 @@ func (v *View) readParts(parts []part) error {
 		return -1
 	})
 	err := atOnce(runs(parts), v.lookUp)
-	if gone := v.there(); gone != nil { // its records went with it
+	if gone := v.checkGone(); gone != nil { // its records were trimmed with it
 		return gone
 	}
 	return err
 }
 
-// runs cuts sorted parts into what is read in one go.
+// runs splits sorted parts into runs that are each read in one call.
 func runs(parts []part) (list [][]part) {
 	for len(parts) > 0 {
 		n, size := 1, len(parts[0].b)
@@ -207,7 +212,7 @@ func (v *View) readRun(parts []part) error {
 			return err
 		})
 	}
-	// One alone, or behind an error, which may be about a record that nobody wants.
+	// Fetch singly if one record is left, or after an error, which may concern an unneeded record.
 	for len(parts) > 0 {
 		rec, err := from.Get(parts[0].seq)
 		if err == nil {
@@ -220,7 +225,8 @@ func (v *View) readRun(parts []part) error {
 	return nil
 }
 
-// take copies what the first parts want of a record, which is its own, and gives the others.
+// take copies rec's data into the leading parts that need it, and returns the rest. It takes ownership of
+// rec.
 func (v *View) take(parts []part, rec *record.Record) (rest []part, err error) {
 	n := 0
 	for n < len(parts) && parts[n].seq == rec.Seq {
@@ -238,7 +244,7 @@ func (v *View) take(parts []part, rec *record.Record) (rest []part, err error) {
 	default:
 		var buf []byte
 		if p := mine[0]; n == 1 && p.off == rec.Offset && int64(len(p.b)) == rec.Length {
-			buf = p.b[:0:len(p.b)] // it is unpacked there
+			buf = p.b[:0:len(p.b)] // decompress straight into the reader's buffer
 		}
 		data, err := rec.Payload(buf)
 		if err != nil {
@@ -249,7 +255,7 @@ func (v *View) take(parts []part, rec *record.Record) (rest []part, err error) {
 			whole += int64(copy(p.b, data[p.off-rec.Offset:]))
 		}
 		if whole < rec.Length && v.recent.add(unpacked{from: mine[0].from, seq: rec.Seq, off: rec.Offset, data: data}, mine[0].off == rec.Offset) {
-			return rest, nil // data may be the record's own
+			return rest, nil // data may alias the record, so do not free it
 		}
 	}
 	rec.Free()
@@ -262,21 +268,21 @@ type unpacked struct {
 	seq  record.Seq
 	off  int64
 	data []byte
-	rec  *record.Record // data may be its own
+	rec  *record.Record // data may alias it
 }
 
-// recent are the records of which a reader took a part last: who reads on in small steps meets them again. It
-// keeps one of which the beginning was read, or that was met before: who reads at random does not come back.
+// recent caches partly read records, which a sequential reader with small requests needs again. To keep
+// random reads out, it admits a record only if its start was read or on the second access.
 type recent struct {
 	mu   sync.Mutex // no I/O under it
-	list []unpacked // the newest last; without data: it was met once
+	list []unpacked // newest last; an entry without data was accessed once
 	size int        // of all data, in bytes
 }
 
-// fill serves what it can, and gives the rest.
-func (r *recent) fill(parts []part) (rest []part) {
+// serve serves parts from the cache and returns the misses.
+func (r *recent) serve(parts []part) (rest []part) {
 	r.mu.Lock()
-	list := r.list // nobody changes what is in it
+	list := r.list // copy-on-write
 	r.mu.Unlock()
 	if len(list) == 0 {
 		return parts
@@ -295,14 +301,14 @@ func (r *recent) fill(parts []part) (rest []part) {
 
 func (p *part) in(u unpacked) bool { return u.seq == p.seq && u.from == p.from }
 
-// add reports whether it keeps the record's data.
+// add offers a record to the cache and reports whether its data was admitted.
 func (r *recent) add(u unpacked, begins bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	met := slices.IndexFunc(r.list, (&part{from: u.from, seq: u.seq}).in)
 	switch {
 	case met >= 0 && r.list[met].data != nil:
-		return false // by who was faster
+		return false // another reader was faster
 	case met < 0 && !begins:
 		u.data = nil
 	}

@@ -5,14 +5,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: who copies the volume as it was. Does: tells what reads as zeroes from data. Goes to: that copy, which
-// leaves the zeroes out.
+// Comes from: a client that copies a view. Does: distinguishes zero ranges from data. Goes to: that client,
+// which skips the zeroes.
 
-// segmentsMax is how many runs Segments looks at before it answers.
+// segmentsMax bounds the runs that one call of Segments examines.
 const segmentsMax = 1 << 14
 
-// Segments gives runs from off on, at most limit, of which neighbours differ. They end at end or earlier. Blocks that were
-// replaced at random are data among data: a client that heard of each by itself would read each by itself.
+// Segments returns up to limit alternating runs of data and zeroes, from off to at most end. It merges
+// overwritten blocks with the data around them, or a client would read each separately.
 func (v *View) Segments(off, end int64, limit int) (list []image.Segment, err error) {
 	data := off
 	for n := 0; off < end && n < segmentsMax; n++ {
@@ -20,7 +20,7 @@ func (v *View) Segments(off, end int64, limit int) (list []image.Segment, err er
 		last := len(list) - 1
 		switch {
 		case err != nil && last >= 0:
-			return list, nil // whoever goes on from there hears of it
+			return list, nil // the next call returns the error
 		case err != nil:
 			return nil, err
 		case last >= 0 && list[last].Zero == zero:
@@ -35,19 +35,19 @@ func (v *View) Segments(off, end int64, limit int) (list []image.Segment, err er
 	return list, nil
 }
 
-// Segment gives the run of bytes from off on that ends at end or earlier, and whether it is known
-// to read as zeroes.
+// Segment returns the end of the run that starts at off, at most end, and whether the run is known to be
+// zero.
 func (v *View) Segment(off, end int64) (to int64, zero bool, err error) {
 	data := off
 	return v.segment(off, end, &data)
 }
 
-// segment is Segment for who asks again and again. The image is known to hold data up to data.
+// segment is Segment for repeated calls. *data caches the offset up to which the image is known to hold data.
 func (v *View) segment(off, end int64, data *int64) (to int64, zero bool, err error) {
 	known := *data
 	e, ok, err := v.written.find(record.Extent{Lo: off, Hi: end})
 	if err != nil {
-		return 0, false, v.whyNot(err)
+		return 0, false, v.goneOr(err)
 	}
 	if ok && e.Lo <= off {
 		return min(e.Hi, end), e.Seq == 0, nil

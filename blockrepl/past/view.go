@@ -11,60 +11,59 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: who opens the volume as it was. Does: finds for each byte the record that wrote it
-// since the bookmark below; without one the old content that was kept first; else what the image
-// holds. Goes to: the reader.
+// Comes from: a request to open a past state. Does: resolves each byte to the record that wrote it since the
+// base bookmark, or else its first saved content, or else the image. Goes to: the reader.
 
-// ErrGone says that a bookmark cannot be looked at any more.
+// ErrGone means that the bookmark is no longer available.
 var ErrGone = errors.New("the bookmark is gone")
 
-// ErrLost says that the disk could not read an old content when it was replaced.
+// ErrLost means that the old content was unreadable when it was overwritten.
 var ErrLost = errors.New("this content could not be read when it was replaced")
 
-// View is the volume as it was at a bookmark, or behind a number above one. It may be read by any
-// number of goroutines, while the volume is in use, and all that look at the same number share it. Where old contents
-// are takes up to 6 MiB of memory, and 12 while it moves to files (answers.go); what was read last up to 4 MiB
-// (reading.go); and where much is read 20 MiB, with as much room on the journal's disk as was replaced (layout.go).
+// View is the volume's content at a bookmark or a later record. It is safe for concurrent reads while the
+// volume is in use, and is shared by all users of the same number. Its extent map uses up to 6 MiB of memory,
+// or 12 while spilling (extent_map.go), and its record cache up to 4 MiB (reading.go). Heavy reading adds 20
+// MiB, and as much space on the journal's disk as was overwritten (layout.go).
 type View struct {
-	Bookmark          // what is shown; without a name where that is no bookmark
-	below    Bookmark // the newest one at or below it
+	Bookmark          // the state shown; between bookmarks its name is the number
+	below    Bookmark // the base: the newest bookmark at or below it
 	p        *Past
-	where    answers // in the past's log
-	written  answers // in the volume's: its records behind below, the newest of them. Number 0: zeroes. It never changes
+	where    extentMap // old contents in the past's log
+	written  extentMap // last writes since below, in the volume's log; Seq 0 means zeroes; immutable
 
 	users  int           // guarded by the past's mu
-	opened chan struct{} // closed when it is, or err says why not
+	opened chan struct{} // closed once the view is open or err is set
 	err    error
 
-	// changes counts what becomes of where, or of gone. What is replaced in the image was counted before.
+	// changes is incremented when where or gone changes, always before the image is overwritten.
 	changes atomic.Int64
 	mu      sync.Mutex // no I/O under it
-	gone    string     // why; "": it is there
-	heard   []content  // while the lists are read; nil then
+	gone    string     // why the view has ended, or ""
+	queued  []content  // contents saved while the lists are being read; nil afterwards
 	built   bool
 
 	recent   recent
 	laid     [2]layout     // of the past's log, and of the volume's
-	dropped  chan struct{} // closed when these are given up
+	dropped  chan struct{} // closed when the layouts are dropped
 	dropOnce sync.Once
 }
 
-// Look opens the volume as it was at a bookmark. Close ends it.
+// Look opens the volume as it was at a bookmark. The caller must close the View.
 func (p *Past) Look(b Bookmark) (*View, error) { return p.LookAt(b, b.Seq) }
 
-// join gives the view of a number that others have opened, or will have, or else a new one.
+// join returns the existing view of seq, which may still be opening, or registers a new one.
 func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for v := range p.views {
-		if v.Seq == seq && v.below.Seq == b.Seq && v.there() == nil {
+		if v.Seq == seq && v.below.Seq == b.Seq && v.checkGone() == nil {
 			v.users++
 			return v, true
 		}
 	}
 	v = &View{Bookmark: b, below: b, p: p, users: 1, opened: make(chan struct{}), dropped: make(chan struct{})}
-	v.where.scratch, v.where.most = p.o.Scratch, p.answersMost
-	v.written.scratch, v.written.most = p.o.Scratch, p.answersMost
+	v.where.scratch, v.where.most = p.o.Scratch, p.spillPieces
+	v.written.scratch, v.written.most = p.o.Scratch, p.spillPieces
 	for i := range v.laid {
 		v.laid[i].turn = make(chan struct{}, 1)
 	}
@@ -75,7 +74,7 @@ func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	return v, false
 }
 
-// open finds what was kept since the bookmark below.
+// open indexes the contents saved since the base bookmark.
 func (v *View) open() error {
 	p, b := v.p, v.below
 	p.mu.Lock()
@@ -91,13 +90,13 @@ func (v *View) open() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.add(tail)
-	v.add(v.heard)
-	v.heard, v.built = nil, true
+	v.add(v.queued)
+	v.queued, v.built = nil, true
 	return nil
 }
 
-// addLists takes in what the lists from newest back to the bookmark have. Each is read twice: what is older has to be
-// taken in before, and all of them may be too much for the memory.
+// addLists adds the lists from the bookmark through newest. It reads each twice, because they are linked
+// backwards, must be added oldest first, and may not all fit in memory.
 func (v *View) addLists(newest record.Seq) error {
 	var all []record.Seq
 	for newest > v.below.After {
@@ -120,7 +119,7 @@ func (v *View) addLists(newest record.Seq) error {
 	return nil
 }
 
-// list reads one of old contents, and gives the number of the one before.
+// list reads a list of old contents, and the number of the previous list.
 func (p *Past) list(seq record.Seq) (before record.Seq, list []content, err error) {
 	rec, err := p.log.Load().Get(seq)
 	if err != nil {
@@ -136,7 +135,7 @@ func (p *Past) list(seq record.Seq) (before record.Seq, list []content, err erro
 	return before, list, err
 }
 
-// add takes in contents, the oldest first. long: there are too many for the memory.
+// add adds contents, oldest first, and reports whether the map should spill.
 func (v *View) add(list []content) (long bool) {
 	found := make([]piece, 0, len(list))
 	for _, c := range list {
@@ -147,19 +146,19 @@ func (v *View) add(list []content) (long bool) {
 	return v.where.add(found...)
 }
 
-// move takes answers out of the memory.
-func (v *View) move(a *answers) {
+// move spills a to a file and logs a failure.
+func (v *View) move(a *extentMap) {
 	if err := a.move(); err != nil {
 		v.p.o.Logger.Warn("where old contents are stays in memory", "err", err)
 	}
 }
 
-// hear takes in what is about to be replaced in the image. The caller holds the past's mu.
-func (v *View) hear(list []content) {
+// onSaved adds contents that are about to be overwritten in the image. The caller holds the past's mu.
+func (v *View) onSaved(list []content) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.built {
-		v.heard = append(v.heard, list...)
+		v.queued = append(v.queued, list...)
 	} else if v.add(list) && !v.p.closed {
 		v.p.layouts.Go(func() { v.move(&v.where) })
 	}
@@ -176,7 +175,7 @@ func (v *View) end(why string) {
 	v.written.close()
 }
 
-// drop gives up what was laid out: it is looked up again. false: that was done before.
+// drop discards the layouts, so that reads use the logs again. It returns false if they were already dropped.
 func (v *View) drop() (done bool) {
 	v.dropOnce.Do(func() {
 		close(v.dropped)
@@ -185,7 +184,7 @@ func (v *View) drop() (done bool) {
 	return done
 }
 
-// Close ends it for one of those who opened it.
+// Close releases one reference to the view.
 func (v *View) Close() {
 	v.p.mu.Lock()
 	v.users--
@@ -202,11 +201,11 @@ func (v *View) Close() {
 	}
 }
 
-// Gone reports whether the bookmark went, so that nothing more can be read.
-func (v *View) Gone() bool { return v.there() != nil }
+// Gone reports whether the view has ended and can no longer be read.
+func (v *View) Gone() bool { return v.checkGone() != nil }
 
-// there is ErrGone when the bookmark went.
-func (v *View) there() error {
+// checkGone returns ErrGone if the view has ended.
+func (v *View) checkGone() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.gone != "" {
@@ -215,22 +214,22 @@ func (v *View) there() error {
 	return nil
 }
 
-// whyNot gives the reason why something is not to be had: the bookmark may have gone.
-func (v *View) whyNot(err error) error {
-	if gone := v.there(); gone != nil {
+// goneOr returns ErrGone if the view has ended, or else err.
+func (v *View) goneOr(err error) error {
+	if gone := v.checkGone(); gone != nil {
 		return gone
 	}
 	return err
 }
 
-// replaced appends the pieces that have bytes of x to list, ascending.
+// replaced appends the saved pieces that overlap x to list, in ascending order.
 func (v *View) replaced(list []piece, x record.Extent) ([]piece, error) {
 	list, err := v.where.within(list, x)
-	return list, v.whyNot(err)
+	return list, v.goneOr(err)
 }
 
-// find gives the first piece that has bytes of x.
+// find returns the first saved piece that overlaps x.
 func (v *View) find(x record.Extent) (piece, bool, error) {
 	e, ok, err := v.where.find(x)
-	return e, ok, v.whyNot(err)
+	return e, ok, v.goneOr(err)
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a view, as it learns which record has which old content. Does: has the newest of this in memory, and
-// the rest in files. Goes to: the view's readers.
+// Comes from: a view, as it learns which record holds which old content. Does: keeps the newest mappings in
+// memory and spills the rest to files. Goes to: the view's readers.
 
 const (
-	// answersMost is how many pieces are in memory before they go to a file: 6 MiB.
-	answersMost = 1 << 18
-	// mergeFiles is how many files of about one length become one.
+	// spillPieces is the number of pieces kept in memory before they spill to a file: 6 MiB.
+	spillPieces = 1 << 18
+	// mergeFiles is the number of files of one tier that are merged into one.
 	mergeFiles = 8
-	// stepBytes is how much of the volume is looked up at once by who goes through all.
+	// stepBytes is the range of the volume that a full scan looks up at a time.
 	stepBytes = 16 << 20
 )
 
-// source says which record answers for which bytes.
+// source maps byte ranges to the records that hold their content.
 type source interface {
-	// within appends the pieces that have bytes of x to list, ascending. No two overlap.
+	// within appends the pieces that overlap x to list. They are ascending and disjoint.
 	within(list []piece, x record.Extent) ([]piece, error)
-	// find gives the first piece that has bytes of x. Another one may answer for those behind x.
+	// find returns the first piece that overlaps x. Its part beyond x may be superseded.
 	find(x record.Extent) (e piece, ok bool, err error)
 }
 
-// layers are sources, the oldest first. Where two of them have something, the older one is right.
+// layers is a stack of sources, oldest first. Where they overlap, the older wins.
 type layers []source
 
 func (l layers) within(list []piece, x record.Extent) ([]piece, error) {
@@ -55,14 +55,14 @@ func (l layers) find(x record.Extent) (e piece, ok bool, err error) {
 			return e, false, err
 		}
 		if ok {
-			all.add(e) // an older one may cut it, at its first byte: what is behind that does not matter here
+			all.add(e) // an older layer may truncate it; the remainder does not matter here
 		}
 	}
 	e, ok = all.find(x)
 	return e, ok, nil
 }
 
-// inMemory makes a source of pieces.
+// inMemory adapts pieces to source.
 type inMemory struct{ pieces }
 
 func (m inMemory) within(list []piece, x record.Extent) ([]piece, error) {
@@ -74,7 +74,8 @@ func (m inMemory) find(x record.Extent) (piece, bool, error) {
 	return e, ok, nil
 }
 
-// ascending gives what a source has at or behind lo, in order, until it fails. What is added meanwhile may be left out.
+// ascending yields a source's pieces from byte lo on, in order, and stops after an error. It may miss pieces
+// added meanwhile.
 func ascending(s source, lo int64) iter.Seq2[piece, error] {
 	return func(yield func(piece, error) bool) {
 		var list []piece
@@ -96,7 +97,7 @@ func ascending(s source, lo int64) iter.Seq2[piece, error] {
 				}
 			}
 			for i, e := range list {
-				if i > 0 && e.Hi > end { // another source may cut it behind the end
+				if i > 0 && e.Hi > end { // another source may supersede its part beyond end
 					break
 				}
 				e.Lo = max(e.Lo, lo)
@@ -109,24 +110,24 @@ func ascending(s source, lo int64) iter.Seq2[piece, error] {
 	}
 }
 
-// answers says which record of a log answers for which bytes: the first one that was added.
-type answers struct {
+// extentMap maps byte ranges to the records of one log. Where pieces overlap, the first one added wins.
+type extentMap struct {
 	scratch func() (Scratch, error) // nil: all stays in memory
 
 	mu     sync.Mutex // no I/O under it
-	most   int        // pieces in memory, from which on they should move
+	most   int        // spill threshold, in pieces
 	newest pieces
 	moving pieces    // on their way to a file; older than newest
-	busy   bool      // somebody moves them
-	files  []*index  // the oldest first, and before all others; the list itself does not change
-	opened []Scratch // of all that there were: merged ones may still be read
+	busy   bool      // a move is running
+	files  []*index  // oldest first, all older than the pieces in memory; copy-on-write
+	opened []Scratch // every file so far, since readers may still use merged ones
 	closed bool
 }
 
-var errAnswersClosed = errors.New("nobody looks at it any more")
+var errMapClosed = errors.New("nobody looks at it any more")
 
-// add takes in pieces, the oldest first. long: it is time for move.
-func (a *answers) add(list ...piece) (long bool) {
+// add adds pieces, oldest first, and reports whether the caller should call move.
+func (a *extentMap) add(list ...piece) (long bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed {
@@ -138,8 +139,8 @@ func (a *answers) add(list ...piece) (long bool) {
 	return !a.busy && a.scratch != nil && a.newest.len() >= a.most
 }
 
-// len is how many pieces there are, or more.
-func (a *answers) len() int {
+// len returns an upper bound on the number of pieces.
+func (a *extentMap) len() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	n := a.newest.len() + a.moving.len()
@@ -149,7 +150,7 @@ func (a *answers) len() int {
 	return n
 }
 
-func (a *answers) within(list []piece, x record.Extent) ([]piece, error) {
+func (a *extentMap) within(list []piece, x record.Extent) ([]piece, error) {
 	a.mu.Lock()
 	if len(a.files) == 0 && !a.busy || a.closed {
 		defer a.mu.Unlock()
@@ -165,7 +166,7 @@ func (a *answers) within(list []piece, x record.Extent) ([]piece, error) {
 	return all.within(list, x)
 }
 
-func (a *answers) find(x record.Extent) (piece, bool, error) {
+func (a *extentMap) find(x record.Extent) (piece, bool, error) {
 	a.mu.Lock()
 	all := a.filesLocked()
 	for _, p := range []*pieces{&a.moving, &a.newest} {
@@ -181,14 +182,14 @@ func (a *answers) find(x record.Extent) (piece, bool, error) {
 	return all.find(x)
 }
 
-func (a *answers) closedLocked() error {
+func (a *extentMap) closedLocked() error {
 	if a.closed {
-		return errAnswersClosed
+		return errMapClosed
 	}
 	return nil
 }
 
-func (a *answers) filesLocked() layers {
+func (a *extentMap) filesLocked() layers {
 	all := make(layers, 0, len(a.files)+2)
 	for _, x := range a.files {
 		all = append(all, x)
@@ -196,8 +197,8 @@ func (a *answers) filesLocked() layers {
 	return all
 }
 
-// move takes what is in memory to a file. When that fails it stays, and is tried again when there is twice as much.
-func (a *answers) move() error {
+// move spills the pieces in memory to a file. On failure they stay in memory and the threshold doubles.
+func (a *extentMap) move() error {
 	a.mu.Lock()
 	if a.busy || a.closed {
 		a.mu.Unlock()
@@ -229,8 +230,8 @@ func (a *answers) move() error {
 	return err
 }
 
-// merge makes one of the newest files as long as there are many of one length.
-func (a *answers) merge(files []*index) ([]*index, error) {
+// merge merges the newest files while mergeFiles of them are in the same tier.
+func (a *extentMap) merge(files []*index) ([]*index, error) {
 	for {
 		last := len(files) - mergeFiles
 		if last < 0 || files[last].tier != files[len(files)-1].tier {
@@ -249,8 +250,8 @@ func (a *answers) merge(files []*index) ([]*index, error) {
 	}
 }
 
-// file makes an index of what a source has.
-func (a *answers) file(s source) (*index, error) {
+// file writes a source's pieces to a new index file.
+func (a *extentMap) file(s source) (*index, error) {
 	f, err := a.scratch()
 	if err != nil {
 		return nil, err
@@ -265,17 +266,17 @@ func (a *answers) file(s source) (*index, error) {
 		}
 	}
 	if err = errors.Join(err, x.flush()); err == nil && !a.keeps(f) {
-		err = errAnswersClosed
+		err = errMapClosed
 	}
 	if err != nil {
-		_ = f.Close() // nobody needs what it holds
+		_ = f.Close() // scratch data
 		return nil, err
 	}
 	return x, nil
 }
 
-// keeps notes a file that close is to close; false: it has been called.
-func (a *answers) keeps(f Scratch) bool {
+// keeps registers a file for close. It returns false if the map is already closed.
+func (a *extentMap) keeps(f Scratch) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.closed {
@@ -284,13 +285,13 @@ func (a *answers) keeps(f Scratch) bool {
 	return !a.closed
 }
 
-// close ends it: from now on it gives an error.
-func (a *answers) close() {
+// close releases the files. Later lookups fail.
+func (a *extentMap) close() {
 	a.mu.Lock()
 	opened := a.opened
 	a.closed, a.newest, a.moving, a.files, a.opened = true, pieces{}, pieces{}, nil, nil
 	a.mu.Unlock()
 	for _, f := range opened {
-		_ = f.Close() // nobody needs what it holds
+		_ = f.Close() // scratch data
 	}
 }

@@ -12,43 +12,43 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: View.layOut. Does: reads what a view may want of a log once, in the log's order, and sorts it, one
-// stretch while the next is read. Goes to: the layout's file.
+// Comes from: View.layOut. Does: reads the records that a view needs in one sequential pass over a log, and
+// sorts each stretch by offset while the next is read. Goes to: the layout's file.
 
-// filler fills a layout.
-type filler struct {
+// layoutBuilder writes a layout's file.
+type layoutBuilder struct {
 	v   *View
 	l   *layout
 	own bool
 
-	need blocks // numbers of the records that are wanted
+	need blocks // numbers of the records to copy
 	last record.Seq
 
-	read stretch         // what is being read
-	full chan stretch    // for who writes
+	read stretch         // the stretch being read
+	full chan stretch    // passes stretches to the writer
 	ctx  context.Context // ends when a stretch could not be written
 
-	// Of who writes.
+	// Owned by the writer.
 	index pages
 	batch []placed
-	since time.Time // the last stretch
+	since time.Time // when the last stretch was finished
 	buf   []byte
 }
 
-// stretch is what is written at once.
+// stretch is a batch of records that are written together.
 type stretch struct {
 	recs    []unpacked
 	bytes   int
 	through record.Seq
 }
 
-// placed is what belongs at a place of the file.
+// placed is data with its offset in the layout's file.
 type placed struct {
 	at   int64
 	data []byte
 }
 
-func (f *filler) fill() error {
+func (f *layoutBuilder) build() error {
 	if err := f.plan(); err != nil {
 		return err
 	}
@@ -76,8 +76,8 @@ func (f *filler) fill() error {
 	return both.Wait()
 }
 
-// readLog reads the wanted records.
-func (f *filler) readLog(log *journal.Log) error {
+// readLog reads the records in need.
+func (f *layoutBuilder) readLog(log *journal.Log) error {
 	end := int64(f.last) + 1
 	for at := f.need.next(0, end, true); at < end; at = f.need.next(at, end, true) {
 		to := f.need.next(at, end, false)
@@ -95,8 +95,8 @@ func (f *filler) readLog(log *journal.Log) error {
 	return f.hand(f.last)
 }
 
-// plan finds what is wanted, and where it belongs: one block behind the other.
-func (f *filler) plan() (err error) {
+// plan finds the needed records and assigns their blocks consecutive places in the file.
+func (f *layoutBuilder) plan() (err error) {
 	for range 2 {
 		file, err := f.v.p.o.Scratch()
 		if err != nil {
@@ -105,10 +105,10 @@ func (f *filler) plan() (err error) {
 		f.l.files = append(f.l.files, file)
 	}
 	f.l.file, f.l.index = f.l.files[0], &index{file: f.l.files[1]}
-	size, last := int64(0), int64(-1) // of the file, and the block at its end
-	for e, err := range ascending(f.v.answers(f.own), 0) {
+	size, last := int64(0), int64(-1) // the file's size, and the image block at its end
+	for e, err := range ascending(f.v.extentMap(f.own), 0) {
 		if err != nil {
-			return f.v.whyNot(err)
+			return f.v.goneOr(err)
 		}
 		if e.Seq == 0 || !f.own && e.Len() > pieceBytes { // zeroes
 			continue
@@ -119,7 +119,7 @@ func (f *filler) plan() (err error) {
 		f.last = max(f.last, e.Seq)
 		f.need.add(int64(e.Seq), int64(e.Seq)+1)
 		first := e.Lo / blockBytes
-		if first == last { // records of the volume may share one
+		if first == last { // the volume's records may share a block
 			size -= blockBytes
 		}
 		if err := f.l.index.add(e, size+e.Lo%blockBytes); err != nil {
@@ -134,10 +134,10 @@ func (f *filler) plan() (err error) {
 	if size > f.v.p.o.Room()/2 {
 		return errNoLayout
 	}
-	return f.l.file.Truncate(size) // what is not written reads as zeroes
+	return f.l.file.Truncate(size) // unwritten parts read as zeroes
 }
 
-func (f *filler) unwanted() bool {
+func (f *layoutBuilder) unwanted() bool {
 	select {
 	case <-f.v.dropped:
 		return true
@@ -146,14 +146,14 @@ func (f *filler) unwanted() bool {
 	}
 }
 
-// take adds a record to the stretch, if it is wanted.
-func (f *filler) take(rec *record.Record) error {
+// take adds a record to the stretch if it is needed.
+func (f *layoutBuilder) take(rec *record.Record) error {
 	if seq := int64(rec.Seq); f.need.next(seq, seq+1, true) != seq || rec.Kind == record.KindZero {
 		rec.Free()
 		return nil
 	}
 	if rec.Kind == record.KindTrim {
-		return ErrLost // whoever reads it must hear that
+		return ErrLost // readers must get the error, not zeroes
 	}
 	data, err := rec.Payload(nil)
 	if err != nil {
@@ -166,8 +166,8 @@ func (f *filler) take(rec *record.Record) error {
 	return f.hand(rec.Seq)
 }
 
-// hand has the stretch written, which ends with record through.
-func (f *filler) hand(through record.Seq) error {
+// hand passes the stretch, which ends at record through, to the writer.
+func (f *layoutBuilder) hand(through record.Seq) error {
 	f.read.through = through
 	select {
 	case f.full <- f.read:
@@ -178,8 +178,8 @@ func (f *filler) hand(through record.Seq) error {
 	}
 }
 
-// write writes a stretch. Then readers find what the records up to its last one hold.
-func (f *filler) write(s stretch) error {
+// write writes a stretch and makes it visible to readers.
+func (f *layoutBuilder) write(s stretch) error {
 	p := f.v.p
 	if f.unwanted() || p.o.Room() < 2*layStep {
 		return errNoLayout
@@ -224,8 +224,8 @@ func (f *filler) write(s stretch) error {
 	return nil
 }
 
-// place finds where in the file belongs what is wanted of some records. In order each page of the index is read once.
-func (f *filler) place(recs []unpacked) error {
+// place maps the needed parts of recs to file offsets. It sorts them first, to read each index page once.
+func (f *layoutBuilder) place(recs []unpacked) error {
 	slices.SortFunc(recs, func(a, b unpacked) int { return cmp.Compare(a.off, b.off) })
 	for i := range recs {
 		r := &recs[i]

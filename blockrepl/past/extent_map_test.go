@@ -16,7 +16,7 @@ func TestFirstPieceAnswers(t *testing.T) {
 	merged := 0
 	rapid.Check(t, func(t *rapid.T) {
 		const size = 4000
-		a := answers{scratch: scratch, most: rapid.IntRange(20, 4000).Draw(t, "in memory")}
+		a := extentMap{scratch: scratch, most: rapid.IntRange(20, 4000).Draw(t, "in memory")}
 		defer a.close()
 		plain := make([]record.Seq, size)
 		for seq := range record.Seq(rapid.IntRange(1, 3000).Draw(t, "pieces")) {
@@ -75,7 +75,7 @@ func TestFirstPieceAnswers(t *testing.T) {
 // Without room for a file the answers stay in memory, in their order of age.
 func TestAnswersStayInMemoryWithoutRoom(t *testing.T) {
 	full := errors.New("disk full")
-	a := answers{scratch: func() (Scratch, error) { return nil, full }, most: 2}
+	a := extentMap{scratch: func() (Scratch, error) { return nil, full }, most: 2}
 	defer a.close()
 	a.add(piece{record.Extent{Lo: 0, Hi: 10}, 1})
 	if !a.add(piece{record.Extent{Lo: 20, Hi: 30}, 2}) {
@@ -104,7 +104,7 @@ func BenchmarkAnswers(b *testing.B) {
 		return float64(m.HeapAlloc) / (1 << 20)
 	}
 	before := heap()
-	a := answers{scratch: scratch, most: answersMost}
+	a := extentMap{scratch: scratch, most: spillPieces}
 	defer a.close()
 	rnd := rand.New(rand.NewPCG(1, 1))
 	at := func() record.Extent {
