@@ -3,37 +3,36 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"net"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
-
-const (
-	defaultAdmin      = client.DefaultAddr
-	defaultConfigFile = "/etc/blockrepl/blockrepl.toml"
-)
-
-// Addr is where to listen or connect: "host:port" or "unix:/path".
-type Addr = client.Addr
 
 // adminFlags are the options of every command that asks a running server.
 func adminFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
-		&cli.StringFlag{Name: "admin", Aliases: []string{"a"}, EnvVars: env("ADMIN"),
+		&cli.StringFlag{Name: "admin", Aliases: []string{"a"}, EnvVars: config.Env("ADMIN"),
 			Usage: "ask the server at `ADDR`, host:port or unix:/path (default: the config's, else 127.0.0.1:10811)"},
-		&cli.StringFlag{Name: "host", EnvVars: env("HOST"),
+		&cli.StringFlag{Name: "host", EnvVars: config.Env("HOST"),
 			Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert --admin`)"},
-		&cli.StringFlag{Name: "certificates", EnvVars: env("CERTIFICATES"),
+		&cli.StringFlag{Name: "certificates", EnvVars: config.Env("CERTIFICATES"),
 			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
 		&cli.StringFlag{Name: "server", Usage: "have server `ID` answer, whichever is asked"},
-		configFlag(),
-		&durationFlag{cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+		config.FileFlag(),
+		&term.DurationFlag{cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		jsonFlag(),
 	}, more...)
 }
@@ -46,35 +45,35 @@ func jsonFlag() cli.Flag {
 const mayStill = "it may still be carried out: look at the status and the server's log"
 
 // noAnswer is the failure of a server that cannot be reached, or was too slow.
-func noAnswer(e *client.NoAnswerError) *failure {
+func noAnswer(e *client.NoAnswerError) *term.Failure {
 	switch {
 	case errors.Is(e.Err, context.DeadlineExceeded) && e.Command:
-		return &failure{code: exitUnreachable, err: fmt.Errorf("no answer from %s in time", e.Addr), next: mayStill + ", or give it more with --timeout"}
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: mayStill + ", or give it more with --timeout"}
 	case errors.Is(e.Err, context.DeadlineExceeded):
-		return &failure{code: exitUnreachable, err: fmt.Errorf("no answer from %s in time", e.Addr), next: "look at the server's log, or give it more with --timeout"}
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: "look at the server's log, or give it more with --timeout"}
 	case errors.Is(e.Err, context.Canceled) && e.Command:
-		return &failure{code: exitError, err: errors.New("interrupted"), next: mayStill}
+		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: mayStill}
 	case errors.Is(e.Err, context.Canceled):
-		return &failure{code: exitError, err: e.Err}
+		return &term.Failure{Code: term.ExitError, Err: e.Err}
 	case errors.Is(e.Err, os.ErrPermission):
-		return &failure{code: exitUnreachable, err: e, next: "run as root or as the server's user"}
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: "run as root or as the server's user"}
 	}
-	if next := bareNext(); next != "" && e.Addr == defaultAdmin {
-		return &failure{code: exitUnreachable, err: e, next: next + "; name a server elsewhere with --host or --admin"}
+	if next := config.SetupHint(); next != "" && e.Addr == client.DefaultAddr {
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: next + "; name a server elsewhere with --host or --admin"}
 	}
-	return &failure{code: exitUnreachable, err: e, next: cmp.Or(e.Next, "is `blockrepl serve` running there? name another with --admin")}
+	return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, "is `blockrepl serve` running there? name another with --admin")}
 }
 
 // refusal makes the server's refusal this program's.
-func refusal(e *client.CommandError) *failure {
-	f := &failure{code: exitError, err: errors.New(e.Text), next: e.Next}
+func refusal(e *client.CommandError) *term.Failure {
+	f := &term.Failure{Code: term.ExitError, Err: errors.New(e.Text), Next: e.Next}
 	switch e.Code {
 	case client.CodeRefused:
-		f.code = exitRefused
+		f.Code = term.ExitRefused
 	case client.CodeSplitBrain:
-		f.code = exitSplitBrain
+		f.Code = term.ExitSplitBrain
 	case client.CodeBadRequest:
-		f.code = exitUsage
+		f.Code = term.ExitUsage
 	}
 	return f
 }
@@ -82,7 +81,7 @@ func refusal(e *client.CommandError) *failure {
 // command has ask, a command of client.Client, carried out for a volume, and prints the report
 // as JSON or by show. Ctrl-C ends the asking.
 func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) (err error) {
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -90,26 +89,161 @@ func command[Request, Report any](c *cli.Context, ask func(context.Context, stri
 		return err
 	}
 	if c.Bool("json") {
-		return printJSON(c.App.Writer, r)
+		return term.PrintJSON(c.App.Writer, r)
 	}
 	show(c.App.Writer)
 	return nil
 }
 
-func printJSON(w io.Writer, v any) error {
-	text, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode answer: %w", err)
+// withTimeout gives a command that may work for long another default.
+func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
+	for _, f := range flags {
+		if t, ok := f.(*term.DurationFlag); ok && t.Name == "timeout" {
+			t.Value = d
+		}
 	}
-	_, err = fmt.Fprintf(w, "%s\n", text)
-	return err
+	return flags
 }
 
-func printJSONLine(w io.Writer, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
-		return fmt.Errorf("encode answer: %w", err)
+// asFailure finds the failure in err, or makes one: of what a server answered, or with exit
+// code 1.
+func asFailure(err error) *term.Failure {
+	if f, ok := errors.AsType[*term.Failure](err); ok {
+		return f
 	}
-	_, err = fmt.Fprintf(w, "%s\n", text)
-	return err
+	if e, ok := errors.AsType[*client.NoAnswerError](err); ok {
+		return noAnswer(e)
+	}
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		return refusal(e)
+	}
+	return &term.Failure{Code: term.ExitError, Err: err}
+}
+
+// noVolume says that who, a server or a cluster, lacks the volume, and which ones it has.
+func noVolume(subject, volume string, names []string) error {
+	const shown = 12
+	slices.SortFunc(names, client.ByNumber)
+	names = slices.Compact(names)
+	next := "it has " + strings.Join(names[:min(len(names), shown)], ", ")
+	switch more := len(names) - shown; {
+	case len(names) == 0:
+		next = "it has none yet"
+	case more > 0:
+		next += fmt.Sprintf(" and %d more", more)
+	}
+	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has no volume %q%s", subject, volume, term.DidYouMean(volume, names)), Next: next}
+}
+
+// Comes from: the options of a command, the environment, the configuration. Does: finds the server that is to
+// be asked. Goes to: the command.
+
+// target is the server that commands of this host ask: at Admin, or by certificate at Host.
+type target struct {
+	Admin        client.Addr `toml:"admin"`
+	Host         string      `toml:"host"`
+	Certificates string      `toml:"certificates"`
+}
+
+// newAdmin makes the client of the server that a command is for.
+func newAdmin(c *cli.Context) (*client.Client, error) {
+	w, err := targetOf(c)
+	if err != nil {
+		return nil, err
+	}
+	a, err := w.client()
+	if err != nil {
+		return nil, err
+	}
+	a.Server = c.String("server")
+	a.Passed = func(server string) { fmt.Fprintf(c.App.ErrWriter, "blockrepl: server %s carried it out\n", server) }
+	return a, nil
+}
+
+// targetOf looks at options first, then at the environment, then into the configuration.
+func targetOf(c *cli.Context) (w target, err error) {
+	w = target{client.Addr(c.String("admin")), c.String("host"), c.String("certificates")}
+	typed := func(option, value string) bool {
+		return value != "" && value != os.Getenv(config.EnvPrefix+strings.ToUpper(option))
+	}
+	switch {
+	case typed("admin", string(w.Admin)) && typed("host", w.Host):
+		return w, term.Usagef("--admin and --host: name one server")
+	case typed("admin", string(w.Admin)):
+		w.Host = ""
+	case w.Host != "":
+		w.Admin = ""
+	}
+	if w.Admin != "" || w.Host != "" && w.Certificates != "" {
+		return w, nil
+	}
+	configured, err := configuredTarget(c.String("config"))
+	if err != nil {
+		return w, err
+	}
+	w.Certificates = cmp.Or(w.Certificates, configured.Certificates)
+	if w.Host == "" {
+		w.Admin, w.Host = configured.Admin, configured.Host
+	}
+	return w, nil
+}
+
+// client makes the client.
+func (w *target) client() (*client.Client, error) {
+	if w.Host == "" {
+		if err := w.Admin.Check(); err != nil {
+			return nil, term.Usagef("--admin: %w", err)
+		}
+		return client.New(w.Admin), nil
+	}
+	addr, err := config.RemoteAddr(w.Host)
+	if err != nil {
+		return nil, term.Usagef("--host: %w", err)
+	}
+	dir := w.Certificates
+	if dir == "" {
+		if dir, err = os.UserConfigDir(); err != nil {
+			return nil, term.Usagef("--host: name the directory with your certificate, --certificates DIR: %w", err)
+		}
+		dir = filepath.Join(dir, "blockrepl")
+	}
+	a, err := client.NewRemote(addr, dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, term.Usagef("--host: there is no certificate in %s: make one with `blockrepl cert --admin NAME` where the CA is, and name its directory with --certificates", dir)
+	} else if err != nil {
+		return nil, term.Usagef("--host: %w", err)
+	}
+	return a, nil
+}
+
+// plainHost takes a host without a port. An IPv6 address may stand in brackets, and has none afterwards.
+func plainHost(text string) (string, error) {
+	host := strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")
+	if host == "" || client.Addr(net.JoinHostPort(host, client.PeersPort)).Check() != nil || strings.ContainsAny(host, "\"\\") {
+		return "", fmt.Errorf("%q is not an address: use a host without a port, such as 10.0.0.1 or 2001:db8::1", text)
+	}
+	return host, nil
+}
+
+// configuredTarget reads nothing else of the configuration: another mistake in it must not stop the operator
+// from asking for the status. But a file that was named and cannot be read must not turn a command to
+// another server.
+func configuredTarget(path string) (w target, err error) {
+	named := path != ""
+	text, err := config.ReadText(cmp.Or(path, config.DefaultFile))
+	if err != nil && !named {
+		return target{Admin: client.DefaultAddr}, nil
+	}
+	if err == nil {
+		_, err = toml.Decode(text, &w)
+	}
+	if err != nil {
+		next := "name the server to ask with --admin"
+		if bare := config.SetupHint(); bare != "" && errors.Is(err, fs.ErrNotExist) {
+			next += "; " + bare
+		}
+		return w, term.Usagef("config %s: %w; %s", cmp.Or(path, config.DefaultFile), err, next)
+	}
+	w.Admin = cmp.Or(w.Admin, client.DefaultAddr)
+	return w, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -29,11 +30,11 @@ See docs/archive.md.
 		Action: func(c *cli.Context) error {
 			switch word := c.Args().First(); word {
 			case "":
-				return usagef("archive: wants status, list, verify or wait; see `blockrepl archive --help`")
+				return term.Usagef("archive: wants status, list, verify or wait; see `blockrepl archive --help`")
 			case "restore":
-				return usagef("archive: no command \"restore\"; to make a volume from an archive: blockrepl restore VOLUME")
+				return term.Usagef("archive: no command \"restore\"; to make a volume from an archive: blockrepl restore VOLUME")
 			default:
-				return usagef("archive: no command %q%s", word, didYouMean(word, []string{"status", "list", "verify", "wait"}))
+				return term.Usagef("archive: no command %q%s", word, term.DidYouMean(word, []string{"status", "list", "verify", "wait"}))
 			}
 		},
 	}
@@ -53,7 +54,7 @@ func placeFlags(more ...cli.Flag) []cli.Flag {
 func placeOf(c *cli.Context) (p client.ArchivePlace, err error) {
 	p = client.ArchivePlace{URL: c.String("from"), Key: c.String("key")}
 	if p.Key != "" && !filepath.IsAbs(p.Key) {
-		return p, usagef("--key %q: want an absolute path on the server's host", p.Key)
+		return p, term.Usagef("--key %q: want an absolute path on the server's host", p.Key)
 	}
 	return p, nil
 }
@@ -71,7 +72,7 @@ EXAMPLES:
 ` + archiveExits,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 0, 0, ""); err != nil {
+			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)
@@ -95,30 +96,30 @@ const archiveTooLate = time.Minute
 func showArchives(c *cli.Context, s *client.Status) error {
 	found := map[string]*client.ArchiveStatus{}
 	late := 0
-	t := newTable(c.App.Writer)
+	t := term.NewTable(c.App.Writer)
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
 		if v.Archive == nil {
 			continue
 		}
 		found[v.Name] = v.Archive
-		t.row(v.Name, archiveLag(v.Archive), archiveReach(v.Archive), archivePart(v.Archive))
+		t.Row(v.Name, archiveLag(v.Archive), archiveReach(v.Archive), archivePart(v.Archive))
 		if v.Archive.Failure != "" {
-			t.line("  ! " + v.Archive.Failure)
+			t.Line("  ! " + v.Archive.Failure)
 		}
 		if !isArchived(v.Archive) {
 			late++
 		}
 	}
 	if c.Bool("json") {
-		if err := printJSON(c.App.Writer, found); err != nil {
+		if err := term.PrintJSON(c.App.Writer, found); err != nil {
 			return err
 		}
-	} else if t.flush(); len(found) == 0 {
-		return &failure{code: exitRefused, err: fmt.Errorf("server %s sends no volume to an archive", s.Server), next: "name one with [archive] url in its configuration, see docs/archive.md"}
+	} else if t.Flush(); len(found) == 0 {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive", s.Server), Next: "name one with [archive] url in its configuration, see docs/archive.md"}
 	}
 	if late > 0 {
-		return quietExit(exitUnhealthy)
+		return term.QuietExit(term.ExitUnhealthy)
 	}
 	return nil
 }
@@ -137,9 +138,9 @@ func archiveLag(a *client.ArchiveStatus) string {
 	case a.Newest.IsZero():
 		return "has nothing yet"
 	case a.LagRecords > 0 && a.LagSeconds < 1:
-		return "lacks the newest " + count(a.LagRecords, "record")
+		return "lacks the newest " + term.Count(a.LagRecords, "record")
 	case a.LagRecords > 0:
-		return fmt.Sprintf("%s behind, %s", humanDuration(time.Duration(a.LagSeconds*float64(time.Second))), count(a.LagRecords, "record"))
+		return fmt.Sprintf("%s behind, %s", term.HumanDuration(time.Duration(a.LagSeconds*float64(time.Second))), term.Count(a.LagRecords, "record"))
 	case a.Oldest.IsZero() || a.BehindGap:
 		return "has all records, but needs a new base"
 	}
@@ -180,7 +181,7 @@ EXAMPLES:
 ` + archiveExits,
 		Flags: withTimeout(adminFlags(placeFlags()...), 10*time.Minute),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 0, 1, "VOLUME"); err != nil {
+			if err := term.CheckArgs(c, 0, 1, "VOLUME"); err != nil {
 				return err
 			}
 			at, err := placeOf(c)
@@ -198,7 +199,7 @@ EXAMPLES:
 				return err
 			}
 			if c.Bool("json") {
-				return printJSON(c.App.Writer, list)
+				return term.PrintJSON(c.App.Writer, list)
 			}
 			printArchives(c.App.Writer, &list)
 			return nil
@@ -210,24 +211,24 @@ func printArchives(w io.Writer, list *client.ArchiveList) {
 	if len(list.Volumes) == 0 {
 		fmt.Fprintf(w, "%s has no volumes\n", list.Archive)
 	}
-	t := newTable(w)
+	t := term.NewTable(w)
 	at := func(when time.Time) string { return when.Local().Format(momentFormat) }
 	for _, v := range list.Volumes {
 		switch {
 		case len(v.Spans) > 0:
 		case len(v.Missing) > 0:
-			t.row(v.Volume, humanBytes(v.SizeBytes), "not whole")
+			t.Row(v.Volume, term.HumanBytes(v.SizeBytes), "not whole")
 		default:
-			t.row(v.Volume, humanBytes(v.SizeBytes), "no base yet: nothing can be restored")
+			t.Row(v.Volume, term.HumanBytes(v.SizeBytes), "no base yet: nothing can be restored")
 		}
 		for _, s := range v.Spans {
-			t.row(v.Volume, humanBytes(v.SizeBytes), at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), count(uint64(s.Bases), "base"), "in "+v.UUID[:min(8, len(v.UUID))])
+			t.Row(v.Volume, term.HumanBytes(v.SizeBytes), at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), "in "+v.UUID[:min(8, len(v.UUID))])
 		}
 		for _, m := range v.Missing {
-			t.line("  ! missing: " + m)
+			t.Line("  ! missing: " + m)
 		}
 	}
-	t.flush()
+	t.Flush()
 	if list.Damaged != "" {
 		fmt.Fprintln(w, "! "+list.Damaged)
 	}
@@ -247,7 +248,7 @@ EXAMPLES:
 ` + archiveExits,
 		Flags: withTimeout(adminFlags(placeFlags(&cli.BoolFlag{Name: "data", Usage: "read and check everything"})...), 24*time.Hour),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 				return err
 			}
 			at, err := placeOf(c)
@@ -271,15 +272,15 @@ EXAMPLES:
 
 func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 	if c.Bool("json") {
-		if err := printJSON(c.App.Writer, r); err != nil {
+		if err := term.PrintJSON(c.App.Writer, r); err != nil {
 			return err
 		}
 	} else {
 		read := ""
 		if r.ReadBytes > 0 {
-			read = fmt.Sprintf("; %s were read", humanBytes(r.ReadBytes))
+			read = fmt.Sprintf("; %s were read", term.HumanBytes(r.ReadBytes))
 		}
-		fmt.Fprintf(c.App.Writer, "%s: %s, %s, %s%s\n", r.Volume, count(uint64(r.Bases), "base"), count(uint64(r.Chunks), "chunk"), count(uint64(r.Records), "object")+" of records", read)
+		fmt.Fprintf(c.App.Writer, "%s: %s, %s, %s%s\n", r.Volume, term.Count(uint64(r.Bases), "base"), term.Count(uint64(r.Chunks), "chunk"), term.Count(uint64(r.Records), "object")+" of records", read)
 		for _, d := range r.Damage {
 			fmt.Fprintln(c.App.Writer, "  ! "+d)
 		}
@@ -287,5 +288,5 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 	if len(r.Damage) == 0 {
 		return nil
 	}
-	return &failure{code: exitUnhealthy, err: fmt.Errorf("the archive of %s is not whole", r.Volume), next: "the next base makes the newest state whole again; older moments may be lost"}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive of %s is not whole", r.Volume), Next: "the next base makes the newest state whole again; older moments may be lost"}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -32,14 +33,14 @@ EXAMPLES:
 const archiveAsk = time.Second
 
 func archiveWait(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -62,7 +63,7 @@ func archiveWait(c *cli.Context) error {
 				a.Server = master // the asked one has no copy
 				continue
 			} else if lacks {
-				return &failure{code: exitRefused, err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), next: "see blockrepl status " + volume + ", and docs/archive.md"}
+				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), Next: "see blockrepl status " + volume + ", and docs/archive.md"}
 			}
 			if seen = v.Archive; hasUpto(seen, upto) {
 				return showWaited(c, volume, seen)
@@ -111,7 +112,7 @@ func hasUpto(a *client.ArchiveStatus, upto uint64) bool {
 
 func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {
 	if c.Bool("json") {
-		return printJSON(c.App.Writer, a)
+		return term.PrintJSON(c.App.Writer, a)
 	}
 	if a.Unused {
 		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive need not have it\n", volume)
@@ -126,5 +127,5 @@ func stillLacks(volume string, a *client.ArchiveStatus) error {
 	if a != nil && a.Failure != "" {
 		why = ": " + a.Failure
 	}
-	return &failure{code: exitUnhealthy, err: fmt.Errorf("archive wait: the archive does not yet have all of %s%s", volume, why), next: "look at blockrepl archive status, and type the same command again"}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("archive wait: the archive does not yet have all of %s%s", volume, why), Next: "look at blockrepl archive status, and type the same command again"}
 }

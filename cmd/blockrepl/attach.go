@@ -1,10 +1,18 @@
 package main
 
 import (
+	"cmp"
+	"net"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -59,99 +67,61 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "readonly", Usage: "attach read-only"},
 			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `BOOKMARK`, or at a time, read-only"},
 			&cli.BoolFlag{Name: "writable", Usage: "with --at: take writes, and forget them at the end"},
-			&cli.StringFlag{Name: "changes", Value: layerDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
-			&durationFlag{cli.DurationFlag{Name: "timeout", Value: 500 * time.Millisecond, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
-			&durationFlag{cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
-			&durationFlag{cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
+			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
+			&term.DurationFlag{cli.DurationFlag{Name: "timeout", Value: 500 * time.Millisecond, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
+			&term.DurationFlag{cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
+			&term.DurationFlag{cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
 		},
-		Action: attach,
+		Action: runAttach,
 	}
 }
 
-// Bounds of the options.
-const (
-	timeoutMin = 100 * time.Millisecond // the kernel is busy with looking else
-	timeoutMax = 24 * time.Hour
-	silenceMax = 2 * time.Minute // the kernel counts up to 127 questions, one a second
-)
-
-func attach(c *cli.Context) error {
-	if err := wantArgs(c, 3, 2+maxAttachServers, "DEVICE, VOLUME and at least one SERVER"); err != nil {
+func runAttach(c *cli.Context) error {
+	if err := term.CheckArgs(c, 3, 2+attach.MaxServers, "DEVICE, VOLUME and at least one SERVER"); err != nil {
 		return err
 	}
-	a := &attachment{volume: c.Args().Get(1), client: c.String("client"), flags: c, out: c.App.Writer, patient: os.Getenv("NOTIFY_SOCKET") != "",
-		then: c.String("at"), layered: c.Bool("writable")}
+	o := attach.Options{
+		Device: c.Args().First(), Volume: c.Args().Get(1), Client: c.String("client"),
+		Takeover: c.Bool("takeover"), ReadOnly: c.Bool("readonly"),
+		At: c.String("at"), Writable: c.Bool("writable"), ChangesDir: c.String("changes"),
+		Timeout: c.Duration("timeout"), Silence: c.Duration("silence"), GiveUp: c.Duration("give-up"),
+		Wait: os.Getenv("NOTIFY_SOCKET") != "", Out: c.App.Writer,
+	}
 	for _, s := range c.Args().Slice()[2:] {
-		addr := Addr(s)
-		if err := addr.Check(); err != nil {
-			return usagef("attach: %w", err)
-		}
-		a.servers = append(a.servers, addr)
+		o.Servers = append(o.Servers, client.Addr(s))
 	}
-	if err := a.check(c.Args().First()); err != nil {
-		return err
-	}
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
-	kernel, err := openNBDKernel()
-	if err != nil {
-		return err
-	}
-	defer kernel.close()
-	a.kernel = kernel
-	if a.layered {
-		return a.runLayered(ctx)
-	}
-	return a.run(ctx)
+	return attach.Run(ctx, o)
 }
 
-// check looks at the arguments and options, and takes the device from its name.
-func (a *attachment) check(device string) (err error) {
-	if !client.ValidName(a.volume) {
-		return usagef("attach: %q is not a volume's name", a.volume)
-	}
-	if a.device, err = parseDevice(device); err != nil {
-		return usagef("attach: %w", err)
-	}
-	if a.client == "" {
-		if a.client, err = os.Hostname(); err != nil {
-			return usagef("attach: %w; name this client with --client", err)
-		}
-	}
-	if !client.ValidClient(a.client) {
-		return usagef("attach: --client %q: want 1 to %d printable characters", a.client, client.ClientMax)
-	}
-	if m, err := client.ParseMoment(a.then, time.Now()); err == nil {
-		a.then = m.String() // that of now, also when it connects again
-	}
-	switch {
-	case a.layered && a.then == "":
-		return usagef("attach: --writable is for --at; without it a volume is writable")
-	case a.then != "" && a.flags.Bool("takeover"):
-		return usagef("attach: --takeover is for writing to the volume, and --at for looking back at it")
-	}
-	if t := a.flags.Duration("timeout"); t < timeoutMin || t > timeoutMax || t%time.Millisecond != 0 {
-		return usagef("attach: --timeout %s: want whole milliseconds, from %s to %s", Duration(t), Duration(timeoutMin), Duration(timeoutMax))
-	}
-	for _, o := range []struct {
-		name string
-		most time.Duration // 0: none
-	}{{"silence", silenceMax}, {"give-up", 0}} {
-		switch t := a.flags.Duration(o.name); {
-		case t >= time.Second && t%time.Second == 0 && (o.most == 0 || t <= o.most):
-		case o.most == 0:
-			return usagef("attach: --%s %s: want whole seconds, at least 1s", o.name, Duration(t))
-		default:
-			return usagef("attach: --%s %s: want whole seconds, from 1s to %s", o.name, Duration(t), Duration(o.most))
-		}
-	}
-	return nil
+// toUse says how to attach a volume.
+func toUse(c *cli.Context, volume string, ids ...string) string {
+	return "to use it, on a client: " + attachHere(c, volume, ids...)
 }
 
-// exportName is what a new connection asks the server for.
-func (a *attachment) exportName() string {
-	if a.then != "" {
-		return client.ExportName{Volume: a.volume, Client: a.client, At: a.then}.String()
+// attachHere is the command that attaches a volume, to be typed on a client: at a device that is free here, since this
+// host may be one. The configuration of this host names the
+// servers, as `blockrepl setup` and `join` write it: each takes clients at the same port. Only those of ids are
+// named, if there are any.
+func attachHere(c *cli.Context, volume string, ids ...string) string {
+	var at struct {
+		NBD    []client.Addr   `toml:"nbd"`
+		Server []config.Server `toml:"server"`
 	}
-	return client.ExportName{Volume: a.volume, Client: a.client, Token: a.token, Takeover: a.flags.Bool("takeover"), ReadOnly: a.flags.Bool("readonly")}.String()
+	servers := ""
+	if text, err := config.ReadText(cmp.Or(c.String("config"), config.DefaultFile)); err == nil && c.String("host") == "" {
+		if _, err := toml.Decode(text, &at); err == nil && len(at.NBD) > 0 {
+			host, port, err := net.SplitHostPort(string(at.NBD[0]))
+			if err != nil || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
+				at.Server = nil // no client of another host reaches it
+			}
+			for _, s := range at.Server {
+				if host, _, err := net.SplitHostPort(string(s.Addr)); err == nil && s.Addr.Reachable() && (len(ids) == 0 || slices.Contains(ids, s.ID)) {
+					servers += " " + net.JoinHostPort(host, port)
+				}
+			}
+		}
+	}
+	return "blockrepl attach " + cmp.Or(attach.FreeDevice(), "DEVICE") + " " + volume + " " + cmp.Or(strings.TrimSpace(servers), "SERVER…")
 }

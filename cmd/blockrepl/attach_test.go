@@ -1,59 +1,61 @@
 package main
 
 import (
+	"bytes"
+	"context"
+	"flag"
+	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
-	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
 )
 
-func TestAttachNegotiatesWithAServer(t *testing.T) {
-	dir := t.TempDir()
-	notify, next := notifySocket(t)
-	door := Addr("unix:" + filepath.Join(dir, "nbd.sock"))
-	s := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
-		"--nbd", string(door), "--peers", "127.0.0.1:0", "--admin", "unix:"+filepath.Join(dir, "admin.sock"), "--volume", "vol0 size=1MiB")
-	if got := next(); got != "READY=1" {
-		t.Fatalf("message %q", got)
-	}
-	conn, err := dialNBD(t.Context(), door, "", "vol0?client=db1&token=7", time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if conn.info.Size != 1<<20 || conn.info.ReadOnly() {
-		t.Errorf("export: %+v, want 1 MiB, writable", conn.info)
-	}
-	reader, err := dialNBD(t.Context(), door, "", "vol0?client=db2&token=8&readonly", time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !reader.info.ReadOnly() {
-		t.Error("what was asked for as read-only is writable")
-	}
-	if _, err := dialNBD(t.Context(), door, "", "vol1", time.Second); err == nil || !strings.Contains(err.Error(), "no such volume") {
-		t.Errorf("unknown volume: %v", err)
-	}
-	conn.socket.Close()
-	reader.socket.Close()
-	if code := s.stop(t, syscall.SIGTERM); code != 0 {
-		t.Errorf("SIGTERM: exit %d", code)
+// "to use it: blockrepl attach vol1" was refused to those who typed it.
+func TestHintToAttachCanBeTyped(t *testing.T) {
+	const servers = "\n[[server]]\nid = \"a\"\naddr = \"10.0.0.1:10810\"\n[[server]]\nid = \"b\"\naddr = \"[fd00::2]:10810\"\n"
+	for _, tt := range []struct {
+		config string
+		ids    []string
+		want   string
+	}{
+		{`nbd = ["0.0.0.0:10809"]` + servers, nil, "10.0.0.1:10809 [fd00::2]:10809"},
+		{`nbd = ["10.0.0.1:99"]` + servers, []string{"b", "d"}, "[fd00::2]:99"},
+		{`nbd = ["127.0.0.1:10809"]` + servers, nil, "SERVER…"},
+		{`nbd = ["unix:/run/nbd"]` + servers, nil, "SERVER…"},
+		{"", nil, "SERVER…"},
+	} {
+		path := filepath.Join(t.TempDir(), "blockrepl.toml")
+		if err := os.WriteFile(path, []byte(tt.config), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		set := flag.NewFlagSet("", flag.ContinueOnError)
+		set.String("config", path, "")
+		got := toUse(cli.NewContext(nil, set, nil), "vol1", tt.ids...)
+		if !strings.HasSuffix(got, "blockrepl attach "+attach.FreeDevice()+" vol1 "+tt.want) {
+			t.Errorf("%q, %v: %q, want %q", tt.config, tt.ids, got, tt.want)
+		}
 	}
 }
 
-func TestAttachSaysWhatToDoAboutARefusal(t *testing.T) {
-	for _, tt := range []struct {
-		kind       nbdclient.RefusalKind
-		text, want string
-	}{
-		{nbdclient.TLSRequired, "", "wants TLS, which the kernel's driver does not speak: use a tunnel"},
-		{nbdclient.UnknownExport, "x", "no such volume"},
-		{nbdclient.NotPermitted, "no\nway", `refused (NBD error 2): "no\nway"`},
+func TestAttachSaysWhichOptionsItTakes(t *testing.T) {
+	for _, tt := range []struct{ words, want string }{
+		{"/dev/nbd0 --silence 3m", "--silence 3m: want whole seconds, from 1s to 2m"},
+		{"/dev/nbd0 --silence 500ms", "from 1s to 2m"},
+		{"/dev/nbd0 --give-up 500ms", "--give-up 500ms: want whole seconds, at least 1s"},
+		{"/dev/nbd0 --give-up 0s", "at least 1s"},
+		{"/dev/nbd0 --timeout 50ms", "--timeout 50ms: want whole milliseconds, from 100ms to 24h"},
+		{"/dev/sda", "is not an NBD device"},
+		{"nbd01", "is not an NBD device"},
 	} {
-		if err := refusedNBD(&nbdclient.Refusal{Kind: tt.kind, Text: tt.text}); !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%v, want %q", err, tt.want)
+		var out, errs bytes.Buffer
+		words := append([]string{"blockrepl", "attach"}, strings.Fields(tt.words)...)
+		code := run(context.Background(), append(words, "vol0", "127.0.0.1:1"), &out, &errs)
+		if code != term.ExitUsage || !strings.Contains(errs.String(), tt.want) {
+			t.Errorf("%s: exit %d, %q, want %q", tt.words, code, errs.String(), tt.want)
 		}
 	}
 }

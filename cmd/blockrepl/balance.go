@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -37,7 +38,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print the moves"}),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 0, 0, ""); err != nil {
+			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
 			return spreadMasters(c)
@@ -63,7 +64,7 @@ func spreadMasters(c *cli.Context) error {
 		return err
 	}
 	a.Passed = nil // each move says where it goes
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	bounded := func(do func(context.Context) error) error {
 		ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
@@ -79,7 +80,7 @@ func spreadMasters(c *cli.Context) error {
 		return err
 	}
 	if st.Servers == nil {
-		return &failure{code: exitRefused, err: fmt.Errorf("server %s runs an older version, which shows only itself", st.Server), next: "upgrade it, or ask another one with --admin"}
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s runs an older version, which shows only itself", st.Server), Next: "upgrade it, or ask another one with --admin"}
 	}
 	out, say := c.App.Writer, !c.Bool("json")
 	r := balanceReport{Moves: []doneMove{}, Leads: st.Leads()}
@@ -98,7 +99,7 @@ func spreadMasters(c *cli.Context) error {
 		}
 	}
 	if !say {
-		if perr := printJSON(out, r); perr != nil {
+		if perr := term.PrintJSON(out, r); perr != nil {
 			return perr
 		}
 		return err

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -58,7 +60,7 @@ EXIT STATUS:
 				if c.NArg() == 2 && isVolume(c.Context, a, "remove") {
 					break
 				}
-				if err := wantArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
+				if err := term.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
 					return err
 				}
 				return changeBookmark(c, a, c.Args().Get(1), client.BookmarkRequest{Name: c.Args().Get(2), Remove: true})
@@ -69,34 +71,18 @@ EXIT STATUS:
 }
 
 func takeBookmark(c *cli.Context, a *client.Client) error {
-	if err := wantArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
 		return err
 	}
 	volume, name := c.Args().First(), c.Args().Get(1)
 	if err := checkWord(name); err != nil {
-		return usagef("bookmark: %w. To list those of a volume: blockrepl bookmark list %s", err, volume)
+		return term.Usagef("bookmark: %w. To list those of a volume: blockrepl bookmark list %s", err, volume)
 	}
-	keep, err := parseDays(c.String("keep"))
+	keep, err := config.ParseDays(c.String("keep"))
 	if err != nil {
 		return err
 	}
 	return changeBookmark(c, a, volume, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds())})
-}
-
-// parseDays reads a duration that may be in days; "" gives 0.
-func parseDays(text string) (time.Duration, error) {
-	if text == "" {
-		return 0, nil
-	}
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		if n, err := strconv.ParseUint(days, 10, 16); err == nil && n > 0 {
-			return time.Duration(n) * 24 * time.Hour, nil
-		}
-	}
-	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
-		return d, nil
-	}
-	return 0, usagef("--keep %q: want a time such as 12h or 7d", text)
 }
 
 func changeBookmark(c *cli.Context, a *client.Client, volume string, q client.BookmarkRequest) error {
@@ -111,7 +97,7 @@ func changeBookmark(c *cli.Context, a *client.Client, volume string, q client.Bo
 }
 
 func bookmarkList(c *cli.Context, a *client.Client) error {
-	if err := wantArgs(c, 2, 2, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME"); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
@@ -124,7 +110,7 @@ func bookmarkList(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	if c.Bool("json") {
-		return printJSON(c.App.Writer, list)
+		return term.PrintJSON(c.App.Writer, list)
 	}
 	if !c.Bool("all") {
 		list.Bookmarks = slices.DeleteFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Automatic })
@@ -141,13 +127,51 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 	if len(list.Bookmarks)+len(list.History) == 0 {
 		fmt.Fprintf(w, "no bookmarks; to take one: blockrepl bookmark %s NAME\n", list.Volume)
 	}
-	t := newTable(w)
+	t := term.NewTable(w)
 	for _, b := range list.Bookmarks {
 		kept := "until it is removed"
 		if b.LeftSeconds > 0 {
-			kept = "for " + keptFor(b.LeftSeconds)
+			kept = "for " + term.Retention(b.LeftSeconds)
 		}
-		t.row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), humanBytes(b.SizeBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
+		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), term.HumanBytes(b.SizeBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
 	}
-	t.flush()
+	t.Flush()
+}
+
+// momentHere has a time of day mean that of this host, also where the server's host is in another zone.
+func momentHere(at string) string {
+	if strings.HasPrefix(at, "-") { // so long before now
+		return at
+	}
+	if m, err := client.ParseMoment(at, time.Now()); err == nil && m.Seq == 0 {
+		return m.Time.Format(time.RFC3339Nano)
+	}
+	return at
+}
+
+// historyText says how far back one can go on a server.
+func historyText(h *client.HistoryStatus) string {
+	stamp := func(t time.Time) string { return t.Local().Format(time.DateTime) }
+	switch {
+	case h.Since.IsZero():
+		return fmt.Sprintf("none yet of %v, or its disk has no room", config.HistoryOf(h.WantedSeconds))
+	case h.ExactSince.IsZero():
+		return "back to automatic bookmarks since " + stamp(h.Since)
+	case h.ExactSince.Equal(h.Since):
+		return "back to any moment since " + stamp(h.Since)
+	}
+	return fmt.Sprintf("back to any moment since %s, to automatic bookmarks since %s", stamp(h.ExactSince), stamp(h.Since))
+}
+
+// printHistory has a line for each reach, with the servers that have it.
+func printHistory(w io.Writer, list *client.BookmarkList) {
+	on := map[string][]string{}
+	for _, server := range slices.Sorted(maps.Keys(list.History)) {
+		h := list.History[server]
+		text := historyText(&h)
+		on[text] = append(on[text], server)
+	}
+	for _, text := range slices.SortedFunc(maps.Keys(on), func(a, b string) int { return slices.Compare(on[a], on[b]) }) {
+		fmt.Fprintf(w, "history on %s: %s\n", strings.Join(on[text], " "), text)
+	}
 }

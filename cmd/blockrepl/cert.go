@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
 )
@@ -55,40 +58,21 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage, or something would be overwritten`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "pki", Usage: "write below `DIR`"},
-			&cli.StringFlag{Name: "cluster", EnvVars: env("CLUSTER"), Usage: "cluster `NAME`, the same as in the configuration"},
-			configFlag(),
+			&cli.StringFlag{Name: "cluster", EnvVars: config.Env("CLUSTER"), Usage: "cluster `NAME`, the same as in the configuration"},
+			config.FileFlag(),
 			&cli.StringSliceFlag{Name: "server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
 			&cli.StringSliceFlag{Name: "client", Usage: "a client's `NAME` (repeat)"},
 			&cli.StringSliceFlag{Name: "admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
 			&cli.StringSliceFlag{Name: "view", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
-			&durationFlag{cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
+			&term.DurationFlag{cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 		},
-		Action: cert,
+		Action: runCert,
 	}
 }
 
-// A certRequest is one leaf certificate that shall be made.
-type certRequest struct {
-	dir   string // below --dir
-	role  string // what the holder is, as client.HolderAdmin
-	name  string // server id or client name: the certificate's common name
-	hosts []string
-	// listed: --config names it, as one that shall be there. What is asked for by an option
-	// must not be there yet.
-	listed bool
-}
-
-// files is how the names of its files begin: whoever is no server is a client to TLS.
-func (r *certRequest) files() string {
-	if r.role == roleServer {
-		return roleServer
-	}
-	return roleClient
-}
-
-func cert(c *cli.Context) error {
-	if err := wantArgs(c, 0, 0, ""); err != nil {
+func runCert(c *cli.Context) error {
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
 	cluster, requests, err := certRequests(c)
@@ -96,53 +80,53 @@ func cert(c *cli.Context) error {
 		return err
 	}
 	dir := c.String("dir")
-	var missing, there []certRequest
+	var missing, there []cert.Request
 	for _, r := range requests { // all before any: nothing is half done
-		path := filepath.Join(dir, r.dir)
+		path := filepath.Join(dir, r.Dir)
 		_, err := os.Lstat(path)
 		switch {
 		case err != nil:
 			missing = append(missing, r)
-		case r.listed:
+		case r.Listed:
 			there = append(there, r)
 		default:
-			return usagef("cert: %s exists, and nothing is overwritten: move it away to renew it", path)
+			return term.Usagef("cert: %s exists, and nothing is overwritten: move it away to renew it", path)
 		}
 	}
-	kept, err := keptCerts(dir, cluster, there)
+	kept, err := cert.CheckExisting(dir, cluster, there)
 	if err != nil {
 		return err
 	}
 	valid := c.Duration("valid")
 	if valid < time.Hour {
-		return usagef("cert: --valid %s: want at least 1h", valid)
+		return term.Usagef("cert: --valid %s: want at least 1h", valid)
 	}
-	ca, err := openOrMakeCA(filepath.Join(dir, "ca"), cluster, 2*valid)
+	ca, err := cert.OpenOrCreateCA(filepath.Join(dir, "ca"), cluster, 2*valid)
 	if err != nil {
 		return err
 	}
 	made := []string{}
 	for _, r := range missing {
-		path := filepath.Join(dir, r.dir)
-		if err := ca.issue(path, cluster, r, valid); err != nil {
+		path := filepath.Join(dir, r.Dir)
+		if err := ca.Issue(path, cluster, r, valid); err != nil {
 			return err
 		}
 		made = append(made, path)
 	}
 	if c.Bool("json") {
-		return printJSON(c.App.Writer, map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": ca.made, "made": made, "kept": keptPaths(kept)})
+		return term.PrintJSON(c.App.Writer, map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": ca.Created, "made": made, "kept": keptPaths(kept)})
 	}
 	showCerts(c.App.Writer, dir, ca, missing, kept)
 	return nil
 }
 
 // certRequests reads what to make from --server, --client and --config.
-func certRequests(c *cli.Context) (cluster string, requests []certRequest, err error) {
+func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err error) {
 	cluster = c.String("cluster")
 	servers, typed := c.StringSlice("server"), len(c.StringSlice("server"))
 	if path := c.String("config"); path != "" {
-		cfg := defaultConfig()
-		if err := cfg.readFile(path); err != nil {
+		cfg := config.Default()
+		if err := cfg.ReadFile(path); err != nil {
 			return "", nil, err
 		}
 		if cluster == "" {
@@ -150,24 +134,24 @@ func certRequests(c *cli.Context) (cluster string, requests []certRequest, err e
 		}
 		for _, s := range cfg.Servers {
 			if err := s.Addr.Check(); err != nil {
-				return "", nil, usagef("cert: %s: server %q: %w", path, s.ID, err)
+				return "", nil, term.Usagef("cert: %s: server %q: %w", path, s.ID, err)
 			}
 			host, _, err := net.SplitHostPort(string(s.Addr))
 			if err != nil {
-				return "", nil, usagef("cert: %s: server %q: addr %q: want \"host:port\"", path, s.ID, s.Addr)
+				return "", nil, term.Usagef("cert: %s: server %q: addr %q: want \"host:port\"", path, s.ID, s.Addr)
 			}
 			servers = append(servers, s.ID+"="+host)
 		}
 	}
 	if !client.ValidName(cluster) {
-		return "", nil, usagef("cert: --cluster %q: want the cluster's name, as in the configuration", cluster)
+		return "", nil, term.Usagef("cert: --cluster %q: want the cluster's name, as in the configuration", cluster)
 	}
 	for i, s := range servers {
 		id, hosts, _ := strings.Cut(s, "=")
 		if _, err := record.ParseServerID(id); err != nil {
-			return "", nil, usagef("cert: --server %q: %w", s, err)
+			return "", nil, term.Usagef("cert: --server %q: %w", s, err)
 		}
-		r := certRequest{dir: "server-" + id, role: roleServer, name: id, hosts: []string{id, "localhost", "127.0.0.1", "::1"}, listed: i >= typed} // peers look for the id
+		r := cert.Request{Dir: "server-" + id, Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1"}, Listed: i >= typed} // peers look for the id
 		for _, h := range strings.Split(hosts, ",") {
 			if h == "" {
 				continue
@@ -176,53 +160,61 @@ func certRequests(c *cli.Context) (cluster string, requests []certRequest, err e
 				h = host
 			}
 			if h, err = plainHost(h); err != nil {
-				return "", nil, usagef("cert: --server %q: %w", s, err)
+				return "", nil, term.Usagef("cert: --server %q: %w", s, err)
 			}
-			r.hosts = append(r.hosts, h)
+			r.Hosts = append(r.Hosts, h)
 		}
 		requests = append(requests, r)
 	}
-	for _, role := range []string{roleClient, client.HolderAdmin, client.HolderView} {
+	for _, role := range []string{client.HolderClient, client.HolderAdmin, client.HolderView} {
 		for _, name := range c.StringSlice(role) {
 			if !client.ValidName(name) {
-				return "", nil, usagef("cert: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", role, name)
+				return "", nil, term.Usagef("cert: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", role, name)
 			}
-			requests = append(requests, certRequest{dir: role + "-" + name, role: role, name: name})
+			requests = append(requests, cert.Request{Dir: role + "-" + name, Role: role, Name: name})
 		}
 	}
 	if len(requests) == 0 {
-		return "", nil, usagef("cert: nothing to make: name --server ID=HOST, --client NAME, --admin NAME or --view NAME")
+		return "", nil, term.Usagef("cert: nothing to make: name --server ID=HOST, --client NAME, --admin NAME or --view NAME")
 	}
 	seen := map[string]bool{}
 	for _, r := range requests {
-		if seen[r.dir] {
-			return "", nil, usagef("cert: %s %q is named twice", r.role, r.name)
+		if seen[r.Dir] {
+			return "", nil, term.Usagef("cert: %s %q is named twice", r.Role, r.Name)
 		}
-		seen[r.dir] = true
+		seen[r.Dir] = true
 	}
 	return cluster, requests, nil
 }
 
-func showCerts(w io.Writer, dir string, ca *authority, requests []certRequest, kept []keptCert) {
+func showCerts(w io.Writer, dir string, ca *cert.Authority, requests []cert.Request, kept []cert.Existing) {
 	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
-	if ca.made {
+	if ca.Created {
 		fmt.Fprintf(w, "made the CA %s; keep ca-key.pem, beside it, off the servers\n", caPath)
 	} else {
 		fmt.Fprintf(w, "used the CA %s\n", caPath)
 	}
 	for _, k := range kept {
-		fmt.Fprintf(w, "kept %s, which ends %s%s\n", k.path, k.cert.NotAfter.UTC().Format("2006-01-02"), k.lacks())
+		fmt.Fprintf(w, "kept %s, which ends %s%s\n", k.Path, k.Cert.NotAfter.UTC().Format("2006-01-02"), k.HostWarning())
 	}
 	for _, r := range requests {
-		path := filepath.Join(dir, r.dir)
-		if r.role == roleServer {
-			fmt.Fprintf(w, "made %s; on server %s:\n   blockrepl serve --config FILE --nbd-tls require --nbd-tls-certificates DIR --peer-tls-certificates DIR\n", path, r.name)
+		path := filepath.Join(dir, r.Dir)
+		if r.Role == client.HolderServer {
+			fmt.Fprintf(w, "made %s; on server %s:\n   blockrepl serve --config FILE --nbd-tls require --nbd-tls-certificates DIR --peer-tls-certificates DIR\n", path, r.Name)
 			continue
 		}
-		if r.role != roleClient {
+		if r.Role != client.HolderClient {
 			fmt.Fprintf(w, "made %s; on the workstation:\n   blockrepl status --host HOST --certificates %s\n", path, path)
 			continue
 		}
 		fmt.Fprintf(w, "made %s; on the client:\n   nbdinfo 'nbds://HOST/VOLUME?tls-certificates=%s'\n", path, path)
 	}
+}
+
+func keptPaths(kept []cert.Existing) []string {
+	paths := []string{}
+	for _, k := range kept {
+		paths = append(paths, k.Path)
+	}
+	return paths
 }

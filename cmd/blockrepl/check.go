@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -40,7 +43,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 the configuration is good   2 it is not: a line for each mistake`,
-		Flags: append(configFlags(),
+		Flags: append(config.Flags(),
 			&cli.BoolFlag{Name: "reload", Usage: "check what a reload of the running server would do"},
 			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: store an object there, read and delete it"},
 			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"}),
@@ -49,9 +52,9 @@ EXIT STATUS:
 }
 
 func check(c *cli.Context) error {
-	var configs []*Config
+	var configs []*config.Config
 	if c.NArg() == 0 {
-		cfg, err := loadConfig(c)
+		cfg, err := config.Load(c)
 		if err != nil {
 			return err
 		}
@@ -60,9 +63,9 @@ func check(c *cli.Context) error {
 	var bad []error
 	for _, path := range c.Args().Slice() {
 		if err := c.Set("config", path); err != nil {
-			return usagef("check: %w", err)
+			return term.Usagef("check: %w", err)
 		}
-		cfg, err := loadConfig(c)
+		cfg, err := config.Load(c)
 		if err != nil {
 			bad = append(bad, err)
 			continue
@@ -70,52 +73,52 @@ func check(c *cli.Context) error {
 		configs = append(configs, cfg)
 	}
 	if len(bad) > 0 {
-		return &failure{code: exitUsage, err: errors.Join(bad...)}
+		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(bad...)}
 	}
-	if problems := compareConfigs(configs); len(problems) > 0 {
-		return &failure{code: exitUsage, err: errors.Join(problems...)}
+	if problems := config.Compare(configs); len(problems) > 0 {
+		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(problems...)}
 	}
 	here := len(configs) == 1 && !c.Bool("offline")
 	if c.Bool("online") && !here {
-		return usagef("check: --online looks from this host: it wants one configuration, and no --offline")
+		return term.Usagef("check: --online looks from this host: it wants one configuration, and no --offline")
 	}
 	var notes []string
 	if here {
 		problems := []error(nil)
 		if c.Bool("reload") {
-			notes = configs[0].preview(c.Context)
-			problems = configs[0].checkReload(func(string) bool { return true })
+			notes = daemon.PreviewReload(c.Context, configs[0])
+			problems = configs[0].CheckReload(func(string) bool { return true })
 		} else {
-			problems, notes = configs[0].checkHost()
+			problems, notes = configs[0].CheckHost()
 		}
 		if c.Bool("online") && len(problems) == 0 {
-			note, err := configs[0].Archive.tryArchive(c.Context)
+			note, err := configs[0].Archive.Probe(c.Context)
 			if err != nil {
 				problems = append(problems, err)
 			}
 			notes = append(notes, note)
 		}
 		if len(problems) > 0 {
-			return &failure{code: exitUsage, err: configs[0].locate(problems)}
+			return &term.Failure{Code: term.ExitUsage, Err: configs[0].JoinErrors(problems)}
 		}
-		notes = append(notes, configs[0].cramped()...)
+		notes = append(notes, configs[0].SpaceWarnings()...)
 	}
 	for _, cfg := range configs {
-		fmt.Fprintf(c.App.Writer, "%s: good: cluster %s, server %s, %s, %s%s\n", cfg.source(), cfg.Cluster, cfg.ID,
-			count(uint64(len(cfg.Servers)), "server"), count(uint64(len(cfg.Volumes)), "volume"), elsewhere(cfg))
-		for _, text := range cfg.expiring(time.Now()) {
-			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.source(), text)
+		fmt.Fprintf(c.App.Writer, "%s: good: cluster %s, server %s, %s, %s%s\n", cfg.Source(), cfg.Cluster, cfg.ID,
+			term.Count(uint64(len(cfg.Servers)), "server"), term.Count(uint64(len(cfg.Volumes)), "volume"), elsewhere(cfg))
+		for _, text := range cfg.ExpiryWarnings(time.Now()) {
+			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.Source(), text)
 		}
 	}
 	for _, text := range notes {
-		fmt.Fprintf(c.App.Writer, "%s: note: %s\n", configs[0].source(), text)
+		fmt.Fprintf(c.App.Writer, "%s: note: %s\n", configs[0].Source(), text)
 	}
 	return nil
 }
 
 // elsewhere says when the server does not hold all volumes of its file.
-func elsewhere(cfg *Config) string {
-	if own := len(cfg.own()); own < len(cfg.Volumes) {
+func elsewhere(cfg *config.Config) string {
+	if own := len(cfg.LocalVolumes()); own < len(cfg.Volumes) {
 		return fmt.Sprintf(", %d of them here", own)
 	}
 	return ""

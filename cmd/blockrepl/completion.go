@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -30,7 +31,7 @@ EXIT STATUS:
 }
 
 func completion(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "bash, zsh or fish"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "bash, zsh or fish"); err != nil {
 		return err
 	}
 	var script string
@@ -42,7 +43,7 @@ func completion(c *cli.Context) error {
 	case "fish":
 		script = fishCompletion(c.App.Commands)
 	default:
-		return usagef("completion: no shell %q: want bash, zsh or fish", shell)
+		return term.Usagef("completion: no shell %q: want bash, zsh or fish", shell)
 	}
 	_, err := fmt.Fprint(c.App.Writer, script)
 	return err

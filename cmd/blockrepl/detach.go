@@ -1,11 +1,9 @@
 package main
 
 import (
-	"errors"
-	"fmt"
-
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sys/unix"
 )
 
 func detachCommand() *cli.Command {
@@ -29,43 +27,8 @@ EXIT STATUS:
 }
 
 func detach(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "DEVICE"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "DEVICE"); err != nil {
 		return err
 	}
-	device, err := parseDevice(c.Args().First())
-	if err != nil {
-		return usagef("detach: %w", err)
-	}
-	a := &attachment{device: device, out: c.App.Writer}
-	if !device.attached() {
-		a.say("%s is not attached", device.path)
-		return nil
-	}
-	if a.kernel, err = openNBDKernel(); err != nil {
-		return err
-	}
-	defer a.kernel.close()
-	return a.detachFound()
-}
-
-// detachFound detaches a device that any program has attached.
-func (a *attachment) detachFound() error {
-	mark, _ := a.device.backend()
-	a.found = &mark
-	if a.look() != nil {
-		return &failure{code: exitError, err: fmt.Errorf("detach: %s was attached by a program that alone can detach it", a.device.path),
-			next: "end its use (umount), then that program"}
-	}
-	err := a.letGo()
-	if err == nil {
-		a.say("%s is detached", a.device.path)
-		return nil
-	}
-	f := &failure{code: exitError, err: fmt.Errorf("detach: %s stays attached: %w", a.device.path, err)}
-	if used, ok := errors.AsType[*inUseError](err); ok {
-		f.err, f.next = fmt.Errorf("detach: %s %w, and stays attached", a.device.path, used), "end that use first, as by umount"
-	} else if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
-		f.next = "run as root"
-	}
-	return f
+	return attach.Detach(c.Args().First(), c.App.Writer)
 }

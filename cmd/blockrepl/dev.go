@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -64,7 +66,7 @@ var devIDs = []string{"a", "b", "c"}
 
 // devServer is one child process. done is closed, after err is set, when it ended.
 type devServer struct {
-	cfg    *Config
+	cfg    *config.Config
 	cmd    *exec.Cmd
 	admin  *client.Client
 	done   chan struct{}
@@ -74,12 +76,12 @@ type devServer struct {
 }
 
 func dev(c *cli.Context) error {
-	if err := wantArgs(c, 0, 0, ""); err != nil {
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
-	size, err := ParseSize(c.String("size"))
+	size, err := config.ParseSize(c.String("size"))
 	if err != nil {
-		return usagef("dev: --size: %w", err)
+		return term.Usagef("dev: --size: %w", err)
 	}
 	dir, cleanup, err := devDir(c.String("dir"), c.App.Writer)
 	if err != nil {
@@ -90,7 +92,7 @@ func dev(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	// A child is told when the thread that started it ends (Pdeathsig), so this
 	// goroutine must keep its thread.
@@ -99,7 +101,7 @@ func dev(c *cli.Context) error {
 	var servers []*devServer
 	defer func() {
 		stopAll(c.App.Writer, servers)
-		stopStartedAgain(c.App.Writer, configs)
+		stopRestarted(c.App.Writer, configs)
 	}()
 	for _, cfg := range configs {
 		s, err := startDevServer(cfg, dir, logsTo(c))
@@ -116,7 +118,7 @@ func dev(c *cli.Context) error {
 	}
 	showDev(c.App.Writer, dir, servers)
 	if v := servers[0].volume; v.SizeBytes != int64(size) && c.IsSet("size") || v.OnDegraded != c.String("on-degraded") && c.IsSet("on-degraded") {
-		fmt.Fprintf(c.App.Writer, "vol0 existed already, and keeps its size of %v and on_degraded = %s: change them with `resize` and `set`\n", Size(v.SizeBytes), v.OnDegraded)
+		fmt.Fprintf(c.App.Writer, "vol0 existed already, and keeps its size of %v and on_degraded = %s: change them with `resize` and `set`\n", config.Size(v.SizeBytes), v.OnDegraded)
 	}
 	watchServers(ctx, c.App.Writer, servers)
 	return nil
@@ -147,30 +149,30 @@ func devDir(name string, w io.Writer) (dir string, cleanup func(), err error) {
 
 // devConfigs writes a configuration file for each server. Only addresses differ
 // from run to run, and those are not kept in the data.
-func devConfigs(dir string, size Size, onDegraded string) ([]*Config, error) {
+func devConfigs(dir string, size config.Size, onDegraded string) ([]*config.Config, error) {
 	base, err := devPorts()
 	if err != nil {
 		return nil, err
 	}
-	port := func(i, offset int) Addr { return Addr(fmt.Sprintf("127.0.0.1:%d", base+10*i+offset)) }
-	var configs []*Config
+	port := func(i, offset int) client.Addr { return client.Addr(fmt.Sprintf("127.0.0.1:%d", base+10*i+offset)) }
+	var configs []*config.Config
 	for i, id := range devIDs {
-		cfg := defaultConfig()
+		cfg := config.Default()
 		cfg.Cluster, cfg.ID, cfg.Data = "dev", id, filepath.Join(dir, id)
-		cfg.NBD, cfg.Peers, cfg.Admin = []Addr{port(i, 0)}, port(i, 1), port(i, 2)
+		cfg.NBD, cfg.Peers, cfg.Admin = []client.Addr{port(i, 0)}, port(i, 1), port(i, 2)
 		for j, other := range devIDs {
-			cfg.Servers = append(cfg.Servers, ServerConfig{ID: other, Addr: port(j, 1)})
+			cfg.Servers = append(cfg.Servers, config.Server{ID: other, Addr: port(j, 1)})
 		}
-		cfg.Volumes = []VolumeConfig{{Name: "vol0", Size: size, Servers: devIDs, OnDegraded: onDegraded}}
-		cfg.complete()
+		cfg.Volumes = []config.Volume{{Name: "vol0", Size: size, Servers: devIDs, OnDegraded: onDegraded}}
+		cfg.Complete()
 		if problems := cfg.Check(); len(problems) > 0 { // of what was typed: nobody has seen a file yet
-			return nil, &failure{code: exitUsage, err: cfg.locate(problems)}
+			return nil, &term.Failure{Code: term.ExitUsage, Err: cfg.JoinErrors(problems)}
 		}
-		cfg.path = filepath.Join(dir, id+".toml")
-		if err := checkDataFree(cfg.Data); err != nil { // its servers would be taken for ours, and stopped
+		cfg.Path = filepath.Join(dir, id+".toml")
+		if err := config.CheckDataFree(cfg.Data); err != nil { // its servers would be taken for ours, and stopped
 			return nil, fmt.Errorf("dev: %s is in use: its servers are running, started by another `blockrepl dev` or by hand", dir)
 		}
-		if err := os.WriteFile(cfg.path, []byte(devTOML(cfg)), 0o644); err != nil {
+		if err := os.WriteFile(cfg.Path, []byte(devTOML(cfg)), 0o644); err != nil {
 			return nil, fmt.Errorf("dev: %w", err)
 		}
 		configs = append(configs, cfg)
@@ -178,7 +180,7 @@ func devConfigs(dir string, size Size, onDegraded string) ([]*Config, error) {
 	return configs, nil
 }
 
-func devTOML(c *Config) string {
+func devTOML(c *config.Config) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# written by `blockrepl dev`\ncluster = %q\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\n",
 		c.Cluster, c.ID, c.Data, c.NBD[0], c.Peers, c.Admin)
@@ -194,7 +196,7 @@ func devTOML(c *Config) string {
 
 // startDevServer runs this program again as a server. It gets its own process
 // group, so that Ctrl-C reaches dev alone, which then stops all in order.
-func startDevServer(cfg *Config, dir string, logs io.Writer) (*devServer, error) {
+func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("dev: find this program: %w", err)
@@ -204,7 +206,7 @@ func startDevServer(cfg *Config, dir string, logs io.Writer) (*devServer, error)
 	if err != nil {
 		return nil, fmt.Errorf("dev: %w", err)
 	}
-	s.cmd = exec.Command(self, "serve", "--config", cfg.path)
+	s.cmd = exec.Command(self, "serve", "--config", cfg.Path)
 	s.cmd.Stdout, s.cmd.Stderr = file, file
 	if logs != io.Discard {
 		out := io.MultiWriter(file, logs)
@@ -228,7 +230,7 @@ func startDevServer(cfg *Config, dir string, logs io.Writer) (*devServer, error)
 func withoutOwnEnv(environ []string) []string {
 	var out []string
 	for _, e := range environ {
-		if !strings.HasPrefix(e, envPrefix) {
+		if !strings.HasPrefix(e, config.EnvPrefix) {
 			out = append(out, e)
 		}
 	}
@@ -297,7 +299,7 @@ func watchServers(ctx context.Context, w io.Writer, servers []*devServer) {
 				return
 			}
 			fmt.Fprintf(w, "server %s (pid %d) ended: %v\n   start it again:  %s serve --config %s\n",
-				s.cfg.ID, s.cmd.Process.Pid, s.cmd.ProcessState, typedName(), s.cfg.path)
+				s.cfg.ID, s.cmd.Process.Pid, s.cmd.ProcessState, typedName(), s.cfg.Path)
 			if left--; left == 0 {
 				fmt.Fprintln(w, "no server is left: start them again, or end this with Ctrl-C")
 			}

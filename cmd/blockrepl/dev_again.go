@@ -11,11 +11,13 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// startedAgain finds the servers that were started again by hand, as showDev says
+// findRestarted finds the servers that were started again by hand, as showDev says
 // how to: processes that serve one of dev's configurations and are not its children.
-func startedAgain(configs []*Config) []*os.Process {
+func findRestarted(configs []*config.Config) []*os.Process {
 	var found []*os.Process
 	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is good
 	for _, path := range paths {
@@ -43,19 +45,19 @@ func startedAgain(configs []*Config) []*os.Process {
 }
 
 // servesOneOf looks for a configuration's path among args, as typed in dir.
-func servesOneOf(dir string, args [][]byte, configs []*Config) bool {
-	return slices.ContainsFunc(configs, func(cfg *Config) bool {
+func servesOneOf(dir string, args [][]byte, configs []*config.Config) bool {
+	return slices.ContainsFunc(configs, func(cfg *config.Config) bool {
 		return slices.ContainsFunc(args, func(arg []byte) bool {
 			path := strings.TrimPrefix(strings.TrimPrefix(string(arg), "--config="), "-c=")
-			return path == cfg.path || filepath.Join(dir, path) == cfg.path
+			return path == cfg.Path || filepath.Join(dir, path) == cfg.Path
 		})
 	})
 }
 
-// stopStartedAgain stops them and waits: their data goes away with dev.
-func stopStartedAgain(w io.Writer, configs []*Config) {
+// stopRestarted stops them and waits: their data goes away with dev.
+func stopRestarted(w io.Writer, configs []*config.Config) {
 	for deadline, asked := time.Now().Add(devStopWait), false; ; time.Sleep(devPoll) {
-		left := startedAgain(configs)
+		left := findRestarted(configs)
 		if len(left) == 0 {
 			return
 		}

@@ -10,6 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // devPorts finds the lowest base, 10809 or hundreds above, at which all ports of
@@ -65,16 +68,16 @@ func sameFile(a, b string) bool {
 
 // showDev prints the commands in the order in which people try them.
 func showDev(w io.Writer, dir string, servers []*devServer) {
-	t := newTable(w)
-	t.row("SERVER", "PID", "NBD", "ADMIN", "LOG")
+	t := term.NewTable(w)
+	t.Row("SERVER", "PID", "NBD", "ADMIN", "LOG")
 	for _, s := range servers {
-		t.row(s.cfg.ID, fmt.Sprint(s.cmd.Process.Pid), "nbd://"+string(s.cfg.NBD[0])+"/vol0", string(s.cfg.Admin), s.logged)
+		t.Row(s.cfg.ID, fmt.Sprint(s.cmd.Process.Pid), "nbd://"+string(s.cfg.NBD[0])+"/vol0", string(s.cfg.Admin), s.logged)
 	}
-	t.flush()
+	t.Flush()
 	// In a directory that was there before the last master leads again, whoever that was.
 	i := max(0, slices.IndexFunc(servers, func(s *devServer) bool { return s.cfg.ID == s.volume.Master }))
 	a, b, c := servers[i], servers[(i+1)%len(servers)], servers[(i+2)%len(servers)]
-	program, at, device := typedName(), a.cfg.NBD[0], cmp.Or(freeDevice("/"), "DEVICE")
+	program, at, device := typedName(), a.cfg.NBD[0], cmp.Or(attach.FreeDevice(), "DEVICE")
 	mount := filepath.Join(dir, "mnt")
 	next := "another server takes over within seconds"
 	if a.volume.OnDegraded != devOnDegraded {
@@ -104,5 +107,5 @@ Start it again:
 
 Ctrl-C stops all servers. Data, configurations and logs: %s
 `, program, device, at, b.cfg.NBD[0], c.cfg.NBD[0], device, device, at, mount, mount, at, b.cfg.Admin,
-		a.cmd.Process.Pid, next, program, b.cfg.Admin, program, a.cfg.path, dir)
+		a.cmd.Process.Pid, next, program, b.cfg.Admin, program, a.cfg.Path, dir)
 }

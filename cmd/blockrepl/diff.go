@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -28,7 +29,7 @@ EXIT STATUS:
    0 done   1 an error, as no such bookmark   2 wrong usage   6 the server does not answer`,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 2, 3, "VOLUME and one or two bookmarks"); err != nil {
+			if err := term.CheckArgs(c, 2, 3, "VOLUME and one or two bookmarks"); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)
@@ -51,7 +52,7 @@ func printDiff(w io.Writer, r *client.DiffReport) {
 		fmt.Fprintf(w, "%s was not written %s\n", r.Volume, span)
 		return
 	}
-	fmt.Fprintf(w, "%s of %s changed %s, in %s:\n", humanBytes(r.Bytes), r.Volume, span, count(uint64(len(r.Extents)), "range"))
+	fmt.Fprintf(w, "%s of %s changed %s, in %s:\n", term.HumanBytes(r.Bytes), r.Volume, span, term.Count(uint64(len(r.Extents)), "range"))
 	fmt.Fprintf(w, "%16s %16s\n", "offset", "length")
 	for _, x := range r.Extents {
 		fmt.Fprintf(w, "%16d %16d\n", x.Offset, x.Length)

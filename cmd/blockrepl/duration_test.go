@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -19,7 +20,7 @@ func TestEveryDurationOptionSaysWhatItAccepts(t *testing.T) {
 			if _, ok := f.(*cli.DurationFlag); ok {
 				t.Errorf("%v --%s is the library's own", words, f.Names()[0])
 			}
-			d, ok := f.(*durationFlag)
+			d, ok := f.(*term.DurationFlag)
 			if !ok {
 				continue
 			}
@@ -48,46 +49,21 @@ func TestDurationOfAnOptionWinsOverTheEnvironments(t *testing.T) {
 	t.Setenv("BLOCKREPL_PEER_TIMEOUT", "20ms")
 	for option, want := range map[string]string{"": "peer_timeout 20ms: want 100ms to 10m", "--peer-timeout=30ms": "peer_timeout 30ms: want"} {
 		args := strings.Fields("check --cluster lab --id a " + option)
-		if code, _, errs := runHere(t, args...); code != exitUsage || !strings.Contains(errs, want) {
+		if code, _, errs := runHere(t, args...); code != term.ExitUsage || !strings.Contains(errs, want) {
 			t.Errorf("%q: exit %d, %q, want %q", option, code, errs, want)
 		}
 	}
 }
 
 // As people write them; time.Duration's own text is "24h0m0s".
-func TestDurationsAreToldWithoutZeroes(t *testing.T) {
+func TestDurationsOmitZeroUnits(t *testing.T) {
 	for d, want := range map[time.Duration]string{0: "0s", 10 * time.Second: "10s", 10 * time.Minute: "10m", time.Hour: "1h", 100 * time.Hour: "100h",
 		time.Hour + 30*time.Second: "1h0m30s", 90 * time.Minute: "1h30m", 500 * time.Millisecond: "500ms", 43800 * time.Hour: "43800h"} {
-		if got := Duration(d).String(); got != want {
+		if got := term.Duration(d).String(); got != want {
 			t.Errorf("%s: got %s, want %s", d, got, want)
 		}
 	}
 	if _, out, _ := runHere(t, "verify", "--help"); !strings.Contains(out, "(default: 24h)") {
 		t.Errorf("the help does not say (default: 24h):\n%s", out)
-	}
-}
-
-func TestTimesAreRoundedAsPeopleReadThem(t *testing.T) {
-	const day = 24 * time.Hour
-	for d, want := range map[time.Duration]string{
-		0: "0s", 1234 * time.Microsecond: "1ms", 999700 * time.Microsecond: "1s", 1450 * time.Millisecond: "1.5s", 59970 * time.Millisecond: "1m",
-		200 * time.Second: "3m20s", 5 * time.Minute: "5m", time.Hour - time.Millisecond: "1h", 130 * time.Minute: "2h10m", day - time.Second: "1d 0h", 75 * time.Hour: "3d 3h",
-	} {
-		if got := humanDuration(d); got != want {
-			t.Errorf("%s: %s, want %s", d, got, want)
-		}
-	}
-	for kept, want := range map[time.Duration]string{time.Hour: "1h", 90 * time.Minute: "1h30m", 12 * time.Hour: "12h", day: "24h", 36 * time.Hour: "36h", 2 * day: "2 days", 7 * day: "7 days", 30 * day: "30 days"} {
-		for _, gone := range []time.Duration{0, time.Second, 29 * time.Second, 5 * time.Minute} {
-			if gone > kept/100 {
-				continue
-			}
-			if got := keptFor(int64((kept - gone).Seconds())); got != want {
-				t.Errorf("%s after %s: %s, want %s", kept, gone, got, want)
-			}
-		}
-	}
-	if got := keptFor(20); got != "20s" {
-		t.Errorf("20 seconds: %s", got)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -56,7 +57,7 @@ const (
 )
 
 func events(c *cli.Context) error {
-	if err := wantArgs(c, 0, 1, "at most one VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
 		return err
 	}
 	since, err := parseSince(c.String("since"), time.Now())
@@ -67,7 +68,7 @@ func events(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	p := eventPrinter{c: c}
 	r := a.ReadEvents(client.EventQuery{Volume: c.Args().First(), Since: since})
@@ -127,7 +128,7 @@ func events(c *cli.Context) error {
 type eventPrinter struct {
 	c              *cli.Context
 	server, volume int
-	told           map[string]string // why servers do not answer
+	reported       map[string]string // why servers do not answer
 }
 
 // gathered makes one event for people of what happened to many volumes. Programs get each.
@@ -144,7 +145,7 @@ func (p *eventPrinter) print(list []client.StateChange) error {
 	}
 	for i := range list {
 		if p.c.Bool("json") {
-			if err := printJSONLine(p.c.App.Writer, &list[i]); err != nil {
+			if err := term.PrintJSONLine(p.c.App.Writer, &list[i]); err != nil {
 				return err
 			}
 			continue
@@ -164,8 +165,8 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 	if n := e.Args["unlogged"]; n != "" {
 		text += " (" + n + " before it are left out)"
 	}
-	if e.Warn && wantsColour(w) {
-		text = coloured(text, yellow)
+	if e.Warn && term.UseColour(w) {
+		text = term.Paint(text, term.Yellow)
 	}
 	_, err := fmt.Fprintf(w, "%s  %-*s  %-*s  %s\n", e.Time.Local().Format(time.DateTime), p.server, e.Server, p.volume, volume, text)
 	return err
@@ -174,11 +175,11 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 // silent says which servers' events are missing, once for each reason.
 func (p *eventPrinter) silent(now map[string]string) {
 	for _, server := range slices.Sorted(maps.Keys(now)) {
-		if p.told[server] != now[server] {
+		if p.reported[server] != now[server] {
 			fmt.Fprintf(p.c.App.ErrWriter, "blockrepl: events of server %s are missing: %s\n", server, now[server])
 		}
 	}
-	p.told = now
+	p.reported = now
 }
 
 // parseSince reads a time that has passed, or a time of day or date; "" gives zero.
@@ -204,5 +205,5 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 			return at, nil
 		}
 	}
-	return time.Time{}, usagef("--since %q: want a time that has passed, such as 2h, or a date and time, such as \"2026-01-31 15:04\"", text)
+	return time.Time{}, term.Usagef("--since %q: want a time that has passed, such as 2h, or a date and time, such as \"2026-01-31 15:04\"", text)
 }

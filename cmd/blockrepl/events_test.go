@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestSinceTakesWhatPeopleType(t *testing.T) {
@@ -38,11 +39,11 @@ func TestEventsOfAnUnknownVolumeNameTheVolumes(t *testing.T) {
 		answering(clusterOf(14, false))(w, r)
 	})
 	code, out, errs := runHere(t, "events", "--admin", addr, "database-99")
-	if code != exitError || out != "" || !strings.Contains(errs, `cluster lab has no volume "database-99"`) || !strings.Contains(errs, "it has database-1, database-2, ") ||
+	if code != term.ExitError || out != "" || !strings.Contains(errs, `cluster lab has no volume "database-99"`) || !strings.Contains(errs, "it has database-1, database-2, ") ||
 		!strings.Contains(errs, "database-12 and 2 more") {
 		t.Errorf("exit %d, %q, %q", code, out, errs)
 	}
-	if code, out, errs := runHere(t, "events", "--admin", addr, "database-7"); code != exitOK || out+errs != "" {
+	if code, out, errs := runHere(t, "events", "--admin", addr, "database-7"); code != term.ExitOK || out+errs != "" {
 		t.Errorf("of a volume to which nothing happened: exit %d, %q, %q", code, out, errs)
 	}
 }

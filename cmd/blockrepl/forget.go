@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -44,7 +45,7 @@ EXIT STATUS:
 }
 
 func forget(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
@@ -54,7 +55,7 @@ func forget(c *cli.Context) error {
 	var r client.ForgetReport
 	request := client.ForgetRequest{Server: c.Args().Get(1), Force: c.Bool("force"), Undo: c.Bool("undo")}
 	if request.Force && request.Undo {
-		return usagef("--force and --undo exclude each other")
+		return term.Usagef("--force and --undo exclude each other")
 	}
 	return command(c, a.Forget, c.Args().First(), request, &r, func(w io.Writer) {
 		if request.Undo {

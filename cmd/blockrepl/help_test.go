@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -31,9 +32,9 @@ func runHere(t *testing.T, args ...string) (code int, stdout, stderr string) {
 // usageStatus is the exit status of wrong usage: of serve not 2, with which a crash ends.
 func usageStatus(c *cli.Command) int {
 	if c.Name == "serve" {
-		return exitConfig
+		return term.ExitConfig
 	}
-	return exitUsage
+	return term.ExitUsage
 }
 
 // walk calls f for every command and subcommand with its words.
@@ -98,7 +99,7 @@ func TestHelpIsPrintedWhereverItIsAskedFor(t *testing.T) {
 		}
 	})
 	for _, line := range []string{"frob --help", "help frob", "volume frob --help"} {
-		if code, out, errs := runHere(t, strings.Fields(line)...); code != exitUsage || out != "" || !strings.Contains(errs, `command "frob"`) {
+		if code, out, errs := runHere(t, strings.Fields(line)...); code != term.ExitUsage || out != "" || !strings.Contains(errs, `command "frob"`) {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q, want the unknown command refused", line, code, out, errs)
 		}
 	}
@@ -135,20 +136,9 @@ func TestOptionsMayFollowArguments(t *testing.T) {
 		{"--help", "--help"},
 	}
 	for _, tt := range tests {
-		got := strings.Join(permute(app, strings.Fields("blockrepl "+tt.in)), " ")
+		got := strings.Join(term.Permute(app, strings.Fields("blockrepl "+tt.in)), " ")
 		if got != "blockrepl "+tt.want {
 			t.Errorf("permute %q = %q, want %q", tt.in, got, "blockrepl "+tt.want)
-		}
-	}
-}
-
-func TestNearestKeyIsNamedOnlyWhenItIsNear(t *testing.T) {
-	names := []string{"admin", "peers", "cluster", "on_degraded"}
-	for word, want := range map[string]string{
-		"amdin": "admin", "peer": "peers", "clutser": "cluster", "ondegraded": "on_degraded", "frobnicate": "", "x": "",
-	} {
-		if got := nearest(word, names); got != want {
-			t.Errorf("nearest(%q) = %q, want %q", word, got, want)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -40,18 +41,8 @@ EXIT STATUS:
 	}
 }
 
-// withTimeout gives a command that may work for long another default.
-func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
-	for _, f := range flags {
-		if t, ok := f.(*durationFlag); ok && t.Name == "timeout" {
-			t.Value = d
-		}
-	}
-	return flags
-}
-
 func initVolume(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	q, err := initRequest(c)
@@ -71,7 +62,7 @@ func initVolume(c *cli.Context) error {
 			fmt.Fprintf(w, "%s was empty, and now holds %s\n", r.Volume, q.From)
 			return
 		}
-		fmt.Fprintf(w, "%s was created with %s; the other servers copy it when they are there\n", r.Volume, humanBytes(r.SizeBytes))
+		fmt.Fprintf(w, "%s was created with %s; the other servers copy it when they are there\n", r.Volume, term.HumanBytes(r.SizeBytes))
 	})
 }
 
@@ -85,11 +76,11 @@ func initRequest(c *cli.Context) (client.InitRequest, error) {
 		}
 	}
 	if given != 1 {
-		return q, usagef("init: choose what the volume will hold: --keep, --zero or --from FILE")
+		return q, term.Usagef("init: choose what the volume will hold: --keep, --zero or --from FILE")
 	}
 	if q.Content == client.InitCopy {
 		if q.From = c.String("from"); !filepath.IsAbs(q.From) {
-			return q, usagef("init: --from %q: want an absolute path on the server's host", q.From)
+			return q, term.Usagef("init: --from %q: want an absolute path on the server's host", q.From)
 		}
 	}
 	return q, nil

@@ -12,6 +12,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
 )
@@ -47,7 +51,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
-			&durationFlag{cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
+			&term.DurationFlag{cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 		),
 		Action: invite,
 	}
@@ -55,14 +59,14 @@ EXIT STATUS:
 
 // inviteReport is what --json prints.
 type inviteReport struct {
-	Server string    `json:"server"`
-	Addr   Addr      `json:"addr"` // of the server that invites
-	Token  string    `json:"token"`
-	Ends   time.Time `json:"ends"`
+	Server string      `json:"server"`
+	Addr   client.Addr `json:"addr"` // of the server that invites
+	Token  string      `json:"token"`
+	Ends   time.Time   `json:"ends"`
 }
 
 func invite(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "SERVER and ADDRESS"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "SERVER and ADDRESS"); err != nil {
 		return err
 	}
 	id := c.Args().First()
@@ -71,14 +75,14 @@ func invite(c *cli.Context) error {
 		err = checkNewServer(id)
 	}
 	if err != nil {
-		return usagef("invite: %w", err)
+		return term.Usagef("invite: %w", err)
 	}
-	addr, err := remoteAddr(c.Args().Get(1))
+	addr, err := config.RemoteAddr(c.Args().Get(1))
 	if err != nil {
-		return usagef("invite: %w", err)
+		return term.Usagef("invite: %w", err)
 	}
 	if c.String("server") != "" {
-		return usagef("invite: --server cannot be used here; name the server to ask with --host")
+		return term.Usagef("invite: --server cannot be used here; name the server to ask with --host")
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -86,39 +90,39 @@ func invite(c *cli.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
-	running, err := runningConfig(ctx, a)
+	running, err := daemon.RunningConfig(ctx, a)
 	if err != nil {
 		return err
 	}
 	if running.PeerTLS.Cert == "" {
-		return &failure{code: exitRefused, err: errNoPeerTLS(running.ID)}
+		return &term.Failure{Code: term.ExitRefused, Err: daemon.NoPeerTLSError(running.ID)}
 	}
 	ca, keys, err := keysFor(c.String("dir"), running.Cluster, id, addr)
 	if err != nil {
 		return err
 	}
-	token, valid := client.NewJoinToken(ca.cert), c.Duration("valid")
+	token, valid := client.NewJoinToken(ca.Cert), c.Duration("valid")
 	r, err := a.Invite(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds())})
 	if err != nil {
 		return err
 	}
 	if c.Bool("json") {
-		return printJSON(c.App.Writer, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)})
+		return term.PrintJSON(c.App.Writer, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)})
 	}
-	fmt.Fprintf(c.App.Writer, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, Duration(valid), r.Addr, token.Text())
+	fmt.Fprintf(c.App.Writer, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, token.Text())
 	return nil
 }
 
 // keysFor makes the certificate of a new server with the CA in dir. Nothing of it stays there.
-func keysFor(dir, cluster, id string, addr Addr) (ca *authority, keys []byte, err error) {
-	ca, err = openCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
+func keysFor(dir, cluster, id string, addr client.Addr) (ca *cert.Authority, keys []byte, err error) {
+	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil, usagef("invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))
+		return nil, nil, term.Usagef("invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))
 	case errors.Is(err, fs.ErrPermission):
-		return nil, nil, usagef("invite: %w: run as root", err)
+		return nil, nil, term.Usagef("invite: %w: run as root", err)
 	case err != nil:
-		return nil, nil, usagef("invite: %w", err)
+		return nil, nil, term.Usagef("invite: %w", err)
 	}
 	temp, err := os.MkdirTemp(dir, ".invite-")
 	if err != nil {
@@ -127,10 +131,10 @@ func keysFor(dir, cluster, id string, addr Addr) (ca *authority, keys []byte, er
 	defer os.RemoveAll(temp) // what stays is for root alone
 	host, _, err := net.SplitHostPort(string(addr))
 	if err != nil {
-		return nil, nil, usagef("invite: %w", err)
+		return nil, nil, term.Usagef("invite: %w", err)
 	}
 	own := filepath.Join(temp, "server-"+id)
-	if err := ca.issue(own, cluster, serverRequest(id, host), setupValid); err != nil {
+	if err := ca.Issue(own, cluster, cert.ServerRequest(id, host), setupValid); err != nil {
 		return nil, nil, fmt.Errorf("invite: %w", err)
 	}
 	keys, err = readAll(own)
@@ -157,7 +161,7 @@ EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
 		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although other servers do not answer"}),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 1, 1, "SERVER"); err != nil {
+			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)

@@ -4,11 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/url"
 	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -41,31 +49,31 @@ EXIT STATUS:
    3 refused, as when TOKEN was used or has expired   6 the server does not answer`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
-			&durationFlag{cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+			&term.DurationFlag{cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		},
 		Action: join,
 	}
 }
 
 func join(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "ADDRESS and TOKEN"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "ADDRESS and TOKEN"); err != nil {
 		return err
 	}
-	addr, err := remoteAddr(c.Args().First())
+	addr, err := config.RemoteAddr(c.Args().First())
 	if err != nil {
-		return usagef("join: %w", err)
+		return term.Usagef("join: %w", err)
 	}
 	token, err := client.ParseJoinToken(c.Args().Get(1))
 	if err != nil {
-		return usagef("join: %w", err)
+		return term.Usagef("join: %w", err)
 	}
 	p := &plan{Dir: c.String("dir"), Systemd: underSystemd()}
 	if p.Dir, err = filepath.Abs(p.Dir); err != nil {
-		return usagef("join: --dir: %w", err)
+		return term.Usagef("join: --dir: %w", err)
 	}
-	config := filepath.Join(p.Dir, "blockrepl.toml")
+	configFile := filepath.Join(p.Dir, "blockrepl.toml")
 	// What can go wrong here does so before the token is used.
-	if err := errors.Join(absent(config), absent(filepath.Join(p.Dir, "pki"))); err != nil {
+	if err := errors.Join(absent(configFile), absent(filepath.Join(p.Dir, "pki"))); err != nil {
 		return err
 	}
 	if _, _, err := serverIDs(); err != nil {
@@ -85,36 +93,118 @@ func join(c *cli.Context) error {
 		err = install(p.Dir, text, []byte(r.Keys))
 	}
 	if err != nil {
-		return fmt.Errorf("join: %w; the token works only once: %s", err, inviteAgain)
+		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
 	}
-	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", config, r.Server, r.Cluster)
+	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
 	host, _, _ := net.SplitHostPort(string(addr)) // remoteAddr made it
-	shared.tellLacks(c.App.Writer, host, p.Systemd)
-	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(config))
+	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
+	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
 	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl member add VOLUME %[1]s\n", r.Server)
 	return nil
 }
 
 // joined is the configuration of a server that joins, with what the others have alike.
-func (p *plan) joined(r *client.JoinReport) (text string, shared sharedConfig, err error) {
+func (p *plan) joined(r *client.JoinReport) (text string, shared config.Shared, err error) {
 	host, _, err := net.SplitHostPort(string(r.Addr))
 	if err == nil {
-		shared, err = parseShared(r.Shared)
+		shared, err = config.ParseShared(r.Shared)
 	}
 	if err != nil {
 		return "", shared, err
 	}
 	if shared.Mode == "" { // clients of the others use no TLS, and can do so here
-		shared.Mode, shared.CA = "allow", sharedCA
+		shared.Mode, shared.CA = "allow", config.SharedCA
 	}
 	p.Cluster = r.Cluster
 	s := serverPlan{plan: p, Self: planHost{r.Server, host}, Shared: shared}
 	for _, o := range append(r.Servers, client.ServerAddress{Server: r.Server, Addr: r.Addr}) {
-		s.Servers = append(s.Servers, ServerConfig{ID: o.Server, Addr: o.Addr})
+		s.Servers = append(s.Servers, config.Server{ID: o.Server, Addr: o.Addr})
 	}
-	if t := Duration(time.Duration(r.PeerTimeoutMS) * time.Millisecond); t != defaultConfig().PeerTimeout {
+	if t := term.Duration(time.Duration(r.PeerTimeoutMS) * time.Millisecond); t != config.Default().PeerTimeout {
 		s.PeerTimeout = t.String()
 	}
 	text, err = s.text()
 	return text, shared, err
+}
+
+// missingFiles are the files that these tables name, and that are not on this host.
+func missingFiles(s *config.Shared) (files []string) {
+	if s.CA != config.SharedCA {
+		files = append(files, s.CA)
+	}
+	if s.Hook != nil && len(s.Hook.Command) > 0 {
+		files = append(files, s.Hook.Command[0])
+	}
+	if s.Archive != nil {
+		files = append(files, s.Archive.Key)
+		if u, err := url.Parse(s.Archive.URL); err == nil && u.Scheme == "s3" {
+			files = append(files, u.Query().Get("credentials"))
+		}
+	}
+	return slices.DeleteFunc(files, func(path string) bool { return path == "" || exists(path) })
+}
+
+// archiveDir is that of the archive, "" where it is none.
+func archiveDir(s *config.Shared) string {
+	if s.Archive == nil {
+		return ""
+	}
+	u, err := url.Parse(s.Archive.URL)
+	if err != nil || u.Scheme != "file" {
+		return ""
+	}
+	return u.Path
+}
+
+// needsEnvCredentials reports whether the archive's credentials are in the environment of the other servers.
+func needsEnvCredentials(s *config.Shared) bool {
+	if s.Archive == nil {
+		return false
+	}
+	u, err := url.Parse(s.Archive.URL)
+	return err == nil && u.Scheme == "s3" && u.Query().Get("credentials") == ""
+}
+
+// printPrerequisites says what to do before the server is started, where host is one of the others.
+func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool) {
+	files, directory := missingFiles(s), archiveDir(s)
+	mount := directory != "" && !exists(directory)
+	if len(files) == 0 && !mount && (directory == "" || !systemd) && !needsEnvCredentials(s) {
+		return
+	}
+	at := host
+	if strings.Contains(host, ":") {
+		at = "[" + host + "]"
+	}
+	fmt.Fprint(w, "\nfirst, here, what the configuration names and this host lacks:\n")
+	for _, path := range files {
+		fmt.Fprintf(w, "   mkdir -p %s && scp -p root@%s:%s %[1]s/\n", shellWord(filepath.Dir(path)), at, shellWord(path))
+		if systemd && (s.Hook == nil || path != s.Hook.Command[0]) {
+			fmt.Fprintf(w, "   chown %s %s\n", setupUser, shellWord(path))
+		}
+	}
+	if mount {
+		fmt.Fprintf(w, "   mount the disk of the archive as on %s, so that there is %s\n", host, directory)
+	}
+	if directory != "" && systemd {
+		fmt.Fprintf(w, "   let the server write there, by `systemctl edit blockrepl`: ReadWritePaths=%s below [Service]\n", directory)
+	}
+	if needsEnvCredentials(s) {
+		how := "in the server's environment"
+		if systemd {
+			how = "by `systemctl edit blockrepl`"
+		}
+		fmt.Fprintf(w, "   set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the archive as on %s, %s\n", host, how)
+	}
+}
+
+// plainWord is what a shell takes as it is.
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// shellWord is a word for a shell.
+func shellWord(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -37,9 +40,9 @@ EXIT STATUS:
 		Subcommands: []*cli.Command{journalListCommand(), journalShowCommand(), journalVerifyCommand(), journalDumpCommand(), journalDropCommand(), journalRemoveCommand()},
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 0 {
-				return usagef("journal: no command %q%s", c.Args().First(), didYouMean(c.Args().First(), []string{"list", "show", "verify", "dump", "drop", "remove"}))
+				return term.Usagef("journal: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"list", "show", "verify", "dump", "drop", "remove"}))
 			}
-			return usagef("journal: needs a command: list, show, verify, dump, drop or remove; see `blockrepl journal --help`")
+			return term.Usagef("journal: needs a command: list, show, verify, dump, drop or remove; see `blockrepl journal --help`")
 		},
 	}
 }
@@ -150,7 +153,7 @@ func journalList(c *cli.Context) error {
 	if err := printInfos(c.App.Writer, c.Bool("json"), list); err != nil || !damaged {
 		return err
 	}
-	return quietExit(exitUnhealthy)
+	return term.QuietExit(term.ExitUnhealthy)
 }
 
 func journalShow(c *cli.Context) error {
@@ -175,23 +178,23 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	for i, arg := range args[1:] {
 		var err error
 		if n[i], err = strconv.ParseUint(arg, 10, 64); err != nil || n[i] == 0 {
-			return q, usagef("journal: %q is not a record's number", arg)
+			return q, term.Usagef("journal: %q is not a record's number", arg)
 		}
 	}
 	if len(args) == 2 {
 		n[1] = n[0]
 	}
 	if n[1] < n[0] {
-		return q, usagef("journal: the range %d to %d is empty", n[0], n[1])
+		return q, term.Usagef("journal: the range %d to %d is empty", n[0], n[1])
 	}
 	q.from, q.to = n[0], n[1]
 	info, err := s.info(c.Context, q.volume)
 	if q.quarantine != "" {
-		if f, ok := errors.AsType[*failure](err); ok && f.code == exitUnhealthy {
+		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
 			return q, nil // what was set aside of a damaged log may be whole
 		}
 		if err == nil {
-			err = wantQuarantined(&info, &q)
+			err = checkQuarantined(&info, &q)
 		}
 		return q, err
 	}
@@ -209,8 +212,8 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	return q, nil
 }
 
-// wantQuarantined refuses a name or numbers that are in no quarantine of the volume.
-func wantQuarantined(info *client.JournalInfo, q *recordQuery) error {
+// checkQuarantined refuses a name or numbers that are in no quarantine of the volume.
+func checkQuarantined(info *client.JournalInfo, q *recordQuery) error {
 	var names []string
 	for _, have := range info.Quarantines {
 		if have.ID == q.quarantine && q.from != 0 && (q.to < have.First || q.from > have.Last) {
@@ -221,7 +224,7 @@ func wantQuarantined(info *client.JournalInfo, q *recordQuery) error {
 		}
 		names = append(names, have.ID)
 	}
-	return fmt.Errorf("journal: volume %s has no quarantine %q; there are: %s", q.volume, q.quarantine, orNone(strings.Join(names, " ")))
+	return fmt.Errorf("journal: volume %s has no quarantine %q; there are: %s", q.volume, q.quarantine, term.OrNone(strings.Join(names, " ")))
 }
 
 func journalVerify(c *cli.Context) error {
@@ -236,7 +239,7 @@ func journalVerify(c *cli.Context) error {
 		return printVerify(c.App.Writer, c.Bool("json"), r)
 	})
 	if err == nil && damaged {
-		return quietExit(exitUnhealthy)
+		return term.QuietExit(term.ExitUnhealthy)
 	}
 	return err
 }
@@ -260,7 +263,7 @@ func journalDump(c *cli.Context) (err error) {
 }
 
 func journalDrop(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "VOLUME and QUARANTINE"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and QUARANTINE"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
@@ -280,15 +283,96 @@ func dumpOutput(c *cli.Context) (w io.Writer, finish func() error, err error) {
 	if path != "-" {
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, fs.ErrExist) {
-			return nil, nil, usagef("journal dump: %s exists and is not overwritten; name another with --output", path)
+			return nil, nil, term.Usagef("journal dump: %s exists and is not overwritten; name another with --output", path)
 		}
 		if err != nil {
-			return nil, nil, usagef("journal dump: %w", err)
+			return nil, nil, term.Usagef("journal dump: %w", err)
 		}
 		return f, func() error { return errors.Join(f.Sync(), f.Close()) }, nil
 	}
-	if isTerminal(c.App.Writer) {
-		return nil, nil, usagef("journal dump: records are binary; name a file with --output")
+	if term.IsTerminal(c.App.Writer) {
+		return nil, nil, term.Usagef("journal dump: records are binary; name a file with --output")
 	}
 	return c.App.Writer, func() error { return nil }, nil
+}
+
+// recordPrinter prints records as they come: aligned, or JSON, one a line.
+type recordPrinter struct {
+	w     io.Writer
+	json  bool
+	begun bool // the head of the columns is printed
+}
+
+const recordColumns = "%9s  %-7s %-7s %14s %9s  %-5s %9s  %-24s  %-8s  %-20s  %-8s  %-16s  %-16s"
+
+func (p *recordPrinter) print(r *client.JournalRecord) error {
+	if p.json {
+		return term.PrintJSONLine(p.w, r)
+	}
+	if !p.begun {
+		p.begun = true
+		if err := p.line("NUMBER", "EPOCH", "KIND", "OFFSET", "LENGTH", "CODEC", "STORED", "TIME", "ORIGIN", "ATT.OP", "PAYLOAD", "SUM", "PREV"); err != nil {
+			return err
+		}
+	}
+	err := p.line(fmt.Sprint(r.Seq), r.Epoch, r.Kind, fmt.Sprint(r.Offset), fmt.Sprint(r.Length), r.Codec, fmt.Sprint(r.StoredBytes),
+		r.Time.UTC().Format("2006-01-02T15:04:05.000Z"), r.Origin, fmt.Sprintf("%d.%d", r.Attachment, r.Operation), r.PayloadSum, r.Sum, r.Prev)
+	if err != nil || len(r.Data) == 0 {
+		return err
+	}
+	_, err = io.WriteString(p.w, hex.Dump(r.Data))
+	return err
+}
+
+func (p *recordPrinter) line(cells ...any) error {
+	_, err := io.WriteString(p.w, strings.TrimRight(fmt.Sprintf(recordColumns, cells...), " ")+"\n")
+	return err
+}
+
+// printInfos prints what journals hold, a line a volume.
+func printInfos(w io.Writer, asJSON bool, list []client.JournalInfo) error {
+	if asJSON {
+		return term.PrintJSON(w, list)
+	}
+	t := term.NewTable(w)
+	t.Row("VOLUME", "UUID", "FIRST", "LAST", "BYTES")
+	for _, v := range list {
+		if v.Damage != "" {
+			t.Row(v.Volume, v.UUID, "?", "?", "?")
+			t.Line("  DAMAGED: " + strings.ReplaceAll(v.Damage, "\n", "; ") + "; " + config.DamagedLogHint(v.Volume == v.UUID))
+		} else {
+			t.Row(v.Volume, v.UUID, fmt.Sprint(v.First), fmt.Sprint(v.Last), fmt.Sprint(v.Bytes))
+		}
+		for _, q := range v.Quarantines {
+			of := "" // not known where the first of them is damaged
+			if q.Epoch != "" {
+				of = " of epoch " + q.Epoch
+			}
+			t.Line(fmt.Sprintf("  quarantine %s: records %d to %d%s are set aside", q.ID, q.First, q.Last, of))
+		}
+	}
+	t.Flush()
+	return nil
+}
+
+func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {
+	if asJSON {
+		return term.PrintJSONLine(w, r)
+	}
+	verdict := "good"
+	if r.Damaged > 0 {
+		verdict = fmt.Sprintf("%d DAMAGED", r.Damaged)
+	}
+	kept := fmt.Sprintf("records %d to %d, %d whole, %s", r.First, r.Last, r.Records, term.HumanBytes(r.Bytes))
+	switch {
+	case r.First == 0 && r.Damaged > 0: // of a log there is the first number, from 1
+		kept = "records are not known"
+	case r.First > r.Last:
+		kept = fmt.Sprintf("no records are kept; the next one is %d", r.First)
+	}
+	_, err := fmt.Fprintf(w, "%s: %s, %d in quarantines: %s\n", r.Volume, kept, r.Quarantined, verdict)
+	for _, d := range r.Damage {
+		fmt.Fprintf(w, "   %s\n", d)
+	}
+	return err
 }

@@ -12,12 +12,13 @@ import (
 	"syscall"
 
 	"github.com/BurntSushi/toml"
-	"github.com/urfave/cli/v2"
-
 	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/urfave/cli/v2"
 )
 
 // Comes from: the command line. Does: forgets a retired volume on a stopped server. Goes
@@ -45,7 +46,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, no such volume, or the server runs   2 wrong usage, or another user
    3 refused: the configuration has the volume`,
-		Flags: []cli.Flag{configFlag(), jsonFlag(),
+		Flags: []cli.Flag{config.FileFlag(), jsonFlag(),
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would be removed"}},
 		Action: journalRemove,
 	}
@@ -59,7 +60,7 @@ type removeReport struct {
 }
 
 func journalRemove(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "DATA and VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "DATA and VOLUME"); err != nil {
 		return err
 	}
 	data := c.Args().Get(0)
@@ -71,11 +72,11 @@ func journalRemove(c *cli.Context) error {
 	if err := refuseConfigured(c.String("config"), data, log.Name); err != nil {
 		return err
 	}
-	if err := refuseLiving(data, log); err != nil {
+	if err := refuseActive(data, log); err != nil {
 		return err
 	}
-	if v := (&VolumeConfig{Name: log.Name}); isThere(v.imagePath(data)) {
-		r.Image = v.imagePath(data)
+	if v := (&config.Volume{Name: log.Name}); exists(v.ImagePath(data)) {
+		r.Image = v.ImagePath(data)
 	}
 	if !c.Bool("dry-run") {
 		if err := dropLog(data, log); err != nil {
@@ -84,13 +85,13 @@ func journalRemove(c *cli.Context) error {
 		r.Removed = true
 	}
 	if c.Bool("json") {
-		return printJSON(c.App.Writer, r)
+		return term.PrintJSON(c.App.Writer, r)
 	}
 	return r.print(c.App.Writer)
 }
 
 func (r *removeReport) print(w io.Writer) error {
-	what := fmt.Sprintf("records %d to %d, %s", r.First, r.Last, humanBytes(r.Bytes))
+	what := fmt.Sprintf("records %d to %d, %s", r.First, r.Last, term.HumanBytes(r.Bytes))
 	switch {
 	case r.Damage != "":
 		what = "damaged records"
@@ -98,7 +99,7 @@ func (r *removeReport) print(w io.Writer) error {
 		what = "its saved state; no records were kept"
 	}
 	if n := len(r.Quarantines); n > 0 {
-		what += ", " + count(uint64(n), "quarantine")
+		what += ", " + term.Count(uint64(n), "quarantine")
 	}
 	verb := "would be removed"
 	if r.Removed {
@@ -127,7 +128,7 @@ func stoppedLog(data, volume string, info *client.JournalInfo) (*datadir.NamedLo
 		return nil, err
 	}
 	if log.Name == log.Log.Volume().String() {
-		return nil, &failure{code: exitError, err: fmt.Errorf("journal remove: %s: the name of its volume is damaged: %w", volume, log.Err), next: damagedNext(true)}
+		return nil, &term.Failure{Code: term.ExitError, Err: fmt.Errorf("journal remove: %s: the name of its volume is damaged: %w", volume, log.Err), Next: config.DamagedLogHint(true)}
 	}
 	if log.Err != nil {
 		*info = admin.DamagedInfoOf(log)
@@ -140,7 +141,7 @@ func stoppedLog(data, volume string, info *client.JournalInfo) (*datadir.NamedLo
 // dropLog removes the log for ever. Invariant: the journal is there, stoppedLog has seen it.
 func dropLog(data string, log *datadir.NamedLog) (err error) {
 	dir := datadir.JournalDir(data)
-	if err := wantOwner(dir); err != nil {
+	if err := checkOwner(dir); err != nil {
 		return err
 	}
 	j, err := journal.Open(journal.Options{Dir: dir})
@@ -154,9 +155,9 @@ func dropLog(data string, log *datadir.NamedLog) (err error) {
 	return nil
 }
 
-// wantOwner refuses to write as anybody but the server's user: it could not open what
+// checkOwner refuses to write as anybody but the server's user: it could not open what
 // root leaves there.
-func wantOwner(dir string) error {
+func checkOwner(dir string) error {
 	st, err := os.Stat(dir)
 	if err != nil {
 		return fmt.Errorf("journal remove: %w", err)
@@ -169,7 +170,7 @@ func wantOwner(dir string) error {
 	if u, err := user.LookupId(name); err == nil {
 		name = u.Username
 	}
-	return usagef("journal remove: %s belongs to %s, who could not open what you write there. Type: runuser -u %s -- blockrepl journal remove …", dir, name, name)
+	return term.Usagef("journal remove: %s belongs to %s, who could not open what you write there. Type: runuser -u %s -- blockrepl journal remove …", dir, name, name)
 }
 
 // refuseConfigured refuses while the configuration of data's server has the volume.
@@ -177,9 +178,9 @@ func wantOwner(dir string) error {
 func refuseConfigured(path, data, volume string) error {
 	named := path != ""
 	if !named {
-		path = defaultConfigFile
+		path = config.DefaultFile
 	}
-	text, err := readConfigFile(path)
+	text, err := config.ReadText(path)
 	if errors.Is(err, fs.ErrNotExist) && !named {
 		return nil
 	}
@@ -188,35 +189,35 @@ func refuseConfigured(path, data, volume string) error {
 		Volumes []struct {
 			Name string `toml:"name"`
 		} `toml:"volume"`
-	}{Data: defaultConfig().Data}
+	}{Data: config.Default().Data}
 	if err == nil {
 		_, err = toml.Decode(text, &cfg)
 	}
 	if err != nil {
-		return usagef("journal remove: config %s: %w", path, err)
+		return term.Usagef("journal remove: config %s: %w", path, err)
 	}
 	if !named && !sameDir(cfg.Data, data) {
 		return nil
 	}
 	for _, v := range cfg.Volumes {
 		if v.Name == volume {
-			return &failure{code: exitRefused, err: fmt.Errorf("journal remove: refused: %s still has the volume %q", path, volume),
-				next: "first take it out of the files of all servers"}
+			return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("journal remove: refused: %s still has the volume %q", path, volume),
+				Next: "first take it out of the files of all servers"}
 		}
 	}
 	return nil
 }
 
-// refuseLiving refuses a volume that was created by command and not removed: no file names it.
-func refuseLiving(data string, log *datadir.NamedLog) error {
+// refuseActive refuses a volume that was created by command and not removed: no file names it.
+func refuseActive(data string, log *datadir.NamedLog) error {
 	list, _, err := datadir.OpenCatalog(data, datadir.OSFiles{}).Load()
 	if err != nil {
 		return fmt.Errorf("journal remove: %w", err)
 	}
 	for _, e := range list {
 		if e.UUID == log.Log.Volume() && !e.IsRemoved() {
-			return &failure{code: exitRefused, err: fmt.Errorf("journal remove: refused: the server has the volume %q", log.Name),
-				next: "start it, then: blockrepl volume remove " + log.Name}
+			return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("journal remove: refused: the server has the volume %q", log.Name),
+				Next: "start it, then: blockrepl volume remove " + log.Name}
 		}
 	}
 	return nil
@@ -228,7 +229,7 @@ func sameDir(a, b string) bool {
 	return filepath.Clean(a) == filepath.Clean(b) || errX == nil && errY == nil && os.SameFile(x, y)
 }
 
-func isThere(path string) bool {
+func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }

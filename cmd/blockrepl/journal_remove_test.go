@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
-	data, uuid := twoVolumes(t)
+	data, uuid := cmdtest.TwoVolumes(t)
 	conf := filepath.Join(t.TempDir(), "blockrepl.toml")
 	config := func(volumes ...string) {
 		t.Helper()
@@ -31,7 +33,7 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 		}
 	}
 	config("vol0", "vol1")
-	try(exitRefused, "take it out of the files", "remove", data, "vol0", "--config", conf)
+	try(term.ExitRefused, "take it out of the files", "remove", data, "vol0", "--config", conf)
 	config("vol1")
 	created := datadir.Entry{Name: "vol0", State: datadir.EntryLiving}
 	if err := created.UUID.UnmarshalText([]byte(uuid)); err != nil {
@@ -41,17 +43,17 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 	if err := catalog.Put(created); err != nil {
 		t.Fatal(err)
 	}
-	try(exitRefused, "blockrepl volume remove vol0", "remove", data, "vol0", "--config", conf)
+	try(term.ExitRefused, "blockrepl volume remove vol0", "remove", data, "vol0", "--config", conf)
 	if err := catalog.Drop(created.UUID); err != nil {
 		t.Fatal(err)
 	}
-	try(exitOK, "would be removed: records 1 to", "remove", data, "vol0", "--config", conf, "--dry-run")
-	try(exitOK, "vol0", "list", data)
-	try(exitError, `no volume "vol2"`, "remove", data, "vol2", "--config", conf)
-	try(exitUsage, "DATA and VOLUME", "remove", data)
-	try(exitOK, "its image is still there: "+filepath.Join(data, "images", "vol0.img"), "remove", data, uuid, "--config", conf)
-	try(exitError, `no volume "vol0"`, "remove", data, "vol0", "--config", conf)
-	try(exitOK, "vol1: records 1 to", "verify", data)
+	try(term.ExitOK, "would be removed: records 1 to", "remove", data, "vol0", "--config", conf, "--dry-run")
+	try(term.ExitOK, "vol0", "list", data)
+	try(term.ExitError, `no volume "vol2"`, "remove", data, "vol2", "--config", conf)
+	try(term.ExitUsage, "DATA and VOLUME", "remove", data)
+	try(term.ExitOK, "its image is still there: "+filepath.Join(data, "images", "vol0.img"), "remove", data, uuid, "--config", conf)
+	try(term.ExitError, `no volume "vol0"`, "remove", data, "vol0", "--config", conf)
+	try(term.ExitOK, "vol1: records 1 to", "verify", data)
 	if _, out, _ := runHere(t, "journal", "list", data); strings.Contains(out, "vol0") || strings.Contains(out, uuid) {
 		t.Errorf("it is still there: %s", out)
 	}
@@ -59,15 +61,15 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 
 // What is damaged is retired, too, as long as it is known whose it is.
 func TestJournalRemoveOfADamagedVolume(t *testing.T) {
-	data, uuid := twoVolumes(t)
-	spoilKey(t, data, uuid, 'l', "")
+	data, uuid := cmdtest.TwoVolumes(t)
+	cmdtest.CorruptKey(t, data, uuid, 'l', "")
 	code, out, errs := runHere(t, "journal", "remove", data, "vol0", "--json")
-	if code != exitOK || !strings.Contains(out, `"removed": true`) || !strings.Contains(out, `"damage": "`) {
+	if code != term.ExitOK || !strings.Contains(out, `"removed": true`) || !strings.Contains(out, `"damage": "`) {
 		t.Errorf("exit %d: %s%s", code, out, errs)
 	}
-	data, uuid = twoVolumes(t)
-	spoilKey(t, data, uuid, 'm', "hard")
-	if code, out, errs := runHere(t, "journal", "remove", data, uuid); code != exitError || !strings.Contains(errs, "the name of its volume is damaged") {
+	data, uuid = cmdtest.TwoVolumes(t)
+	cmdtest.CorruptKey(t, data, uuid, 'm', "hard")
+	if code, out, errs := runHere(t, "journal", "remove", data, uuid); code != term.ExitError || !strings.Contains(errs, "the name of its volume is damaged") {
 		t.Errorf("a volume without a name: exit %d: %s%s", code, out, errs)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // runningJournal is asked through its server's admin address. Each question may
@@ -19,14 +20,14 @@ type runningJournal struct {
 
 func (r *runningJournal) close() {}
 
-// asked asks one question, and adds the other way to ask where nobody answers.
-func (r *runningJournal) asked(ctx context.Context, question func(context.Context) error) error {
+// call asks one question, and adds the other way to ask where nobody answers.
+func (r *runningJournal) call(ctx context.Context, question func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	err := question(ctx)
 	if e, ok := errors.AsType[*client.NoAnswerError](err); ok {
-		if f := noAnswer(e); f.code == exitUnreachable {
-			f.next += "; or name the data directory of a stopped server"
+		if f := noAnswer(e); f.Code == term.ExitUnreachable {
+			f.Next += "; or name the data directory of a stopped server"
 			return f
 		}
 	}
@@ -34,7 +35,7 @@ func (r *runningJournal) asked(ctx context.Context, question func(context.Contex
 }
 
 func (r *runningJournal) volumes(ctx context.Context) (names []string, err error) {
-	err = r.asked(ctx, func(ctx context.Context) error {
+	err = r.call(ctx, func(ctx context.Context) error {
 		s, err := r.server.Status(ctx)
 		for i := range s.Volumes {
 			names = append(names, s.Volumes[i].Name)
@@ -58,7 +59,7 @@ func (r *runningJournal) infos(ctx context.Context) ([]client.JournalInfo, error
 }
 
 func (r *runningJournal) info(ctx context.Context, volume string) (info client.JournalInfo, err error) {
-	err = r.asked(ctx, func(ctx context.Context) (err error) {
+	err = r.call(ctx, func(ctx context.Context) (err error) {
 		info, err = r.server.JournalInfo(ctx, volume)
 		return err
 	})
@@ -75,7 +76,7 @@ func (r *runningJournal) verify(ctx context.Context, volume string, f func(*clie
 	}
 	for _, name := range names {
 		var report client.JournalVerify
-		err := r.asked(ctx, func(ctx context.Context) (err error) {
+		err := r.call(ctx, func(ctx context.Context) (err error) {
 			report, err = r.server.JournalVerify(ctx, name)
 			return err
 		})
@@ -93,8 +94,8 @@ func (r *runningJournal) verify(ctx context.Context, volume string, f func(*clie
 func (r *runningJournal) records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error {
 	for {
 		last := uint64(0)
-		err := r.asked(ctx, func(ctx context.Context) error {
-			return r.server.JournalPage(ctx, q.volume, q.asked(), func(j *client.JournalRecord) error {
+		err := r.call(ctx, func(ctx context.Context) error {
+			return r.server.JournalPage(ctx, q.volume, q.request(), func(j *client.JournalRecord) error {
 				last = j.Seq
 				return f(j)
 			})
@@ -109,8 +110,8 @@ func (r *runningJournal) records(ctx context.Context, q recordQuery, f func(*cli
 }
 
 func (r *runningJournal) dump(ctx context.Context, q recordQuery, w io.Writer) error {
-	return r.asked(ctx, func(ctx context.Context) error {
-		body, err := r.server.JournalRaw(ctx, q.volume, q.asked())
+	return r.call(ctx, func(ctx context.Context) error {
+		body, err := r.server.JournalRaw(ctx, q.volume, q.request())
 		if err != nil {
 			return err
 		}
@@ -122,7 +123,7 @@ func (r *runningJournal) dump(ctx context.Context, q recordQuery, w io.Writer) e
 	})
 }
 
-// asked is the query as a running server takes it.
-func (q *recordQuery) asked() client.JournalQuery {
+// request is the query as a running server takes it.
+func (q *recordQuery) request() client.JournalQuery {
 	return client.JournalQuery{From: q.from, To: q.to, Data: q.data, Quarantine: q.quarantine}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
@@ -41,7 +43,7 @@ type journalSource interface {
 // every other command.
 func openJournal(c *cli.Context, least, most int, names string) (journalSource, []string, error) {
 	if !namesData(c.Args().First()) {
-		if err := wantArgs(c, least, most, orNone(names)+", after DATA for a stopped server"); err != nil {
+		if err := term.CheckArgs(c, least, most, term.OrNone(names)+", after DATA for a stopped server"); err != nil {
 			return nil, nil, err
 		}
 		a, err := newAdmin(c)
@@ -50,7 +52,7 @@ func openJournal(c *cli.Context, least, most int, names string) (journalSource, 
 		}
 		return &runningJournal{a, c.Duration("timeout")}, c.Args().Slice(), nil
 	}
-	if err := wantArgs(c, least+1, most+1, strings.TrimSpace("DATA "+names)); err != nil {
+	if err := term.CheckArgs(c, least+1, most+1, strings.TrimSpace("DATA "+names)); err != nil {
 		return nil, nil, err
 	}
 	s, err := openStopped(c.Args().First())
@@ -75,13 +77,13 @@ type stoppedJournal struct {
 func openStopped(data string) (*stoppedJournal, error) {
 	dir := datadir.JournalDir(data)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return nil, usagef("journal: %s has no journal; name a server's data directory", data)
+		return nil, term.Usagef("journal: %s has no journal; name a server's data directory", data)
 	} else if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	j, err := journal.OpenReadOnly(journal.Options{Dir: dir})
 	if errors.Is(err, journal.ErrLocked) {
-		return nil, &failure{code: exitError, err: fmt.Errorf("journal of %s: %w", data, journal.ErrLocked), next: "if its server is running, ask that: use --admin ADDR instead of " + data}
+		return nil, &term.Failure{Code: term.ExitError, Err: fmt.Errorf("journal of %s: %w", data, journal.ErrLocked), Next: "if its server is running, ask that: use --admin ADDR instead of " + data}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
@@ -116,7 +118,7 @@ func (s *stoppedJournal) log(volume string) (*datadir.NamedLog, error) {
 		}
 		names = append(names, logs[i].Name)
 	}
-	return nil, fmt.Errorf("journal: %s has no volume %q%s", s.data, volume, didYouMean(volume, names))
+	return nil, fmt.Errorf("journal: %s has no volume %q%s", s.data, volume, term.DidYouMean(volume, names))
 }
 
 func (s *stoppedJournal) infos(context.Context) ([]client.JournalInfo, error) {
@@ -142,21 +144,12 @@ func (s *stoppedJournal) infos(context.Context) ([]client.JournalInfo, error) {
 func (s *stoppedJournal) info(_ context.Context, volume string) (client.JournalInfo, error) {
 	log, err := s.log(volume)
 	if err == nil && log.Err != nil {
-		err = &failure{code: exitUnhealthy, err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), next: damagedNext(log.Name == log.Log.Volume().String())}
+		err = &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), Next: config.DamagedLogHint(log.Name == log.Log.Volume().String())}
 	}
 	if err != nil {
 		return client.JournalInfo{}, err
 	}
 	return admin.InfoOf(volume, log.Log)
-}
-
-// damagedNext is what becomes of a log that is damaged as a whole. Without the volume's
-// name nothing can be noted in it, and its server takes no volume without a log for new.
-func damagedNext(nameless bool) string {
-	if nameless {
-		return "the server starts without this volume: put the data directory back; or, if other servers in sync have all its volumes, start with an empty one, which they fill"
-	}
-	return "the server sets aside what is damaged when it starts; then this volume must be resynced there"
 }
 
 func (s *stoppedJournal) dump(ctx context.Context, q recordQuery, w io.Writer) error {
@@ -215,7 +208,7 @@ func readQuarantine(log *journal.Log, q recordQuery, f func(*record.Record) erro
 	for _, q := range list {
 		names = append(names, q.Name)
 	}
-	return errors.Join(fmt.Errorf("journal: %w; there are: %s", err, orNone(strings.Join(names, " "))), listErr)
+	return errors.Join(fmt.Errorf("journal: %w; there are: %s", err, term.OrNone(strings.Join(names, " "))), listErr)
 }
 
 func (s *stoppedJournal) verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error {

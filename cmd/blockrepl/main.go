@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -31,10 +32,10 @@ func main() {
 // run is main without the exit, so that tests can call it.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	app := newApp(stdout, stderr)
-	if showHelp(stdout, app, args[min(1, len(args)):]) {
-		return exitOK
+	if term.ShowHelp(stdout, app, args[min(1, len(args)):]) {
+		return term.ExitOK
 	}
-	return report(stderr, app.RunContext(ctx, permute(app, args)))
+	return report(stderr, app.RunContext(ctx, term.Permute(app, args)))
 }
 
 // newApp puts the commands together. Order is the order of the help.
@@ -68,11 +69,11 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 			versionCommand(), completionCommand(), manCommand(),
 		},
 	}
-	app.Description = indented(app.Description)
-	app.CustomAppHelpTemplate = appHelp
+	app.Description = term.Indent(app.Description)
+	app.CustomAppHelpTemplate = term.AppHelp
 	app.Action = func(c *cli.Context) error {
 		if name := c.Args().First(); name != "" {
-			return usagef("unknown command %q%s; `blockrepl --help` lists them", name, didYouMean(name, commandNames(app)))
+			return term.Usagef("unknown command %q%s; `blockrepl --help` lists them", name, term.DidYouMean(name, commandNames(app)))
 		}
 		return cli.ShowAppHelp(c)
 	}
@@ -87,8 +88,8 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 func prepare(c *cli.Command) {
 	c.OnUsageError = usageError
 	c.HideHelpCommand = true
-	c.CustomHelpTemplate = commandHelp
-	c.Description = indented(c.Description)
+	c.CustomHelpTemplate = term.CommandHelp
+	c.Description = term.Indent(c.Description)
 	for _, sub := range c.Subcommands {
 		prepare(sub)
 	}
@@ -99,7 +100,7 @@ func usageError(c *cli.Context, err error, _ bool) error {
 	if c != nil && c.Command != nil && c.Command.HelpName != "" {
 		name = c.Command.HelpName
 	}
-	err = usagef("%w; see `%s --help`", err, name)
+	err = term.Usagef("%w; see `%s --help`", err, name)
 	if name == "blockrepl serve" {
 		return serveFailure(err)
 	}
@@ -117,15 +118,15 @@ func commandNames(app *cli.App) []string {
 // report prints err as one line and gives the exit status.
 func report(w io.Writer, err error) int {
 	if err == nil {
-		return exitOK
+		return term.ExitOK
 	}
-	var quiet quietExit
+	var quiet term.QuietExit
 	if errors.As(err, &quiet) {
 		return int(quiet)
 	}
 	f := asFailure(err)
-	for _, line := range f.lines() {
+	for _, line := range f.Lines() {
 		fmt.Fprintln(w, "blockrepl: "+line)
 	}
-	return f.code
+	return f.Code
 }

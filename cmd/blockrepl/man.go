@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -34,7 +35,7 @@ EXIT STATUS:
 }
 
 func man(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "DIR"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "DIR"); err != nil {
 		return err
 	}
 	dir := c.Args().First()
@@ -52,7 +53,7 @@ func man(c *cli.Context) error {
 // manPages gives the page of the program and of each command, by its name.
 func manPages(app *cli.App) map[string]string {
 	pages := map[string]string{}
-	top := manPage{name: app.Name, about: app.Usage, usage: app.UsageText, text: app.Description + "\n" + indented(appHelp[strings.Index(appHelp, "\nEXIT STATUS:"):])}
+	top := manPage{name: app.Name, about: app.Usage, usage: app.UsageText, text: app.Description + "\n" + term.Indent(term.AppHelp[strings.Index(term.AppHelp, "\nEXIT STATUS:"):])}
 	top.commands(app.Commands, pages)
 	pages[app.Name] = top.String()
 	return pages
@@ -104,12 +105,12 @@ func (p *manPage) String() string {
 	}
 	if len(p.flags) > 0 {
 		b.WriteString(".SH OPTIONS\n")
-		for _, o := range optionTexts(p.flags) {
-			fmt.Fprintf(&b, ".TP\n\\fB%s\\fP", roff(strings.Join(o.names, ", ")))
-			if o.value != "" {
-				fmt.Fprintf(&b, " \\fI%s\\fP", roff(o.value))
+		for _, o := range term.OptionTexts(p.flags) {
+			fmt.Fprintf(&b, ".TP\n\\fB%s\\fP", roff(strings.Join(o.Names, ", ")))
+			if o.Value != "" {
+				fmt.Fprintf(&b, " \\fI%s\\fP", roff(o.Value))
 			}
-			b.WriteString("\n" + roff(o.usage) + "\n")
+			b.WriteString("\n" + roff(o.Usage) + "\n")
 		}
 	}
 	b.WriteString(roffText(rest))

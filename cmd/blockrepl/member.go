@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -28,9 +29,9 @@ EXIT STATUS:
 		Subcommands: []*cli.Command{ofVolume(memberAddCommand()), ofVolume(memberRemoveCommand()), ofVolume(memberListCommand())},
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 0 {
-				return usagef("member: no command %q%s", c.Args().First(), didYouMean(c.Args().First(), []string{"add", "remove", "list"}))
+				return term.Usagef("member: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"add", "remove", "list"}))
 			}
-			return usagef("member: needs a command: add, remove or list; see `blockrepl member --help`")
+			return term.Usagef("member: needs a command: add, remove or list; see `blockrepl member --help`")
 		},
 	}
 }
@@ -74,7 +75,7 @@ EXAMPLES:
 			role := client.RoleCopy
 			switch {
 			case c.Bool("witness") && c.Bool("async"):
-				return usagef("--witness and --async exclude each other")
+				return term.Usagef("--witness and --async exclude each other")
 			case c.Bool("witness"):
 				role = client.RoleWitness
 			case c.Bool("async"):
@@ -107,7 +108,7 @@ EXAMPLES:
 }
 
 func changeMember(c *cli.Context, role string) error {
-	if err := wantArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
@@ -137,7 +138,7 @@ EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)
@@ -150,7 +151,7 @@ EXIT STATUS:
 			}
 			list := s.roster()
 			if c.Bool("json") {
-				return printJSON(c.App.Writer, list)
+				return term.PrintJSON(c.App.Writer, list)
 			}
 			printMembers(c.App.Writer, list)
 			return nil
@@ -159,7 +160,7 @@ EXIT STATUS:
 }
 
 // roster gives the servers of the volume that was asked for. The asked server may take no part in it.
-func (s *picture) roster() []client.MemberStatus {
+func (s *statusView) roster() []client.MemberStatus {
 	if v := s.ClusterVolume(s.volume); v != nil {
 		return v.Roster
 	}
@@ -167,7 +168,7 @@ func (s *picture) roster() []client.MemberStatus {
 }
 
 func printMembers(w io.Writer, list []client.MemberStatus) {
-	t := newTable(w)
+	t := term.NewTable(w)
 	for _, m := range list {
 		votes, sync := "no vote", ""
 		if m.Votes {
@@ -176,24 +177,9 @@ func printMembers(w io.Writer, list []client.MemberStatus) {
 		if m.InSync {
 			sync = "in sync"
 		}
-		t.row(m.Server, m.Role, votes, sync)
+		t.Row(m.Server, m.Role, votes, sync)
 	}
-	t.flush()
-}
-
-// role is what the configuration has a server do for the volume.
-func (v *VolumeConfig) role(id string) string {
-	for _, s := range v.Witnesses {
-		if s == id {
-			return client.RoleWitness
-		}
-	}
-	for _, s := range v.Async {
-		if s == id {
-			return client.RoleAsync
-		}
-	}
-	return client.RoleCopy
+	t.Flush()
 }
 
 // roleOf is what a server does for a volume that exists, "" for a stranger.

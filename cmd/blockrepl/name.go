@@ -13,8 +13,8 @@ import (
 // would be taken for a word of the command line. Goes to: the command. A volume that has such a name
 // keeps it: see isVolume.
 
-// words stand in a command where a name can stand, too.
-var words = []string{"list", "remove"}
+// reservedWords stand in a command where a name can stand, too.
+var reservedWords = []string{"list", "remove"}
 
 func checkNewVolume(name string) error {
 	if !client.ValidName(name) {
@@ -24,7 +24,7 @@ func checkNewVolume(name string) error {
 }
 
 func checkWord(name string) error {
-	if slices.Contains(words, name) {
+	if slices.Contains(reservedWords, name) {
 		return fmt.Errorf("name %q: commands take it for a word of their own; choose another name", name)
 	}
 	return nil

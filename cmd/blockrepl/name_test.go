@@ -4,6 +4,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestNothingNewIsCalledLikeAWordOfTheCommandLine(t *testing.T) {
@@ -13,14 +16,14 @@ func TestNothingNewIsCalledLikeAWordOfTheCommandLine(t *testing.T) {
 		"volume create " + nobody + "%s 1GiB", "volume rename " + nobody + "vol0 %s", "volume clone " + nobody + "vol0@monday %s",
 		"bookmark " + nobody + "vol0 %s", "invite " + nobody + "%s 127.0.0.1", "setup --dir " + dir + "/etc --size 1GiB --volume %s 127.0.0.1",
 	} {
-		for _, word := range words {
+		for _, word := range reservedWords {
 			code, _, errs := runHere(t, strings.Fields(strings.Replace(line, "%s", word, 1))...)
-			if code != exitUsage || !strings.Contains(errs, `"`+word+`"`) || !strings.Contains(errs, "choose another name") {
+			if code != term.ExitUsage || !strings.Contains(errs, `"`+word+`"`) || !strings.Contains(errs, "choose another name") {
 				t.Errorf("%s as %s: exit %d, %s", line, word, code, errs)
 			}
 		}
 	}
-	if code, _, errs := runHere(t, strings.Fields("invite "+nobody+"-- -x 127.0.0.1")...); code != exitUsage || !strings.Contains(errs, "take it for an option") {
+	if code, _, errs := runHere(t, strings.Fields("invite "+nobody+"-- -x 127.0.0.1")...); code != term.ExitUsage || !strings.Contains(errs, "take it for an option") {
 		t.Errorf("server -x: exit %d, %s", code, errs)
 	}
 }
@@ -28,13 +31,13 @@ func TestNothingNewIsCalledLikeAWordOfTheCommandLine(t *testing.T) {
 // Versions that knew no bookmarks allowed such names, and so does the configuration.
 func TestVolumesCalledLikeWordsOfTheCommandLineHaveBookmarks(t *testing.T) {
 	dir := t.TempDir()
-	notify, next := notifySocket(t)
+	notify, next := cmdtest.NotifySocket(t)
 	admin := "unix:" + filepath.Join(dir, "admin")
-	s := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
+	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
 		"--nbd", "unix:"+filepath.Join(dir, "nbd"), "--peers", "127.0.0.1:0", "--admin", admin,
 		"--volume", "list size=1MiB", "--volume", "remove size=1MiB", "--volume", "vol0 size=1MiB")
 	if got := next(); got != "READY=1" {
-		t.Fatalf("%q: %s", got, s.errs.String())
+		t.Fatalf("%q: %s", got, s.Log.String())
 	}
 	runUntil(t, "healthy", "status", "remove", "--admin", admin)
 	for _, tt := range []struct {

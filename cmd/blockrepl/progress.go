@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -21,7 +22,7 @@ const (
 // line of stderr, until the given function is called, which may be called again.
 func showProgress(c *cli.Context, a *client.Client, volume string) (stop func()) {
 	w := c.App.ErrWriter
-	if !isTerminal(w) {
+	if !term.IsTerminal(w) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(c.Context)
@@ -59,12 +60,12 @@ func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume st
 }
 
 func workText(s *client.WorkStatus) string {
-	text := fmt.Sprintf("%s: %s of %s", s.What, humanBytes(s.DoneBytes), humanBytes(s.TotalBytes))
+	text := fmt.Sprintf("%s: %s of %s", s.What, term.HumanBytes(s.DoneBytes), term.HumanBytes(s.TotalBytes))
 	if s.Waits != "" {
 		return text + ", waits for the archive" // the log says why
 	}
 	if s.DoneBytes > 0 {
-		text += fmt.Sprintf(", %s left", humanDuration(time.Duration(s.LeftSeconds*float64(time.Second))))
+		text += fmt.Sprintf(", %s left", term.HumanDuration(time.Duration(s.LeftSeconds*float64(time.Second))))
 	}
 	return text
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -57,7 +58,7 @@ EXIT STATUS:
 }
 
 func promote(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
@@ -78,15 +79,15 @@ func promote(c *cli.Context) error {
 	if err != nil || r.Allowed {
 		return err
 	}
-	code := exitRefused
+	code := term.ExitRefused
 	if r.Split {
-		code = exitSplitBrain
+		code = term.ExitSplitBrain
 	}
-	return &failure{code: code, err: fmt.Errorf("promote %s on %s: %s", volume, r.Candidate, r.Reason), next: needs(c, &r)}
+	return &term.Failure{Code: code, Err: fmt.Errorf("promote %s on %s: %s", volume, r.Candidate, r.Reason), Next: retryHint(c, &r)}
 }
 
-// needs gives the command that would be carried out, at the same server.
-func needs(c *cli.Context, r *client.PromoteReport) string {
+// retryHint gives the command that would be carried out, at the same server.
+func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	if r.Needs == "" {
 		return ""
 	}
@@ -105,16 +106,16 @@ func needs(c *cli.Context, r *client.PromoteReport) string {
 
 // showPromote prints the table of servers, what could be missing, and the outcome.
 func showPromote(w io.Writer, r *client.PromoteReport, dryRun bool) {
-	t := newTable(w)
-	t.row("SERVER", "ANSWERS", "ROLE", "EPOCH", "LAST", "IN SYNC")
+	t := term.NewTable(w)
+	t.Row("SERVER", "ANSWERS", "ROLE", "EPOCH", "LAST", "IN SYNC")
 	for _, s := range r.Servers {
 		if !s.Answers {
-			t.row(s.Server, "no", "", "", "", yesNo(s.InSync))
+			t.Row(s.Server, "no", "", "", "", yesNo(s.InSync))
 			continue
 		}
-		t.row(s.Server, "yes", s.Role, s.Epoch, fmt.Sprint(s.Last), yesNo(s.InSync))
+		t.Row(s.Server, "yes", s.Role, s.Epoch, fmt.Sprint(s.Last), yesNo(s.InSync))
 	}
-	t.flush()
+	t.Flush()
 	if text := missingText(r); text != "" {
 		fmt.Fprintf(w, "could be missing on %s: %s\n", r.Candidate, text)
 	}
@@ -146,12 +147,12 @@ func showInSync(w io.Writer, inSync []string, warning string) {
 func missingText(r *client.PromoteReport) string {
 	var parts []string
 	if r.MissingSeconds > 0 {
-		parts = append(parts, "what was written in the last "+humanDuration(time.Duration(r.MissingSeconds*float64(time.Second))))
+		parts = append(parts, "what was written in the last "+term.HumanDuration(time.Duration(r.MissingSeconds*float64(time.Second))))
 	}
 	if r.MissingFirst != 0 {
-		known := fmt.Sprintf("%s, %d to %d", count(r.MissingLast-r.MissingFirst+1, "record"), r.MissingFirst, r.MissingLast)
+		known := fmt.Sprintf("%s, %d to %d", term.Count(r.MissingLast-r.MissingFirst+1, "record"), r.MissingFirst, r.MissingLast)
 		if r.MissingBytes > 0 {
-			known = "about " + humanBytes(r.MissingBytes) + " in " + known
+			known = "about " + term.HumanBytes(r.MissingBytes) + " in " + known
 		}
 		parts = append(parts, known)
 	}

@@ -1,12 +1,10 @@
 package main
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,13 +15,15 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
 // reloadable is a server process with TLS for clients, volumes vol0 and vol1, and a
 // configuration file that tests write anew.
 type reloadable struct {
-	*child
+	*cmdtest.Child
 	t                *testing.T
 	dir, conf, admin string
 	next             func() string // message to systemd
@@ -42,9 +42,9 @@ func startReloadable(t *testing.T, pki, tables string) *reloadable {
 
 func (s *reloadable) start() {
 	s.t.Helper()
-	path, next := notifySocket(s.t)
+	path, next := cmdtest.NotifySocket(s.t)
 	s.next = next
-	s.child = startChild(s.t, []string{"NOTIFY_SOCKET=" + path}, "blockrepl", "serve", "--config", s.conf)
+	s.Child = cmdtest.Start(s.t, []string{"NOTIFY_SOCKET=" + path}, "blockrepl", "serve", "--config", s.conf)
 	if got := next(); got != "READY=1" {
 		s.t.Fatalf("message %q, want READY=1", got)
 	}
@@ -67,11 +67,11 @@ func (s *reloadable) install(pki string) {
 // configure writes the file: the usual, with lines before and tables after it.
 func (s *reloadable) configure(top, tables string) {
 	s.t.Helper()
-	cert, key, ca := serverFiles(filepath.Join(s.dir, "pki"))
+	certFile, key, ca := cert.ServerFiles(filepath.Join(s.dir, "pki"))
 	text := fmt.Sprintf("cluster = \"lab\"\nid = \"a\"\ndata = %q\nnbd = [%q]\nadmin = %q\n%s\n"+
 		"[[volume]]\nname = \"vol0\"\nsize = \"16MiB\"\n[[volume]]\nname = \"vol1\"\nsize = \"16MiB\"\nimage = %q\n"+
 		"[nbd_tls]\nmode = \"require\"\ncert = %q\nkey = %q\nca = %q\n%s",
-		filepath.Join(s.dir, "data"), "unix:"+filepath.Join(s.dir, "nbd"), s.admin, top, filepath.Join(s.dir, "vol1.img"), cert, key, ca, tables)
+		filepath.Join(s.dir, "data"), "unix:"+filepath.Join(s.dir, "nbd"), s.admin, top, filepath.Join(s.dir, "vol1.img"), certFile, key, ca, tables)
 	if err := os.WriteFile(s.conf, []byte(text), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
@@ -104,16 +104,16 @@ func (s *reloadable) wantReload() {
 // end stops the server and gives its log.
 func (s *reloadable) end() string {
 	s.t.Helper()
-	if code := s.stop(s.t, syscall.SIGTERM); code != 0 {
+	if code := s.Stop(s.t, syscall.SIGTERM); code != 0 {
 		s.t.Errorf("SIGTERM: exit %d", code)
 	}
-	return s.errs.String()
+	return s.Log.String()
 }
 
 // daysLeft asks the metrics how long clients still accept the server's certificate.
 func (s *reloadable) daysLeft() (days float64) {
 	s.t.Helper()
-	body, err := client.New(Addr(s.admin)).Get(s.t.Context(), "/metrics")
+	body, err := client.New(client.Addr(s.admin)).Get(s.t.Context(), "/metrics")
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -136,7 +136,7 @@ func (s *reloadable) open(pki, name, export string) (*nbdtest.Client, error) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	roots, err := loadCA(filepath.Join(at, "ca-cert.pem"))
+	roots, err := cert.LoadRoots(filepath.Join(at, "ca-cert.pem"))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func (s *reloadable) dial(cfg *tls.Config, export string) (*nbdtest.Client, erro
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() { conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(cmdtest.Timeout)); err != nil {
 		s.t.Fatal(err)
 	}
 	c, err := nbdtest.NewClient(conn, nbdtest.FixedNewstyle)
@@ -249,7 +249,7 @@ func TestReloadOfSomethingWrongChangesNothingAndSaysWhy(t *testing.T) {
 	standing := s.mustOpen(pki, "db1", "vol0")
 	// Each comes with permissions and keys that are right, and must not take effect.
 	const others = "[[nbd_tls.client]]\nname = \"db2\"\n"
-	cert, key, ca := serverFiles(filepath.Join(s.dir, "pki"))
+	certFile, key, ca := cert.ServerFiles(filepath.Join(s.dir, "pki"))
 	var want []string
 	for _, tt := range []struct {
 		name, top, tables string
@@ -263,7 +263,7 @@ func TestReloadOfSomethingWrongChangesNothingAndSaysWhy(t *testing.T) {
 		{"image in use", "", others + "[[volume]]\nname = \"vol2\"\nsize = \"1MiB\"\nimage = \"/\"\n", nil, `image / is neither a file nor a block device`},
 		{"no key", "", others, func() error { return os.Remove(key) }, "server-key.pem: no such file"},
 		{"key of another certificate", "", others, func() error {
-			return os.WriteFile(cert, mustRead(t, filepath.Join(pki, "client-db1/client-cert.pem")), 0o600)
+			return os.WriteFile(certFile, cmdtest.ReadFile(t, filepath.Join(pki, "client-db1/client-cert.pem")), 0o600)
 		}, "nbd_tls: tls: private key does not match public key"},
 		{"empty CA", "", others, func() error { return os.WriteFile(ca, nil, 0o600) }, "ca-cert.pem: no certificate in it"},
 		{"no file", "", others, func() error { return os.Remove(s.conf) }, "conf.toml: no such file"},
@@ -325,16 +325,7 @@ func TestReloadIsNotRefusedForAnImageThatWasMissingBefore(t *testing.T) {
 		`msg="configuration reloaded"`, "changed=[nbd_tls.client]")
 }
 
-func mustRead(t *testing.T, path string) []byte {
-	t.Helper()
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
-
-func TestReloadClosesWhoLostItsPermissionAndNobodyElse(t *testing.T) {
+func TestReloadDisconnectsOnlyRevokedClients(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2", "--client", "reader", "--client", "backup")
 	client := func(name, rest string) string { return "[[nbd_tls.client]]\nname = \"" + name + "\"\n" + rest }
 	s := startReloadable(t, pki, client("db1", "")+client("db2", "")+client("reader", "")+client("backup", "access = \"read-only\"\n"))
@@ -437,7 +428,7 @@ func TestReloadNamesWhatIsNotInForce(t *testing.T) {
 		t.Fatalf("resize: exit %d: %s", code, errs)
 	}
 	standing := s.mustOpen(pki, "db1", "vol0")
-	text := string(mustRead(t, s.conf))
+	text := string(cmdtest.ReadFile(t, s.conf))
 	for _, change := range [][2]string{
 		{s.admin, s.admin + "2"}, {`mode = "require"`, `mode = "allow"`}, {"[nbd_tls]", "[limits]\nhandshakes = 9\n[nbd_tls]"},
 		{"name = \"vol0\"\nsize = \"16MiB\"", "name = \"vol0\"\nsize = \"1GiB\"\non_degraded = \"continue\"\nkeep = \"1GiB\"\nshared = true"},
@@ -513,7 +504,7 @@ func awaitReader(t *testing.T, path string) (give func(text string)) {
 				t.Fatal(err)
 			}
 		}
-	case <-time.After(patience):
+	case <-time.After(cmdtest.Timeout):
 		t.Fatal("nobody reads the configuration")
 		return nil
 	}
@@ -525,11 +516,11 @@ func TestSignalsBeforeServingAndStopsDuringAReload(t *testing.T) {
 	if err := syscall.Mkfifo(s.conf, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	path, next := notifySocket(t)
+	path, next := cmdtest.NotifySocket(t)
 	s.next = next
 	text := fmt.Sprintf("cluster = \"lab\"\nid = \"a\"\ndata = %q\nnbd = [%q]\nadmin = %q\n[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\n",
 		filepath.Join(dir, "data"), "unix:"+filepath.Join(dir, "nbd"), "unix:"+filepath.Join(dir, "admin"))
-	s.child = startChild(t, []string{"NOTIFY_SOCKET=" + path}, "blockrepl", "serve", "--config", s.conf)
+	s.Child = cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + path}, "blockrepl", "serve", "--config", s.conf)
 	give := awaitReader(t, s.conf)
 	s.signal(syscall.SIGHUP) // it has not even read its configuration
 	give(text)
@@ -552,48 +543,7 @@ func TestSignalsBeforeServingAndStopsDuringAReload(t *testing.T) {
 	if err := s.Wait(); err != nil {
 		t.Errorf("SIGTERM during a reload: %v", err)
 	}
-	wantLog(t, s.errs.String(), "msg=serving", "configuration reloaded", "msg=stopping", "a reload was still reading its files")
-}
-
-// TestSignalsDuringAReloadAreOneMore: signals come as signal.Notify sends them, into
-// a channel with room for one.
-func TestSignalsDuringAReloadAreOneMore(t *testing.T) {
-	hups := make(chan os.Signal, 1)
-	hup := func() {
-		select {
-		case hups <- syscall.SIGHUP:
-		default:
-		}
-	}
-	begun, goOn := make(chan int), make(chan struct{})
-	n := 0
-	load := func() (*Config, error) {
-		n++
-		begun <- n
-		<-goOn
-		return nil, errors.New("nothing new")
-	}
-	r, err := newReloader(defaultConfig(), slog.New(slog.DiscardHandler), new(slog.LevelVar), load, func(string) {})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	r.start(ctx, hups)
-	hup()
-	<-begun
-	for range 5 {
-		hup()
-	}
-	goOn <- struct{}{}
-	if got := <-begun; got != 2 {
-		t.Errorf("reload %d, want the second", got)
-	}
-	cancel()
-	goOn <- struct{}{}
-	<-r.done
-	if n != 2 || len(hups) != 0 {
-		t.Errorf("%d reloads and %d signals left, want 2 and none", n, len(hups))
-	}
+	wantLog(t, s.Log.String(), "msg=serving", "configuration reloaded", "msg=stopping", "a reload was still reading its files")
 }
 
 // A command and the file go together: what a command has removed or renamed needs no restart once the file says
@@ -609,7 +559,7 @@ func TestReloadFollowsWhatCommandsDidToVolumes(t *testing.T) {
 		}
 	}
 	s.reload()
-	text := string(mustRead(t, s.conf))
+	text := string(cmdtest.ReadFile(t, s.conf))
 	first, rest, _ := strings.Cut(text, "[[volume]]\nname = \"vol1\"")
 	_, rest, _ = strings.Cut(rest, "[nbd_tls]")
 	text = strings.Replace(first, `name = "vol0"`, `name = "db"`, 1) + "[nbd_tls]" + rest
@@ -622,4 +572,48 @@ func TestReloadFollowsWhatCommandsDidToVolumes(t *testing.T) {
 	if strings.Contains(log, "is not in force") || strings.Count(log, "cannot be added") != 2 {
 		t.Error(log)
 	}
+}
+
+// A cluster is busy while its addresses change: what is connected stays, and at no time does nobody answer.
+func TestReloadMovesAddresses(t *testing.T) {
+	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
+	s := startReloadable(t, pki, "")
+	standing := s.mustOpen(pki, "db1", "vol0")
+	busy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+	text := string(cmdtest.ReadFile(t, s.conf))
+	change := func(pairs ...string) {
+		t.Helper()
+		if err := os.WriteFile(s.conf, []byte(strings.NewReplacer(pairs...).Replace(text)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.reload()
+		if !canWrite(t, standing) {
+			t.Error("the attachment was cut")
+		}
+	}
+	answers := func(socket string) bool {
+		conn, err := net.Dial("unix", s.dir+"/"+socket)
+		if err != nil {
+			return false
+		}
+		return conn.Close() == nil
+	}
+	// One of them cannot be opened, so none is.
+	change(`/nbd"]`, `/nbd2"]`, `/admin"`, "/admin2\"\nmetrics = \""+busy.Addr().String()+`"`)
+	if !answers("nbd") || !answers("admin") || answers("nbd2") || answers("admin2") {
+		t.Error("addresses have changed although one was in use")
+	}
+	change(`/nbd"]`, `/nbd2"]`, `/admin"`, `/admin2"`)
+	if answers("nbd") || answers("admin") || !answers("nbd2") || !answers("admin2") {
+		t.Error("the server does not listen where it is told to")
+	}
+	change(`/nbd"]`, `/nbd2", "unix:`+s.dir+`/nbd"]`)
+	if !answers("nbd") || !answers("nbd2") || !answers("admin") || answers("admin2") {
+		t.Error("the server does not listen at the second address as well")
+	}
+	wantLog(t, s.end(), "configuration not reloaded; nothing has changed", "is in use by another process", `changed="[nbd admin]"`, `changed="[nbd admin]"`)
 }

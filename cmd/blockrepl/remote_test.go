@@ -1,13 +1,9 @@
 package main
 
 import (
-	"context"
-	"crypto/tls"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,69 +11,33 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
-func TestWhatACertificateMayDo(t *testing.T) {
-	admin, view := client.Holder{Cluster: "lab", Role: client.HolderAdmin, Name: "eve"}, client.Holder{Cluster: "lab", Role: client.HolderView, Name: "wall"}
-	for _, tt := range []struct {
-		who     client.Holder
-		request string
-		want    string // "": it may
-	}{
-		{admin, "POST /v1/volumes/vol0/forget", ""},
-		{admin, "GET /debug/pprof/profile", ""},
-		{admin, "GET /v1/volumes/vol0/journal?data=1", ""},
-		{view, "GET /v1/status?cluster=1", ""},
-		{view, "GET /v1/volumes/vol0/journal", ""},
-		{view, "POST /v1/volumes/vol0/forget", "for viewing only"},
-		{view, "PUT /v1/status", "for viewing only"},
-		{view, "POST /v1/servers/b/volumes/vol0/forget", "for viewing only"},
-		{view, "GET /v1/servers/b/volumes/vol0/journal/info", ""},
-		{view, "GET /metrics", ""},
-		{view, "GET /v1/volumes/vol0/journal?data=1", "and no more"},
-		{view, "GET /v1/servers/b/volumes/vol0/journal?raw=1", "and no more"},
-		{view, "GET /v1/servers/b/volumes/vol0/journal%3Fdata=1", "and no more"},
-		{view, "GET /debug/pprof/heap", "and no more"},
-		{client.Holder{Cluster: "lab", Role: client.HolderClient, Name: "db1"}, "GET /v1/status", "of a client"},
-		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "GET /v1/status", "of a server"},
-		{client.Holder{Cluster: "other", Role: client.HolderAdmin, Name: "eve"}, "GET /v1/status", "for cluster other"},
-		{client.Holder{}, "GET /v1/status", "of a stranger"},
-	} {
-		method, path, _ := strings.Cut(tt.request, " ")
-		why, way := refusedTo("lab", tt.who, httptest.NewRequest(method, path, nil))
-		if (tt.want == "") != (why == "") || !strings.Contains(why, tt.want) || (why != "") != (way != "") {
-			t.Errorf("%v, %s: %q, %q, want %q", tt.who, tt.request, why, way, tt.want)
-		}
-	}
-}
-
-// commandServer is a server's address for other servers, as commands from another host find it.
+// commandServer runs a single server and returns its peer address, where it accepts remote commands.
 func commandServer(t *testing.T, pki, cluster string) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf := newRotatingTLS(peerOf(t, pki, roleServer, "a", cluster)).config()
-	door := newRemoteDoor()
-	go func() { // ends with ln
-		for {
-			conn, err := ln.Accept()
-			if err != nil {
-				return
-			}
-			if c := tls.Server(conn, conf); c.Handshake() == nil && c.ConnectionState().NegotiatedProtocol != "" {
-				door.take(c)
-			} else {
-				conn.Close()
-			}
-		}
+	peers, dir := ln.Addr().String(), t.TempDir()
+	ln.Close()
+	admin := "unix:" + filepath.Join(dir, "admin")
+	ended := make(chan int)
+	go func() { // exits when the test's context is cancelled
+		ended <- run(t.Context(), []string{"blockrepl", "serve", "--cluster", cluster, "--id", "a", "--data", filepath.Join(dir, "data"), "--nbd", "unix:" + filepath.Join(dir, "nbd"),
+			"--admin", admin, "--peers", peers, "--volume", "vol0 size=1MiB", "--peer-tls-certificates", filepath.Join(pki, "server-a")}, io.Discard, io.Discard)
 	}()
-	s := door.server(cluster, answering(healthyStatus()), slog.New(slog.DiscardHandler))
-	go s.Serve(door) // ends with s
-	t.Cleanup(func() { ln.Close(); s.Close() })
-	return ln.Addr().String()
+	t.Cleanup(func() {
+		if code := <-ended; code != term.ExitOK {
+			t.Errorf("serve: exit %d", code)
+		}
+	})
+	runUntil(t, "healthy", "status", "--admin", admin)
+	return peers
 }
 
 func TestCommandsFromAnotherHost(t *testing.T) {
@@ -104,17 +64,17 @@ func TestCommandsFromAnotherHost(t *testing.T) {
 		code                             int
 		want                             string
 	}{
-		{"an admin looks", addr, pki + "/admin-eve", "status", exitOK, "vol0"},
-		{"an admin acts", addr, pki + "/admin-eve", "forget vol0 b", exitOK, ""},
-		{"a viewer looks", addr, pki + "/view-wall", "status", exitOK, "vol0"},
-		{"a viewer acts", addr, pki + "/view-wall", "forget vol0 b", exitRefused, "is for viewing only; use an admin"},
-		{"a client of exports", addr, pki + "/client-db1", "status", exitUsage, "is for a client, and not for commands"},
-		{"another CA", addr, foreign + "/admin-eve", "status", exitUnreachable, "unknown authority"},
-		{"another cluster", commandServer(t, other, "other"), pki + "/admin-eve", "status", exitUnreachable, "name a server of cluster lab"},
-		{"no server", nbd.Addr().String(), pki + "/admin-eve", "status", exitUnreachable, "name the port at which it listens for other servers"},
-		{"nobody there", "127.0.0.1:1", pki + "/admin-eve", "status", exitUnreachable, "connection refused"},
-		{"no certificate", addr, pki, "status", exitUsage, "there is no certificate in"},
-		{"no address", "10.0.0.1:x", pki + "/admin-eve", "status", exitUsage, "--host"},
+		{"an admin looks", addr, pki + "/admin-eve", "status", term.ExitOK, "vol0"},
+		{"an admin acts", addr, pki + "/admin-eve", "set vol0 keep=2GiB", term.ExitOK, "keep 2GiB"},
+		{"a viewer looks", addr, pki + "/view-wall", "status", term.ExitOK, "vol0"},
+		{"a viewer acts", addr, pki + "/view-wall", "forget vol0 b", term.ExitRefused, "is for viewing only; use an admin"},
+		{"a client of exports", addr, pki + "/client-db1", "status", term.ExitUsage, "is for a client, and not for commands"},
+		{"another CA", addr, foreign + "/admin-eve", "status", term.ExitUnreachable, "unknown authority"},
+		{"another cluster", commandServer(t, other, "other"), pki + "/admin-eve", "status", term.ExitUnreachable, "name a server of cluster lab"},
+		{"no server", nbd.Addr().String(), pki + "/admin-eve", "status", term.ExitUnreachable, "name the port at which it listens for other servers"},
+		{"nobody there", "127.0.0.1:1", pki + "/admin-eve", "status", term.ExitUnreachable, "connection refused"},
+		{"no certificate", addr, pki, "status", term.ExitUsage, "there is no certificate in"},
+		{"no address", "10.0.0.1:x", pki + "/admin-eve", "status", term.ExitUsage, "--host"},
 	} {
 		args := append(strings.Fields(tt.command), "--host", tt.host, "--certificates", tt.certificate, "--timeout", "20s")
 		code, out, errs := runHere(t, args...)
@@ -136,28 +96,28 @@ func TestServerThatRefusesACertificateIsNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, _, errs := runHere(t, "status", "--host", commandServer(t, pki, "lab"), "--certificates", mixed)
-	if code != exitRefused || !strings.Contains(errs, "does not accept this certificate") {
+	if code != term.ExitRefused || !strings.Contains(errs, "does not accept this certificate") {
 		t.Errorf("exit %d, %s", code, errs)
 	}
 }
 
 func TestExpiredCertificateIsNamedBeforeAnybodyIsAsked(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h")
-	ca, err := openCA(filepath.Join(pki, "ca", "ca-cert.pem"), filepath.Join(pki, "ca", "ca-key.pem"))
+	ca, err := cert.OpenCA(filepath.Join(pki, "ca", "ca-cert.pem"), filepath.Join(pki, "ca", "ca-key.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	old := filepath.Join(pki, "admin-old")
-	if err := ca.issue(old, "lab", certRequest{role: client.HolderAdmin, name: "old"}, -time.Minute); err != nil {
+	if err := ca.Issue(old, "lab", cert.Request{Role: client.HolderAdmin, Name: "old"}, -time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	code, _, errs := runHere(t, "status", "--host", "127.0.0.1:1", "--certificates", old)
-	if code != exitUsage || !strings.Contains(errs, "expired") || !strings.Contains(errs, "`blockrepl cert --admin old`") {
+	if code != term.ExitUsage || !strings.Contains(errs, "expired") || !strings.Contains(errs, "`blockrepl cert --admin old`") {
 		t.Errorf("exit %d, %s", code, errs)
 	}
 }
 
-func TestWhomCommandsAsk(t *testing.T) {
+func TestCommandTargetPrecedence(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "w.toml")
 	if err := os.WriteFile(file, []byte("host = \"10.0.0.9\"\ncertificates = \"/c\"\n"), 0o600); err != nil {
@@ -180,7 +140,7 @@ func TestWhomCommandsAsk(t *testing.T) {
 		}
 		got := ""
 		app := &cli.App{Flags: adminFlags(), Action: func(c *cli.Context) error {
-			w, err := whomOf(c)
+			w, err := targetOf(c)
 			got = fmt.Sprintf("%s %s %s", w.Admin, w.Host, w.Certificates)
 			return err
 		}}
@@ -190,27 +150,5 @@ func TestWhomCommandsAsk(t *testing.T) {
 		if got != tt.want {
 			t.Errorf("%s %s: %q, want %q", tt.env, tt.args, got, tt.want)
 		}
-	}
-}
-
-// A lone server listens for nobody else, but for commands.
-func TestLoneServerTakesCommandsFromAnotherHost(t *testing.T) {
-	pki, dir := makePKI(t, "lab", "--server", "a=h", "--admin", "eve"), t.TempDir()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	peers := ln.Addr().String()
-	ln.Close()
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan int)
-	go func() { // ends with ctx
-		ended <- run(ctx, []string{"blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"), "--nbd", "unix:" + filepath.Join(dir, "nbd"),
-			"--admin", "unix:" + filepath.Join(dir, "admin"), "--peers", peers, "--volume", "vol0 size=1MiB", "--peer-tls-certificates", filepath.Join(pki, "server-a")}, io.Discard, io.Discard)
-	}()
-	runUntil(t, "healthy", "status", "--host", peers, "--certificates", filepath.Join(pki, "admin-eve"))
-	stop()
-	if code := <-ended; code != exitOK {
-		t.Errorf("serve: exit %d", code)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -35,16 +37,16 @@ EXIT STATUS:
 }
 
 func resize(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "VOLUME and SIZE"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and SIZE"); err != nil {
 		return err
 	}
-	v := VolumeConfig{Name: c.Args().First(), Keep: defaultKeep}
+	v := config.Volume{Name: c.Args().First(), Keep: config.DefaultKeep}
 	var err error
-	if v.Size, err = ParseSize(c.Args().Get(1)); err == nil {
-		err = v.checkSizes()
+	if v.Size, err = config.ParseSize(c.Args().Get(1)); err == nil {
+		err = v.CheckSizes()
 	}
 	if err != nil {
-		return usagef("resize: %w", err)
+		return term.Usagef("resize: %w", err)
 	}
 	a, err := newAdmin(c)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -41,12 +42,12 @@ EXIT STATUS:
 }
 
 func resolve(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	keep := c.String("keep")
 	if keep == "" {
-		return usagef("resolve: choose the side to keep with --keep SERVER")
+		return term.Usagef("resolve: choose the side to keep with --keep SERVER")
 	}
 	a, err := newAdmin(c)
 	if err != nil {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -46,7 +48,7 @@ EXIT STATUS:
 }
 
 func restore(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	at, err := placeOf(c)
@@ -55,7 +57,7 @@ func restore(c *cli.Context) error {
 	}
 	volume := c.Args().First()
 	if !client.ValidName(volume) {
-		return usagef("restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
+		return term.Usagef("restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
 	}
 	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("volume"), To: momentHere(c.String("to")), DryRun: c.Bool("dry-run")}
 	a, err := newAdmin(c)
@@ -82,8 +84,8 @@ func restore(c *cli.Context) error {
 		printRestore(w, &r, toUse(c, r.Volume))
 	})
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return &failure{code: exitError, err: fmt.Errorf("restore: interrupted, and %s is not whole", volume),
-			next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", volume)}
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("restore: interrupted, and %s is not whole", volume),
+			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", volume)}
 	}
 	return err
 }
@@ -93,7 +95,7 @@ func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
 	if r.Done {
 		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, use)
 	} else {
-		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, humanBytes(r.ReadBytes), r.From)
+		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, term.HumanBytes(r.ReadBytes), r.From)
 	}
 	if r.Lost {
 		fmt.Fprintln(w, "newer records are in the archive, but behind a gap, and no base makes them useful")
@@ -130,17 +132,17 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 
 // createRestored makes a volume of the size that it had, if the archive has what is wanted.
 func createRestored(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest) error {
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	plan, err := a.PlanRestore(ctx, volume, q)
 	if err != nil {
 		return err
 	}
-	r, err := a.Create(ctx, volume, client.CreateRequest{SizeBytes: plan.VolumeBytes, KeepBytes: int64(defaultKeep)})
+	r, err := a.Create(ctx, volume, client.CreateRequest{SizeBytes: plan.VolumeBytes, KeepBytes: int64(config.DefaultKeep)})
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.App.ErrWriter, "%s was created with %s on %s\n", volume, humanBytes(r.SizeBytes), strings.Join(r.Servers, " "))
+	fmt.Fprintf(c.App.ErrWriter, "%s was created with %s on %s\n", volume, term.HumanBytes(r.SizeBytes), strings.Join(r.Servers, " "))
 	_, err = findVolume(c, a, volume)
 	return err
 }

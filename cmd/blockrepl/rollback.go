@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -53,13 +54,13 @@ EXIT STATUS:
 }
 
 func rollback(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	volume := c.Args().First()
 	q := client.RollbackRequest{To: momentHere(c.String("to")), DryRun: true, Force: c.Bool("force")}
 	if q.To == "" {
-		return usagef("rollback: needs --to; `blockrepl bookmark list %s` names the bookmarks", volume)
+		return term.Usagef("rollback: needs --to; `blockrepl bookmark list %s` names the bookmarks", volume)
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -101,25 +102,25 @@ func wouldChange(r *client.RollbackReport) string {
 		name = "number " + name
 	}
 	text := fmt.Sprintf("%s would go back to %s of %s: %s in %s changed since, by %s", r.Volume, name,
-		r.To.Time.Local().Format(time.DateTime), humanBytes(r.Bytes), count(uint64(r.Extents), "range"), count(r.Records, "record"))
+		r.To.Time.Local().Format(time.DateTime), term.HumanBytes(r.Bytes), term.Count(uint64(r.Extents), "range"), term.Count(r.Records, "record"))
 	if len(r.Attached) > 0 {
 		text += "; attached: " + strings.Join(r.Attached, ", ")
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.Short)) {
-		text += fmt.Sprintf("; server %s has room for %s of what would be kept, to undo it", id, humanBytes(r.Short[id]))
+		text += fmt.Sprintf("; server %s has room for %s of what would be kept, to undo it", id, term.HumanBytes(r.Short[id]))
 	}
 	return text
 }
 
 // confirm has a person type a volume's name, where there is one.
 func confirm(c *cli.Context, volume, what, unchanged string) error {
-	if !isTerminal(os.Stdin) {
-		return usagef("%s: nobody can be asked here; add --yes", what)
+	if !term.IsTerminal(os.Stdin) {
+		return term.Usagef("%s: nobody can be asked here; add --yes", what)
 	}
-	q := newQuestions(os.Stdin, c.App.ErrWriter)
-	answer := q.ask("Type the name of the volume to go on:", func(string) error { return nil })
-	if q.err == nil && answer != volume {
-		return &failure{code: exitRefused, err: fmt.Errorf("%s: %q is not %q; %s", what, answer, volume, unchanged)}
+	q := term.NewPrompt(os.Stdin, c.App.ErrWriter)
+	answer := q.Ask("Type the name of the volume to go on:", func(string) error { return nil })
+	if q.Err == nil && answer != volume {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s: %q is not %q; %s", what, answer, volume, unchanged)}
 	}
-	return q.err
+	return q.Err
 }

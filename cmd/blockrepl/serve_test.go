@@ -17,82 +17,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// patience bounds every wait for another process; far more than any needs.
-const patience = 60 * time.Second
-
-// child is the program as a process of its own.
-type child struct {
-	*exec.Cmd
-	out, errs bytes.Buffer
-}
-
-// startChild runs the command; words before "blockrepl" may wrap it.
-func startChild(t *testing.T, env []string, words ...string) *child {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience) // t's ends before Cleanup, which may stop it in order
-	c := &child{Cmd: exec.CommandContext(ctx, words[0], words[1:]...)}
-	c.Env = append(withoutOwnEnv(os.Environ()), env...)
-	c.Stdout, c.Stderr = &c.out, &c.errs
-	if err := c.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { // a test that failed half way leaves nothing behind
-		cancel()
-		_ = c.Wait()
-	})
-	return c
-}
-
-// stop sends a signal and gives the exit status.
-func (c *child) stop(t *testing.T, s os.Signal) int {
-	t.Helper()
-	if err := c.Process.Signal(s); err != nil {
-		t.Fatal(err)
-	}
-	err := c.Wait()
-	if _, ok := errors.AsType[*exec.ExitError](err); err != nil && !ok {
-		t.Fatal(err)
-	}
-	return c.ProcessState.ExitCode()
-}
-
-// notifySocket is what systemd gives a service to report to.
-func notifySocket(t *testing.T) (path string, next func() string) {
-	t.Helper()
-	path = filepath.Join(t.TempDir(), "notify")
-	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
-	return path, func() string {
-		t.Helper()
-		buf := make([]byte, 4096)
-		if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
-			t.Fatal(err)
-		}
-		n, err := conn.Read(buf)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(buf[:n])
-	}
-}
-
 func TestServeReportsReadinessServesAndStops(t *testing.T) {
 	dir := t.TempDir()
-	notify, next := notifySocket(t)
+	notify, next := cmdtest.NotifySocket(t)
 	admin, door := "unix:"+filepath.Join(dir, "admin.sock"), filepath.Join(dir, "nbd.sock")
 	data := filepath.Join(dir, "data")
 	serving := []string{"blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", data, "--nbd", "unix:" + door,
 		"--peers", "127.0.0.1:0", "--admin", admin, "--volume", "vol0 size=64MiB"}
-	s := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
+	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
 	if got := next(); got != "READY=1" {
-		t.Fatalf("first message %q, want READY=1; log: %s", got, s.errs.String())
+		t.Fatalf("first message %q, want READY=1; log: %s", got, s.Log.String())
 	}
 	if st, err := os.Stat(filepath.Join(dir, "admin.sock")); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("admin socket: mode %v, %v, want 0600", st.Mode(), err)
@@ -128,26 +68,26 @@ func TestServeReportsReadinessServesAndStops(t *testing.T) {
 	again := append([]string{}, serving...)
 	again[9] = "unix:" + door + "2"
 	again[13] = admin + "2"
-	if code, _, errs := runHere(t, again[1:]...); code != exitError || !strings.Contains(errs, "in use") {
+	if code, _, errs := runHere(t, again[1:]...); code != term.ExitError || !strings.Contains(errs, "in use") {
 		t.Errorf("a second server with the same data: exit %d: %s", code, errs)
 	}
-	if code := s.stop(t, syscall.SIGTERM); code != 0 {
-		t.Fatalf("SIGTERM: exit %d; log: %s", code, s.errs.String())
+	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
+		t.Fatalf("SIGTERM: exit %d; log: %s", code, s.Log.String())
 	}
 	if got := next(); got != "STOPPING=1" {
 		t.Errorf("message %q, want STOPPING=1", got)
 	}
 	// A checkpoint trims what nobody needs; what a kill leaves is more to look at.
-	s = startChild(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
+	s = cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
 	if got := next(); got != "READY=1" {
-		t.Fatalf("second start: message %q; log: %s", got, s.errs.String())
+		t.Fatalf("second start: message %q; log: %s", got, s.Log.String())
 	}
 	writeBlock(t, door, 8)
-	if code := s.stop(t, syscall.SIGKILL); code != -1 {
+	if code := s.Stop(t, syscall.SIGKILL); code != -1 {
 		t.Fatalf("SIGKILL: exit %d", code)
 	}
-	if want := `as_created="volume.vol0.size (has 128MiB)"`; !strings.Contains(s.errs.String(), want) {
-		t.Errorf("log lacks %q: %s", want, s.errs.String())
+	if want := `as_created="volume.vol0.size (has 128MiB)"`; !strings.Contains(s.Log.String(), want) {
+		t.Errorf("log lacks %q: %s", want, s.Log.String())
 	}
 	stoppedJournalIsReadable(t, data)
 }
@@ -212,7 +152,7 @@ func writeBlockOf(t *testing.T, door, volume string, b byte) {
 
 func TestServeTakesSocketsFromSystemd(t *testing.T) {
 	dir := t.TempDir()
-	notify, next := notifySocket(t)
+	notify, next := cmdtest.NotifySocket(t)
 	var files []*os.File
 	for _, name := range []string{"nbd", "admin"} {
 		ln, err := nbd.ListenUnix(nbd.UnixSocket{Path: filepath.Join(dir, name), UID: -1, GID: -1})
@@ -227,7 +167,7 @@ func TestServeTakesSocketsFromSystemd(t *testing.T) {
 		defer f.Close()
 		files = append(files, f)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), cmdtest.Timeout)
 	defer cancel()
 	// The shell knows its own pid, which the program keeps.
 	cmd := exec.CommandContext(ctx, "sh", "-c", `LISTEN_PID=$$ LISTEN_FDS=2 LISTEN_FDNAMES=nbd:admin exec blockrepl serve "$@"`, "sh",
@@ -262,15 +202,15 @@ func TestServeSaysWhatIsWrongBeforeItTouchesAnything(t *testing.T) {
 		want int
 		args []string
 	}{
-		{exitConfig, []string{"--cluster", "lab", "--id", "a", "--volume", "vol0 size=1000"}},
-		{exitConfig, []string{"--cluster", "lab", "--id", "a", "--peers", "10.0.0.1:10810"}},
-		{exitConfig, []string{"--id", "a"}},
-		{exitConfig, []string{"--no-such-option"}},
-		{exitConfig, []string{"too", "many"}},
+		{term.ExitConfig, []string{"--cluster", "lab", "--id", "a", "--volume", "vol0 size=1000"}},
+		{term.ExitConfig, []string{"--cluster", "lab", "--id", "a", "--peers", "10.0.0.1:10810"}},
+		{term.ExitConfig, []string{"--id", "a"}},
+		{term.ExitConfig, []string{"--no-such-option"}},
+		{term.ExitConfig, []string{"too", "many"}},
 		// These may come: systemd is to try again.
-		{exitError, []string{"--cluster", "lab", "--id", "a", "--nbd-tls", "require", "--nbd-tls-certificates", "/nonexistent"}},
-		{exitError, []string{"--config", "/nonexistent/blockrepl.toml"}},
-		{exitError, []string{"--cluster", "lab", "--id", "a", "--data", "/proc/nonexistent"}},
+		{term.ExitError, []string{"--cluster", "lab", "--id", "a", "--nbd-tls", "require", "--nbd-tls-certificates", "/nonexistent"}},
+		{term.ExitError, []string{"--config", "/nonexistent/blockrepl.toml"}},
+		{term.ExitError, []string{"--cluster", "lab", "--id", "a", "--data", "/proc/nonexistent"}},
 	} {
 		code, _, errs := runHere(t, append([]string{"serve", "--data", data}, tt.args...)...)
 		if code != tt.want || !strings.HasPrefix(errs, "blockrepl: ") {
@@ -288,9 +228,9 @@ func runUntil(t *testing.T, want string, args ...string) {
 	t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(patience); ; <-tick.C {
+	for deadline := time.Now().Add(cmdtest.Timeout); ; <-tick.C {
 		code, out, errs := runHere(t, args...)
-		if code == exitOK && strings.Contains(out, want) {
+		if code == term.ExitOK && strings.Contains(out, want) {
 			return
 		}
 		if time.Now().After(deadline) {
@@ -301,7 +241,7 @@ func runUntil(t *testing.T, want string, args ...string) {
 
 func TestDevRunsThreeServersAndStopsThem(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dev")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), cmdtest.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "blockrepl", "dev", "--dir", dir, "--size", "64MiB")
 	cmd.Env = withoutOwnEnv(os.Environ())
@@ -354,7 +294,7 @@ func TestDevRunsThreeServersAndStopsThem(t *testing.T) {
 		t.Errorf("after the kill of all dev says %q", lines.Text())
 	}
 	// Bug: one that was started again by hand outlived dev and its data.
-	notify, next := notifySocket(t)
+	notify, next := cmdtest.NotifySocket(t)
 	here, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)
@@ -363,7 +303,7 @@ func TestDevRunsThreeServersAndStopsThem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--config="+typed)
+	again := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--config="+typed)
 	if got := next(); got != "READY=1" {
 		t.Fatalf("started again: message %q", got)
 	}
@@ -390,22 +330,22 @@ func TestDevRunsThreeServersAndStopsThem(t *testing.T) {
 // volume stayed away until a restart.
 func TestServeStartsBesideAnImageThatComesLate(t *testing.T) {
 	dir := t.TempDir()
-	notify, next := notifySocket(t)
+	notify, next := cmdtest.NotifySocket(t)
 	admin, door := "unix:"+filepath.Join(dir, "admin.sock"), filepath.Join(dir, "nbd.sock")
 	serving := []string{"blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"), "--nbd", "unix:" + door,
 		"--peers", "127.0.0.1:0", "--admin", admin, "--volume", "vol1 size=64MiB image=" + dir + "/disk/vol1", "--volume", "vol0 size=64MiB"}
-	if code, _, errs := runHere(t, "check", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"), "--volume", "vol1 size=64MiB image="+dir, "--volume", "vol0 size=64MiB"); code != exitUsage || !strings.Contains(errs, `volume "vol1"`) {
+	if code, _, errs := runHere(t, "check", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"), "--volume", "vol1 size=64MiB image="+dir, "--volume", "vol0 size=64MiB"); code != term.ExitUsage || !strings.Contains(errs, `volume "vol1"`) {
 		t.Errorf("check: exit %d: %s", code, errs)
 	}
-	s := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
+	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
 	if got := next(); got != "READY=1" {
-		t.Fatalf("first message %q, want READY=1; log: %s", got, s.errs.String())
+		t.Fatalf("first message %q, want READY=1; log: %s", got, s.Log.String())
 	}
 	writeBlockOf(t, door, "vol0", 7)
 	code, out, errs := runHere(t, "status", "--admin", admin)
 	for _, want := range []string{"vol0", "healthy", "vol1", "failed", "image"} {
-		if code != exitUnhealthy || !strings.Contains(out, want) {
-			t.Errorf("status: exit %d, want %d and %q: %s%s", code, exitUnhealthy, want, out, errs)
+		if code != term.ExitUnhealthy || !strings.Contains(out, want) {
+			t.Errorf("status: exit %d, want %d and %q: %s%s", code, term.ExitUnhealthy, want, out, errs)
 		}
 	}
 	if err := os.Mkdir(filepath.Join(dir, "disk"), 0o700); err != nil { // as a mount brings it
@@ -413,11 +353,11 @@ func TestServeStartsBesideAnImageThatComesLate(t *testing.T) {
 	}
 	runUntil(t, "vol1", "status", "--admin", admin)
 	writeBlockOf(t, door, "vol1", 7)
-	if code := s.stop(t, syscall.SIGTERM); code != 0 {
+	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
 		t.Errorf("SIGTERM: exit %d", code)
 	}
 	for _, line := range []string{"image cannot be opened yet", "image could be opened"} { // each once, however often it was tried
-		if log := s.errs.String(); strings.Count(log, line) != 1 {
+		if log := s.Log.String(); strings.Count(log, line) != 1 {
 			t.Errorf("the log says %d times %q: %s", strings.Count(log, line), line, log)
 		}
 	}
@@ -441,7 +381,7 @@ func TestUnitStartsTheServerBesideAnImageThatCannotBeOpened(t *testing.T) {
 		case key == "ExecStart" && slices.Equal(words, []string{"blockrepl", "serve", "--config", conf}):
 			starts++
 		case key == "ExecStartPre", key == "ExecCondition", key == "ExecReload" && filepath.Base(words[0]) == "blockrepl":
-			if code, _, errs := runHere(t, words[1:]...); code != exitOK {
+			if code, _, errs := runHere(t, words[1:]...); code != term.ExitOK {
 				t.Errorf("%s: exit %d: %s", strings.TrimSpace(line), code, errs)
 			}
 		}

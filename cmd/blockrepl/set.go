@@ -8,6 +8,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -49,7 +51,7 @@ EXIT STATUS:
 var setKeys = []string{"on_degraded", "keep", "history"}
 
 func set(c *cli.Context) error {
-	if err := wantArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
+	if err := term.CheckArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
 		return err
 	}
 	request, err := parseSet(c.Args().Tail())
@@ -67,10 +69,10 @@ func set(c *cli.Context) error {
 			now = append(now, "on_degraded "+r.OnDegraded)
 		}
 		if r.KeepBytes != 0 {
-			now = append(now, "keep "+Size(r.KeepBytes).String())
+			now = append(now, "keep "+config.Size(r.KeepBytes).String())
 		}
 		if r.HistorySeconds != nil {
-			now = append(now, "history "+historyOf(*r.HistorySeconds).String())
+			now = append(now, "history "+config.HistoryOf(*r.HistorySeconds).String())
 		}
 		fmt.Fprintf(w, "%s: %s\n", r.Volume, strings.Join(now, ", "))
 	})
@@ -83,36 +85,36 @@ func parseSet(words []string) (client.SetRequest, error) {
 	for _, word := range words {
 		key, value, ok := strings.Cut(word, "=")
 		if !ok {
-			return q, usagef("set: %q: use KEY=VALUE, such as on_degraded=majority", word)
+			return q, term.Usagef("set: %q: use KEY=VALUE, such as on_degraded=majority", word)
 		}
 		if seen[key] {
-			return q, usagef("set: %s is given twice", key)
+			return q, term.Usagef("set: %s is given twice", key)
 		}
 		seen[key] = true
 		switch key {
 		case "on_degraded":
 			if _, err := roster.ParseOnDegraded(value); err != nil {
-				return q, usagef("set: %w", err)
+				return q, term.Usagef("set: %w", err)
 			}
 			q.OnDegraded = value
 		case "keep":
-			n, err := ParseSize(value)
-			if err == nil && n < minKeep {
-				err = fmt.Errorf("keep %s: want at least %s", n, minKeep)
+			n, err := config.ParseSize(value)
+			if err == nil && n < config.MinKeep {
+				err = fmt.Errorf("keep %s: want at least %s", n, config.MinKeep)
 			}
 			if err != nil {
-				return q, usagef("set: %w", err)
+				return q, term.Usagef("set: %w", err)
 			}
 			q.KeepBytes = int64(n)
 		case "history":
-			h, err := ParseHistory(value)
+			h, err := config.ParseHistory(value)
 			if err != nil {
-				return q, usagef("set: %w", err)
+				return q, term.Usagef("set: %w", err)
 			}
 			seconds := int64(time.Duration(h).Seconds())
 			q.HistorySeconds = &seconds
 		default:
-			return q, usagef("set: unknown option %q%s; you can set: %s", key, didYouMean(key, setKeys), strings.Join(setKeys, ", "))
+			return q, term.Usagef("set: unknown option %q%s; you can set: %s", key, term.DidYouMean(key, setKeys), strings.Join(setKeys, ", "))
 		}
 	}
 	return q, nil

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
 )
@@ -74,61 +74,46 @@ func (p *plan) certs() string { return filepath.Join(p.Dir, "certs") }
 
 func setup(c *cli.Context) error {
 	if from := c.String("from"); from != "" {
-		if err := wantArgs(c, 0, 0, ""); err != nil {
+		if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 			return err
 		}
 		return setupFrom(c.App.Writer, from)
 	}
 	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), Systemd: underSystemd()}
 	addresses := c.Args().Slice()
-	if (len(addresses) == 0 || p.Size == "") && onTerminal(os.Stdin) {
-		q := newQuestions(os.Stdin, c.App.Writer)
+	if (len(addresses) == 0 || p.Size == "") && term.IsTerminal(os.Stdin) {
+		q := term.NewPrompt(os.Stdin, c.App.Writer)
 		if len(addresses) == 0 {
-			addresses = strings.Fields(q.ask("Addresses of all servers, this host's first (such as 10.0.0.1 10.0.0.2 10.0.0.3):", checkSetupHosts))
+			addresses = strings.Fields(q.Ask("Addresses of all servers, this host's first (such as 10.0.0.1 10.0.0.2 10.0.0.3):", checkSetupHosts))
 		}
 		if p.Size == "" {
-			p.Size = q.ask("Size of the volume (such as 100GiB):", checkSetupSize)
+			p.Size = q.Ask("Size of the volume (such as 100GiB):", checkSetupSize)
 		}
-		if q.err != nil {
-			return fmt.Errorf("setup: %w", q.err)
+		if q.Err != nil {
+			return fmt.Errorf("setup: %w", q.Err)
 		}
 	}
 	if len(addresses) == 0 || p.Size == "" {
-		return usagef("setup: needs --size SIZE and the addresses of all servers, this host's first; see `%s --help`", c.Command.HelpName)
+		return term.Usagef("setup: needs --size SIZE and the addresses of all servers, this host's first; see `%s --help`", c.Command.HelpName)
 	}
 	if err := errors.Join(checkSetupHosts(strings.Join(addresses, " ")), checkSetupSize(p.Size), checkNewVolume(p.Volume)); err != nil {
-		return usagef("setup: %w", err)
+		return term.Usagef("setup: %w", err)
 	}
 	for i, text := range addresses {
 		host, _ := plainHost(text) // which was checked
 		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), host})
 	}
-	return p.carryOut(c.App.Writer)
+	return p.write(c.App.Writer)
 }
 
-// bareNext is what to do on a bare host. "" on one that has a server, or had: there setup is no way out.
-func bareNext() string {
-	for _, name := range []string{"CONFIG", "CLUSTER", "ID"} { // a container's
-		if os.Getenv(envPrefix+name) != "" {
-			return ""
-		}
-	}
-	for _, path := range []string{defaultConfigFile, datadir.JournalDir(defaultConfig().Data)} {
-		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-			return ""
-		}
-	}
-	return "this host has no configuration yet: `blockrepl setup` makes a new cluster, `blockrepl join` adds this host to one"
-}
-
-// setupServersMost is the most servers of a cluster.
-const setupServersMost = 7
+// setupServersMax is the most servers of a cluster.
+const setupServersMax = 7
 
 // checkSetupHosts looks at the addresses of all servers, of which the first must be this host's.
 func checkSetupHosts(text string) error {
 	hosts := strings.Fields(text)
-	if len(hosts) == 0 || len(hosts) > setupServersMost {
-		return fmt.Errorf("give the addresses of 1 to %d servers", setupServersMost)
+	if len(hosts) == 0 || len(hosts) > setupServersMax {
+		return fmt.Errorf("give the addresses of 1 to %d servers", setupServersMax)
 	}
 	seen := map[string]bool{}
 	for i, text := range hosts {
@@ -156,20 +141,15 @@ func checkSetupHosts(text string) error {
 }
 
 func checkSetupSize(text string) error {
-	size, err := ParseSize(text)
+	size, err := config.ParseSize(text)
 	if err == nil {
-		err = size.checkVolume()
+		err = size.CheckVolume()
 	}
 	return err
 }
 
 // underSystemd is what sd_booted(3) looks at.
-func underSystemd() bool { return isThere("/run/systemd/system") }
-
-func onTerminal(f *os.File) bool {
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
-}
+func underSystemd() bool { return exists("/run/systemd/system") }
 
 // startCommand is what starts this host's server, now and, where somebody sees to it, at each boot.
 func startCommand(config string) string {
@@ -179,12 +159,12 @@ func startCommand(config string) string {
 	return "blockrepl serve --config " + config
 }
 
-// tell ends a setup with the commands to type next.
-func (p *plan) tell(w io.Writer, config string) {
-	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, volume %s with %s\n", config, p.Cluster, p.Volume, p.Size)
-	if cfg := defaultConfig(); cfg.readFile(config) == nil {
-		cfg.complete()
-		for _, text := range cfg.cramped() {
+// printNextSteps ends a setup with the commands to type next.
+func (p *plan) printNextSteps(w io.Writer, configFile string) {
+	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, volume %s with %s\n", configFile, p.Cluster, p.Volume, p.Size)
+	if cfg := config.Default(); cfg.ReadFile(configFile) == nil {
+		cfg.Complete()
+		for _, text := range cfg.SpaceWarnings() {
 			fmt.Fprintln(w, "note: "+text)
 		}
 	}
@@ -195,13 +175,13 @@ func (p *plan) tell(w io.Writer, config string) {
 	for _, h := range p.Hosts[1:] {
 		there := "blockrepl setup --from -"
 		if p.Systemd {
-			there = "'" + there + " && " + startCommand(config) + "'"
+			there = "'" + there + " && " + startCommand(configFile) + "'"
 		}
 		fmt.Fprintf(w, "   ssh root@%s %s <%s\n", h.Host, there, p.bundle(h))
 	}
-	fmt.Fprintln(w, "   "+startCommand(config))
+	fmt.Fprintln(w, "   "+startCommand(configFile))
 	if len(p.Hosts) > 1 && !p.Systemd {
-		fmt.Fprintf(w, "on each other host:\n   %s\n", startCommand(config))
+		fmt.Fprintf(w, "on each other host:\n   %s\n", startCommand(configFile))
 	}
 	fmt.Fprintln(w, "once all of them run, wait until the volume is healthy:\n   blockrepl status --watch")
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // planOf is a cluster of three whose addresses are nobody's.
@@ -26,7 +28,7 @@ func TestSetupWritesWhatCheckTakes(t *testing.T) {
 		p := planOf(dir, "192.0.2.1", "192.0.2.2", "2001:db8::3")
 		p.Systemd = systemd
 		var out bytes.Buffer
-		if err := p.carryOut(&out); err != nil {
+		if err := p.write(&out); err != nil {
 			t.Fatal(err)
 		}
 		files := []string{filepath.Join(dir, "blockrepl.toml")}
@@ -41,7 +43,7 @@ func TestSetupWritesWhatCheckTakes(t *testing.T) {
 				}
 			}
 			files[len(files)-1] += "-before-" + h.ID
-			if code, out, errs := runHere(t, "setup", "--from", p.bundle(h)); code != exitOK || !strings.Contains(out, "server "+h.ID) {
+			if code, out, errs := runHere(t, "setup", "--from", p.bundle(h)); code != term.ExitOK || !strings.Contains(out, "server "+h.ID) {
 				t.Fatalf("setup --from: exit %d: %s%s", code, out, errs)
 			}
 			files = append(files, filepath.Join(dir, "blockrepl.toml"))
@@ -53,18 +55,16 @@ func TestSetupWritesWhatCheckTakes(t *testing.T) {
 			}
 		}
 		// The keys of the last one are in their places.
-		cfg := defaultConfig()
-		if err := cfg.readFile(files[2]); err != nil {
+		cfg := config.Default()
+		if err := cfg.ReadFile(files[2]); err != nil {
 			t.Fatal(err)
 		}
-		cfg.complete()
-		s := &sight{Config: cfg}
-		if problems := s.find(hostRules, func(r *rule) bool {
-			return strings.Contains(r.name, "certificate") || r.name == "key files"
-		}); len(problems) > 0 {
+		cfg.Complete()
+		cfg.Data = t.TempDir()
+		if problems, _ := cfg.CheckHost(); len(problems) > 0 {
 			t.Errorf("server c: %v", problems)
 		}
-		if code, out, errs := runHere(t, append([]string{"check"}, files...)...); code != exitOK {
+		if code, out, errs := runHere(t, append([]string{"check"}, files...)...); code != term.ExitOK {
 			t.Errorf("check: exit %d: %s%s", code, out, errs)
 		}
 	}
@@ -77,7 +77,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 		if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := planOf(dir, "192.0.2.1").carryOut(&bytes.Buffer{}); asFailure(err).code != exitUsage || !strings.Contains(err.Error(), path) {
+		if err := planOf(dir, "192.0.2.1").write(&bytes.Buffer{}); asFailure(err).Code != term.ExitUsage || !strings.Contains(err.Error(), path) {
 			t.Errorf("with %s there: %v", name, err)
 		}
 		entries, err := os.ReadDir(dir)
@@ -93,7 +93,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 func TestSetupRefusesWhatCannotWork(t *testing.T) {
 	dir := t.TempDir()
 	broken := filepath.Join(dir, "broken.setup")
-	if err := planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2").carryOut(&bytes.Buffer{}); err != nil {
+	if err := planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2").write(&bytes.Buffer{}); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "etc/certs/server-b.setup"))
@@ -120,12 +120,12 @@ func TestSetupRefusesWhatCannotWork(t *testing.T) {
 		{"--from ../../deploy/examples/single.toml", "it has no keys"},
 	} {
 		code, out, errs := runHere(t, append([]string{"setup", "--dir", dir + "/new"}, strings.Fields(tt.args)...)...)
-		if code != exitUsage || !strings.Contains(errs, tt.want) {
+		if code != term.ExitUsage || !strings.Contains(errs, tt.want) {
 			t.Errorf("setup %s: exit %d, %s%s, want %q", tt.args, code, out, errs, tt.want)
 		}
 	}
 	for _, name := range []string{"new", "other"} {
-		if isThere(filepath.Join(dir, name)) {
+		if exists(filepath.Join(dir, name)) {
 			t.Errorf("a refused setup made %s", name)
 		}
 	}
@@ -133,28 +133,28 @@ func TestSetupRefusesWhatCannotWork(t *testing.T) {
 
 func TestSetupAsksAgainUntilTheAnswerIsGood(t *testing.T) {
 	var out bytes.Buffer
-	q := newQuestions(strings.NewReader("much\n\n 2GiB \n"), &out)
-	if got := q.ask("Size?", checkSetupSize); got != "2GiB" || q.err != nil {
-		t.Errorf("%q, %v", got, q.err)
+	q := term.NewPrompt(strings.NewReader("much\n\n 2GiB \n"), &out)
+	if got := q.Ask("Size?", checkSetupSize); got != "2GiB" || q.Err != nil {
+		t.Errorf("%q, %v", got, q.Err)
 	}
 	if n := strings.Count(out.String(), "Size?"); n != 3 {
 		t.Errorf("asked %d times:\n%s", n, &out)
 	}
-	if got := q.ask("More?", checkSetupSize); got != "" || q.err == nil {
-		t.Errorf("after the end of the input: %q, %v", got, q.err)
+	if got := q.Ask("More?", checkSetupSize); got != "" || q.Err == nil {
+		t.Errorf("after the end of the input: %q, %v", got, q.Err)
 	}
 }
 
-func TestBareHostIsToldOfSetupAndJoin(t *testing.T) {
+func TestUnconfiguredHostSuggestsSetupAndJoin(t *testing.T) {
 	for _, name := range []string{"CONFIG", "CLUSTER", "ID", "ADMIN", "HOST"} {
-		t.Setenv(envPrefix+name, "")
+		t.Setenv(config.EnvPrefix+name, "")
 	}
-	if bareNext() == "" {
+	if config.SetupHint() == "" {
 		t.Skip("this host has a server")
 	}
-	refused := noAnswer(&client.NoAnswerError{Addr: defaultAdmin, Err: syscall.ECONNREFUSED}) // whichever command has asked
+	refused := noAnswer(&client.NoAnswerError{Addr: client.DefaultAddr, Err: syscall.ECONNREFUSED}) // whichever command has asked
 	answers := map[string]string{"a command": refused.Error()}
-	for _, line := range []string{"serve", "check", "serve --config " + defaultConfigFile, "check --reload --config " + defaultConfigFile, "status --config " + defaultConfigFile} {
+	for _, line := range []string{"serve", "check", "serve --config " + config.DefaultFile, "check --reload --config " + config.DefaultFile, "status --config " + config.DefaultFile} {
 		_, _, answers[line] = runHere(t, strings.Fields(line)...)
 	}
 	for line, got := range answers {
@@ -163,10 +163,10 @@ func TestBareHostIsToldOfSetupAndJoin(t *testing.T) {
 		}
 	}
 	t.Setenv("BLOCKREPL_ID", "a") // a container, which is configured so
-	if next := bareNext(); next != "" {
+	if next := config.SetupHint(); next != "" {
 		t.Errorf("in a container: %s", next)
 	}
-	if f := noAnswer(&client.NoAnswerError{Addr: defaultAdmin, Err: syscall.ECONNREFUSED}); !strings.Contains(f.next, "is `blockrepl serve` running there?") {
-		t.Errorf("in a container: %s", f.next)
+	if f := noAnswer(&client.NoAnswerError{Addr: client.DefaultAddr, Err: syscall.ECONNREFUSED}); !strings.Contains(f.Next, "is `blockrepl serve` running there?") {
+		t.Errorf("in a container: %s", f.Next)
 	}
 }

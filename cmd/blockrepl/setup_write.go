@@ -18,6 +18,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // setupValid is how long the certificates of a setup are valid; the CA's twice as long.
@@ -99,20 +102,20 @@ func (p *plan) bundle(h planHost) string {
 type serverPlan struct {
 	*plan
 	Self                planHost
-	Servers             []ServerConfig
+	Servers             []config.Server
 	PeerTimeout         string // "": the default
 	OnDegraded, Meaning string
-	Shared              sharedConfig // what the other servers have, too
+	Shared              config.Shared // what the other servers have, too
 }
 
 // config is a host's configuration, checked.
 func (p *plan) config(self planHost) (string, error) {
-	s := serverPlan{plan: p, Self: self, OnDegraded: "suspend", Meaning: "writes wait", Shared: sharedConfig{Mode: "allow", CA: sharedCA}}
+	s := serverPlan{plan: p, Self: self, OnDegraded: "suspend", Meaning: "writes wait", Shared: config.Shared{Mode: "allow", CA: config.SharedCA}}
 	if len(p.Hosts) > 2 {
 		s.OnDegraded, s.Meaning = "majority", "the others go on"
 	}
 	for _, h := range p.Hosts {
-		s.Servers = append(s.Servers, ServerConfig{ID: h.ID, Addr: Addr(h.at(client.PeersPort))})
+		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.at(client.PeersPort))})
 	}
 	return s.text()
 }
@@ -127,20 +130,20 @@ func (s *serverPlan) text() (string, error) {
 	return text, err
 }
 
-func checkedConfig(text string) (*Config, error) {
-	cfg := defaultConfig()
-	if err := cfg.parse(text); err != nil {
+func checkedConfig(text string) (*config.Config, error) {
+	cfg := config.Default()
+	if err := cfg.Parse(text); err != nil {
 		return nil, err
 	}
-	cfg.complete()
+	cfg.Complete()
 	if problems := cfg.Check(); len(problems) > 0 {
-		return nil, usagef("setup: %w", errors.Join(problems...))
+		return nil, term.Usagef("setup: %w", errors.Join(problems...))
 	}
 	return cfg, nil
 }
 
-// carryOut writes the files of all servers: the first one's in their places.
-func (p *plan) carryOut(w io.Writer) error {
+// write writes the files of all servers: the first one's in their places.
+func (p *plan) write(w io.Writer) error {
 	texts := make([]string, len(p.Hosts))
 	for i, h := range p.Hosts { // all before anything is written
 		var err error
@@ -157,13 +160,13 @@ func (p *plan) carryOut(w io.Writer) error {
 	if err := makeReadable(p.Dir); err != nil { // before what is below it is made for root alone
 		return fmt.Errorf("setup: %w", err)
 	}
-	ca, err := openOrMakeCA(filepath.Join(p.certs(), "ca"), p.Cluster, 2*setupValid)
+	ca, err := cert.OpenOrCreateCA(filepath.Join(p.certs(), "ca"), p.Cluster, 2*setupValid)
 	if err != nil {
 		return fmt.Errorf("setup: %w", err)
 	}
 	for i, h := range p.Hosts {
 		dir := filepath.Join(p.certs(), "server-"+h.ID)
-		if err := ca.issue(dir, p.Cluster, serverRequest(h.ID, h.Host), setupValid); err != nil {
+		if err := ca.Issue(dir, p.Cluster, cert.ServerRequest(h.ID, h.Host), setupValid); err != nil {
 			return fmt.Errorf("setup: %w", err)
 		}
 		keys, err := readAll(dir)
@@ -179,13 +182,8 @@ func (p *plan) carryOut(w io.Writer) error {
 			return err
 		}
 	}
-	p.tell(w, config)
+	p.printNextSteps(w, config)
 	return nil
-}
-
-// serverRequest asks for the certificate of a server that others reach at host.
-func serverRequest(id, host string) certRequest {
-	return certRequest{role: roleServer, name: id, hosts: []string{id, "localhost", "127.0.0.1", "::1", host}}
 }
 
 // setupFiles are a server's, in the order in which a bundle has them.
@@ -205,7 +203,7 @@ func readAll(dir string) (all []byte, err error) {
 // absent refuses to overwrite.
 func absent(path string) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return usagef("%s exists, so this host is set up already, and nothing is overwritten; move it away to start over", path)
+		return term.Usagef("%s exists, so this host is set up already, and nothing is overwritten; move it away to start over", path)
 	}
 	return nil
 }
@@ -216,7 +214,7 @@ func install(dir, config string, keys []byte) error {
 	blocks := map[string]*pem.Block{}
 	for _, name := range setupFiles { // all before anything is written
 		if blocks[name], keys = pem.Decode(keys); blocks[name] == nil {
-			return usagef("setup: %s is missing among the keys", name)
+			return term.Usagef("setup: %s is missing among the keys", name)
 		}
 	}
 	uid, gid, err := serverIDs()
@@ -233,7 +231,7 @@ func install(dir, config string, keys []byte) error {
 			mode = 0o600
 		}
 		path := filepath.Join(pki, name)
-		if err := writePEM(path, block.Type, block.Bytes, mode); err != nil {
+		if err := cert.WritePEM(path, block.Type, block.Bytes, mode); err != nil {
 			return err
 		}
 		if err := os.Chown(path, uid, gid); err != nil {
@@ -247,7 +245,7 @@ func install(dir, config string, keys []byte) error {
 // makeReadable makes a directory that the server's user can read, whatever root's umask is. One
 // that is there stays as it is.
 func makeReadable(dir string) error {
-	if isThere(dir) {
+	if exists(dir) {
 		return nil
 	}
 	return errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755))
@@ -280,13 +278,13 @@ func setupFrom(w io.Writer, path string) error {
 	if piped {
 		path = "/dev/stdin"
 	}
-	text, err := readConfigFile(path)
+	text, err := config.ReadText(path)
 	if err != nil {
-		return usagef("setup: %w", err)
+		return term.Usagef("setup: %w", err)
 	}
 	at := strings.Index(text, "-----BEGIN ")
 	if at < 0 {
-		return usagef("setup: %s is not a file that `blockrepl setup` made for another host: it has no keys", path)
+		return term.Usagef("setup: %s is not a file that `blockrepl setup` made for another host: it has no keys", path)
 	}
 	cfg, err := checkedConfig(text[:at])
 	if err != nil {
@@ -294,8 +292,8 @@ func setupFrom(w io.Writer, path string) error {
 	}
 	pki := filepath.Dir(cfg.PeerTLS.Cert)
 	dir := filepath.Dir(pki)
-	config := filepath.Join(dir, "blockrepl.toml")
-	for _, path := range []string{config, pki} {
+	configFile := filepath.Join(dir, "blockrepl.toml")
+	for _, path := range []string{configFile, pki} {
 		if err := absent(path); err != nil {
 			return err
 		}
@@ -303,9 +301,9 @@ func setupFrom(w io.Writer, path string) error {
 	if err := install(dir, text[:at], []byte(text[at:])); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", config, cfg.ID, cfg.Cluster)
+	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
 	if !piped { // else the first host has said how to start it
-		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(config))
+		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(configFile))
 	}
 	return nil
 }

@@ -9,17 +9,18 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"golang.org/x/sys/unix"
 )
 
 func TestServerLetsItsTimersBeLate(t *testing.T) {
 	dir := t.TempDir()
-	notify, next := notifySocket(t)
-	s := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a",
+	notify, next := cmdtest.NotifySocket(t)
+	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a",
 		"--data", filepath.Join(dir, "data"), "--nbd", "unix:"+filepath.Join(dir, "nbd.sock"), "--peers", "127.0.0.1:0",
 		"--admin", "unix:"+filepath.Join(dir, "admin.sock"), "--volume", "vol0 size=64MiB")
 	if got := next(); got != "READY=1" {
-		t.Fatalf("first message %q, want READY=1; log: %s", got, s.errs.String())
+		t.Fatalf("first message %q, want READY=1; log: %s", got, s.Log.String())
 	}
 	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", s.Process.Pid))
 	if err != nil {
@@ -49,7 +50,7 @@ func TestServerLetsItsTimersBeLate(t *testing.T) {
 	if mine < timerSlack && !strings.Contains(string(env), slackTried+"=1") { // a child inherits it
 		t.Error("the process did not start again")
 	}
-	if code := s.stop(t, syscall.SIGTERM); code != 0 {
-		t.Errorf("SIGTERM: exit %d; log: %s", code, s.errs.String())
+	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
+		t.Errorf("SIGTERM: exit %d; log: %s", code, s.Log.String())
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -42,14 +43,14 @@ EXIT STATUS:
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
-			&durationFlag{cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
+			&term.DurationFlag{cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
 		),
 		Action: status,
 	}
 }
 
 func status(c *cli.Context) error {
-	if err := wantArgs(c, 0, 1, "at most one VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
@@ -69,21 +70,21 @@ func status(c *cli.Context) error {
 	return s.exit()
 }
 
-// picture is an answer: the cluster's, or what one server sees.
-type picture struct {
+// statusView is an answer: the cluster's, or what one server sees.
+type statusView struct {
 	client.ClusterStatus
 	volume string // the one that was asked for; "": all
 }
 
-// whole reports whether it shows the cluster. A named server, and one of an older version, show
+// isCluster reports whether it shows the cluster. A named server, and one of an older version, show
 // what they see.
-func (s *picture) whole() bool { return s.Servers != nil }
+func (s *statusView) isCluster() bool { return s.Servers != nil }
 
 // askStatus asks once and keeps the named volume only, when one is named.
-func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *picture, err error) {
+func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusView, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
-	s = &picture{volume: c.Args().First()}
+	s = &statusView{volume: c.Args().First()}
 	if a.Server != "" {
 		s.Status, err = a.Status(ctx)
 	} else {
@@ -96,7 +97,7 @@ func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *pictur
 }
 
 // narrow drops all volumes but the one that was asked for.
-func (s *picture) narrow() error {
+func (s *statusView) narrow() error {
 	var names []string
 	for i := range s.Volumes {
 		names = append(names, s.Volumes[i].Name)
@@ -106,11 +107,11 @@ func (s *picture) narrow() error {
 	}
 	own, all := s.Status.Volume(s.volume), s.ClusterVolume(s.volume)
 	if own == nil && all == nil {
-		who := "server " + s.Server
-		if s.whole() {
-			who = "cluster " + s.Cluster
+		subject := "server " + s.Server
+		if s.isCluster() {
+			subject = "cluster " + s.Cluster
 		}
-		return noVolume(who, s.volume, names)
+		return noVolume(subject, s.volume, names)
 	}
 	s.Volumes = []client.VolumeStatus{}
 	if own != nil {
@@ -123,18 +124,18 @@ func (s *picture) narrow() error {
 }
 
 // json is what is printed for machines: without the cluster, where only a server was asked.
-func (s *picture) json() any {
-	if s.whole() {
+func (s *statusView) json() any {
+	if s.isCluster() {
 		return &s.ClusterStatus
 	}
 	return &s.Status
 }
 
-func (s *picture) print(w io.Writer, asJSON bool) error {
+func (s *statusView) print(w io.Writer, asJSON bool) error {
 	if asJSON {
-		return printJSON(w, s.json())
+		return term.PrintJSON(w, s.json())
 	}
-	for _, line := range s.lines(&page{width: widthOf(w), colour: wantsColour(w)}) {
+	for _, line := range s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}) {
 		if _, err := fmt.Fprintln(w, line); err != nil {
 			return err
 		}
@@ -143,28 +144,28 @@ func (s *picture) print(w io.Writer, asJSON bool) error {
 }
 
 // exit makes the worst volume the exit status.
-func (s *picture) exit() error {
+func (s *statusView) exit() error {
 	var states []client.VolumeState
 	for i := range s.ClusterVolumes {
 		states = append(states, s.ClusterVolumes[i].State)
 	}
-	if !s.whole() {
+	if !s.isCluster() {
 		for i := range s.Volumes {
 			states = append(states, s.Volumes[i].State)
 		}
 	}
-	code := exitOK
+	code := term.ExitOK
 	for _, state := range states {
 		switch state {
 		case client.StateHealthy:
 		case client.StateSplitBrain:
-			return quietExit(exitSplitBrain)
+			return term.QuietExit(term.ExitSplitBrain)
 		default:
-			code = exitUnhealthy
+			code = term.ExitUnhealthy
 		}
 	}
-	if code == exitOK {
+	if code == term.ExitOK {
 		return nil
 	}
-	return quietExit(code)
+	return term.QuietExit(code)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // Comes from: the answer to a status. Does: writes it for people, what needs them first, and what
@@ -26,12 +27,12 @@ func (p *page) paint(text, colour string) string {
 	if !p.colour {
 		return text
 	}
-	return coloured(text, colour)
+	return term.Paint(text, colour)
 }
 
 // note breaks a text into lines behind a mark, which stands before the first.
 func (p *page) note(mark, text, colour string) (lines []string) {
-	for i, part := range wrap(text, p.width-len(mark)) {
+	for i, part := range term.Wrap(text, p.width-len(mark)) {
 		if i > 0 {
 			mark = strings.Repeat(" ", len(mark))
 		}
@@ -41,9 +42,9 @@ func (p *page) note(mark, text, colour string) (lines []string) {
 }
 
 // lines is the whole text.
-func (s *picture) lines(p *page) []string {
+func (s *statusView) lines(p *page) []string {
 	switch {
-	case !s.whole():
+	case !s.isCluster():
 		return serverLines(&s.Status, p)
 	case s.volume != "":
 		return s.detail(p)
@@ -56,31 +57,31 @@ func serverLines(st *client.Status, p *page) []string {
 	renderStatus(&b, st, p.colour)
 	var lines []string
 	for line := range strings.SplitSeq(strings.TrimSuffix(b.String(), "\n"), "\n") {
-		lines = append(lines, fold(line, p.width)...)
+		lines = append(lines, term.Fold(line, p.width)...)
 	}
 	return lines
 }
 
 // head tells how the cluster is doing, and each server.
-func (s *picture) head(p *page) []string {
+func (s *statusView) head(p *page) []string {
 	list := slices.Clone(s.Servers)
 	slices.SortStableFunc(list, func(a, b client.ServerStatus) int {
 		return cmp.Compare(serverBadness(&a), serverBadness(&b))
 	})
-	t := newTable(nil)
-	t.row("SERVER", "STATE", "VERSION", "FREE", "LEADS")
+	t := term.NewTable(nil)
+	t.Row("SERVER", "STATE", "VERSION", "FREE", "LEADS")
 	for i := range list {
-		t.row(serverRow(&list[i])...)
+		t.Row(serverRow(&list[i])...)
 		if p.colour {
-			t.paint(1, serverColour(&list[i]))
+			t.Paint(1, serverColour(&list[i]))
 		}
 	}
-	rows := t.lines()
-	lines := []string{p.paint(s.summary(), bold), rows[0]}
+	rows := t.Lines()
+	lines := []string{p.paint(s.summary(), term.Bold), rows[0]}
 	for i, v := range list {
 		lines = append(lines, rows[i+1])
 		lines = append(lines, p.note("  ! ", v.Reason, serverColour(&v))...)
-		lines = append(lines, p.note("    next: ", v.Next, bold)...)
+		lines = append(lines, p.note("    next: ", v.Next, term.Bold)...)
 	}
 	return lines
 }
@@ -91,7 +92,7 @@ func serverBadness(v *client.ServerStatus) int { return slices.Index(worstFirst,
 // badness is the same for volumes.
 func badness(s client.VolumeState) int { return slices.Index(worstFirst, volumeColour(s)) }
 
-var worstFirst = []string{red, yellow, green}
+var worstFirst = []string{term.Red, term.Yellow, term.Green}
 
 func serverRow(v *client.ServerStatus) []string {
 	switch {
@@ -102,7 +103,7 @@ func serverRow(v *client.ServerStatus) []string {
 	}
 	state := "up"
 	if v.UpSeconds > 0 { // an older version does not tell
-		state += " " + longTime(v.UpSeconds)
+		state += " " + term.Uptime(v.UpSeconds)
 	}
 	return []string{v.Server, state, v.Version, freeText(v), fmt.Sprintf("%d of %d", v.Leads, v.Volumes)}
 }
@@ -110,15 +111,15 @@ func serverRow(v *client.ServerStatus) []string {
 func serverColour(v *client.ServerStatus) string {
 	switch {
 	case !v.Runs():
-		return red
+		return term.Red
 	case v.Reason != "":
-		return yellow
+		return term.Yellow
 	}
-	return green
+	return term.Green
 }
 
 // summary is the first line: enough for who has no time.
-func (s *picture) summary() string {
+func (s *statusView) summary() string {
 	var away, ill int
 	for i := range s.Servers {
 		if !s.Servers[i].Runs() {
@@ -130,7 +131,7 @@ func (s *picture) summary() string {
 			ill++
 		}
 	}
-	servers, volumes := count(uint64(len(s.Servers)), "server"), count(uint64(len(s.ClusterVolumes)), "volume")
+	servers, volumes := term.Count(uint64(len(s.Servers)), "server"), term.Count(uint64(len(s.ClusterVolumes)), "volume")
 	if away > 0 {
 		servers = fmt.Sprintf("%d of %s answer", len(s.Servers)-away, servers)
 	}
@@ -153,40 +154,26 @@ func freeText(v *client.ServerStatus) string {
 	if v.FreeBytes == 0 && v.UpSeconds == 0 { // an older version
 		return "-"
 	}
-	return humanBytes(v.FreeBytes)
-}
-
-// longTime gives two units: "3d 2h", "12m 5s".
-func longTime(seconds int64) string {
-	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
-	switch {
-	case seconds >= day:
-		return fmt.Sprintf("%dd %dh", seconds/day, seconds%day/hour)
-	case seconds >= hour:
-		return fmt.Sprintf("%dh %dm", seconds/hour, seconds%hour/minute)
-	case seconds >= minute:
-		return fmt.Sprintf("%dm %ds", seconds/minute, seconds%minute)
-	}
-	return fmt.Sprintf("%ds", seconds)
+	return term.HumanBytes(v.FreeBytes)
 }
 
 // volumes has a row for each volume. Those with the same trouble stand together, above the reason.
-func (s *picture) volumes(p *page) (lines []string) {
+func (s *statusView) volumes(p *page) (lines []string) {
 	if len(s.ClusterVolumes) == 0 {
 		return []string{"to make a volume: blockrepl volume create NAME SIZE"}
 	}
 	groups := s.Groups(p.rates != nil)
-	t := newTable(nil)
-	t.row(p.titles()...)
+	t := term.NewTable(nil)
+	t.Row(p.titles()...)
 	for _, g := range groups {
 		for _, v := range g.Volumes {
-			t.row(p.row(v)...)
+			t.Row(p.row(v)...)
 			if p.colour {
-				t.paint(1, volumeColour(v.State))
+				t.Paint(1, volumeColour(v.State))
 			}
 		}
 	}
-	rows := t.lines()
+	rows := t.Lines()
 	lines, rows = append(lines, rows[0]), rows[1:]
 	for _, g := range groups {
 		n := len(g.Volumes)
@@ -202,7 +189,7 @@ const notesMax = 5
 // notes is what there is to say of volumes with the same trouble.
 func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	lines = append(lines, p.note("  ! ", g.Reason, volumeColour(g.Volumes[0].State))...)
-	lines = append(lines, p.note("    next: ", g.Next, bold)...)
+	lines = append(lines, p.note("    next: ", g.Next, term.Bold)...)
 	var more []string
 	for _, v := range g.Volumes {
 		more = append(more, extras(v)...)
@@ -220,8 +207,8 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 // extras are what is under way, and what was set aside.
 func extras(v *client.ClusterVolume) (texts []string) {
 	for _, r := range v.Resyncs {
-		texts = append(texts, fmt.Sprintf("%s: resync of %s from %s: %s of %s compared, %s left", v.Name, r.Server, r.Source, humanBytes(r.DoneBytes),
-			humanBytes(r.TotalBytes), humanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))))
+		texts = append(texts, fmt.Sprintf("%s: resync of %s from %s: %s of %s compared, %s left", v.Name, r.Server, r.Source, term.HumanBytes(r.DoneBytes),
+			term.HumanBytes(r.TotalBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))))
 	}
 	for _, q := range v.Quarantines {
 		texts = append(texts, fmt.Sprintf("%s: quarantine %s on %s: records %d to %d of epoch %s are set aside", v.Name, q.ID, q.Server, q.First, q.Last, q.Epoch))
@@ -237,13 +224,13 @@ func (p *page) titles() []string {
 }
 
 func (p *page) row(v *client.ClusterVolume) []string {
-	master, inSync := cmp.Or(v.Master, "none"), orNone(strings.Join(v.InSync, " "))
+	master, inSync := cmp.Or(v.Master, "none"), term.OrNone(strings.Join(v.InSync, " "))
 	slowest := "-"
 	if w := v.Slowest; w != nil {
 		slowest = w.Server + " " + milliText(w.MedianMilli)
 	}
 	if p.rates == nil {
-		return []string{v.Name, string(v.State), humanBytes(v.SizeBytes), master, inSync, clientsText(v), slowest}
+		return []string{v.Name, string(v.State), term.HumanBytes(v.SizeBytes), master, inSync, clientsText(v), slowest}
 	}
 	writes, reads, bytes := p.rateTexts(v.Name)
 	return []string{v.Name, string(v.State), master, inSync, writes, reads, bytes, slowest}
@@ -256,7 +243,7 @@ func (p *page) rateTexts(volume string) (writes, reads, bytes string) {
 		return "-", "-", "-"
 	}
 	whole := func(n float64) string { return strconv.FormatFloat(n, 'f', 0, 64) }
-	return whole(r.Writes), whole(r.Reads), humanBytes(int64(r.ReadBytes + r.WrittenBytes))
+	return whole(r.Writes), whole(r.Reads), term.HumanBytes(int64(r.ReadBytes + r.WrittenBytes))
 }
 
 func milliText(ms float64) string {
@@ -278,7 +265,7 @@ func clientsText(v *client.ClusterVolume) string {
 }
 
 // detail is all that the master knows of the one volume.
-func (s *picture) detail(p *page) []string {
+func (s *statusView) detail(p *page) []string {
 	v := &s.ClusterVolumes[0]
 	if v.Detail == nil { // the server that had the word has just gone
 		return slices.Concat(s.head(p), s.volumes(p))
@@ -298,7 +285,7 @@ func (s *picture) detail(p *page) []string {
 	}
 	for _, c := range v.Served {
 		if c.Clients > 0 {
-			lines = append(lines, fmt.Sprintf("  %s at %s", count(uint64(c.Clients), "connection"), c.Server))
+			lines = append(lines, fmt.Sprintf("  %s at %s", term.Count(uint64(c.Clients), "connection"), c.Server))
 		}
 	}
 	if _, known := p.rates[v.Name]; known {

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // clusterOf is a cluster of a, b and c with volumes vol1 … of 10 GiB. Where c is away all are degraded.
@@ -37,7 +38,7 @@ func clusterOf(volumes int, away bool) *client.ClusterStatus {
 func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		for _, p := range []*page{{width: 80}, {width: 80, rates: map[string]client.Rate{}}} {
-			s := &picture{ClusterStatus: *clusterOf(20, away)}
+			s := &statusView{ClusterStatus: *clusterOf(20, away)}
 			lines := s.lines(p)
 			for _, line := range lines {
 				if n := utf8.RuneCountInString(line); n > 80 {
@@ -52,7 +53,7 @@ func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 }
 
 func TestTroubleComesFirstAndOnce(t *testing.T) {
-	s := &picture{ClusterStatus: *clusterOf(20, true)}
+	s := &statusView{ClusterStatus: *clusterOf(20, true)}
 	s.ClusterVolumes[7] = clusterOf(8, false).ClusterVolumes[7]
 	s.ClusterVolumes[9].State, s.ClusterVolumes[9].Reason, s.ClusterVolumes[9].Next = client.StateSuspended, "writes are blocked", "start b"
 	text := strings.Join(s.lines(new(page)), "\n")
@@ -74,7 +75,7 @@ func TestTroubleComesFirstAndOnce(t *testing.T) {
 
 // Without TLS servers do not ask each other, and run all the same.
 func TestServerThatMustNotBeAskedIsNotAway(t *testing.T) {
-	s := &picture{ClusterStatus: *clusterOf(1, false)}
+	s := &statusView{ClusterStatus: *clusterOf(1, false)}
 	s.Servers[1] = client.ServerStatus{Server: "b", Linked: true, Reason: "server b takes no command over a link without TLS", Next: "configure [peer_tls]"}
 	text := strings.Join(s.lines(new(page)), "\n")
 	for _, want := range []string{"cluster lab: 3 servers, 1 volume, healthy", "b       not asked", "! server b takes no command", "next: configure [peer_tls]"} {
@@ -95,12 +96,12 @@ func TestStatusOfTheClusterDecidesTheExit(t *testing.T) {
 		code   int
 		want   string
 	}{
-		{clusterOf(3, false), "", exitOK, "3 volumes, all healthy"},
-		{clusterOf(3, true), "", exitUnhealthy, "3 of 3 volumes are not healthy"},
-		{split, "", exitSplitBrain, "split-brain"},
-		{split, "database-1", exitOK, "database-1"},
-		{detail, "database-2", exitOK, "writes wait 0.8 ms"},
-		{split, "database-4", exitError, ""},
+		{clusterOf(3, false), "", term.ExitOK, "3 volumes, all healthy"},
+		{clusterOf(3, true), "", term.ExitUnhealthy, "3 of 3 volumes are not healthy"},
+		{split, "", term.ExitSplitBrain, "split-brain"},
+		{split, "database-1", term.ExitOK, "database-1"},
+		{detail, "database-2", term.ExitOK, "writes wait 0.8 ms"},
+		{split, "database-4", term.ExitError, ""},
 	} {
 		addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
 			if !r.URL.Query().Has("cluster") || r.URL.Query().Get("detail") != tt.args {
@@ -113,7 +114,7 @@ func TestStatusOfTheClusterDecidesTheExit(t *testing.T) {
 		if code != tt.code || !strings.Contains(out, tt.want) {
 			t.Errorf("%q: exit %d, want %d and %q; %s%s", tt.args, code, tt.code, tt.want, out, errs)
 		}
-		if code == exitError {
+		if code == term.ExitError {
 			continue
 		}
 		_, out, _ = runHere(t, append(args, "--json")...)
@@ -159,29 +160,5 @@ func TestLiveViewFitsTheTerminal(t *testing.T) {
 		if strings.Join(got, " ") != tt.want || len(got) > max(tt.height, 6) {
 			t.Errorf("height %d: %q, want %q", tt.height, got, tt.want)
 		}
-	}
-}
-
-func TestLinesAreCutAndBroken(t *testing.T) {
-	for _, tt := range []struct{ line, want string }{
-		{"short", "short"},
-		{"exactly 12 c", "exactly 12 c"},
-		{"more than 12 columns", "more than 1…"},
-		{"\x1b[1mbold\x1b[0m and plain text", "\x1b[1mbold\x1b[0m and pl…"},
-		{"\x1b[1mall of it is bold\x1b[0m", "\x1b[1mall of it i…\x1b[0m"},
-		{"\x1b[1mfits inside\x1b[0m", "\x1b[1mfits inside\x1b[0m"},
-	} {
-		if got := clip(tt.line, 12); got != tt.want || visible(got) > 12 {
-			t.Errorf("%q: got %q, want %q", tt.line, got, tt.want)
-		}
-	}
-	if got := wrap("start c; or, to go on without c: blockrepl forget vol0 c", 40); !slices.Equal(got, []string{"start c; or, to go on without c:", "blockrepl forget vol0 c"}) {
-		t.Errorf("got %q", got)
-	}
-	if got := fold("  c    down    -   behind 1 record, 932 B, 43.2s", 40); !slices.Equal(got, []string{"  c    down    -   behind 1", "        record, 932 B, 43.2s"}) {
-		t.Errorf("got %q", got)
-	}
-	if got := wrap("for a program a line stays whole, however long", 0); len(got) != 1 {
-		t.Errorf("got %q", got)
 	}
 }

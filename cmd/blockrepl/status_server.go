@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // What one server knows: of all its volumes, or of one.
@@ -16,32 +17,32 @@ func renderStatus(w io.Writer, s *client.Status, colour bool) {
 	if len(s.Volumes) == 0 {
 		fmt.Fprintln(w, "no volumes")
 	}
-	paint := func(t *table, column int, c string) {
+	paint := func(t *term.Table, column int, c string) {
 		if colour {
-			t.paint(column, c)
+			t.Paint(column, c)
 		}
 	}
-	t := newTable(w)
+	t := term.NewTable(w)
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		t.row(v.Name, string(v.State), roleText(v, s.Server), sizeText(v, s.Server), positionText(v), inSyncText(v))
-		paint(t, 0, bold)
+		t.Row(v.Name, string(v.State), roleText(v, s.Server), sizeText(v, s.Server), positionText(v), inSyncText(v))
+		paint(t, 0, term.Bold)
 		paint(t, 1, volumeColour(v.State))
 		for j := range v.Peers {
 			p := &v.Peers[j]
-			t.row("  "+p.Server, p.State, peerSync(p), since(p.SinceMilli), lagText(v, p), waitText(p.Waits), p.Reason)
+			t.Row("  "+p.Server, p.State, peerSync(p), since(p.SinceMilli), lagText(v, p), waitText(p.Waits), p.Reason)
 			paint(t, 1, peerColour(p.State))
 			if p.Link != "" {
-				t.line("    " + p.Link)
+				t.Line("    " + p.Link)
 			}
 		}
-		t.note(v, colour)
+		addNotes(t, v, colour)
 	}
-	t.flush()
+	t.Flush()
 }
 
-// note adds the lines below a volume that are not part of the columns.
-func (t *table) note(v *client.VolumeStatus, colour bool) {
+// addNotes adds the lines below a volume that are not part of the columns.
+func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	line := func(mark, text, c string) {
 		if text == "" {
 			return
@@ -49,13 +50,13 @@ func (t *table) note(v *client.VolumeStatus, colour bool) {
 		if !colour {
 			c = ""
 		}
-		t.line("  " + coloured(mark+text, c))
+		t.Line("  " + term.Paint(mark+text, c))
 	}
 	line("! ", v.Reason, volumeColour(v.State))
 	line("  ", votesText(&v.Votes), "")
 	if r := v.Resync; r != nil {
-		line("  ", fmt.Sprintf("resync from %s: %s of %s compared, %s copied, %s left", r.Source, humanBytes(r.DoneBytes),
-			humanBytes(r.TotalBytes), humanBytes(r.SentBytes), humanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))), "")
+		line("  ", fmt.Sprintf("resync from %s: %s of %s compared, %s copied, %s left", r.Source, term.HumanBytes(r.DoneBytes),
+			term.HumanBytes(r.TotalBytes), term.HumanBytes(r.SentBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))), "")
 	}
 	if v.Work != nil {
 		line("  ", workText(v.Work), "")
@@ -66,7 +67,7 @@ func (t *table) note(v *client.VolumeStatus, colour bool) {
 	for _, q := range v.Quarantines {
 		line("  ", fmt.Sprintf("quarantine %s: records %d to %d of epoch %s are set aside", q.ID, q.First, q.Last, q.Epoch), "")
 	}
-	line("next: ", v.Next, bold)
+	line("next: ", v.Next, term.Bold)
 }
 
 // roleText names the master, or the last one that is known, beside a slave.
@@ -84,7 +85,7 @@ func sizeText(v *client.VolumeStatus, self string) string {
 	if roleOf(v, self) == client.RoleWitness {
 		return "no data"
 	}
-	return humanBytes(v.SizeBytes)
+	return term.HumanBytes(v.SizeBytes)
 }
 
 func positionText(v *client.VolumeStatus) string {
@@ -124,7 +125,7 @@ func peerSync(p *client.PeerStatus) string {
 	return "-"
 }
 
-func since(ms int64) string { return humanDuration(time.Duration(ms) * time.Millisecond) }
+func since(ms int64) string { return term.HumanDuration(time.Duration(ms) * time.Millisecond) }
 
 // lagText says what the master knows; a slave does not know.
 func lagText(v *client.VolumeStatus, p *client.PeerStatus) string {
@@ -138,11 +139,11 @@ func lagText(v *client.VolumeStatus, p *client.PeerStatus) string {
 	case p.LagRecords == 0:
 		return "has everything"
 	case p.Durable == 0: // a new master was not told yet what it has
-		return "behind at most " + count(p.LagRecords, "record")
+		return "behind at most " + term.Count(p.LagRecords, "record")
 	}
-	text := fmt.Sprintf("behind %s, %s", count(p.LagRecords, "record"), humanBytes(p.LagBytes))
+	text := fmt.Sprintf("behind %s, %s", term.Count(p.LagRecords, "record"), term.HumanBytes(p.LagBytes))
 	if p.LagSeconds > 0 {
-		text += ", " + humanDuration(time.Duration(p.LagSeconds*float64(time.Second)))
+		text += ", " + term.HumanDuration(time.Duration(p.LagSeconds*float64(time.Second)))
 	}
 	return text
 }
@@ -158,19 +159,19 @@ func waitText(w *client.WaitStatus) string {
 func volumeColour(s client.VolumeState) string {
 	switch s {
 	case client.StateHealthy:
-		return green
+		return term.Green
 	case client.StateDegraded, client.StateCatchingUp, client.StateResyncing:
-		return yellow
+		return term.Yellow
 	}
-	return red
+	return term.Red
 }
 
 func peerColour(state string) string {
 	switch state {
 	case "live":
-		return green
+		return term.Green
 	case "down":
-		return red
+		return term.Red
 	}
-	return yellow
+	return term.Yellow
 }

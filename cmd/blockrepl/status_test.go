@@ -16,6 +16,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func healthyStatus() *client.Status {
@@ -99,7 +101,7 @@ func answering(v any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(v) }
 }
 
-func TestStatusExitTellsHealthy(t *testing.T) {
+func TestStatusExitReflectsHealth(t *testing.T) {
 	split := healthyStatus()
 	split.Volumes[0].State = client.StateSplitBrain
 	for _, tt := range []struct {
@@ -107,19 +109,19 @@ func TestStatusExitTellsHealthy(t *testing.T) {
 		args   []string
 		want   int
 	}{
-		{healthyStatus(), nil, exitOK},
-		{degradedStatus(), nil, exitUnhealthy},
-		{degradedStatus(), []string{"vol0"}, exitOK},
-		{degradedStatus(), []string{"database"}, exitUnhealthy},
-		{degradedStatus(), []string{"databse"}, exitError},
-		{split, nil, exitSplitBrain},
+		{healthyStatus(), nil, term.ExitOK},
+		{degradedStatus(), nil, term.ExitUnhealthy},
+		{degradedStatus(), []string{"vol0"}, term.ExitOK},
+		{degradedStatus(), []string{"database"}, term.ExitUnhealthy},
+		{degradedStatus(), []string{"databse"}, term.ExitError},
+		{split, nil, term.ExitSplitBrain},
 	} {
 		addr := adminServer(t, answering(tt.status))
 		code, _, errs := runHere(t, append([]string{"status", "--admin", addr}, tt.args...)...)
 		if code != tt.want {
 			t.Errorf("status %v of %v: exit %d, want %d; %s", tt.args, tt.status.Volumes[0].State, code, tt.want, errs)
 		}
-		if tt.want == exitError && !strings.Contains(errs, `did you mean "database"`) {
+		if tt.want == term.ExitError && !strings.Contains(errs, `did you mean "database"`) {
 			t.Errorf("unknown volume: %q", errs)
 		}
 	}
@@ -129,7 +131,7 @@ func TestStatusJSONIsWhatTheServerAnswers(t *testing.T) {
 	want := degradedStatus()
 	code, out, _ := runHere(t, "status", "--json", "--admin", adminServer(t, answering(want)))
 	var got client.Status
-	if err := json.Unmarshal([]byte(out), &got); err != nil || code != exitUnhealthy {
+	if err := json.Unmarshal([]byte(out), &got); err != nil || code != term.ExitUnhealthy {
 		t.Fatalf("exit %d, %v", code, err)
 	}
 	if len(got.Volumes) != 2 || got.Volumes[1].Peers[0].LagRecords != 320 {
@@ -138,7 +140,7 @@ func TestStatusJSONIsWhatTheServerAnswers(t *testing.T) {
 }
 
 func TestRefusalsBecomeExitCodes(t *testing.T) {
-	for code, want := range map[string]int{"refused": exitRefused, "split-brain": exitSplitBrain, "bad-request": exitUsage, "not-found": exitError, "timeout": exitError} {
+	for code, want := range map[string]int{"refused": term.ExitRefused, "split-brain": term.ExitSplitBrain, "bad-request": term.ExitUsage, "not-found": term.ExitError, "timeout": term.ExitError} {
 		addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method != http.MethodPost || r.Header.Get("Content-Type") != "application/json" {
 				t.Errorf("got %s with content type %q", r.Method, r.Header.Get("Content-Type"))
@@ -157,7 +159,7 @@ func TestRefusalsBecomeExitCodes(t *testing.T) {
 func TestWhatIsNoAdminAddressIsNamed(t *testing.T) {
 	addr := adminServer(t, admin.NewMetricsServer(http.NotFoundHandler()).Handler.ServeHTTP)
 	code, _, errs := runHere(t, "promote", "vol0", "--admin", addr)
-	if code != exitError || !strings.Contains(errs, "404") || !strings.Contains(errs, "`metrics`") {
+	if code != term.ExitError || !strings.Contains(errs, "404") || !strings.Contains(errs, "`metrics`") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 }
@@ -168,8 +170,8 @@ func TestPromoteReportNamesWhatCouldBeLost(t *testing.T) {
 		Servers: []client.PromoteServer{{Server: "a"}, {Server: "b", Answers: true, Role: "slave", Last: 6, Epoch: "3.a", InSync: true}}}
 	addr := adminServer(t, answering(report))
 	code, out, errs := runHere(t, "promote", "vol0", "--dry-run", "--admin", addr)
-	if code != exitRefused {
-		t.Errorf("exit %d, want %d", code, exitRefused)
+	if code != term.ExitRefused {
+		t.Errorf("exit %d, want %d", code, term.ExitRefused)
 	}
 	for _, want := range []string{"could be missing on b: what was written in the last 1.5s; known so far: about 12 KiB in 3 records, 7 to 9", "SERVER", "slave"} {
 		if !strings.Contains(out, want) {
@@ -183,7 +185,7 @@ func TestPromoteReportNamesWhatCouldBeLost(t *testing.T) {
 
 // Bug: a promotion leaves out who does not answer, and did not say it. Bug: it was guessed
 // from a second request, with --json and by resolve not said at all.
-func TestPromotionsSayWhoIsLeftOut(t *testing.T) {
+func TestPromotionsReportExcludedServers(t *testing.T) {
 	report := client.PromoteReport{Volume: "vol0", Candidate: "b", Allowed: true, Epoch: "4.b", Servers: []client.PromoteServer{
 		{Server: "a", InSync: true}, {Server: "b", Answers: true, InSync: true}, {Server: "c", Answers: true, InSync: true}},
 		InSync: []string{"b"}, Warning: "a c must not be promoted"}
@@ -199,7 +201,7 @@ func TestPromotionsSayWhoIsLeftOut(t *testing.T) {
 		{"resolve vol0 --keep b", "follow it\n" + said},
 	} {
 		code, out, errs := runHere(t, append(strings.Fields(tt.args), "--admin", addr)...)
-		if code != exitOK || !strings.HasSuffix(out, tt.want) {
+		if code != term.ExitOK || !strings.HasSuffix(out, tt.want) {
 			t.Errorf("%s: exit %d, %s\nstdout ends not with %q:\n%s", tt.args, code, errs, tt.want, out)
 		}
 		_, out, _ = runHere(t, append(strings.Fields(tt.args), "--json", "--admin", addr)...)
@@ -220,9 +222,9 @@ func TestPromoteOfTheMasterIsDone(t *testing.T) {
 		code      int
 		out, errs string
 	}{
-		{done, exitOK, "b is master of vol0 already, epoch 4.b\nin sync: b c\nwarning: a must not\n", ""},
-		{waits, exitRefused, "", "blockrepl: promote vol0 on b: the volume is suspended\n"},
-		{split, exitSplitBrain, "", "blockrepl: promote vol0 on b: split brain with c\n"},
+		{done, term.ExitOK, "b is master of vol0 already, epoch 4.b\nin sync: b c\nwarning: a must not\n", ""},
+		{waits, term.ExitRefused, "", "blockrepl: promote vol0 on b: the volume is suspended\n"},
+		{split, term.ExitSplitBrain, "", "blockrepl: promote vol0 on b: split brain with c\n"},
 	} {
 		addr := adminServer(t, answering(tt.report))
 		for _, flag := range []string{"--timeout=30s", "--dry-run"} {
@@ -247,7 +249,7 @@ func TestAnInterruptedCommandSaysThatItMayGoOn(t *testing.T) {
 		<-r.Context().Done()
 	})
 	code, _, errs := runHere(t, "resize", "vol0", "2GiB", "--admin", addr)
-	if want := "blockrepl: interrupted; " + mayStill + "\n"; code != exitError || errs != want {
+	if want := "blockrepl: interrupted; " + mayStill + "\n"; code != term.ExitError || errs != want {
 		t.Errorf("exit %d, stderr %q, want %q", code, errs, want)
 	}
 }
@@ -277,7 +279,7 @@ func TestCompletionNamesTheVolumesOfTheServer(t *testing.T) {
 	addr := adminServer(t, answering(degradedStatus()))
 	for typed, want := range map[string]string{"promote": "vol0\ndatabase\n", "forget vol0": "", "version": "", "promote --dr": "--dry-run\n"} {
 		args := append(strings.Fields(typed), "--generate-bash-completion")
-		for deadline := time.Now().Add(patience); ; {
+		for deadline := time.Now().Add(cmdtest.Timeout); ; {
 			cmd := exec.CommandContext(t.Context(), "blockrepl", args...)
 			cmd.Env = append(os.Environ(), "BLOCKREPL_ADMIN="+addr)
 			out, err := cmd.Output()
@@ -310,7 +312,7 @@ func TestAdminAddressComesFromTheConfigurationWhenNotGiven(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if code, _, errs := runHere(t, "status", "--config", broken); code != exitUsage || !strings.Contains(errs, "with --admin") {
+		if code, _, errs := runHere(t, "status", "--config", broken); code != term.ExitUsage || !strings.Contains(errs, "with --admin") {
 			t.Errorf("file with %q: exit %d, %q", text, code, errs)
 		}
 	}
@@ -321,7 +323,7 @@ func TestAdminAddressComesFromTheConfigurationWhenNotGiven(t *testing.T) {
 		t.Errorf("a file with another mistake: exit %d, %q", code, errs)
 	}
 	t.Setenv("BLOCKREPL_ADMIN", "127.0.0.1:1")
-	if code, _, _ := runHere(t, "status", "--config", path); code != exitUnreachable {
+	if code, _, _ := runHere(t, "status", "--config", path); code != term.ExitUnreachable {
 		t.Errorf("BLOCKREPL_ADMIN does not win over the file: exit %d", code)
 	}
 }

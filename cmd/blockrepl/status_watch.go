@@ -5,10 +5,12 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -20,9 +22,9 @@ import (
 func watchStatus(c *cli.Context, a *client.Client) error {
 	interval := c.Duration("interval")
 	if interval < 100*time.Millisecond {
-		return usagef("status: --interval %s: want at least 100ms", interval)
+		return term.Usagef("status: --interval %s: want at least 100ms", interval)
 	}
-	ctx, stop := interruptible(c.Context)
+	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, syscall.SIGWINCH)
@@ -30,16 +32,16 @@ func watchStatus(c *cli.Context, a *client.Client) error {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	w := &watch{c: c}
-	if _, height := sizeOf(c.App.Writer); height > 0 && os.Getenv("TERM") != "dumb" && !c.Bool("json") {
-		w.screen = openScreen(c.App.Writer)
-		defer w.screen.close()
+	if _, height := term.Size(c.App.Writer); height > 0 && os.Getenv("TERM") != "dumb" && !c.Bool("json") {
+		w.screen = term.OpenScreen(c.App.Writer)
+		defer w.screen.Close()
 	}
 	for {
 		s, err := askStatus(ctx, c, a)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if err := w.take(s, err, time.Now()); err != nil {
+		if err := w.update(s, err, time.Now()); err != nil {
 			return err
 		}
 		for waiting := true; waiting; {
@@ -61,16 +63,16 @@ const changesKept = 100
 // watch is what a live view knows.
 type watch struct {
 	c       *cli.Context
-	screen  *screen  // nil: lines are printed
-	now     *picture // the last answer; nil: none yet
+	screen  *term.Screen // nil: lines are printed
+	now     *statusView  // the last answer; nil: none yet
 	at      time.Time
 	rates   map[string]client.Rate
 	err     error    // why there was none since
 	changes []string // with their times, the newest first
 }
 
-// take has an answer shown, or the error in its place.
-func (w *watch) take(s *picture, err error, at time.Time) error {
+// update has an answer shown, or the error in its place.
+func (w *watch) update(s *statusView, err error, at time.Time) error {
 	if w.err = err; err == nil {
 		var before *client.ClusterStatus
 		if w.now != nil {
@@ -98,7 +100,7 @@ func (w *watch) print(at time.Time) error {
 		report(w.c.App.ErrWriter, w.err)
 		return nil
 	case w.c.Bool("json"):
-		return printJSONLine(out, w.now.json())
+		return term.PrintJSONLine(out, w.now.json())
 	}
 	fmt.Fprintln(out, at.Format(time.DateTime))
 	for _, line := range slices.Concat(w.now.lines(&page{rates: w.rates}), w.changes) {
@@ -115,37 +117,125 @@ func (w *watch) draw() {
 	if w.screen == nil {
 		return
 	}
-	width, height := sizeOf(w.c.App.Writer)
-	p := &page{width: width, colour: wantsColour(w.c.App.Writer), rates: w.rates}
-	lines := []string{p.paint(w.at.Format(time.TimeOnly)+"  Ctrl-C ends this", dim)}
+	width, height := term.Size(w.c.App.Writer)
+	p := &page{width: width, colour: term.UseColour(w.c.App.Writer), rates: w.rates}
+	lines := []string{p.paint(w.at.Format(time.TimeOnly)+"  Ctrl-C ends this", term.Dim)}
 	if w.err != nil {
 		lines = nil
-		for _, text := range asFailure(w.err).lines() {
-			lines = append(lines, p.note("", text, red)...)
+		for _, text := range asFailure(w.err).Lines() {
+			lines = append(lines, p.note("", text, term.Red)...)
 		}
 		if w.now != nil {
-			lines = append(lines, p.paint("The last answer, from "+w.at.Format(time.TimeOnly)+":", bold))
+			lines = append(lines, p.paint("The last answer, from "+w.at.Format(time.TimeOnly)+":", term.Bold))
 		}
 	}
 	if w.now != nil {
 		lines = append(lines, w.now.lines(p)...)
 	}
-	w.screen.draw(fit(lines, w.changes, height), width)
+	w.screen.Draw(fit(lines, w.changes, height), width)
 }
 
-// changesLeast is how many changes are shown also where not all lines fit.
-const changesLeast = 3
+// changesMin is how many changes are shown also where not all lines fit.
+const changesMin = 3
 
 // fit puts the newest changes below the lines, and cuts both to a height.
 func fit(lines, changes []string, height int) []string {
-	room := max(changesLeast, height-len(lines)-2)
+	room := max(changesMin, height-len(lines)-2)
 	changes = changes[:min(len(changes), room)]
 	if len(changes) > 0 {
 		changes = append([]string{"", "CHANGES"}, changes...)
 	}
 	if most := max(1, height-len(changes)); len(lines) > most {
 		cut := len(lines) - most + 1
-		lines = append(slices.Clone(lines[:most-1]), fmt.Sprintf("… %s below; what needs you is above", count(uint64(cut), "more line")))
+		lines = append(slices.Clone(lines[:most-1]), fmt.Sprintf("… %s below; what needs you is above", term.Count(uint64(cut), "more line")))
 	}
 	return slices.Concat(lines, changes)
+}
+
+// Comes from: two answers of a live status, one after the other. Does: finds out what has
+// changed. Goes to: the live view.
+
+// changesOf says what is different now, a line each. What has happened to several volumes is one line.
+func changesOf(before, now *client.ClusterStatus) []string {
+	if before == nil {
+		return nil
+	}
+	c := changes{names: map[string][]string{}}
+	for i := range now.Servers {
+		s := &now.Servers[i]
+		for j := range before.Servers {
+			if before.Servers[j].Server == s.Server {
+				c.server(&before.Servers[j], s)
+			}
+		}
+	}
+	for i := range now.ClusterVolumes {
+		v := &now.ClusterVolumes[i]
+		if old := before.ClusterVolume(v.Name); old != nil {
+			c.volume(old, v)
+		} else {
+			c.add(v.Name, "is there")
+		}
+	}
+	for i := range before.ClusterVolumes {
+		if name := before.ClusterVolumes[i].Name; now.ClusterVolume(name) == nil {
+			c.add(name, "is gone")
+		}
+	}
+	return c.lines()
+}
+
+// changes collects the names to which each thing has happened.
+type changes struct {
+	order []string
+	names map[string][]string
+}
+
+func (c *changes) add(name, what string) {
+	if c.names[what] == nil {
+		c.order = append(c.order, what)
+	}
+	c.names[what] = append(c.names[what], name)
+}
+
+func (c *changes) server(old, now *client.ServerStatus) {
+	switch {
+	case old.Runs() && !now.Runs():
+		c.add("server "+now.Server, "does not answer: "+now.Reason)
+	case !old.Runs() && now.Runs():
+		c.add("server "+now.Server, "answers again")
+	case old.Answers && now.Answers && now.UpSeconds < old.UpSeconds:
+		c.add("server "+now.Server, "was restarted")
+	}
+	if old.Answers && now.Answers && old.Version != now.Version {
+		c.add("server "+now.Server, "runs version "+now.Version)
+	}
+}
+
+func (c *changes) volume(old, now *client.ClusterVolume) {
+	if old.State != now.State {
+		what := fmt.Sprintf("%s, was %s", now.State, old.State)
+		c.add(now.Name, what)
+	}
+	if old.Master != now.Master && now.Master != "" {
+		c.add(now.Name, fmt.Sprintf("master %s, was %s", now.Master, term.OrNone(old.Master)))
+	}
+	if a, b := strings.Join(old.InSync, " "), strings.Join(now.InSync, " "); a != b {
+		c.add(now.Name, fmt.Sprintf("in sync %s, was %s", term.OrNone(b), term.OrNone(a)))
+	}
+	if old.SizeBytes != now.SizeBytes {
+		c.add(now.Name, fmt.Sprintf("%s, was %s", term.HumanBytes(now.SizeBytes), term.HumanBytes(old.SizeBytes)))
+	}
+}
+
+func (c *changes) lines() (lines []string) {
+	for _, what := range c.order {
+		names := c.names[what]
+		subject := names[0]
+		if n := len(names) - 1; n > 0 {
+			subject = fmt.Sprintf("%s and %d more", subject, n)
+		}
+		lines = append(lines, subject+": "+what)
+	}
+	return lines
 }

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 )
 
 // systemd is a manager of its own with the project's units, as far as one without users and
@@ -61,7 +63,7 @@ func startSystemd(t *testing.T) *systemd {
 	run.Stdout, run.Stderr = log, log
 	const exitNow = syscall.Signal(34 + 24) // SIGRTMIN+24
 	run.Cancel = func() error { return run.Process.Signal(exitNow) }
-	run.WaitDelay = patience
+	run.WaitDelay = cmdtest.Timeout
 	if err := run.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +72,7 @@ func startSystemd(t *testing.T) *systemd {
 		cancel()
 		_ = run.Wait() // it ends by a signal
 		if t.Failed() {
-			t.Logf("systemd: %s", mustRead(t, log.Name()))
+			t.Logf("systemd: %s", cmdtest.ReadFile(t, log.Name()))
 		}
 	})
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -81,7 +83,7 @@ func startSystemd(t *testing.T) *systemd {
 			return s
 		}
 		if time.Now().After(deadline) {
-			t.Skipf("no systemd runs here: %v: %s", err, mustRead(t, log.Name()))
+			t.Skipf("no systemd runs here: %v: %s", err, cmdtest.ReadFile(t, log.Name()))
 		}
 	}
 }
@@ -168,7 +170,7 @@ func (s *systemd) install(name string, own map[string]string) {
 }
 
 func (s *systemd) ctl(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.t.Context()), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.t.Context()), cmdtest.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "systemctl", append([]string{"--user", "--no-pager"}, args...)...)
 	cmd.Env = s.env
@@ -193,7 +195,7 @@ func (s *systemd) awaitUnit(unit string, want ...string) {
 	s.t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(patience); ; <-tick.C {
+	for deadline := time.Now().Add(cmdtest.Timeout); ; <-tick.C {
 		out, err := s.ctl("show", unit)
 		lines := strings.Split(out, "\n")
 		if !slices.ContainsFunc(want, func(w string) bool { return !slices.Contains(lines, w) }) {

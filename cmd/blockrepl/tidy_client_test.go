@@ -3,6 +3,7 @@ package main
 import (
 	"go/parser"
 	"go/token"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -10,13 +11,14 @@ import (
 // What asks a running server shows how another program would: with package client alone. Set
 // checks its policy by the words of package roster, which holds no server either.
 func TestTidyCommandsAskByTheClientAlone(t *testing.T) {
-	for _, name := range []string{"admin", "status", "status_server", "status_cluster", "status_changes", "status_watch", "events", "balance", "promote", "forget", "resolve", "resize", "set", "member", "init", "verify", "progress", "journal_running"} {
+	allowed := []string{"blockrepl/client", "blockrepl/roster", "cmd/blockrepl/config", "cmd/blockrepl/term"}
+	for _, name := range []string{"admin", "status", "status_server", "status_cluster", "status_watch", "events", "balance", "promote", "forget", "resolve", "resize", "set", "member", "init", "verify", "progress", "journal_running"} {
 		f, err := parser.ParseFile(token.NewFileSet(), name+".go", nil, parser.ImportsOnly)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, i := range f.Imports {
-			if ours := strings.Trim(i.Path.Value, `"`); strings.HasPrefix(ours, module+"/") && ours != module+"/blockrepl/client" && ours != module+"/blockrepl/roster" {
+			if ours := strings.Trim(i.Path.Value, `"`); strings.HasPrefix(ours, module+"/") && !slices.Contains(allowed, strings.TrimPrefix(ours, module+"/")) {
 				t.Errorf("%s.go imports %s", name, ours)
 			}
 		}

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 )
 
 func readDoc(t *testing.T, name string) string {
@@ -128,7 +130,7 @@ func (n *names) checkPlaces(t *testing.T, line string) {
 // people who look for them.
 func TestTidyArchitectureNamesWhatExists(t *testing.T) {
 	n := sourceNames(t)
-	for _, key := range append(knownKeys(reflect.TypeFor[Config](), nil), "suspend", "continue", "majority") {
+	for _, key := range append(config.Keys(nil), "suspend", "continue", "majority") {
 		n.declared[key] = true // words of the configuration are no names of the source's
 	}
 	found := 0
@@ -157,11 +159,11 @@ func TestTidyArchitectureNamesWhatExists(t *testing.T) {
 func TestTidyExampleOfAllKeysIsWhole(t *testing.T) {
 	const doc = "deploy/examples/all-keys.toml"
 	text := readDoc(t, doc)
-	cfg, err := parsed(t, text)
+	cfg, err := checkedConfig(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := parsed(t, "cluster = \"lab\"\nid = \"a\"\n[[volume]]\nname = \"vol0\"\nsize = \"100GiB\"\n")
+	want, err := checkedConfig("cluster = \"lab\"\nid = \"a\"\n[[volume]]\nname = \"vol0\"\nsize = \"100GiB\"\n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,7 +171,7 @@ func TestTidyExampleOfAllKeysIsWhole(t *testing.T) {
 		t.Errorf("%s gives %+v, want the defaults %+v", doc, cfg, want)
 	}
 	for _, path := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}} {
-		keys := knownKeys(reflect.TypeFor[Config](), path)
+		keys := config.Keys(path)
 		if len(keys) == 0 {
 			t.Errorf("no keys in %v", path)
 		}
@@ -191,21 +193,21 @@ var (
 // one that a server gives; and the manual has those that a server gives, and no others.
 func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	dir := t.TempDir()
-	notify, next := notifySocket(t)
+	notify, next := cmdtest.NotifySocket(t)
 	addr := "unix:" + filepath.Join(dir, "admin.sock")
 	b, err := net.Listen("tcp", "127.0.0.1:0") // a peer that is away has metrics, too
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close()
-	s := startChild(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
+	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
 		"--nbd", "unix:"+filepath.Join(dir, "nbd.sock"), "--admin", addr, "--volume", "vol0 size=1MiB", "--volume", "own size=1MiB servers=a", "--peer-timeout", "100ms",
 		"--peers", "127.0.0.1:0", "--server", "a=127.0.0.1:1", "--server", "b="+b.Addr().String())
 	if got := next(); got != "READY=1" {
 		t.Fatalf("message %q", got)
 	}
 	writeBlockOf(t, filepath.Join(dir, "nbd.sock"), "own", 1) // and what a client's write leaves
-	body, err := client.New(Addr(addr)).Get(t.Context(), "/metrics")
+	body, err := client.New(client.Addr(addr)).Get(t.Context(), "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -260,7 +262,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	if len(ours) < 10 {
 		t.Errorf("a server gives %d metrics, want more: does the test still read them?", len(ours))
 	}
-	if code := s.stop(t, syscall.SIGTERM); code != 0 {
+	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
 		t.Errorf("SIGTERM: exit %d", code)
 	}
 }

@@ -5,11 +5,13 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 // manual names the pages for users: what they say of commands, metrics, keys and messages
@@ -78,7 +80,7 @@ func TestTidyConfigurationInTheManualIsGood(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, errs := runHere(t, "check", "--offline", "--config", path); code != exitOK || !strings.Contains(out, "3 servers, 1 volume") {
+	if code, out, errs := runHere(t, "check", "--offline", "--config", path); code != term.ExitOK || !strings.Contains(out, "3 servers, 1 volume") {
 		t.Errorf("exit %d: %s%s\n%s", code, out, errs, text)
 	}
 }
@@ -96,7 +98,7 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	var keys []string
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"server"}, {"volume"}} {
-		keys = append(keys, knownKeys(reflect.TypeFor[Config](), table)...)
+		keys = append(keys, config.Keys(table)...)
 	}
 	found := 0
 	for _, doc := range manual(t) {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -56,7 +57,6 @@ var layers = map[string][]string{
 	"blockrepl/peer/":     {},
 	"blockrepl/sim/":      {"journal", "journal/record", "blockrepl", "blockrepl/"},
 	"blockrepl/sim":       {"journal", "journal/record", "blockrepl", "blockrepl/"},
-	"cmd/blockrepl":       {"nbd", "nbd/nbdclient", "journal", "journal/record", "blockrepl", "blockrepl/"},
 	"cmd/blockrepl/e2e":   {"blockrepl", "blockrepl/client", "journal", "journal/record", "nbd/"},
 	"bench":               {"nbd", "nbd/", "journal", "journal/", "blockrepl", "blockrepl/", "cmd/"},
 	"deploy":              {},
@@ -65,10 +65,19 @@ var layers = map[string][]string{
 	"blockrepl/lifecycle": {"journal/record", "blockrepl/clock", "blockrepl/datadir", "blockrepl/roster"},
 	"blockrepl/archive":   {"journal/record"},                                          // knows no server: a program can read archives with it
 	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // what servers say, in one picture
+
+	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/term"},
+	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
+	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
+	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term"},
+	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
+	"cmd/blockrepl/term":   {},
+
+	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert"},
 }
 
 // pebbleUsers are the packages that may know pebble.
-var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "bench": true}
+var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
 
 // impure is what a package of pure decisions must not import.
 var impure = map[string]bool{"net": true, "os": true, "sync": true, "sync/atomic": true, "math/rand": true, "math/rand/v2": true,
@@ -221,13 +230,13 @@ func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
 					continue
 				}
 				found++
-				c := findCommand(app.Commands, strings.Trim(words[i+1], "`).,"))
+				c := term.FindCommand(app.Commands, strings.Trim(words[i+1], "`).,"))
 				if c == nil {
 					t.Errorf("%s: no command in %q", doc, line)
 					continue
 				}
 				flags := c.Flags
-				if sub := findCommand(c.Subcommands, strings.Trim(words[min(i+2, len(words)-1)], "`")); sub != nil {
+				if sub := term.FindCommand(c.Subcommands, strings.Trim(words[min(i+2, len(words)-1)], "`")); sub != nil {
 					flags = sub.Flags
 				}
 				for _, option := range words[i+2:] {

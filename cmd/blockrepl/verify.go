@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -39,7 +40,7 @@ EXIT STATUS:
 }
 
 func verify(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)
@@ -57,7 +58,7 @@ func verify(c *cli.Context) error {
 		if r.Repaired {
 			outcome = "differed and were copied"
 		}
-		fmt.Fprintf(w, "%s: %s compared with server %s, %s %s\n", volume, humanBytes(r.ComparedBytes), r.Source, humanBytes(r.DifferentBytes), outcome)
+		fmt.Fprintf(w, "%s: %s compared with server %s, %s %s\n", volume, term.HumanBytes(r.ComparedBytes), r.Source, term.HumanBytes(r.DifferentBytes), outcome)
 		for _, x := range r.Different {
 			fmt.Fprintf(w, "  %d bytes at %d\n", x.Length, x.Offset)
 		}
@@ -65,5 +66,5 @@ func verify(c *cli.Context) error {
 	if err != nil || r.DifferentBytes == 0 || r.Repaired {
 		return err
 	}
-	return &failure{code: exitUnhealthy, err: fmt.Errorf("verify %s: the images differ", volume), next: "check the files on a client, which come from the master; if they are whole, type the same command with --repair"}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("verify %s: the images differ", volume), Next: "check the files on a client, which come from the master; if they are whole, type the same command with --repair"}
 }

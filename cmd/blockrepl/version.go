@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -52,11 +53,11 @@ EXIT STATUS:
    0 done   2 wrong usage`,
 		Flags: []cli.Flag{jsonFlag()},
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 0, 0, ""); err != nil {
+			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
 			if c.Bool("json") {
-				return printJSON(c.App.Writer, map[string]string{"version": version, "commit": commit, "date": date,
+				return term.PrintJSON(c.App.Writer, map[string]string{"version": version, "commit": commit, "date": date,
 					"go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH})
 			}
 			fmt.Fprintf(c.App.Writer, "blockrepl %s", version)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -33,9 +34,9 @@ EXIT STATUS:
 		Subcommands: []*cli.Command{volumeCreateCommand(), volumeCloneCommand(), volumeListCommand(), ofVolume(volumeRenameCommand()), ofVolume(volumeRemoveCommand()), volumeRestoreCommand()},
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 0 {
-				return usagef("volume: no command %q%s", c.Args().First(), didYouMean(c.Args().First(), []string{"create", "clone", "list", "rename", "remove", "restore"}))
+				return term.Usagef("volume: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"create", "clone", "list", "rename", "remove", "restore"}))
 			}
-			return usagef("volume: wants create, clone, list, rename, remove or restore; see `blockrepl volume --help`")
+			return term.Usagef("volume: wants create, clone, list, rename, remove or restore; see `blockrepl volume --help`")
 		},
 	}
 }
@@ -63,7 +64,7 @@ EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 0, 0, ""); err != nil {
+			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)
@@ -77,7 +78,7 @@ EXIT STATUS:
 				return err
 			}
 			if c.Bool("json") {
-				return printJSON(c.App.Writer, list)
+				return term.PrintJSON(c.App.Writer, list)
 			}
 			if all, err := a.ClusterStatus(ctx, ""); err == nil { // else the list must do
 				printTroubles(c.App.Writer, all.Servers)
@@ -90,7 +91,7 @@ EXIT STATUS:
 
 // printTroubles names the servers that are in trouble, since that may be why volumes are.
 func printTroubles(w io.Writer, servers []client.ServerStatus) {
-	p := page{width: widthOf(w), colour: wantsColour(w)}
+	p := page{width: term.Width(w), colour: term.UseColour(w)}
 	for i := range servers {
 		s := &servers[i]
 		if s.Reason == "" || s.Linked {
@@ -109,20 +110,20 @@ func printVolumes(w io.Writer, list *client.VolumeList) {
 	if len(list.Volumes) == 0 {
 		fmt.Fprintln(w, "no volumes; to make one: blockrepl volume create NAME SIZE")
 	}
-	t := newTable(w)
+	t := term.NewTable(w)
 	for i := range list.Volumes {
 		v := &list.Volumes[i]
-		t.row(v.Name, humanBytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v))
+		t.Row(v.Name, term.HumanBytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v))
 	}
-	t.flush()
+	t.Flush()
 	for _, v := range list.Removed {
 		if v.Copy {
-			t.row(v.Name, humanBytes(v.SizeBytes), "former copy", "is deleted in "+keptFor(v.KeptSeconds))
+			t.Row(v.Name, term.HumanBytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds))
 			continue
 		}
-		t.row(v.Name, humanBytes(v.SizeBytes), "removed", "can be restored for "+keptFor(v.KeptSeconds))
+		t.Row(v.Name, term.HumanBytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds))
 	}
-	t.flush()
+	t.Flush()
 }
 
 func volumeMaster(v *client.VolumeLine) string {
@@ -134,7 +135,7 @@ func volumeMaster(v *client.VolumeLine) string {
 
 // volumePlaces names the servers in sync, then the others.
 func volumePlaces(v *client.VolumeLine) string {
-	text := "in sync: " + orNone(strings.Join(v.InSync, " "))
+	text := "in sync: " + term.OrNone(strings.Join(v.InSync, " "))
 	in := map[string]bool{}
 	for _, id := range v.InSync {
 		in[id] = true

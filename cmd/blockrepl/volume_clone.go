@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -42,25 +44,25 @@ EXAMPLES:
 }
 
 func volumeClone(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "VOLUME@BOOKMARK and NAME"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME@BOOKMARK and NAME"); err != nil {
 		return err
 	}
 	volume, at, ok := strings.Cut(c.Args().First(), "@")
 	if !ok || at == "" {
-		return usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a bookmark: blockrepl bookmark %s NAME", c.Args().First(), volume)
+		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a bookmark: blockrepl bookmark %s NAME", c.Args().First(), volume)
 	}
 	q := client.CloneRequest{At: momentHere(at), To: c.Args().Get(1), Force: c.Bool("force"),
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async"))}
 	if !client.ValidName(q.To + client.PartialSuffix) {
-		return usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
+		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
 	}
 	if err := checkWord(q.To); err != nil {
-		return usagef("volume clone: %w", err)
+		return term.Usagef("volume clone: %w", err)
 	}
 	if text := c.String("history"); text != "" {
-		history, err := ParseHistory(text)
+		history, err := config.ParseHistory(text)
 		if err != nil {
-			return usagef("volume clone: %w", err)
+			return term.Usagef("volume clone: %w", err)
 		}
 		seconds := int64(time.Duration(history).Seconds())
 		q.HistorySeconds = &seconds
@@ -70,7 +72,7 @@ func volumeClone(c *cli.Context) error {
 		return err
 	}
 	progress := func(client.WorkStatus) {}
-	if w := c.App.ErrWriter; isTerminal(w) {
+	if w := c.App.ErrWriter; term.IsTerminal(w) {
 		progress = func(s client.WorkStatus) { fmt.Fprint(w, eraseLine+workText(&s)) }
 		defer fmt.Fprint(w, eraseLine)
 	}
@@ -91,5 +93,5 @@ func volumeClone(c *cli.Context) error {
 	if half.Copied {
 		next = fmt.Sprintf("when that is mended: blockrepl volume rename %s %s", half.Partial, q.To)
 	}
-	return &failure{code: f.code, err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.err}), next: next}
+	return &term.Failure{Code: f.Code, Err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.Err}), Next: next}
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -45,31 +47,31 @@ EXAMPLES:
 }
 
 func volumeCreate(c *cli.Context) error {
-	if err := wantArgs(c, 2, 2, "NAME and SIZE"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "NAME and SIZE"); err != nil {
 		return err
 	}
-	v := VolumeConfig{Name: c.Args().First(), Keep: defaultKeep, Image: c.String("image")}
+	v := config.Volume{Name: c.Args().First(), Keep: config.DefaultKeep, Image: c.String("image")}
 	err := checkNewVolume(v.Name)
 	if err == nil {
-		v.Size, err = ParseSize(c.Args().Get(1))
+		v.Size, err = config.ParseSize(c.Args().Get(1))
 	}
 	if err == nil && c.String("keep") != "" {
-		v.Keep, err = ParseSize(c.String("keep"))
+		v.Keep, err = config.ParseSize(c.String("keep"))
 	}
 	if err == nil {
-		err = v.checkSizes()
+		err = v.CheckSizes()
 	}
 	if policy := c.String("on-degraded"); err == nil && policy != "" {
 		_, err = roster.ParseOnDegraded(policy)
 	}
 	if text := c.String("history"); err == nil && text != "" {
-		v.History, err = ParseHistory(text)
+		v.History, err = config.ParseHistory(text)
 	}
 	if err == nil && v.Image != "" && !filepath.IsAbs(v.Image) {
 		err = fmt.Errorf("image %q: want an absolute path", v.Image)
 	}
 	if err != nil {
-		return usagef("volume create: %w", err)
+		return term.Usagef("volume create: %w", err)
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -81,7 +83,7 @@ func volumeCreate(c *cli.Context) error {
 	}
 	var r client.CreateReport
 	return command(c, a.Create, v.Name, q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, humanBytes(int64(v.Size)), strings.Join(slices.Concat(r.Servers, r.Async), " "), toUse(c, r.Volume, r.Servers...))
+		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, term.HumanBytes(int64(v.Size)), strings.Join(slices.Concat(r.Servers, r.Async), " "), toUse(c, r.Volume, r.Servers...))
 	})
 }
 

@@ -7,9 +7,10 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-func TestVolumeListBeginsWithWhatNeedsPeople(t *testing.T) {
+func TestVolumeListShowsProblemsFirst(t *testing.T) {
 	all := clusterOf(1, true)
 	all.Servers[1].Reason = "the disk of /data is full"
 	addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -22,7 +23,7 @@ func TestVolumeListBeginsWithWhatNeedsPeople(t *testing.T) {
 	})
 	code, out, errs := runHere(t, "volume", "list", "--admin", addr)
 	first := strings.Join(regexp.MustCompile(`(?m)^(! server .|v\d+)`).FindAllString(out, -1), ", ")
-	if code != exitOK || errs != "" || first != "! server b, ! server c, v3, v2, v10, v1" || !strings.Contains(out, "/data is full") {
+	if code != term.ExitOK || errs != "" || first != "! server b, ! server c, v3, v2, v10, v1" || !strings.Contains(out, "/data is full") {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -39,7 +40,7 @@ EXAMPLES:
 }
 
 func volumeRemove(c *cli.Context) error {
-	if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
 	name := c.Args().First()
@@ -64,7 +65,7 @@ func volumeRemove(c *cli.Context) error {
 		}
 		fmt.Fprintf(w, "%s is removed", name)
 		if r.KeptSeconds > 0 {
-			fmt.Fprintf(w, "; to have it back within %s: blockrepl volume restore %s", keptFor(r.KeptSeconds), name)
+			fmt.Fprintf(w, "; to have it back within %s: blockrepl volume restore %s", term.Retention(r.KeptSeconds), name)
 		}
 		fmt.Fprintln(w)
 	})
@@ -75,20 +76,20 @@ func confirmRemoval(c *cli.Context, name string) error {
 	if c.Bool("yes") {
 		return nil
 	}
-	if !isTerminal(os.Stdin) {
-		return usagef("volume remove: nobody can be asked here; add --yes to remove %s", name)
+	if !term.IsTerminal(os.Stdin) {
+		return term.Usagef("volume remove: nobody can be asked here; add --yes to remove %s", name)
 	}
-	q := newQuestions(os.Stdin, c.App.ErrWriter)
+	q := term.NewPrompt(os.Stdin, c.App.ErrWriter)
 	what := "removes"
 	if strings.Contains(name, "~") {
 		what = "deletes for good"
 	}
-	answer := q.ask(fmt.Sprintf("This %s %s. Type its name to go on:", what, name), func(string) error { return nil })
-	if q.err != nil {
-		return q.err
+	answer := q.Ask(fmt.Sprintf("This %s %s. Type its name to go on:", what, name), func(string) error { return nil })
+	if q.Err != nil {
+		return q.Err
 	}
 	if answer != name {
-		return &failure{code: exitRefused, err: fmt.Errorf("volume remove: %q is not %q; nothing was removed", answer, name)}
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("volume remove: %q is not %q; nothing was removed", answer, name)}
 	}
 	return nil
 }
@@ -107,7 +108,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 1, 1, "VOLUME"); err != nil {
+			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -26,12 +27,12 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := wantArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
+			if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
 				return err
 			}
 			name, to := c.Args().First(), c.Args().Get(1)
 			if err := checkNewVolume(to); err != nil {
-				return usagef("volume rename: %w", err)
+				return term.Usagef("volume rename: %w", err)
 			}
 			a, err := newAdmin(c)
 			if err != nil {

@@ -1,0 +1,116 @@
+package attach
+
+import (
+	"context"
+	"io"
+	"os"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// Options configures Run. Most fields correspond to a flag of `blockrepl attach`, and errors name that flag.
+type Options struct {
+	Device  string // "/dev/nbd0" or "nbd0"
+	Volume  string
+	Servers []client.Addr // tried in order
+	Client  string        // defaults to the host name
+
+	Takeover bool // take the volume from the client that holds it
+	ReadOnly bool
+
+	At         string // bookmark or time to attach read-only; "" attaches the live volume
+	Writable   bool   // with At: accept writes, and discard them on detach
+	ChangesDir string // with Writable: directory for the temporary file that holds the writes
+
+	Timeout time.Duration // delay before the kernel resends unanswered requests after a failover
+	Silence time.Duration // an idle connection is closed when its host is silent this long
+	GiveUp  time.Duration // requests fail after this long without a server
+
+	Wait bool      // at startup, wait for a server and for the device instead of failing
+	Out  io.Writer // receives a line for each state change
+}
+
+// Run attaches the device and reconnects it after every failure. When ctx is cancelled it detaches the
+// device, or returns an error if the device is still in use.
+func Run(ctx context.Context, o Options) error {
+	a := &attachment{Options: o}
+	if err := a.check(); err != nil {
+		return err
+	}
+	kernel, err := openNBDKernel()
+	if err != nil {
+		return err
+	}
+	defer kernel.close()
+	a.kernel = kernel
+	if a.Writable {
+		return a.runLayered(ctx)
+	}
+	return a.run(ctx)
+}
+
+// Bounds of the options.
+const (
+	timeoutMin = 100 * time.Millisecond // the kernel is busy with looking else
+	timeoutMax = 24 * time.Hour
+	silenceMax = 2 * time.Minute // the kernel counts up to 127 questions, one a second
+)
+
+// check looks at the arguments and options, and takes the device from its name.
+func (a *attachment) check() (err error) {
+	for _, addr := range a.Servers {
+		if err := addr.Check(); err != nil {
+			return term.Usagef("attach: %w", err)
+		}
+	}
+	if !client.ValidName(a.Volume) {
+		return term.Usagef("attach: %q is not a volume's name", a.Volume)
+	}
+	if a.device, err = parseDevice(a.Device); err != nil {
+		return term.Usagef("attach: %w", err)
+	}
+	if a.Client == "" {
+		if a.Client, err = os.Hostname(); err != nil {
+			return term.Usagef("attach: %w; name this client with --client", err)
+		}
+	}
+	if !client.ValidClient(a.Client) {
+		return term.Usagef("attach: --client %q: want 1 to %d printable characters", a.Client, client.ClientMax)
+	}
+	if m, err := client.ParseMoment(a.At, time.Now()); err == nil {
+		a.At = m.String() // that of now, also when it connects again
+	}
+	switch {
+	case a.Writable && a.At == "":
+		return term.Usagef("attach: --writable is for --at; without it a volume is writable")
+	case a.At != "" && a.Takeover:
+		return term.Usagef("attach: --takeover is for writing to the volume, and --at for looking back at it")
+	}
+	if t := a.Timeout; t < timeoutMin || t > timeoutMax || t%time.Millisecond != 0 {
+		return term.Usagef("attach: --timeout %s: want whole milliseconds, from %s to %s", term.Duration(t), term.Duration(timeoutMin), term.Duration(timeoutMax))
+	}
+	for _, o := range []struct {
+		name  string
+		value time.Duration
+		most  time.Duration // 0: none
+	}{{"silence", a.Silence, silenceMax}, {"give-up", a.GiveUp, 0}} {
+		switch t := o.value; {
+		case t >= time.Second && t%time.Second == 0 && (o.most == 0 || t <= o.most):
+		case o.most == 0:
+			return term.Usagef("attach: --%s %s: want whole seconds, at least 1s", o.name, term.Duration(t))
+		default:
+			return term.Usagef("attach: --%s %s: want whole seconds, from 1s to %s", o.name, term.Duration(t), term.Duration(o.most))
+		}
+	}
+	return nil
+}
+
+// exportName is what a new connection asks the server for.
+func (a *attachment) exportName() string {
+	if a.At != "" {
+		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At}.String()
+	}
+	return client.ExportName{Volume: a.Volume, Client: a.Client, Token: a.token, Takeover: a.Takeover, ReadOnly: a.ReadOnly}.String()
+}

@@ -1,0 +1,135 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"golang.org/x/sys/unix"
+)
+
+// Detach detaches the named device unless it is in use, and reports the result to out.
+func Detach(name string, out io.Writer) error {
+	device, err := parseDevice(name)
+	if err != nil {
+		return term.Usagef("detach: %w", err)
+	}
+	a := &attachment{device: device, Options: Options{Out: out}}
+	if !device.attached() {
+		a.logf("%s is not attached", device.path)
+		return nil
+	}
+	if a.kernel, err = openNBDKernel(); err != nil {
+		return err
+	}
+	defer a.kernel.close()
+	return a.detachForeign()
+}
+
+// detachForeign detaches a device that any program has attached.
+func (a *attachment) detachForeign() error {
+	mark, _ := a.device.backend()
+	a.foreignMark = &mark
+	if a.checkOwned() != nil {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s was attached by a program that alone can detach it", a.device.path),
+			Next: "end its use (umount), then that program"}
+	}
+	err := a.detachUnused()
+	if err == nil {
+		a.logf("%s is detached", a.device.path)
+		return nil
+	}
+	f := &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s stays attached: %w", a.device.path, err)}
+	if used, ok := errors.AsType[*inUseError](err); ok {
+		f.Err, f.Next = fmt.Errorf("detach: %s %w, and stays attached", a.device.path, used), "end that use first, as by umount"
+	} else if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
+		f.Next = "run as root"
+	}
+	return f
+}
+
+// Bounds of detaching.
+const (
+	detachWait  = 2 * time.Second // for who only looks at the device, as udev does after a umount
+	detachAgain = 100 * time.Millisecond
+)
+
+// inUseError says who uses a device that is to be detached.
+type inUseError struct{ users []string }
+
+// Error names them.
+func (e *inUseError) Error() string { return "is in use (" + usersText(e.users) + ")" }
+
+// detach disconnects the device at the end, if nobody uses it.
+func (a *attachment) detach() error {
+	err := a.detachUnused()
+	if err == nil {
+		a.logf("%s is detached", a.device.path)
+		return nil
+	}
+	if used, ok := errors.AsType[*inUseError](err); ok {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w and stays attached, but nobody reconnects it", a.device.path, used),
+			Next: "run the same command again; or end that use (umount), then type: blockrepl detach " + a.device.path}
+	}
+	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s stays attached, because nobody can tell whether it is in use: %w", a.device.path, err),
+		Next: "when that is over, type: blockrepl detach " + a.device.path}
+}
+
+// detachUnused has the kernel disconnect the device unless somebody uses it (inUseError). When in doubt it stays: a
+// mounted file system that loses its device is lost, one too many devices is a command more.
+func (a *attachment) detachUnused() error {
+	for began := time.Now(); ; {
+		names, lasting := a.device.users()
+		if !lasting {
+			if gone, err := a.release(); gone {
+				return nil
+			} else if err != nil {
+				return err
+			}
+		}
+		if lasting || time.Since(began) > detachWait {
+			return &inUseError{names}
+		}
+		_ = pause(context.Background(), detachAgain)
+	}
+}
+
+// release has the kernel disconnect the device if nobody has it open. Only the kernel knows
+// that for sure, and in one step with the disconnecting: it does so at the last close, and this
+// program opens and closes.
+func (a *attachment) release() (gone bool, err error) {
+	type result struct {
+		file *os.File
+		err  error
+	}
+	opened := make(chan result, 1)
+	go func() {
+		f, err := a.device.openChecked()
+		opened <- result{f, err}
+	}()
+	var f *os.File
+	select {
+	case r := <-opened:
+		if f, err = r.file, r.err; err != nil {
+			return false, err
+		}
+	case <-time.After(detachWait):
+		return false, fmt.Errorf("%s did not open within %s: no server answers", a.device.path, detachWait)
+	}
+	err = a.kernel.disconnectOnClose(a.device.index, a.backend(), true)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Is(err, unix.EINVAL) && a.checkOwned() != nil, err // another program was faster
+	}
+	if a.checkOwned() != nil {
+		return true, nil
+	}
+	err = a.kernel.disconnectOnClose(a.device.index, a.backend(), false)
+	if errors.Is(err, unix.EINVAL) && a.checkOwned() != nil {
+		return true, nil // its last user has closed it meanwhile
+	}
+	return false, err
+}

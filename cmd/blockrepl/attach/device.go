@@ -1,0 +1,153 @@
+package attach
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// sectorBytes is the unit in which the kernel counts a device's size.
+const sectorBytes = 512
+
+// nbdDevice is a device as the kernel shows it to everyone.
+type nbdDevice struct {
+	path  string // /dev/nbd0
+	index int
+	sys   string // /sys/block
+	proc  string // /proc
+}
+
+// parseDevice reads the name of a device: /dev/nbd0, or nbd0 alone.
+func parseDevice(name string) (nbdDevice, error) {
+	number, ok := strings.CutPrefix(filepath.Base(name), "nbd")
+	index, err := strconv.Atoi(number)
+	if !ok || err != nil || index < 0 || strconv.Itoa(index) != number {
+		return nbdDevice{}, fmt.Errorf("%q is not an NBD device, as /dev/nbd0", name)
+	}
+	if !strings.Contains(name, "/") {
+		name = "/dev/" + name
+	}
+	return nbdDevice{path: name, index: index, sys: "/sys/block", proc: "/proc"}, nil
+}
+
+// file is one of the kernel's about the device.
+func (d nbdDevice) file(name string) string {
+	return filepath.Join(d.sys, fmt.Sprintf("nbd%d", d.index), name)
+}
+
+// attached reports whether the device is attached, or was when somebody opened it who uses
+// it still.
+func (d nbdDevice) attached() bool {
+	_, err := os.Stat(d.file("pid"))
+	return err == nil
+}
+
+// backend reads the mark of an attached device; false where there is none, as before Linux 5.14.
+func (d nbdDevice) backend() (string, bool) {
+	text, err := os.ReadFile(d.file("backend"))
+	return strings.TrimSpace(string(text)), err == nil
+}
+
+// size is the device's, in bytes; 0 when it is not attached.
+func (d nbdDevice) size() int64 {
+	text, err := os.ReadFile(d.file("size"))
+	if err != nil {
+		return 0
+	}
+	sectors, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return sectors * sectorBytes
+}
+
+// number is the device's, as major:minor.
+func (d nbdDevice) number() string {
+	text, err := os.ReadFile(d.file("dev"))
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(text))
+}
+
+// readOne reads a block past all caches, and so waits for the server's answer.
+func (d nbdDevice) readOne() error {
+	f, err := os.OpenFile(d.path, os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+	if err != nil {
+		return err
+	}
+	defer unix.Munmap(page) //nolint:errcheck // it is ours
+	_, err = f.ReadAt(page, 0)
+	return err
+}
+
+// Bounds of flows.
+const (
+	progressWait = time.Second
+	progressPoll = 2 * time.Millisecond
+)
+
+// progressing reports whether the requests under way get answered: none is left, or as many as
+// there were have been. The server answers writes in order.
+func (d nbdDevice) progressing() bool {
+	before, open := d.requests()
+	for end := time.Now().Add(progressWait); time.Now().Before(end); time.Sleep(progressPoll) {
+		if done, now := d.requests(); now == 0 || done-before >= open {
+			return true
+		}
+	}
+	return false
+}
+
+// requests counts the device's requests: answered since it exists, and under way.
+func (d nbdDevice) requests() (done, open int64) {
+	text, err := os.ReadFile(d.file("stat"))
+	if err != nil {
+		return 0, 0
+	}
+	fields := strings.Fields(string(text))
+	for i, field := range fields {
+		n, err := strconv.ParseInt(field, 10, 64)
+		if err != nil {
+			return 0, 0
+		}
+		switch i {
+		case 0, 4, 11, 15: // reads, writes, discards, flushes
+			done += n
+		case 8:
+			open = n
+		}
+	}
+	return done, open
+}
+
+// openChecked opens the device, and makes sure that its node is of the device that is meant.
+func (d nbdDevice) openChecked() (*os.File, error) {
+	f, err := os.Open(d.path)
+	if err != nil {
+		return nil, err
+	}
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	if got, want := deviceNumber(st.Rdev), d.number(); got != want {
+		return nil, errors.Join(fmt.Errorf("%s is device %s, nbd%d is %q: %w", d.path, got, d.index, want, fs.ErrInvalid), f.Close())
+	}
+	return f, nil
+}
+
+// deviceNumber writes a number as the kernel does.
+func deviceNumber(n uint64) string { return fmt.Sprintf("%d:%d", unix.Major(n), unix.Minor(n)) }

@@ -1,0 +1,141 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+	"golang.org/x/sys/unix"
+)
+
+// nbdConn is a negotiated connection, ready for the kernel.
+type nbdConn struct {
+	server client.Addr
+	info   nbdclient.Export
+	socket *os.File
+}
+
+// dialNBD connects and negotiates up to the transmission phase; from there on the kernel speaks.
+// Structured replies are not asked for: the kernel knows simple ones only. Where the server refuses to
+// describe the export called first, none is opened; "": there is nothing to ask before.
+func dialNBD(ctx context.Context, server client.Addr, first, export string, silence time.Duration) (*nbdConn, error) {
+	conn := &nbdConn{server: server}
+	err := greetNBD(ctx, server, func(c net.Conn, h *nbdclient.Handshake) error {
+		if first != "" {
+			if _, err := h.Info(first); err != nil {
+				return err
+			}
+		}
+		opened, err := h.Go(export)
+		if err != nil {
+			return err
+		}
+		conn.info = opened.Export
+		conn.socket, err = kernelSocket(c, silence)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// askNBD gives what a server says of an export, which it does not open.
+func askNBD(ctx context.Context, server client.Addr, export string) (info nbdclient.Export, err error) {
+	err = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) (err error) {
+		info, err = h.Info(export)
+		return err
+	})
+	return info, err
+}
+
+// greetNBD connects, uses the connection and closes it; all within ctx.
+func greetNBD(ctx context.Context, server client.Addr, use func(net.Conn, *nbdclient.Handshake) error) error {
+	c, err := (&net.Dialer{}).DialContext(ctx, server.Network(), server.Target())
+	if err != nil {
+		return err
+	}
+	defer c.Close() // the kernel gets its own descriptor
+	if deadline, ok := ctx.Deadline(); ok {
+		if err := c.SetDeadline(deadline); err != nil {
+			return err
+		}
+	}
+	stop := context.AfterFunc(ctx, func() { c.Close() })
+	defer stop()
+	h, err := nbdclient.Greet(c)
+	if err == nil {
+		err = use(c, h)
+	}
+	return refusedNBD(err)
+}
+
+// refusedNBD is a server's refusal as an operator meets it.
+func refusedNBD(err error) error {
+	var no *nbdclient.Refusal
+	if !errors.As(err, &no) {
+		return err
+	}
+	switch no.Kind {
+	case nbdclient.TLSRequired:
+		return errors.New("the server wants TLS, which the kernel's driver does not speak: use a tunnel, nbdfuse or QEMU")
+	case nbdclient.UnknownExport:
+		return errors.New("the server has no such volume")
+	case nbdclient.NotPermitted:
+		if old := client.ReadOldToken(no.Text); old != nil {
+			return old
+		}
+	}
+	return err
+}
+
+// hungUp reports whether a connection has ended on either side.
+func hungUp(socket *os.File) bool {
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(socket.Fd()), Events: unix.POLLRDHUP}}, 0)
+	return err == nil && n > 0
+}
+
+// kernelSocket gives a descriptor of its own for the kernel, blocking. Questions of the
+// kernel's end a connection that is idle when its host is silent. Where requests are under way
+// the device's timeout does. No TCP_USER_TIMEOUT: it also cuts off a server that lives, answers
+// each question, and takes no more data for a moment.
+func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
+	if err := c.SetDeadline(time.Time{}); err != nil {
+		return nil, err
+	}
+	filer, ok := c.(interface{ File() (*os.File, error) })
+	if !ok {
+		return nil, fmt.Errorf("connection of type %T has no descriptor", c)
+	}
+	f, err := filer.File()
+	if err != nil {
+		return nil, err
+	}
+	if _, ok := c.(*net.TCPConn); !ok {
+		return f, nil
+	}
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	var setErr error
+	err = raw.Control(func(fd uintptr) {
+		setErr = errors.Join(
+			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
+			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
+			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 1),
+			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 1),
+			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPCNT, max(1, int(silence/time.Second)-1)),
+			syscall.SetNonblock(int(fd), false))
+	})
+	if err = errors.Join(err, setErr); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}

@@ -1,0 +1,61 @@
+package attach
+
+import (
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+)
+
+func TestAttachNegotiatesWithAServer(t *testing.T) {
+	dir := t.TempDir()
+	notify, next := cmdtest.NotifySocket(t)
+	door := client.Addr("unix:" + filepath.Join(dir, "nbd.sock"))
+	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
+		"--nbd", string(door), "--peers", "127.0.0.1:0", "--admin", "unix:"+filepath.Join(dir, "admin.sock"), "--volume", "vol0 size=1MiB")
+	if got := next(); got != "READY=1" {
+		t.Fatalf("message %q", got)
+	}
+	conn, err := dialNBD(t.Context(), door, "", "vol0?client=db1&token=7", time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if conn.info.Size != 1<<20 || conn.info.ReadOnly() {
+		t.Errorf("export: %+v, want 1 MiB, writable", conn.info)
+	}
+	reader, err := dialNBD(t.Context(), door, "", "vol0?client=db2&token=8&readonly", time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !reader.info.ReadOnly() {
+		t.Error("what was asked for as read-only is writable")
+	}
+	if _, err := dialNBD(t.Context(), door, "", "vol1", time.Second); err == nil || !strings.Contains(err.Error(), "no such volume") {
+		t.Errorf("unknown volume: %v", err)
+	}
+	conn.socket.Close()
+	reader.socket.Close()
+	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
+		t.Errorf("SIGTERM: exit %d", code)
+	}
+}
+
+func TestAttachSaysWhatToDoAboutARefusal(t *testing.T) {
+	for _, tt := range []struct {
+		kind       nbdclient.RefusalKind
+		text, want string
+	}{
+		{nbdclient.TLSRequired, "", "wants TLS, which the kernel's driver does not speak: use a tunnel"},
+		{nbdclient.UnknownExport, "x", "no such volume"},
+		{nbdclient.NotPermitted, "no\nway", `refused (NBD error 2): "no\nway"`},
+	} {
+		if err := refusedNBD(&nbdclient.Refusal{Kind: tt.kind, Text: tt.text}); !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%v, want %q", err, tt.want)
+		}
+	}
+}

@@ -1,0 +1,20 @@
+// Package attach connects a volume to the kernel's NBD driver and keeps it connected across failovers.
+//
+// [Run] negotiates with a server and passes the socket to the kernel over netlink, so no I/O flows through
+// this process (layer.go is the exception). When the connection dies or the server hangs, it connects to
+// the next server, and the kernel resends the unanswered requests. Each connection carries a higher token,
+// so a write that is stuck in an old server cannot overwrite a newer one. Neither Run nor [Detach] detaches
+// a device that is in use.
+//
+//	attach.go, run.go    options and the main loop
+//	servers.go, dial.go  choosing a server and negotiating with it
+//	token.go             connection tokens
+//	silence.go, size.go  leaving a hung server; growing with the volume
+//	layer.go             a writable overlay on a bookmark
+//	detach.go, users.go  detaching, and finding the users of a device
+//	netlink.go           the driver's netlink interface
+//	device.go, free.go   devices in sysfs
+//
+// The goroutine that calls Run owns all state. Others watch for dead links and a larger volume, and report
+// over channels.
+package attach

@@ -1,0 +1,250 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd"
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: attach --at --writable. Does: serves the volume as it was over a socket of this program's own,
+// and keeps what is written in a file without a name, which is gone with the program. Goes to: the kernel, as
+// any other server's connection.
+
+const (
+	// layerBlock is the unit in which what was written replaces what is below, in bytes.
+	layerBlock = 4096
+	// DefaultChangesDir is where the file is, unless another place is named: /tmp is often memory.
+	DefaultChangesDir = "/var/tmp"
+)
+
+// layer is a disk over one that never changes. What is written takes as much of a file system as the disk has
+// at most, and a bit of memory for each block: 32 MiB for a TiB.
+type layer struct {
+	below func(context.Context) io.ReaderAt
+	file  *os.File
+	size  int64
+
+	change  sync.Mutex // held through each change: a block that is written in part is filled up first
+	mu      sync.Mutex // guards written; no I/O under it
+	written []uint64   // a bit for each block that the file has
+}
+
+func newLayer(below func(context.Context) io.ReaderAt, size int64, dir string) (*layer, error) {
+	f, err := os.CreateTemp(dir, "blockrepl-layer-")
+	if err != nil {
+		return nil, err
+	}
+	l := &layer{below: below, file: f, size: size, written: make([]uint64, size/layerBlock/64+1)}
+	if err = errors.Join(os.Remove(f.Name()), f.Truncate(size)); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return l, nil
+}
+
+// nextRun gives how many bytes from off on, at most n, are all in the file, or all not.
+func (l *layer) nextRun(off, n int64) (run int64, written bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	is := func(block int64) bool { return l.written[block/64]&(1<<(block%64)) != 0 }
+	block := off / layerBlock
+	written = is(block)
+	for block++; block*layerBlock < off+n && is(block) == written; block++ {
+	}
+	return min(block*layerBlock-off, n), written
+}
+
+// markWritten takes the blocks of a range for written.
+func (l *layer) markWritten(off, n int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for block, end := off/layerBlock, (off+n+layerBlock-1)/layerBlock; block < end; {
+		if block%64 == 0 && end-block >= 64 {
+			l.written[block/64] = ^uint64(0)
+			block += 64
+			continue
+		}
+		l.written[block/64] |= 1 << (block % 64)
+		block++
+	}
+}
+
+// ReadAt implements nbd.Disk.
+func (l *layer) ReadAt(ctx context.Context, p []byte, off int64) error {
+	for len(p) > 0 {
+		n, written := l.nextRun(off, int64(len(p)))
+		from := io.ReaderAt(l.file)
+		if !written {
+			from = l.below(ctx)
+		}
+		if _, err := from.ReadAt(p[:n], off); err != nil {
+			return err
+		}
+		p, off = p[n:], off+n
+	}
+	return nil
+}
+
+// Alloc implements nbd.Disk.
+func (l *layer) Alloc(n int) []byte { return make([]byte, n) }
+
+// Free implements nbd.Disk.
+func (l *layer) Free([]byte) {}
+
+// Submit implements nbd.Disk.
+func (l *layer) Submit(ctx context.Context, w *nbd.Write) {
+	go func() { w.Done(l.apply(ctx, w)) }() // ends with Done
+}
+
+func (l *layer) apply(ctx context.Context, w *nbd.Write) error {
+	l.change.Lock()
+	defer l.change.Unlock()
+	end := w.Off + w.Len
+	for _, edge := range []int64{w.Off, end} {
+		if edge%layerBlock != 0 && edge != l.size {
+			if err := l.copyUp(ctx, edge-edge%layerBlock); err != nil {
+				return err
+			}
+		}
+	}
+	var err error
+	if w.Op == nbd.OpWrite {
+		_, err = l.file.WriteAt(w.Data, w.Off)
+	} else {
+		err = l.zero(w.Off, end)
+	}
+	if err == nil {
+		l.markWritten(w.Off, w.Len)
+	}
+	return err
+}
+
+// copyUp brings a block into the file that will be written in part.
+func (l *layer) copyUp(ctx context.Context, off int64) error {
+	p := make([]byte, min(layerBlock, l.size-off))
+	if _, written := l.nextRun(off, 1); written {
+		return nil
+	}
+	if _, err := l.below(ctx).ReadAt(p, off); err != nil {
+		return err
+	}
+	if _, err := l.file.WriteAt(p, off); err != nil {
+		return err
+	}
+	l.markWritten(off, int64(len(p)))
+	return nil
+}
+
+func (l *layer) zero(off, end int64) error {
+	err := unix.Fallocate(int(l.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, end-off)
+	if !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	zeroes := make([]byte, min(end-off, 1<<20))
+	for ; off < end; off += int64(len(zeroes)) {
+		if _, err := l.file.WriteAt(zeroes[:min(end-off, int64(len(zeroes)))], off); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Flush implements nbd.Disk. Nothing of it outlives a crash.
+func (l *layer) Flush(context.Context) error { return nil }
+
+// Cache implements nbd.Disk.
+func (l *layer) Cache(context.Context, int64, int64) error { return nil }
+
+// Extents implements nbd.Disk.
+func (l *layer) Extents(_ context.Context, _, n int64, _ int) ([]nbd.Extent, error) {
+	return []nbd.Extent{{Len: n}}, nil
+}
+
+// Close implements nbd.Disk: the file stays for the next connection.
+func (l *layer) Close() error { return nil }
+
+// List implements nbd.Exports. Only this program knows the way here, so the names do not matter.
+func (l *layer) List(context.Context, *nbd.Client) ([]string, error) { return nil, nil }
+
+// Describe implements nbd.Exports.
+func (l *layer) Describe(context.Context, *nbd.Client, string) (nbd.Info, error) {
+	return nbd.Info{Size: l.size, MultiConn: true}, nil
+}
+
+// Open implements nbd.Exports.
+func (l *layer) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
+	info, err := l.Describe(ctx, c, name)
+	return l, info, err
+}
+
+// runLayered attaches the device to a layer, which is the only server that it knows then.
+func (a *attachment) runLayered(ctx context.Context) error {
+	open := client.Opener{Client: a.Client, At: a.At}
+	wait, cancel := ctx, context.CancelFunc(func() {})
+	if !a.Wait {
+		wait, cancel = context.WithTimeout(ctx, dialWait)
+	}
+	disk, err := open.Open(wait, a.Volume, a.Servers...)
+	cancel()
+	if err != nil {
+		return fmt.Errorf("attach: %w", err)
+	}
+	defer disk.Close()
+	size, err := disk.Size()
+	if err != nil {
+		return fmt.Errorf("attach: %w", err)
+	}
+	dir := a.ChangesDir
+	l, err := newLayer(func(ctx context.Context) io.ReaderAt { return disk.WithContext(ctx) }, size, dir)
+	if err != nil {
+		return fmt.Errorf("attach: make the file for changes: %w; name another place with --changes", err)
+	}
+	defer l.file.Close()
+	private, err := os.MkdirTemp("", "blockrepl-attach-")
+	if err != nil {
+		return fmt.Errorf("attach: %w", err)
+	}
+	defer os.RemoveAll(private)
+	server, err := nbd.NewServer(nbd.Options{Exports: l, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return fmt.Errorf("attach: %w", err)
+	}
+	path := filepath.Join(private, "nbd")
+	ln, err := new(net.ListenConfig).Listen(ctx, "unix", path)
+	if err != nil {
+		return fmt.Errorf("attach: %w", err)
+	}
+	served := make(chan struct{})
+	go func() { // ends with Close
+		defer close(served)
+		_ = server.Serve(context.Background(), ln) // after the end of ctx the device may still be in use
+	}()
+	defer func() {
+		_ = server.Close()
+		<-served
+	}()
+	a.Servers = []client.Addr{client.Addr("unix:" + path)}
+	return a.run(ctx)
+}
+
+// leave detaches at the end. A layer is gone with this program, so it waits until nobody uses the device.
+func (a *attachment) leave() error {
+	for {
+		err := a.detach()
+		if err == nil || !a.Writable {
+			return err
+		}
+		names, _ := a.device.users()
+		a.logWait(fmt.Sprintf("it is in use (%s); end that (umount), and this command ends", usersText(names)))
+		_ = pause(context.Background(), checkEvery)
+	}
+}

@@ -1,0 +1,297 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/mdlayher/genetlink"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// The kernel's generic netlink family "nbd" (include/uapi/linux/nbd-netlink.h).
+const (
+	nbdFamily = "nbd"
+	nbdGroup  = "nbd_mc_group" // where link deaths are announced
+
+	nbdConnect     = 1
+	nbdReconfigure = 3
+	nbdLinkDead    = 4
+
+	nbdAttrIndex       = 1
+	nbdAttrSize        = 2
+	nbdAttrBlockSize   = 3
+	nbdAttrTimeout     = 4
+	nbdAttrServerFlags = 5
+	nbdAttrClientFlags = 6
+	nbdAttrSockets     = 7
+	nbdAttrDeadTimeout = 8
+	nbdAttrBackend     = 10
+
+	// nbdDisconnectOnClose is the client flag by which the last one that closes the
+	// device disconnects it.
+	nbdDisconnectOnClose = 1 << 1
+
+	// deadLinkQueue bounds events that nobody took: one more says nothing new.
+	deadLinkQueue = 1
+)
+
+// nbdKernel speaks with the driver. Calls are for one goroutine at a time.
+type nbdKernel struct {
+	conn   *genetlink.Conn
+	family genetlink.Family
+	// listen gives another connection, which hears the group.
+	listen func(group uint32) (*genetlink.Conn, error)
+	host   *os.File // the host's network namespace, where that is another one; else nil
+}
+
+// deviceConfig is what connect tells the kernel.
+type deviceConfig struct {
+	index                int
+	sizeBytes            int64
+	flags                uint16 // as the server sent them
+	backend              string
+	timeout, deadTimeout time.Duration // whole seconds; timeout 0: as it is, which is none after connect
+}
+
+// openNBDKernel finds the driver.
+func openNBDKernel() (*nbdKernel, error) {
+	host, err := hostNetwork("/proc")
+	if err != nil {
+		return nil, err
+	}
+	config := &netlink.Config{}
+	if host != nil {
+		config.NetNS = int(host.Fd())
+	}
+	conn, err := genetlink.Dial(config)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("attach: open netlink: %w", err), closeFile(host))
+	}
+	k, err := newNBDKernel(conn, func(group uint32) (*genetlink.Conn, error) {
+		events, err := genetlink.Dial(config)
+		if err != nil {
+			return nil, err
+		}
+		if err := events.JoinGroup(group); err != nil {
+			return nil, errors.Join(err, events.Close())
+		}
+		return events, nil
+	})
+	if err != nil {
+		return nil, errors.Join(err, conn.Close(), closeFile(host))
+	}
+	k.host = host
+	return k, nil
+}
+
+// hostNetwork gives the host's network namespace, nil when this program is in it. In any
+// other one kernels up to 6.1 hide the driver, and newer ones never announce a dead link.
+func hostNetwork(proc string) (*os.File, error) {
+	// Each namespace shows the first of these, the host's alone shows the second.
+	_, any := os.Stat(filepath.Join(proc, "sys/net/core/somaxconn"))
+	_, hosts := os.Stat(filepath.Join(proc, "sys/net/core/netdev_budget"))
+	if any != nil || hosts == nil {
+		return nil, nil
+	}
+	own, err := os.Stat(filepath.Join(proc, "self/ns/net"))
+	if err == nil {
+		var host *os.File
+		if host, err = os.Open(filepath.Join(proc, "1/ns/net")); err == nil {
+			info, statErr := host.Stat()
+			if statErr == nil && !os.SameFile(own, info) {
+				return host, nil
+			}
+			host.Close()
+			err = errors.New("process 1 is in it, too")
+		}
+	}
+	return nil, &term.Failure{Code: term.ExitError,
+		Err:  fmt.Errorf("attach: this runs in its own network namespace (a container?), where the kernel does not report dead connections, and it cannot enter the host's: %w", err),
+		Next: "run it in the host's network, for example with --network host"}
+}
+
+func closeFile(f *os.File) error {
+	if f == nil {
+		return nil
+	}
+	return f.Close()
+}
+
+// newNBDKernel asks for the family; its absence means that there is no driver.
+func newNBDKernel(conn *genetlink.Conn, listen func(uint32) (*genetlink.Conn, error)) (*nbdKernel, error) {
+	family, err := conn.GetFamily(nbdFamily)
+	if err != nil {
+		return nil, &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: the kernel has no NBD driver loaded: %w", bareErrno(err)),
+			Next: "modprobe nbd; if the kernel has none, use nbdfuse or QEMU"}
+	}
+	return &nbdKernel{conn: conn, family: family, listen: listen}, nil
+}
+
+func (k *nbdKernel) close() { _ = errors.Join(k.conn.Close(), closeFile(k.host)) }
+
+func (k *nbdKernel) connect(c deviceConfig, socket *os.File) error {
+	// Not acknowledged: it has an answer of its own, which would leave that for the next call.
+	return k.call(nbdConnect, 0, c.index, func(e *netlink.AttributeEncoder) {
+		e.Uint64(nbdAttrSize, uint64(c.sizeBytes))
+		// 512 always: a file system made on 512-byte sectors must stay mountable.
+		e.Uint64(nbdAttrBlockSize, sectorBytes)
+		e.Uint64(nbdAttrServerFlags, uint64(c.flags))
+		e.String(nbdAttrBackend, c.backend)
+		encodeTimes(e, c)
+		encodeSocket(e, socket)
+	})
+}
+
+// reconfigure puts the socket in the place of a dead one; false: none is dead, and the
+// kernel dropped it. Without a timeout nobody can tell: call it when one is dead. The size is left out on purpose: see resize.
+func (k *nbdKernel) reconfigure(c deviceConfig, socket *os.File) (taken bool, err error) {
+	err = k.change(c.index, c.backend, func(e *netlink.AttributeEncoder) {
+		encodeTimes(e, c)
+		encodeSocket(e, socket)
+	})
+	return err == nil && (c.timeout == 0 || kernelHas(socket)), err
+}
+
+// kernelHas reports whether the driver uses the socket: only then it gave it the device's
+// timeout. Its answer is the same when it does not.
+func kernelHas(socket *os.File) bool {
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+	var limit *unix.Timeval
+	err = errors.Join(raw.Control(func(fd uintptr) { limit, err = unix.GetsockoptTimeval(int(fd), unix.SOL_SOCKET, unix.SO_SNDTIMEO) }), err)
+	return err == nil && limit.Nano() != 0
+}
+
+// resize gives the device another size. Since Linux 6.9 that waits until the requests under
+// way are answered, and no socket is taken meanwhile: call it only while they are.
+func (k *nbdKernel) resize(index int, backend string, size int64) error {
+	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrSize, uint64(size)) })
+}
+
+// clearTimeout has the kernel leave no server that is slow. That sets the queue's time-out, too.
+func (k *nbdKernel) clearTimeout(index int, backend string) error {
+	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrTimeout, 0) })
+}
+
+// disconnectOnClose sets or clears that the last one that closes the device disconnects it.
+func (k *nbdKernel) disconnectOnClose(index int, backend string, on bool) error {
+	flags := uint64(0)
+	if on {
+		flags = nbdDisconnectOnClose
+	}
+	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrClientFlags, flags) })
+}
+
+// has reports whether the device is attached with this mark: a change of nothing is refused
+// where it is not.
+func (k *nbdKernel) has(index int, backend string) bool {
+	return !errors.Is(k.change(index, backend, func(*netlink.AttributeEncoder) {}), unix.EINVAL)
+}
+
+func (k *nbdKernel) change(index int, backend string, what func(*netlink.AttributeEncoder)) error {
+	return k.call(nbdReconfigure, netlink.Acknowledge, index, func(e *netlink.AttributeEncoder) {
+		e.String(nbdAttrBackend, backend)
+		what(e)
+	})
+}
+
+func (k *nbdKernel) call(command uint8, flags netlink.HeaderFlags, index int, what func(*netlink.AttributeEncoder)) error {
+	e := netlink.NewAttributeEncoder()
+	e.Uint32(nbdAttrIndex, uint32(index))
+	what(e)
+	data, err := e.Encode()
+	if err != nil {
+		return fmt.Errorf("ask the kernel: %w", err)
+	}
+	message := genetlink.Message{Header: genetlink.Header{Command: command, Version: k.family.Version}, Data: data}
+	_, err = k.conn.Execute(message, k.family.ID, netlink.Request|flags)
+	return bareErrno(err)
+}
+
+// bareErrno is the kernel's own error, where it is one: what the library puts before it says
+// nothing to an operator.
+func bareErrno(err error) error {
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
+		return errno
+	}
+	return err
+}
+
+func encodeTimes(e *netlink.AttributeEncoder, c deviceConfig) {
+	if c.timeout > 0 {
+		e.Uint64(nbdAttrTimeout, uint64(c.timeout/time.Second))
+	}
+	e.Uint64(nbdAttrDeadTimeout, uint64(c.deadTimeout/time.Second))
+}
+
+// encodeSocket adds a list of one item of one field, the descriptor.
+func encodeSocket(e *netlink.AttributeEncoder, socket *os.File) {
+	e.Nested(nbdAttrSockets, func(list *netlink.AttributeEncoder) error {
+		list.Nested(1, func(item *netlink.AttributeEncoder) error {
+			item.Uint32(1, uint32(socket.Fd()))
+			return nil
+		})
+		return nil
+	})
+}
+
+// deadLinks gives a value whenever a connection of the device dies. Its goroutine
+// and connection end with ctx; the channel is closed then or when the kernel fails.
+func (k *nbdKernel) deadLinks(ctx context.Context, index int) (<-chan struct{}, error) {
+	group := uint32(0)
+	for _, g := range k.family.Groups {
+		if g.Name == nbdGroup {
+			group = g.ID
+		}
+	}
+	events, err := k.listen(group)
+	if err != nil {
+		return nil, fmt.Errorf("attach: listen for dead connections: %w", err)
+	}
+	stop := context.AfterFunc(ctx, func() { events.Close() })
+	dead := make(chan struct{}, deadLinkQueue)
+	go func() {
+		defer close(dead)
+		defer events.Close()
+		defer stop()
+		for ctx.Err() == nil {
+			messages, _, err := events.Receive()
+			if err != nil && !errors.Is(err, unix.ENOBUFS) {
+				return
+			}
+			// Lost messages (ENOBUFS) may have been a death: a needless
+			// reconnect is dropped by the kernel.
+			if err == nil && !announcesDeath(messages, index) {
+				continue
+			}
+			select {
+			case dead <- struct{}{}:
+			default:
+			}
+		}
+	}()
+	return dead, nil
+}
+
+func announcesDeath(messages []genetlink.Message, index int) bool {
+	for _, m := range messages {
+		attributes, err := netlink.NewAttributeDecoder(m.Data)
+		if err != nil || m.Header.Command != nbdLinkDead {
+			continue
+		}
+		for attributes.Next() {
+			if attributes.Type() == nbdAttrIndex && len(attributes.Bytes()) == 4 && int(attributes.Uint32()) == index {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,350 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+	"golang.org/x/sys/unix"
+)
+
+// Bounds of attach.
+const (
+	dialWait     = 5 * time.Second       // connect and negotiate with one server
+	retryMin     = 50 * time.Millisecond // pause after a round over all servers, doubled each round
+	retryMax     = 2 * time.Second       // so a server that is back is found at most this late
+	checkEvery   = time.Second           // looks whether the device is still this program's
+	busyWait     = 2 * time.Second       // for who has a device open that is not attached, as udev in a moment
+	busyPoll     = 500 * time.Millisecond
+	waitLogEvery = time.Minute // why it waits, when the reason changes again and again
+	MaxServers   = 16
+)
+
+// attachment is one device kept attached.
+//
+// Invariant: token grows with every connection, also over restarts of this
+// program: by the clock, and where that went back by what the servers know.
+type attachment struct {
+	Options
+
+	device      nbdDevice
+	export      string  // what a server called that
+	foreignMark *string // the device's mark, when another program attached it; nil: it is this one's
+	kernel      *nbdKernel
+	token       uint64
+	admitted    bool // a server has let this program in
+	ours        bool // the device is attached, by this program or one before it
+	next        int  // index in servers to try first
+	// The kernel's connection; nil and "": one from before this program.
+	socket  *os.File
+	server  client.Addr
+	lookout client.Lookout
+	// The kernel leaves no server by itself (attach_silence.go). Invariant: then socket is not nil.
+	resendOnly      bool
+	resendOnlyRetry time.Time // when that is tried next
+	hungUpChecks    int       // looks since which it has ended without a word of the kernel
+	size            int64     // bytes that a volume must have
+	waitReason      string
+	waitLogged      time.Time // when that was said
+}
+
+// errDetached ends the program: the device is attached no more, or not by it.
+var errDetached = errors.New("was detached by another program")
+
+// run connects, watches and reconnects until ctx ends.
+func (a *attachment) run(ctx context.Context) error {
+	// Listening before connecting: no death is missed.
+	dead, err := a.kernel.deadLinks(ctx, a.device.index)
+	if err != nil {
+		return err
+	}
+	if err := a.start(ctx); err != nil {
+		if ctx.Err() == nil {
+			return err
+		}
+		if a.checkOwned() != nil {
+			return nil // stopped before anything was attached
+		}
+	}
+	// Mounts that are ordered after the unit wait for this. An error means that
+	// nobody listens any more.
+	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
+	larger := a.followSize(ctx)
+	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume, Servers: a.Servers}
+	defer a.lookout.Close()
+	silent := time.NewTicker(silencePoll)
+	defer silent.Stop()
+	look := time.NewTicker(checkEvery)
+	defer look.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return a.leave()
+		case _, ok := <-dead:
+			if ctx.Err() != nil {
+				continue // to the end
+			}
+			if !ok {
+				return errors.New("attach: the kernel's messages ended")
+			}
+			err = a.reconnect(ctx)
+		case offer := <-larger:
+			a.grow(offer)
+		case <-a.lookout.Answered():
+			a.leaveSilent(time.Now())
+		case now := <-silent.C:
+			a.leaveSilent(now)
+		case now := <-look.C:
+			if err = a.checkOwned(); err == nil && a.endedQuietly() {
+				err = a.reconnect(ctx)
+			}
+			a.switchToResendOnly(now)
+		}
+		if errors.Is(err, errDetached) {
+			return a.exitDetached()
+		}
+		if errors.Is(err, errReplaced) {
+			return a.exitReplaced(err)
+		}
+		if err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+}
+
+// start attaches the device, or takes care of one that is. A device that somebody has open
+// without being attached gets free in a moment, or when its user lets it go.
+func (a *attachment) start(ctx context.Context) error {
+	for began := time.Now(); ; {
+		conn, err := a.begin(ctx)
+		if err == nil {
+			a.ours = true
+			where := " at " + string(a.server)
+			switch {
+			case a.Writable:
+				where = ", and can be written to until it is detached"
+			case a.server == "":
+				where = " over the connection that it had"
+			}
+			a.logf("%s is %s%s, %s, client %s", a.device.path, a.source(), where, term.HumanBytes(a.deviceSize(conn)), a.Client)
+			return nil
+		}
+		if !errors.Is(err, unix.EBUSY) || !a.Wait && (a.device.attached() || time.Since(began) > busyWait) {
+			return err
+		}
+		if a.Wait {
+			a.logWait(strings.TrimPrefix(err.Error(), "attach "+a.device.path+": "))
+		}
+		// The kernel logs each command that it refuses, so its files are looked at.
+		for busy := true; busy; busy = a.device.attached() {
+			if err := pause(ctx, busyPoll); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// begin connects to a server and gives the kernel the connection.
+func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
+	mark, _ := a.device.backend()
+	again := mark == a.backend() && a.kernel.has(a.device.index, mark)
+	if again {
+		a.size = a.device.size()
+	} else if a.device.attached() {
+		return nil, a.kernelFailure(unix.EBUSY) // before a server is troubled
+	}
+	conn, err := a.dialAny(ctx, !again && !a.Wait)
+	if err != nil {
+		return nil, err
+	}
+	taken := false
+	a.resendOnly = !again && a.device.setResend(a.Timeout, func() error { return nil }) == nil
+	if again {
+		taken, err = a.kernel.reconfigure(a.config(conn), conn.socket)
+	} else {
+		err = a.kernel.connect(a.config(conn), conn.socket)
+		taken = err == nil
+	}
+	a.keep(conn, taken)
+	if err != nil {
+		return nil, a.kernelFailure(err)
+	}
+	return conn, nil
+}
+
+// keep remembers the connection that the kernel has, and closes what it has not.
+func (a *attachment) keep(conn *nbdConn, taken bool) {
+	if !taken {
+		conn.socket.Close()
+		return
+	}
+	if a.socket != nil {
+		a.socket.Close()
+	}
+	a.socket, a.server, a.hungUpChecks = conn.socket, conn.server, 0
+}
+
+// endedQuietly reports whether the connection has ended, and the kernel did not say so within a
+// look: then another program disconnected it by ioctl, as busybox does, and left the device.
+func (a *attachment) endedQuietly() bool {
+	if a.socket == nil || !hungUp(a.socket) {
+		a.hungUpChecks = 0
+		return false
+	}
+	a.hungUpChecks++
+	return a.hungUpChecks > 1
+}
+
+// deviceSize is what the device has; before Linux shows it, what it was given.
+func (a *attachment) deviceSize(conn *nbdConn) int64 {
+	if size := a.device.size(); size > 0 {
+		return size
+	}
+	return conn.info.Size
+}
+
+func (a *attachment) reconnect(ctx context.Context) error {
+	if err := a.checkOwned(); err != nil {
+		return err
+	}
+	began := time.Now()
+	a.logf("connection%s died", to(a.server))
+	conn, err := a.dialAny(ctx, false)
+	if err != nil {
+		return err
+	}
+	taken := false
+	if !a.resendOnly || hungUp(a.socket) {
+		taken, err = a.kernel.reconfigure(a.config(conn), conn.socket)
+	}
+	a.keep(conn, taken)
+	switch {
+	case errors.Is(err, unix.EINVAL) && a.checkOwned() != nil:
+		return errDetached
+	case err != nil:
+		return a.kernelFailure(err)
+	case !taken:
+		a.logf("%s keeps its connection, which works", a.device.path)
+		return nil
+	}
+	a.logf("%s continues at %s after %s", a.device.path, conn.server, term.HumanDuration(time.Since(began)))
+	return nil
+}
+
+func to(server client.Addr) string {
+	if server == "" {
+		return ""
+	}
+	return " to " + string(server)
+}
+
+// checkOwned makes sure that the device is attached, and by this program's mark. The kernel says
+// nothing when another program detaches it.
+func (a *attachment) checkOwned() error {
+	mark, marked := a.device.backend()
+	if !a.device.attached() || marked && mark != a.backend() || !a.kernel.has(a.device.index, a.backend()) {
+		return errDetached
+	}
+	return nil
+}
+
+// exitDetached ends the program after another one detached the device: on purpose, so it is not
+// attached again, unless somebody goes on using it, whose requests fail now.
+func (a *attachment) exitDetached() error {
+	mark, marked := a.device.backend()
+	names, lasting := a.device.users()
+	for began := time.Now(); len(names) > 0 && !lasting && time.Since(began) < detachWait; {
+		_ = pause(context.Background(), detachAgain)
+		names, lasting = a.device.users()
+	}
+	switch {
+	case marked && mark != a.backend():
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w, and attached to something else", a.device.path, errDetached)}
+	case len(names) > 0:
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w while it is in use (%s): requests to it fail", a.device.path, errDetached, usersText(names)),
+			Next: "end that use (umount), then run the same command again"}
+	}
+	a.logf("%s %v", a.device.path, errDetached)
+	return nil
+}
+
+// logWait tells a reason to wait, when it is a new one.
+func (a *attachment) logWait(why string) {
+	if why == a.waitReason || a.waitReason != "" && time.Since(a.waitLogged) < waitLogEvery {
+		return
+	}
+	a.waitReason, a.waitLogged = why, time.Now()
+	a.logf("%s waits: %s", a.device.path, why)
+}
+
+// logf prints a line, which `systemctl status` shows, too.
+func (a *attachment) logf(format string, args ...any) {
+	line := fmt.Sprintf(format, args...)
+	fmt.Fprintln(a.Out, line)
+	_, _ = systemd.SdNotify(false, "STATUS="+strings.ReplaceAll(line, "\n", "; "))
+}
+
+// pause waits for d, or less when ctx ends: then with its error.
+func pause(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-timer.C:
+		return nil
+	}
+}
+
+// backend is the mark that the kernel keeps with the device: only a command
+// with the same one may change it.
+func (a *attachment) backend() string {
+	if a.foreignMark != nil {
+		return *a.foreignMark
+	}
+	mark := "blockrepl:" + a.source() + ":" + a.Client
+	if a.Writable { // no later program can go on with it
+		mark += ":" + strconv.Itoa(os.Getpid())
+	}
+	return mark
+}
+
+// source is attached.
+func (a *attachment) source() string {
+	if a.At == "" {
+		return a.Volume
+	}
+	return a.Volume + "?at=" + a.At
+}
+
+func (a *attachment) config(conn *nbdConn) deviceConfig {
+	c := deviceConfig{index: a.device.index, sizeBytes: conn.info.Size, flags: conn.info.Flags, backend: a.backend(), deadTimeout: a.GiveUp}
+	if !a.resendOnly {
+		c.timeout = max(a.Timeout, cutAfter)
+	}
+	return c
+}
+
+func (a *attachment) kernelFailure(err error) error {
+	f := &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach %s: %w", a.device.path, err)}
+	switch mark, _ := a.device.backend(); {
+	case errors.Is(err, unix.EPERM):
+		f.Next = "run as root"
+	case !errors.Is(err, unix.EBUSY):
+	case mark == a.backend() || !a.device.attached():
+		names, _ := a.device.users()
+		f.Err = fmt.Errorf("attach %s: it was detached, but is still in use (%s): %w", a.device.path, usersText(names), err)
+		f.Next = "end that use (umount), or " + freeDeviceHint()
+	default:
+		f.Err = fmt.Errorf("attach %s: another program has it attached: %w", a.device.path, err)
+		f.Next = freeDeviceHint()
+	}
+	return f
+}

@@ -1,0 +1,106 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// dialAny tries the servers in turn, from the one after the last that worked,
+// until one serves the volume. With once it gives up after the first round: then
+// the operator is there to read why.
+func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
+	warned := false
+	for wait := retryMin; ; wait = min(2*wait, retryMax) {
+		var errs []error
+		var why []string
+		for range a.Servers {
+			server := a.Servers[a.next]
+			a.next = (a.next + 1) % len(a.Servers)
+			conn, err := a.dial(ctx, server)
+			if err == nil {
+				a.admitted, a.waitReason = true, ""
+				return conn, nil
+			}
+			if old := (*client.OldTokenError)(nil); a.admitted && errors.As(err, &old) {
+				return nil, fmt.Errorf("%w (%s: %w)", errReplaced, server, err)
+			}
+			errs = append(errs, fmt.Errorf("attach: %s: %w", server, err))
+			why = append(why, fmt.Sprintf("%s: %v", server, err))
+		}
+		err := errors.Join(errs...)
+		var old *client.OldTokenError
+		refused := errors.As(err, &old)
+		switch {
+		case once:
+			return nil, refusedOnce(err, refused)
+		case refused && !warned:
+			warned = true
+			a.logf("%v\n%s", err, a.supersededHint())
+		case !refused && ctx.Err() == nil:
+			a.logWait("no server serves " + a.Volume + " (" + strings.Join(why, "; ") + ")")
+		}
+		if err := pause(ctx, wait); err != nil {
+			return nil, err
+		}
+		if a.ours {
+			if err := a.checkOwned(); err != nil {
+				return nil, err
+			}
+		}
+	}
+}
+
+// refusedOnce is why no server serves the volume, for an operator who is there.
+func refusedOnce(err error, refused bool) error {
+	f := &term.Failure{Code: term.ExitError, Err: err}
+	if refused {
+		f.Code, f.Next = term.ExitRefused, "end the use of the volume by that client (umount), then attach with another --client and --takeover"
+	}
+	if errors.Is(err, errHeld) {
+		f.Code = term.ExitRefused
+	}
+	return f
+}
+
+var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly")
+
+// dial connects to one server and checks that it offers what the device needs.
+func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialWait)
+	defer cancel()
+	last := ""
+	if a.admitted {
+		// A newer token than our last is another program's, and a still newer one would only take the
+		// volume back from it.
+		last = a.exportName()
+	}
+	a.nextToken()
+	conn, err := dialNBD(ctx, server, last, a.exportName(), a.Silence)
+	if a.raiseToken(err) {
+		conn, err = dialNBD(ctx, server, "", a.exportName(), a.Silence)
+	}
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case conn.info.ReadOnly() && !a.ReadOnly && a.At == "":
+		err = errHeld
+	case conn.info.Size < a.size:
+		err = fmt.Errorf("the volume has %d bytes there, but the device %d: is it another volume?", conn.info.Size, a.size)
+	case a.At != "" && a.export != "" && conn.info.Name != a.export:
+		err = fmt.Errorf("it shows %s, and not %s any more", conn.info.Name, a.export)
+	}
+	if err != nil {
+		return nil, errors.Join(err, conn.socket.Close())
+	}
+	a.export = conn.info.Name
+	if a.size == 0 {
+		a.size = conn.info.Size
+	}
+	return conn, nil
+}

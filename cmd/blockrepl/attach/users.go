@@ -1,0 +1,148 @@
+package attach
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxUsersNamed bounds how many users of a device an operator is told.
+const maxUsersNamed = 4
+
+// users names who uses the device, as "it is mounted on /srv": mounts in any mount
+// namespace, swap, devices on top of it, programs that have it open. lasting: one of these
+// will not end in a moment, as a program does that only looks at what is on the device.
+// It sees what this program may see; the kernel alone knows all (see release).
+func (d nbdDevice) users() (names []string, lasting bool) {
+	numbers := d.numbers()
+	names = append(names, d.mounts(numbers)...)
+	names = append(names, d.swaps()...)
+	names = append(names, d.holders()...)
+	lasting = len(names) > 0
+	return append(names, d.programs(numbers)...), lasting
+}
+
+// usersText is that in a few words.
+func usersText(names []string) string {
+	if len(names) == 0 {
+		return "by something that this program cannot name"
+	}
+	if more := len(names) - maxUsersNamed; more > 0 {
+		names = append(slices.Clone(names[:maxUsersNamed]), fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(names, ", ")
+}
+
+// numbers are those of the device and its partitions.
+func (d nbdDevice) numbers() map[string]bool {
+	found := map[string]bool{}
+	files, _ := filepath.Glob(d.file("nbd*/dev")) // the pattern is sound
+	for _, f := range append(files, d.file("dev")) {
+		if text, err := os.ReadFile(f); err == nil {
+			found[strings.TrimSpace(string(text))] = true
+		}
+	}
+	return found
+}
+
+// isPart reports whether a path names the device or one of its partitions.
+func (d nbdDevice) isPart(path string) bool {
+	rest, ok := strings.CutPrefix(path, d.path)
+	return ok && (rest == "" || rest[0] == 'p')
+}
+
+// mounts finds mount points, each once, in the mount namespaces of all processes.
+func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
+	seen := map[string]bool{}
+	for _, process := range d.processes() {
+		space, err := os.Readlink(filepath.Join(process, "ns/mnt"))
+		if err == nil && seen[space] {
+			continue
+		}
+		seen[space] = true
+		text, err := os.ReadFile(filepath.Join(process, "mountinfo"))
+		if err != nil {
+			continue
+		}
+		// 36 35 98:0 /root /mount/point options [more] - type source options
+		for line := range strings.Lines(string(text)) {
+			fields := strings.Fields(line)
+			dash := slices.Index(fields, "-")
+			if len(fields) < 5 || dash < 0 || dash+2 >= len(fields) {
+				continue
+			}
+			if !numbers[fields[2]] && !d.isPart(fields[dash+2]) { // btrfs has a number of its own
+				continue
+			}
+			if name := "mounted on " + fields[4]; !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+func (d nbdDevice) swaps() (names []string) {
+	text, err := os.ReadFile(filepath.Join(d.proc, "swaps"))
+	if err != nil {
+		return nil
+	}
+	for line := range strings.Lines(string(text)) {
+		if path, _, _ := strings.Cut(line, " "); d.isPart(path) {
+			names = append(names, "swap on "+path)
+		}
+	}
+	return names
+}
+
+// holders finds devices on top: device mapper, md, bcache by the kernel's word, and loop
+// devices, which only name their file.
+func (d nbdDevice) holders() (names []string) {
+	whole, _ := filepath.Glob(d.file("holders/*"))
+	parts, _ := filepath.Glob(d.file("nbd*/holders/*"))
+	for _, h := range append(whole, parts...) {
+		names = append(names, "below "+filepath.Base(h))
+	}
+	loops, _ := filepath.Glob(filepath.Join(d.sys, "loop*/loop/backing_file"))
+	for _, l := range loops {
+		if text, err := os.ReadFile(l); err == nil && d.isPart(strings.TrimSpace(string(text))) {
+			names = append(names, "below "+filepath.Base(filepath.Dir(filepath.Dir(l))))
+		}
+	}
+	return names
+}
+
+// programs finds who has the device open, by any name.
+func (d nbdDevice) programs(numbers map[string]bool) (names []string) {
+	for _, process := range d.processes() {
+		if filepath.Base(process) == strconv.Itoa(os.Getpid()) {
+			continue
+		}
+		files, err := os.ReadDir(filepath.Join(process, "fd"))
+		if err != nil {
+			continue
+		}
+		for _, f := range files {
+			var st unix.Statx_t
+			// Without a question to a file server that may hang.
+			err := unix.Statx(unix.AT_FDCWD, filepath.Join(process, "fd", f.Name()), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
+			if err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK || !numbers[fmt.Sprintf("%d:%d", st.Rdev_major, st.Rdev_minor)] {
+				continue
+			}
+			name, _ := os.ReadFile(filepath.Join(process, "comm"))
+			names = append(names, fmt.Sprintf("open in %s (process %s)", strings.TrimSpace(string(name)), filepath.Base(process)))
+			break
+		}
+	}
+	return names
+}
+
+func (d nbdDevice) processes() []string {
+	found, _ := filepath.Glob(filepath.Join(d.proc, "[0-9]*"))
+	return found
+}

@@ -1,0 +1,211 @@
+package cert
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// backdate allows for clocks that are behind the host that makes certificates.
+const backdate = time.Hour
+
+// Authority signs certificates.
+type Authority struct {
+	Cert    *x509.Certificate
+	key     *ecdsa.PrivateKey
+	Created bool // by this call
+}
+
+// IdentityURI is what a certificate says about its holder. Peers accept only
+// servers of their own cluster by it.
+func IdentityURI(cluster, role, name string) *url.URL {
+	return client.Holder{Cluster: cluster, Role: role, Name: name}.URL()
+}
+
+// OpenOrCreateCA reads the authority in dir, or makes one there.
+func OpenOrCreateCA(dir, cluster string, valid time.Duration) (*Authority, error) {
+	certPath, keyPath := filepath.Join(dir, "ca-cert.pem"), filepath.Join(dir, "ca-key.pem")
+	ca, err := OpenCA(certPath, keyPath)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return ca, err
+	}
+	if _, err := os.Lstat(certPath); err == nil {
+		return nil, term.Usagef("cert: %s exists, but ca-key.pem is missing beside it: put the key back, or name another --dir", certPath)
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, fmt.Errorf("make CA key: %w", err)
+	}
+	template := newTemplate("blockrepl CA "+cluster, valid)
+	template.IsCA = true
+	template.BasicConstraintsValid = true
+	template.MaxPathLenZero = true
+	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		return nil, fmt.Errorf("make CA certificate: %w", err)
+	}
+	parsed, err := x509.ParseCertificate(der)
+	if err != nil {
+		return nil, fmt.Errorf("make CA certificate: %w", err)
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("make CA: %w", err)
+	}
+	if err := writeKey(keyPath, key); err != nil {
+		return nil, err
+	}
+	if err := WritePEM(certPath, "CERTIFICATE", der, 0o644); err != nil {
+		return nil, err
+	}
+	return &Authority{Cert: parsed, key: key, Created: true}, nil
+}
+
+func OpenCA(certPath, keyPath string) (*Authority, error) {
+	certDER, err := readPEM(certPath, "CERTIFICATE")
+	if err != nil {
+		return nil, err
+	}
+	keyDER, err := readPEM(keyPath, "PRIVATE KEY")
+	if err != nil {
+		return nil, err
+	}
+	parsed, err := x509.ParseCertificate(certDER)
+	if err != nil {
+		return nil, fmt.Errorf("CA %s: %w", certPath, err)
+	}
+	anyKey, err := x509.ParsePKCS8PrivateKey(keyDER)
+	if err != nil {
+		return nil, fmt.Errorf("CA key %s: %w", keyPath, err)
+	}
+	key, ok := anyKey.(*ecdsa.PrivateKey)
+	if !ok || !parsed.IsCA || !key.PublicKey.Equal(parsed.PublicKey) {
+		return nil, fmt.Errorf("CA %s: not a CA certificate with the ECDSA key %s", certPath, keyPath)
+	}
+	return &Authority{Cert: parsed, key: key}, nil
+}
+
+func newTemplate(name string, valid time.Duration) *x509.Certificate {
+	now := time.Now()
+	return &x509.Certificate{
+		Subject:   pkix.Name{CommonName: name},
+		NotBefore: now.Add(-backdate),
+		NotAfter:  now.Add(valid),
+	} // the zero serial number lets CreateCertificate draw one
+}
+
+// Issue makes dir with the certificate, its key and the CA's certificate. The
+// directory appears whole or not at all.
+func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) error {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return fmt.Errorf("make key of %s %s: %w", r.Role, r.Name, err)
+	}
+	template := newTemplate(r.Name, valid)
+	// No key of ours enciphers another, but QEMU before 7.2.22 refuses a certificate that
+	// does not permit it.
+	template.KeyUsage = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
+	template.URIs = []*url.URL{IdentityURI(cluster, r.Role, r.Name)}
+	// A server is a client too, towards its peers.
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
+	if r.Role == client.HolderServer {
+		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
+	}
+	for _, h := range r.Hosts {
+		if ip := net.ParseIP(h); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, h)
+		}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.Cert, key.Public(), ca.key)
+	if err != nil {
+		return fmt.Errorf("make certificate of %s %s: %w", r.Role, r.Name, err)
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", dir, err)
+	}
+	temp, err := os.MkdirTemp(filepath.Dir(dir), ".new-")
+	if err != nil {
+		return fmt.Errorf("make %s: %w", dir, err)
+	}
+	err = errors.Join(
+		WritePEM(filepath.Join(temp, "ca-cert.pem"), "CERTIFICATE", ca.Cert.Raw, 0o644),
+		WritePEM(filepath.Join(temp, r.filePrefix()+"-cert.pem"), "CERTIFICATE", der, 0o644),
+		writeKey(filepath.Join(temp, r.filePrefix()+"-key.pem"), key))
+	if err == nil {
+		err = os.Rename(temp, dir)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("write %s: %w", dir, err), os.RemoveAll(temp))
+	}
+	return nil
+}
+
+func writeKey(path string, key *ecdsa.PrivateKey) error {
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return fmt.Errorf("encode key %s: %w", path, err)
+	}
+	return WritePEM(path, "PRIVATE KEY", der, 0o600)
+}
+
+// WritePEM writes a file that must not be there yet.
+func WritePEM(path, kind string, der []byte, mode os.FileMode) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+func readPEM(path, kind string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	block, _ := pem.Decode(text)
+	if block == nil || block.Type != kind {
+		return nil, fmt.Errorf("%s: no PEM block %q in it", path, kind)
+	}
+	return block.Bytes, nil
+}
+
+// A Request is one leaf certificate that shall be made.
+type Request struct {
+	Dir   string // below --dir
+	Role  string // what the holder is, as client.HolderAdmin
+	Name  string // server id or client name: the certificate's common name
+	Hosts []string
+	// Listed: --config names it, as one that shall be there. What is asked for by an option
+	// must not be there yet.
+	Listed bool
+}
+
+// filePrefix is how the names of its files begin: whoever is no server is a client to TLS.
+func (r *Request) filePrefix() string {
+	if r.Role == client.HolderServer {
+		return client.HolderServer
+	}
+	return client.HolderClient
+}
+
+// ServerRequest asks for the certificate of a server that others reach at host.
+func ServerRequest(id, host string) Request {
+	return Request{Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1", host}}
+}

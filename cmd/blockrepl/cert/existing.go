@@ -1,0 +1,66 @@
+package cert
+
+import (
+	"crypto/x509"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// Comes from: servers that a configuration names and that have certificates already. Does:
+// looks whether these are of use beside new ones. Goes to: cert, which keeps them.
+
+// Existing is a server's certificate that stays as it is.
+type Existing struct {
+	Path  string // its directory
+	Cert  *x509.Certificate
+	hosts []string // that clients use
+}
+
+// CheckExisting refuses those that the others would not accept: made by another CA, or for
+// another server.
+func CheckExisting(dir, cluster string, there []Request) (kept []Existing, err error) {
+	if len(there) == 0 {
+		return nil, nil
+	}
+	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
+	roots, err := LoadRoots(caPath)
+	if err != nil {
+		return nil, term.Usagef("cert: %s exists, and its CA cannot be read: %w; put it back, or name another --dir", filepath.Join(dir, there[0].Dir), err)
+	}
+	for _, r := range there {
+		k := Existing{Path: filepath.Join(dir, r.Dir), hosts: r.Hosts}
+		der, err := readPEM(filepath.Join(k.Path, r.Role+"-cert.pem"), "CERTIFICATE")
+		if err == nil {
+			k.Cert, err = x509.ParseCertificate(der)
+		}
+		if err != nil {
+			return nil, term.Usagef("cert: %s exists, and has no certificate: %w; move it away to make a new one", k.Path, err)
+		}
+		id, err := VerifyPeer([]*x509.Certificate{k.Cert}, roots, cluster, MidValidity(k.Cert))
+		if err == nil && id != r.Name {
+			err = fmt.Errorf("it is that of server %s", id)
+		}
+		if err != nil {
+			return nil, term.Usagef("cert: %s exists, and other servers would not accept it: %w; move it away to make a new one", k.Path, err)
+		}
+		kept = append(kept, k)
+	}
+	return kept, nil
+}
+
+// HostWarning names the hosts under which clients will not accept it, as after a move.
+func (k *Existing) HostWarning() string {
+	var hosts []string
+	for _, h := range k.hosts {
+		if k.Cert.VerifyHostname(h) != nil {
+			hosts = append(hosts, h)
+		}
+	}
+	if len(hosts) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; clients that use %s will not accept it: move it away to make a new one", strings.Join(hosts, " or "))
+}

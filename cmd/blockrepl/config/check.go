@@ -1,0 +1,308 @@
+package config
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: config_load.go, completed. Does: everything that can be said
+// without touching disk, network or another server. Goes to: textRules.
+
+// Bounds of a configuration.
+const (
+	maxSize      = Size(64) << 40       // bytes; what is tested
+	sector       = 512                  // bytes; the kernel's NBD client counts in these
+	minSize      = Size(1 << 20)        // bytes; below it no file system fits
+	MinKeep      = Size(64 << 20)       // bytes; two of the largest records
+	minIOTimeout = 2 * time.Millisecond // io_timeout below this closes every connection
+)
+
+const (
+	AccessReadWrite = "read-write"
+	AccessReadOnly  = "read-only"
+)
+
+type problems []error
+
+func (p *problems) addf(format string, args ...any) { *p = append(*p, fmt.Errorf(format, args...)) }
+
+func (p *problems) add(err error) {
+	if err != nil {
+		*p = append(*p, err)
+	}
+}
+
+func (c *Config) checkIdentity(p *problems) {
+	if c.Cluster == "" {
+		p.addf("cluster is missing: name the cluster, with the same name on every server")
+	} else if !client.ValidName(c.Cluster) {
+		p.addf("cluster %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", c.Cluster)
+	}
+	if c.ID == "" {
+		p.addf("id is missing: give this server an id, such as \"a\"")
+	} else if _, err := record.ParseServerID(c.ID); err != nil {
+		p.add(err)
+	}
+	if c.Data == "" {
+		p.addf("data is missing: name a directory")
+	} else if !filepath.IsAbs(c.Data) {
+		p.addf("data %q: want an absolute path", c.Data)
+	}
+}
+
+func (c *Config) checkAddresses(p *problems) {
+	used := map[client.Addr]string{}
+	take := func(what string, a client.Addr) {
+		if a == "" {
+			return
+		}
+		if err := a.Check(); err != nil {
+			p.addf("%s: %w", what, err)
+			return
+		}
+		if other, ok := used[a]; ok && !strings.HasSuffix(string(a), ":0") {
+			p.addf("%s %q is already used for %s", what, a, other)
+		}
+		used[a] = what
+	}
+	for _, a := range c.NBD {
+		take("nbd", a)
+	}
+	take("peers", c.Peers)
+	take("admin", c.Admin)
+	take("metrics", c.Metrics)
+	if c.Host != "" {
+		if _, err := RemoteAddr(c.Host); err != nil {
+			p.addf("host: %w", err)
+		}
+	}
+	if c.Peers.Network() == "unix" {
+		p.addf("peers %q: servers connect over TCP; want \"host:port\"", c.Peers)
+	}
+	if !c.Insecure && c.Admin.Check() == nil && !c.Admin.Local() {
+		p.addf("admin %q: anyone who reaches it may promote and forget; use 127.0.0.1 or unix:/path, `metrics` for monitoring, or insecure = true", c.Admin)
+	}
+}
+
+func (c *Config) checkServers(p *problems) {
+	if len(c.Servers) > blockrepl.MaxServers {
+		p.addf("%d servers: at most %d are allowed", len(c.Servers), blockrepl.MaxServers)
+	}
+	ids, addrs := map[string]bool{}, map[client.Addr]string{}
+	for _, s := range c.Servers {
+		if _, err := record.ParseServerID(s.ID); err != nil {
+			p.add(err)
+		} else if ids[s.ID] {
+			p.addf("server %q is listed twice", s.ID)
+		}
+		ids[s.ID] = true
+		if s.Addr == "" {
+			p.addf("server %q: addr is missing", s.ID)
+			continue
+		}
+		if s.Addr.Network() == "unix" {
+			p.addf("server %q: addr %q: servers connect over TCP; want \"host:port\"", s.ID, s.Addr)
+		} else if err := s.Addr.Check(); err != nil {
+			p.addf("server %q: %w", s.ID, err)
+		} else if len(c.Servers) > 1 && !s.Addr.Reachable() {
+			p.addf("server %q: addr %q: name the host and port at which the others reach it; `peers` says where it listens", s.ID, s.Addr)
+		}
+		if other, ok := addrs[s.Addr]; ok {
+			p.addf("servers %q and %q have the same addr %q", other, s.ID, s.Addr)
+		}
+		addrs[s.Addr] = s.ID
+	}
+	if _, err := record.ParseServerID(c.ID); err == nil && !ids[c.ID] {
+		p.addf("id %q is not in the list of servers: add [[server]] id = %q with its addr", c.ID, c.ID)
+	}
+}
+
+func (c *Config) checkTLS(p *problems) {
+	if !slices.Contains([]string{"off", "allow", "require"}, c.NBDTLS.Mode) {
+		p.addf("nbd_tls: mode %q: want off, allow or require", c.NBDTLS.Mode)
+	}
+	if (c.NBDTLS.Mode == "allow" || c.NBDTLS.Mode == "require") && (c.NBDTLS.Cert == "" || c.NBDTLS.Key == "") {
+		p.addf("nbd_tls: mode %q needs cert and key; `blockrepl cert` makes them", c.NBDTLS.Mode)
+	}
+	if len(c.NBDTLS.Clients) > 0 && (c.NBDTLS.Mode != "require" || c.NBDTLS.CA == "") {
+		p.addf("nbd_tls: permissions of clients need mode \"require\" and ca: without them no client has a name")
+	}
+	names := map[string]bool{}
+	for _, client := range c.NBDTLS.Clients {
+		if client.Name == "" || names[client.Name] {
+			p.addf("nbd_tls: client %q: each client needs a name of its own", client.Name)
+		}
+		names[client.Name] = true
+		if client.Access != AccessReadWrite && client.Access != AccessReadOnly {
+			p.addf("nbd_tls: client %q: access %q: want %s or %s", client.Name, client.Access, AccessReadWrite, AccessReadOnly)
+		}
+	}
+	set := 0
+	for _, s := range []string{c.PeerTLS.Cert, c.PeerTLS.Key, c.PeerTLS.CA} {
+		if s != "" {
+			set++
+		}
+	}
+	if set != 0 && set != 3 {
+		p.addf("peer_tls: set cert, key and ca together")
+	}
+	if set == 3 || c.Insecure {
+		return
+	}
+	if c.Peers != "" && c.Peers.Check() == nil && !c.Peers.Local() {
+		p.addf("peers %q is off loopback without TLS: set [peer_tls] cert, key and ca (`blockrepl cert` makes them) or insecure = true", c.Peers)
+	}
+	for _, s := range c.Servers {
+		if s.ID != c.ID && s.Addr.Check() == nil && !s.Addr.Local() {
+			p.addf("server %q: addr %q is off loopback without TLS: set [peer_tls] cert, key and ca (`blockrepl cert` makes them) or insecure = true", s.ID, s.Addr)
+		}
+	}
+}
+
+func (c *Config) checkVolumes(p *problems) {
+	if n := len(c.LocalVolumes()); n > datadir.VolumesMax {
+		p.addf("%d volumes on this server: at most %d are allowed", n, datadir.VolumesMax)
+	}
+	names, images := map[string]bool{}, map[string]string{}
+	for _, v := range c.Volumes {
+		if !client.ValidName(v.Name) {
+			p.addf("volume %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed as a name", v.Name)
+		}
+		if names[v.Name] {
+			p.addf("volume %q is listed twice", v.Name)
+		}
+		names[v.Name] = true
+		p.add(v.CheckSizes())
+		c.checkMembers(p, v)
+		if policy, err := roster.ParseOnDegraded(v.OnDegraded); err != nil {
+			p.addf("volume %q: %w", v.Name, err)
+		} else if policy == roster.Majority && len(v.Servers)+len(v.Witnesses) < 3 {
+			p.addf("volume %q: on_degraded = majority needs three servers or more, of which one may be a witness", v.Name)
+		}
+		if v.Image == "" {
+			continue
+		}
+		if !filepath.IsAbs(v.Image) {
+			p.addf("volume %q: image %q: want an absolute path", v.Name, v.Image)
+		}
+		if !slices.Contains(v.copies(), c.ID) {
+			continue // another host's
+		}
+		image := filepath.Clean(v.Image)
+		if other, ok := images[image]; ok {
+			p.addf("volumes %q and %q have the same image %q", other, v.Name, v.Image)
+		}
+		images[image] = v.Name
+	}
+}
+
+func (v *Volume) CheckSizes() error {
+	if v.Size == 0 {
+		return fmt.Errorf("volume %q: size is missing", v.Name)
+	}
+	if err := v.Size.CheckVolume(); err != nil {
+		return fmt.Errorf("volume %q: %w", v.Name, err)
+	}
+	if v.Keep < MinKeep {
+		return fmt.Errorf("volume %q: keep %s: want at least %s", v.Name, v.Keep, MinKeep)
+	}
+	return nil
+}
+
+// CheckVolume says why no volume can have this size.
+func (s Size) CheckVolume() error {
+	switch {
+	case s < minSize || s > maxSize:
+		return fmt.Errorf("size %s: want %s to %s", s, minSize, maxSize)
+	case s%sector != 0:
+		return fmt.Errorf("size %d is not a multiple of %d bytes; the next one is %d", s, sector, s.Sectors()*sector)
+	}
+	return nil
+}
+
+func (c *Config) checkMembers(p *problems, v Volume) {
+	seen := map[string]bool{}
+	var ids []string
+	for _, s := range c.Servers {
+		ids = append(ids, s.ID)
+	}
+	for _, id := range v.all() {
+		if c.Server(id) == nil {
+			p.addf("volume %q: no server %q%s", v.Name, id, term.DidYouMean(id, ids))
+		}
+		if seen[id] {
+			p.addf("volume %q: server %q is listed twice", v.Name, id)
+		}
+		seen[id] = true
+	}
+}
+
+func (c *Config) checkRest(p *problems) {
+	if c.Log != "text" && c.Log != "json" {
+		p.addf("log %q: want text or json", c.Log)
+	}
+	if _, err := ParseLogLevel(c.LogLevel); err != nil {
+		p.add(err)
+	}
+	if c.Balance != balanceOff && c.Balance != BalanceAuto {
+		p.addf("balance %q: want off or auto", c.Balance)
+	}
+	if t := time.Duration(c.PeerTimeout); t < minPeerTimeout || t > maxPeerTimeout {
+		p.addf("peer_timeout %s: want %s to %s", term.Duration(t), term.Duration(minPeerTimeout), term.Duration(maxPeerTimeout))
+	}
+	if t := time.Duration(c.IOTimeout); t < minIOTimeout || t > maxIOTimeout {
+		p.addf("io_timeout %s: want %s to %s", term.Duration(t), term.Duration(minIOTimeout), term.Duration(maxIOTimeout))
+	}
+	if _, err := c.NBDSocket.FileMode(); err != nil {
+		p.add(err)
+	}
+	if c.Limits.Connections < 1 || c.Limits.Handshakes < 1 {
+		p.addf("limits: connections %d and handshakes %d must be at least 1", c.Limits.Connections, c.Limits.Handshakes)
+	}
+}
+
+// checkOptions asks the replication itself, so that nothing is good here that it refuses.
+// It names the first mistake only, and wants good ids: what was found before comes first.
+func (c *Config) checkOptions(p *problems) {
+	if len(*p) > 0 {
+		return
+	}
+	var peers *tls.Config
+	if c.PeerTLS.Cert != "" {
+		peers = new(tls.Config) // there will be one
+	}
+	o := c.ServerOptions(peers, nil)
+	p.add(o.Check())
+}
+
+// FileMode reads the octal mode of unix sockets.
+func (s Socket) FileMode() (os.FileMode, error) {
+	n, err := strconv.ParseUint(s.Mode, 8, 32)
+	if err != nil || n > 0o777 {
+		return 0, fmt.Errorf("nbd_socket: mode %q: want an octal number as \"0660\"", s.Mode)
+	}
+	return os.FileMode(n), nil
+}
+
+func ParseLogLevel(name string) (slog.Level, error) {
+	var level slog.Level
+	switch name {
+	case "debug", "info", "warn", "error":
+		return level, level.UnmarshalText([]byte(name))
+	}
+	return level, fmt.Errorf("log_level %q: want debug, info, warn or error", name)
+}

@@ -1,0 +1,65 @@
+package config
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// History is for how long one can go back to any moment of a volume, written "24h" or "7d"; 0 is "off".
+type History time.Duration
+
+// ParseHistory reads String's form.
+func ParseHistory(text string) (History, error) {
+	if text == "off" {
+		return 0, nil
+	}
+	d, err := ParseDays(text)
+	if err != nil {
+		return 0, fmt.Errorf(`history %q: use hours or days, such as 24h or 7d, or off`, text)
+	}
+	return History(d), blockrepl.CheckHistory(d)
+}
+
+// UnmarshalText reads ParseHistory's form.
+func (h *History) UnmarshalText(b []byte) (err error) {
+	*h, err = ParseHistory(string(b))
+	return err
+}
+
+// MarshalText writes what UnmarshalText reads.
+func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+
+// String gives "24h" and "7d".
+func (h History) String() string {
+	const day = History(24 * time.Hour)
+	switch {
+	case h == 0:
+		return "off"
+	case h%day == 0 && h > day:
+		return strconv.Itoa(int(h/day)) + "d"
+	}
+	return term.Duration(h).String()
+}
+
+func HistoryOf(seconds int64) History { return History(time.Duration(seconds) * time.Second) }
+
+// ParseDays reads a duration that may be in days; "" gives 0.
+func ParseDays(text string) (time.Duration, error) {
+	if text == "" {
+		return 0, nil
+	}
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		if n, err := strconv.ParseUint(days, 10, 16); err == nil && n > 0 {
+			return time.Duration(n) * 24 * time.Hour, nil
+		}
+	}
+	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
+		return d, nil
+	}
+	return 0, term.Usagef("--keep %q: want a time such as 12h or 7d", text)
+}

@@ -1,0 +1,98 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/hook"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: the [hook] table. Does: says what is wrong with it. Goes to: package hook, which runs
+// the program.
+
+// maxHookTimeout bounds how long one may run: the next event waits for it.
+const maxHookTimeout = 10 * time.Minute
+
+// Command is a program's path, or a list of the path and its arguments. No shell reads it.
+type Command []string
+
+var errCommand = errors.New(`want the path of a program, or a list such as ["/usr/local/bin/notify", "--urgent"]`)
+
+// UnmarshalTOML reads both forms.
+func (c *Command) UnmarshalTOML(v any) error {
+	*c = nil
+	switch v := v.(type) {
+	case string:
+		if v != "" {
+			*c = Command{v}
+		}
+		return nil
+	case []any:
+		for _, word := range v {
+			text, ok := word.(string)
+			if !ok {
+				return fmt.Errorf("command: %w", errCommand)
+			}
+			*c = append(*c, text)
+		}
+		return nil
+	}
+	return fmt.Errorf("command: %w", errCommand)
+}
+
+func (h *Hook) Options() hook.Options {
+	o := hook.Options{Command: h.Command, Timeout: time.Duration(h.Timeout)}
+	for _, kind := range h.Events {
+		o.Events = append(o.Events, client.EventKind(kind))
+	}
+	return o
+}
+
+func (c *Config) checkHook(p *problems) {
+	h := &c.Hook
+	if len(h.Command) > 0 && !filepath.IsAbs(h.Command[0]) {
+		p.addf("hook: command %q: want an absolute path; arguments go into a list: command = [\"/path\", \"argument\"]", h.Command[0])
+	}
+	if len(h.Command) == 0 && len(h.Events) > 0 {
+		p.addf("hook: events without a command")
+	}
+	var kinds []string
+	for _, kind := range client.EventKinds {
+		kinds = append(kinds, string(kind))
+	}
+	for _, kind := range h.Events {
+		if !slices.Contains(kinds, kind) {
+			p.addf("hook: no kind of event is called %q%s; docs/monitoring.md lists them", kind, term.DidYouMean(kind, kinds))
+		}
+	}
+	if t := time.Duration(h.Timeout); t < 100*time.Millisecond || t > maxHookTimeout {
+		p.addf("hook: timeout %s: want 100ms to %s", h.Timeout, term.Duration(maxHookTimeout))
+	}
+}
+
+// findHook looks whether the program can be run, and whether others could put another one in its place:
+// it runs as the server's user, who may write to disks.
+func findHook(s *checker, p *problems) {
+	if len(s.Hook.Command) == 0 {
+		return
+	}
+	path := s.Hook.Command[0]
+	st, err := os.Stat(path)
+	switch {
+	case err != nil:
+		p.addf("hook: %w", err)
+	case !st.Mode().IsRegular():
+		p.addf("hook: %s is not a program", path)
+	case unix.Access(path, unix.X_OK) != nil:
+		p.addf("hook: %s may not be executed by this user; chmod a+x makes it a program", path)
+	case st.Mode().Perm()&0o002 != 0:
+		p.addf("hook: everybody may change %s, and with it what runs as the server's user; type: chmod o-w %s", path, path)
+	}
+}

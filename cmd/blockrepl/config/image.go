@@ -1,0 +1,117 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: hostRules. Does: looks at the images' files and devices, as the server will
+// when it opens them. Goes to: whoever asks the rules.
+
+// images gives the volumes whose images are to be looked at: all when no server runs.
+func (s *checker) images() []Volume {
+	if s.holds == nil && !s.dataUsable() {
+		return nil // whoever has the data has the images too
+	}
+	var list []Volume
+	for _, v := range s.declaredVolumes() {
+		if s.holds == nil || !s.holds(v.ImagePath(s.Data)) {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+func findImages(s *checker, p *problems) {
+	for _, v := range s.images() {
+		own := v.Image != ""
+		v.Image = v.ImagePath(s.Data)
+		_, err := os.Stat(v.Image)
+		if err == nil || own && filepath.Dir(v.Image) != filepath.Join(s.Data, "images") { // else it is made with the data directory
+			p.add(checkImage(v))
+		}
+	}
+}
+
+// findSharedImages finds one file or device under two names, as a symbolic link has, a hard
+// link, or a second device node.
+func findSharedImages(s *checker, p *problems) {
+	seen := map[image.Identity]Volume{}
+	for _, v := range s.declaredVolumes() {
+		path := v.ImagePath(s.Data)
+		id := image.IdentityOf(path)
+		other, ok := seen[id]
+		if !ok {
+			seen[id] = v
+			continue
+		}
+		at := other.ImagePath(s.Data)
+		if s.holds == nil || !s.holds(path) || !s.holds(at) {
+			p.addf("volumes %q and %q have the same image: %s is %s", other.Name, v.Name, path, at)
+		}
+	}
+}
+
+// findLongImages finds images that their file systems cannot hold, however much is free.
+func findLongImages(s *checker, p *problems) {
+	for _, v := range s.images() {
+		if err := image.CanHold(v.ImagePath(s.Data), int64(v.Size)); err != nil {
+			p.addf("volume %q: image: %w", v.Name, err)
+		}
+	}
+}
+
+// checkImage looks at a volume's own image file or device. One that is not
+// there is made, when it is to be a file.
+func checkImage(v Volume) error {
+	st, err := os.Stat(v.Image)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if err := image.MayCreate(v.Image); err != nil {
+			return fmt.Errorf("volume %q: image: %w", v.Name, err)
+		}
+		if err := image.DirThere(v.Image); err != nil {
+			return fmt.Errorf("volume %q: image: %w", v.Name, err)
+		}
+		return checkWritableDir(fmt.Sprintf("volume %q: image", v.Name), filepath.Dir(v.Image))
+	case err != nil:
+		return fmt.Errorf("volume %q: image: %w", v.Name, err)
+	case st.Mode().IsRegular() || st.Mode().Type() == fs.ModeDevice:
+		return checkImageFree(v, st)
+	}
+	return fmt.Errorf("volume %q: image %s is neither a file nor a block device", v.Name, v.Image)
+}
+
+// checkImageFree asks whether another process holds the image, the way the
+// server will: a lock on a file, an exclusive open of a device.
+func checkImageFree(v Volume, st fs.FileInfo) error {
+	flags := os.O_RDWR // nothing is written; a device that is read-only, or another user's, says so
+	if !st.Mode().IsRegular() {
+		flags |= unix.O_EXCL // on a block device without O_CREAT: fails when mounted or held
+	}
+	f, err := os.OpenFile(v.Image, flags, 0)
+	if errors.Is(err, unix.EBUSY) {
+		return fmt.Errorf("volume %q: image %s is in use, mounted or held by another process: %w", v.Name, v.Image, err)
+	}
+	if err != nil {
+		return fmt.Errorf("volume %q: image: %w", v.Name, err)
+	}
+	defer f.Close()
+	if !st.Mode().IsRegular() {
+		return nil
+	}
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock); err == nil && lock.Type != unix.F_UNLCK {
+		return fmt.Errorf("volume %q: image %s is locked by another process", v.Name, v.Image)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+		return fmt.Errorf("volume %q: image %s is locked by another process", v.Name, v.Image)
+	}
+	return nil
+}

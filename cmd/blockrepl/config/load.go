@@ -1,0 +1,237 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: file, then flags and environment. Does: decode, override,
+// complete. Goes to: config_check.go.
+
+// DefaultFile is the configuration that commands consult when --config is not given.
+const DefaultFile = "/etc/blockrepl/blockrepl.toml"
+
+// MaxBytes bounds the file: the largest sensible one, seven servers and
+// hundreds of volumes, has some ten KiB. A larger one is refused.
+const MaxBytes = 1 << 20
+
+// Load reads the file of --config (none: flags and environment alone),
+// lays flags over it, completes and checks it. The error lists all that is wrong.
+func Load(c *cli.Context) (*Config, error) {
+	if err := checkEnvTypos(os.Environ(), c.Command.Flags); err != nil {
+		return nil, err
+	}
+	cfg := Default()
+	if path := c.String("config"); path != "" {
+		if err := cfg.ReadFile(path); err != nil {
+			return nil, err
+		}
+	}
+	if err := cfg.override(c); err != nil {
+		return nil, err
+	}
+	cfg.Complete()
+	if problems := cfg.Check(); len(problems) > 0 {
+		f := &term.Failure{Code: term.ExitUsage, Err: cfg.JoinErrors(problems)}
+		if cfg.Path == "" {
+			f.Next = "name a file with --config, or give the missing values as options"
+			if next := SetupHint(); next != "" && cfg.Cluster == "" {
+				f.Next += "; " + next
+			}
+		}
+		return nil, f
+	}
+	return cfg, nil
+}
+
+// checkEnvTypos refuses a variable that is a slip away from one of the flags': passed over,
+// BLOCKREPL_NBDTLS=require would serve without TLS. Others may be anybody's; Kubernetes
+// sets BLOCKREPL_PORT and the like for a service of that name.
+func checkEnvTypos(environ []string, flags []cli.Flag) error {
+	known := map[string]bool{}
+	for _, f := range flags {
+		if d, ok := f.(cli.DocGenerationFlag); ok {
+			for _, name := range d.GetEnvVars() {
+				known[strings.TrimPrefix(name, EnvPrefix)] = true
+			}
+		}
+	}
+	for _, e := range environ {
+		name, ours := strings.CutPrefix(e, EnvPrefix)
+		name, value, _ := strings.Cut(name, "=")
+		if !ours || value == "" || known[name] {
+			continue
+		}
+		for _, near := range slices.Sorted(maps.Keys(known)) {
+			if term.EditDistance(name, near) <= min(2, len(near)/3) {
+				return term.Usagef("unknown variable %s%s in the environment (did you mean %s%s?)", EnvPrefix, name, EnvPrefix, near)
+			}
+		}
+	}
+	return nil
+}
+
+// JoinErrors joins problems, a line each, with the file's name before each.
+func (c *Config) JoinErrors(problems []error) error {
+	located := make([]error, len(problems))
+	for i, p := range problems {
+		located[i] = fmt.Errorf("%s: %w", c.Source(), p)
+	}
+	return errors.Join(located...)
+}
+
+func (c *Config) ReadFile(path string) error {
+	text, err := ReadText(path)
+	if err != nil {
+		f := &term.Failure{Code: term.ExitUsage, Err: fmt.Errorf("config: %w", err), Transient: true}
+		if errors.Is(err, fs.ErrNotExist) {
+			f.Next = SetupHint()
+		}
+		return f
+	}
+	c.Path = path
+	return c.Parse(text)
+}
+
+func ReadText(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, MaxBytes+1)) // a device has no size to ask for
+	if err == nil && len(text) > MaxBytes {
+		err = fmt.Errorf("%s: larger than %d bytes: this is not a configuration", path, MaxBytes)
+	}
+	return string(text), err
+}
+
+// Parse decodes TOML over c. Unknown keys are refused, with line and nearest key.
+func (c *Config) Parse(text string) error {
+	where := c.Source()
+	meta, err := toml.Decode(text, c)
+	if perr, ok := errors.AsType[toml.ParseError](err); ok {
+		// The library's text repeats the position; Message alone lacks the key
+		// when a value does not fit its type.
+		message := perr.Message
+		lines := strings.Split(text, "\n")
+		switch {
+		case unquoted.MatchString(lines[min(max(perr.Position.Line, 1), len(lines))-1]):
+			message = `put a number with a unit in quotes, such as "2s" or "1GiB"`
+		case perr.LastKey != "":
+			message = fmt.Sprintf("key %q: %s", perr.LastKey, message)
+		}
+		return term.Usagef("%s:%d: %s", where, perr.Position.Line, message)
+	}
+	if err != nil {
+		// A value of another type than the key's is told in the library's words, and only there.
+		if m := otherType.FindStringSubmatch(err.Error()); m != nil && m[3] == "slice" {
+			return term.Usagef("%s:%s: key %q: want a list, as [\"…\"]", where, m[1], m[2])
+		} else if m != nil {
+			return term.Usagef("%s:%s: key %q: want a %s", where, m[1], m[2], m[3])
+		}
+		return term.Usagef("%s: %w", where, err)
+	}
+	var problems []error
+	seen := map[string]bool{}
+	for _, key := range meta.Undecoded() {
+		if seen[key.String()] || len(key) > 1 && seen[toml.Key(key[:len(key)-1]).String()] {
+			continue // a whole unknown table is named once
+		}
+		seen[key.String()] = true
+		known := Keys(key[:len(key)-1])
+		problems = append(problems, fmt.Errorf("%s:%d: unknown key %q%s",
+			where, lineOf(text, key), key.String(), term.DidYouMean(key[len(key)-1], known)))
+	}
+	if len(problems) > 0 {
+		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(problems...)}
+	}
+	return nil
+}
+
+// Keys returns the valid keys of the TOML table at path, or the top-level keys if path is empty.
+func Keys(path []string) []string { return knownKeys(reflect.TypeFor[Config](), path) }
+
+// knownKeys lists the keys of the table at path.
+func knownKeys(t reflect.Type, path toml.Key) []string {
+	for t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return nil
+	}
+	var keys []string
+	for f := range t.Fields() {
+		name := f.Tag.Get("toml")
+		if name == "" {
+			continue
+		}
+		if len(path) > 0 && name == path[0] {
+			return knownKeys(f.Type, path[1:])
+		}
+		keys = append(keys, name)
+	}
+	if len(path) > 0 {
+		return nil
+	}
+	return keys
+}
+
+var (
+	tableLine = regexp.MustCompile(`^\s*\[\[?\s*([^\[\]]+?)\s*\]\]?\s*(?:#.*)?$`)
+	unquoted  = regexp.MustCompile(`=\s*[0-9.]+\s*[A-Za-z]+\s*(?:#.*)?$`)
+	otherType = regexp.MustCompile(`^toml: line (\d+) \(last key "(.+)"\): incompatible types: .* destination has type (\S+)$`)
+	keyLine   = regexp.MustCompile(`^\s*([A-Za-z0-9_."'-]+)\s*=`)
+)
+
+// lineOf finds the line of a key, from 1; the decoder does not tell. A key in
+// an inline table is found by its name alone; 0 when it is not found at all.
+func lineOf(text string, key toml.Key) int {
+	table, byName := "", 0
+	last := key[len(key)-1]
+	inline := regexp.MustCompile(`(^|[\s{,])"?` + regexp.QuoteMeta(last) + `"?\s*=`)
+	for i, line := range strings.Split(text, "\n") {
+		if m := tableLine.FindStringSubmatch(line); m != nil {
+			table = strings.ReplaceAll(m[1], `"`, "") + "."
+			if table == key.String()+"." {
+				return i + 1
+			}
+			continue
+		}
+		if m := keyLine.FindStringSubmatch(line); m != nil && table+strings.Trim(m[1], `"'`) == key.String() {
+			return i + 1
+		}
+		if byName == 0 && inline.MatchString(line) {
+			byName = i + 1
+		}
+	}
+	return byName
+}
+
+// SetupHint is what to do on a bare host. "" on one that has a server, or had: there setup is no way out.
+func SetupHint() string {
+	for _, name := range []string{"CONFIG", "CLUSTER", "ID"} { // a container's
+		if os.Getenv(EnvPrefix+name) != "" {
+			return ""
+		}
+	}
+	for _, path := range []string{DefaultFile, datadir.JournalDir(Default().Data)} {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			return ""
+		}
+	}
+	return "this host has no configuration yet: `blockrepl setup` makes a new cluster, `blockrepl join` adds this host to one"
+}

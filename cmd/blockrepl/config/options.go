@@ -1,0 +1,54 @@
+package config
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// ServerOptions translates a checked configuration for the replication.
+func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Options {
+	o := blockrepl.Options{
+		Cluster:     c.Cluster,
+		ID:          record.MustServerID(c.ID),
+		DataDir:     c.Data,
+		Peers:       string(c.Peers),
+		PeerTimeout: time.Duration(c.PeerTimeout),
+		IOTimeout:   time.Duration(c.IOTimeout),
+		TLS:         peers,
+		Insecure:    c.Insecure,
+		Logger:      log,
+	}
+	o.Servers = ServerAddrs(c.Servers)
+	own := c.LocalVolumes()
+	for _, v := range c.Volumes {
+		policy, _ := roster.ParseOnDegraded(v.OnDegraded) // checked by Config.Check
+		vo := blockrepl.VolumeOptions{Name: v.Name, Size: int64(v.Size), OnDegraded: policy, Keep: int64(v.Keep), History: time.Duration(v.History), Shared: v.Shared, Image: v.Image}
+		vo.Servers, vo.Witnesses, vo.Async = idsOf(v.Servers), idsOf(v.Witnesses), idsOf(v.Async)
+		if slices.ContainsFunc(own, func(o Volume) bool { return o.Name == v.Name }) {
+			o.Volumes = append(o.Volumes, vo)
+		} else {
+			o.Unlisted = append(o.Unlisted, vo)
+		}
+	}
+	return o
+}
+
+func ServerAddrs(list []Server) (addrs []blockrepl.ServerAddr) {
+	for _, s := range list {
+		addrs = append(addrs, blockrepl.ServerAddr{ID: record.MustServerID(s.ID), Addr: string(s.Addr)})
+	}
+	return addrs
+}
+
+func idsOf(list []string) (ids []record.ServerID) {
+	for _, id := range list {
+		ids = append(ids, record.MustServerID(id))
+	}
+	return ids
+}

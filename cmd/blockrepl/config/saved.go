@@ -1,0 +1,132 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// Comes from: hostRules. Does: looks into the journal of a stopped server, which may take as
+// long as a start does. Goes to: check. serve has no use for it: there each volume says the
+// same of itself.
+
+// saved gives what the journal has of volumes, nothing while a server has it open.
+func (s *checker) saved() ([]datadir.NamedLog, error) {
+	if s.loaded || !s.dataUsable() {
+		return s.logs, s.logsErr
+	}
+	s.loaded = true
+	s.journal, s.logsErr = journal.OpenReadOnly(journal.Options{Dir: datadir.JournalDir(s.Data)})
+	if s.logsErr == nil {
+		s.logs, s.logsErr = datadir.NamedLogs(s.journal)
+		s.created, _ = datadir.OpenCatalog(s.Data, datadir.OSFiles{}).TellApart(s.logs) // findSaved tells damage
+	} else {
+		s.journal = nil
+	}
+	if errors.Is(s.logsErr, fs.ErrNotExist) { // which the first start will make
+		s.logsErr = nil
+	}
+	return s.logs, s.logsErr
+}
+
+// findSaved finds what keeps volumes that are there already from taking part: damage of
+// what the journal keeps of them, and images that are missing or smaller than they are.
+func findSaved(s *checker, p *problems) {
+	if !s.dataUsable() {
+		return
+	}
+	logs, err := s.saved()
+	if err != nil {
+		p.addf("data %s: %w", s.Data, err)
+		return
+	}
+	*p = append(*p, s.checkLogs(logs)...)
+	_, damaged := s.Catalog()
+	*p = append(*p, damaged...)
+}
+
+// findRenamed finds volumes that were given another name in the file.
+func findRenamed(s *checker, p *problems) {
+	list, err := s.saved()
+	if err != nil {
+		return // findSaved tells it
+	}
+	logs := map[string]*journal.Log{}
+	for _, n := range list {
+		if s.created[n.Log.Volume()] {
+			continue // no file has to name it
+		}
+		if n.Name == n.Log.Volume().String() {
+			return // a damaged name: it may be any volume's
+		}
+		logs[n.Name] = n.Log
+	}
+	o := s.ServerOptions(nil, nil)
+	volumes := o.Named()
+	for i := range volumes {
+		if why := datadir.Renamed(s.Data, &volumes[i], volumes, logs); why != "" {
+			p.addf("volume %q: %s", volumes[i].Name, why)
+		}
+	}
+}
+
+func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
+	var p problems
+	nameless := false
+	for _, n := range logs {
+		if n.Name == n.Log.Volume().String() {
+			nameless = true
+			p.add(fmt.Errorf("a volume whose name is damaged, %s: %w; %s", n.Name, n.Err, DamagedLogHint(true)))
+		}
+	}
+	created, _ := c.Catalog()
+	for _, v := range c.declaredVolumes() {
+		want := datadir.Image{}
+		i := slices.IndexFunc(logs, func(n datadir.NamedLog) bool { return n.Name == v.Name })
+		if i < 0 && nameless {
+			continue // it may be that one, and of any size
+		}
+		if i >= 0 {
+			err := logs[i].Err
+			next := DamagedLogHint(false)
+			if err == nil {
+				_, want, err = datadir.LoadSaved(logs[i].Log)
+				next = DamagedLogHint(true)
+			}
+			if err != nil {
+				p.add(fmt.Errorf("volume %q: %w; %s", v.Name, err, next))
+				continue
+			}
+		}
+		path := v.ImagePath(c.Data)
+		if i := slices.IndexFunc(created, func(e datadir.Entry) bool { return e.Name == v.Name && !e.IsRemoved() }); i >= 0 {
+			if at := created[i].Path(c.Data); v.Image == "" || blockrepl.ImageThere(at) == nil {
+				path = at // that of a renamed volume stays where it was
+			}
+		}
+		err := image.Fits(path, cmp.Or(want.Size, int64(v.Size)), want.Grow)
+		if err == nil && want.Size != 0 {
+			err = blockrepl.ImageThere(path)
+		}
+		if errors.Is(err, image.ErrSize) || errors.Is(err, fs.ErrNotExist) { // checkImage tells all others
+			p.add(fmt.Errorf("volume %q: image %s: %w", v.Name, path, err))
+		}
+	}
+	return p
+}
+
+// DamagedLogHint is what becomes of a log that is damaged as a whole. Without the volume's
+// name nothing can be noted in it, and its server takes no volume without a log for new.
+func DamagedLogHint(nameless bool) string {
+	if nameless {
+		return "the server starts without this volume: put the data directory back; or, if other servers in sync have all its volumes, start with an empty one, which they fill"
+	}
+	return "the server sets aside what is damaged when it starts; then this volume must be resynced there"
+}

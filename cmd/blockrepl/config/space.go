@@ -1,0 +1,76 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/space"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// Comes from: a configuration that is good. Does: compares what its images and journal may
+// come to with what their file systems have. Goes to: check and the start of serve, which
+// say it and go on: images are sparse, and file systems grow.
+
+// fsUsage is what is asked of one file system, and what it has.
+type fsUsage struct {
+	space.Needs
+	path string // the first one there
+	free int64  // bytes
+	keep int64  // bytes of records that may be kept for servers that are away
+}
+
+// SpaceWarnings gives a line for each file system that is too small for what is configured.
+func (c *Config) SpaceWarnings() []string {
+	var rooms []*fsUsage
+	byID := map[uint64]*fsUsage{}
+	at := func(path string) *fsUsage {
+		fs, err := space.Below(path)
+		if err != nil {
+			return &fsUsage{} // checkHost says what is wrong with the path
+		}
+		if byID[fs.ID] == nil {
+			byID[fs.ID] = &fsUsage{path: path, free: fs.Free, Needs: space.Needs{Total: fs.Total}}
+			rooms = append(rooms, byID[fs.ID])
+		}
+		return byID[fs.ID]
+	}
+	data := at(c.Data)
+	data.Journal, data.Ballast = true, journal.BallastBytes(datadir.JournalDir(c.Data))
+	for _, v := range c.LocalVolumes() {
+		if slices.Contains(v.Witnesses, c.ID) {
+			continue // it holds no data
+		}
+		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") {
+			at(path).Add(image.RoomOf(path, int64(v.Size)))
+		}
+		if len(v.copies()) > 1 {
+			data.keep += int64(v.Keep)
+		}
+	}
+	var lines []string
+	for _, r := range rooms {
+		if text := r.shortfall(); text != "" {
+			lines = append(lines, fmt.Sprintf("the file system of %s has %s free, but needs %s", r.path, term.HumanBytes(r.free), text))
+		}
+	}
+	return lines
+}
+
+// shortfall says what is needed and what follows while it is not there, "" when it is.
+func (r *fsUsage) shortfall() string {
+	full := r.Full() + r.Left
+	switch {
+	case r.free < r.Now():
+		return term.HumanBytes(r.Now()) + " for clients to write. Until then writes wait: make room there"
+	case r.free < full:
+		return term.HumanBytes(full) + " when its volumes are full. Then writes wait: make it larger, or put images elsewhere"
+	case r.free < full+r.keep:
+		return term.HumanBytes(full+r.keep) + " to keep all the records that `keep` allows for servers that are away. Without them such a server is resynced when it is back: make it larger, or lower `keep`"
+	}
+	return ""
+}

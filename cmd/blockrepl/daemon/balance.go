@@ -1,0 +1,64 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/balance"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// balanceCalm is for how long all must have been well before masters are moved, as a multiple of
+// peer_timeout: half a minute by default.
+const balanceCalm = 15
+
+// newKeeper makes what spreads masters by itself.
+func newKeeper(cfg *config.Config, server *blockrepl.Server, door *admin.Door, log *slog.Logger) *balance.Keeper {
+	k := balance.New(cfg.ID, balanceCluster{server, door}, balanceCalm*time.Duration(cfg.PeerTimeout), log)
+	k.Set(cfg.Balance == config.BalanceAuto)
+	return k
+}
+
+// balanceCluster is the cluster as package balance wants it.
+type balanceCluster struct {
+	*blockrepl.Server
+	door *admin.Door
+}
+
+// Survey is part of balance.Cluster.
+func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
+	return b.door.Survey(ctx, "")
+}
+
+// Promote is part of balance.Cluster.
+func (b balanceCluster) Promote(ctx context.Context, server, volume string, q client.PromoteRequest) (r client.PromoteReport, err error) {
+	id, err := record.ParseServerID(server)
+	if err != nil {
+		return r, err
+	}
+	body, err := json.Marshal(q)
+	if err != nil {
+		return r, fmt.Errorf("encode request: %w", err)
+	}
+	status, answer, err := b.Ask(ctx, id, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/promote", body)
+	if err != nil {
+		return r, err
+	}
+	if status != http.StatusOK {
+		e := new(client.CommandError)
+		if json.Unmarshal(answer, e) != nil || e.Text == "" {
+			return r, fmt.Errorf("server %s answers %d", server, status)
+		}
+		return r, e
+	}
+	return r, json.Unmarshal(answer, &r)
+}

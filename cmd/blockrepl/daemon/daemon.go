@@ -1,0 +1,291 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/hook"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/nbd"
+	systemd "github.com/coreos/go-systemd/v22/daemon"
+	"github.com/lmittmann/tint"
+)
+
+// How the 10 seconds of a stop are spent.
+const (
+	stopWait  = 8500 * time.Millisecond // handover, apply, checkpoint
+	drainWait = 3 * time.Second         // at the same time: requests under way; then connections close without a reply
+	adminWait = time.Second             // behind both: for who still asks for the status, and the hook
+)
+
+// Options configures Run.
+type Options struct {
+	Load     func() (*config.Config, error) // returns a validated configuration; called at startup and on every SIGHUP
+	Log      io.Writer
+	Version  string // reported in the status and the log
+	Handover bool   // hand mastership to a slave on SIGTERM
+}
+
+// Run runs a server until SIGINT or SIGTERM arrives, ctx is cancelled, or a listener fails.
+func Run(ctx context.Context, o Options) error {
+	hups := make(chan os.Signal, 1) // signals during startup or a reload coalesce into one more reload
+	signal.Notify(hups, syscall.SIGHUP)
+	defer signal.Stop(hups)
+	cfg, err := o.Load()
+	if err != nil {
+		return err
+	}
+	stops, warnings := cfg.CheckStart()
+	if len(stops) > 0 { // another start may find it right
+		return &term.Failure{Code: term.ExitError, Err: cfg.JoinErrors(stops)}
+	}
+	level := new(slog.LevelVar)
+	if l, err := config.ParseLogLevel(cfg.LogLevel); err == nil { // loadConfig has checked it
+		level.Set(l)
+	}
+	d := &process{cfg: cfg, log: newLogger(o.Log, cfg, level), version: o.Version, handover: o.Handover, hups: hups}
+	for _, err := range warnings {
+		d.log.Error("the server starts despite this", "err", err)
+	}
+	d.reloads, err = newReloader(cfg, d.log, level, o.Load, d.notify)
+	if err != nil {
+		return err
+	}
+	signals := make(chan os.Signal, 2) // a second one ends the wait of the first
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	return d.run(ctx, signals)
+}
+
+// process is a running server: the replication, the doors before it, and
+// what ends them.
+//
+// Order of a stop: no NBD request is read any more, and mastership is handed over,
+// while those under way are answered; then the replication ends; admin is last, so
+// that the operator can look to the end.
+type process struct {
+	cfg      *config.Config
+	log      *slog.Logger
+	version  string
+	handover bool
+	reloads  *reloader
+	hups     <-chan os.Signal
+
+	server *blockrepl.Server
+	door   *admin.Door
+	remote *remoteListener // nil without TLS between servers
+	nbd    *nbd.Server
+	hook   *hook.Runner
+	http   map[string]*http.Server // by door: admin, metrics, and remote with TLS between servers
+	wg     sync.WaitGroup          // one a listener
+	failed chan error              // the first listener that failed; capacity 1
+}
+
+func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
+	open, err := openListeners(ctx, d.cfg)
+	if err != nil {
+		return err
+	}
+	defer open.close()
+	defer boundHeap()()
+	options := d.cfg.ServerOptions(d.reloads.peerTLS(), d.log)
+	options.Version = d.version
+	if options.Archive, err = d.cfg.Archive.Options(); err != nil {
+		return err
+	}
+	if options.TLS != nil {
+		d.remote = newRemoteListener()
+		options.Guest = d.remote.take
+	}
+	d.hook = hook.New(d.log)
+	defer d.endHook(0) // where stop has not
+	d.hook.Set(d.cfg.Hook.Options())
+	options.OnEvent, d.reloads.hook = d.hook.Tell, d.hook
+	if d.server, err = blockrepl.NewServer(options); err != nil {
+		return err
+	}
+	if err := d.server.Start(ctx); err != nil {
+		return err
+	}
+	d.cfg.MarkHeld(func(volume string) bool { return d.server.Volume(volume) != nil })
+	if err := d.startServing(ctx, open); err != nil {
+		return errors.Join(err, d.stop(false))
+	}
+	d.log.Info("serving", "cluster", d.cfg.Cluster, "server", d.cfg.ID, "version", d.version, "volumes", len(d.server.Volumes()),
+		"nbd", addresses(open.of("nbd")), "peers", string(d.cfg.Peers), "admin", addresses(open.of("admin")))
+	left := findUnapplied(ctx, d.cfg, d.cfg, ownState(d.door))
+	left.warn(d.log)
+	for _, text := range slices.Concat(d.cfg.ExpiryWarnings(time.Now()), d.cfg.SpaceWarnings()) {
+		d.log.Warn(text)
+	}
+	d.notify(systemd.SdNotifyReady)
+	reloading, endReloads := context.WithCancel(ctx)
+	d.reloads.keeper = newKeeper(d.cfg, d.server, d.door, d.log)
+	d.wg.Go(func() { d.reloads.keeper.Run(reloading) })
+	d.reloads.start(reloading, d.hups)
+	handover := false
+	select {
+	case s := <-signals:
+		handover = d.handover && s == syscall.SIGTERM
+		d.log.Info("stopping", "signal", s.String(), "handover", handover)
+	case <-ctx.Done():
+		d.log.Info("stopping", "reason", context.Cause(ctx))
+	case err = <-d.failed:
+		d.log.Error("stopping", "err", err)
+	}
+	endReloads()
+	d.notify(systemd.SdNotifyStopping)
+	err = errors.Join(err, d.stop(handover))
+	d.reloads.wait()
+	return err
+}
+
+// startServing begins to serve clients and commands.
+func (d *process) startServing(ctx context.Context, open *listeners) (err error) {
+	if d.nbd, err = newNBDServer(d.cfg, d.server, d.reloads, d.log); err != nil {
+		return err
+	}
+	d.door = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof,
+		CertificateEnds: func() map[string]time.Time { return *d.reloads.ends.Load() }})
+	commands := d.reloads.handler(d.door)
+	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.door)}
+	if d.remote != nil {
+		d.http["remote"] = d.remote.server(d.cfg.Cluster, commands, d.log)
+	}
+	d.failed = make(chan error, 1)
+	d.reloads.server, d.reloads.door, d.reloads.nbd = d.server, d.door, d.nbd
+	d.reloads.invited.open(d.cfg.Data, time.Now(), d.log)
+	d.reloads.open, d.reloads.serve = open, func(ln listener) { d.serve(ctx, ln) }
+	for _, service := range services {
+		for _, ln := range open.of(service) {
+			d.serve(ctx, ln)
+		}
+	}
+	if d.remote != nil {
+		d.serve(ctx, listener{d.remote, "remote", ""})
+	}
+	return nil
+}
+
+// serve takes connections from ln, until it is closed. When it fails otherwise the server ends.
+func (d *process) serve(ctx context.Context, ln listener) {
+	d.warnOpen(ln)
+	d.wg.Go(func() {
+		var err error
+		switch ln.service {
+		case "nbd":
+			err = d.nbd.Serve(ctx, ln.Listener)
+		case "metrics":
+			err = d.http[ln.service].Serve(admin.ListenMetrics(ln.Listener))
+		default:
+			err = d.http[ln.service].Serve(ln.Listener)
+		}
+		if errors.Is(err, http.ErrServerClosed) || errors.Is(err, nbd.ErrServerClosed) || errors.Is(err, net.ErrClosed) { // by a stop or a reload
+			return
+		}
+		select {
+		case d.failed <- err:
+		default: // another one came first
+		}
+	})
+}
+
+// warnOpen says when anyone on the network may write.
+func (d *process) warnOpen(ln listener) {
+	if at := ln.Addr(); ln.service == "nbd" && d.cfg.NBDTLS.Mode != "require" && at.Network() == "tcp" && !client.Addr(at.String()).Local() {
+		d.log.Warn("anyone who reaches this address can read and write: set [nbd_tls] mode = \"require\", or restrict access to the network", "nbd", at.String())
+	}
+}
+
+// stop ends everything in order and waits.
+func (d *process) stop(handover bool) error {
+	began := time.Now()
+	drained := make(chan struct{})
+	go func() { // ends within drainWait
+		defer close(drained)
+		if d.nbd == nil {
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), drainWait)
+		defer cancel()
+		if err := d.nbd.Shutdown(ctx); err != nil {
+			d.log.Warn("requests under way got no reply; clients send them again", "err", err)
+		}
+	}()
+	ctx, cancel := context.WithTimeout(context.Background(), stopWait)
+	defer cancel()
+	err := d.server.Stop(ctx, handover)
+	<-drained
+	d.wg.Go(func() { d.endHook(adminWait) })
+	for _, srv := range d.http {
+		ctx, cancel := context.WithTimeout(context.Background(), adminWait)
+		if srv.Shutdown(ctx) != nil {
+			srv.Close() // a watcher that does not hang up
+		}
+		cancel()
+	}
+	d.wg.Wait()
+	if err != nil {
+		return fmt.Errorf("stop: %w", err)
+	}
+	d.log.Info("stopped", "took", time.Since(began))
+	return nil
+}
+
+// endHook lets the operator's program run for what has just happened, and kills it after wait.
+func (d *process) endHook(wait time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), wait)
+	defer cancel()
+	d.hook.Close(ctx)
+}
+
+// notify tells systemd, when it listens. Its absence is normal.
+func (d *process) notify(state string) {
+	if _, err := systemd.SdNotify(false, state); err != nil {
+		d.log.Warn("systemd was not notified", "state", state, "err", err)
+	}
+}
+
+func addresses(ls []listener) (out []string) {
+	for _, ln := range ls {
+		out = append(out, ln.Addr().String())
+	}
+	return out
+}
+
+// newNBDServer puts the door for clients before the replication.
+func newNBDServer(cfg *config.Config, server *blockrepl.Server, r *reloader, log *slog.Logger) (*nbd.Server, error) {
+	e := &exports{server: server, admission: r.admission, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}
+	mode := map[string]nbd.TLSMode{"off": nbd.TLSOff, "allow": nbd.TLSAllow, "require": nbd.TLSRequire}[cfg.NBDTLS.Mode]
+	return nbd.NewServer(nbd.Options{
+		Exports: e, Logger: log, TLSMode: mode, TLS: r.keys.clients,
+		Limits: nbd.Limits{MaxClients: cfg.Limits.Connections, MaxHandshakes: cfg.Limits.Handshakes},
+	})
+}
+
+// newLogger makes the server's log: JSON, or text that is coloured on a terminal.
+// The level may change while it is written.
+func newLogger(w io.Writer, cfg *config.Config, level slog.Leveler) *slog.Logger {
+	if cfg.Log == "json" {
+		return slog.New(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))
+	}
+	if !term.UseColour(w) {
+		return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
+	}
+	return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: "15:04:05.000"}))
+}

@@ -1,0 +1,100 @@
+package daemon
+
+import (
+	"context"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: an NBD client that copies only what changed since a bookmark. Does: shows each bookmark as the
+// metadata context that QEMU has for such bitmaps, which backup programs know. Goes to: blockrepl.Changes.
+
+// dirtyBitmap begins the name of such a context. Its one flag says that a range was written.
+const dirtyBitmap = "qemu:dirty-bitmap:"
+
+var (
+	_ nbd.MetaLister = (*exports)(nil)
+	_ nbd.MetaReader = (*disk)(nil)
+	_ nbd.MetaReader = (*pastDisk)(nil)
+)
+
+// ListMeta implements nbd.MetaLister.
+func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]string, error) {
+	_, v, err := e.find(c, name)
+	if err != nil {
+		return nil, err
+	}
+	list, _ := v.AllBookmarks(ctx)
+	var names []string
+	for _, b := range list.Bookmarks {
+		if !b.Automatic { // there may be hundreds, and they go by themselves
+			names = append(names, dirtyBitmap+b.Name)
+		}
+	}
+	return names, nil
+}
+
+// ReadMeta implements nbd.MetaReader.
+func (d *disk) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
+	if _, err := d.conn.SizeNow(ctx); err != nil { // it waits until all is here that a read would see
+		return nil, clientError(err)
+	}
+	return d.dirty.marks(ctx, name, off, n, limit)
+}
+
+// ReadMeta implements nbd.MetaReader.
+func (d *pastDisk) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
+	return d.dirty.marks(ctx, name, off, n, limit)
+}
+
+// dirty knows what of a connection's export changed since bookmarks.
+type dirty struct {
+	volume *blockrepl.Volume
+	at     string // the bookmark that is exported; "": the present
+
+	mu    sync.Mutex // no I/O under it
+	since map[string]*blockrepl.Changes
+}
+
+func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
+	d.mu.Lock()
+	c := d.since[name]
+	d.mu.Unlock()
+	if c == nil {
+		var err error
+		if c, err = d.volume.Changes(ctx, strings.TrimPrefix(name, dirtyBitmap), d.at); err != nil {
+			return nil, clientError(err)
+		}
+	}
+	list, next, err := c.Extents(ctx, off, limit/2+1)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err != nil {
+		delete(d.since, name) // another server may know it
+		return nil, clientError(err)
+	}
+	if d.since == nil {
+		d.since = map[string]*blockrepl.Changes{}
+	}
+	d.since[name] = c
+	end := off + n
+	var marks []nbd.Mark
+	add := func(to int64, flags uint32) {
+		if to = min(to, end); to > off {
+			marks = append(marks, nbd.Mark{Len: to - off, Flags: flags})
+			off = to
+		}
+	}
+	for _, x := range list {
+		add(x.Lo, 0)
+		add(x.Hi, 1)
+	}
+	if next == 0 {
+		next = end
+	}
+	add(next, 0)
+	return marks, nil
+}

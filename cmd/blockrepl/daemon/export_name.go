@@ -1,0 +1,103 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// exportName is what an NBD client asked for. An empty name is the only volume. What is
+// no option of client.ExportName is refused, so that a slip never turns into a silent
+// default; but for one:
+//
+//	grows       changes nothing. A server that knows it serves what the volume has
+//	            grown by on connections that stand: attach asks so (attach_size.go)
+type exportName client.ExportName
+
+func parseExportName(s string) (exportName, error) {
+	volume, query, _ := strings.Cut(s, "?")
+	n := exportName{Volume: volume}
+	if query == "" {
+		return n, nil
+	}
+	seen := map[string]bool{}
+	for _, option := range strings.Split(query, "&") {
+		key, escaped, hasValue := strings.Cut(option, "=")
+		value, err := url.PathUnescape(escaped)
+		if err != nil {
+			return n, fmt.Errorf("export name %q: option %q: %w", s, option, err)
+		}
+		if seen[key] {
+			return n, fmt.Errorf("export name %q: option %q is given twice", s, key)
+		}
+		seen[key] = true
+		if err := n.set(key, value, hasValue); err != nil {
+			return n, fmt.Errorf("export name %q: %w", s, err)
+		}
+	}
+	if n.At != "" && (n.Stale || n.Takeover) {
+		return n, fmt.Errorf("export name %q: at= is a look back, which needs neither stale=ok nor takeover", s)
+	}
+	if n.Stale && n.Takeover {
+		return n, fmt.Errorf("export name %q: stale=ok is for reading, and takeover for writing", s)
+	}
+	return n, nil
+}
+
+func (n *exportName) set(key, value string, hasValue bool) (err error) {
+	switch key {
+	case "client":
+		if n.Client = value; !client.ValidClient(value) {
+			return fmt.Errorf("client %q: want 1 to %d printable characters", value, client.ClientMax)
+		}
+	case "token":
+		if n.Token, err = strconv.ParseUint(value, 10, 64); err != nil || n.Token == 0 {
+			return fmt.Errorf("token %q: want a number from 1", value)
+		}
+	case "takeover":
+		n.Takeover, err = switchOption(key, value, hasValue)
+	case "readonly":
+		n.ReadOnly, err = switchOption(key, value, hasValue)
+	case "stale":
+		if n.Stale = value == "ok"; !n.Stale {
+			return fmt.Errorf("stale %q: want stale=ok", value)
+		}
+	case "at":
+		if n.At = value; value == "" {
+			return errors.New("at: want the name of a bookmark, a time or a number, such as at=-15m")
+		}
+	case "grows":
+		_, err = switchOption(key, value, hasValue)
+	default:
+		return fmt.Errorf("unknown option %q%s", key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at"}))
+	}
+	return err
+}
+
+// switchOption takes "takeover", "takeover=1" and "takeover=0".
+func switchOption(key, value string, hasValue bool) (bool, error) {
+	switch {
+	case !hasValue || value == "1":
+		return true, nil
+	case value == "0":
+		return false, nil
+	}
+	return false, fmt.Errorf("%s=%q: want %s alone", key, value, key)
+}
+
+// identity is who the client is: the verified certificate's name, else client=,
+// else the address it comes from (design: attachments).
+func (n *exportName) identity(tlsName, addr string) string {
+	switch {
+	case tlsName != "":
+		return tlsName
+	case n.Client != "":
+		return n.Client
+	}
+	return addr
+}

@@ -1,0 +1,201 @@
+package daemon
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `blockrepl invite`, and later the new server that takes the invitation up. Does: keeps the new
+// server's certificate until then, and gives it out once. Goes to: the new server, and the cluster, which
+// learns of it.
+
+const (
+	// invitationsMax bounds the invitations that are kept, used ones included; at one more the oldest goes.
+	invitationsMax = 32
+	// inviteMin and inviteMax bound how long one is valid.
+	inviteMin, inviteMax = time.Minute, 7 * 24 * time.Hour
+)
+
+// invitations are those of one server.
+type invitations struct {
+	mu   sync.Mutex
+	list []*invitation // the oldest first
+	path string        // where they are kept; "": nowhere
+	log  *slog.Logger
+}
+
+type invitation struct {
+	client.InviteRequest // without Keys once it was taken up, or has expired
+	ends                 time.Time
+	used                 time.Time // zero: not yet
+}
+
+// add keeps a new one. It ends an earlier one for the same server.
+func (i *invitations) add(q client.InviteRequest, now time.Time) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.list = slices.DeleteFunc(i.list, func(o *invitation) bool { return o.Server == q.Server })
+	if len(i.list) == invitationsMax {
+		i.list = slices.Delete(i.list, 0, 1)
+	}
+	v := &invitation{InviteRequest: q, ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
+	i.list = append(i.list, v)
+	i.scheduleExpiryLocked(v, now)
+	return i.saveLocked()
+}
+
+// errNotInvited says that no invitation belongs to a token.
+var errNotInvited = errors.New("this server knows no invitation with that token")
+
+// redeem has use work with the invitation of a token. Unless use fails it is over then.
+func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.InviteRequest) error) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	proof := sha256.Sum256(secret)
+	var found *invitation
+	for _, v := range i.list {
+		if now.After(v.ends) {
+			v.Keys = ""
+		}
+		if bytes.Equal(v.Proof, proof[:]) {
+			found = v
+		}
+	}
+	switch {
+	case found == nil:
+		return errNotInvited
+	case !found.used.IsZero():
+		return fmt.Errorf("the token for server %s was used %s ago, and works once", found.Server, term.HumanDuration(now.Sub(found.used)))
+	case now.After(found.ends):
+		return fmt.Errorf("the token for server %s expired %s ago", found.Server, term.HumanDuration(now.Sub(found.ends)))
+	}
+	if err := use(&found.InviteRequest); err != nil {
+		return err
+	}
+	found.used, found.Keys = now, ""
+	if err := i.saveLocked(); err != nil { // the new server has joined all the same
+		i.log.Warn("an invitation was taken up, but its keys are still on the disk", "peer", found.Server, "err", err)
+	}
+	return nil
+}
+
+// InviteAgain is the way out of every refusal of a token.
+const InviteAgain = "type `blockrepl invite` again, for a new one"
+
+// invite serves POST /v1/invite.
+func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
+	var q client.InviteRequest
+	err := json.NewDecoder(req.Body).Decode(&q)
+	if err == nil {
+		err = r.checkInvite(&q)
+	}
+	if err == nil {
+		err = r.invited.add(q, time.Now())
+	}
+	if err != nil {
+		r.log.Warn("command refused", "command", "invite", "peer", q.Server, "err", err)
+		admin.Refuse(w, err.Error(), "")
+		return
+	}
+	r.log.Info("a server is invited to join the cluster", "peer", q.Server, "addr", q.Addr, "valid", time.Duration(q.ValidSeconds)*time.Second)
+	cfg := r.cfg.Load()
+	reply(w, client.InviteReport{Addr: cfg.Server(cfg.ID).Addr})
+}
+
+// checkInvite finds all that would keep the new server from its place now, not when it has come.
+func (r *reloader) checkInvite(q *client.InviteRequest) error {
+	cfg := r.cfg.Load()
+	id, err := record.ParseServerID(q.Server)
+	if err == nil {
+		err = client.Addr(q.Addr).Check()
+	}
+	if err != nil {
+		return err
+	}
+	if r.peers == nil {
+		return NoPeerTLSError(cfg.ID)
+	}
+	if valid := time.Duration(q.ValidSeconds) * time.Second; valid < inviteMin || valid > inviteMax || len(q.Proof) != sha256.Size {
+		return fmt.Errorf("an invitation is valid for %s to %s", term.Duration(inviteMin), term.Duration(inviteMax))
+	}
+	rest := []byte(q.Keys)
+	var certificate *pem.Block
+	for range 2 { // the CA's, the server's
+		if certificate, rest = pem.Decode(rest); certificate == nil {
+			return errors.New("the new server's certificate is missing")
+		}
+	}
+	chain, err := cert.ParseChain([][]byte{certificate.Bytes})
+	if err != nil {
+		return fmt.Errorf("the new server's certificate: %w", err)
+	}
+	if of, err := cert.VerifyPeer(chain, r.peers.Roots(), cfg.Cluster, time.Now()); err != nil {
+		return fmt.Errorf("the servers would not accept the new one: %w; name the directory with the cluster's own CA, --dir", err)
+	} else if of != q.Server {
+		return fmt.Errorf("the new server's certificate is that of server %s", of)
+	}
+	return r.server.CheckJoin(id, q.Addr)
+}
+
+// NoPeerTLSError is why nobody can be invited where servers speak plain TCP.
+func NoPeerTLSError(id string) error {
+	return fmt.Errorf("server %s has no [peer_tls], without which a new server could not prove that it is the invited one: make certificates with `blockrepl cert`, configure them on every server, and restart them", id)
+}
+
+// join serves POST client.JoinPath, for everybody.
+func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
+	var q client.JoinRequest
+	if err := json.NewDecoder(req.Body).Decode(&q); err != nil {
+		admin.Refuse(w, "this is not a request to join", InviteAgain)
+		return
+	}
+	cfg := r.cfg.Load()
+	out := client.JoinReport{Cluster: cfg.Cluster, PeerTimeoutMS: time.Duration(cfg.PeerTimeout).Milliseconds()}
+	shared, err := cfg.Shared()
+	if err != nil {
+		r.log.Warn("a new server is not told what the cluster's configurations have in common", "err", err)
+	}
+	out.Shared = shared
+	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
+		id, err := record.ParseServerID(i.Server)
+		if err == nil {
+			err = r.server.CheckJoin(id, i.Addr)
+		}
+		if err == nil {
+			err = r.server.Join(req.Context(), id, i.Addr)
+		}
+		out.Server, out.Addr, out.Keys = i.Server, client.Addr(i.Addr), i.Keys
+		return err
+	})
+	if err != nil {
+		r.log.Warn("a server may not join the cluster", "addr", req.RemoteAddr, "err", err)
+		admin.Refuse(w, err.Error(), InviteAgain)
+		return
+	}
+	for _, s := range cfg.Servers {
+		if s.ID != out.Server {
+			out.Servers = append(out.Servers, client.ServerAddress{Server: s.ID, Addr: s.Addr})
+		}
+	}
+	reply(w, out)
+}
+
+func reply(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(v) // an error means that the asker has gone
+}

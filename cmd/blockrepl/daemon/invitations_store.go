@@ -1,0 +1,107 @@
+package daemon
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: invitations that are made, taken up or expire. Does: keeps them over a restart, in a file that only
+// the server's user can read: it has the keys of servers to come. Goes to: the next start.
+
+// storedInvitation is one in DATA/invitations.
+type storedInvitation struct {
+	client.InviteRequest
+	Ends time.Time `json:"ends"`
+	Used time.Time `json:"used,omitzero"`
+}
+
+// invitationsBytesMax bounds the file: each invitation has two certificates and a key.
+const invitationsBytesMax = invitationsMax << 15
+
+// open goes on with what the last run kept. Without the file, or with a damaged one, there are no invitations.
+func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.path, i.log = filepath.Join(data, "invitations"), log
+	var kept []storedInvitation
+	st, err := os.Stat(i.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	if err == nil && st.Size() > invitationsBytesMax {
+		err = fmt.Errorf("%s is larger than %d bytes", i.path, invitationsBytesMax)
+	}
+	var text []byte
+	if err == nil {
+		text, err = os.ReadFile(i.path)
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &kept)
+	}
+	if err != nil || len(kept) > invitationsMax {
+		log.Warn("the invitations of before the restart are lost; invite the new servers again", "err", err)
+		return
+	}
+	for _, k := range kept {
+		if k.Ends.After(now.Add(inviteMax)) { // a clock was wrong
+			k.Ends = now
+		}
+		v := &invitation{k.InviteRequest, k.Ends, k.Used}
+		i.list = append(i.list, v)
+		i.scheduleExpiryLocked(v, now)
+	}
+}
+
+// scheduleExpiryLocked takes the keys of an invitation from the disk when it ends. The caller holds mu.
+func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
+	if v.Keys == "" || i.path == "" {
+		return
+	}
+	time.AfterFunc(max(0, v.ends.Sub(now)), func() {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		if v.Keys == "" { // it was taken up
+			return
+		}
+		v.Keys = ""
+		if err := i.saveLocked(); err != nil {
+			i.log.Warn("an invitation has ended, but its keys are still on the disk", "peer", v.Server, "err", err)
+		}
+	})
+}
+
+// saveLocked writes all, at once. The caller holds mu.
+func (i *invitations) saveLocked() error {
+	if i.path == "" {
+		return nil
+	}
+	kept := []storedInvitation{}
+	for _, v := range i.list {
+		kept = append(kept, storedInvitation{v.InviteRequest, v.ends, v.used})
+	}
+	text, err := json.Marshal(kept)
+	if err != nil {
+		return fmt.Errorf("keep invitations: %w", err)
+	}
+	temp := i.path + ".new"
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return fmt.Errorf("keep invitations: %w", err)
+	}
+	_, err = f.Write(text)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(temp, i.path)
+	}
+	if err != nil {
+		return fmt.Errorf("keep invitations: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,198 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/peer"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/nbd"
+	"github.com/coreos/go-systemd/v22/activation"
+)
+
+// listener is an open address.
+type listener struct {
+	net.Listener
+	service string      // nbd, admin or metrics
+	addr    client.Addr // as configured; "" where systemd passed the socket
+}
+
+// listeners are the open addresses of a server. That for other servers is the replication's own, and not among
+// them.
+type listeners struct {
+	mu   sync.Mutex
+	list []listener
+}
+
+// openListeners opens all addresses, or none. Sockets that systemd passed by
+// FileDescriptorName "admin" and "metrics" take that address's place; all others,
+// whatever their name, take the place of nbd.
+func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) {
+	l := &listeners{}
+	passed, err := activation.ListenersWithNames()
+	if err != nil {
+		return nil, fmt.Errorf("take sockets from systemd: %w", err)
+	}
+	for name, ls := range passed {
+		for _, ln := range ls {
+			if ln == nil {
+				l.close()
+				return nil, fmt.Errorf("take sockets from systemd: %q is not a stream socket", name)
+			}
+			service := name
+			if name != "admin" && name != "metrics" {
+				service = "nbd"
+			} else if len(l.of(name)) > 0 { // never a door for clients, what was meant for the operator
+				l.close()
+				return nil, fmt.Errorf("take sockets from systemd: two are named %q, but there can be only one", name)
+			}
+			l.list = append(l.list, listener{ln, service, ""})
+		}
+	}
+	more, err := l.open(ctx, cfg)
+	if err != nil {
+		l.close()
+		return nil, err
+	}
+	l.list = append(l.list, more...)
+	return l, nil
+}
+
+// passed reports whether systemd opens the addresses of a door, whatever the configuration says.
+func (l *listeners) passed(service string) bool {
+	of := l.of(service)
+	return len(of) > 0 && of[0].addr == ""
+}
+
+// of are the listeners of a door.
+func (l *listeners) of(service string) (of []listener) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, ln := range l.list {
+		if ln.service == service {
+			of = append(of, ln)
+		}
+	}
+	return of
+}
+
+// configured are the addresses of a door.
+func configured(c *config.Config, service string) (list []client.Addr) {
+	switch service {
+	case "nbd":
+		return c.NBD
+	case "admin":
+		return []client.Addr{c.Admin}
+	}
+	if c.Metrics == "" {
+		return nil
+	}
+	return []client.Addr{c.Metrics}
+}
+
+// services are what the addresses of the configuration lead to, beside the one for other servers.
+var services = []string{"nbd", "admin", "metrics"}
+
+// open opens the addresses of cfg that are not open yet: all, or none.
+func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listener, err error) {
+	defer func() {
+		if err != nil {
+			closeAll(more)
+			more = nil
+		}
+	}()
+	for _, service := range services {
+		if l.passed(service) {
+			continue
+		}
+		socket := &cfg.NBDSocket
+		if service != "nbd" {
+			socket = &config.Socket{Mode: "0600"} // commands through a unix socket are for its owner alone
+		}
+		was := l.of(service)
+		for _, addr := range configured(cfg, service) {
+			if slices.ContainsFunc(was, func(ln listener) bool { return ln.addr == addr }) {
+				continue
+			}
+			ln, err := listen(ctx, service, addr, socket, was...)
+			if err != nil {
+				return more, err
+			}
+			more = append(more, listener{ln, service, addr})
+		}
+	}
+	return more, nil
+}
+
+// replace adds more, and closes what cfg does not name any more. Connections that came through it go on.
+func (l *listeners) replace(cfg *config.Config, more []listener) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var keep, gone []listener
+	for _, ln := range l.list {
+		if ln.addr == "" || slices.Contains(configured(cfg, ln.service), ln.addr) {
+			keep = append(keep, ln)
+		} else {
+			gone = append(gone, ln)
+		}
+	}
+	l.list = append(keep, more...)
+	closeAll(gone)
+}
+
+// close closes what is open. Closing twice is harmless.
+func (l *listeners) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	closeAll(l.list)
+}
+
+func closeAll(list []listener) {
+	for _, ln := range list {
+		ln.Close() // an error means closed already
+	}
+}
+
+// listen opens addr. Of the same door were open so far: they may be in its way, and close soon.
+func listen(ctx context.Context, service string, addr client.Addr, socket *config.Socket, were ...listener) (net.Listener, error) {
+	if addr.Network() == "unix" {
+		return listenUnix(service, addr, socket)
+	}
+	ln, err := peer.ListenTCP(ctx, addr.Target())
+	for _, old := range were {
+		if errors.Is(err, syscall.EADDRINUSE) {
+			ln, err = peer.ListenBeside(ctx, addr.Target(), old.Listener)
+		}
+	}
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("%s: %q is in use by another process; `ss -ltnp` names it: %w", service, addr, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: listen at %q: %w", service, addr, err)
+	}
+	return ln, nil
+}
+
+// listenUnix makes the socket with its mode and owner. It replaces one that
+// nobody listens on any more, and nothing else.
+func listenUnix(what string, addr client.Addr, socket *config.Socket) (net.Listener, error) {
+	u := nbd.UnixSocket{Path: addr.Target()}
+	var err error
+	if u.Mode, err = socket.FileMode(); err != nil {
+		return nil, err
+	}
+	if u.UID, u.GID, err = socket.OwnerIDs(); err != nil {
+		return nil, err
+	}
+	ln, err := nbd.ListenUnix(u)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", what, err)
+	}
+	return ln, nil
+}

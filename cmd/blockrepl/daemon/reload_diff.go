@@ -1,0 +1,178 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+)
+
+// unapplied is what a configuration asks for and a running server does not do.
+type unapplied struct {
+	restart []string // keys that are read at the start only
+	command []string // what a volume has of its own, with the command that changes it
+	created []string // likewise, and nothing changes it
+	members []string // sentences on volumes that have other servers than the file
+
+	file *config.Config // that was read
+}
+
+// warn names all of it in one line, and one for each volume that has other servers.
+func (l *unapplied) warn(log *slog.Logger) {
+	var args []any
+	if len(l.restart) > 0 {
+		args = append(args, "need_restart", strings.Join(l.restart, ", "))
+	}
+	if len(l.command) > 0 {
+		args = append(args, "by_command", strings.Join(l.command, "; "))
+	}
+	if len(l.created) > 0 {
+		args = append(args, "as_created", strings.Join(l.created, ", "))
+	}
+	if len(args) > 0 {
+		log.Warn("part of the configuration is not in force", args...)
+	}
+	for _, text := range l.members {
+		log.Warn(text)
+	}
+}
+
+// volumeStatusWait bounds how long volumes may take to say what they have.
+const volumeStatusWait = 2 * time.Second
+
+// lines says all of it to people, a line each.
+func (l *unapplied) lines() (lines []string) {
+	if len(l.restart) > 0 {
+		lines = append(lines, "a reload does not change this; restart the server: "+strings.Join(l.restart, ", "))
+	}
+	for _, c := range l.command {
+		lines = append(lines, "a reload does not change this; type the command: "+c)
+	}
+	if len(l.created) > 0 {
+		lines = append(lines, "a volume keeps its own value, whatever this file says: "+strings.Join(l.created, ", "))
+	}
+	return append(lines, l.members...)
+}
+
+// volumeState gives how a volume is doing; nil when the server has none of that name.
+type volumeState func(ctx context.Context, name string) *client.VolumeStatus
+
+// findUnapplied compares a configuration with what is in force: running, and what
+// the volumes have of their own.
+func findUnapplied(ctx context.Context, running, next *config.Config, has volumeState) unapplied {
+	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
+	defer cancel()
+	l := unapplied{file: next}
+	l.restart = differing("", reflect.ValueOf(*running), reflect.ValueOf(*next))
+	l.restart = append(l.restart, fixedAddresses(running, next)...)
+	if running.NBDTLS.Mode != next.NBDTLS.Mode {
+		l.restart = append(l.restart, "nbd_tls")
+	}
+	if (running.PeerTLS.Cert == "") != (next.PeerTLS.Cert == "") {
+		l.restart = append(l.restart, "peer_tls")
+	}
+	was, will := running.LocalVolumes(), next.LocalVolumes()
+	catalog, _ := next.Catalog()
+	for _, v := range will {
+		if text := config.IgnoredTable(catalog, v.Name); text != "" {
+			if has(ctx, v.Name) != nil { // else the reload says that it makes none
+				l.members = append(l.members, text)
+			}
+			continue
+		}
+		if i := indexOf(was, v.Name); i >= 0 {
+			l.volume(running.ID, running.Data, was[i], v, created(has(ctx, v.Name)))
+		} else if st := created(has(ctx, v.Name)); st != nil { // a command made it
+			l.volume(running.ID, running.Data, v, v, st)
+		} // else the reload makes it
+	}
+	for _, v := range was {
+		if indexOf(will, v.Name) < 0 && has(ctx, v.Name) != nil {
+			l.restart = append(l.restart, "volume."+v.Name)
+		}
+	}
+	return l
+}
+
+// comparedElsewhere are the keys that are compared by hand, or change at once.
+var comparedElsewhere = []string{"nbd", "admin", "metrics", "peers", "insecure", "nbd_tls", "peer_tls", "server", "volume", "log_level", "host",
+	"certificates", "hook", "balance"}
+
+// differing gives the keys of two tables whose values differ.
+func differing(prefix string, a, b reflect.Value) (keys []string) {
+	for i := range a.NumField() {
+		key := a.Type().Field(i).Tag.Get("toml")
+		switch {
+		case key == "" || prefix == "" && slices.Contains(comparedElsewhere, key):
+		case a.Field(i).Kind() == reflect.Struct:
+			keys = append(keys, differing(prefix+key+".", a.Field(i), b.Field(i))...)
+		case !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()):
+			keys = append(keys, prefix+key)
+		}
+	}
+	return keys
+}
+
+func indexOf(list []config.Volume, name string) int {
+	return slices.IndexFunc(list, func(v config.Volume) bool { return v.Name == name })
+}
+
+// ownState asks the volumes of this process.
+func ownState(door *admin.Door) volumeState {
+	return func(ctx context.Context, name string) *client.VolumeStatus {
+		st, ok := door.Volume(ctx, name)
+		if !ok || st.Name != name { // it is an old name of a volume
+			return nil
+		}
+		return &st
+	}
+}
+
+// created gives what a volume has since its creation, whatever was configured; nil when it has not been
+// created, or does not answer.
+func created(st *client.VolumeStatus) *client.VolumeStatus {
+	if st == nil || len(st.Members) == 0 || st.Last == 0 {
+		return nil
+	}
+	return st
+}
+
+// volume compares one that both configurations have.
+func (l *unapplied) volume(self, data string, was, next config.Volume, has *client.VolumeStatus) {
+	key := func(name string) string { return "volume." + next.Name + "." + name }
+	if has == nil { // at its creation it takes the word of the configuration that was read at the start
+		l.restart = append(l.restart, differing("volume."+next.Name+".", reflect.ValueOf(was), reflect.ValueOf(next))...)
+		return
+	}
+	if was.ImagePath(data) != next.ImagePath(data) {
+		l.restart = append(l.restart, key("image"))
+	}
+	if size := int64(next.Size); has.SizeBytes == 0 { // a witness does not know
+	} else if size > has.SizeBytes {
+		l.command = append(l.command, fmt.Sprintf("%s: blockrepl resize %s %s", key("size"), next.Name, next.Size))
+	} else if size < has.SizeBytes {
+		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // it never shrinks
+	}
+	if next.OnDegraded != has.OnDegraded {
+		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s on_degraded=%s", key("on_degraded"), next.Name, next.OnDegraded))
+	}
+	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // 100MB was exact once
+		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s keep=%s", key("keep"), next.Name, next.Keep))
+	}
+	if next.History != 0 && (has.History == nil || config.HistoryOf(has.History.WantedSeconds) != next.History) {
+		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s history=%v", key("history"), next.Name, next.History))
+	}
+	if text := next.MembersWarning(self, l.file, has.Roster); text != "" {
+		l.members = append(l.members, text)
+	}
+	if next.Shared != has.Shared {
+		l.created = append(l.created, fmt.Sprintf("%s (has %v)", key("shared"), has.Shared))
+	}
+}

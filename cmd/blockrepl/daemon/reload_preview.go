@@ -1,0 +1,88 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+
+	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+)
+
+// Comes from: check --reload. Does: asks the running server for the configuration that is in
+// force, and compares. Goes to: the lines that say what a reload does not change.
+
+const configPath = "/v1/config"
+
+// handler serves the configuration in force, as TOML, beside what next serves. It has no
+// secrets: keys are named by their files.
+func (r *reloader) handler(next http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", next)
+	mux.HandleFunc("GET "+configPath, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/toml")
+		if err := toml.NewEncoder(w).Encode(r.cfg.Load()); err != nil {
+			r.log.Warn("configuration not shown", "err", err)
+		}
+	})
+	mux.HandleFunc("POST /v1/invite", r.invite)
+	mux.HandleFunc("POST "+client.JoinPath, r.join)
+	return mux
+}
+
+// PreviewReload gives a line for each thing that a reload with c would leave as it is.
+func PreviewReload(ctx context.Context, c *config.Config) []string {
+	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
+	defer cancel()
+	server := client.New(c.Admin)
+	running, err := RunningConfig(ctx, server)
+	var st client.Status
+	if err == nil {
+		st, err = server.Status(ctx)
+	}
+	_, unreachable := errors.AsType[*client.NoAnswerError](err)
+	switch {
+	case err == nil:
+	case unreachable:
+		return []string{fmt.Sprintf("no server answers at %s, so nobody can tell what a reload would not change; if `admin` is new in the file, the reload opens it", c.Admin)}
+	default:
+		return []string{"the running server has another version; its log will say what the reload did not change"}
+	}
+	for _, cfg := range []*config.Config{running, c} {
+		cfg.MarkHeld(func(volume string) bool {
+			return slices.ContainsFunc(st.Volumes, func(v client.VolumeStatus) bool { return v.Name == volume })
+		})
+	}
+	left := findUnapplied(ctx, running, c, func(_ context.Context, name string) *client.VolumeStatus {
+		for i := range st.Volumes {
+			if st.Volumes[i].Name == name {
+				return &st.Volumes[i]
+			}
+		}
+		return nil
+	})
+	return left.lines()
+}
+
+// RunningConfig reads the configuration in force. Keys that this version does not know are passed
+// over, those that the server does not know have their defaults.
+func RunningConfig(ctx context.Context, a *client.Client) (*config.Config, error) {
+	body, err := a.Get(ctx, configPath)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	text, err := io.ReadAll(io.LimitReader(body, 2*config.MaxBytes))
+	if err != nil {
+		return nil, fmt.Errorf("read answer of %s for %s: %w", a.Addr(), configPath, err)
+	}
+	cfg := config.Default()
+	if _, err := toml.Decode(string(text), cfg); err != nil {
+		return nil, errors.New("the server's answer is not what this version expects")
+	}
+	return cfg, nil
+}

@@ -1,0 +1,123 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+)
+
+func TestAddressesThatAReloadKeeps(t *testing.T) {
+	for _, tt := range []struct{ running, next, fixed, servers string }{
+		{"a=h:1 b=h:2", "a=h:1 b=h:2", "[]", "[]"},
+		{"a=h:1 b=h:2", "a=h:1 b=h:2 c=h:3", "[]", "[{c h:3}]"},
+		{"a=h:1 b=h:2", "a=h:4 b=h:5", "[]", "[{a h:4} {b h:5}]"},
+		{"a=h:1", "a=h:1 b=h:2", "[]", "[{b h:2}]"},
+		{"a=h:1 b=h:2", "a=h:4", "[peers server]", ""},
+		{"a=h:1", "a=h:1 tls", "[]", "[]"},
+		{"a=h:1", "a=n:1 tls", "[nbd peers server]", ""}, // a network is open with TLS only
+	} {
+		makeConfig := func(text string) *config.Config {
+			c := &config.Config{ID: "a"}
+			for _, s := range strings.Fields(text) {
+				id, addr, ok := strings.Cut(s, "=")
+				if !ok {
+					c.PeerTLS.Cert, c.NBDTLS.Mode = "cert", "require"
+					continue
+				}
+				c.Servers = append(c.Servers, config.Server{ID: id, Addr: client.Addr(addr)})
+			}
+			c.Peers, c.NBD = c.Servers[0].Addr, []client.Addr{c.Servers[0].Addr[:1]}
+			return c
+		}
+		running, next := makeConfig(tt.running), makeConfig(tt.next)
+		if got := fmt.Sprint(fixedAddresses(running, next)); got != tt.fixed {
+			t.Errorf("%s, then %s: %s need a restart, want %s", tt.running, tt.next, got, tt.fixed)
+		}
+		if got := fmt.Sprint(newServers(running, next)); tt.servers != "" && got != tt.servers {
+			t.Errorf("%s, then %s: takes in %s, want %s", tt.running, tt.next, got, tt.servers)
+		}
+	}
+}
+
+func TestReloadTakesNoPeerForItsNewClusterBeforeARestart(t *testing.T) {
+	pki := cmdtest.PKI(t, "lab", "server-a", "server-b")
+	foreign := cmdtest.PKI(t, "lib", "server-a", "server-b")
+	makeConfig := func(cluster, pki string) (*config.Config, error) {
+		certFile, key, ca := cert.ServerFiles(filepath.Join(pki, "server-a"))
+		cfg := config.Default()
+		cfg.Cluster, cfg.ID, cfg.Data, cfg.PeerTLS = cluster, "a", t.TempDir(), config.PeerTLS{Cert: certFile, Key: key, CA: ca}
+		return cfg, nil
+	}
+	cfg, _ := makeConfig("lab", pki)
+	log := slog.New(slog.DiscardHandler)
+	r, err := newReloader(cfg, log, new(slog.LevelVar), func() (*config.Config, error) { return makeConfig("lib", pki) }, func(string) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.nbd, err = newNBDServer(cfg, nil, r, log); err != nil {
+		t.Fatal(err)
+	}
+	r.open = &listeners{list: []listener{{nil, "admin", cfg.Admin}}}
+	r.reload(t.Context())
+	if r.cfg.Load().Cluster != "lab" {
+		t.Errorf("cluster %s is in force, want that of the start", r.cfg.Load().Cluster)
+	}
+	if s, c := cmdtest.Handshake(t, r.peerTLS(), cmdtest.PeerTLS(t, pki, client.HolderServer, "b", "lab")); s != nil || c != nil {
+		t.Errorf("a server of the cluster of the start: %v, %v", s, c)
+	}
+	if s, c := cmdtest.Handshake(t, r.peerTLS(), cmdtest.PeerTLS(t, foreign, client.HolderServer, "b", "lib")); s == nil || c == nil {
+		t.Errorf("a server of the cluster to come: %v, %v, want both to refuse", s, c)
+	}
+}
+
+// TestSignalsDuringAReloadAreOneMore: signals come as signal.Notify sends them, into
+// a channel with room for one.
+func TestSignalsDuringAReloadAreOneMore(t *testing.T) {
+	hups := make(chan os.Signal, 1)
+	hup := func() {
+		select {
+		case hups <- syscall.SIGHUP:
+		default:
+		}
+	}
+	begun, goOn := make(chan int), make(chan struct{})
+	n := 0
+	load := func() (*config.Config, error) {
+		n++
+		begun <- n
+		<-goOn
+		return nil, errors.New("nothing new")
+	}
+	r, err := newReloader(config.Default(), slog.New(slog.DiscardHandler), new(slog.LevelVar), load, func(string) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	r.start(ctx, hups)
+	hup()
+	<-begun
+	for range 5 {
+		hup()
+	}
+	goOn <- struct{}{}
+	if got := <-begun; got != 2 {
+		t.Errorf("reload %d, want the second", got)
+	}
+	cancel()
+	goOn <- struct{}{}
+	<-r.done
+	if n != 2 || len(hups) != 0 {
+		t.Errorf("%d reloads and %d signals left, want 2 and none", n, len(hups))
+	}
+}

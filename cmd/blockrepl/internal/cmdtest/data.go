@@ -1,0 +1,121 @@
+package cmdtest
+
+import (
+	"bytes"
+	"encoding/hex"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// TwoVolumes gives the data directory of a stopped server with vol0 and vol1, and the
+// uuid of vol0.
+func TwoVolumes(t *testing.T) (data, uuid string) {
+	t.Helper()
+	return TwoVolumesWith(t, (*blockrepl.Server).Close)
+}
+
+// TwoVolumesWith is twoVolumes with another end of the server.
+func TwoVolumesWith(t *testing.T, end func(*blockrepl.Server) error) (data, uuid string) {
+	t.Helper()
+	id := record.MustServerID("a")
+	o := blockrepl.Options{Cluster: "lab", ID: id, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
+		Servers: []blockrepl.ServerAddr{{ID: id, Addr: "127.0.0.1:0"}}}
+	for _, name := range []string{"vol0", "vol1"} {
+		o.Volumes = append(o.Volumes, blockrepl.VolumeOptions{Name: name, Size: 1 << 20, Servers: []record.ServerID{id}})
+	}
+	s, err := blockrepl.NewServer(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	for _, v := range s.Volumes() { // which exists then
+		c, err := v.Connect(t.Context(), blockrepl.ClientInfo{Identity: "test", Addr: "test", Abort: func(error) {}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Close()
+	}
+	st, _ := admin.New(s, admin.Options{}).Volume(t.Context(), "vol0")
+	uuid = st.UUID
+	if err := end(s); err != nil {
+		t.Fatal(err)
+	}
+	return o.DataDir, uuid
+}
+
+// CorruptKey flips a bit in a value of vol0: of the log's state, or of its small state.
+func CorruptKey(t *testing.T, data, uuid string, prefix byte, name string) {
+	t.Helper()
+	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{prefix}, UpperBound: []byte{prefix + 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer it.Close()
+	for ok := it.First(); ok; ok = it.Next() {
+		k := bytes.Clone(it.Key())
+		if record.VolumeID(k[1:17]).String() != uuid || string(k[17:]) != name {
+			continue
+		}
+		v := bytes.Clone(it.Value())
+		v[len(v)/2] ^= 1
+		if err := db.Set(k, v, pebble.Sync); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	t.Fatalf("no key %c %s %q", prefix, uuid, name)
+}
+
+// TruncateTable leaves one byte of a volume's table, which a server writes with its first
+// checkpoint.
+func TruncateTable(t *testing.T, data, uuid string) {
+	t.Helper()
+	id, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	if err := db.Set(append(append([]byte{'m'}, id...), "table"...), []byte{1}, pebble.Sync); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// quiet is a pebble.Logger that says nothing.
+type quiet struct{}
+
+func (quiet) Infof(string, ...any) {}
+
+func (quiet) Errorf(string, ...any) {}
+
+func (quiet) Fatalf(f string, args ...any) {
+	panic(f)
+}
+
+func ReadFile(t *testing.T, path string) []byte {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}

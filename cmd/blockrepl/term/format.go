@@ -1,0 +1,96 @@
+package term
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// HumanBytes gives a rounded form for people: "1.5 MiB".
+func HumanBytes(n int64) string {
+	for i, name := range []string{"TiB", "GiB", "MiB", "KiB"} {
+		if unit := int64(1) << (40 - 10*i); n >= unit {
+			text := strconv.FormatFloat(float64(n)/float64(unit), 'f', 1, 64)
+			return strings.TrimSuffix(text, ".0") + " " + name
+		}
+	}
+	return strconv.FormatInt(n, 10) + " B"
+}
+
+// Count gives "1 record", "2 records".
+func Count(n uint64, what string) string {
+	if n == 1 {
+		return "1 " + what
+	}
+	return strconv.FormatUint(n, 10) + " " + what + "s"
+}
+
+// HumanDuration gives a rounded form for people: "1.5s", "3m20s", "2h10m", "3d 2h".
+func HumanDuration(d time.Duration) string {
+	for _, unit := range []struct{ below, step time.Duration }{
+		{time.Second, time.Millisecond}, {time.Minute, 100 * time.Millisecond}, {time.Hour, time.Second}, {24 * time.Hour, time.Minute},
+	} {
+		if rounded := d.Round(unit.step); rounded < unit.below {
+			return Duration(rounded).String()
+		}
+	}
+	return Uptime(int64(d.Round(time.Hour).Seconds()))
+}
+
+// Uptime gives two units: "3d 2h", "12m 5s".
+func Uptime(seconds int64) string {
+	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
+	switch {
+	case seconds >= day:
+		return fmt.Sprintf("%dd %dh", seconds/day, seconds%day/hour)
+	case seconds >= hour:
+		return fmt.Sprintf("%dh %dm", seconds/hour, seconds%hour/minute)
+	case seconds >= minute:
+		return fmt.Sprintf("%dm %ds", seconds/minute, seconds%minute)
+	}
+	return fmt.Sprintf("%ds", seconds)
+}
+
+// Retention is for how long something is still kept that was promised in whole hours or days, so that it
+// is 7 days also when some minutes of them are over.
+func Retention(seconds int64) string {
+	const day = 24 * time.Hour
+	d := time.Duration(seconds) * time.Second
+	switch hours := d.Round(time.Hour); {
+	case hours >= 3*day || hours == 2*day:
+		return Count(uint64(d.Round(day)/day), "day")
+	case hours >= 10*time.Hour:
+		return Duration(hours).String()
+	case d >= time.Minute:
+		return Duration(d.Round(time.Minute)).String()
+	}
+	return Duration(d).String()
+}
+
+func OrNone(names string) string {
+	if names == "" {
+		return "none"
+	}
+	return names
+}
+
+func PrintJSON(w io.Writer, v any) error {
+	text, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return fmt.Errorf("encode answer: %w", err)
+	}
+	_, err = fmt.Fprintf(w, "%s\n", text)
+	return err
+}
+
+func PrintJSONLine(w io.Writer, v any) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("encode answer: %w", err)
+	}
+	_, err = fmt.Fprintf(w, "%s\n", text)
+	return err
+}

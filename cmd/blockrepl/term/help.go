@@ -1,0 +1,181 @@
+package term
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/template"
+
+	"github.com/urfave/cli/v2"
+)
+
+const AppHelp = `{{.Name}} - {{.Usage}}
+
+USAGE:
+   {{.UsageText}}
+
+{{.Description}}
+
+COMMANDS:{{range .VisibleCommands}}
+   {{printf "%-11s" .Name}} {{.Usage}}{{end}}
+
+   blockrepl COMMAND --help says more: what it does, defaults, cost, examples.
+
+EXIT STATUS:
+   0 done, 1 error, 2 wrong usage or configuration, 3 refused (the message says why),
+   4 a volume is not healthy, 5 split brain, 6 the server does not answer
+`
+
+const CommandHelp = `{{.HelpName}} - {{.Usage}}
+
+USAGE:
+   {{.UsageText}}
+
+{{.Description}}{{if .VisibleCommands}}
+
+COMMANDS:{{range .VisibleCommands}}
+   {{printf "%-8s" .Name}} {{.Usage}}{{end}}{{end}}{{if .VisibleFlags}}
+
+OPTIONS:
+{{options .VisibleFlags}}{{end}}
+`
+
+// ShowHelp prints the help that the words ask for, and reports whether they do. Neither the rest of the
+// line nor the environment is looked at: help is read most when something is wrong there.
+func ShowHelp(w io.Writer, app *cli.App, words []string) bool {
+	path, wanted := helpOf(app, words)
+	switch {
+	case !wanted:
+		return false
+	case len(path) == 0:
+		printHelp(w, AppHelp, app, nil)
+		return true
+	}
+	c := *path[len(path)-1]
+	c.HelpName = app.Name
+	for _, p := range path {
+		c.HelpName += " " + p.Name
+	}
+	c.Flags = append(slices.Clone(c.Flags), cli.HelpFlag)
+	printHelp(w, CommandHelp, &c, nil)
+	return true
+}
+
+// helpOf finds --help at any place before a "--", and "help" where a command could stand; and the
+// command that is meant, below those that it belongs to. An unknown command gets no help: it is refused.
+func helpOf(app *cli.App, words []string) (path []*cli.Command, wanted bool) {
+	if len(words) > 0 && words[len(words)-1] == "--generate-bash-completion" {
+		return nil, false
+	}
+	commands := app.Commands
+	for _, word := range words {
+		switch {
+		case word == "--":
+			return path, wanted
+		case slices.Contains([]string{"--help", "-help", "-h", "--h"}, word):
+			wanted = true
+			continue
+		case strings.HasPrefix(word, "-") || len(commands) == 0:
+			continue // an option, or an argument
+		case word == "help":
+			wanted = true
+			continue
+		}
+		c := FindCommand(commands, word)
+		if c == nil {
+			return nil, false
+		}
+		path, commands = append(path, c), c.Subcommands
+	}
+	return path, wanted
+}
+
+// Indent moves each line but empty ones by the three columns of the help.
+func Indent(text string) string {
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if line != "" {
+			lines[i] = "   " + line
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// It belongs to the library, not to one app.
+func init() { cli.HelpPrinterCustom = printHelp }
+
+// printHelp renders the two templates above. The library's own printer pads
+// every option to the longest one.
+func printHelp(w io.Writer, text string, data any, _ map[string]any) {
+	t := template.Must(template.New("help").Funcs(template.FuncMap{"options": optionsHelp}).Parse(text))
+	if err := t.Execute(w, data); err != nil {
+		fmt.Fprintln(w, err)
+	}
+}
+
+// optionColumn is where an option's description begins.
+const optionColumn = 24
+
+// optionsHelp lists options, a description beside a short one and below a long one.
+func optionsHelp(flags []cli.Flag) string {
+	var b strings.Builder
+	for _, o := range OptionTexts(flags) {
+		option := "   " + strings.Join(o.Names, ", ")
+		if o.Value != "" {
+			option += " " + o.Value
+		}
+		if len(option)+1 < optionColumn {
+			fmt.Fprintf(&b, "%-*s", optionColumn, option)
+		} else {
+			fmt.Fprintf(&b, "%s\n%*s", option, optionColumn, "")
+		}
+		b.WriteString(o.Usage + "\n")
+	}
+	return strings.TrimSuffix(b.String(), "\n")
+}
+
+// optionText is an option as help and manual describe it.
+type optionText struct {
+	Names []string // with their dashes
+	Value string   // what its value is called, "" for none
+	Usage string   // with default and variable
+}
+
+func OptionTexts(flags []cli.Flag) (list []optionText) {
+	for _, f := range flags {
+		d, ok := f.(cli.DocGenerationFlag)
+		if !ok {
+			continue
+		}
+		o := optionText{}
+		o.Value, o.Usage = flagValue(d.GetUsage())
+		for _, n := range f.Names() {
+			o.Names = append(o.Names, strings.Repeat("-", min(len(n), 2))+n)
+		}
+		if !d.TakesValue() {
+			o.Value = ""
+		}
+		if dd, ok := f.(*DurationFlag); ok && dd.Value != 0 {
+			o.Usage += fmt.Sprintf(" (default: %s)", Duration(dd.Value))
+		} else if !ok && d.TakesValue() && d.GetDefaultText() != "" {
+			o.Usage += fmt.Sprintf(" (default: %s)", strings.Trim(d.GetDefaultText(), `"`))
+		}
+		if vars := d.GetEnvVars(); len(vars) > 0 {
+			o.Usage += fmt.Sprintf(" [$%s]", strings.Join(vars, ", $"))
+		}
+		list = append(list, o)
+	}
+	return list
+}
+
+// flagValue takes the name of an option's value out of its usage, where it
+// stands in back quotes.
+func flagValue(usage string) (value, text string) {
+	before, rest, ok := strings.Cut(usage, "`")
+	value, after, closed := strings.Cut(rest, "`")
+	if !ok || !closed {
+		return "VALUE", usage
+	}
+	return value, before + value + after
+}

@@ -1,0 +1,168 @@
+package term
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode/utf8"
+
+	xterm "golang.org/x/term"
+)
+
+// What a terminal needs: lines that fit, and a picture that is exchanged without a flicker.
+
+// Size gives the terminal's size, zeroes when w is none.
+func Size(w io.Writer) (width, height int) {
+	f, ok := w.(*os.File)
+	if !ok {
+		return 0, 0
+	}
+	width, height, err := xterm.GetSize(int(f.Fd()))
+	if err != nil {
+		return 0, 0
+	}
+	return width, height
+}
+
+// Width is the width at which lines are broken for w; 0: they are not, since a program reads them.
+func Width(w io.Writer) int {
+	width, _ := Size(w)
+	return width
+}
+
+// wrapMin is the least width at which breaking lines makes them easier to read.
+const wrapMin = 30
+
+// Wrap breaks a text between words. A word that is too long stays whole: it may be a command to copy.
+func Wrap(text string, width int) (lines []string) {
+	if text == "" {
+		return nil
+	}
+	if width < wrapMin {
+		return []string{text}
+	}
+	line, used := "", 0
+	for word := range strings.SplitSeq(text, " ") {
+		n := visible(word)
+		if used > 0 && used+1+n > width {
+			lines = append(lines, strings.TrimRight(line, " "))
+			line, used = "", 0
+		}
+		if used > 0 {
+			line += " "
+			used++
+		}
+		line += word
+		used += n
+	}
+	return append(lines, line)
+}
+
+// Fold breaks a line that stands under others: what is left of it is indented further.
+func Fold(line string, width int) (lines []string) {
+	if visible(line) <= width {
+		return []string{line}
+	}
+	text := strings.TrimLeft(line, " ")
+	indent := line[:len(line)-len(text)]
+	for _, part := range Wrap(text, width-len(indent)-len(foldIndent)) {
+		lines = append(lines, indent+part)
+		if len(lines) == 1 {
+			indent += foldIndent
+		}
+	}
+	return lines
+}
+
+const foldIndent = "      "
+
+// clip cuts a line, which may have colours, to a width.
+func clip(line string, width int) string {
+	if width <= 0 || utf8.RuneCountInString(line) <= width {
+		return line
+	}
+	var b strings.Builder
+	used, coloured := 0, false
+	for rest := line; rest != ""; {
+		if strings.HasPrefix(rest, "\x1b[") {
+			end := strings.IndexByte(rest, 'm') + 1
+			if end == 0 {
+				break
+			}
+			b.WriteString(rest[:end])
+			coloured = rest[:end] != "\x1b[0m"
+			rest = rest[end:]
+			continue
+		}
+		_, n := utf8.DecodeRuneInString(rest)
+		if used == width-1 && visible(rest) > 1 {
+			b.WriteString("…")
+			break
+		}
+		b.WriteString(rest[:n])
+		rest = rest[n:]
+		used++
+	}
+	if coloured {
+		b.WriteString("\x1b[0m")
+	}
+	return b.String()
+}
+
+// visible counts the characters of a line without its colours.
+func visible(line string) (n int) {
+	for {
+		before, rest, more := strings.Cut(line, "\x1b[")
+		n += utf8.RuneCountInString(before)
+		if !more {
+			return n
+		}
+		if _, line, more = strings.Cut(rest, "m"); !more {
+			return n
+		}
+	}
+}
+
+// Screen is a picture on a terminal, beside what stood there before.
+type Screen struct {
+	w    io.Writer
+	last []string
+}
+
+// ECMA-48 and xterm control sequences. Terminals pass over those that they do not know.
+const (
+	screenOpen  = "\x1b[?1049h\x1b[?25l" // another buffer, no cursor
+	screenClose = "\x1b[?25h\x1b[?1049l"
+	frameBegin  = "\x1b[?2026h\x1b[H" // nothing is shown until the end; from the top left corner
+	frameEnd    = "\x1b[J\x1b[?2026l" // nothing is left below
+	lineEnd     = "\x1b[K"            // nor behind a line
+)
+
+func OpenScreen(w io.Writer) *Screen {
+	fmt.Fprint(w, screenOpen)
+	return &Screen{w: w}
+}
+
+// Draw takes the place of what is shown, in one write.
+func (s *Screen) Draw(lines []string, width int) {
+	s.last = lines
+	var b strings.Builder
+	b.WriteString(frameBegin)
+	for i, line := range lines {
+		if i > 0 {
+			b.WriteString("\r\n")
+		}
+		b.WriteString(clip(line, width) + lineEnd)
+	}
+	b.WriteString(frameEnd)
+	fmt.Fprint(s.w, b.String())
+}
+
+// Close gives the terminal back, and leaves the last picture on it.
+func (s *Screen) Close() {
+	fmt.Fprint(s.w, screenClose)
+	for _, line := range s.last {
+		fmt.Fprintln(s.w, line)
+	}
+}

@@ -1,0 +1,45 @@
+package term
+
+import (
+	"fmt"
+)
+
+// DidYouMean gives ` (did you mean "x"?)` for the nearest of names, or "".
+func DidYouMean(word string, names []string) string {
+	if near := nearest(word, names); near != "" {
+		return fmt.Sprintf(" (did you mean %q?)", near)
+	}
+	return ""
+}
+
+// nearest gives the name with the smallest edit distance to word, "" when none
+// is near enough to be a slip of the finger.
+func nearest(word string, names []string) string {
+	best, bestDistance := "", max(2, len(word)/2)+1
+	for _, name := range names {
+		if d := EditDistance(word, name); d < bestDistance && d < max(len(word), len(name)) {
+			best, bestDistance = name, d
+		}
+	}
+	return best
+}
+
+// EditDistance counts inserted, dropped and changed bytes (Levenshtein).
+func EditDistance(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			cost := 1
+			if a[i] == b[j] {
+				cost = 0
+			}
+			diagonal, row[j+1] = row[j+1], min(row[j+1]+1, row[j]+1, diagonal+cost)
+		}
+	}
+	return row[len(b)]
+}

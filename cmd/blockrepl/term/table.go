@@ -1,0 +1,111 @@
+package term
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode/utf8"
+
+	xterm "golang.org/x/term"
+)
+
+// Table aligns columns. Cells are plain; paint colours a cell without counting
+// the colour's bytes, which text/tabwriter does.
+type Table struct {
+	w    io.Writer
+	rows [][]cell
+}
+
+type cell struct{ text, colour string }
+
+func NewTable(w io.Writer) *Table { return &Table{w: w} }
+
+func (t *Table) Row(texts ...string) {
+	cells := make([]cell, len(texts))
+	for i, text := range texts {
+		cells[i].text = text
+	}
+	t.rows = append(t.rows, cells)
+}
+
+// Line adds a line that is no part of the columns.
+func (t *Table) Line(text string) { t.rows = append(t.rows, []cell{{text: text}}) }
+
+// A row of one cell is a line.
+func isLine(r []cell) bool { return len(r) == 1 }
+
+// Paint colours column i of the last row.
+func (t *Table) Paint(i int, colour string) {
+	t.rows[len(t.rows)-1][i].colour = colour
+}
+
+// Flush prints the rows.
+func (t *Table) Flush() {
+	for _, line := range t.Lines() {
+		fmt.Fprintln(t.w, line)
+	}
+}
+
+// Lines gives the rows and forgets them: two spaces between columns, none at the end of a line.
+func (t *Table) Lines() []string {
+	var widths []int
+	for _, r := range t.rows {
+		if isLine(r) {
+			continue
+		}
+		for i, c := range r {
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+			widths[i] = max(widths[i], utf8.RuneCountInString(c.text))
+		}
+	}
+	lines := make([]string, 0, len(t.rows))
+	for _, r := range t.rows {
+		if isLine(r) {
+			lines = append(lines, r[0].text)
+			continue
+		}
+		var b strings.Builder
+		pending := ""
+		for i, c := range r {
+			if c.text != "" {
+				b.WriteString(pending)
+				pending = ""
+				b.WriteString(Paint(c.text, c.colour))
+			}
+			pending += strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c.text)+2)
+		}
+		lines = append(lines, b.String())
+	}
+	t.rows = nil
+	return lines
+}
+
+// The colours that are used, as ECMA-48 parameters.
+const (
+	Green  = "32"
+	Yellow = "33"
+	Red    = "31;1"
+	Bold   = "1"
+	Dim    = "2"
+)
+
+func Paint(text, colour string) string {
+	if colour == "" || text == "" {
+		return text
+	}
+	return "\x1b[" + colour + "m" + text + "\x1b[0m"
+}
+
+func IsTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	return ok && xterm.IsTerminal(int(f.Fd()))
+}
+
+// UseColour reports whether w is a terminal whose owner did not refuse
+// colours (NO_COLOR, see no-color.org).
+func UseColour(w io.Writer) bool {
+	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(w)
+}
