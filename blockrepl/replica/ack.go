@@ -6,10 +6,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Stored, and the master's heartbeats. Does: tells the master what is fsynced here,
-// and gives it a lease. Goes to: progress.go and reads.go of the master.
+// Comes from: Stored, and the master's heartbeats. Does: acknowledges fsynced records and grants the master a
+// lease. Goes to: commit.go and reads.go on the master.
 
-// ackDurable tells the master what is durable here.
+// ackDurable acknowledges newly durable records to the master.
 func (r *Replica) ackDurable() {
 	if a := r.ack(); a != nil && a.Durable.Seq > r.slave.acked {
 		r.slave.acked = a.Durable.Seq
@@ -17,7 +17,7 @@ func (r *Replica) ackDurable() {
 	}
 }
 
-// ack says what is durable; nil while this server follows nobody.
+// ack builds an acknowledgement, or returns nil if this server follows no master.
 func (r *Replica) ack() *wire.Ack {
 	durable := r.durable // fsynced here
 	sum, ok := r.sums.At(durable)
@@ -31,8 +31,8 @@ func (r *Replica) ack() *wire.Ack {
 	}
 }
 
-// onHeartbeat answers the master. The answer is a lease: no promotion here for the
-// time that it says (rule 9).
+// onHeartbeat replies to the master. The reply grants a lease, during which this server will not be promoted
+// (rule M9).
 func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 	r.witnessCommits(h)
 	if r.takes(h.Epoch) {
@@ -43,8 +43,8 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 		switch {
 		case h.Epoch.IsZero():
 		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.forgot != "":
-			r.send(p, r.greeting()) // a master without writes under way hears it, too
-		default: // alive, but not joined: a server that says nothing would be taken for dead and never be joined
+			r.send(p, r.greeting()) // fences a master that has no writes in flight
+		default: // not joined yet: without a reply the master would consider this server dead and never join it
 			r.send(p, &wire.HeartbeatAck{Ack: wire.Ack{Epoch: h.Epoch, Incarnation: r.me().Incarnation}, SentAt: h.SentAt})
 		}
 		return

@@ -7,17 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: promises. Does: before an epoch begins, fetches the records of the
-// same past that a server of the new set holds beyond this journal's end. Goes to:
-// beginEpoch, behind them.
+// Comes from: promises. Does: before an epoch begins, fetches records that continue this journal from a
+// server of the new in-sync set. Goes to: beginEpoch, which appends after them.
 //
-// A master stores and sends at once, so after a crash a slave may well hold more of
-// the last epoch than the master. Mostly nobody was told of those records. But a
-// disk that lost what it had called durable leaves the same picture, and then they
-// were acknowledged. To take the longer end is right both ways: what is not
-// committed may be kept, what is must be. Nothing needs to be remembered for it.
+// A master stores and sends concurrently, so after a crash a slave may hold more of the last epoch than the
+// master. Usually no client has seen those records complete. But a disk that lost fsynced data looks the
+// same, and then they were acknowledged. Adopting the longer tail is correct in both cases and needs no extra
+// state: uncommitted records may be kept, and committed ones must be.
 
-// adopting reports whether the epoch must wait for records of a server of set.
+// adopting reports whether the epoch must wait for records from a server in set, and requests them.
 func (r *Replica) adopting(set []roster.Server) bool {
 	c := r.candidate
 	if c.ownTail {
@@ -37,14 +35,13 @@ func (r *Replica) adopting(set []roster.Server) bool {
 		return false
 	}
 	if contains(r.letGo, from.id) && c.tail == from.id && r.overdue(c.tailing) > 0 {
-		// The operator lets it go, and its records with it. Had it sent them it would be
-		// welcome all the same.
+		// The operator has given up on this server and the records it failed to send.
 		c.mute = append(c.mute, from.id)
 		c.tail = record.ServerID{}
 		return true
 	}
 	if from.session == 0 {
-		// It has to take part anyway: a promise without the records is none.
+		// Its promise is useless without its records, so it must reconnect and promise again.
 		from.promise = nil
 		return true
 	}
@@ -65,7 +62,7 @@ func (r *Replica) adopting(set []roster.Server) bool {
 	return true
 }
 
-// adopt takes the records that adopting asked for; false: they are not that.
+// adopt appends the records that adopting requested. It returns false if a is not such a reply.
 func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	c := r.candidate
 	if r.role() != wire.RoleCandidate || c.tail != p.id || a.Epoch != r.hard.Following {
@@ -73,7 +70,7 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	}
 	for _, rec := range a.Records {
 		if rec.Seq != r.last.Seq+1 {
-			continue // twice, or a frame before it is lost: asked for again
+			continue // a duplicate, or a gap that adopting will request again
 		}
 		if rec.Prev != r.last.Sum || rec.Epoch.Compare(r.hard.Following) > 0 || rec.Volume != r.hard.State.UUID {
 			r.warn(NoteOtherTail, "peer", p.id.String(), "seq", uint64(rec.Seq))
@@ -87,8 +84,8 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	return true
 }
 
-// lendTail sends the end of this journal to a candidate that has our promise: of an
-// older epoch nothing is added to it any more.
+// lendTail sends the end of this journal to the candidate that holds our promise. The promise guarantees that
+// no older epoch extends the journal.
 func (r *Replica) lendTail(p *peer, q *wire.Request) {
 	if q.From < r.first || q.From > q.To || q.To > r.durable {
 		r.closeLink(p, health.Fact(health.WhyAsksFor, q.From, q.To, r.first, r.durable))

@@ -8,26 +8,26 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Open and Gone of local clients, attach records of the log. Does:
-// gives each connection an attachment, and each attachment its generation. Goes
-// to: write.go, which asks for numbers only for changes of a live generation.
+// Comes from: Open and Gone of local clients; attach records in the log. Does: assigns each connection to an
+// attachment, and each attachment its generation. Goes to: write.go, which routes only changes of a live
+// generation.
 
-// attachment is the connections of one client to this server.
+// attachment groups one client's connections to this server.
 type attachment struct {
 	identity string
 	token    uint64
 	takeover bool
 	gen      uint64 // number of its attach record; 0 until that is applied here
-	asking   bool   // its attach record is under way
-	ended    bool   // a newer generation was heard, or the last connection ended
+	asking   bool   // its attach record is in flight
+	ended    bool   // a newer generation replaced it, or its last connection closed
 	conns    []uint64
-	server   bool            // it is this server's own work
-	there    record.ServerID // it wrote on that one's side of a split brain last, and must go; zero: it may stay
+	server   bool            // the client is this server itself
+	there    record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
 	waiting  []*Op           // until gen is known
 }
 
-// open joins a connection to its attachment. A newer token begins a new one; the
-// volume is taken only by the first write.
+// open adds a connection to its attachment. A new token starts a new attachment. The client acquires the
+// volume only with its first write.
 func (r *Replica) open(ev Open) {
 	id := writers.Identity(ev.Identity)
 	i := slices.IndexFunc(r.atts, func(a *attachment) bool { return a.identity == id && a.token == ev.Token && !a.ended })
@@ -44,7 +44,7 @@ func (r *Replica) open(ev Open) {
 	}
 }
 
-// attachmentOf finds that of an open connection, nil for any other.
+// attachmentOf returns a connection's attachment, or nil if the connection is not open.
 func (r *Replica) attachmentOf(conn uint64) *attachment {
 	for _, a := range r.atts {
 		if slices.Contains(a.conns, conn) {
@@ -54,8 +54,8 @@ func (r *Replica) attachmentOf(conn uint64) *attachment {
 	return nil
 }
 
-// gone ends a connection. What it had sent and nobody numbered is discarded. With the last one the
-// attachment ends, and the volume is free for another identity.
+// gone removes a closed connection and discards its queued changes. The last connection ends the attachment,
+// which frees the volume for another identity.
 func (r *Replica) gone(conn uint64) {
 	a := r.attachmentOf(conn)
 	if a == nil {
@@ -70,8 +70,8 @@ func (r *Replica) gone(conn uint64) {
 	}
 }
 
-// detach ends an attachment without connections, unless that was done. One whose attach record is
-// under way ends when that is found (attached).
+// detach ends an attachment that has no connections left. If its attach record is still in flight, attached
+// finishes the job.
 func (r *Replica) detach(a *attachment) {
 	if a.gen != 0 && !a.ended {
 		r.route(r.mark(writers.Mark{Detach: true}, nil, a.gen))
@@ -79,8 +79,8 @@ func (r *Replica) detach(a *attachment) {
 	a.ended = true
 }
 
-// mark is a change of who may write: a record like any other, so that it is ordered with the writes
-// and outlives every master. a waits for it.
+// mark builds an operation that changes the writer table, on behalf of a. It is an ordinary record, so it is
+// ordered with the writes and survives a change of master.
 func (r *Replica) mark(m writers.Mark, a *attachment, gen uint64) *Op {
 	return r.own(&Op{Rec: m.Record(), att: a}, gen)
 }
@@ -93,10 +93,10 @@ func (r *Replica) attach(a *attachment) {
 	}
 }
 
-// attached gives the waiting changes their generation.
+// attached sets the attachment's generation and routes the changes that waited for it.
 func (r *Replica) attached(a *attachment, gen record.Seq) {
 	a.gen, a.asking = uint64(gen), false
-	if a.ended { // meanwhile
+	if a.ended { // while the attach record was in flight
 		a.ended = false
 		r.detach(a)
 		return
@@ -112,8 +112,7 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 	}
 }
 
-// changeTable takes a numbered or received change into the table, and closes
-// local connections whose generation it ends.
+// changeTable applies a change to the writer table and closes the local connections whose generation it ends.
 func (r *Replica) changeTable(c writers.Change) {
 	r.tables.Add(c, r.hard.State.Shared)
 	for _, a := range r.atts {
@@ -124,9 +123,8 @@ func (r *Replica) changeTable(c writers.Change) {
 	r.nameClients()
 }
 
-// endAttachment closes an attachment's connections without a reply and drops
-// what they still wait for. What was forwarded may yet be numbered by nobody:
-// the master's table refuses it.
+// endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes
+// already forwarded are harmless: the master's table rejects their generation.
 func (r *Replica) endAttachment(a *attachment, why health.Reason) {
 	a.ended, a.waiting = true, nil
 	r.abort(a, why)

@@ -11,49 +11,50 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a start, a command, or nobody leading for long. Does: takes a new epoch, and asks
-// every server for its promise; gives such promises to others. Goes to: elect.go.
+// Comes from: a restart, or a promotion (promote.go). Does: picks a new epoch, requests every server's
+// promise, and answers such requests. Goes to: elect.go.
 
-// candidate is a server that asks for promises.
+// candidate is the state of a server that is collecting promises.
 type candidate struct {
 	why     candidacy
 	epoch   record.Epoch
 	vote    *roster.Candidacy // nil while it creates the volume
-	own     bool              // our own promise is durable; others do not hear of it before
+	own     bool              // our own promise is durable; until then the epoch is not revealed
 	command uint64            // the Promote to answer
 	report  *promotion.Report // of the Promote
 
-	asserted bool // people say that the old master is dead
-	handover bool // the old master steps down for us: begun only with its promise, for it may have given up waiting
+	asserted bool // the operator asserts that the old master is dead
+	handover bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
 	alone    bool // creating: by Init, without asking anyone
 	lease    Time // when our lease to the old master expires
 	wait     Time // restarting: how long to wait for the peers' greetings
-	until    Time // who has not promised by then may be left out
+	until    Time // servers that have not promised by then may be excluded
 	asked    Time // when promises were last asked for
-	give     Time // promoting: it fails then
-	retry    Time // ask for a higher epoch then; 0: no
+	give     Time // promoting: when the promotion times out
+	retry    Time // when to retry with a higher epoch; 0: never
 
-	// adopt.go: whose longer journal end is being fetched, when it is asked for again.
+	// tail is the server whose longer journal is being fetched, and tailAt the time of the next request
+	// (adopt.go).
 	tail    record.ServerID
 	tailAt  Time
-	tailing Time              // since when it has sent nothing
-	mute    []record.ServerID // excluded, and did not send theirs: their promises count for nothing
-	ownTail bool              // none is fetched any more
+	tailing Time              // when the fetch last made progress
+	mute    []record.ServerID // given up on after failing to send their tail; their promises do not count
+	ownTail bool              // stop fetching and begin with our own tail
 }
 
 type candidacy uint8
 
 const (
-	creating   candidacy = iota + 1 // the volume comes into being
+	creating   candidacy = iota + 1 // the volume is being created
 	restarting                      // the roster's master started again, or was fenced by an unused promise
-	promoting                       // by a command, for a master that stops, or because nobody leads (takeover.go)
+	promoting                       // by command, handover or takeover
 )
 
 func (k candidacy) String() string {
 	return [...]string{"", "creating", "restarting", "promoting"}[k]
 }
 
-// newest is the newest state that was heard of with a promise.
+// newest returns our state with the newest roster among the promises.
 func (c *candidate) newest(r *Replica) wire.State {
 	st := r.hard.State
 	if c.vote != nil {
@@ -72,20 +73,20 @@ func (r *Replica) mayRestart() {
 	}
 	if !r.allGreeted() && r.now < r.born.Add(r.cfg.PeerTimeout/4) {
 		r.wake(r.born.Add(r.cfg.PeerTimeout / 4))
-		return // someone may know that the mastership has passed on
+		return // a peer may know of a newer master
 	}
 	if r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout) {
-		return // whoever holds our promise may be using it
+		return // the candidate that holds our promise may still use it
 	}
 	r.beginCandidacy(&candidate{why: restarting, wait: r.born.Add(r.cfg.PeerTimeout / 2)})
 }
 
-// whole reports whether this server may lead without people's word, as far as it depends on what it holds.
+// intact reports whether this server's data allows it to lead without the operator's consent.
 func (r *Replica) whole() bool {
 	return !r.blank() && r.forgot == "" && r.hard.Resync == nil && r.splitBy.IsZero() && !r.historyFull()
 }
 
-// promoting reports whether people wait for this server to lead.
+// promoting reports whether a command is waiting for this server to lead.
 func (r *Replica) promoting() bool { return r.candidate != nil && r.candidate.command != 0 }
 
 // deposed reports whether a peer knows a newer epoch than st.
@@ -97,19 +98,19 @@ func (r *Replica) allGreeted() bool {
 	return !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.greeting == nil })
 }
 
-// nextEpoch is above all that this server has heard of.
+// nextEpoch returns an epoch above every epoch this server has seen.
 func (r *Replica) nextEpoch() record.Epoch {
 	return record.Epoch{Counter: max(r.hard.Promised.Counter, r.heard.Counter) + 1, Server: r.cfg.Self}
 }
 
-// restart takes a new epoch for a mastership that cannot go on in its own.
+// restart moves a master whose epoch is fenced to a new one.
 func (r *Replica) restart() { r.beginCandidacy(&candidate{why: restarting}) }
 
-// beginCandidacy begins a candidacy: first our own promise, durable.
+// beginCandidacy makes our own promise durable, then requests the peers' promises.
 func (r *Replica) beginCandidacy(c *candidate) {
 	c.epoch = r.nextEpoch()
 	c.until = r.now.Add(r.cfg.PeerTimeout)
-	if c.give == 0 { // else it asks for another epoch, for the same command
+	if c.give == 0 { // a retry keeps the command's original deadline
 		c.give = r.now.Add(5 * r.cfg.PeerTimeout)
 	}
 	r.standAside(health.Fact(health.WhyNewEpoch))
@@ -137,8 +138,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 	})
 }
 
-// standAside ends what this server did in another role. Commands that wait for a change of the
-// roster are told why it will not come.
+// resetRole discards the state of the current role. Commands that wait for a roster change fail with why.
 func (r *Replica) standAside(why health.Reason) {
 	if r.master != nil {
 		for _, a := range r.master.asked {
@@ -155,7 +155,7 @@ func (r *Replica) standAside(why health.Reason) {
 	}
 }
 
-// pledge is what a server said with its promise to this candidate; nil: it has given none.
+// promiseOf returns the greeting that came with a server's promise, or nil if it has not promised.
 func (r *Replica) pledge(id record.ServerID) *wire.Greeting {
 	if p := r.peer(id); p != nil {
 		return p.promise
@@ -165,7 +165,7 @@ func (r *Replica) pledge(id record.ServerID) *wire.Greeting {
 
 func (r *Replica) askPromise(p *peer) {
 	if r.candidate.alone || !r.candidate.own {
-		return // nobody's is needed; or not before our own, which may never be durable
+		return // no promise is needed, or our own is not durable yet and may never be
 	}
 	st := r.hard.State
 	if r.candidate.why == creating {
@@ -174,8 +174,7 @@ func (r *Replica) askPromise(p *peer) {
 	r.send(p, &wire.Prepare{Epoch: r.candidate.epoch, State: st})
 }
 
-// greetedCandidate asks a server for its promise, unless it knows a mastership
-// that began after the one that would be restarted.
+// greetedCandidate requests a peer's promise, or steps down if the peer knows of a newer master.
 func (r *Replica) greetedCandidate(p *peer, g *wire.Greeting) {
 	if r.supersedes(&g.State) {
 		r.stepDown(health.Fact(health.WhyKnowsEpoch, p.id, g.State.Epoch))
@@ -190,12 +189,12 @@ func (r *Replica) supersedes(st *wire.State) bool {
 	return r.candidate.why == restarting && r.hard.State.Epoch.Less(st.Epoch) && st.Master() != r.cfg.Self
 }
 
-// onPrepare gives or refuses a promise. Once it is given nothing of an older
-// epoch is accepted here; it is durable before it is said.
+// onPrepare grants or refuses a promise. Older epochs are rejected from this moment, but the reply waits
+// until the promise is durable (rule M2).
 func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 	if why := r.refusal(p, q); why.Why != "" {
 		m := &wire.Promise{Epoch: q.Epoch, Reason: r.cfg.Say(why), Greeting: *r.greeting()}
-		m.Greeting.Promised = r.hard.Promised // a higher one is needed
+		m.Greeting.Promised = r.hard.Promised // the epoch that the candidate must exceed
 		r.send(p, m)
 		return
 	}
@@ -215,14 +214,14 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 		}
 	}
 	if r.stable.Promised == q.Epoch && len(r.storing) == 0 {
-		give() // asked again, and all that it says is durable
+		give() // a repeated request, and everything in the reply is durable
 		return
 	}
 	r.saveHard(give)
 }
 
-// refusal says why a promise is not given, or nothing. But for the first two reasons a promise would do
-// no harm, and no good either: it would stop a master for a candidate that cannot lead.
+// refusal returns the reason to refuse a promise, or the zero Reason. Only the first two cases matter for
+// safety. The others avoid fencing a master for a candidate that cannot win.
 func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 	st, creates := &r.hard.State, q.State.Epoch.IsZero()
 	differs := r.differs(p.id, creatorFirst(p.id, q.State.MemberIDs()), q.State.Size)
@@ -247,14 +246,14 @@ func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 	return health.Reason{}
 }
 
-// leaveMaster stops following whoever is followed now.
+// leaveMaster stops following the current master.
 func (r *Replica) leaveMaster() {
 	r.slave.joined = false
 	r.reads.Lost()
 	r.stopResync()
 }
 
-// onPromise counts a promise, or learns why there is none.
+// onPromise handles the reply to a Prepare.
 func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 	g := m.Greeting
 	p.greeting, p.incarnation, p.stale = &g, g.Incarnation, false
@@ -274,7 +273,7 @@ func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 	}
 }
 
-// refused learns from a refusal: a higher counter is needed, or the candidacy is over.
+// refused handles a refused promise, which may call for a higher epoch or end the candidacy.
 func (r *Replica) refused(p *peer, m *wire.Promise) {
 	c, st := r.candidate, &m.Greeting.State
 	switch {
@@ -289,13 +288,11 @@ func (r *Replica) refused(p *peer, m *wire.Promise) {
 	}
 }
 
-// outbidParts: the candidate with the lowest id waits for this part of PeerTimeout,
-// the next one for two, and so on.
+// outbidParts staggers retries: the nth candidate by ID waits n*PeerTimeout/outbidParts.
 const outbidParts = 16
 
-// outbid takes a higher epoch a little later: of two candidates that refuse each
-// other the one that is first to do so gets the other's promise, or they would go on
-// for ever.
+// outbid schedules a retry with a higher epoch. The delay differs by server, so that two candidates cannot
+// outbid each other forever.
 func (r *Replica) outbid() {
 	rank := 1
 	for _, p := range r.peers {

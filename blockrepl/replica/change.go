@@ -13,28 +13,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: exclude.go, readmit.go, options.go and votes, which want another roster. Does: stores
-// it, tells the others, and knows from their answers which one is in force. Goes to: the commit
-// number, which waits for all that are in sync by a roster that may be in force.
+// Comes from: exclude.go, readmit.go, member.go and options.go. Does: stores a proposed roster, sends it to
+// the peers, and tracks which roster is in force. Goes to: commit.go, which waits for the in-sync set of
+// every roster that may be in force.
 
 // asked is a command that is answered when a roster is in force.
 type asked struct {
 	command uint64
 	number  uint64          // of the roster
-	told    []health.Reason // with the answer
-	force   bool            // the server leads alone when too few are left to accept it
+	told    []health.Reason // included in the result
+	force   bool            // lead alone if too few voters remain to accept the roster
 }
 
-// me is this server in its present life: one that lost what it had acknowledged, or promised, counts
-// as another server from then on (rule 9).
+// me returns this server's current incarnation, which changes when it loses acknowledged records or promises
+// (rule R9).
 func (r *Replica) me() roster.Server {
 	return roster.Server{ID: r.cfg.Self, Incarnation: r.hard.Incarnation(r.cfg.Incarnation)}
 }
 
-// server is a peer in the life that it told of.
+// server returns the peer in the incarnation it last announced.
 func (p *peer) server() roster.Server { return roster.Server{ID: p.id, Incarnation: p.incarnation} }
 
-// state is the volume's state as it counts here: at a master the one in force, else what is accepted.
+// state returns the state in force on a master, and the accepted state elsewhere.
 func (r *Replica) state() *wire.State {
 	if r.master != nil {
 		return &r.master.state
@@ -47,7 +47,7 @@ func newer(a, b *wire.State) bool { return a.Compare(&b.Roster) > 0 }
 
 func inSync(s *wire.State, id record.ServerID) bool { return s.HasInSync(id) }
 
-// InForce is the state by whose roster this master commits; false while there is none.
+// InForce returns the state under which this master commits, or false if there is none.
 func (r *Replica) InForce() (*wire.State, bool) {
 	if r.master == nil {
 		return nil, false
@@ -55,8 +55,8 @@ func (r *Replica) InForce() (*wire.State, bool) {
 	return &r.master.state, r.master.inForce
 }
 
-// propose asks for a roster. It is durable here before anybody else hears of it. The commands wait
-// until it is in force.
+// propose starts a roster change. The roster is made durable here before it is sent, and command is answered
+// once it is in force.
 func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Reason) error {
 	m := r.master
 	ro, err := m.lead.Propose(next, r.hasCommitted)
@@ -64,7 +64,7 @@ func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Rea
 		return err
 	}
 	st := r.hard.State
-	for _, p := range r.peers { // one that was to be removed has left this master when it heard of that
+	for _, p := range r.peers { // a re-added peer stopped following when it learned of its removal
 		_, was := st.Member(p.id)
 		if _, is := ro.Member(p.id); is && !was {
 			p.joined, p.joining, p.stale = false, false, true
@@ -75,7 +75,7 @@ func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Rea
 	if command != 0 {
 		m.asked = append(m.asked, asked{command: command, number: ro.Number, told: told})
 	}
-	r.setPeers(roster.Everyone(ro.Members, m.state.Members)) // who is removed is waited for until that is in force
+	r.setPeers(roster.Everyone(ro.Members, m.state.Members)) // a removed member stays a peer until its removal is in force
 	r.settle()
 	r.saveHard(func() {
 		if r.master != m {
@@ -92,22 +92,21 @@ func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Rea
 	return nil
 }
 
-// hasCommitted reports whether a server has acknowledged all that is committed: what is not will wait
-// for it.
+// hasCommitted reports whether s has acknowledged every committed record. Later commits will wait for it.
 func (r *Replica) hasCommitted(s roster.Server) bool {
 	p := r.peer(s.ID)
 	return p != nil && p.joined && p.server() == s && p.ackEpoch == r.epoch() && r.master.serving && p.durable >= max(r.commit, r.master.start)
 }
 
-// tell sends a server the newest roster that is durable here, unless it has accepted that.
+// sendRoster sends the newest roster to a peer that lacks it, provided it is durable here.
 func (r *Replica) tell(p *peer) {
-	blank := !p.joined && (p.greeting == nil || p.greeting.UUID.IsZero()) // a copy hears of it when it joins
+	blank := !p.joined && (p.greeting == nil || p.greeting.UUID.IsZero()) // a blank copy receives the roster with its Join
 	if !blank || p.role == roster.Witness {
 		r.tellBlank(p)
 	}
 }
 
-// tellBlank tells also a copy that never had the volume.
+// sendRosterEvenIfBlank is sendRoster without the exception for copies that never had the volume.
 func (r *Replica) tellBlank(p *peer) {
 	if r.master.lead.Lacks(r.me()) || p.split || !r.master.lead.Lacks(p.server()) {
 		return
@@ -116,15 +115,15 @@ func (r *Replica) tellBlank(p *peer) {
 	r.send(p, &wire.StateUpdate{State: r.hard.State})
 }
 
-// tellAgain does with each tick what an answer was lost for. A server that has not joined hears of
-// the roster, too: it may have to wait with that until this one serves.
+// resendRoster retries unacknowledged rosters. It includes peers that have not joined, because their Join may
+// have to wait until this master serves.
 func (r *Replica) tellAgain() {
 	for _, p := range r.peers {
 		if p.session == 0 || r.now.Sub(p.toldAt) < r.cfg.PeerTimeout/4 {
 			continue
 		}
 		if !p.joined && r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout {
-			// It may take this server for none of the volume's, and hears nothing of it but a greeting.
+			// The peer may not know us as a member, in which case it only listens to greetings.
 			p.toldAt = r.now
 			r.send(p, r.greeting())
 			continue
@@ -133,8 +132,8 @@ func (r *Replica) tellAgain() {
 	}
 }
 
-// onStateUpdate accepts a roster (rules 1 and 8). One of another epoch ends that this server follows
-// the old one; it joins the new one when its master asks it to.
+// onStateUpdate accepts a roster (rules R1 and R8). If the epoch is new, this server leaves its old master
+// and waits for the new master's Join.
 func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 	st := u.State
 	self, witness := r.witness(&st)
@@ -162,11 +161,11 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		if witness {
 			r.hard.Following = st.Epoch
 		}
-		if newcomer { // its master cannot serve without its vote, nor copy the image before it serves
+		if newcomer { // the master needs our vote to serve, and must serve before it can resync us
 			r.hard.Resync = &saved.Resync{}
 		}
 		if witness && self.Server == r.me() {
-			r.believe() // as the other voter that it has been since it forgot
+			r.believe() // the roster names the incarnation that began after our data loss
 		}
 		r.setPeers(st.Members)
 		r.noteState(&old, &st)
@@ -186,7 +185,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 	})
 }
 
-// removed reports whether people took this server out of the volume.
+// removed reports whether the operator has removed this server from the volume.
 func (r *Replica) removed() bool {
 	_, ok := r.hard.State.Member(r.cfg.Self)
 	return !ok && !r.blank()
@@ -205,7 +204,8 @@ func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 	}
 }
 
-// settle looks which roster is in force now, and for whom writes wait.
+// settle updates the roster in force and the set of servers that writes wait for, and answers finished
+// commands.
 func (r *Replica) settle() {
 	m := r.master
 	m.waits = roster.IDs(m.lead.WaitsFor())
@@ -216,7 +216,7 @@ func (r *Replica) settle() {
 	old := m.state
 	m.state.Roster, m.inForce = ro, true
 	r.noteState(&old, &m.state)
-	r.unresolved() // who was admitted may have stood on the other side
+	r.unresolved() // an admitted server may have come from the other side
 	for _, p := range r.peers {
 		in := inSync(&m.state, p.id)
 		if in && !inSync(&old, p.id) {
@@ -241,7 +241,7 @@ func (r *Replica) settle() {
 	})
 }
 
-// noteHeld stores which servers people keep out of sync.
+// saveKeptOut persists the list of servers that the operator keeps out of sync.
 func (r *Replica) noteHeld() {
 	if held := r.keptOut(&r.master.state); !slices.Equal(held, r.hard.KeptOut) {
 		r.hard.KeptOut = held
@@ -249,7 +249,7 @@ func (r *Replica) noteHeld() {
 	}
 }
 
-// numberState writes the state in force into the history.
+// numberState appends a members record for the state in force.
 func (r *Replica) numberState() {
 	if r.master.serving {
 		rec := record.NewState(record.KindMembers, r.master.state.Told(r.master.state.Size, r.hard.KeptOut))
@@ -258,7 +258,7 @@ func (r *Replica) numberState() {
 	}
 }
 
-// noteState tells people what became of the volume's state.
+// noteState logs changes of the options and the in-sync set.
 func (r *Replica) noteState(old, st *wire.State) {
 	if old.Options != st.Options {
 		r.note(NoteOptions, "epoch", st.Epoch.String(), "number", st.Number, "on_degraded", st.OnDegraded.String(), "keep", st.Keep)
@@ -280,12 +280,12 @@ func (r *Replica) waited(id record.ServerID) bool {
 // rejoining reports whether writes wait for a peer that is not in sync yet, so that it can catch up completely.
 func (p *peer) rejoining() bool { return p.joined && p.back.At == probation.Awaited }
 
-// goes reports whether the newest roster leaves id out; until that is in force writes may still wait
-// for it.
+// dropped reports whether the newest roster excludes id. Writes may still wait for id until that roster is in
+// force.
 func (r *Replica) goes(id record.ServerID) bool { return !inSync(&r.hard.State, id) }
 
-// commitMore moves the commit number: durable here and on every server that is
-// waited for, and covering the epoch record, while the roster is in force.
+// commitMore advances the commit number to the last record that is durable here and on every awaited server.
+// Nothing commits before a roster is in force and the epoch record is covered.
 func (r *Replica) commitMore() {
 	if !r.master.inForce {
 		return

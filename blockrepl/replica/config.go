@@ -8,32 +8,29 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Config is what a replica is born with. It does not change.
+// Config is a replica's immutable configuration.
 type Config struct {
 	Self        record.ServerID
 	Incarnation record.Incarnation
-	// PeerTimeout is how long a peer may be silent; leases that this server grants last
-	// as long, and it trusts none for longer. Servers may differ in it.
+	// PeerTimeout is how long a peer may be silent. It also bounds the leases that this server grants or
+	// trusts. It may differ between servers.
 	PeerTimeout time.Duration
-	// Create is the state that a volume gets when it comes into being: Members,
-	// ascending, Size, OnDegraded, Shared, Keep, Name and a UUID drawn for the case that
-	// this server creates it.
+	// Create is the initial state of a new volume: Members (ascending), Size, OnDegraded, Shared, Keep, Name,
+	// and a random UUID that is used if this server creates it.
 	Create wire.State
 	// First is the server that creates the volume when all members are there
 	// and none has seen it.
 	First record.ServerID
-	// Outside are the other servers of the cluster, which Create does not name. They may have the volume all the
-	// same, since its members change: First asks them before it creates one.
+	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
+	// volume, and First checks with them before creating it.
 	Outside []record.ServerID
-	// History is how many lines of the epoch history stay when older ones may go;
-	// 0: 64.
+	// History is how many entries of the epoch history survive pruning; 0 means 64.
 	History int
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
-	// OpBase is a random number: operations of this run count up from it, so that
-	// none is taken for one of an earlier run.
+	// OpBase is a random base for operation IDs, so that they cannot collide with those of an earlier run.
 	OpBase uint64
-	// Say puts a fact into words, for what is written to other servers and to the saved state; "" where
-	// there is none. It is pure. nil: as in traces.
+	// Say renders a reason for messages and the saved state. It must be pure and return "" for the zero
+	// Reason. The default is Reason.String.
 	Say func(health.Reason) string
 }

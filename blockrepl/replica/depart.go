@@ -6,20 +6,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Stop, at a slave or at a master that has handed over. Does: leaves the in-sync
-// set before the process ends, where the volume goes on without a server; else vows not to be
-// promoted. Goes to: the Result of Stop.
+// Comes from: Stop, on a slave or on a master that has handed over. Does: leaves the in-sync set before
+// exiting if the policy allows it, and otherwise vows not to be promoted. Goes to: the Result of Stop.
 //
-// The slave goes on to acknowledge until it knows, durably, that it is out. So no write waits
-// for it, and whoever starts it while the others are away is told that it may lack writes.
+// The slave keeps acknowledging until it has stored the roster that excludes it. No write blocks on it, and
+// if it is later started alone it can warn that it may lack writes.
 
-// departure is a slave that stops and has asked its master to go on without it.
+// departure is the state of a stopping slave that has asked its master to exclude it.
 type departure struct {
 	command uint64 // the Stop to answer; 0: none
-	until   Time   // it stops in any case then: the master is older than this, or has no majority
+	until   Time   // deadline, in case the master runs an older version or lacks a majority
 }
 
-// departParts: the master has this part of PeerTimeout for that.
+// departParts: the master has PeerTimeout/departParts to exclude the slave.
 const departParts = 2
 
 // depart answers a Stop when this server has left the in-sync set, if it can.
@@ -35,8 +34,7 @@ func (r *Replica) depart(command uint64) {
 	r.send(p, &wire.TakeOver{Epoch: r.hard.Following})
 }
 
-// departed ends that: the roster that leaves this server out is durable here; or it
-// takes too long.
+// departed ends a departure once the roster excludes this server or the deadline has passed.
 func (r *Replica) departed() {
 	d, st := r.leaves, &r.hard.State
 	out := !inSync(st, r.cfg.Self)
@@ -47,13 +45,13 @@ func (r *Replica) departed() {
 	r.vow(d.command)
 }
 
-// vow answers a Stop. A slave first makes durable that it is out of the in-sync set, or that it
-// will not be promoted behind the back of the master that it follows now: then the shell may say
-// so in its last words, and the master's reads need not wait for its lease.
+// vow answers a Stop. A slave first persists either its exclusion or a vow not to be promoted without its
+// current master's knowledge. The shell announces the vow in its Leaving message, and the master then serves
+// reads without this slave's lease (rule M9).
 func (r *Replica) vow(command uint64) {
 	in := inSync(&r.hard.State, r.cfg.Self)
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.vowing != 0 ||
-		in && r.hard.State.OnDegraded == roster.Majority { // which goes on without it
+		in && r.hard.State.OnDegraded == roster.Majority { // the majority will exclude it
 		r.result(Result{ID: command})
 		return
 	}
@@ -65,15 +63,15 @@ func (r *Replica) vow(command uint64) {
 		id := r.vowing
 		r.vowing = 0
 		if r.hard.State.Compare(&was) != 0 || in && r.hard.Vow != epoch {
-			r.depart(id) // it was just taken back, led meanwhile, or joined anew, which ends a vow
+			r.depart(id) // meanwhile it was readmitted, led or rejoined, which cancels a vow
 			return
 		}
 		r.result(Result{ID: id})
 	})
 }
 
-// Vow is for the last words of a server that stops in order: the epoch under whose
-// master it has vowed not to be promoted, zero when it has not.
+// Vow returns the epoch to whose master this server has durably vowed not to be promoted, or zero. The shell
+// sends it during a graceful stop.
 func (r *Replica) Vow() record.Epoch {
 	if r.stable.Vow != r.hard.Vow {
 		return record.Epoch{}

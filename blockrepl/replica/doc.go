@@ -1,8 +1,7 @@
-// Package replica decides: it is the replication state machine of one volume on
-// one server. A Step takes the time and one event and says what is to be done;
-// there is no goroutine, clock, randomness, socket, file or lock in it, and map
-// order decides nothing, so that a schedule of events can be replayed from a
-// seed and every rule can be tested by a script.
+// Package replica is the replication state machine of one volume on one server. Step takes the time and one
+// event and returns the effects for its caller, the shell, to carry out. The package has no goroutine, clock,
+// randomness, socket, file or lock, and never depends on map order, so any schedule of events can be replayed
+// from a seed and every rule can be tested by a script.
 //
 // # The way of a write
 //
@@ -13,11 +12,12 @@
 //	slave.go    onAppend: a slave takes the record; ack.go: and acknowledges it
 //	change.go   commitMore: every server that writes wait for has it
 //
-// The image follows (Apply, Applied), and reads wait for that (reads.go).
+// The image is updated afterwards (Apply, Applied), and reads wait for it (reads.go).
 //
 // # Who leads
 //
-// Package roster says on one page who may. Here a server is a slave until it holds an epoch:
+// Package roster defines which server may lead (rules R1 to R10). Rules M1 to M11 are in ARCHITECTURE.md. A
+// server is a slave until it wins an epoch:
 //
 //	candidate.go  asks for promises: after a start, for people, or since nobody leads (takeover.go)
 //	elect.go      begins when they are enough, and nobody is to be waited for
@@ -26,12 +26,12 @@
 //	progress.go   brings each slave to the common history, and on
 //	change.go     changes the roster, for exclude.go, readmit.go, member.go and options.go
 //
-// promote.go and handover.go answer people, split.go names a split brain and ends it, and resync.go
-// replaces an image whose records are no longer kept.
+// handover.go replaces a live master, split.go detects and resolves a split brain, and resync.go rebuilds an
+// image when the records it needs have been trimmed.
 //
 // # What stands alone
 //
-// The packages below this one decide what needs no volume, from a few facts: epochs where two
-// pasts part, memory who lost what it held, trial who keeps up again, promotion who may be
-// promoted, and health what people are told.
+// Subpackages make the decisions that need only a few facts: epochs finds where two journals diverge, memory
+// detects lost data, probation decides on readmission, promotion judges a promotion, and health derives the
+// status and advice for the operator.
 package replica

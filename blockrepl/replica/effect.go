@@ -8,10 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Effects is what one or several Steps want done, each list in order. The shell
-// carries it out and then calls Reset. Between lists: Stores are handed to the
-// journal before anything else; no message here promises what a Store of the
-// same Effects makes durable (such messages come after Stored).
+// Effects collects the work requested by one or more Steps. The shell carries out each list in order, Stores
+// first, and then calls Reset. No message depends on a Store of the same Effects being durable: such messages
+// are emitted after Stored.
 type Effects struct {
 	Stores  []saved.Store
 	Sends   []Send
@@ -22,7 +21,7 @@ type Effects struct {
 	// SyncImage asks for an image fsync once everything through this number is
 	// applied (end of a resync or of an orderly stop); zero: no.
 	SyncImage record.Seq
-	// Trim is the number through which kept records may go; zero: no change.
+	// Trim is the number through which records may be deleted; zero: no change.
 	Trim record.Seq
 	// Complete are operations that are answered now.
 	Complete []Completion
@@ -35,19 +34,20 @@ type Effects struct {
 	Lookups    []Lookup
 	// Resync is non-nil when the copying of extents must start, restart or stop.
 	Resync *ResyncOrder
-	// Fail is non-nil when this server cannot go on: as if the shell had found it.
+	// Fail is non-nil when this server cannot continue. The shell treats it like a failure it detected
+	// itself.
 	Fail    *Failed
 	Results []Result
 	Notes   []Note
-	// Wake is when the next Tick is due at the latest; zero: the usual.
+	// Wake is the latest time for the next Tick; zero: the regular interval.
 	Wake Time
 }
 
-// Lookup asks for the header sum of a number (Looked). Of a record that is not kept, but
-// the next is, that one's Prev tells it.
+// Lookup requests a record's header sum and is answered by Looked. If the record is gone, the next record's
+// Prev supplies the sum.
 type Lookup struct {
 	Seq record.Seq
-	// Mend: where both are damaged the other servers are asked for them first.
+	// Mend asks the shell to fetch the two records from peers if both are damaged.
 	Mend bool
 }
 
@@ -71,9 +71,8 @@ type Send struct {
 	Msg     wire.Message
 }
 
-// Stream moves the sender's cursor of one session: send the records From..To, in
-// Append frames of Epoch with the current commit number and floor, as fast as
-// the link takes them. From zero: go on where the cursor is, to the new end.
+// Stream tells a session's sender to send records From..End as fast as the link allows, in Append frames that
+// carry Epoch and the current commit number and floor. If From is zero, the sender continues from its cursor.
 type Stream struct {
 	To        record.ServerID
 	Session   uint64
@@ -81,12 +80,11 @@ type Stream struct {
 	From, End record.Seq
 }
 
-// Completion answers one operation. Err nil: committed and applied here.
+// Completion answers one operation. A nil Err means that it is committed.
 type Completion struct {
 	Op  *Op
 	Err error
-	// Behind, when not 0, is the number behind which the operation has its place: it would
-	// have changed nothing there, and got none of its own (idle.go).
+	// Behind is nonzero for a no-op that got no record. The operation is ordered after that number (idle.go).
 	Behind record.Seq
 }
 
@@ -103,14 +101,14 @@ type CloseLink struct {
 	Reason  health.Reason
 }
 
-// ResyncOrder starts the copying at From, from the server To; Stop ends it.
+// ResyncOrder starts copying the image from server To at offset From, or stops the copy if Stop is set.
 type ResyncOrder struct {
 	ID      uint64 // for ResyncProgress; never used again
 	To      record.ServerID
 	Session uint64
 	Epoch   record.Epoch
 	From    int64
-	Size    int64 // bytes that the image must have before
+	Size    int64 // size in bytes that the image must have before the copy starts
 	High    record.Seq
 	Stop    bool
 }
@@ -118,8 +116,8 @@ type ResyncOrder struct {
 // Result answers a command event.
 type Result struct {
 	ID     uint64
-	Err    error             // nil: it is done; else one of errors.go
-	Why    []health.Reason   // it was not done; or what people should know of what is done
+	Err    error             // nil on success, else an error from errors.go
+	Why    []health.Reason   // reasons for a failure, or remarks on a success
 	Report *promotion.Report // of Promote and Resolve
 }
 

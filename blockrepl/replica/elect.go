@@ -10,10 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: promises. Does: lets the epoch begin when they are a majority, and whoever it should
-// not begin without has promised or was waited for. Goes to: master.go (beginEpoch).
+// Comes from: promises. Does: begins the epoch once a majority has promised and no in-sync server is still
+// worth waiting for. Goes to: master.go (advanceMaster), which serves once the epoch record is applied.
 
-// tryElect begins the epoch when enough promises are there.
+// tryElect begins the epoch if enough promises have arrived (rule M4).
 func (r *Replica) tryElect() {
 	c := r.candidate
 	if !c.own || c.late(r.now) {
@@ -22,7 +22,7 @@ func (r *Replica) tryElect() {
 	if c.why == creating {
 		if st, ok := r.firstState(); ok {
 			if c.alone {
-				r.believe() // what the image holds is the volume
+				r.believe() // the image's content now defines the volume
 			}
 			r.beginEpoch(st, wire.EpochStart{})
 			r.promoted(c)
@@ -61,7 +61,7 @@ func (r *Replica) tryElect() {
 	r.promoted(c)
 }
 
-// pending reports whether the epoch has to wait for more than a majority.
+// mustWait reports whether the candidate must keep waiting even if it has a majority.
 func (r *Replica) pending() bool {
 	c := r.candidate
 	if r.now < c.wait && !r.allGreeted() {
@@ -72,12 +72,12 @@ func (r *Replica) pending() bool {
 		return true
 	}
 	for _, id := range r.unpromised() {
-		// By itself a server that starts again leaves nobody out, but with a majority's policy.
+		// A restarted master excludes servers automatically only under the majority policy.
 		if c.why == restarting && c.vote.Newest().OnDegraded != roster.Majority {
 			return true
 		}
 		if c.why == promoting && !c.asserted && c.vote.Newest().OnDegraded == roster.Continue && id == c.vote.Newest().Master() && r.pledge(id) == nil {
-			return true // it answered when it was asked, and may go on alone since: people must know it dead
+			return true // the old master answered the survey and may lead alone by now, unless the operator asserts its death
 		}
 		p := r.peer(id)
 		answers := p != nil && p.session != 0 && p.greeting != nil && p.state != health.Down
@@ -89,8 +89,8 @@ func (r *Replica) pending() bool {
 	return false
 }
 
-// unpromised are the servers in sync by the newest roster whose promise is not there, or is worth
-// nothing, and that people did not give up.
+// unpromised returns the in-sync servers of the newest roster that have made no valid promise, except those
+// the operator gave up on.
 func (r *Replica) unpromised() (list []record.ServerID) {
 	for _, m := range r.candidate.vote.Newest().InSync {
 		if m.ID != r.cfg.Self && !r.counts(m.ID) && !contains(r.letGo, m.ID) {
@@ -100,8 +100,7 @@ func (r *Replica) unpromised() (list []record.ServerID) {
 	return list
 }
 
-// counts reports whether a server's promise may stand for the journal that the
-// roster says it has.
+// counts reports whether a server has promised and still holds the journal that made it in sync.
 func (r *Replica) counts(id record.ServerID) bool {
 	p, g := r.peer(id), r.pledge(id)
 	if g == nil || contains(r.candidate.mute, id) {
@@ -112,7 +111,7 @@ func (r *Replica) counts(id record.ServerID) bool {
 	return ok && m.Incarnation == g.Incarnation && !g.Resyncing && r.amnesia(p, g).Why == ""
 }
 
-// notElected answers a promotion that people asked for, and that took too long.
+// notElected fails the pending Promote command with a timeout.
 func (r *Replica) notElected(why health.Reason) {
 	r.result(Result{ID: r.candidate.command, Err: ErrTimeout, Why: []health.Reason{{Why: health.WhyNotElected}, why}})
 	r.candidate.command = 0
@@ -129,9 +128,9 @@ func (r *Replica) giveUp() {
 	r.stepDown(health.Fact(health.WhyNoPromises))
 }
 
-// leadAlone lets this server lead by people's word, whatever the others know: a fork (rule 8). With
-// loss they also gave up what this server may lack, and every side of a split brain that was heard of.
-// It needs no candidacy: nobody's promise counts. The commands are answered when the epoch begins.
+// leadAlone forces this server to lead without promises, creating a fork (rule R8). With loss, the operator
+// also abandons any records this server lacks and all known sides of a split brain. The commands are answered
+// when the epoch begins.
 func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 	st, heard, e := r.hard.State, r.newest(), r.nextEpoch()
 	if newer(heard, &st) && roster.Follows(r.me(), &st.Roster, &heard.Roster, false) {
@@ -143,7 +142,7 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 			st.Overruled = r.hard.State.Epoch
 		}
 	}
-	if r.master != nil { // what they asked for comes with this roster
+	if r.master != nil { // the forced roster also completes the pending commands
 		for _, a := range r.master.asked {
 			commands = append(commands, a.command)
 		}

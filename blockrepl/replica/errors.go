@@ -8,10 +8,10 @@ import (
 )
 
 var (
-	// ErrRefused: a command cannot be carried out as it was asked; the text says why.
+	// ErrRefused: the command cannot be carried out as given; the text explains why.
 	ErrRefused = errors.New("refused")
-	// ErrNeedsFlag: refused (ErrRefused) without a flag, by which the operator asserts what
-	// this server cannot see; the text names it, what it asserts, and what that may cost.
+	// ErrNeedsFlag wraps ErrRefused: the operator must assert, with a flag, a fact that this server cannot
+	// verify. The text names the flag, its meaning and its risk.
 	ErrNeedsFlag = fmt.Errorf("%w", ErrRefused)
 	// ErrFenced: another mastership ended this one before the command was done.
 	ErrFenced = errors.New("this server stopped being the master first")
@@ -25,12 +25,12 @@ var (
 	ErrTimeout = errors.New("timed out")
 )
 
-// ElsewhereError is a command that another server must carry out.
+// ElsewhereError means that another server must carry out the command.
 type ElsewhereError struct{ Server record.ServerID }
 
 func (e *ElsewhereError) Error() string {
 	return fmt.Sprintf("%v: only %v can do that", ErrRefused, e.Server)
 }
 
-// Unwrap makes it a refusal.
+// Unwrap returns ErrRefused.
 func (e *ElsewhereError) Unwrap() error { return ErrRefused }

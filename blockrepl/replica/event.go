@@ -14,13 +14,13 @@ import (
 // Wall time never decides anything here.
 type Time int64
 
-// Add moves t by d.
+// Add returns t+d.
 func (t Time) Add(d time.Duration) Time { return t + Time(d) }
 
-// Sub is the distance t-u.
+// Sub returns t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 
-// Event is one thing that happened. Every type below is one, and knows who takes it in.
+// Event is an input to Step. The end of this file maps each event type to its handler.
 type Event interface{ take(r *Replica) }
 
 // Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8.
@@ -41,8 +41,8 @@ type LinkDown struct {
 	Reason  string
 }
 
-// Ended: the peer closed its link, and nobody listens at its address any more: most likely its
-// process has ended. It may come late, or be wrong, where a firewall refuses in its name.
+// Ended: the peer closed its link and its address refuses connections, so its process has probably exited.
+// The event may be late, or wrong if a firewall rejects the connection.
 type Ended struct{ Peer record.ServerID }
 
 // Received: a message came over the link.
@@ -52,8 +52,7 @@ type Received struct {
 	Msg     wire.Message
 }
 
-// Submit: clients of this server ask for changes. The shell has checked just now
-// that their connections still live.
+// Submit: local clients request changes. The shell has just verified that their connections are open.
 type Submit struct{ Ops []*Op }
 
 // Open: a client's connection opened the volume for writing.
@@ -62,22 +61,21 @@ type Open struct {
 	Identity string
 	Token    uint64 // 0: none; else a newer one is greater
 	Takeover bool
-	Own      bool // it is this server's own work, which has no file system to go on with elsewhere
+	Own      bool // the client is this server itself, with no file system that could move between servers
 }
 
 // Gone: a client's connection ended. Its operations that are not numbered or
 // forwarded yet are dropped without completion.
 type Gone struct{ Conn uint64 }
 
-// Read: a read waits for its turn; Effects.Reads names ID when it may look at
-// the image now.
+// Read: a read is waiting. Effects.Reads lists ID once it may access the image.
 type Read struct{ ID uint64 }
 
 // Stored: the Store with this ID and all before it are durable.
 type Stored struct{ ID uint64 }
 
-// Applied: everything through Seq is in the image. Missed are the records of saved.Start.Missed
-// among it, ascending, now that they could be read.
+// Applied: the image holds everything through Seq. Missed lists, ascending, the records of saved.Start.Missed
+// that have now been read and applied.
 type Applied struct {
 	Seq    record.Seq
 	Missed []*record.Record
@@ -90,24 +88,23 @@ type ImageSynced struct {
 	Image []saved.Sample
 }
 
-// Looked answers all Lookups of Seq. OK is false when the record is not kept, or damaged as the
-// next one is.
+// Looked answers all Lookups of Seq. OK is false if the record is trimmed, or if both it and the next are
+// damaged.
 type Looked struct {
 	Seq record.Seq
 	Pos record.Pos
 	OK  bool
 }
 
-// Mending: record Seq, which is to be sent, is damaged in this journal, and the other servers are asked for
-// it. 0: one that was damaged has come from them. Unreadable says that none has.
+// Mending: record Seq must be sent but is damaged in this journal, and the shell is fetching it from peers.
+// Seq 0 reports success, and Unreadable reports failure.
 type Mending struct{ Seq record.Seq }
 
-// Unreadable: record Seq cannot be read from this journal to be sent, and no other
-// server has given it. Its end, above what is applied, may be read again later.
+// Unreadable: record Seq must be sent, but neither this journal nor a peer can supply it. A record that is
+// not applied yet may be retried later.
 //
-// With Apply it was to go to the image, and is damaged: what the disk gives is not it.
-// Nothing more is applied until the journal begins anew; or Effects.Fail says that this
-// server is to fail.
+// If Apply is set, the damaged record was due to be applied. Nothing more is applied until the journal is
+// reset, or else Effects.Fail fails this server.
 type Unreadable struct {
 	Seq   record.Seq
 	Apply bool
@@ -117,43 +114,41 @@ type Unreadable struct {
 type Failed struct {
 	What string // "journal" or "image"
 	Err  error
-	Late bool // the image could not be opened yet: whoever opens it makes this replica anew
+	Late bool // the image cannot be opened yet; the shell creates a new replica once it can
 }
 
-// Space: how many journal and image bytes may still be promised here, and what the
-// image may take of them uncompressed. Disk is the same for people: the tightest file
-// system as it is.
+// Space: Free is the number of bytes available for journal and image, and Image the share that uncompressed
+// data may take. Disk describes the fullest file system, for status.
 type Space struct {
 	Free  int64
 	Image wire.Room
 	Disk  wire.Disk
 }
 
-// Compared: the last look at this server's whole image found that it differs from another one, or does not.
+// Compared reports whether the last full comparison found this image to differ from a peer's.
 type Compared struct{ Differs bool }
 
-// ResyncProgress: every extent below Offset is copied and fsynced in the image;
-// none of them was read at the master beyond Applied. Image are samples of it as it was
-// when all was copied.
+// ResyncProgress: every extent below Offset is copied and fsynced, and none reflects a record above Applied.
+// Image holds samples taken at the end of the copy.
 type ResyncProgress struct {
-	Order   uint64 // ResyncOrder.ID; of an order that was replaced or stopped it is ignored
+	Order   uint64 // ResyncOrder.ID; progress of a replaced or stopped order is ignored
 	Offset  int64
 	Applied record.Seq // highest so far; with Done it is S1
 	Done    bool
 	Image   []saved.Sample // with Done
 }
 
-// Promote: the operator wants this server to be the master.
+// Promote: the operator makes this server the master.
 type Promote struct {
 	ID            uint64 // answered by a Result
 	DryRun        bool
 	OldMasterDead bool
 	AcceptLoss    bool
-	unasked       bool // by this server itself (takeover.go)
+	unasked       bool // issued by this server itself (takeover.go)
 }
 
-// Forget: the operator takes Server out of the in-sync set. With Undo it is to come back as
-// soon as it keeps up, whatever kept it out.
+// Forget: the operator excludes Server from the in-sync set. With Undo, it is instead readmitted as soon as
+// it keeps up, whatever kept it out.
 type Forget struct {
 	ID     uint64
 	Server record.ServerID
@@ -164,7 +159,7 @@ type Forget struct {
 // Resolve: the operator keeps this server's side of a split brain.
 type Resolve struct {
 	ID         uint64
-	AcceptLoss bool // also what other servers of the side may have written without this one
+	AcceptLoss bool // also abandon writes that this side may have committed without this server
 }
 
 // Resize: the operator changes the volume's size.
@@ -173,7 +168,7 @@ type Resize struct {
 	Size int64
 }
 
-// Bookmark: the operator names the number that the change gets, or takes a name back.
+// Bookmark: the operator creates or removes a bookmark.
 type Bookmark struct {
 	ID uint64
 	writers.Bookmark
@@ -182,41 +177,38 @@ type Bookmark struct {
 // SetOptions: the operator changes options of the volume.
 type SetOptions struct {
 	ID         uint64            // answered by a Result
-	OnDegraded roster.OnDegraded // 0: as it is
-	Keep       int64             // bytes; 0: as it is
+	OnDegraded roster.OnDegraded // 0: unchanged
+	Keep       int64             // bytes; 0: unchanged
 }
 
-// Member: the operator makes Server a copy, a witness or an asynchronous copy of the volume, or with Role 0
-// none of its servers any more.
+// Member: the operator makes Server a copy, a witness or an asynchronous copy, or removes it if Role is 0.
 type Member struct {
 	ID     uint64 // answered by a Result
 	Server record.ServerID
 	Role   roster.Role
 	DryRun bool
-	// OneCopy: although only the master holds all of the data then.
+	// OneCopy allows a change that leaves the master with the only complete copy.
 	OneCopy bool
 }
 
-// InitStart: the operator is about to give this server's image the content that the
-// volume will begin with. From its Result on the volume comes into being by Init
-// only, also after a restart, and until Init or InitEnd no volume of another server
-// is joined either, which would write to the same image.
+// InitStart: the operator is about to write the volume's initial content to this image. After its Result only
+// Init can create the volume, even across restarts. Until Init or InitEnd this server also refuses to join a
+// master, whose resync would write to the same image.
 type InitStart struct{ ID uint64 }
 
-// Init: the operator creates the volume with this server alone, from what its
-// image holds. It ends what InitStart began, also when it is refused.
+// Init: the operator creates the volume on this server alone, from the content of its image. It ends an
+// InitStart even if it is refused.
 type Init struct{ ID uint64 }
 
-// InitEnd: nothing writes to the image any more that InitStart announced: it failed, or
-// was called off. Behind an Init it says nothing new.
+// InitEnd: the writing announced by InitStart has failed or was canceled. After Init it has no effect.
 type InitEnd struct{}
 
-// Blank: the image of a server that has never seen the volume reads as zeroes. At the start
-// nobody knew, and saved.Start.Unlike said so.
+// Blank: the image of a server that never had the volume turned out to be all zeroes. Until then
+// saved.Start.Unlike marked it as unknown.
 type Blank struct{}
 
-// Stop: the server is about to stop. With Handover a master first asks a live
-// in-sync slave to take over; Result comes when that is done or hopeless.
+// Stop: the server is about to stop. With Handover a master first asks a live in-sync slave to take over, and
+// the Result follows once that has succeeded or cannot.
 type Stop struct {
 	ID       uint64
 	Handover bool

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: forget, and servers in sync that writes wait for in vain. Does: proposes a roster without
-// them, as far as the volume's policy or people allow it:
+// Comes from: the forget command, and in-sync servers that block writes. Does: proposes a roster without
+// them, if the volume's policy allows it:
 //
 //	suspend   people say so
 //	majority  a majority of the voters accepts it
@@ -21,8 +21,8 @@ import (
 //
 // Goes to: change.go.
 
-// hungParts: a server that answers and makes nothing durable is waited for that many
-// times PeerTimeout. It may only be slow.
+// hungParts: a server that responds but makes nothing durable is excluded after hungParts*PeerTimeout. The
+// wait is long because it may only be slow.
 const hungParts = 5
 
 // canAccept counts the voters of a roster that are likely to accept it, and how many must.
@@ -36,8 +36,9 @@ func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 	return r.master.lead.Enough(ro, list)
 }
 
-// bury notes which voters came back as other servers: their old lives elect nobody any more. A
-// candidate must not go by that: what they had accepted may be newer than what it knows.
+// retireIncarnations records which voters came back with a new incarnation, since the old one can never vote
+// again. A candidate must not rely on this: the old incarnation may have accepted a roster that the candidate
+// has not seen.
 func (r *Replica) bury() {
 	for _, m := range slices.Concat(r.hard.State.Members, r.master.state.Members) {
 		p := r.peer(m.ID)
@@ -53,8 +54,8 @@ func (r *Replica) bury() {
 	}
 }
 
-// without gives a roster that lacks id in sync, with what votes it can have. Where these are too few and
-// vote says that the server may lose its own, they may suffice.
+// without returns a roster that excludes id, with the votes available and needed for it. If vote is true, id
+// also loses its vote where that makes the remaining votes sufficient.
 func (r *Replica) without(id record.ServerID, vote bool) (next roster.Roster, have, need int) {
 	next = r.hard.State.Drop(id, false)
 	have, need = r.canAccept(&next)
@@ -67,8 +68,8 @@ func (r *Replica) without(id record.ServerID, vote bool) (next roster.Roster, ha
 	return next, have, need
 }
 
-// leaveOut takes a server out of the in-sync set that writes wait for in vain, where people need not
-// say so. What is refused now the next tick tries again.
+// autoExclude excludes a server that blocks writes, if the policy allows that without the operator. The next
+// tick retries a refused proposal.
 func (r *Replica) leaveOut(p *peer, why ...health.Reason) {
 	policy := r.policy()
 	if policy == roster.Suspend || r.goes(p.id) || r.gap() != 0 && !p.needsCopy {
@@ -91,7 +92,7 @@ func (r *Replica) leaveOut(p *peer, why ...health.Reason) {
 	p.back.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 }
 
-// goOnAlone is what on_degraded = continue allows when no majority is left.
+// goOnAlone forks, as on_degraded = continue allows when no majority is left.
 func (r *Replica) goOnAlone(why []health.Reason) {
 	out := slices.DeleteFunc(roster.IDs(r.state().InSync), func(id record.ServerID) bool { return id == r.cfg.Self })
 	r.warn(NoteOnContinue, "server", roster.Names(out), "reason", why)
@@ -101,28 +102,28 @@ func (r *Replica) goOnAlone(why []health.Reason) {
 	r.leadAlone(false)
 }
 
-// policy is what people want in force. One that lets servers go counts when it is in force and not
-// being taken back: whoever may be promoted by it knows of it then.
+// policy returns the effective policy. A policy that permits exclusions applies only while it is in force and
+// not being revoked, so that every promotable server knows of it.
 func (r *Replica) policy() roster.OnDegraded {
 	in, next := r.state().OnDegraded, r.hard.State.OnDegraded
 	switch {
 	case in == next:
 		return next
 	case next == roster.Majority, in == roster.Majority && next == roster.Continue:
-		return roster.Majority // which asks a majority in any case
+		return roster.Majority // safe, because it always requires a majority
 	}
 	return roster.Suspend
 }
 
-// leaveOutHung looks for a server that answers while its disk hangs. Where that is this
-// one's nobody can be left out; it steps down when the others can go on.
+// excludeHung excludes a peer that responds while its disk hangs. If our own disk hangs, no roster can be
+// stored, so the master steps down provided the others can continue.
 func (r *Replica) leaveOutHung() {
 	if r.policy() != roster.Majority {
 		return
 	}
 	most := hungParts * r.cfg.PeerTimeout
 	if d := r.diskHangsFor(); d > r.cfg.PeerTimeout {
-		full := r.short(nil, SpaceReserve) // then it is not only slow
+		full := r.short(nil, SpaceReserve) // a full disk is not merely slow
 		if (d > most || full) && r.othersCan() {
 			r.stepDown(health.Fact(health.WhyDiskSlow, d.Round(time.Second)))
 		}
@@ -140,9 +141,9 @@ func (r *Replica) leaveOutHung() {
 	}
 }
 
-// gap is a damaged record of this journal that this image lacks, and no server that follows has either; 0:
-// there is none. To go on without the others would be the end of this server, which could apply nothing from
-// there on. They need no such record to lead: it was not committed, or one of them has it that is away.
+// gap returns a damaged journal record that neither this image nor any joined peer holds, or 0. Excluding
+// peers would then leave only this server, which cannot apply past the record. The peers can lead without our
+// copy: either it was never committed or an absent one holds it.
 func (r *Replica) gap() record.Seq {
 	at := max(r.master.hole, r.master.mending)
 	for _, p := range r.peers {
@@ -154,7 +155,8 @@ func (r *Replica) gap() record.Seq {
 	return at
 }
 
-// othersCan reports whether a majority answers without this server, one in sync among it.
+// othersCan reports whether the responsive peers could elect a master: they form a majority and one is in
+// sync.
 func (r *Replica) othersCan() bool {
 	var list []roster.Server
 	able := false
@@ -167,7 +169,7 @@ func (r *Replica) othersCan() bool {
 	return able && have >= need && r.state().OnDegraded == roster.Majority
 }
 
-// missing: a peer has no link or is silent, or it stops in order.
+// missing tries to exclude a peer that is silent or stopping gracefully.
 func (r *Replica) missing(p *peer, silent bool) {
 	if p.back.Stops {
 		r.leaveOut(p, health.Because(health.WhyStopping, p.id))
@@ -176,9 +178,9 @@ func (r *Replica) missing(p *peer, silent bool) {
 	}
 }
 
-// tidyVotes takes the vote of a life that is over, and gives one to who follows again: one change at a
-// time (rule 7). A copy votes while it is still resynced, or that would be hours in which no other
-// server may fail.
+// updateVotes revokes the vote of a replaced incarnation, or grants one to a member that follows again, one
+// change at a time (rule R7). A copy votes even during its resync. Otherwise the volume could not survive
+// another failure for hours.
 func (r *Replica) tidyVotes() {
 	if !r.master.serving || !r.master.lead.Settled() {
 		return
@@ -200,12 +202,12 @@ func (r *Replica) tidyVotes() {
 		if have, need := r.canAccept(&next); have < need {
 			continue
 		}
-		_ = r.propose(next, 0) // or with the next tick
+		_ = r.propose(next, 0) // the next tick retries
 		return
 	}
 }
 
-// forget is people's word that writes no longer wait for a server.
+// forget handles the operator's command to exclude a server.
 func (r *Replica) forget(ev Forget) {
 	if ev.Undo {
 		r.unforget(ev)
@@ -232,7 +234,7 @@ func (r *Replica) forget(ev Forget) {
 	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.back.At == probation.Awaited:
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
-	case r.goes(ev.Server): // already: answered with that, or when it is tried again (insist)
+	case r.goes(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
 		r.master.asked = append(r.master.asked, asked{ev.ID, r.hard.State.Number, r.forgotten(p, &r.hard.State.Roster), ev.Force})
 		return
 	}
@@ -247,7 +249,8 @@ func (r *Replica) forget(ev Forget) {
 	}
 }
 
-// exclude proposes what forget asks for, or leads alone when it is forced; false: it is refused.
+// exclude proposes the roster for a Forget, or leads alone if forced to. It returns false if it refused the
+// command.
 func (r *Replica) exclude(p *peer, ev Forget) bool {
 	next, have, need := r.without(p.id, p.needsCopy || ev.Force)
 	if have < need && !ev.Force {
@@ -266,7 +269,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 	return true
 }
 
-// insist lets this server lead alone where a forced change of the roster can no longer be accepted.
+// forceIfStuck leads alone when a change requested with --force can no longer reach a majority.
 func (r *Replica) insist() {
 	if r.master.lead.Settled() || !r.master.heir.IsZero() || !slices.ContainsFunc(r.master.asked, func(a asked) bool { return a.force }) {
 		return
@@ -276,15 +279,15 @@ func (r *Replica) insist() {
 	}
 }
 
-// needsWord reports whether to forget a server takes --force.
+// requiresForce reports whether excluding p requires --force.
 func (r *Replica) needsWord(p *peer) bool {
 	_, have, need := r.without(p.id, p.needsCopy)
 	return have < need
 }
 
-// forgetUnheard lets a candidate begin without a server in sync that has not promised. With a
-// majority's promises that one cannot lead by itself, but people may have promoted it. One that
-// answers and has lost its data leads nobody.
+// forgetUnheard allows a candidate to begin without an in-sync server that has not promised. Even with a
+// majority this requires --force, because the operator may have promoted that server. The exception is a
+// server that responds and has lost its data, which cannot be leading.
 func (r *Replica) forgetUnheard(ev Forget) {
 	have, need := r.candidate.vote.Votes()
 	lost := r.pledge(ev.Server) != nil && !r.counts(ev.Server)
@@ -300,7 +303,7 @@ func (r *Replica) forgetUnheard(ev Forget) {
 	r.result(Result{ID: ev.ID, Why: barred(ev.Server)})
 }
 
-// barred is what people are told of servers that lack, or are going to lack, what is acknowledged.
+// barred returns the warning that these servers lack, or will lack, acknowledged writes.
 func barred(list ...record.ServerID) []health.Reason {
 	if len(list) == 0 {
 		return nil
@@ -308,8 +311,8 @@ func barred(list ...record.ServerID) []health.Reason {
 	return []health.Reason{{Why: health.WhyBarred, Servers: list}}
 }
 
-// forgotten is what people are told who forget a server; next is the roster without it. One that answers is a
-// good copy, and may be the last beside this server's.
+// forgotten returns the warnings for a Forget that results in roster next. A responsive peer is a good copy,
+// and may be the last one apart from ours.
 func (r *Replica) forgotten(p *peer, next *roster.Roster) []health.Reason {
 	told := barred(p.id)
 	if p.state != health.Down && !p.needsCopy && leavesOneCopy(&r.state().Roster, next) {
@@ -318,7 +321,7 @@ func (r *Replica) forgotten(p *peer, next *roster.Roster) []health.Reason {
 	return told
 }
 
-// mayChange reports whether this server can change the roster, or refuses.
+// mayChange reports whether this server can change the roster. If not, it refuses the command.
 func (r *Replica) mayChange(command uint64) bool {
 	switch {
 	case r.role() != wire.RoleMaster:
@@ -331,7 +334,7 @@ func (r *Replica) mayChange(command uint64) bool {
 	return false
 }
 
-// refuseElsewhere refuses what only a master can do.
+// refuseElsewhere refuses a command that only the master can carry out.
 func (r *Replica) refuseElsewhere(command uint64) {
 	switch m := r.hard.State.Master(); {
 	case m == r.cfg.Self:
@@ -343,7 +346,7 @@ func (r *Replica) refuseElsewhere(command uint64) {
 	}
 }
 
-// needsForce asks people for their word that no server leads which this one cannot see.
+// needsForce refuses a Forget until the operator asserts that no unreachable server leads.
 func (r *Replica) needsForce(ev Forget, votes health.Reason) {
 	r.result(Result{ID: ev.ID, Err: ErrNeedsFlag, Why: []health.Reason{votes, health.Because(health.WhyNeedsForce, ev.Server)}})
 }

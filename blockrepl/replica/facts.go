@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// facts are what package health finds the volume's condition by.
+// facts collects the input for package health.
 func (r *Replica) facts() *health.Facts {
 	f := &health.Facts{
 		Self: r.me(), Role: r.role(), Config: &r.cfg.Create, First: r.cfg.First, State: &r.hard.State, InForce: r.state(), Newest: r.newest(),
@@ -77,7 +77,7 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 	return f
 }
 
-// roomOf is what a server has left to promise; nil is this one.
+// roomOf returns the spare space of p, or of this server if p is nil.
 func (r *Replica) roomOf(p *peer) health.Room {
 	spare, known := r.spare(p)
 	if p == nil {
@@ -86,7 +86,7 @@ func (r *Replica) roomOf(p *peer) health.Room {
 	return health.Room{Spare: spare, Known: known, Disk: p.disk}
 }
 
-// newest is the newest state that this server knows, or anyone who is linked.
+// newest returns the newest state known to this server or a connected peer.
 func (r *Replica) newest() *wire.State {
 	st := &r.hard.State
 	if r.candidate != nil {

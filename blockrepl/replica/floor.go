@@ -8,9 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The floor: the lowest number anyone still needs. Below it records go.
+// The floor separates the records that some server still needs from those that can be trimmed.
 
-// trimPlain lets go of what nobody asks of the plain bytes any more, in strides.
+// trimPlain drops, in batches, the uncompressed byte counts that are no longer needed.
 func (r *Replica) trimPlain() {
 	low := r.applied
 	for _, at := range r.rooms() {
@@ -21,9 +21,8 @@ func (r *Replica) trimPlain() {
 	}
 }
 
-// Floor is, on the master, the number above which every record is kept: what is
-// not in the image's checkpoint, and what some member has not acknowledged, as
-// far as the budget goes. Whoever is being brought on has twice the budget.
+// Floor returns the number above which all records are kept. A master keeps the records above its checkpoint
+// and, within the Keep budget, those that a member has not acknowledged. A joined peer has twice the budget.
 func (r *Replica) Floor() record.Seq {
 	f := r.hard.Checkpoint
 	if r.role() != wire.RoleMaster {
@@ -46,7 +45,7 @@ func (r *Replica) Floor() record.Seq {
 	return f
 }
 
-// needs is the number above which a peer lacks records, as far as is known.
+// needs returns the last number that a peer is known to hold.
 func (r *Replica) needs(p *peer) record.Seq {
 	if p.ackEpoch != r.epoch() {
 		return r.acknowledged(p.id)
@@ -54,9 +53,9 @@ func (r *Replica) needs(p *peer) record.Seq {
 	return p.durable
 }
 
-// acknowledged is what a peer had of this past when it was last heard, zero when never.
-// On the other side of a split brain the numbers name other records, and ours are to be
-// there for whoever chooses a side.
+// acknowledged returns the last number of our history that a peer is remembered to hold, or zero. It is also
+// zero across a split brain: the peer's numbers name other records, and ours must stay until the operator
+// chooses a side.
 func (r *Replica) acknowledged(id record.ServerID) record.Seq {
 	if m := r.memory.Of(id); m.Durable.Seq <= r.last.Seq && r.hasFollowed(m.Epoch) {
 		return m.Durable.Seq
@@ -64,7 +63,7 @@ func (r *Replica) acknowledged(id record.ServerID) record.Seq {
 	return 0
 }
 
-// advanceTrim lets records go that nobody needs, in strides unless room is wanting.
+// advanceTrim trims the journal up to the floor, in batches unless space is short.
 func (r *Replica) advanceTrim() {
 	f, trimmed := r.Floor(), r.first-1
 	pressed := r.master != nil && r.master.pressed || f == r.last.Seq
@@ -79,7 +78,7 @@ func (r *Replica) advanceTrim() {
 	r.out.Trim = f
 }
 
-// shortenHistory lets lines go that no member can need any more.
+// shortenHistory prunes epoch history entries that no member can need again.
 func (r *Replica) shortenHistory() {
 	n := len(r.hard.History)
 	if n < 2*r.cfg.History || !r.master.serving || !r.master.lead.Settled() {
@@ -98,7 +97,6 @@ func (r *Replica) shortenHistory() {
 	r.saveHard(nil)
 }
 
-// historyFull reports whether the history has no room for a mastership that nobody
-// commanded: a master that dies and starts again all day must not use up what the
-// operator needs to bring all members in sync.
+// historyFull reports whether the history has no room for another automatic mastership. A master in a crash
+// loop must not use up the entries that the operator needs to bring all members in sync.
 func (r *Replica) historyFull() bool { return len(r.hard.History) >= HistoryMax-historyReserve }

@@ -11,10 +11,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: route, on a slave. Does: sends changes to the master; what became of those of which the answer
-// is lost the log tells (rule 8). Goes to: order on the master, and back as a record, Refuse or Idle.
+// Comes from: route, on a slave. Does: sends changes to the master, and looks in the log for the outcome of
+// those whose reply was lost (rule M8). Goes to: order on the master, and back as a record, Refuse or Idle.
 
-// forward sends a change to the master, with the others of this Step.
+// forward queues a change to be sent to the master at the end of this Step.
 func (r *Replica) forward(op *Op) {
 	op.link, op.Rec.Volume = r.slave.link, r.hard.State.UUID
 	op.Rec.SealDraft()
@@ -23,7 +23,7 @@ func (r *Replica) forward(op *Op) {
 	r.count("forwards", 1)
 }
 
-// sendForwards sends what forward collected.
+// sendForwards sends the queued changes.
 func (r *Replica) sendForwards() {
 	out := r.slave.out
 	if len(out) == 0 {
@@ -43,10 +43,9 @@ func (r *Replica) sendForwards() {
 	}
 }
 
-// onForward takes what a slave's clients asked for. A frame out of turn ends the
-// link: the next one draws a line below which each is found or never comes. A
-// slave forwards from the moment it follows, before its Joined is durable and
-// sent; dropping what comes meanwhile would lose it for good.
+// onForward orders the changes of a slave's clients. An out-of-order frame closes the link, and the next Join
+// settles the outstanding forwards (drawLine). A joining slave is served too: it forwards before it has sent
+// Joined, and dropping those changes would lose them for good.
 func (r *Replica) onForward(p *peer, f *wire.Forward) {
 	switch {
 	case r.role() != wire.RoleMaster || !p.joined && !p.joining || f.Epoch != r.epoch():
@@ -73,15 +72,14 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 	}
 }
 
-// dropForwards forgets what slaves asked for that has no number: all, or what came from p.
+// dropForwards discards the unnumbered forwards of p, or of all slaves if p is nil.
 func (r *Replica) dropForwards(p *peer) {
 	r.waiting = slices.DeleteFunc(r.waiting, func(op *Op) bool {
 		return op.Rec.Origin != r.cfg.Self && (p == nil || op.Rec.Origin == p.id)
 	})
 }
 
-// answered is the change that the master answers without a number for it; nil: it is not
-// under way.
+// answered removes and returns the forward that a Refuse or Idle refers to, or nil if it is not in flight.
 func (r *Replica) answered(p *peer, e record.Epoch, key opKey) *Op {
 	op := r.sent[key]
 	if r.role() != wire.RoleSlave || p.id != r.slave.master || e != r.hard.Following || op == nil || op.seq != 0 {
@@ -91,16 +89,15 @@ func (r *Replica) answered(p *peer, e record.Epoch, key opKey) *Op {
 	return op
 }
 
-// onRefuse hears that a forwarded change will never be numbered.
+// onRefuse handles the master's rejection of a forwarded change.
 func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
 	if op := r.answered(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil {
 		r.refuseOp(op, m.Code, health.Told(m.Reason))
 	}
 }
 
-// drawLine resolves what was forwarded over older links once every record is here
-// that those links can have led to (rule 8): what was not found can never come,
-// and is asked for anew while its client's connection lives.
+// drawLine settles the forwards of earlier links once the journal reaches the line: the master's last number
+// at the Join (rule M8). A forward not found by then will never be numbered, so it is safe to retry.
 func (r *Replica) drawLine() {
 	if r.slave.lined || r.last.Seq < r.slave.line {
 		return
@@ -109,8 +106,8 @@ func (r *Replica) drawLine() {
 	r.again()
 }
 
-// again routes what was forwarded over older links and not found, in the order of the
-// operations, as copies: the old bytes may still be on their way out.
+// retryForwards routes the unnumbered forwards of earlier links again, in their original order. It copies the
+// records because the old link may still be sending them.
 func (r *Replica) again() {
 	var ops []*Op
 	for _, op := range r.sent {
@@ -130,21 +127,20 @@ func (r *Replica) again() {
 	}
 }
 
-// draft copies a record without its place in the history.
+// draft returns an unsealed copy of a record.
 func draft(rec *record.Record) *record.Record {
 	c := &record.Record{Header: rec.Header, Raw: slices.Clone(rec.Raw)}
 	c.Seq, c.Epoch, c.Prev, c.Sum, c.Volume = 0, record.Epoch{}, 0, 0, record.VolumeID{}
 	return c
 }
 
-// forgetForwards gives up on what clients have under way when this journal begins
-// anew: whether it was numbered among the records that are skipped cannot be seen
-// here any more, and to forward it once more could number it twice, over newer
-// writes. The clients are sent away without a reply; they ask again.
+// forgetForwards abandons in-flight client changes when the journal is reset. They may be among the skipped
+// records, and retrying one could apply it twice, over newer writes. The clients are disconnected without a
+// reply and resend.
 func (r *Replica) forgetForwards() {
 	maps.DeleteFunc(r.sent, func(_ opKey, op *Op) bool {
 		op.seq = 0
-		return op.att != nil // else the end of an attachment, a resize: no harm in twice
+		return op.att != nil // a detach or resize is safe to repeat
 	})
 	r.found = nil
 	for _, a := range r.atts {

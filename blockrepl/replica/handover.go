@@ -9,9 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a promotion whose old master answers, and Stop. Does: lets the old master
-// finish what it has numbered, and step down. Goes to: stand, at the new one; and depart.go, by
-// which a slave leaves that stops.
+// Comes from: a promotion while the old master responds, and Stop. Does: has the old master commit its
+// numbered records and step down. Goes to: stand, on the new master; depart.go, on a server that stops.
 
 // askHandover asks the old master to step down.
 func (r *Replica) askHandover(base *wire.State) {
@@ -22,8 +21,7 @@ func (r *Replica) askHandover(base *wire.State) {
 	r.send(r.peer(base.Master()), &wire.Handover{Epoch: base.Epoch})
 }
 
-// onHandover begins to step down: no more numbers; when everything numbered is
-// committed the other may go on.
+// onHandover stops numbering changes. The successor may proceed once all numbered records are committed.
 func (r *Replica) onHandover(p *peer, m *wire.Handover) {
 	no := func(why health.Why, about ...any) {
 		r.send(p, &wire.HandoverReady{Epoch: m.Epoch, Reason: r.cfg.Say(health.Fact(why, about...))})
@@ -44,7 +42,7 @@ func (r *Replica) onHandover(p *peer, m *wire.Handover) {
 	}
 }
 
-// handOver answers when everything is committed.
+// handOver sends HandoverReady once everything is committed.
 func (r *Replica) handOver() {
 	h := r.master.leaving
 	if h == nil || h.ready || r.commit < r.last.Seq || !r.master.lead.Settled() {
@@ -60,7 +58,7 @@ func (r *Replica) handOver() {
 	r.send(p, &wire.HandoverReady{Epoch: r.epoch(), OK: true, Last: r.last, State: r.hard.State})
 }
 
-// onHandoverReady goes on with the promotion.
+// onHandoverReady continues the promotion.
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	if !r.survey.open || !r.survey.handing || m.Epoch != r.survey.epoch {
 		return
@@ -72,12 +70,11 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	r.stand(false)
 }
 
-// notHandedOver: the old master answers and has not stepped down in time. Its disk
-// hangs, or somebody's whom it waits for.
+// notHandedOver handles an old master that responds but did not step down in time, because its disk or that
+// of an awaited slave hangs.
 //
-// By the operator's word that it is dead it counts then as one that does not answer, and
-// no more than that: a majority must promise, which fences it, and the lease that was
-// granted to it is waited for. That word alone is not believed of one that answers.
+// The operator's assertion that it is dead is evidently false, so it only causes the master to be treated as
+// unreachable: a majority must still promise, which fences it, and our lease to it must expire.
 func (r *Replica) notHandedOver() {
 	base, rep := &r.promotion().Hear().Base, r.survey.report
 	if r.survey.ask.OldMasterDead && base.Epoch == r.survey.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
@@ -91,8 +88,8 @@ func (r *Replica) notHandedOver() {
 	r.endSurvey(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
 }
 
-// onTakeOver is asked by a master that stops: the operator's command counts as given. A slave
-// that stops asks its master, which may go on without it.
+// onTakeOver handles a stopping peer. From the master the message acts as a Promote command. From a slave it
+// is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
 		p.back.Stops = true
@@ -105,12 +102,12 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	r.promote(Promote{})
 }
 
-// stop prepares an orderly end: with Handover a master asks a live in-sync slave
-// to take over, and is done when it follows.
+// stop prepares a graceful stop. With Handover a master asks a live in-sync slave to take over, and finishes
+// once it follows that server.
 func (r *Replica) stop(ev Stop) {
 	if r.role() == wire.RoleMaster && r.master.serving && ev.Handover {
 		if h := r.master.leaving; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
-			r.stay() // or it would refuse to hand over to another one
+			r.stay() // otherwise onHandover would refuse the next successor
 		}
 		for _, p := range r.peers {
 			if p.joined && p.state == health.Live && inSync(r.state(), p.id) {

@@ -7,36 +7,34 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: trims of what their client's server saw to be zeroes already (Op.ZeroAt).
-// Does: finds out whether they change nothing, and answers them without a record. Goes to:
-// their clients, on a slave by way of the master.
+// Comes from: trims of extents that already read as zeroes (Op.ZeroAt). Does: verifies that they change
+// nothing, and completes them without a record. Goes to: the client, through its slave if the trim was
+// forwarded.
 //
-// A disk image is often uploaded with all its zeroes, 32 MiB at a time, onto a volume that
-// is one hole. With a record, and an fsync on every server, for each of them terabytes
-// took minutes.
+// Disk images are often uploaded with all their zeroes, 32 MiB at a time, onto an empty sparse volume. A
+// record and an fsync on every server for each piece would make terabytes take minutes.
 //
-// Such a change is not left out of the order. The master gives it its place where it would
-// have numbered it, after the same checks, and it changes nothing there; where anything
-// waits before it, it is numbered. So whatever holds for a record holds for it, but for what
-// a record shows by being committed: that there is no other master. The lease says so instead.
+// A no-op still has a place in the order: the one where the master would have numbered it, after the same
+// checks. If any change is queued ahead of it, it gets a record. The only guarantee lost with the record is
+// the commit's proof that no other master exists, and the lease provides that instead.
 
-// changesNothing reports whether a change that may be numbered now, and whose extent read
-// as zeroes in an image that held everything through seen, would change nothing.
+// changesNothing reports whether an admissible trim is a no-op, given that its extent read as zeroes at
+// number seen.
 func (r *Replica) changesNothing(rec *record.Record, seen record.Seq) bool {
 	return seen != 0 && r.master.recent.Spare(rec.Extent(), seen) && r.leased()
 }
 
-// passOver answers a change that has its place behind a number, and changes nothing there.
+// passOver completes a no-op that is ordered after number behind.
 func (r *Replica) passOver(op *Op, behind record.Seq) {
-	if p := r.peer(op.Rec.Origin); p != nil { // it forwarded it
+	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
 		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: behind})
 		return
 	}
 	r.out.Complete = append(r.out.Complete, Completion{Op: op, Behind: behind})
 }
 
-// tellZeroes says before a slave's forwards which of them change nothing, as far as it
-// sees. A master that does not know the message numbers them all.
+// sendZeroes announces which of the following forwards look like no-ops to this slave. A master that does not
+// know the message numbers them all.
 func (r *Replica) tellZeroes(p *peer, ops []*Op) {
 	z := wire.Zeroes{Epoch: r.hard.Following}
 	for _, op := range ops {
@@ -53,16 +51,15 @@ func (r *Replica) tellZeroes(p *peer, ops []*Op) {
 	}
 }
 
-// onZeroes hears that of a slave. It follows this epoch, so its image was the same as ours
-// when it held as much.
+// onZeroes stores a slave's announcement. The slave follows this epoch, so its image equals ours at the same
+// number.
 func (r *Replica) onZeroes(p *peer, m *wire.Zeroes) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() {
 		p.zeroes = *m
 	}
 }
 
-// sawZeroes gives the number at which the slave did, where a change that it forwards is to
-// be; 0: it has not said so.
+// sawZeroes returns the number at which the slave saw zeroes in rec's extent, or 0 if it announced none.
 func (p *peer) sawZeroes(rec *record.Record) record.Seq {
 	if _, ok := slices.BinarySearch(p.zeroes.Operations, rec.Operation); ok && rec.Kind == record.KindTrim {
 		return p.zeroes.At
@@ -70,7 +67,7 @@ func (p *peer) sawZeroes(rec *record.Record) record.Seq {
 	return 0
 }
 
-// onIdle hears that a forwarded change is done.
+// onIdle completes a forwarded change that the master found to be a no-op.
 func (r *Replica) onIdle(p *peer, m *wire.Idle) {
 	if op := r.answered(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil && op.Conn != 0 {
 		r.passOver(op, m.Behind)

@@ -6,30 +6,29 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// InFlight is how much a replica keeps in memory of what is under way, each in things of its
-// kind unless another unit is named. For tests: a queue that only grows breaks no promise
-// before the memory ends.
+// InFlight holds the lengths of a replica's in-memory queues. Tests check them, because a leak breaks no
+// other guarantee until memory runs out.
 type InFlight struct {
 	Window      int // records that came early
 	Early       int // changes of slaves' clients that have no number
 	Sums        int // header sums of recent records
 	Storing     int // Stores that are not durable yet
-	Lookups     int // questions for old sums
+	Lookups     int // pending lookups of old sums
 	Marks       int // table records above what is applied
 	Found       int // changes of this server's clients that have a number
-	Waiting     int // such as wait for a generation, or for a master
-	Sent        int // such as are forwarded, or numbered and not answered
+	Waiting     int // local changes that wait for a generation or a master
+	Sent        int // local changes that are forwarded or numbered, but not completed
 	Conns       int // clients' connections
 	Attachments int
-	Reads       int // that wait for their turn
-	Strangers   int // links to servers that are no members
+	Reads       int // queued reads
+	Strangers   int // links to non-members
 	Memory      int // servers that are remembered
-	History     int // lines
+	History     int // entries
 	Kept        int // samples of the journal's length
 	Counters    int
 }
 
-// InFlight counts what is held now, between two Steps. It changes nothing.
+// InFlight returns the current queue lengths. Call it between Steps.
 func (r *Replica) InFlight() InFlight {
 	h := InFlight{
 		Window: r.slave.window.Len(), Sums: r.sums.Len(),
@@ -53,12 +52,11 @@ func (r *Replica) InFlight() InFlight {
 	return h
 }
 
-// countersMax is more than there are names of counters.
+// countersMax exceeds the number of counter names.
 const countersMax = 64
 
-// Overfull names the first of what is held that is beyond its bound in limits.go, or
-// beyond what the volume's numbers allow; "" when nothing is. What only the shell can
-// bound, as connections, is not looked at.
+// Overfull names the first queue that exceeds its bound, or returns "". Bounds come from limits.go or from
+// the volume's record numbers. Queues that only the shell can bound, such as connections, are not checked.
 func (r *Replica) Overfull() string {
 	h := r.InFlight()
 	above := func(seq record.Seq) int { return int(r.last.Seq) - int(min(seq, r.last.Seq)) }
@@ -67,7 +65,7 @@ func (r *Replica) Overfull() string {
 		n, max int
 	}{
 		{"waiting forwards", h.Early, waitingMax + wire.MaxRecords},
-		// A ring is doubled beyond that while so many records are not durable.
+		// The ring grows past SumsMax while that many records are not durable.
 		{"header sums", h.Sums, max(tail.SumsMax, 2*above(r.durable))},
 		{"table records", h.Marks, above(min(r.applied, r.tables.Applied.AsOf))},
 		{"changes with a number", h.Found, above(r.applied)},

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// mayCreate makes the volume when every member is there and says that it has
-// never seen it and that its image is empty (rule 1).
+// mayCreate creates the volume once every member reports that it never had it and that its image is empty
+// (rule M1).
 func (r *Replica) mayCreate() {
 	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.forgot != "" ||
 		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self {
@@ -29,15 +29,15 @@ func (r *Replica) mayCreate() {
 	r.beginCandidacy(&candidate{why: creating})
 }
 
-// unborn is the state before the first.
+// initialState returns the volume's state before its first epoch.
 func (r *Replica) unborn() wire.State {
 	base := r.cfg.Create
 	base.Number, base.Epoch, base.InSync = 0, record.Epoch{}, nil
 	return base
 }
 
-// initStart keeps everyone from creating the volume while the operator's init fills
-// this server's image: it counts as one with content of which nobody knows.
+// initStart blocks automatic creation on all servers while init writes this image, by marking the image's
+// content as unknown.
 func (r *Replica) initStart(ev InitStart) {
 	if !r.mayInit(ev.ID) {
 		return
@@ -53,7 +53,7 @@ func (r *Replica) initStart(ev InitStart) {
 	})
 }
 
-// mayInit reports whether the volume may be created by command here, or refuses.
+// mayInit reports whether init may create the volume here. If not, it refuses the command.
 func (r *Replica) mayInit(command uint64) bool {
 	switch by := r.hard.Promised.Server; {
 	case !r.blank():
@@ -73,10 +73,9 @@ func (r *Replica) mayInit(command uint64) bool {
 	return true
 }
 
-// notWhileFilling refuses to follow an epoch while an init writes to this image: the
-// resync that would begin writes to the same bytes. No greeting goes with it, or each
-// would call forth the next Join at once. The volume that this server hears of so is
-// remembered: when the init ends its master may have no link here.
+// refuseJoinDuringInit refuses a Join while init writes this image, because the resync would write the same
+// bytes. It sends no greeting, which would trigger the next Join at once. It remembers that the volume
+// exists, since the master may be unreachable when init ends.
 func (r *Replica) notWhileFilling(p *peer, j *wire.Join) bool {
 	if !r.filling {
 		return false
@@ -86,7 +85,7 @@ func (r *Replica) notWhileFilling(p *peer, j *wire.Join) bool {
 	return true
 }
 
-// initEnd lets the volume of another server be joined, which looks into it at once.
+// initEnd allows Joins again, and greets the peers so that a master retries at once.
 func (r *Replica) initEnd() {
 	if !r.filling {
 		return
@@ -97,8 +96,7 @@ func (r *Replica) initEnd() {
 	}
 }
 
-// foundBlank lets the volume come into being here by itself after all, unless an init has
-// begun, or the volume exists.
+// foundBlank re-enables automatic creation, unless an init has begun or the volume exists.
 func (r *Replica) foundBlank() {
 	if !r.blank() || !r.unlike || r.role() != wire.RoleSlave {
 		return
@@ -110,31 +108,29 @@ func (r *Replica) foundBlank() {
 	r.mayCreate()
 }
 
-// late reports whether a creation took so long that promises which it counts on may
-// have been taken back: whoever gave one waits for twice this time before it lets an
-// init begin. It is tried anew. Where that server's peer_timeout is less than half of
-// ours, only its greeting tells that an init has begun (firstState); if that is lost, the
-// volume begins with a server that does not believe its own image, and waits for it.
+// late reports whether a creation took so long that its promises may have lapsed, and must be retried. A
+// server that has promised allows an init after twice its peer_timeout. If that timeout is less than half of
+// ours, only its greeting reveals the init (firstState). If the greeting is lost too, the volume starts with
+// a server that distrusts its own image, and waits for it.
 func (c *candidate) late(now Time) bool { return c.why == creating && !c.alone && now >= c.until }
 
-// initialize makes the volume with this server alone, from what its image holds:
-// the other way of rule 1. The other members come in by a resync, which compares
-// their whole images.
+// initialize creates the volume on this server alone from the content of its image, the alternative to rule
+// M1. The other members join by a full resync.
 func (r *Replica) initialize(ev Init) {
 	if !r.mayInit(ev.ID) {
 		r.initEnd()
 		return
 	}
 	r.filling = false
-	if r.forgot == "" { // without InitStart: nobody else may create it from now on either
+	if r.forgot == "" { // there was no InitStart: block creation by other servers from now on
 		r.forgot = r.cfg.Say(health.Fact(health.WhyInitCreates))
 	}
 	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID})
 }
 
-// firstState is the volume's first one: every copy is in sync, blank as it is; with Init this server is
-// alone, and the others get their vote when they follow. False while one is missing: a witness may know
-// that there is a volume.
+// firstState returns the state of the volume's first epoch, in which every blank copy is in sync. It returns
+// false while any member is missing, since even a witness may know that the volume exists. With Init this
+// server starts alone, and the others gain their votes when they follow.
 func (r *Replica) firstState() (wire.State, bool) {
 	st := r.unborn()
 	st.Epoch, st.Number, st.Members = r.candidate.epoch, 1, slices.Clone(st.Members)
@@ -160,8 +156,7 @@ func (r *Replica) firstState() (wire.State, bool) {
 	return st, true
 }
 
-// creatorFirst is a list of members with the one before them that creates the volume.
-// The order of the others means nothing.
+// creatorFirst returns members with the volume's creator at the front. The order of the rest has no meaning.
 func creatorFirst(first record.ServerID, members []record.ServerID) []record.ServerID {
 	list := []record.ServerID{first}
 	for _, id := range members {
@@ -172,8 +167,8 @@ func creatorFirst(first record.ServerID, members []record.ServerID) []record.Ser
 	return list
 }
 
-// differs says in what the volume that the configuration of server id makes differs
-// from ours, "" when in nothing that keeps it from coming into being.
+// differs returns the mismatch between server id's configuration and ours that prevents creating the volume,
+// or the zero Reason.
 func (r *Replica) differs(id record.ServerID, servers []record.ServerID, size int64) health.Reason {
 	if ours := creatorFirst(r.cfg.First, r.cfg.Create.MemberIDs()); !slices.Equal(servers, ours) {
 		return health.Fact(health.WhyServersDiffer, ours, r.cfg.Self, servers, id)
@@ -184,9 +179,8 @@ func (r *Replica) differs(id record.ServerID, servers []record.ServerID, size in
 	return health.Reason{}
 }
 
-// askWhetherCreated asks the others again and again while the volume waits for an init here:
-// nobody else speaks to a blank server, and status must not send people to create what the
-// others may have by now.
+// askWhetherCreated polls the peers while the volume waits for an init here. No peer contacts a blank server
+// on its own, and status must not advise creating a volume that exists by now.
 func (r *Replica) askWhetherCreated() {
 	if !r.blank() || r.forgot == "" || r.role() != wire.RoleSlave {
 		return

@@ -7,76 +7,72 @@ const (
 	// liveLag is how many records a slave may lack to count as Live and to be
 	// admitted: it will be waited for, so it must be near.
 	liveLag = 8192
-	// liveLagBytes is that in bytes. More than tailMax, or a busy client would keep a
-	// slave out for ever.
+	// liveLagBytes is the same limit in bytes. It must exceed tailMax, or a busy client could keep a slave
+	// out forever.
 	liveLagBytes = tailMax + 32<<20
 	// tailMax is how many bytes of records may be numbered and not committed;
 	// further changes wait.
 	tailMax = 64 << 20
-	// applyLagRecords and applyLagBytes bound what a master has answered and its
-	// image does not hold yet, uncompressed: reads wait for that. Beyond it answers
-	// wait as well.
+	// applyLagRecords and applyLagBytes (uncompressed) bound the writes that a master has completed but not
+	// applied, since reads wait for those. Beyond them, completions wait too.
 	applyLagRecords = 1024
 	applyLagBytes   = 8 << 20
 	// SpaceReserve is what the master leaves free on every in-sync server, in
 	// bytes: for metadata, other volumes and records already under way.
 	SpaceReserve = 16 << 20
-	// roomLow is what a server in sync has left to promise when records go that are kept
-	// for servers out of sync, in bytes; roomAgain what one must have that comes back after
-	// it was left out for want of room, or takes over: or it would come and go.
+	// roomLow is the spare space of an in-sync server, in bytes, below which records kept for out-of-sync
+	// servers are dropped. roomAgain is the space that a server needs to take over, or to return after it was
+	// excluded for being full. The margin prevents flapping.
 	roomLow   = 8 * SpaceReserve
 	roomAgain = 4 * SpaceReserve
-	// smallMost bounds the records that are numbered and not committed while changes wait
-	// for room: trims, which free some, and attachments of clients.
+	// smallMost bounds the uncommitted trims and attach records that may bypass changes waiting for space.
 	smallMost = 1024
 	// forwardBytesMax and forwardRecordsMax bound one Forward frame; the rest goes
 	// into further ones.
 	forwardBytesMax   = 1 << 20
 	forwardRecordsMax = 256
-	// waitingMax bounds the changes that wait for their master to number them; beyond it
-	// the link over which more come is closed, and its forwards are asked for again.
+	// waitingMax bounds the changes that wait for a number. A link that forwards more is closed, and its
+	// slave retries them.
 	waitingMax = 1 << 20
-	// HistoryMax bounds the lines of the epoch history: the saved state must fit a
-	// value of the journal. No mastership begins beyond, and a peer that claims more
-	// is not believed. Lines go when all members are in sync; so many masterships in
-	// a row without that mean a member that has been away for very long.
+	// HistoryMax bounds the epoch history so that the saved state fits in one journal value. At the limit no
+	// mastership begins, and a peer that claims more entries is rejected. The history is pruned whenever all
+	// members are in sync, so only a very long absence reaches the limit.
 	HistoryMax = 4352
-	// historyReserve of them are for masterships that the operator commands.
+	// historyReserve entries are reserved for promotions by the operator.
 	historyReserve = 256
 	// historyKeep is Config.History when unset.
 	historyKeep = 64
 )
 
-// outsideWait is how long after a start a server without a link is waited for before a volume is created that the
-// configuration gives to others: it may have it. With a short peer_timeout it is that many times as long.
+// After a start, creation waits for unreachable servers of Config.Outside, which may hold the volume. It
+// waits for outsideWait or outsideTimeouts*peer_timeout, whichever is shorter.
 const (
 	outsideWait     = 10 * time.Second
 	outsideTimeouts = 5
 )
 
-// pastAgain: the other servers are asked again for damaged records that tell a peer's
-// past after that many times peer_timeout.
+// pastAgain: a failed fetch of the damaged records needed to match a peer's journal is retried after
+// pastAgain*peer_timeout.
 const pastAgain = 4
 
-// trimStep is how many records go at a time.
+// trimStep is the minimum number of records in a regular trim.
 const trimStep = 64
 
-// leaseParts: a lease lasts so many eighths of PeerTimeout. Whoever replaces a master that has
-// ended waits for the end of its own.
+// leaseParts is the length of a lease in eighths of PeerTimeout. The successor of a killed master must wait
+// for the lease it granted to expire.
 const leaseParts = 3
 
-// leaseMargin: the master trusts a lease for its time less this fraction, for
-// clocks of different rates.
+// leaseMargin: the master shortens each lease by 1/leaseMargin to allow for clock drift.
 const leaseMargin = 16
 
 const (
-	// beatLeast is the least time between two heartbeats to a slave that grants shorter
-	// leases than this server would. With still shorter leases reads wait for the next heartbeat.
+	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
+	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
 	// commitDelay is how long a commit number may wait for a frame to ride on.
 	commitDelay = time.Millisecond
-	// gatherFor and gatherBytes bound what an asynchronous copy gets in one frame while clients
-	// write: those who write pay for each.
+	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the
+	// clients some throughput.
 	gatherFor   = 10 * time.Millisecond
 	gatherBytes = 256 << 10
 	// requestAgain is how long a slave waits before it requests the same gap again.

@@ -14,60 +14,59 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// master is what only a master has.
+// master is the state of the master role.
 type master struct {
-	// start is the number of the epoch record. Nothing is served before it is
-	// committed and applied (rule 3), and no commit counts that does not cover it.
+	// start is the number of the epoch record. The master serves only after that record is committed and
+	// applied (rule M3), and commits nothing short of it.
 	start   record.Seq
 	serving bool
-	since   Time // it began: who was not heard before was not silent before
+	since   Time // start of the mastership; earlier silence of peers does not count
 
 	lead    *roster.Leader
-	state   wire.State        // whose roster is in force, or the epoch's first while none is
-	inForce bool              // one is
-	changed Time              // when the newest was proposed
+	state   wire.State        // holds the roster in force, or the epoch's first until one is
+	inForce bool              // a roster of this epoch is in force
+	changed Time              // when the newest roster was proposed
 	waits   []record.ServerID // in sync by a roster that may be in force: every commit needs them
 	asked   []asked           // commands that wait for a roster
 
 	leaving *handover
-	// heir was asked to take over because this server stops. It may do so at any time from then on,
-	// so this one does not lead alone any more, whoever is silent.
+	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
+	// this master must no longer lead alone.
 	heir   record.ServerID
 	beat   Time // of the last round of heartbeats
-	tellAt Time // a commit number waits to be told; 0: none
-	again  Time // take a new epoch then, because this one is fenced; 0: no
-	// leaseFrom: answers to heartbeats sent before it give no lease (a handover that
-	// was offered and not used: the other may have begun to serve).
+	tellAt Time // when the commit number must be sent on its own; 0: not pending
+	again  Time // when to replace this fenced epoch; 0: not fenced
+	// leaseFrom: replies to earlier heartbeats grant no lease. It is set when a handover is canceled, because
+	// the successor may have begun to serve.
 	leaseFrom Time
-	// unreadable is the highest number of which the journal could not give the record,
-	// though the image holds it: to who joins, none through it is kept.
+	// unreadable is the highest applied record that the journal cannot read. Joining peers treat everything
+	// through it as trimmed.
 	unreadable record.Seq
-	// hole is the newest such number that the image does not hold, either: nothing from it
-	// on can reach who lacks it.
+	// hole is the latest unreadable record that is not applied either. A peer that lacks it cannot advance.
 	hole record.Seq
-	// mending is a damaged one that the others are asked for; 0: none.
+	// mending is a damaged record being fetched from peers; 0: none.
 	mending record.Seq
 	fills   fills
 	recent  tail.Recent
 	pace    pace.Meter
 	turns   pace.Turns
 
-	full    Time // since when this server has had no room; 0: it has
-	offered Time // when another one was asked to take over for that
-	pressed bool // records are to go at once, not in strides
-	starved int  // changes that wait and were looked at when room was wanting
+	full    Time // when this server ran out of space; 0: it has space
+	offered Time // when a peer was last asked to take over for lack of space
+	pressed bool // trim at once instead of in batches
+	starved int  // number of queued changes already checked while space was short
 }
 
-// handover is a master that steps down for To.
+// handover is the state of a master that is stepping down for a successor.
 type handover struct {
 	to    record.ServerID
 	ready bool
-	until Time // go on as master then
+	until Time // when to give up and resume as master
 }
 
-// beginEpoch makes this server the master by the epoch's first roster: the journal's whole tail
-// stays, an epoch record goes behind it, and roster, history and record are one batch. line says
-// what people decided.
+// beginEpoch makes this server the master under the epoch's first roster. It keeps the whole journal, appends
+// an epoch record, and stores roster, history and record in one batch. line records whether the epoch was
+// forced.
 func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	e := st.Epoch
 	var s saved.Store
@@ -81,13 +80,13 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	r.hard.Vow = record.Epoch{}
 	r.promise(e)
 	r.hard.State, r.hard.Following = st, e
-	r.hard.Match = min(r.hard.Match, first.Seq) // what is lost above was accepted to be
+	r.hard.Match = min(r.hard.Match, first.Seq) // any loss above this was accepted
 	line.Epoch, line.First = e, first
 	r.hard.History = append(epochs.Reached(r.hard.History, r.last.Seq), line)
 	r.candidate, r.letGo = nil, nil
 	r.master = &master{start: first.Seq, since: r.now, recent: tail.Recent{Since: first.Seq}, lead: roster.Lead(r.me(), st.Roster), state: st, changed: r.now}
-	// After an accepted loss a number that was committed may be above our end: the
-	// records that get those numbers now are not.
+	// After an accepted loss the old commit number may exceed our journal. New records that reuse those
+	// numbers are not committed.
 	r.commit = min(r.commit, first.Seq-1)
 	r.setPeers(st.Members)
 	for _, p := range r.peers {
@@ -118,7 +117,7 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	r.unresolved()
 }
 
-// advanceMaster draws the master's conclusions after any event.
+// advanceMaster runs after every event on a master.
 func (r *Replica) advanceMaster() {
 	r.commitMore()
 	r.readmit()
@@ -136,7 +135,7 @@ func (r *Replica) advanceMaster() {
 	r.serveAsks()
 }
 
-// stream lets every joined slave have what was numbered.
+// stream releases newly numbered records to every joined slave.
 func (r *Replica) stream() {
 	for _, p := range r.peers {
 		if p.joined && p.streamed < r.last.Seq && !r.idle(p) && !r.gathers(p) {
@@ -150,8 +149,8 @@ func (r *Replica) stream() {
 	}
 }
 
-// gathers reports whether records for an asynchronous copy wait for more. Nobody waits for that copy,
-// and a frame, an fsync and an answer for each write would cost those who write.
+// gathers reports whether records for an asynchronous copy are held back to form a batch. No write waits for
+// that copy, and a frame, fsync and acknowledgement per write would slow the clients.
 func (r *Replica) gathers(p *peer) bool {
 	if p.role != roster.Async || p.wants {
 		p.gather = 0
@@ -168,7 +167,7 @@ func (r *Replica) gathers(p *peer) bool {
 	return true
 }
 
-// tellCommit sends the commit number by itself where no record carries it soon.
+// sendCommit sends the commit number in an empty Append if no record carries it soon enough.
 func (r *Replica) tellCommit() {
 	due := r.master.tellAt != 0 && r.now >= r.master.tellAt
 	behind := false
@@ -194,7 +193,7 @@ func (r *Replica) tellCommit() {
 	}
 }
 
-// tickMaster looks at the clock: heartbeats, silent peers, a fenced epoch.
+// tickMaster runs the master's timers: heartbeats, silent peers, a fenced epoch.
 func (r *Replica) tickMaster() {
 	r.shortenHistory()
 	r.lookForFull()
@@ -212,7 +211,7 @@ func (r *Replica) tickMaster() {
 		silent := r.silent(p)
 		if p.session != 0 && silent && p.state != health.Down {
 			r.setState(p, health.Down, health.Fact(health.WhyNoAnswer, r.cfg.PeerTimeout))
-			if inSync(r.state(), p.id) { // its link is there still, so that nothing else tells
+			if inSync(r.state(), p.id) { // the link is still up, so nothing else logs this
 				r.warn(NoteSilent, "peer", p.id.String(), "for", r.cfg.PeerTimeout.String())
 			}
 		}
@@ -222,8 +221,7 @@ func (r *Replica) tickMaster() {
 		if silent || p.back.Stops {
 			r.missing(p, silent)
 		}
-		// One that refused to join is asked again, but not with every tick: a new
-		// greeting says sooner when there is something new.
+		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
 		waits := p.refused != 0 && r.now.Sub(p.refused) < r.cfg.PeerTimeout/4
 		if p.session != 0 && p.greeting != nil && !p.joined && !p.joining && !silent && !waits {
 			r.join(p)
@@ -259,7 +257,8 @@ func (r *Replica) heartbeat() {
 	r.master.beat = r.now
 	for _, p := range r.peers {
 		h := &wire.Heartbeat{Epoch: r.epoch(), SentAt: int64(r.now), Last: r.last.Seq, Floor: r.Floor()}
-		// Else it may not know of the set that this was committed with, and blame who is out of it.
+		// Any other peer may not know the in-sync set of this commit, and would accuse an excluded server of
+		// losing records.
 		if p.joined || p.role == roster.Witness && r.master.serving && !r.master.lead.Lacks(p.server()) {
 			h.Commit = r.commit
 		}
@@ -267,7 +266,7 @@ func (r *Replica) heartbeat() {
 	}
 }
 
-// stay ends a handover that was not used.
+// cancelHandover resumes the mastership after an unused handover.
 func (r *Replica) stay() {
 	r.master.leaving, r.master.leaseFrom = nil, r.now
 	for _, p := range r.peers {
@@ -275,18 +274,19 @@ func (r *Replica) stay() {
 	}
 }
 
-// silent reports whether the peer has said nothing for peer_timeout of this mastership.
-// Before that began nobody asked it anything: a candidate may have waited long for another.
+// silent reports whether the peer has sent nothing for peer_timeout during this mastership. Earlier silence
+// does not count, because a candidate sends no heartbeats and may have waited long.
 func (r *Replica) silent(p *peer) bool {
 	return r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
-// greetedMaster hears a greeting as master: perhaps this mastership is over.
+// greetedMaster handles a greeting on the master. It joins the peer, unless the greeting ends this
+// mastership.
 func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 	if newer(&g.State, &r.hard.State) && r.hard.State.Epoch.Less(g.State.Epoch) {
 		if g.State.Master() == p.id && g.Last.Seq < r.last.Seq && !roster.Follows(r.me(), &r.hard.State.Roster, &g.State.Roster, false) {
-			// People have just let it lead alone, and nothing of that is on its disk yet: the next greeting
-			// tells whether this server has what it lacks.
+			// The peer was just forced to lead and has not stored that yet. Its next greeting shows whether
+			// we hold records that it lacks.
 			if p.askedAt == 0 || r.now.Sub(p.askedAt) >= r.cfg.PeerTimeout/8 {
 				p.askedAt = r.now
 				r.send(p, &wire.Query{})
@@ -305,17 +305,17 @@ func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 		r.leadAlone(false)
 		return
 	}
-	if g.Forgot && p.joined { // it learned that after it had joined
+	if g.Forgot && p.joined { // it discovered its data loss after joining
 		p.joined, p.lease = false, 0
 	}
-	// While a Join is under way its answer is waited for: a second one would draw a
-	// line below forwards of the first that are not numbered yet.
+	// join does nothing while a Join is outstanding: a second one would draw its line below forwards that are
+	// not numbered yet.
 	r.join(p)
 }
 
-// ledBefore reports whether this server has led by its epoch before, as a peer knows: its data was put back
-// to an older copy since, and people let it lead alone before anyone could tell. Rosters of the two
-// would be taken for each other.
+// ledBefore reports whether a peer's history shows that this server has used its current epoch before. That
+// happens when it is restored from an old copy and forced to lead before it meets a peer. The rosters of the
+// two masterships would be indistinguishable.
 func (r *Replica) ledBefore(g *wire.Greeting) bool {
 	own := r.hard.History[len(r.hard.History)-1]
 	return own.Forced && slices.ContainsFunc(g.History, func(l wire.EpochStart) bool {
@@ -323,8 +323,8 @@ func (r *Replica) ledBefore(g *wire.Greeting) bool {
 	})
 }
 
-// fenced: a peer has promised a higher epoch, so this one cannot go on with it.
-// If nobody uses that promise within peer_timeout, a new epoch is taken.
+// fenced handles a peer that has promised a higher epoch. If no candidate uses that promise within
+// peer_timeout, this master takes a new epoch.
 func (r *Replica) fenced(p *peer, by record.Epoch) {
 	p.joined = false
 	r.setState(p, health.Probe, health.Fact(health.WhyHasPromised, by))
@@ -333,8 +333,8 @@ func (r *Replica) fenced(p *peer, by record.Epoch) {
 	}
 }
 
-// stepDown ends a mastership or a candidacy. Operations without a number wait
-// for the next master; numbered ones are found in its log or asked for again.
+// stepDown ends a mastership or a candidacy. Unnumbered operations wait for the next master. Numbered ones
+// are found in its log or retried.
 func (r *Replica) stepDown(why health.Reason) {
 	if r.role() == wire.RoleMaster || r.role() == wire.RoleCandidate {
 		r.note(NoteStepsDown, "epoch", r.hard.Promised.String(), "reason", []health.Reason{why})
@@ -345,12 +345,10 @@ func (r *Replica) stepDown(why health.Reason) {
 	r.standAside(why)
 }
 
-// takeWhole takes what is left here for the whole volume, by the operator's word,
-// although this server's past is not believed. Its image may hold records that the
-// journal has lost, or none of what it should: no state is common with anyone else's
-// any more, so whoever joins has its whole image compared. Where the image holds numbers
-// above the journal's end, the journal begins anew behind them: records that got those
-// numbers would count as applied and never reach the image.
+// takeWhole declares this distrusted server's remaining data to be the volume, on the operator's command. The
+// image may be ahead of or behind the journal and matches no peer's state, so every peer joins by a full
+// resync. If the image is ahead, the journal restarts after it. Otherwise new records with those numbers
+// would count as applied and never reach the image.
 func (r *Replica) takeWhole() saved.Store {
 	r.believe()
 	r.hard.History, r.hard.Image = epochs.Unlike(r.hard.History), nil

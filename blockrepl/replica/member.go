@@ -6,11 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: people, who add a server to a volume in use, change what it does, or remove it. Does:
-// proposes the roster with that. Goes to: change.go; a new copy is resynced like one that lost its disk
-// (progress.go), and nobody waits for it before it has everything (readmit.go).
+// Comes from: commands that add a server to a live volume, change its role or remove it. Does: proposes the
+// new roster. Goes to: change.go. A new copy is resynced like one that lost its disk (progress.go), and
+// writes wait for it only once it has caught up (readmit.go).
 
-// member is what the command asks for.
+// member handles a Member command.
 func (r *Replica) member(ev Member) {
 	st := &r.hard.State
 	if !r.mayChange(ev.ID) {
@@ -39,7 +39,7 @@ func (r *Replica) member(ev Member) {
 		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(next.Count(roster.Copy, roster.Witness))})
 		return
 	}
-	for _, ro := range []roster.Roster{r.hard.State.Drop(ev.Server, false), next} { // both majorities accept it
+	for _, ro := range []roster.Roster{r.hard.State.Drop(ev.Server, false), next} { // the old and the new majority must both be available
 		if have, need := r.canAccept(&ro); have < need {
 			r.refuse(ev.ID, health.VotesOf(&ro, have, need))
 			return
@@ -69,8 +69,7 @@ func (r *Replica) member(ev Member) {
 	}
 }
 
-// leavesOneCopy reports whether a change leaves the master, which it never removes, as the only server that
-// has all of the data, or is to have it.
+// leavesOneCopy reports whether a change leaves the master as the only in-sync server or the only copy.
 func leavesOneCopy(was, next *roster.Roster) bool {
 	return len(next.InSync) == 1 && len(was.InSync) > 1 || next.Count(roster.Copy) == 1 && was.Count(roster.Copy) > 1
 }

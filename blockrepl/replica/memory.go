@@ -8,13 +8,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: greetings, acknowledgements and commit numbers. Does: remembers how far the journal of each
-// server once was, and finds out who comes back with less, be it this one (rule 10). Goes to: progress.go,
-// which has that server resynced.
+// Comes from: greetings, acknowledgements and commit numbers. Does: remembers how far each server's journal
+// reached, and detects any server, including this one, that returns with less (rule M10). Goes to:
+// progress.go, which resyncs that server.
 
-// hearMemory takes in what the peer remembers of us and of others (rule 10). Where it follows
-// an epoch on the other side of a split brain that tells nothing of ours: people may have
-// promoted a server that was put back to a copy, and its side is there to be chosen, too.
+// checkOwnPast distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
+// brain is ignored: the operator may have promoted a server restored from a copy, and must remain able to
+// choose that side.
 func (r *Replica) hearMemory(p *peer, g *wire.Greeting) {
 	if !r.blank() && !g.UUID.IsZero() && !r.hasFollowed(g.Following) && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		return
@@ -25,7 +25,7 @@ func (r *Replica) hearMemory(p *peer, g *wire.Greeting) {
 	}
 }
 
-// forgets takes in that this server's past is not to be believed.
+// distrust marks this server as having lost data.
 func (r *Replica) forgets(why health.Reason) {
 	if r.forgot != "" && !r.unlike {
 		return
@@ -33,34 +33,33 @@ func (r *Replica) forgets(why health.Reason) {
 	r.forgot, r.unlike = r.cfg.Say(why), false
 	r.liveAnew()
 	r.warn(NoteDistrusted, "reason", r.forgot)
-	if r.survey.open && r.survey.handing { // it was judged before
+	if r.survey.open && r.survey.handing { // the promotion was approved before the loss was known
 		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.forgot})
 	}
 	if r.role() != wire.RoleSlave {
 		r.stepDown(health.Fact(health.WhyDataLost))
-	} else if r.slave.joined { // a greeting that was under way since before the Join tells it now
+	} else if r.slave.joined { // the greeting was already in flight when we joined
 		r.leaveMaster()
 	}
 	r.greetAll()
 }
 
-// greetAll says anew what this server holds.
+// greetAll sends a fresh greeting to every peer.
 func (r *Replica) greetAll() {
 	for _, p := range r.peers {
 		r.send(p, r.greeting())
 	}
 }
 
-// liveAnew makes this server another one for the rosters that name it: it no longer knows what it had
-// promised and acknowledged (rule 9).
+// newIncarnation makes this a different server to every roster, because it no longer knows its own promises
+// and acknowledgements (rule R9).
 func (r *Replica) liveAnew() {
 	if !r.blank() {
 		r.hard.Life = r.newID()
 	}
 }
 
-// hearAnnounced remembers what a peer says that it holds, unless it is less than
-// we remember.
+// rememberGreeting records the journal end that a peer announces, unless we remember a later one.
 func (r *Replica) hearAnnounced(p *peer, g *wire.Greeting) {
 	if g.UUID.IsZero() || g.Resyncing || g.Following.IsZero() || r.amnesia(p, g).Why != "" {
 		return
@@ -71,7 +70,7 @@ func (r *Replica) hearAnnounced(p *peer, g *wire.Greeting) {
 	r.memory.Note(wire.Memory{Server: p.id, Incarnation: g.Incarnation, Epoch: g.Following, Durable: g.Last})
 }
 
-// amnesia says why a peer's past, as g tells it, is not what we remember of it, or nothing.
+// amnesia returns how greeting g contradicts our memory of the peer, or the zero Reason.
 func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {
 	in, _ := r.hard.State.Synced(p.id)
 	return memory.Amnesia(&p.known, in, g)
@@ -82,8 +81,8 @@ func (r *Replica) remember(p *peer, at record.Pos) {
 	r.memory.Note(wire.Memory{Server: p.id, Incarnation: p.incarnation, Epoch: r.epoch(), Durable: at})
 }
 
-// rememberMaster notes, as a slave, what the master must have durable: everything
-// committed. A master that comes back with less is not believed either.
+// rememberMaster records on a slave that the master holds every committed record, so that a master that
+// returns with less is distrusted too.
 func (r *Replica) rememberMaster() {
 	p := r.peer(r.slave.master)
 	at := min(r.commit, r.last.Seq)

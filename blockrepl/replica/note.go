@@ -1,9 +1,8 @@
 package replica
 
-// The notes. Each is the text of its line in the log; package events finds them by these names, and tells
-// people the story.
+// Notes are the texts of log lines. Package events matches these constants to build the event log.
 
-// Who leads.
+// Mastership.
 const (
 	NoteAsks          = "asking for promises"
 	NotePromised      = "promised"
@@ -21,7 +20,7 @@ const (
 	NoteSplitOver     = "split brain is resolved"
 )
 
-// Who is in sync, and who is a member.
+// The in-sync set and membership.
 const (
 	NoteInSync      = "in-sync set changed"
 	NoteAdmits      = "slave has everything; admitting it to the in-sync set"
@@ -34,7 +33,7 @@ const (
 	NoteShortens    = "every member is in sync; old lines of the epoch history are deleted"
 )
 
-// What holds writes up.
+// Blocked or slow writes.
 const (
 	NoteSilent     = "a server in sync does not answer; writes wait for it"
 	NoteSlow       = "a server in sync is slow; each write waits for it"
@@ -45,7 +44,7 @@ const (
 	NoteShed       = "the records that a server out of sync lacks are deleted to make room; it will be resynced"
 )
 
-// Links, and what comes over them. NotePeerIs goes on with the state.
+// Links and their traffic. NotePeerIs is followed by the peer's state.
 const (
 	NotePeerIs      = "peer is "
 	NotePeerLeaves  = "peer leaves"

@@ -10,15 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: route for clients of this master, onForward for those of its slaves. Does: gives each
-// change its number, or the refusal that it needs. Goes to: push, which stores and streams it.
-
-// order gives a change its place behind all that is numbered. What cannot have one yet
-// waits (numberWaiting).
+// order numbers a change on the master, refuses it, or queues it for numberWaiting. Local changes come from
+// route, and those of slaves from onForward.
 func (r *Replica) order(op *Op) {
 	rec := op.Rec
 	if p := r.peer(rec.Origin); rec.Origin != r.cfg.Self && (p == nil || !p.joined && !p.joining) {
-		return // its server is gone, or forwards it anew
+		return // its server is gone, or will forward it again
 	}
 	if r.numbering() {
 		if code, why := r.admissible(rec); code != 0 {
@@ -40,20 +37,19 @@ func (r *Replica) order(op *Op) {
 	r.hold(op)
 }
 
-// inService reports whether this master takes its clients' changes.
+// inService reports whether this master accepts client changes.
 func (r *Replica) inService() bool {
 	return r.role() == wire.RoleMaster && r.master.serving && r.master.leaving == nil
 }
 
-// numbering reports whether a client's change may get a number now. What is not
-// committed is bounded: while an in-sync server is away further changes wait, so
-// that those which their clients give up do not fill the journals. Of one that takes
-// room hasRoom says more.
+// numbering reports whether client changes may be numbered now; hasRoom also checks disk space. The
+// uncommitted tail is bounded, so that changes abandoned by their clients cannot fill the journals while an
+// in-sync server is away.
 func (r *Replica) numbering() bool {
 	return r.inService() && r.master.turns.Open() && (r.commit == r.last.Seq || r.kept.Above(r.commit) < tailMax)
 }
 
-// number gives the next number to a draft. The caller has checked it.
+// number seals a draft with the next number and appends it. The caller has validated it.
 func (r *Replica) number(rec *record.Record) {
 	rec.Volume = r.hard.State.UUID
 	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
@@ -62,19 +58,16 @@ func (r *Replica) number(rec *record.Record) {
 	r.master.turns.Spend(int64(len(rec.Raw)))
 }
 
-// overtakes reports whether a change would go before one that waits and has bytes in
-// common with it, of the same attachment. A client that was sent away over one of its
-// connections asks again over another one: the first copy must not come after what it
-// wrote since.
+// overtakes reports whether rec overlaps a queued change of the same attachment. A client that loses one
+// connection resends over another, and the first copy must not be ordered after its later writes.
 func (r *Replica) overtakes(rec *record.Record) bool {
 	return rec.Kind.ChangesImage() && slices.ContainsFunc(r.waiting, func(op *Op) bool {
 		return op.Rec.Attachment == rec.Attachment && op.Rec.Kind.ChangesImage() && op.Rec.Extent().Overlaps(rec.Extent())
 	})
 }
 
-// numberWaiting numbers what came while the master could not, as far as it can now. While
-// room is wanting all that wait have been looked at, so that only another number of them is
-// worth a look.
+// numberWaiting retries the queued changes. While space is short it does so only when the queue's length has
+// changed.
 func (r *Replica) numberWaiting() {
 	held := r.waiting
 	if len(held) == 0 || !r.numbering() || len(held) == r.master.starved && !r.wanting(0).IsZero() {
@@ -87,13 +80,13 @@ func (r *Replica) numberWaiting() {
 	r.master.starved = len(r.waiting)
 }
 
-// admissible decides whether a draft may be numbered now; zero: yes.
+// admissible validates a draft. It returns code 0 if the draft may be numbered.
 func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	switch rec.Kind {
 	case record.KindMark:
 		return r.admissibleMark(rec)
 	case record.KindResize:
-		// It was looked at when it was given; another one may have come between.
+		// Another resize may have been numbered since this one was first checked.
 		if rec.Length < r.tables.Numbered.Size {
 			return wire.CodeRange, shrinks(r.tables.Numbered.Size)
 		}
@@ -111,9 +104,9 @@ func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	return 0, health.Reason{}
 }
 
-// admissibleMark decides who may attach: the holder's own identity always, with
-// no older token; another when the volume is shared or free, when it takes over,
-// or when the server that the holder wrote through is away.
+// admissibleMark validates an attach record. An outdated token is always rejected. The holder's identity may
+// attach again. Another identity may attach if the volume is shared or free, if it requests a takeover, or if
+// the holder's server is away.
 func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) {
 	m, err := writers.ReadMark(rec)
 	if err != nil {
@@ -134,8 +127,8 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	return 0, health.Reason{}
 }
 
-// away reports whether a server has been silent for peer_timeout of this mastership. One
-// that was not heard before that began may be alive, with the client that holds the volume.
+// away reports whether a server has been silent for peer_timeout. For a server never heard from, the time
+// counts from the start of this mastership: it may be alive and serving the holder.
 func (r *Replica) away(id record.ServerID) bool {
 	p := r.peer(id)
 	return p != nil && r.now.Sub(cmp.Or(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout

@@ -2,9 +2,8 @@ package replica
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// Op is one change that a client asked for: a client of this server, from Submit to
-// Completion, or one of a slave that forwards it. The shell allocates the former and may
-// embed it in its own request; the fields below the line belong to the state machine.
+// Op is one change, submitted by a local client or forwarded by a slave. The shell allocates local Ops and
+// may embed them in its own requests. The unexported fields belong to the state machine.
 type Op struct {
 	Conn uint64         // the client's connection; 0: the server's own, or a slave's
 	Rec  *record.Record // unsealed: kind, extent, payload, codec, payload sum

@@ -8,10 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Options of a volume that exists are part of its roster: in force once every server in sync and a
-// majority of the voters have accepted them. What policy counts meanwhile: exclude.go (policy).
+// A volume's options are part of its roster, so they take effect once all in-sync servers and a majority of
+// the voters accept them. See policy in exclude.go for the time in between.
 
-// setOptions begins the change, if it can come into force.
+// setOptions proposes the change, provided that it can come into force.
 func (r *Replica) setOptions(ev SetOptions) {
 	switch {
 	case !r.mayChange(ev.ID):
@@ -34,7 +34,7 @@ func (r *Replica) setOptions(ev SetOptions) {
 	}
 	for _, p := range r.peers {
 		if inSync(&r.hard.State, p.id) && (!p.joined || p.state == health.Down) {
-			r.refuse(ev.ID, health.Because(health.WhySilent, p.id)) // it would not know
+			r.refuse(ev.ID, health.Because(health.WhySilent, p.id)) // it would miss the change
 			return
 		}
 	}

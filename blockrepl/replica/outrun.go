@@ -9,19 +9,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: how far servers out of sync have come. Does: finds one that clients outrun, since
-// they write faster than its disk or link takes records, and slows them down until it is in sync.
-// Goes to: forward.go, where changes wait for their turn; status.
+// Comes from: the progress of out-of-sync servers. Does: throttles clients that write faster than such a
+// server's disk or link can follow, until it is in sync. Goes to: write.go, where changes queue; status.
 //
-// Writes wait for a server in sync, so that it is never outrun. One that is out of sync would
-// stay behind for as long as clients write. They always go on at three quarters of the rate at
-// which it takes records, and nobody is slowed for a server that
+// Writes wait for in-sync servers, so those cannot fall behind. An out-of-sync server could stay behind for
+// as long as clients write. Clients are limited to three quarters of its rate, but never for a server that
 //
 //	takes nothing
 //	gains on clients by itself
 //	an operator forgot for being slow
 
-// numberInTurn numbers what waits, as far as it may be now.
+// numberThrottled numbers as many queued changes as the throttle allows.
 func (r *Replica) numberInTurn() {
 	t := &r.master.turns
 	t.Begin(time.Duration(r.now))
@@ -31,19 +29,19 @@ func (r *Replica) numberInTurn() {
 	}
 }
 
-// catchesUp reports whether clients may be slowed for p. While its image is copied that is only
-// where it would lack more than is kept before that ends.
+// catchesUp reports whether clients may be throttled for p. During a resync that applies only once its
+// backlog exceeds Keep.
 func (r *Replica) catchesUp(p *peer) bool {
 	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.back.KeptOut && !p.back.Stops && !r.short(p, r.roomToCome(p)) &&
 		(!p.resyncing || r.kept.Above(p.durable) > r.state().Keep)
 }
 
-// held is what a server that holds records through seq has and lacks.
+// held returns the position and backlog of a server that holds records through seq.
 func (r *Replica) held(seq record.Seq) *pace.Held {
 	return &pace.Held{Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Durable: seq, Last: r.last.Seq, Lag: r.kept.Above(seq)}
 }
 
-// lookForOutrun measures who catches up, and lets clients write as fast as the slowest allows.
+// adjustThrottle limits clients to the rate that the slowest catching-up peer allows.
 func (r *Replica) lookForOutrun() {
 	var rate int64
 	var slow record.ServerID
@@ -63,17 +61,17 @@ func (r *Replica) lookForOutrun() {
 	t.Change(rate, slow, time.Duration(r.now))
 }
 
-// forgetOutrun is an operator's forget of a server that is out of sync and slows clients down.
+// forgetThrottling handles a Forget of the out-of-sync server for which clients are throttled.
 func (r *Replica) forgetOutrun(ev Forget) {
 	p := r.peer(ev.Server)
 	p.back.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
 	r.lookForOutrun()
 	r.noteHeld()
-	r.numberState() // tells the next master
+	r.numberState() // informs the next master
 	r.result(Result{ID: ev.ID, Why: []health.Reason{health.Because(health.WhyNotSlowed, p.id)}})
 }
 
-// lookForSlow notes, about once a second, which server holds writes up.
+// lookForSlow checks about once a second whether one server delays all writes, and logs any change.
 func (r *Replica) lookForSlow() {
 	was, is := r.master.pace.Look(roster.IDs(r.hard.State.InSync), time.Duration(r.now))
 	switch {

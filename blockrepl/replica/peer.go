@@ -14,74 +14,72 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// past is that nobody could tell the sum which a peer is compared by.
+// past records a failed lookup of the sum needed to match a peer's journal.
 type past struct {
-	asked Time       // when, over this link; 0: it was told
-	at    record.Seq // of which number
+	asked Time       // when the lookup failed on this link; 0: it did not
+	at    record.Seq // the number looked up
 	end   record.Pos // of the peer's journal
-	hole  record.Seq // the damaged record that our own image lacks; 0: it has it
+	hole  record.Seq // the damaged record, if our own image lacks it too
 }
 
-// peer is what this server knows of another one.
+// peer is this server's view of another member.
 type peer struct {
 	link
 	id          record.ServerID
 	role        roster.Role
-	incarnation record.Incarnation // that it told last
+	incarnation record.Incarnation // as last announced
 	lastHeard   Time
-	lastRefusal Time // rate of greetings sent back to a sender of an old epoch
-	// known is what was remembered of it when the link opened; zero: nothing. Its
-	// greetings are compared with that, since what it acknowledges over this link
-	// it cannot have forgotten, and a greeting may be older than that.
+	lastRefusal Time // rate-limits the greetings that fence an old epoch
+	// known is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
+	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
 	known   wire.Memory
-	promise *wire.Greeting  // of the epoch that this candidate takes, with what it said; nil: none
-	pledged Time            // when it gave that, or gave it again
-	split   bool            // it stands on the other side of a split brain, as far as is known
-	clients *writers.Table  // who writes on that side, as it said last; nil: it has not
+	promise *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
+	pledged Time            // when that promise last arrived
+	split   bool            // it is known to be on the other side of a split brain
+	clients *writers.Table  // that side's writer table; nil: not received
 	parted  record.Seq      // through this number the two sides agree
 	sideOf  record.ServerID // that side's master
-	foreign bool            // what it holds is another volume, or cannot be this one
-	vowed   bool            // it stopped in order: it will not be promoted before it was joined again
+	foreign bool            // it holds a different or incompatible volume
+	vowed   bool            // it stopped gracefully and will not be promoted before it rejoins
 
 	state  health.PeerState
-	reason health.Reason // why; zero: there is no more to say
+	reason health.Reason // explains state; may be zero
 	since  Time
 
-	// As its master. durable survives a lost link: what was fsynced stays so.
+	// The remaining fields are used on the master. durable survives a lost link, as fsynced records do.
 	//
 	// Invariant: durable > 0 only if ackEpoch is the present epoch and the peer's
 	// journal equalled ours up to durable when it said so.
 	ackEpoch record.Epoch
 	durable  record.Seq
 	applied  record.Seq
-	moved    Time // when durable last grew, or it was last given more than it had, or first waited for
-	// stalled is since when it takes nothing, over one link after the other; 0: it took
-	// something since, or was away for long.
+	moved    Time // when durable last grew, or the peer last began to owe an acknowledgement
+	// stalled is the start of a stall that spans reconnects. Progress or a long absence resets it to 0.
 	stalled   Time
 	resyncing bool
-	answered  Time              // when the newest heartbeat was sent that it has answered
-	back      probation.Account // where it is not in sync
-	outrun    pace.Outrun       // likewise
-	lost      []health.Reason   // why it is being left out, for the log; nil: it is not, or that was told
+	answered  Time              // send time of the newest heartbeat it has answered
+	back      probation.Account // while out of sync
+	outrun    pace.Outrun       // while out of sync
+	lost      []health.Reason   // why it is being excluded, until that is logged
 	free      int64
 	image     wire.Room
-	full      Time // since when it has had no room, in sync; 0: it has
-	crowded   bool // it was left out for that, and must have more to come back (roomAgain)
-	shed      bool // records that it lacks were given up for want of room, since it was last joined
+	full      Time // when it ran out of space while in sync; 0: it has space
+	crowded   bool // it was excluded for being full, and needs roomAgain to return
+	shed      bool // since it last joined, records that it lacks were dropped to free space
 }
 
-// link is what holds for one session with a peer. Its zero value: there is none.
+// link is the per-session state of a peer. It is zero while there is no session.
 type link struct {
 	session   uint64
 	greeting  *wire.Greeting // the newest; nil before the first
 	greetedAt Time           // when it came
 	asked     bool           // a Query is unanswered
 	askedAt   Time
-	// stale: the greeting is older than the epoch that this server leads. The peer
-	// may have gone far since, so it is asked again (askedAt) before it is joined.
+	// stale: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
+	// before it is joined.
 	stale bool
-	disk  wire.Disk  // as it said last; for people
-	named record.Seq // the newest change of this side's clients that it was sent, in a split brain
+	disk  wire.Disk  // as last announced, for status
+	named record.Seq // in a split brain: AsOf of the last writer table sent to it
 
 	joined   bool // it answered Join in this epoch
 	joining  bool // Join is sent or being prepared
@@ -90,19 +88,19 @@ type link struct {
 	state0   uint64        // the number of the roster in the Join
 	toldAt   Time          // when it was last sent a roster
 	streamed record.Seq    // the sender's cursor may go up to here
-	gather   Time          // records wait for more until then (an asynchronous copy); 0: none do
-	told     record.Seq    // the commit number
-	wants    bool          // has clients or reads waiting: tell it commit numbers at once
-	forwards uint64        // Forwards taken
-	zeroes   wire.Zeroes   // what it said of the trims that it forwards, the last time
-	round    uint64        // of reads, which waits for the lease; 0: none
-	lease    Time          // it will not be promoted before
+	gather   Time          // when the batch for an asynchronous copy is due; 0: no batch
+	told     record.Seq    // the last commit number sent
+	wants    bool          // it serves clients, so it gets commit numbers without delay
+	forwards uint64        // Forward frames received
+	zeroes   wire.Zeroes   // its latest announcement of no-op trims
+	round    uint64        // its read round that waits for the lease; 0: none
+	lease    Time          // it will not be promoted before this time
 	granted  time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
-	// needsCopy: it is in sync and lost what it held, so it is resynced once it is forgotten.
+	// needsCopy: it is in sync but has lost data, and will be resynced once it is excluded.
 	needsCopy bool
 }
 
-// peer finds a member, nil for a stranger.
+// peer returns the peer with this ID, or nil.
 func (r *Replica) peer(id record.ServerID) *peer {
 	for _, p := range r.peers {
 		if p.id == id {
@@ -112,7 +110,7 @@ func (r *Replica) peer(id record.ServerID) *peer {
 	return nil
 }
 
-// setPeers follows the list of members.
+// setPeers makes the peer list match members.
 func (r *Replica) setPeers(members []roster.Member) {
 	var peers []*peer
 	for _, m := range members {
@@ -171,7 +169,7 @@ func (r *Replica) linkUp(ev LinkUp) {
 	p := r.peer(ev.Peer)
 	if p == nil {
 		r.strangers = append(r.strangers, stranger{LinkUp: ev, since: r.now})
-		// It may count us in: it can tell people then that its list is another.
+		// It may consider us a member. The greeting allows it to report the mismatch.
 		r.out.Sends = append(r.out.Sends, Send{ev.Peer, ev.Session, r.greeting()})
 		return
 	}
@@ -202,8 +200,8 @@ func (r *Replica) linkDown(ev LinkDown) {
 	}
 }
 
-// meet uses the links to servers that turned out to be members after they were linked.
-// What those said meanwhile was dropped, so they are asked to begin anew.
+// meet adopts the links of strangers that have turned out to be members. Their earlier messages were dropped,
+// so it requests a new greeting.
 func (r *Replica) meet() {
 	for _, s := range slices.Clone(r.strangers) {
 		if p := r.peer(s.Peer); p != nil {
@@ -213,7 +211,7 @@ func (r *Replica) meet() {
 	}
 }
 
-// unlink forgets what holds for a session only.
+// unlink discards a peer's per-session state.
 func (r *Replica) unlink(p *peer, reason health.Reason) {
 	if p.stalled == 0 && r.master != nil && p.joined && r.lags(p) {
 		p.stalled = p.moved
@@ -224,15 +222,15 @@ func (r *Replica) unlink(p *peer, reason health.Reason) {
 		r.leaveMaster()
 	}
 	if r.stopID != 0 && r.stopTo == p.id {
-		id := r.stopID // it stops too, or is gone: another one, or nobody, takes over
+		id := r.stopID // the chosen successor is gone: try another
 		r.stopID = 0
 		r.stop(Stop{ID: id, Handover: true})
 	}
 }
 
-// greeting says what this server holds. A candidacy that is not durable yet is not told:
-// the disk may hang, and who hears of a newer epoch gives up its own. Nor is a new life:
-// after a power cut the old one would vote again, which a master had counted out.
+// greeting describes this server's state. It hides a candidacy that is not durable yet, because a newer epoch
+// fences the master even if our disk then hangs. It also hides a new incarnation until that is durable: after
+// a power cut the old one, which a master had written off, would vote again.
 func (r *Replica) greeting() *wire.Greeting {
 	promised := r.hard.Promised
 	if r.role() == wire.RoleCandidate && !r.candidate.own {
@@ -249,7 +247,7 @@ func (r *Replica) greeting() *wire.Greeting {
 	}
 }
 
-// durablePos is the end of what is fsynced here.
+// durablePos returns the position of the last fsynced record.
 func (r *Replica) durablePos() record.Pos {
 	sum, ok := r.sums.At(r.durable)
 	if !ok {
@@ -258,8 +256,7 @@ func (r *Replica) durablePos() record.Pos {
 	return record.Pos{Seq: r.durable, Sum: sum}
 }
 
-// onGreeting compares the other server's past with ours and does what our role
-// asks for.
+// onGreeting compares the peer's history with ours, then acts according to our role.
 func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	why := r.stranger(g)
 	if p.foreign = why.Why != ""; p.foreign {
@@ -288,7 +285,7 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	}
 }
 
-// hearEpoch remembers the newest epoch that anyone told of: what comes next is above it.
+// observeEpoch tracks the highest epoch seen, for nextEpoch.
 func (r *Replica) hearEpoch(g *wire.Greeting) {
 	for _, e := range []record.Epoch{g.Promised, g.State.Epoch} {
 		if r.heard.Less(e) {
@@ -297,7 +294,7 @@ func (r *Replica) hearEpoch(g *wire.Greeting) {
 	}
 }
 
-// stranger says why g is of another volume, or nothing.
+// stranger returns why g belongs to another volume, or the zero Reason.
 func (r *Replica) stranger(g *wire.Greeting) health.Reason {
 	if g.Name != r.cfg.Create.Name {
 		return health.Fact(health.WhyOtherName, health.Name(g.Name))
@@ -311,7 +308,7 @@ func (r *Replica) stranger(g *wire.Greeting) health.Reason {
 	return health.Reason{}
 }
 
-// onLeaving hears that a server stops taking part.
+// onLeaving handles a peer's notice that it is stopping or has failed.
 func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	reason := health.Told(m.Reason)
 	if m.Restart {
@@ -321,7 +318,7 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	p.vowed = p.vowed || p.joined && r.role() == wire.RoleMaster && m.Vow == r.epoch()
 	p.joined, p.joining, p.lease = false, false, 0
 	p.greeting, p.back.Stops = nil, m.Restart
-	if m.Restart { // somebody sees to it
+	if m.Restart { // a deliberate restart clears its penalty
 		p.back.Forgive()
 	}
 	r.setState(p, health.Down, reason)
@@ -329,6 +326,6 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
 	}
 	if m.Restart && r.role() == wire.RoleMaster {
-		r.missing(p, false) // it said good-bye: nobody has to find out by its silence
+		r.missing(p, false) // no need to wait for peer_timeout
 	}
 }

@@ -13,11 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a peer's greeting, its answers and acknowledgements. Does: finds
-// the last common record, brings the peer on from there.
-// Goes to: change.go (commitMore).
+// Comes from: a peer's greeting and replies. Does: finds the last common record and starts the peer's stream
+// or resync from there. Goes to: commit.go.
 
-// join tells a slave where it has to begin following this epoch.
+// join sends a slave the position from which it must follow this epoch.
 func (r *Replica) join(p *peer) {
 	g := p.greeting
 	if p.role == roster.Witness {
@@ -40,7 +39,7 @@ func (r *Replica) join(p *peer) {
 	}
 	if g.Resyncing && !r.master.serving {
 		if r.waited(p.id) {
-			// Each would wait for the other. It promised before it lost what it had.
+			// The peer lost its data after it promised. Its resync and our epoch would wait for each other.
 			p.needsCopy = true
 			r.setState(p, health.Down, health.Fact(health.WhyCopying))
 			r.leaveOut(p, health.Fact(health.WhyCopying))
@@ -55,8 +54,8 @@ func (r *Replica) join(p *peer) {
 		return
 	}
 	at := epochs.Common(r.journal(), epochs.SideOf(p.id, g).Journal)
-	// One that promised the volume's creation votes and follows from its first record. Later, and where the
-	// content came from a server's image, the records do not have all of it.
+	// A blank peer that took part in the volume's creation can follow from record 1. Any other needs a
+	// resync: records may be trimmed, or the initial content came from an image.
 	fresh := g.UUID.IsZero() || g.Last.Seq == 0 && len(g.History) == 0
 	m, _ := r.hard.State.Member(p.id)
 	switch {
@@ -94,8 +93,7 @@ func (r *Replica) join(p *peer) {
 	})
 }
 
-// joinAt looks up the sum of the number behind which a slave is to follow, and goes on with join,
-// unless the slave's link or this epoch ends meanwhile.
+// joinAt looks up the sum of record at and passes it to join, unless the link or this epoch ends first.
 func (r *Replica) joinAt(p *peer, at record.Seq, join func(pos record.Pos, ok bool)) {
 	p.joining = true
 	m, session := r.master, p.session
@@ -107,10 +105,9 @@ func (r *Replica) joinAt(p *peer, at record.Seq, join func(pos record.Pos, ok bo
 	})
 }
 
-// unknownPast is what becomes of a peer when nothing tells the sum of the last common
-// number: it and the next record are damaged here, and no other server has them. While
-// our own image lacks one of them, the damage is ours: to forget the peer would be the
-// end of this server, which can apply nothing any more, and of who can go on without.
+// unknownPast handles a failed lookup of the last common record: it and its successor are damaged here, and
+// no peer has them. If our image lacks one of them too, the fault is ours. Excluding the peer would leave
+// only this server, which can no longer apply records.
 func (r *Replica) unknownPast(p *peer, at record.Seq) {
 	if at+1 < r.first {
 		r.joinResync(p, health.Fact(health.WhyNotKept, at))
@@ -120,7 +117,7 @@ func (r *Replica) unknownPast(p *peer, at record.Seq) {
 	r.withoutPast(p)
 }
 
-// withoutPast goes on with what unknownPast found.
+// withoutPast resyncs the peer after a failed lookup, or reports the hole if our image lacks the record.
 func (r *Replica) withoutPast(p *peer) {
 	if at := p.past.at; at >= r.applied {
 		p.past.hole = at + 1
@@ -131,7 +128,7 @@ func (r *Replica) withoutPast(p *peer) {
 	r.joinResync(p, health.Fact(health.WhyUnreadable, p.past.at, r.cfg.Self))
 }
 
-// lostPast says why the peer cannot simply catch up although it is no newcomer.
+// lostPast returns why a known peer cannot simply catch up, or the zero Reason.
 func (r *Replica) lostPast(p *peer, g *wire.Greeting) health.Reason {
 	if why := r.amnesia(p, g); why.Why != "" {
 		return why
@@ -142,15 +139,12 @@ func (r *Replica) lostPast(p *peer, g *wire.Greeting) health.Reason {
 	return health.Reason{}
 }
 
-// joinResync begins the copying of the image: the slave's journal starts anew
-// behind what our image holds now, and our records from there are kept for it
-// (its durable number is the floor). Not behind our journal's end: an extent that
-// is read before those records are applied lacks them, and nobody would send
-// them; and what is not committed may yet be taken back.
+// joinResync starts a resync. The slave's journal restarts after our applied number, and we keep all later
+// records for it. Our journal's end would be the wrong base: extents read now lack the unapplied records,
+// which would never be sent, and uncommitted records may still be cut.
 //
-// Not while the slave counts as in sync: its acknowledgements were relied on, also to
-// let records go here that it turns out to miss, so only the authority lets it go
-// (rule 10).
+// An in-sync slave must be excluded through the roster first, because commits and trims have relied on its
+// acknowledgements (rule M10).
 func (r *Replica) joinResync(p *peer, why health.Reason) {
 	if r.waited(p.id) {
 		p.needsCopy = true
@@ -160,16 +154,16 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 	}
 	if !r.master.serving {
 		r.setState(p, health.Probe, health.Reason{Why: health.WhyResyncLater, Cause: &why})
-		r.tellBlank(p) // which may need its vote: it does not accept the roster by joining
+		r.tellBlank(p) // the roster may need its vote, and no Join delivers it yet
 		return
 	}
-	if p.refused == 0 { // else it is called so when it joins, not in turn with what keeps it from that
+	if p.refused == 0 { // after a refusal keep showing its reason until the peer joins
 		r.setState(p, health.Resync, why)
 	}
 	begin := r.applied
 	r.joinAt(p, begin, func(base record.Pos, ok bool) {
 		if !ok || base.Seq != r.tables.Applied.AsOf {
-			return // looked up too slowly; the next tick tries again
+			return // the image advanced during the lookup; the next tick retries
 		}
 		r.sendJoin(p, base, true)
 	})
@@ -177,7 +171,7 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 
 func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
 	p.joining, p.vowed, p.toldAt = true, false, r.now
-	// They are above the line that this Join draws: the slave forwards them anew.
+	// Queued forwards would land above this Join's line, and the slave will resend them.
 	r.dropForwards(p)
 	p.forwards, p.state0 = 0, r.stable.State.Number
 	j := &wire.Join{
@@ -198,7 +192,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.joining = false
 	switch {
 	case !j.OK:
-		p.refused, p.toldAt = r.now, 0 // nor has it accepted the roster: one that leaves the volume must do that all the same
+		p.refused, p.toldAt = r.now, 0 // send the roster separately: even a server being removed must accept it
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
 		return
 	case j.Resync:
@@ -219,7 +213,8 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.full, p.shed = 0, false
 	p.greeting.Promised = r.epoch()
 	p.streamed, p.gather, p.told, p.moved = r.last.Seq, 0, r.commit, r.now
-	// Its first acknowledgement says it for sure, before writes can wait for it (probation.Account).
+	// This is a guess. The first acknowledgement corrects it before writes can wait for the peer
+	// (probation.Account).
 	p.resyncing = p.state == health.Resync || p.greeting.Resyncing
 	r.remember(p, j.Last)
 	switch {
@@ -235,8 +230,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	r.progressed(p)
 }
 
-// onAck counts an acknowledgement, if epoch, incarnation, number and sum are
-// those of our own past (rule 5).
+// onAck counts an acknowledgement if its epoch, incarnation, number and sum all match (rule M5).
 func (r *Replica) onAck(p *peer, a *wire.Ack) {
 	if r.role() != wire.RoleMaster || !p.joined || a.Epoch != r.epoch() || a.Incarnation != p.incarnation {
 		r.count("acks_ignored", 1)
@@ -264,7 +258,7 @@ func (r *Replica) onAck(p *peer, a *wire.Ack) {
 	r.progressed(p)
 }
 
-// progressed names the peer's state after news of it.
+// progressed updates a peer's state from its position.
 func (r *Replica) progressed(p *peer) {
 	switch {
 	case !p.joined:
@@ -279,7 +273,7 @@ func (r *Replica) progressed(p *peer) {
 	}
 }
 
-// onRequest sends records again that a slave misses.
+// onRequest resends records that a slave is missing.
 func (r *Replica) onRequest(p *peer, q *wire.Request) {
 	if r.role() == wire.RoleSlave && q.Epoch.Server == p.id && q.Epoch == r.hard.Promised && q.Epoch != r.hard.Following {
 		r.lendTail(p, q)
@@ -297,7 +291,7 @@ func (r *Replica) onRequest(p *peer, q *wire.Request) {
 	r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.epoch(), From: q.From, End: r.last.Seq})
 }
 
-// mending notes that the other servers are asked for a record, or with 0 that they have given it.
+// mending records that a damaged record is being fetched from peers, or with 0 that it has arrived.
 func (r *Replica) mending(seq record.Seq) {
 	if r.master == nil {
 		return
@@ -307,10 +301,9 @@ func (r *Replica) mending(seq record.Seq) {
 	}
 }
 
-// unreadable ends the streams that would need the record. What the image holds is
-// taken for no longer kept by who joins, so that those who lack it get it with the
-// image. A record above that is all there is of it: whoever needs it waits, and it is
-// tried again with a later link.
+// unreadable closes the streams that need an unreadable record. If the image holds it, joining peers treat it
+// as trimmed and get its data by a resync. Otherwise no other copy exists here: peers that need it wait, and
+// the read is retried on their next link.
 func (r *Replica) unreadable(ev Unreadable) {
 	seq := ev.Seq
 	if ev.Apply {
@@ -320,7 +313,7 @@ func (r *Replica) unreadable(ev Unreadable) {
 	why := health.Fact(health.WhyUnreadable, seq, r.cfg.Self)
 	if r.role() != wire.RoleMaster {
 		if p := r.peer(r.hard.Promised.Server); p != nil && r.hard.Promised != r.hard.Following {
-			r.closeLink(p, why) // a tail was lent
+			r.closeLink(p, why) // the stream came from lendTail
 		}
 		return
 	}
@@ -337,14 +330,13 @@ func (r *Replica) unreadable(ev Unreadable) {
 	}
 }
 
-// unappliable: this server's image can never hold record seq from its own journal, nor
-// anything above. A slave's master has an image that does, so that this one's past is
-// given up for it; until then it is not believed, since it lacks what it has
-// acknowledged. Any other server may have the only copy of what is above: it fails, and
-// whoever has the record may be there at its next start.
+// unappliable handles a record that this server can never apply from its journal. A joined slave distrusts
+// itself, since it lacks an acknowledged record, and is resynced from its master. Any other server may hold
+// the only copy of the later records, so it fails instead. A peer with the record may be reachable at its
+// next start.
 func (r *Replica) unappliable(seq record.Seq) {
 	if seq <= r.applied || seq > r.applyTo {
-		return // the journal began anew since
+		return // the journal has been reset since
 	}
 	if r.role() == wire.RoleSlave && r.slave.joined {
 		r.hole = seq
@@ -354,7 +346,7 @@ func (r *Replica) unappliable(seq record.Seq) {
 	r.failAt(seq)
 }
 
-// failAt ends this server's part at a record that its image can never hold.
+// failAt fails this server because record seq cannot be applied.
 func (r *Replica) failAt(seq record.Seq) {
 	r.hole = seq
 	r.out.Fail = &Failed{What: "journal", Err: errors.New(r.cfg.Say(health.Fact(health.WhyImageLacks, seq)))}

@@ -11,28 +11,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Promotion, by people or, where a majority decides, by this server itself (takeover.go): first a survey of who answers and what they hold, then a judgement, then,
-// if it is allowed, the candidacy.
+// Comes from: a Promote command, a handover or takeover.go. Does: surveys the reachable peers and has package
+// promotion judge their replies. Goes to: candidate.go, or leadAlone if the promotion is forced.
 
-// survey is a promotion that is being looked into.
+// survey is the round of queries that precedes a promotion.
 type survey struct {
 	ask     Promote
-	keep    uint64 // instead: the Resolve that waits for what the others say
+	keep    uint64 // ID of the Resolve command, if the survey is for that instead
 	open    bool
-	asked   []record.ServerID // who has been asked and has not answered
+	asked   []record.ServerID // peers that have yet to reply
 	until   Time
-	leads   bool // this server was the master when it was asked
+	leads   bool // this server was the master when the survey began
 	handing bool // the old master was asked to step down
-	led     bool // another server hears it
+	led     bool // a peer still receives the master's heartbeats
 	epoch   record.Epoch
 	report  *promotion.Report
 }
 
-// promote begins a survey. A master is told how it stands.
+// promote starts a survey. On the master it only results in a report.
 func (r *Replica) promote(ev Promote) {
 	leads := r.role() == wire.RoleMaster
 	switch {
-	case r.survey.open && !r.survey.ask.unasked, r.promoting() && !ev.DryRun: // a person's command replaces the server's own survey
+	case r.survey.open && !r.survey.ask.unasked, r.promoting() && !ev.DryRun: // a command replaces an automatic survey
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 		return
 	case leads:
@@ -58,7 +58,7 @@ func (r *Replica) askAll(s survey) {
 	r.survey = s
 	for _, p := range r.peers {
 		if p.session != 0 {
-			if !s.ask.unasked || p.state != health.Down { // else it has been silent for long
+			if !s.ask.unasked || p.state != health.Down { // a takeover does not wait for a peer that is already down
 				r.survey.asked = append(r.survey.asked, p.id)
 			}
 			p.asked = true
@@ -101,7 +101,7 @@ func (r *Replica) judgeWhenDone() {
 	}
 }
 
-// force begins an epoch by people's word.
+// force begins an epoch on the operator's assertion, without promises.
 func (r *Replica) force(loss bool) {
 	ask, rep := r.survey.ask, r.survey.report
 	if r.promoting() {
@@ -114,14 +114,14 @@ func (r *Replica) force(loss bool) {
 }
 
 func (r *Replica) endSurvey(err error, why ...health.Reason) {
-	if r.survey.report.Already { // the answer that told it may not have come
+	if r.survey.report.Already { // the reply to the original promotion may have been lost
 		why = barred(r.hard.State.OutOfSync()...)
 	}
 	r.result(Result{ID: r.survey.ask.ID, Err: err, Why: why, Report: r.survey.report})
 	r.survey = survey{}
 }
 
-// promotion is the case of this server.
+// promotion collects the input for package promotion.
 func (r *Replica) promotion() *promotion.Case {
 	c := &promotion.Case{
 		Facts: r.facts(), OldMasterDead: r.survey.ask.OldMasterDead, AcceptLoss: r.survey.ask.AcceptLoss,
@@ -138,13 +138,13 @@ func (r *Replica) promotion() *promotion.Case {
 	return c
 }
 
-// hasFollowed reports whether epoch e is of this server's past.
+// hasFollowed reports whether epoch e is part of this server's history.
 func (r *Replica) hasFollowed(e record.Epoch) bool {
 	return epochs.Knows(r.hard.History, e)
 }
 
-// stand begins the candidacy. A lease that this server has granted is waited for, unless people say that
-// the old master is dead, or it steps down with its promise: it may still be reading.
+// stand begins the candidacy. The old master may still serve reads, so our lease to it must expire first,
+// unless it hands over or the operator asserts that it is dead.
 func (r *Replica) stand(asserted bool) {
 	c := &candidate{why: promoting, command: r.survey.ask.ID, asserted: asserted, handover: r.survey.handing, report: r.survey.report}
 	if r.promoting() {
@@ -158,9 +158,8 @@ func (r *Replica) stand(asserted bool) {
 	r.beginCandidacy(c)
 }
 
-// promoted answers a promotion whose epoch has begun. Copies that it begins without lack what it is
-// going to acknowledge, and are named. One that nobody commanded here, as when the master stops, tells
-// only the log of them.
+// promoted answers a promotion whose epoch has begun, naming the copies it excluded: they will lack
+// acknowledged writes. A promotion without a command only logs them.
 func (r *Replica) promoted(c *candidate) {
 	st := r.state()
 	out := slices.DeleteFunc(st.OutOfSync(), func(id record.ServerID) bool { return !(c.report != nil && c.report.Had(id)) && len(st.Voters()) > 1 })
@@ -178,7 +177,7 @@ func (r *Replica) promoted(c *candidate) {
 	r.result(Result{ID: c.command, Report: rep, Why: barred(out...)})
 }
 
-// tickSurvey looks at the clock.
+// tickSurvey handles the timeouts of a survey or handover.
 func (r *Replica) tickSurvey() {
 	if !r.survey.open {
 		return

@@ -11,20 +11,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: what a server that is out of the in-sync set acknowledges. Does: decides when
-// writes wait for it again. Goes to: change.go, which proposes the roster with it.
+// Comes from: acknowledgements of out-of-sync servers. Does: decides when writes wait for such a server
+// again. Goes to: change.go, which proposes its readmission.
 //
-// A server that no longer keeps up is behind again, whatever it was before. The trial is short for
-// one that was in sync for long. Each time that it leaves soon after it was taken back the next
-// trial lasts four times as long, so that a link which comes and goes stops writes less and less.
+// A server that stops keeping up starts over. Probation is short after a long time in sync, and quadruples
+// whenever the server leaves soon after a readmission, so a flapping link blocks writes less and less often.
 
-// slow reports whether writes go on with p, however slowly. Of one that stops them altogether it
-// shows when that is over; a slow one has to prove it.
+// slow reports whether writes make any progress with p. The end of a complete stall is obvious, but a slow
+// server must prove that it has recovered.
 func (r *Replica) slow(p *peer) bool {
 	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToCome(p)) && r.master.fills.id != p.id
 }
 
-// unforget ends the trial of a server that has to keep up for long before it is taken back.
+// unforget clears a server's probation penalty.
 func (r *Replica) unforget(ev Forget) {
 	p := r.peer(ev.Server)
 	switch {
@@ -40,8 +39,8 @@ func (r *Replica) unforget(ev Forget) {
 	}
 }
 
-// keptOut are the servers out of sync by st that an operator forgot although they answered. Members
-// records tell them to whoever is master next.
+// keptOut returns the servers outside st's in-sync set that the operator excluded while they were responsive.
+// Members records pass the list to the next master.
 func (r *Replica) keptOut(st *wire.State) (list []record.ServerID) {
 	for _, p := range r.peers {
 		if p.back.KeptOut && !inSync(st, p.id) {
@@ -51,7 +50,7 @@ func (r *Replica) keptOut(st *wire.State) (list []record.ServerID) {
 	return list
 }
 
-// hearHeld takes that from a record that the master sent.
+// learnKeptOut reads the keptOut list from a members or epoch record.
 func (r *Replica) hearHeld(rec *record.Record) {
 	if rec.Kind != record.KindMembers && rec.Kind != record.KindEpoch {
 		return
@@ -67,9 +66,9 @@ func (r *Replica) hearHeld(rec *record.Record) {
 	}
 }
 
-// readmit takes caught-up slaves back. A slave is first waited for, and proposed at a moment
-// when it holds everything committed: from then on it holds every later commit too, so it is a
-// true member before anyone calls it one.
+// readmit returns caught-up slaves to the in-sync set. Writes first start to wait for the slave, and it is
+// proposed once it holds every committed record. It is therefore truly in sync before any roster says so
+// (rule M6).
 func (r *Replica) readmit() {
 	for _, p := range r.peers {
 		if !r.master.inForce || inSync(r.state(), p.id) || inSync(&r.hard.State, p.id) || p.role != roster.Copy {
@@ -92,7 +91,7 @@ func (r *Replica) readmit() {
 	}
 }
 
-// try moves a server that is out of sync between behind and on trial.
+// try updates the probation of an out-of-sync peer.
 func (r *Replica) try(p *peer) {
 	fit := p.joined && p.state == health.Live && !p.resyncing && !p.back.Stops && !r.short(p, r.roomToCome(p))
 	if p.back.Try(r.seen(p), fit) {
@@ -100,7 +99,7 @@ func (r *Replica) try(p *peer) {
 	}
 }
 
-// seen is what a trial goes by.
+// seen collects the input for package probation.
 func (r *Replica) seen(p *peer) *probation.Seen {
 	return &probation.Seen{
 		Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Live: r.now.Sub(p.since), Answered: time.Duration(p.answered),
@@ -108,7 +107,7 @@ func (r *Replica) seen(p *peer) *probation.Seen {
 	}
 }
 
-// oldVote reports whether a former life of p still votes: that goes first (tidyVotes).
+// oldVote reports whether an earlier incarnation of p still has a vote, which updateVotes must revoke first.
 func (r *Replica) oldVote(p *peer) bool {
 	m, ok := r.hard.State.Member(p.id)
 	return ok && m.Votes && m.Server != p.server()

@@ -7,34 +7,32 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Reads see every write that completed anywhere before they began (promise 4).
-// The master reads at once while every slave that is waited for has lately
-// promised not to be promoted; a slave asks the master for its commit number,
-// one question for all reads that wait, and reads when it has applied as much.
+// A read sees every write that completed anywhere before it began. The master reads at once while it holds a
+// lease from every awaited slave. A slave asks the master for its commit number, in one round for all queued
+// reads, and serves them once it has applied that number.
 
-// lease is what this server, as a slave, has granted to its master.
+// lease is a slave's commitment to its master not to be promoted.
 type lease struct {
-	until Time // not promoted before, unless the operator says that the master is dead
-	// granting is how long one lasts that is granted now; 0 before Hard.Lease, which is no shorter,
-	// is durable.
+	until Time // expiry; the operator overrides it by asserting that the master is dead
+	// granting is the length of new leases. It is 0 until a Hard.Lease at least as long is durable.
 	granting time.Duration
 }
 
-// noteLease brings Hard.Lease up to date. peer_timeout may have been changed since the
-// last run, and a shorter one binds nobody who trusts what was granted before.
+// noteLease updates Hard.Lease. If peer_timeout was lowered since the last run, the old value stays until the
+// leases of that run have expired.
 func (r *Replica) noteLease() {
 	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.born.Add(r.hard.Lease) {
 		r.hard.Lease = r.cfg.PeerTimeout
 	}
 }
 
-// read takes in a read that found no fast way.
+// read queues a read that missed the shell's fast path.
 func (r *Replica) read(id uint64) {
 	r.reads.Add(id)
 	r.askRound()
 }
 
-// askRound begins a round, or lets the reads go on the master.
+// askRound starts a read round on a slave, or grants the queued reads on the master.
 func (r *Replica) askRound() {
 	if !r.reads.Wait() {
 		return
@@ -64,7 +62,7 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 	r.serveAsks()
 }
 
-// serveAsks answers what waits for the master's lease.
+// serveReads answers the read rounds and local reads that wait for the master's lease.
 func (r *Replica) serveAsks() {
 	for _, p := range r.peers {
 		if p.round == 0 || !r.leased() {
@@ -78,7 +76,7 @@ func (r *Replica) serveAsks() {
 	r.askRound()
 }
 
-// onReadIndexOK lets a round's reads go once its commit number is applied.
+// onReadIndexOK releases a round's reads once its commit number is applied.
 func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || p.id != r.slave.master || m.Epoch != r.hard.Following || m.ID == 0 || m.ID != r.reads.Asked() {
 		return
@@ -89,15 +87,15 @@ func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 	r.askRound()
 }
 
-// readsApplied lets the reads go that waited for a number to be applied.
+// readsApplied releases the reads whose commit number is now applied.
 func (r *Replica) readsApplied() {
 	if r.hard.Resync == nil {
 		r.out.Reads = append(r.out.Reads, r.reads.Apply(r.applied)...)
 	}
 }
 
-// onHeartbeatAck renews a slave's lease, counted from when the master asked. It lasts as
-// long as the slave says, whose peer_timeout may be another one while it is changed.
+// onHeartbeatAck renews a slave's lease, counting from when the heartbeat was sent. The slave chooses the
+// length, since its peer_timeout may differ from ours.
 func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
 	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() || m.Incarnation != p.incarnation || !m.OK {
 		return
@@ -113,8 +111,8 @@ func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
 	r.onAck(p, &m.Ack)
 }
 
-// beatEvery is how long the master waits between heartbeats: a part of the shortest lease that it is
-// granted, so that none runs out meanwhile.
+// beatEvery returns the heartbeat interval: a fraction of the shortest lease, so that none expires between
+// heartbeats.
 func (r *Replica) beatEvery() time.Duration {
 	least := r.cfg.PeerTimeout * leaseParts / 8
 	for _, p := range r.peers {
@@ -125,8 +123,8 @@ func (r *Replica) beatEvery() time.Duration {
 	return max(2*least/3, min(beatLeast, r.cfg.PeerTimeout/4))
 }
 
-// leased reports whether the master holds a lease now, for somebody who needs it. If not it asks for one
-// at once: an answer to a heartbeat was late.
+// leased reports whether the master holds a lease. If not, a reply was late, and it sends a heartbeat at
+// once.
 func (r *Replica) leased() bool {
 	if r.now < r.Lease() {
 		return true
@@ -137,8 +135,8 @@ func (r *Replica) leased() bool {
 	return false
 }
 
-// Lease is until when the master may read its image without asking anyone; zero
-// when it may not. Whoever reads compares it with the clock after the read.
+// Lease returns the time until which the master may read its image without asking a peer, or zero. The caller
+// must compare it with the clock after the read.
 func (r *Replica) Lease() Time {
 	if r.role() != wire.RoleMaster || !r.master.serving || r.master.leaving != nil {
 		return 0
@@ -172,15 +170,15 @@ func (r *Replica) StaleReadable() bool {
 	return !r.blank() && r.role() != wire.RoleFailed && r.hard.Resync == nil && !r.redo.pending
 }
 
-// redo is the stretch after a restart in which the image may be between two
-// states: it holds records that will be applied again (rule 7).
+// redo is the period after a restart in which records are applied again and the image may be inconsistent
+// (rule M7).
 type redo struct {
 	pending    bool
 	journalEnd record.Seq // the journal's end at the start of this run
-	to         record.Seq // the first commit number heard from the master of this epoch
+	to         record.Seq // the first commit number received in this epoch
 }
 
-// redone looks whether that is over.
+// redone ends the redo once the image has caught up.
 func (r *Replica) redone() {
 	if d := &r.redo; d.to != 0 && r.applied >= d.to {
 		d.pending = false

@@ -27,84 +27,83 @@ type Replica struct {
 
 	hard    saved.Hard
 	first   record.Seq  // lowest number kept
-	last    record.Pos  // the journal's end, being stored included
+	last    record.Pos  // the journal's end, including records not yet durable
 	durable record.Seq  // fsynced here
-	stable  *saved.Hard // hard as far as it is fsynced: what others may be told
+	stable  *saved.Hard // the last fsynced version of hard, safe to reveal to peers
 	commit  record.Seq
-	applyTo record.Seq // told to the shell
+	applyTo record.Seq // the last Effects.Apply
 	applied record.Seq
 	sums    tail.Sums
 	free    int64
 	image   wire.Room
-	disk    wire.Disk // as the others were told
+	disk    wire.Disk // as last announced to peers
 
-	failure string // why this server takes no part any more; "": it does
-	forgot  string // why this server's past is not believed; "" when it is
+	failure string // why this server has failed; "": it has not
+	forgot  string // why this server is distrusted; "": it is trusted
 	unlike  bool   // forgot is saved.Start.Unlike
-	// differing: this server's image is known to differ from another one. Either may be the right one, so it
-	// only goes last where others can do as well.
+	// differing: this image is known to differ from a peer's. Either may be correct, so this only makes the
+	// server the last choice in a takeover.
 	differing bool
-	hole      record.Seq // this server failed since its image can never hold that; 0: it did not
+	hole      record.Seq // a record that can never be applied here; 0: none
 	born      Time
-	// filling: an init gives the image its content. Then elsewhere is the epoch of a
-	// volume that this server was asked to join meanwhile, zero when it was not.
+	// initializing: init is writing the image. elsewhere is the epoch of any Join refused meanwhile.
 	filling   bool
 	asCopy    bool // a master asked this server, which opened no image, to follow it
 	elsewhere record.Epoch
-	// promisedAt is when the newest promise was given, for who may take it up again.
+	// promisedAt is when this server last promised another candidate's epoch.
 	promisedAt Time
 
-	master    *master    // nil: it leads nobody
-	candidate *candidate // nil: it does not ask to
-	slave     slave      // when it is neither
-	survey    survey     // a promotion being looked into, on any role
+	master    *master    // nil in other roles
+	candidate *candidate // nil in other roles
+	slave     slave      // used while both are nil
+	survey    survey     // a promotion under consideration, in any role
 	lease     lease      // granted to the master, as a slave
 
 	peers []*peer // every other member, ascending by ID
-	// strangers are the open links to servers that are no members as far as is known:
-	// one that our configuration lacks may be a member by the volume's state.
+	// strangers are open links to servers not known to be members. A newer roster may name a server that our
+	// configuration lacks.
 	strangers []stranger
 
 	// The journal.
 	storeID uint64
 	storing []storing
-	synced  Time             // when one of storing was last durable, or the first of them was ordered
+	synced  Time             // when a Store last completed, or storing became non-empty
 	batch   []*record.Record // numbered or received in this Step, not yet in a Store
 
-	// Who may write.
+	// The clients that may write.
 	tables writers.Tables
 
 	// The changes of this server's clients, and of its slaves' as the master.
 	atts    []*attachment
 	waiting []*Op         // for a master, or for a number
 	sent    map[opKey]*Op // forwarded or numbered here, and not completed
-	found   []*Op         // those that have a number, ascending by that
+	found   []*Op         // the numbered operations of sent, ascending
 	lastID  uint64        // newID
 
 	reads    reads.Queue
 	redo     redo
 	resync   resync
 	takeover leading
-	heard    record.Epoch // the newest of a roster, or of a promise, that anyone told of
-	// letGo are the servers in sync without which people let this one begin its next epoch.
+	heard    record.Epoch // the highest epoch in any peer's roster or promise
+	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
 	letGo []record.ServerID
 
 	lookups  []lookup
 	counters map[string]uint64
 	memory   memory.List
 	splitBy  record.ServerID
-	splitAt  Time            // the other side was asked last whether it still stands
-	keptOff  []string        // clients that wanted in meanwhile, and had written there; for people
+	splitAt  Time            // when the other side of a split brain was last queried
+	keptOff  []string        // clients rejected because they wrote on the other side, for status
 	stopID   uint64          // the Stop command to be answered; 0: none
-	leaves   departure       // likewise, when this server has left the in-sync set
-	vowing   uint64          // likewise, when the vow is durable
-	stepped  Time            // when the last event was taken
-	stopTo   record.ServerID // who was asked to take over then
+	leaves   departure       // a Stop that waits for this server's exclusion
+	vowing   uint64          // a Stop that waits for the vow to be durable
+	stepped  Time            // time of the last Step
+	stopTo   record.ServerID // the successor chosen for stopID
 	kept     tail.Bytes      // of records in the journal
-	plain    tail.Bytes      // likewise, of what records write into the image, uncompressed
+	plain    tail.Bytes      // uncompressed bytes that records write to the image
 }
 
-// New makes the replica of a server that has just started.
+// New returns the replica of a server that has just started.
 func New(cfg Config, was saved.Start, now Time) *Replica {
 	if cfg.Say == nil {
 		cfg.Say = health.Reason.String
@@ -152,14 +151,14 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 	r.redo = redo{pending: !r.blank(), journalEnd: was.Last.Seq}
 	r.kept.Reset(r.first - 1)
 	r.kept.Found(r.last.Seq, was.Bytes)
-	r.plain.Reset(r.last.Seq) // what is above the checkpoint is applied before this server serves
+	r.plain.Reset(r.last.Seq) // records above the checkpoint are applied before this server serves
 	return r
 }
 
-// SetWall tells the wall clock for the records this server makes itself.
+// SetWall sets the wall-clock time for the records that this server creates.
 func (r *Replica) SetWall(ns int64) { r.wall = ns }
 
-// Step takes in one event and appends to out what is to be done.
+// Step handles one event and appends its effects to out.
 func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	r.now, r.out = max(now, r.now), out
 	if r.stepped != 0 && r.now.Sub(r.stepped) > r.cfg.PeerTimeout/2 {
@@ -169,7 +168,7 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	if r.role() != wire.RoleFailed {
 		if r.forgot != r.hard.Forgot && !r.unlike {
 			r.hard.Forgot = r.forgot
-			r.saveHard(r.greetAll) // as another server, from now on
+			r.saveHard(r.greetAll) // announces the new incarnation
 		}
 		ev.take(r)
 		r.advance()
@@ -181,8 +180,8 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	r.out = nil
 }
 
-// received hands a message to its room. What comes from a session that is no
-// longer the peer's is dropped: its sender has been told by the link's end.
+// received dispatches a message to its handler. Messages of an old session are dropped; the sender learns
+// that from the closed link.
 func (r *Replica) received(ev Received) {
 	p := r.peer(ev.Peer)
 	if g, ok := ev.Msg.(*wire.Greeting); ok && p == nil {
@@ -250,7 +249,7 @@ func (r *Replica) received(ev Received) {
 	}
 }
 
-// advance draws the conclusions that any event may have made possible.
+// advance runs after every event and makes whatever progress is now possible.
 func (r *Replica) advance() {
 	switch r.role() {
 	case wire.RoleMaster:
@@ -262,15 +261,15 @@ func (r *Replica) advance() {
 	r.advanceTrim()
 }
 
-// advanceApply lets records go to the image: committed, and durable here (promise
-// 3). While extents are being copied nothing is applied (resync.go).
+// advanceApply releases records to the image once they are committed and durable here, so the image never
+// holds a record that can be cut. Nothing is applied while a resync copies extents.
 func (r *Replica) advanceApply() {
 	to := min(r.commit, r.durable)
 	if r.hard.Resync != nil && r.hard.Resync.Target == 0 {
 		return
 	}
 	if r.stable.Following != r.hard.Following {
-		return // after a crash nobody would know whose word the image was changed by
+		return // after a crash we would not know which epoch changed the image
 	}
 	if to > r.applyTo {
 		r.applyTo = to
@@ -278,9 +277,9 @@ func (r *Replica) advanceApply() {
 	}
 }
 
-// notMissed takes in records that the start could not read: without a mark the table would
-// admit stale writes, and without a resize a resync compare too little. Nothing relies on
-// the table before they are applied: this server serves nothing, and resyncs nobody.
+// addMissed adds records to the writer table that were unreadable at startup. Without a mark the table would
+// admit stale writes, and without a resize a resync would compare too little. The delay is safe: this server
+// neither serves nor resyncs a peer until they are applied.
 func (r *Replica) notMissed(recs []*record.Record) {
 	for _, rec := range recs {
 		if c, ok := writers.ChangeOf(rec); ok && rec.Seq > r.applied {
@@ -289,7 +288,7 @@ func (r *Replica) notMissed(recs []*record.Record) {
 	}
 }
 
-// onApplied takes in that the image holds everything through a number.
+// onApplied advances the applied number and releases the work that waited for it.
 func (r *Replica) onApplied(ev Applied) {
 	r.notMissed(ev.Missed)
 	seq := ev.Seq
@@ -308,7 +307,7 @@ func (r *Replica) onApplied(ev Applied) {
 // imageSynced moves the checkpoint: the table and the number are stored together.
 func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
 	if r.unlike {
-		return // the samples are the right image's
+		return // keep the samples of the correct image
 	}
 	ends := r.resync.ending && seq >= r.hard.Resync.Target
 	same := seq == r.hard.Checkpoint && (r.hard.Resync != nil || slices.Equal(image, r.hard.Image))
@@ -321,7 +320,7 @@ func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
 	r.store(saved.Store{Table: &t, Hard: r.hard.Clone(), Memory: r.memory.ToStore()}, ended)
 }
 
-// role is what this server does for the volume.
+// role returns this server's current role.
 func (r *Replica) role() wire.Role {
 	switch {
 	case r.failure != "":
@@ -334,14 +333,13 @@ func (r *Replica) role() wire.Role {
 	return wire.RoleSlave
 }
 
-// believe takes what this server has for its past again: it is replaced, or the
-// operator says so.
+// trust clears the distrust of this server, because its data is being replaced or the operator accepts it.
 func (r *Replica) believe() { r.forgot, r.hard.Forgot, r.unlike = "", "", false }
 
 // blank reports whether this server has never seen the volume.
 func (r *Replica) blank() bool { return r.hard.State.Epoch.IsZero() }
 
-// members are the volume's servers: the state's, else the configuration's.
+// members returns the roster's members, or the configured ones on a blank server.
 func (r *Replica) members() []roster.Member {
 	if !r.blank() {
 		return r.hard.State.Members
@@ -356,7 +354,7 @@ func (r *Replica) size0() int64 {
 	return r.cfg.Create.Size
 }
 
-// epoch is the one whose stream this server follows or makes.
+// epoch returns the epoch that this server leads or follows.
 func (r *Replica) epoch() record.Epoch { return r.hard.Following }
 
 func (r *Replica) note(text string, args ...any) {
@@ -376,8 +374,8 @@ func (r *Replica) wake(t Time) {
 	}
 }
 
-// fail ends this server's part: it acknowledges nothing any more, says why, and
-// its clients are sent away without a reply to find another server.
+// fail takes this server out of service. It stops acknowledging, notifies its peers, and disconnects its
+// clients without a reply so that they fail over.
 func (r *Replica) fail(ev Failed) {
 	text := NoteFailed
 	if ev.Late {
@@ -397,7 +395,7 @@ func (r *Replica) fail(ev Failed) {
 	r.abortAll(health.Told(r.failure))
 }
 
-// takeFailed handles the little that a failed replica still answers.
+// takeFailed handles the few events that a failed replica still answers.
 func (r *Replica) takeFailed(ev Event) {
 	failed := func(id uint64) {
 		r.result(Result{ID: id, Err: ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: r.failure}}})

@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A resync copies the extents that differ, because records are no longer kept or
-// because this image's past is not to be believed (design, section 7):
+// A resync copies the extents that differ from the master's, because the needed records are trimmed or this
+// image is distrusted. Hard.Resync, the mark, tracks it across restarts:
 //
 //  1. beginResync: the mark is durable, the journal begins anew behind Base (S0).
 //  2. The stream from S0+1 goes to the journal as always; nothing is applied.
@@ -18,22 +18,22 @@ import (
 //  4. With the last extent Target (S1) is known: S0+1..S1 are applied, which
 //     leaves the image as the state at S1; the mark goes with the next image fsync.
 
-// resync is what a resync needs beyond the mark.
+// resync is the volatile state of a resync.
 type resync struct {
 	running bool   // the shell copies
 	order   uint64 // ID of the newest order
 	ending  bool   // Target is applied; the image fsync is ordered
-	saving  bool   // the mark is gone here, and not yet from the journal
+	saving  bool   // the mark is cleared, but not yet durably
 }
 
-// resyncing is what others are told: after a crash the mark would still be there, and
-// this server not be promotable.
+// resyncing is the state announced to peers. It holds until the mark is durably cleared, since a crash before
+// that would leave this server unpromotable.
 func (r *Replica) resyncing() bool {
 	return r.hard.Resync != nil || r.resync.saving
 }
 
-// Mixed is the number up to which the image is the state after none, since it was copied while
-// the master's changed: all numbers while it is being copied, 0 without a resync.
+// Mixed returns the number up to which the image is inconsistent because the master's changed during the
+// copy. It is the maximum while copying, and 0 without a resync.
 func (r *Replica) Mixed() record.Seq {
 	switch m := r.hard.Resync; {
 	case m == nil:
@@ -54,8 +54,8 @@ func (r *Replica) beginResync(base record.Pos, t writers.Table) {
 	r.resync = resync{order: r.resync.order}
 }
 
-// beginBehind drops the journal, so that it begins anew behind base, where the image
-// is taken to be and t is the table. The caller orders the Store with the Reset.
+// beginBehind resets the journal to start after base, treating the image and writer table t as being at base.
+// The caller issues the Store with the Reset.
 func (r *Replica) beginBehind(base record.Pos, t writers.Table) {
 	r.flush()
 	for i := range r.storing {
@@ -69,13 +69,12 @@ func (r *Replica) beginBehind(base record.Pos, t writers.Table) {
 	r.tables.Begin(t)
 	r.hard.Checkpoint, r.hard.Image = base.Seq, nil
 	r.redo = redo{}
-	// What was ordered before, in the same round, is of the journal that is dropped: its
-	// numbers mean other records now.
+	// Earlier effects of this round refer to the dropped journal, whose numbers now name other records.
 	r.out.Apply, r.out.SyncImage, r.out.Trim = 0, 0, 0
 	r.forgetForwards()
 }
 
-// continueResync lets the shell copy, from where it was.
+// continueResync orders the shell to start or resume the copy.
 func (r *Replica) continueResync() {
 	m := r.hard.Resync
 	if m == nil || !r.slave.joined || r.resync.running {
@@ -102,9 +101,8 @@ func (r *Replica) stopResync() {
 	}
 }
 
-// resyncProgress notes how far the copying is. Word of an older order may still be
-// under way: taken for the present one's it would end the copying in the books
-// while the shell goes on writing extents over the records that are applied.
+// resyncProgress records the copy's progress. Late reports of an older order are ignored: they could end the
+// copy here while the shell still writes extents over applied records.
 func (r *Replica) resyncProgress(ev ResyncProgress) {
 	m := r.hard.Resync
 	if m == nil || !r.resync.running || ev.Order != r.resync.order || m.Target != 0 {
@@ -120,8 +118,7 @@ func (r *Replica) resyncProgress(ev ResyncProgress) {
 	r.saveHard(r.resyncApplied)
 }
 
-// resyncApplied ends a resync when everything through Target is applied: first
-// the image fsync, then the mark goes with the checkpoint.
+// resyncApplied requests an image fsync once Target is applied. The resulting checkpoint clears the mark.
 func (r *Replica) resyncApplied() {
 	m := r.hard.Resync
 	if m == nil || m.Target == 0 || r.resync.ending || r.applied < m.Target {
@@ -131,8 +128,8 @@ func (r *Replica) resyncApplied() {
 	r.out.SyncImage = r.applied
 }
 
-// endResync clears the mark: the image is fsynced with everything through the
-// checkpoint. The caller stores Hard; ended tells the master when that is durable.
+// endResync clears the mark if the checkpoint has reached Target. The caller stores Hard and, once that is
+// durable, calls ended to notify the master.
 func (r *Replica) endResync() (ended func()) {
 	m := r.hard.Resync
 	if m == nil || m.Target == 0 || r.hard.Checkpoint < m.Target {

@@ -9,9 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Room on the servers' disks (rule 11): a change gets a number only when every server in
-// sync has room for it. Until then it waits, as it does for a server that is away; no
-// client is told of it.
+// A change is numbered only when every in-sync server has disk space for it (rule M11). Until then it waits,
+// as it would for an absent server, and the client sees no error.
 //
 // Comes from: Space of this server, Ack of the others. Does, in this order:
 //
@@ -20,11 +19,11 @@ import (
 //	           a server that has
 //	hasRoom    lets changes wait
 //
-// Goes to: floor.go, exclude.go, forward.go. A slave without room takes no records
-// (slave.go) and asks for them again when it has.
+// Goes to: floor.go, exclude.go, write.go. A full slave drops incoming records and requests them again once
+// it has space.
 
-// spare is how many bytes a server may still promise beyond what is on its way to its
-// disk; false when it has not said. Nil is this server.
+// spare returns the free bytes of p (nil: this server) minus the records in flight to it. It returns false if
+// p has not reported its space.
 func (r *Replica) spare(p *peer) (int64, bool) {
 	if p == nil {
 		return r.free - r.kept.Above(r.durable), true
@@ -32,13 +31,13 @@ func (r *Replica) spare(p *peer) (int64, bool) {
 	return p.free - r.kept.Above(p.durable), p.free > 0
 }
 
-// short reports whether a server has less than least to promise, as far as it has said.
+// short reports whether a server is known to have fewer than least spare bytes.
 func (r *Replica) short(p *peer, least int64) bool {
 	n, known := r.spare(p)
 	return known && n < least
 }
 
-// linkedInSync are the servers in sync that are linked: nil, which is this one, first.
+// linkedInSync yields nil, for this server, and then every joined in-sync peer.
 func (r *Replica) linkedInSync() iter.Seq[*peer] {
 	return func(yield func(*peer) bool) {
 		if !yield(nil) {
@@ -59,9 +58,8 @@ func (r *Replica) idOf(p *peer) record.ServerID {
 	return p.id
 }
 
-// hasRoom reports whether a change may get a number now. What frees room, or takes next
-// to none, as a trim does and the attachment of a client, goes before what waits: but
-// only so many of them, since a disk may be full to the last byte.
+// hasRoom reports whether there is space to number rec. Trims and attach records take almost none and may
+// bypass waiting writes, but only up to smallMost, since the disk may be completely full.
 func (r *Replica) hasRoom(rec *record.Record) bool {
 	if takesRoom(rec) {
 		return r.wanting(int64(len(rec.Raw))).IsZero()
@@ -69,17 +67,16 @@ func (r *Replica) hasRoom(rec *record.Record) bool {
 	return r.last.Seq < r.commit+smallMost || r.wanting(0).IsZero()
 }
 
-// takesRoom reports whether a record takes more than a trim, which may free some.
+// takesRoom reports whether a record may allocate space in the image.
 func takesRoom(rec *record.Record) bool {
 	return rec.Kind == record.KindWrite || rec.Kind == record.KindZero
 }
 
-// roomFor is what a server must have left to promise for a change of n bytes. A record needs
-// twice its bytes, for journal and image.
+// roomFor returns the spare space required for a change of n bytes, which is stored in both journal and
+// image.
 func roomFor(n int64) int64 { return SpaceReserve + 2*n }
 
-// wanting gives the first server in sync that may have no room for a change of n bytes,
-// zero when all have it.
+// lackingRoom returns the first in-sync server that may lack space for a change of n bytes, or zero.
 func (r *Replica) wanting(n int64) record.ServerID {
 	if r.short(nil, roomFor(n)) {
 		return r.cfg.Self
@@ -93,7 +90,7 @@ func (r *Replica) wanting(n int64) record.ServerID {
 	return id
 }
 
-// rooms gives what is known of the images of the in-sync servers.
+// rooms yields the reported image space of each in-sync server.
 func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
 	return func(yield func(record.ServerID, wire.Room) bool) {
 		if r.image.Bytes > 0 && !yield(r.cfg.Self, r.image) {
@@ -107,11 +104,10 @@ func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
 	}
 }
 
-// mayFill gives the first server in sync whose image what is numbered might fill, zero when
-// there is none, and the number at which that image was. The bytes are counted uncompressed
-// and as if none were allocated yet, from where the image was when its room was looked at:
-// with the next look it is known what they took. Where all is looked at, one change may go
-// however large it is: SpaceReserve, and what the server keeps free beyond, must take it.
+// tightImage returns the first in-sync server whose image may lack room for the numbered records, or zero,
+// and the number at which its space was measured. Later records count uncompressed and as new allocations
+// until the next measurement. If the measurement is current, one change of any size may proceed, and
+// SpaceReserve plus the server's own margin must absorb it.
 func (r *Replica) mayFill() (record.ServerID, record.Seq) {
 	for id, at := range r.rooms() {
 		if n := r.onWay(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
@@ -121,7 +117,7 @@ func (r *Replica) mayFill() (record.ServerID, record.Seq) {
 	return record.ServerID{}, 0
 }
 
-// onWay is what records above seq write into an image, in bytes.
+// onWay returns how many bytes the records above seq write to an image.
 func (r *Replica) onWay(seq record.Seq) int64 {
 	if seq >= r.last.Seq {
 		return 0
@@ -129,8 +125,8 @@ func (r *Replica) onWay(seq record.Seq) int64 {
 	return r.plain.Above(seq)
 }
 
-// heardSpace takes in how full this server's disks are. Where records are kept for a crash
-// and their room is wanting the image is fsynced at once, so that they may go.
+// onSpace records this server's free space. If it is low and records are kept only for crash recovery, it
+// requests a checkpoint so that they can be trimmed.
 func (r *Replica) heardSpace(ev Space) {
 	r.free, r.image = ev.Free, ev.Image
 	r.tellDisk(ev.Disk)
@@ -140,8 +136,8 @@ func (r *Replica) heardSpace(ev Space) {
 	}
 }
 
-// refuses reports whether this slave takes a record no more, for want of room, nor any
-// that follows: they would wait in memory. They come again when it has room.
+// refuses reports whether this slave drops rec for lack of space. It then drops all later records too, which
+// would pile up in memory.
 func (r *Replica) refuses(rec *record.Record) bool {
 	if !r.slave.full && takesRoom(rec) && r.short(nil, int64(len(rec.Raw))) {
 		r.slave.full = true
@@ -151,7 +147,7 @@ func (r *Replica) refuses(rec *record.Record) bool {
 	return r.slave.full
 }
 
-// resume asks for what this slave refused, once it has room.
+// resume requests the dropped records once this slave has space again.
 func (r *Replica) resume(master *peer) {
 	if !r.slave.full || r.short(nil, SpaceReserve) {
 		return
@@ -163,13 +159,12 @@ func (r *Replica) resume(master *peer) {
 	}
 }
 
-// idle reports whether a slave is sent nothing new for now: nobody waits for it, and it
-// has said that it has no room.
+// paused reports whether the stream to p is paused because p is full and no write waits for it.
 func (r *Replica) idle(p *peer) bool {
 	return p.free > 0 && p.free < SpaceReserve && !r.waited(p.id)
 }
 
-// makeRoom does with each tick of the master what gives clients' changes room.
+// makeRoom tries on each tick of the master to unblock changes that wait for space.
 func (r *Replica) makeRoom() {
 	for _, p := range r.peers {
 		p.crowded = p.crowded && (!p.joined || r.short(p, roomAgain))
@@ -180,9 +175,9 @@ func (r *Replica) makeRoom() {
 	}
 }
 
-// shed gives up records that are kept for servers out of sync when room gets short on a
-// server in sync: first for those that are away, then for those that are being brought
-// on. They are resynced. On the other side of a split brain somebody may choose ours.
+// shed drops records kept for out-of-sync servers when an in-sync server runs low on space: first for absent
+// servers, then for those catching up. They will need a resync. Records for the other side of a split brain
+// stay, since the operator may choose ours.
 func (r *Replica) shed() {
 	least, full := int64(roomLow), record.ServerID{}
 	for p := range r.linkedInSync() {
@@ -194,7 +189,7 @@ func (r *Replica) shed() {
 		return
 	}
 	stays := func(p *peer) bool { return r.waited(p.id) || p.id == r.splitBy }
-	kept := r.hard.Checkpoint // for others
+	kept := r.hard.Checkpoint // records above this stay in any case
 	for _, p := range r.peers {
 		if stays(p) {
 			kept = min(kept, r.needs(p))
@@ -218,9 +213,8 @@ func (r *Replica) shed() {
 	}
 }
 
-// leaveFull looks for a server in sync that has had no room for peer_timeout, although all
-// was freed that can be: it cannot keep up. Where another one has room a majority goes on
-// without it; if it is this one it hands over, as it would to stop. Else changes wait.
+// excludeFull handles an in-sync server that has stayed full for peer_timeout despite shed. If another server
+// has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting.
 func (r *Replica) leaveFull() {
 	var to *peer // may take over
 	any := false
@@ -248,7 +242,7 @@ func (r *Replica) leaveFull() {
 	if full(nil, &r.master.full) && to != nil && r.master.serving && r.master.leaving == nil && r.master.lead.Settled() && r.now.Sub(r.master.offered) > hungParts*r.cfg.PeerTimeout {
 		r.master.offered = r.now
 		m, session := r.master, to.session
-		r.saveHard(func() { // its promise must be, too; else leaveOutHung steps down
+		r.saveHard(func() { // proves that we can still store a promise; if not, excludeHung steps down
 			if r.master != m || to.session != session {
 				return
 			}
@@ -258,7 +252,7 @@ func (r *Replica) leaveFull() {
 	}
 }
 
-// roomToCome is what a server must have left to promise that comes back in sync.
+// roomToCome returns the spare space that p needs to be readmitted.
 func (r *Replica) roomToCome(p *peer) int64 {
 	if p.crowded {
 		return roomAgain
@@ -266,7 +260,7 @@ func (r *Replica) roomToCome(p *peer) int64 {
 	return SpaceReserve
 }
 
-// largestWaiting is the size of the largest change that has no number yet.
+// largestWaiting returns the size of the largest queued change.
 func (r *Replica) largestWaiting() (n int64) {
 	for _, op := range r.waiting {
 		if takesRoom(op.Rec) {
@@ -276,10 +270,10 @@ func (r *Replica) largestWaiting() (n int64) {
 	return n
 }
 
-// What people are told of the servers' disks: each server says what is free and what is
-// needed on its tightest file system, so that every status can name whoever has no room.
+// Each server announces the free and required space of its fullest file system, so that status on any server
+// can name a full one.
 
-// tellDisk notes how this server's disk is filled, and tells the others when that is news.
+// announceDisk records this server's disk usage and sends significant changes to the peers.
 func (r *Replica) tellDisk(d wire.Disk) {
 	if d == r.disk || !diskNews(&r.disk, &d) {
 		return
@@ -290,8 +284,8 @@ func (r *Replica) tellDisk(d wire.Disk) {
 	}
 }
 
-// diskNews keeps the volumes of a busy server from telling each MiB: one in sixteen of
-// what is free is enough, and whatever turns the answer.
+// diskNews reports whether a change is worth announcing: free space moved by more than a sixteenth, or the
+// verdict, requirement or path changed.
 func diskNews(old, now *wire.Disk) bool {
 	change := max(old.Free-now.Free, now.Free-old.Free)
 	return old.Short() != now.Short() || old.Need != now.Need || old.Path != now.Path || change > now.Free/16

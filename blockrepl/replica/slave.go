@@ -13,19 +13,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the master's Join and Append frames. Does: makes this journal agree
-// with the master's, takes records in strict sequence, requests what is missing.
-// Goes to: Store, then Ack; Apply when the commit number says so.
+// Comes from: the master's Join. Does: makes this journal agree with the master's, by cutting its tail or
+// starting a resync. Goes to: append.go, which receives the stream.
 
-// slave is what only a slave has.
+// slave is the state of the slave role.
 type slave struct {
 	master record.ServerID
 	joined bool       // our journal equals the master's up to last
 	begin  record.Seq // number of the epoch record: commit numbers count from there
-	line   record.Seq // forwards of older links are found up to here, or never
-	lined  bool       // the line was reached and drawn
+	line   record.Seq // forwards of earlier links are numbered at or below this, or never
+	lined  bool       // drawLine has settled those forwards
 	window tail.Window
-	acked  record.Seq // told to the master
+	acked  record.Seq // the last number acknowledged
 	asked  record.Seq // requested up to here
 	askAt  Time
 	beat   *wire.Heartbeat // the newest, for status
@@ -33,15 +32,15 @@ type slave struct {
 	link   uint64          // counts masters and links to them
 	out    []*Op           // forwarded in this Step
 	floor  record.Seq
-	// stalled: at the last heartbeat records were missing behind stalledAt. If
-	// nothing came until the next, the end of the stream was lost.
+	// stalled: records after stalledAt were missing at the last heartbeat. If none arrives before the next,
+	// the end of the stream was lost.
 	stalled   bool
 	stalledAt record.Seq
-	full      bool // records were refused for want of room, and are asked for when there is some
+	full      bool // records were dropped for lack of space (see resume)
 }
 
-// onJoin makes this server follow an epoch: what the journal holds above the
-// last common record is set aside, in one batch with the promise.
+// onJoin makes this server follow an epoch. Records above the last common one are quarantined in the same
+// batch that stores the promise.
 func (r *Replica) onJoin(p *peer, j *wire.Join) {
 	if has := max(j.Commit, j.Match.Seq); has > j.Last {
 		r.closeLink(p, health.Fact(health.WhyJoinAbove, j.Epoch, has, j.Last))
@@ -79,12 +78,12 @@ func (r *Replica) onJoin(p *peer, j *wire.Join) {
 	})
 }
 
-// notJoined tells the master why this server does not follow, or only by a resync.
+// notJoined replies that this server refuses the Join or needs a resync.
 func (r *Replica) notJoined(p *peer, j *wire.Join, resync bool, why health.Reason) {
 	r.send(p, &wire.Joined{Epoch: j.Epoch, OK: resync, Resync: resync, Last: r.last, Reason: r.cfg.Say(why)})
 }
 
-// needsResync says why the master's records would not bring this server to its state, or nothing.
+// needsResync returns why records alone cannot bring this server to the master's state, or the zero Reason.
 func (r *Replica) needsResync(j *wire.Join) health.Reason {
 	switch held := r.maybeApplied(j.History); {
 	case j.Match.Seq < held:
@@ -95,11 +94,9 @@ func (r *Replica) needsResync(j *wire.Join) health.Reason {
 	return health.Told(r.forgot)
 }
 
-// keeping moves the place from which an epoch is followed to the end of this
-// journal, when the epoch is followed already: all of its tail came from that
-// master, only what was not yet fsynced when the link opened is missing in our
-// greeting. To set it aside would be for nothing, and a crash right after it would
-// look like a loss to the marks, which remember those records as durable.
+// keeping moves the Join's match to the end of this journal if we already follow its epoch. The whole tail
+// came from that master; our greeting merely omitted the part not yet fsynced. Cutting it would be pointless,
+// and after a crash the marks file would report the cut as data loss.
 func (r *Replica) keeping(j *wire.Join) *wire.Join {
 	if j.Epoch != r.hard.Following || j.Match.Seq >= r.last.Seq || r.last.Seq > j.Last {
 		return j
@@ -109,8 +106,8 @@ func (r *Replica) keeping(j *wire.Join) *wire.Join {
 	return &k
 }
 
-// followAnew follows an epoch by a resync. Records that the master's history does
-// not have are set aside before the journal begins anew: somebody may miss them.
+// followByResync joins an epoch through a resync. Records that the master lacks are quarantined before the
+// journal is reset, since the operator may need them.
 func (r *Replica) followAnew(p *peer, j *wire.Join) {
 	at := max(epochs.Records(r.journal(), epochs.Journal{History: j.History, Last: j.Last}), r.first-1)
 	if r.blank() || r.hard.Resync != nil || at >= r.last.Seq {
@@ -120,9 +117,8 @@ func (r *Replica) followAnew(p *peer, j *wire.Join) {
 	r.setAside(p, j, at, p.session, r.last)
 }
 
-// setAside follows an epoch by a resync, and sets aside what is above number at, or
-// above the next one below it whose sum is known: of two damaged records in a row
-// nothing tells the first one's.
+// setAside quarantines the records above at, then follows by a resync. If the sum of at is unknown, because
+// it and the next record are damaged, it tries lower numbers.
 func (r *Replica) setAside(p *peer, j *wire.Join, at record.Seq, session uint64, last record.Pos) {
 	r.sumAt(at, false, func(pos record.Pos, ok bool) {
 		switch {
@@ -144,27 +140,27 @@ func (r *Replica) refuseJoin(p *peer, j *wire.Join) bool {
 	why := r.joinRefusal(p, j)
 	if why.Why != "" {
 		r.notJoined(p, j, false, why)
-		if r.role() != wire.RoleCandidate || r.candidate.own { // else it tells nothing new, and the next Join would come at once
+		if r.role() != wire.RoleCandidate || r.candidate.own { // otherwise the greeting holds no news and would only trigger another Join
 			r.send(p, r.greeting())
 		}
 	}
 	return why.Why != ""
 }
 
-// joinOutdated reports whether a Join, for which a sum was looked up meanwhile, can no
-// longer be followed. It is answered all the same: the master waits for that.
+// joinOutdated reports whether a Join became invalid during a lookup. It still replies, because the master is
+// waiting.
 func (r *Replica) joinOutdated(p *peer, j *wire.Join, session uint64, last record.Pos) bool {
 	if p.session != session || r.refuseJoin(p, j) {
 		return true
 	}
-	if r.last != last { // the master of before still sends
+	if r.last != last { // the previous master is still sending
 		r.notJoined(p, j, false, health.Fact(health.WhyJournalMoved))
 		return true
 	}
 	return false
 }
 
-// joinRefusal says why an epoch cannot be followed, or nothing.
+// joinRefusal returns why an epoch cannot be followed, or the zero Reason.
 func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 	switch {
 	case j.Epoch.Server != p.id:
@@ -182,19 +178,18 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 	case r.cfg.Imageless:
 		r.asCopy = true
 		return health.Fact(health.WhyWasWitness)
-	case r.filling: // since it was asked
+	case r.filling: // init began during the lookup
 		return health.Fact(health.WhyFilling)
 	}
 	return health.Reason{}
 }
 
-// maybeApplied is the highest number that the image can hold and that the
-// epochs of history h may lack. A mastership that began by the rules lacks
-// nothing that was committed anywhere; one that people forced may. Then this image may
-// hold whatever its journal held at the start of this run.
+// maybeApplied returns the highest number that the image may hold and history h may lack. An elected master
+// has every committed record, but a forced one may not. In that case the image must be assumed to hold
+// everything that was in the journal at startup.
 func (r *Replica) maybeApplied(h []wire.EpochStart) record.Seq {
 	if m := r.hard.Resync; m != nil && m.Target == 0 {
-		return r.applyTo // the mark says that the image is a mixture anyway
+		return r.applyTo // the image is already marked inconsistent
 	}
 	theirs := epochs.Lacked(r.hard.History, h)
 	forced := slices.ContainsFunc(theirs, func(s wire.EpochStart) bool { return s.Forced })
@@ -204,21 +199,20 @@ func (r *Replica) maybeApplied(h []wire.EpochStart) record.Seq {
 	return max(r.applyTo, r.redo.journalEnd)
 }
 
-// committedWith reports whether nothing that this journal holds above id's was committed
-// without it. Only who was the master knows: each roster that it committed by is durable
-// here before it counts, whereas a slave may have heard of the numbers alone.
+// committedWith reports whether every commit in this journal included server id. Only the former master can
+// know: it stores each roster before committing under it, whereas a slave may have seen only the commit
+// numbers.
 func (r *Replica) committedWith(id record.ServerID) bool {
 	st := &r.hard.State
 	return st.Epoch == r.hard.Following && st.Master() == r.cfg.Self && inSync(st, id)
 }
 
-// follow carries out a Join. aside is where the tail begins that is set aside
-// before a resync, nil when there is none.
+// follow carries out a Join. If aside is not nil, the records after it are quarantined before the resync.
 func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	if r.role() != wire.RoleSlave {
 		r.stepDown(health.Fact(health.WhyLeadsEpoch, p.id, j.Epoch))
 	}
-	r.stopResync() // from another master, or over another link; it goes on when this Join is durable
+	r.stopResync() // it used another master or link, and resumes once this Join is durable
 	newEpoch := r.hard.Following != j.Epoch
 	if m := r.hard.Resync; m != nil && !j.Resync && m.High > epochs.Common(epochs.Journal{History: r.hard.History, Last: max(r.last.Seq, m.High)}, epochs.Journal{History: j.History, Last: j.Last}) {
 		r.warn(NoteCopiesAnew, "high", uint64(m.High), "epoch", j.Epoch.String())
@@ -233,14 +227,14 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	}
 	r.hard.History = j.History
 	r.setPeers(r.hard.State.Members)
-	r.unresolved() // whichever server the mark names, it is of this epoch now or will be
+	r.unresolved() // a peer marked as split may belong to this epoch
 	p = r.peer(p.id)
 	r.takeover.hasLed(r.now)
 	r.letGo = nil
 	r.slave = slave{master: p.id, joined: true, begin: j.History[len(j.History)-1].First.Seq, line: j.Last, floor: r.slave.floor, link: r.slave.link + 1}
 	r.reads.Anew()
 	if newEpoch {
-		r.redo.to = 0 // what the master before had committed may never come
+		r.redo.to = 0 // the previous master's commit number may never be reached
 		r.note(NoteFollowing, "epoch", j.Epoch.String(), "master", p.id.String(), "seq", uint64(j.Match.Seq))
 	}
 	var s saved.Store
@@ -256,7 +250,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 		r.cutTo(j.Match)
 		s.Cut = &j.Match
 	}
-	// What was committed above in the epochs before was given up, or is told again.
+	// Earlier commits above the match were either abandoned or will be announced again.
 	r.commit = max(r.applyTo, min(r.commit, j.Match.Seq))
 	r.hard.Match = j.Match.Seq
 	r.noteLease()
@@ -281,7 +275,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	r.drawLine()
 }
 
-// onAppend takes records of the stream.
+// onAppend receives a frame of the master's stream.
 func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	if r.adopt(p, a) {
 		return
@@ -307,7 +301,8 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	r.drawLine()
 }
 
-// offer takes one record: next, duplicate or early. False: the link was closed.
+// offer handles one record, which may be the next, a duplicate or early. It returns false if it closed the
+// link.
 func (r *Replica) offer(p *peer, rec *record.Record) bool {
 	switch {
 	case rec.Seq <= r.last.Seq:
@@ -339,7 +334,7 @@ func (r *Replica) offer(p *peer, rec *record.Record) bool {
 	}
 }
 
-// append1 appends the next record if it continues our past.
+// appendNext appends the next record if it continues our journal.
 func (r *Replica) append1(p *peer, rec *record.Record) bool {
 	if why := r.strays(rec); why.Why != "" {
 		r.warn(NoteStrayRecord, "peer", p.id.String(), "seq", uint64(rec.Seq), "epoch", rec.Epoch.String(), "reason", []health.Reason{why})
@@ -352,7 +347,7 @@ func (r *Replica) append1(p *peer, rec *record.Record) bool {
 	return true
 }
 
-// strays says why the next record does not continue our past, or nothing.
+// strays returns why the next record does not continue our journal, or the zero Reason.
 func (r *Replica) strays(rec *record.Record) health.Reason {
 	switch {
 	case rec.Volume != r.hard.State.UUID:
@@ -382,8 +377,8 @@ func (r *Replica) askMissing(p *peer) {
 	r.wake(r.slave.askAt)
 }
 
-// heardCommit takes in the master's commit number. It counts from the epoch
-// record on: a master that has only begun does not know yet what was committed.
+// learnCommit adopts the master's commit number. Numbers below the epoch record are ignored, because a new
+// master does not yet know how far the log is committed.
 func (r *Replica) heardCommit(c record.Seq) {
 	if !r.slave.joined || c < r.slave.begin {
 		return
@@ -397,15 +392,15 @@ func (r *Replica) heardCommit(c record.Seq) {
 	}
 	r.redone()
 	if r.stopID != 0 {
-		// A master that handed over may go when the next one serves: its epoch
-		// record is durable on the whole set, of which this server still is one.
+		// A master that handed over may stop now: its successor's epoch record is durable on the whole
+		// in-sync set, which still includes this server.
 		id := r.stopID
 		r.stopID = 0
 		r.depart(id)
 	}
 }
 
-// tickSlave looks at the clock.
+// tickSlave runs the slave's timers.
 func (r *Replica) tickSlave() {
 	r.mayCreate()
 	r.askWhetherCreated()
@@ -413,7 +408,7 @@ func (r *Replica) tickSlave() {
 	if r.role() != wire.RoleSlave || !r.slave.joined {
 		return
 	}
-	for _, p := range r.peers { // a master that was silent and is followed no more speaks again
+	for _, p := range r.peers { // a former master that was marked down may be responsive again
 		if p.id != r.slave.master && p.state == health.Down && p.session != 0 && p.greeting != nil && !p.split && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout {
 			r.setState(p, health.Live, health.Reason{})
 		}

@@ -10,23 +10,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Split brain: people let two servers go on alone, or one while the others went on. It is named at the
-// first contact, and nothing is merged until people choose a side.
+// A split brain arises when a server is forced to lead while another master continues. It is reported at
+// first contact, and the sides stay apart until the operator chooses one.
 
-// side is what this server stands for.
+// side returns this server's state for split-brain detection.
 func (r *Replica) side() *epochs.Side {
 	return &epochs.Side{Server: r.me(), State: &r.hard.State, Following: r.hard.Following, Journal: r.journal(), Committed: r.commit}
 }
 
-// journal is the past of this server's.
+// journal returns this journal's epoch history and last number.
 func (r *Replica) journal() epochs.Journal {
 	return epochs.Journal{History: r.hard.History, Last: r.last.Seq}
 }
 
-// split notices that a peer stands on the other side of a fork, and then keeps apart from it until
-// people choose one.
+// split reports whether a peer is on the other side of a split brain, and marks or clears it accordingly.
 func (r *Replica) split(p *peer, g *wire.Greeting) bool {
-	_, belongs := g.State.Member(p.id) // who was removed stands on no side: it accepted a roster beyond its journal
+	_, belongs := g.State.Member(p.id) // a removed server is on no side: its roster is ahead of its journal
 	if r.blank() || r.removed() || !belongs || g.UUID.IsZero() || !epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		if p.split {
 			p.split, p.clients = false, nil
@@ -49,15 +48,15 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 	return true
 }
 
-// noteSplit follows a change of who is on the other side.
+// noteSplit updates splitBy after a peer changed sides.
 func (r *Replica) noteSplit() {
 	if r.splitBy = r.splitPeer(); r.splitBy.IsZero() {
 		r.keptOff = nil
 	}
 }
 
-// splitPeer is a server on the other side of a split brain, zero when there is none: its master, if that
-// is linked, since only there the side can be kept.
+// splitPeer returns a server on the other side of a split brain, or zero. It prefers that side's master, the
+// only server where the operator can keep that side.
 func (r *Replica) splitPeer() (id record.ServerID) {
 	for _, p := range r.peers {
 		switch {
@@ -74,7 +73,7 @@ func (r *Replica) splitPeer() (id record.ServerID) {
 // Split reports whether this server knows of a split brain.
 func (r *Replica) Split() bool { return !r.splitBy.IsZero() }
 
-// OtherSide are the servers on the other side of a split brain, as far as is known.
+// OtherSide returns the servers known to be on the other side of a split brain.
 func (r *Replica) OtherSide() (list []record.ServerID) {
 	for _, p := range r.peers {
 		if p.split {
@@ -84,7 +83,7 @@ func (r *Replica) OtherSide() (list []record.ServerID) {
 	return list
 }
 
-// askSides asks the other side of a split brain again: it may have followed this one since.
+// askSides polls the other side of a split brain, which may have joined ours since.
 func (r *Replica) askSides() {
 	if r.splitBy.IsZero() || r.now.Sub(r.splitAt) < r.cfg.PeerTimeout {
 		return
@@ -97,9 +96,8 @@ func (r *Replica) askSides() {
 	}
 }
 
-// unresolved re-reads the split brain mark after our own state changed. As a
-// slave, whoever stood on the other side is an ordinary peer again; a master
-// joins them.
+// recheckSplit re-evaluates the split brain after our own state changed. Peers that are no longer split
+// become ordinary peers, which a master then joins.
 func (r *Replica) unresolved() {
 	if r.splitBy.IsZero() {
 		return
@@ -119,8 +117,8 @@ func (r *Replica) unresolved() {
 	}
 }
 
-// resolve keeps this server's side of a split brain, if nothing speaks against it. The others are asked
-// first: what they said a while ago does not show that they have not gone on without this one since.
+// resolve keeps this server's side of a split brain if that is safe. It surveys the peers first, because they
+// may have excluded this server since their last greeting.
 func (r *Replica) resolve(ev Resolve) {
 	switch why := r.keepsNone(); {
 	case len(why) > 0:
@@ -134,7 +132,7 @@ func (r *Replica) resolve(ev Resolve) {
 	}
 }
 
-// keepsNone says why no side of a split brain can be kept here, or nothing.
+// keepsNone returns why Resolve cannot run on this server, or nil.
 func (r *Replica) keepsNone() []health.Reason {
 	st := r.state()
 	switch {
@@ -145,10 +143,10 @@ func (r *Replica) keepsNone() []health.Reason {
 	case r.hard.Resync != nil:
 		return []health.Reason{health.Because(health.WhyResyncing)}
 	case !inSync(st, r.cfg.Self) || r.forgot != "":
-		// It may lack what its own side acknowledged.
+		// This server may lack writes that its own side acknowledged.
 		return []health.Reason{{Why: health.WhyPartOfSide, Servers: roster.IDs(st.InSync)}}
 	case r.role() == wire.RoleSlave && r.slave.joined:
-		// So may this one: its master can go on without it before it hears of that.
+		// So may a slave: its master can exclude it without its knowledge.
 		return []health.Reason{health.Because(health.WhyPartOfSide, r.slave.master)}
 	}
 	return nil
@@ -174,7 +172,7 @@ func (r *Replica) judgeSide() {
 		}
 		answered = append(answered, p.server())
 	}
-	// Who stands on another side cannot go on with this one behind its back either.
+	// Peers on another side count too, since they cannot be advancing our side without us.
 	if have, need := st.Majority(answered); have < need {
 		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideWentOn))
 		return
@@ -182,8 +180,8 @@ func (r *Replica) judgeSide() {
 	r.keepSide(id)
 }
 
-// keepSide leads alone, and overrules every roster that was heard of. What began since, as when somebody
-// kept another side, is a split brain again. The losers' own records are set aside when they join.
+// keepSide leads alone and overrules every known roster. A later epoch, such as a concurrent Resolve of
+// another side, is a new split brain. The losers' diverged records are quarantined when they join.
 func (r *Replica) keepSide(command uint64) {
 	r.leadAlone(true)
 	r.promoted(&candidate{why: promoting, epoch: r.epoch(), command: command})

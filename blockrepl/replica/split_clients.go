@@ -10,14 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a split brain, and the table of who writes. Does: keeps a client out that has written on the
-// other side, where its file system would miss those writes. Goes to: the client's connections, which are
-// closed without a reply, so that it goes back there, or waits until people choose a side.
+// Comes from: a split brain, and both sides' writer tables. Does: rejects a client that wrote on the other
+// side, because its file system would miss those writes here. Goes to: the client's connections, which close
+// without a reply, so that it returns to its side or waits for the operator.
 
 // keptOffMax bounds the clients that status names.
 const keptOffMax = 8
 
-// nameClients says on the other side who writes on this one, when that has changed.
+// nameClients sends our writer table to the other side whenever it has changed.
 func (r *Replica) nameClients() {
 	if r.splitBy.IsZero() {
 		return
@@ -45,7 +45,8 @@ func (r *Replica) onClients(p *peer, m *wire.Clients) {
 	}
 }
 
-// WroteThere names a server on the other side of a split brain on which a client wrote last; zero: none.
+// WroteThere returns a server on the other side of a split brain if the client last wrote on that side, or
+// zero.
 func (r *Replica) WroteThere(identity string) record.ServerID {
 	if r.splitBy.IsZero() {
 		return record.ServerID{}
@@ -78,7 +79,7 @@ func (r *Replica) sendOff() {
 	}
 }
 
-// belongsThere notes whether an attachment's client has written on the other side.
+// belongsThere records and reports whether an attachment's client wrote on the other side.
 func (r *Replica) belongsThere(a *attachment) bool {
 	if !a.server {
 		a.there = r.KeepOff(a.identity)

@@ -12,25 +12,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: sealed records, changes of the small state. Does: orders journal batches,
-// and draws what follows when they are durable.
-// Goes to: Store, then Stored; Ack.
+// Comes from: sealed records, and changes of saved.Hard. Does: issues journal batches and runs their
+// callbacks once they are durable. Goes to: Store, then Stored; Ack.
 
-// storing is a Store under way: what becomes true when it is durable.
+// storing is a Store in flight, with the state that it will make durable.
 type storing struct {
 	id   uint64
 	seq  record.Seq  // numbers through this are durable; 0: no records
-	hard *saved.Hard // in it; nil: none
+	hard *saved.Hard // nil if the Store has none
 	act  func()
 }
 
-// push appends a sealed record behind last; it is stored at the end of the Step.
+// push appends a sealed record. It is stored at the end of the Step.
 func (r *Replica) push(rec *record.Record) {
 	if rec.Seq != r.last.Seq+1 || rec.Prev != r.last.Sum {
 		panic(fmt.Sprintf("blockrepl: bug: record %d behind %v", rec.Seq, r.last))
 	}
 	r.last = rec.Pos()
-	r.sums.Push(rec.Sum, r.durable) // a greeting names that, however long the disk takes
+	r.sums.Push(rec.Sum, r.durable) // greetings need the durable record's sum, however slow the disk is
 	r.kept.Add(rec.Seq, int64(len(rec.Raw)))
 	r.plain.Add(rec.Seq, rec.PlainBytes())
 	r.batch = append(r.batch, rec)
@@ -53,7 +52,7 @@ func (r *Replica) flush() {
 	r.storeSeq(s, r.last.Seq, nil)
 }
 
-// store orders a journal batch; act runs when it is durable.
+// store issues a journal batch; act runs when it is durable.
 func (r *Replica) store(s saved.Store, act func()) {
 	r.flush()
 	r.storeSeq(s, 0, act)
@@ -69,12 +68,12 @@ func (r *Replica) storeSeq(s saved.Store, seq record.Seq, act func()) {
 	r.storing = append(r.storing, storing{s.ID, seq, s.Hard, act})
 }
 
-// saveHard stores the small state whole.
+// saveHard stores all of r.hard; act runs when it is durable.
 func (r *Replica) saveHard(act func()) {
 	r.store(saved.Store{Hard: r.hard.Clone()}, act)
 }
 
-// stored takes in that journal batches are durable.
+// stored handles the completion of all batches through id.
 func (r *Replica) stored(id uint64) {
 	before := r.durable
 	for len(r.storing) > 0 && r.storing[0].id <= id {
@@ -96,8 +95,7 @@ func (r *Replica) stored(id uint64) {
 	}
 }
 
-// cutTo removes everything above to from this server's idea of its journal. The
-// caller orders the Store.
+// cutTo drops the records after to from the in-memory state. The caller issues the Store.
 func (r *Replica) cutTo(to record.Pos) {
 	if to.Seq < r.applyTo {
 		panic(fmt.Sprintf("blockrepl: bug: cut to %d below applied %d", to.Seq, r.applyTo))
@@ -134,14 +132,14 @@ func (r *Replica) looked(ev Looked) {
 	}
 }
 
-// sumAt finds the header sum of a number, at once or after a look into the journal.
-// With mend the other servers give what is damaged there, if they can.
+// sumAt passes a record's header sum to act, at once or after a journal lookup. With mend, damaged records
+// are fetched from peers if possible.
 func (r *Replica) sumAt(seq record.Seq, mend bool, act func(record.Pos, bool)) {
 	if sum, ok := r.sums.At(seq); ok {
 		act(record.Pos{Seq: seq, Sum: sum}, true)
 		return
 	}
-	if seq+1 < r.first || seq > r.last.Seq { // the first record kept tells the sum before it
+	if seq+1 < r.first || seq > r.last.Seq { // the first kept record carries its predecessor's sum
 		act(record.Pos{}, false)
 		return
 	}

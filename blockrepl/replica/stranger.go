@@ -9,16 +9,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the greetings of servers that are no members as far as this one knows. Does: learns from them
-// who leads by now, or has those that were removed while they were away learn of it, and says what speaks
-// against adding one. Goes to: setPeers, member.go.
+// Comes from: greetings of servers not known to be members. Does: learns newer members from them, notifies
+// servers that were removed while away, and checks whether one can be added. Goes to: setPeers, member.go.
 
-// stranger is the link to a server that is no member.
+// stranger is a link to a non-member.
 type stranger struct {
 	LinkUp
 	said  *wire.Greeting // nil: nothing yet
 	since Time
-	lacks bool // it says that it has no such volume
+	lacks bool // it reported that it has no such volume
 }
 
 func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greeting) {
@@ -33,8 +32,8 @@ func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greetin
 	}
 }
 
-// fromStranger refuses a Join over a link that does not count yet: its sender waits for the answer, and
-// tries again.
+// fromStranger handles other messages from a non-member. A Join is refused explicitly, because its sender
+// retries only after a reply.
 func (r *Replica) fromStranger(ev Received) {
 	if m, ok := ev.Msg.(*wire.Leaving); ok && !m.Restart && !m.Failed {
 		for i := range r.strangers {
@@ -52,9 +51,9 @@ func (r *Replica) fromStranger(ev Received) {
 	}
 }
 
-// learnMembers takes in whom a newer roster has that this server's lacks: the master may be among them,
-// where a change that only this server accepted was to remove that one. A server that has never had the volume
-// knows only its configuration, which is as old as the volume: it may be no member any more.
+// learnMembers adds the members of a newer roster as peers. The master may be among them, if only this server
+// accepted a roster that removed it. A blank server learns them even if it is no longer a member, since its
+// configuration may be as old as the volume.
 func (r *Replica) learnMembers(g *wire.Greeting) {
 	st := &g.State
 	if _, ok := st.Member(r.cfg.Self); !ok && !r.blank() || g.UUID.IsZero() || r.stranger(g).Why != "" || !newer(st, &r.hard.State) {
@@ -67,9 +66,9 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 	r.setPeers(roster.Everyone(known, st.Members))
 }
 
-// unasked are the servers outside of the configuration's list that may have the volume, and have not said that they
-// lack it: an empty machine in the place of the one that created it must not make another one. Versions before this
-// one say nothing, and one that is off is not waited for without an end: next is when the first one no longer counts.
+// unasked returns the servers of Config.Outside that have not yet denied having the volume. An empty
+// replacement for the volume's creator must not create a second one. Older versions never reply and a server
+// may be off, so each wait is bounded; next is the earliest deadline.
 func (r *Replica) unasked() (list []record.ServerID, next Time) {
 	for _, id := range r.cfg.Outside {
 		until := r.born.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
@@ -89,7 +88,7 @@ func (r *Replica) unasked() (list []record.ServerID, next Time) {
 	return list, next
 }
 
-// unfit says why a server cannot be added. No Why: nothing is known that speaks against it.
+// unfit returns a known reason why a server cannot be added, or the zero Reason.
 func (r *Replica) unfit(id record.ServerID) health.Reason {
 	i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id })
 	if i < 0 || r.strangers[i].said == nil || r.strangers[i].said.UUID.IsZero() {

@@ -10,48 +10,46 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// With on_degraded = majority a server in sync takes over by itself when nobody leads: it asks the
-// others first without wanting their promise, after unequal waits, so that no healthy master is
-// stopped and not all stand at once. What needs people's word is left to them.
+// With on_degraded = majority, an in-sync server takes over automatically when no master leads. It surveys
+// its peers before it requests promises, so a healthy master is not fenced, and servers take turns, so they
+// do not all stand at once. A promotion that needs a flag is left to the operator.
 //
-// Comes from: the clock. Does: promote, without its flags. Goes to: promote.go.
+// Comes from: the clock, and Ended. Does: decides when to promote this server. Goes to: promote.go.
 
-// leading is what this server knows of the need to take over.
+// takeover is the state of the master failure detector.
 type leading struct {
-	// led is when somebody was last known to lead: this server, or a master that it
-	// follows. It begins anew with a start, and after a pause of the process, during which
-	// nothing could be heard.
+	// led is when this server last led or followed a live master. A start or a pause of the process resets
+	// it, since no heartbeat could be received then.
 	led   Time
-	heard Time // when its newest heartbeat came; 0: none did
-	asked Time // when others were asked last whether it may take over; 0: not since then
-	again Time // no further try before
-	// ended is when the process of the master that was followed ended, as far as can be seen; 0: it
-	// has not.
+	heard Time // when the last heartbeat arrived; 0: never
+	asked Time // start of the last automatic survey; 0: none since led
+	again Time // earliest time of the next attempt
+	// ended is when the master's process was seen to exit; 0: it was not.
 	ended Time
 	tries int
-	why   []health.Reason // a try was refused last; nil: none was since somebody led
+	why   []health.Reason // why the last attempt was refused; nil: none was since led
 }
 
 const (
-	// takeOverParts: nobody has led for that many quarters of PeerTimeout, then the old master
-	// leads again if it is back, and a quarter later the next server, and so on. One that only does
-	// not hear the master learns that from the others (hears).
+	// takeOverParts is the time without a master, in quarters of PeerTimeout, after which the old master may
+	// lead again. Each further server waits another quarter. A server that has merely lost its own link to
+	// the master learns so from its peers (onQuery).
 	takeOverParts = 4
-	// hearsParts: who heard the master that part of PeerTimeout ago says that it leads. It is two
-	// heartbeats, so that one may be lost.
+	// vouchParts: a slave vouches for its master for PeerTimeout/vouchParts after a heartbeat. That is two
+	// intervals, so one heartbeat may be lost.
 	hearsParts = 2
-	// endedParts: where the master's process has ended the first server takes over at once, and each
-	// next one that part of PeerTimeout later.
+	// endedParts: after the master's process exits, the first server takes over at once and each further one
+	// PeerTimeout/endedParts later.
 	endedParts = 8
-	// triesMost bounds how much longer each try is waited for: 2, 4, 8 times PeerTimeout.
+	// triesMost bounds the backoff between attempts: 2, 4, then 8 times PeerTimeout.
 	triesMost = 3
 )
 
-// hasLed notes that somebody leads, which ends all tries.
+// hasLed records that a master leads, which resets all attempts.
 func (a *leading) hasLed(now Time) { *a = leading{led: now, heard: a.heard} }
 
-// ended hears that a peer's process has ended. Of the master nobody need wait for a word then. Where
-// that is wrong it costs a change of the master, and no promise: the lease is waited for.
+// ended starts a takeover without waiting for peer_timeout when the master's process has exited. A false
+// report costs a change of master but is safe, because the lease must still expire.
 func (r *Replica) ended(id record.ServerID) {
 	p := r.peer(id)
 	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.ended != 0 {
@@ -61,7 +59,7 @@ func (r *Replica) ended(id record.ServerID) {
 	r.takeOver()
 }
 
-// takeOver promotes this server when nobody has led for long.
+// takeOver starts an automatic promotion once this server's turn has come.
 func (r *Replica) takeOver() {
 	a := &r.takeover
 	if r.newest().OnDegraded != roster.Majority || r.now < a.again || !r.whole() ||
@@ -75,11 +73,11 @@ func (r *Replica) takeOver() {
 	due := a.led.Add(takeOverParts*r.cfg.PeerTimeout/4 + turn)
 	switch used := r.hard.Promised == r.hard.State.Epoch; {
 	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+turn):
-		return // whoever was promised an epoch may be about to lead
+		return // the candidate that holds our promise may be about to lead
 	case used && a.ended != 0:
 		due = min(due, a.ended.Add(time.Duration(max(r.turn(), 1)-1)*r.cfg.PeerTimeout/endedParts))
 	}
-	if r.candidate != nil { // it may get on with what it has begun
+	if r.candidate != nil { // give our own restart time to finish
 		due = max(due, r.candidate.until.Add(r.cfg.PeerTimeout/4))
 	}
 	if r.now < due {
@@ -94,7 +92,8 @@ func (r *Replica) takeOver() {
 	r.promote(Promote{unasked: true})
 }
 
-// hears answers whoever asks: a server that follows a master that leads says so first.
+// onQuery replies to a survey with a greeting. A slave with a live master first vouches for it with a
+// StateAck.
 func (r *Replica) hears(p *peer) {
 	st := &r.stable.State
 	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.heard != 0 && r.takeover.ended == 0 &&
@@ -104,10 +103,9 @@ func (r *Replica) hears(p *peer) {
 	r.send(p, r.greeting())
 }
 
-// turn is how many servers in sync go before this one: the old master, then by their ids. One
-// that is not in sync as far as it knows goes last: it may have been admitted just before the
-// master died, and not have heard it. So does one without room, which would hand over, and one whose image
-// differs from another.
+// turn returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
+// server that believes itself out of sync still tries, but last, because it may have been admitted just
+// before the master died. A server that is full or whose image differs from a peer's also goes last.
 func (r *Replica) turn() int {
 	n, st := 0, &r.hard.State
 	if !inSync(st, r.cfg.Self) || r.differing || r.short(nil, SpaceReserve) {
@@ -121,14 +119,13 @@ func (r *Replica) turn() int {
 	return n
 }
 
-// mayTakeOver reports whether this server may stand after a survey that nobody commanded. A
-// master that answers is left in peace, and so is a server that was promised an epoch here while
-// the answers were waited for. What needs a flag is people's to say.
+// mayTakeOver reports whether this server may stand after an automatic survey. It yields to a live master and
+// to a candidate that got our promise during the survey, and never does anything that needs a flag.
 func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	switch {
 	case r.takeover.asked == 0 || r.promisedAt >= r.takeover.asked:
 		return false
-	case r.survey.led && r.takeover.ended == 0: // soon that one may have died, or this server be out of sync
+	case r.survey.led && r.takeover.ended == 0: // retry soon: the master may have just died, or may exclude us
 		r.takeover.tries, r.takeover.again = r.takeover.tries-1, r.now.Add(r.cfg.PeerTimeout/4)
 		return false
 	case rep.Graceful:

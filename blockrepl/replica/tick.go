@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// tick looks at the clock on every role.
+// tick runs the timers of all roles.
 func (r *Replica) tick() {
 	r.meet()
 	r.askSides()
@@ -29,9 +29,9 @@ func (r *Replica) tick() {
 	}
 }
 
-// tickCandidate asks again: a promise may have been lost on its way. Who gave one a while ago may have
-// promised another server since, and follow that: this one waits for somebody in vain then, and with
-// people's word would lead beside it.
+// tickCandidate repeats its requests, since a promise may have been lost. It also refreshes old promises: the
+// peer may follow another master by now, and this candidate would wait in vain or be forced into a split
+// brain.
 func (r *Replica) tickCandidate() {
 	c := r.candidate
 	if c.late(r.now) {
@@ -57,11 +57,9 @@ func (r *Replica) tickCandidate() {
 	}
 }
 
-// woke is called when no event was taken for so long that the process was paused
-// itself: a machine was suspended, a guest migrated, somebody sent SIGSTOP. Then
-// it was not the peers who were silent, and what they sent meanwhile waits to be
-// read; it may be that this mastership is over. A master that judged them first
-// would, with on_degraded = continue, go on alone beside its successor.
+// woke is called after the process itself was paused, by a suspend, a VM migration or SIGSTOP. The peers were
+// not silent: their messages are waiting to be read, and may end this mastership. A master that timed them
+// out first would, with on_degraded = continue, lead alongside its successor.
 func (r *Replica) woke() {
 	for _, p := range r.peers {
 		p.lastHeard, p.back.At = r.now, probation.Behind

@@ -14,16 +14,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// View is a snapshot for people and for status.
+// View is a snapshot of the replica for status.
 type View struct {
 	Name    string // of the volume
 	Self    record.ServerID
 	Role    wire.Role
 	State   health.Condition
 	Reasons []health.Reason // why; none when it is healthy
-	Next    []health.Advice // what people can do; none when nothing is needed
+	Next    []health.Advice // advice for the operator, if any
 	Blank   bool
-	Config  wire.State // the volume's state c
+	Config  wire.State // the volume's state
 	Epoch   record.Epoch
 	Size    int64
 	Holder  string
@@ -37,8 +37,8 @@ type View struct {
 	Votes, Needed int
 
 	Disk wire.Disk // of this server
-	// Slow is who holds writes up, and Waits how long they waited for this server's own
-	// journal. Both are the master's knowledge.
+	// Slow names a server that delays writes, and Waits is the latency of this server's journal. Both are set
+	// only on the master.
 	Slow  pace.Slow
 	Waits pace.Waits
 
@@ -49,40 +49,39 @@ type View struct {
 	Counters map[string]uint64
 }
 
-// PeerView is one peer in a View. Durable, Applied, the lags and Waits are the master's
-// knowledge, zero elsewhere.
+// PeerView is one peer in a View. Durable, Applied, the lags and Waits are set only on the master.
 type PeerView struct {
 	Server     record.ServerID
 	Role       roster.Role
 	State      health.PeerState
-	Reason     health.Reason // zero: there is no more to say
+	Reason     health.Reason // explains State; may be zero
 	For        time.Duration // in this state
-	Heard      time.Duration // since it was last heard; 0: never since this server's start
+	Heard      time.Duration // since its last message; 0: none since this server started
 	InSync     bool
 	Durable    record.Seq
 	Applied    record.Seq
 	LagRecords uint64
 	LagBytes   int64
-	Disk       wire.Disk  // as it said last over its present link; Need 0: it did not
-	Waits      pace.Waits // of writes for its acknowledgement, while it is in sync
+	Disk       wire.Disk  // as last announced on the current link; Need is 0 if unknown
+	Waits      pace.Waits // its acknowledgement latency while in sync
 }
 
-// Commit is the commit number, for the frames that carry it.
+// Commit returns the commit number, for the frames that carry it.
 func (r *Replica) Commit() record.Seq { return r.commit }
 
-// Epoch is the epoch that this server leads or follows.
+// Epoch returns the epoch that this server leads or follows.
 func (r *Replica) Epoch() record.Epoch { return r.hard.Following }
 
-// Size is the volume's present size in bytes, as applied.
+// Size returns the volume's applied size in bytes.
 func (r *Replica) Size() int64 { return r.tables.Applied.Size }
 
-// SizeStands reports whether no resize that completed can be missing in Size without a master's word: a
-// server in sync holds each in its journal, and this one has applied those that it holds.
+// SizeStands reports whether Size is known to be current without asking the master: this server is in sync,
+// so it holds every completed resize, and it has applied them all.
 func (r *Replica) SizeStands() bool {
 	return inSync(r.state(), r.cfg.Self) && r.hard.Resync == nil && r.tables.Numbered.Size == r.tables.Applied.Size
 }
 
-// Holder is the identity that holds a volume that is not shared, "" when none does.
+// Holder returns the identity that holds an unshared volume, or "".
 func (r *Replica) Holder() string {
 	if r.hard.State.Shared {
 		return ""
@@ -93,13 +92,13 @@ func (r *Replica) Holder() string {
 	return ""
 }
 
-// Token is the highest token that an identity has written with, as applied; 0: none.
+// Token returns an identity's highest applied token, or 0.
 func (r *Replica) Token(identity string) uint64 {
 	return r.tables.Applied.Token(writers.Identity(identity))
 }
 
-// Writers names the clients that have ever written to the volume, but for the oldest where
-// there were thousands.
+// Writers returns the clients that have ever written to the volume. Beyond a few thousand, the oldest are
+// omitted.
 func (r *Replica) Writers() []string {
 	var names []string
 	for i := range r.tables.Numbered.Entries {
@@ -108,7 +107,7 @@ func (r *Replica) Writers() []string {
 	return names
 }
 
-// Attached gives the clients that may write now, through any server, as applied here.
+// Attached returns the clients that may write through any server, as applied here.
 func (r *Replica) Attached() (list []writers.Entry) {
 	for _, e := range r.tables.Applied.Entries {
 		if e.Attached {
@@ -118,10 +117,10 @@ func (r *Replica) Attached() (list []writers.Entry) {
 	return list
 }
 
-// Back says where the volume goes back to, as the journal's end or the image has it; nil: nowhere.
+// Back returns the rollback in progress at the journal's end or in the image, or nil.
 func (r *Replica) Back() *writers.Back { return cmp.Or(r.tables.Numbered.Back, r.tables.Applied.Back) }
 
-// View says how the volume is doing here.
+// View returns the volume's status on this server.
 func (r *Replica) View(now Time) View {
 	r.now = max(r.now, now)
 	v := View{
@@ -165,9 +164,8 @@ func (r *Replica) View(now Time) View {
 	return v
 }
 
-// reachedBy is the number through which a peer is known to hold our records: what it
-// acknowledged in this epoch or, before it has joined that, what is remembered of it and is
-// of the same past. 0: nothing is known.
+// reachedBy returns the last of our records that a peer is known to hold, or 0. It uses the peer's
+// acknowledgements in this epoch, or else its remembered position as far as that lies in our history.
 func (r *Replica) reachedBy(p *peer) record.Seq {
 	if p.ackEpoch == r.epoch() && p.durable > 0 {
 		return min(p.durable, r.last.Seq)
@@ -185,7 +183,7 @@ func (r *Replica) reachedBy(p *peer) record.Seq {
 	return last
 }
 
-// silence is how long the peer was not heard, 0 when it never was.
+// silence returns the time since the peer's last message, or 0 if there was none.
 func (r *Replica) silence(p *peer) time.Duration {
 	if p.lastHeard == 0 {
 		return 0

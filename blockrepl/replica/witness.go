@@ -6,19 +6,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A witness votes and holds no data: it promises epochs and accepts rosters like every server (candidate.go,
-// change.go), follows no stream, and never leads. So two copies and a witness fail over as three copies do.
-// It also remembers what the copies in sync hold, so that one which was put back to an older state is found
-// out by it (rule 9).
+// A witness votes but holds no data. It promises epochs and accepts rosters like any server (candidate.go,
+// change.go), but receives no records and never leads, so two copies and a witness fail over like three
+// copies. It also remembers the positions of the in-sync copies, to detect one that was restored to an older
+// state (rule R9).
 
-// witness reports whether st has this server as one.
+// witness reports whether this server is a witness in st.
 func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
 	m, ok := st.Member(r.cfg.Self)
 	return m, ok && m.Role == roster.Witness
 }
 
-// witnessCommits remembers of all that are in sync what the master has committed: they hold it. It is
-// stored with the next memory.
+// witnessCommits remembers that every in-sync server holds the master's commit number. That is persisted with
+// the next write of the memory list.
 func (r *Replica) witnessCommits(h *wire.Heartbeat) {
 	st := &r.hard.State
 	if _, ok := r.witness(st); !ok || h.Commit == 0 || !r.takes(h.Epoch) {
@@ -31,13 +31,12 @@ func (r *Replica) witnessCommits(h *wire.Heartbeat) {
 	}
 }
 
-// WantsImage reports whether a server that opened no image is to have a copy by now.
+// WantsImage reports whether a server that opened no image now needs one.
 func (r *Replica) WantsImage() bool {
 	return r.cfg.Imageless && (r.asCopy || r.HasCopy() && !r.blank())
 }
 
-// HasCopy reports whether this server holds the volume's data, or is to hold it: then clients may use the
-// volume here.
+// HasCopy reports whether this server holds or will hold the volume's data, and may therefore serve clients.
 func (r *Replica) HasCopy() bool {
 	st := &r.hard.State
 	if r.blank() {

@@ -10,11 +10,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Submit. Does: sends each change of this server's clients its way, and answers it when it
-// has come back as a record (push). Goes to: number.go on a master, forward.go on a slave. Without a
-// master it waits.
+// Comes from: Submit, and onForward on a master. Does: routes each change. A master validates and numbers it,
+// a slave forwards it, and without a master it waits. Goes to: store.go (push) or forward.go; commit.go
+// answers the client.
 
-// submit takes local clients' changes.
+// submit routes the changes of local clients, attaching a client first if necessary.
 func (r *Replica) submit(ops []*Op) {
 	for _, op := range ops {
 		a := r.attachmentOf(op.Conn)
@@ -37,7 +37,7 @@ func (r *Replica) submit(ops []*Op) {
 	}
 }
 
-// own names a change of this server, by which it is found in the log.
+// own stamps a local change with the key that identifies it in the log.
 func (r *Replica) own(op *Op, gen uint64) *Op {
 	op.Rec.Origin, op.Rec.Attachment, op.Rec.Operation = r.cfg.Self, gen, r.newID()
 	return op
@@ -49,7 +49,7 @@ func (r *Replica) newID() uint64 {
 	return r.lastID
 }
 
-// route has a change numbered here, forwards it, or holds it while there is no master.
+// route numbers a change here, forwards it, or queues it while there is no master.
 func (r *Replica) route(op *Op) {
 	switch {
 	case r.role() == wire.RoleMaster:
@@ -61,15 +61,14 @@ func (r *Replica) route(op *Op) {
 	}
 }
 
-// hold has a change wait for a master, or for a number.
+// hold queues a change until there is a master that can number it.
 func (r *Replica) hold(op *Op) {
-	op.ZeroAt = 0 // a later way may lead through another history
+	op.ZeroAt = 0 // by then the history may be a different one
 	r.waiting = append(r.waiting, op)
 }
 
-// routeHeld gives what waited for a master its way. As a new master everything
-// that was forwarded and is not in the journal can never come (rule 8: the epoch
-// record is the line).
+// routeHeld routes the changes that waited for a master. A new master also retries its own earlier forwards:
+// any that are not in its journal will never be numbered (rule M8, with the epoch record as the line).
 func (r *Replica) routeHeld() {
 	held := r.waiting
 	r.waiting = nil
@@ -81,7 +80,7 @@ func (r *Replica) routeHeld() {
 	}
 }
 
-// find notes that a change of ours has a number.
+// find records the number of rec if it is one of our own changes.
 func (r *Replica) find(rec *record.Record) {
 	if op := r.sent[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
 		op.seq = rec.Seq
@@ -89,7 +88,7 @@ func (r *Replica) find(rec *record.Record) {
 	}
 }
 
-// unfind forgets numbers above last: their records were set aside.
+// unfind clears the numbers above last, whose records were cut.
 func (r *Replica) unfind(last record.Seq) {
 	n := len(r.found)
 	for ; n > 0 && r.found[n-1].seq > last; n-- {
@@ -98,10 +97,9 @@ func (r *Replica) unfind(last record.Seq) {
 	r.found = r.found[:n]
 }
 
-// complete answers what has come about. On a slave that is what is applied here: an
-// unanswered forward is found by the log (rule 8). A master in service answers its
-// clients when their change is committed: reads wait for the image themselves, so
-// nobody can see that it comes later. Attachments and commands wait for it too.
+// complete answers finished operations. A slave finds its forwards in the log (rule M8) and answers once they
+// are applied. A serving master answers clients at commit, which is safe because reads wait for the image.
+// Attachments and commands always wait until they are applied.
 func (r *Replica) complete() {
 	early := r.role() == wire.RoleMaster && r.master.serving
 	var later []*Op
@@ -130,17 +128,16 @@ func (r *Replica) complete() {
 	r.found = slices.Replace(r.found, 0, n, later...)
 }
 
-// lagging reports whether the image is too far behind to answer for seq.
+// lagging reports whether the image is too far behind to complete seq early.
 func (r *Replica) lagging(seq record.Seq) bool {
 	return seq > r.applied+applyLagRecords || r.plain.Above(r.applied)-r.plain.Above(seq) > applyLagBytes
 }
 
-// refuseOp answers a change that is not numbered. An old generation never gets
-// an error reply: its connections are closed. Neither does what a newer master
-// refuses for a reason that this program does not know: to ask again is better than
-// an error that ends the client's file system.
+// refuseOp rejects an unnumbered change. For an old generation, or an unknown code from a newer master, it
+// closes the connections instead of replying: the client can retry, whereas an I/O error would abort its file
+// system.
 func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
-	if p := r.peer(op.Rec.Origin); p != nil { // it forwarded it
+	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
 		r.send(p, &wire.Refuse{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Code: code, Reason: r.cfg.Say(why)})
 		return
 	}
@@ -153,7 +150,7 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 		r.endAttachment(a, why)
 	default:
 		ops := []*Op{op}
-		if op.Conn == 0 { // an attachment is not given; the next write asks again
+		if op.Conn == 0 { // the attach was refused; the next write retries it
 			ops, a.waiting, a.asking = a.waiting, nil, false
 		}
 		for _, o := range ops {
@@ -165,7 +162,7 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 // resize numbers a change of the volume's size.
 func (r *Replica) resize(ev Resize) {
 	if _, witness := r.witness(&r.hard.State); witness {
-		r.refuseElsewhere(ev.ID) // it forwards nothing, and would wait for ever
+		r.refuseElsewhere(ev.ID) // a witness forwards nothing, so the command would wait forever
 		return
 	}
 	if ev.Size < r.tables.Numbered.Size {
@@ -175,7 +172,7 @@ func (r *Replica) resize(ev Resize) {
 	r.route(r.own(&Op{Rec: record.NewResize(ev.Size), result: ev.ID}, 0))
 }
 
-// bookmark numbers a bookmark. What it means is the business of whoever applies it.
+// bookmark routes a bookmark record. The applier interprets it.
 func (r *Replica) bookmark(ev Bookmark) {
 	if _, witness := r.witness(&r.hard.State); witness {
 		r.refuseElsewhere(ev.ID)

@@ -8,16 +8,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: promises. Does: finds the newest roster among them, and whether the candidate may
-// lead by it. Goes to: leader.go, with the first roster of the new epoch.
+// Comes from: promises. Does: finds the newest roster among them and decides whether it allows the candidate
+// to lead. Goes to: leader.go, with the first roster of the new epoch.
 
-// ErrNotInSync is why a server that lacks committed records, or may, does not lead (rule 3).
+// ErrNotInSync means that the candidate may lack committed records and must not lead (rule R3).
 var ErrNotInSync = errors.New("not in sync")
 
 // ErrLeased means that an older master may still serve reads under the candidate's lease (rule R10).
 var ErrLeased = errors.New("the lease to the old master has not expired")
 
-// MajorityError says how many voters of the newest roster have promised, and how many must.
+// MajorityError reports how many voters of the newest roster have promised and how many are needed.
 type MajorityError struct{ Have, Need int }
 
 func (e *MajorityError) Error() string {
@@ -32,12 +32,12 @@ type Candidacy struct {
 	promised []Server
 }
 
-// Stand begins with the candidate's own promise, which is durable already.
+// Stand starts a candidacy with the candidate's own promise, which must be durable before Begin.
 func Stand(e record.Epoch, self Server, own Roster) *Candidacy {
 	return &Candidacy{epoch: e, self: self, newest: own, promised: []Server{self}}
 }
 
-// Hear takes in another server's promise, with the roster that it has accepted.
+// Add counts another server's promise, which carries the roster that server has accepted.
 func (c *Candidacy) Hear(by Server, accepted Roster) {
 	if accepted.Compare(&c.newest) > 0 {
 		c.newest = accepted
@@ -47,7 +47,7 @@ func (c *Candidacy) Hear(by Server, accepted Roster) {
 	}
 }
 
-// Newest is the newest roster that was heard of.
+// Newest returns the newest roster among the promises.
 func (c *Candidacy) Newest() *Roster { return &c.newest }
 
 // Votes counts the voters of the newest roster that have promised, and how many are needed.
@@ -55,8 +55,8 @@ func (c *Candidacy) Votes() (have, need int) {
 	return c.newest.Majority(c.promised)
 }
 
-// Begin gives the first roster of the epoch: the newest one that was heard of, and in sync those
-// who promised. They must be a majority of its voters (rules 2 to 4).
+// Begin returns the epoch's first roster: the newest known roster, with its in-sync set reduced to the
+// servers that promised. It requires promises from a majority of that roster's voters (rules R2 to R4).
 //
 // leased is true while a lease that the candidate granted is running. Only its own lease matters: it was in
 // sync with the old master, which serves no read without it.
@@ -79,8 +79,9 @@ func (c *Candidacy) Begin(leased bool) (Roster, error) {
 	return r, nil
 }
 
-// Force gives the roster by which people let one server lead alone, whatever the others know
-// (rule 8). It is in sync by own, or people accept a loss. id is random. The other members stay, without a vote until they have followed.
+// Force returns a roster in which self leads alone, regardless of the other servers (rule R8). Either self is
+// in sync according to own, or the operator accepts data loss. id must be random. The other members remain,
+// but have no vote until they follow.
 func Force(e record.Epoch, self Server, own Roster, id uint64) Roster {
 	r := own
 	r.Epoch, r.Number = e, 1
@@ -94,11 +95,11 @@ func Force(e record.Epoch, self Server, own Roster, id uint64) Roster {
 		r.Members = append(r.Members, m)
 	}
 	r.Forks = append(slices.Clone(own.Forks), Fork{id, self, own.Epoch, own.Number})
-	if len(r.Forks) > ForksMax { // whoever has no newer one finds a split brain, and asks people
+	if len(r.Forks) > ForksMax { // a server that needs the dropped fork reports a split brain
 		r.Forks = slices.Delete(r.Forks, ForksMax/2, ForksMax/2+1)
 	}
 	return r
 }
 
-// ForksMax bounds the forks of a roster. Most go when all members have accepted one.
+// ForksMax bounds the forks of a roster. Most are pruned once all members have accepted the same roster.
 const ForksMax = 256

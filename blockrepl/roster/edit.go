@@ -6,9 +6,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What a master proposes: a roster with one change.
+// Each edit returns a modified copy of the roster for the master to propose.
 
-// With gives m its place among the members.
+// With adds m, replacing any member with the same ID.
 func (r Roster) With(m Member) Roster {
 	r.Members = slices.DeleteFunc(slices.Clone(r.Members), func(old Member) bool { return old.ID == m.ID })
 	r.Members = append(r.Members, m)
@@ -16,7 +16,7 @@ func (r Roster) With(m Member) Roster {
 	return r
 }
 
-// Drop takes a server out of sync, and its vote with that where it is to lose it.
+// Drop removes a server from the in-sync set. If vote is true, the server also loses its vote.
 func (r Roster) Drop(id record.ServerID, vote bool) Roster {
 	r.InSync = slices.DeleteFunc(slices.Clone(r.InSync), func(s Server) bool { return s.ID == id })
 	if m, ok := r.Member(id); ok && vote {
@@ -26,14 +26,14 @@ func (r Roster) Drop(id record.ServerID, vote bool) Roster {
 	return r
 }
 
-// Admit takes a copy that has everything into sync, and gives it a vote.
+// Admit adds a caught-up copy to the in-sync set and makes it a voter.
 func (r Roster) Admit(s Server) Roster {
 	r.InSync = append(slices.Clone(r.InSync), s)
 	slices.SortFunc(r.InSync, func(a, b Server) int { return a.ID.Compare(b.ID) })
 	return r.With(Member{Server: s, Role: Copy, Votes: true})
 }
 
-// Appoint gives a server another role, or with role 0 none any more. A new copy is in sync later.
+// Appoint sets a server's role, or removes the server if role is 0. A new copy starts out of sync.
 func (r Roster) Appoint(id record.ServerID, role Role) Roster {
 	if role != Copy {
 		r = r.Drop(id, false)
@@ -47,7 +47,7 @@ func (r Roster) Appoint(id record.ServerID, role Role) Roster {
 	return r.With(m)
 }
 
-// Count is how many members have one of these roles.
+// Count returns the number of members that have one of the roles.
 func (r *Roster) Count(roles ...Role) (n int) {
 	for _, m := range r.Members {
 		if slices.Contains(roles, m.Role) {
@@ -57,7 +57,7 @@ func (r *Roster) Count(roles ...Role) (n int) {
 	return n
 }
 
-// Everyone are the members of a list, and those of another one that it lacks.
+// Everyone returns the union of a and b by ID, preferring the entries of a.
 func Everyone(a, b []Member) []Member {
 	all := slices.Clone(a)
 	for _, m := range b {

@@ -7,26 +7,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Begin or Force; the operator, and whoever finds a server silent or whole again.
-// Does: proposes rosters one after the other, and knows which is in force.
-// Goes to: each server's Accept; the commit number.
+// Comes from: Begin or Force; commands, exclusions and readmissions. Does: proposes rosters in sequence and
+// tracks which one is in force. Goes to: each server's Accept; the commit number.
 
-// Why a change is refused. It may be tried again later but for ErrMaster.
+// Errors of Propose. All but ErrMaster may be retried later.
 var (
-	// ErrPending: voters change only when the roster before is in force (rule 7).
+	// ErrPending: voters change only while the previous roster is in force (rule R7).
 	ErrPending = errors.New("the change before is not in force yet")
-	// ErrOneAtATime: one voter is added or removed at a time, and none replaced (rule 7).
+	// ErrOneAtATime: a change may add or remove one voter, but not replace one (rule R7).
 	ErrOneAtATime = errors.New("only one voter can be added or removed at a time")
-	// ErrBehind: a server joins the in-sync set when it has all that is numbered (rule 6).
+	// ErrBehind: a server joins the in-sync set only if it holds every committed record (rule R6).
 	ErrBehind = errors.New("a server that is to be in sync lacks records")
-	// ErrNoVote: who is in sync votes.
+	// ErrNoVote: every in-sync server must be a voter.
 	ErrNoVote = errors.New("a server that is to be in sync does not vote")
 	// ErrMaster: the master is in sync in each of its rosters.
 	ErrMaster = errors.New("the master cannot leave the in-sync set")
 )
 
-// Leader is a master's view of its rosters. It ends with the mastership: a master that starts
-// again takes a new epoch.
+// Leader tracks a master's rosters for one epoch. It is not persisted: a restarted master takes a new epoch.
 type Leader struct {
 	self Server
 	// list begins with the roster in force, or with the epoch's first one while none is.
@@ -41,16 +39,17 @@ type proposal struct {
 	accepted []Server
 }
 
-// Lead begins with the epoch's first roster. The master itself accepts it, too.
+// Lead returns a Leader for the epoch's first roster. The master must accept that roster like any other
+// server.
 func Lead(self Server, first Roster) *Leader {
 	return &Leader{self: self, list: []proposal{{Roster: first}}}
 }
 
-// Newest is the roster that was proposed last.
+// Newest returns the most recently proposed roster.
 func (l *Leader) Newest() Roster { return l.list[len(l.list)-1].Roster }
 
-// InForce is the newest roster that a majority of its voters has accepted and all that are in
-// sync in it (rule 6); false while there is none: then the master serves nobody (rule 4).
+// InForce returns the newest roster accepted by a majority of its voters and by its whole in-sync set (rule
+// R6). It returns false while there is none, and the master must not serve until then (rule R4).
 func (l *Leader) InForce() (Roster, bool) {
 	return l.list[0].Roster, l.inForce(&l.list[0])
 }
@@ -59,15 +58,15 @@ func (l *Leader) inForce(p *proposal) bool {
 	return (p.hasMajority(p.accepted) || l.unanimous(p)) && within(p.InSync, p.accepted)
 }
 
-// unanimous reports whether all voters have accepted a roster but those whose lives are over, by each
-// roster that may be in force. No majority is needed then: a rival would need the promise of one of them.
+// unanimous reports whether every remaining voter of every roster that may be in force has accepted p. That
+// replaces a majority: a rival would need a promise from one of them.
 func (l *Leader) unanimous(p *proposal) bool {
 	return len(l.gone) > 0 && l.hasLiving(p.accepted)
 }
 
 func (l *Leader) living(r *Roster) []Server { return minus(r.Voters(), l.gone) }
 
-// Enough counts the voters of a roster among some servers, and how many are needed for it.
+// Enough returns how many of the given servers vote in r, and how many are needed to put r in force.
 func (l *Leader) Enough(r *Roster, some []Server) (have, need int) {
 	living := l.living(r)
 	if len(l.gone) > 0 && within(living, some) && l.hasLiving(some) {
@@ -76,12 +75,13 @@ func (l *Leader) Enough(r *Roster, some []Server) (have, need int) {
 	return r.Majority(some)
 }
 
-// hasLiving reports whether some are all voters, by each roster that may be in force, whose lives are not over.
+// hasAllRemaining reports whether some includes every voter of every roster that may be in force, ignoring
+// incarnations that are gone.
 func (l *Leader) hasLiving(some []Server) bool {
 	return !slices.ContainsFunc(l.list, func(p proposal) bool { return !within(l.living(&p.Roster), some) })
 }
 
-// Gone notes that the life of a server has ended: it came back as another one.
+// Gone records that incarnation s has ended: its server came back with a different one.
 func (l *Leader) Gone(s Server) {
 	if !slices.Contains(l.gone, s) {
 		l.gone = append(l.gone, s)
@@ -89,7 +89,7 @@ func (l *Leader) Gone(s Server) {
 	}
 }
 
-// Back notes that a life goes on after all: people put its data directory back.
+// Back undoes Gone after the operator has restored the server's data directory.
 func (l *Leader) Back(s Server) {
 	l.gone = slices.DeleteFunc(l.gone, func(o Server) bool { return o == s })
 }
@@ -114,10 +114,10 @@ func (l *Leader) settle() {
 	}
 }
 
-// Propose gives the next roster: the newest one with what next has changed of members, in-sync set
-// and options. has reports whether a server has acknowledged all that is committed. The master accepts
-// the roster durably itself, then calls Accepted for itself, and tells the others. It need not wait for
-// the one before, so that who falls silent can be left out.
+// Propose returns the next roster, with the members, in-sync set and options of next. has reports whether a
+// server has acknowledged every committed record. The master must store the roster, call Accepted for itself,
+// and only then send it to the others. The previous roster need not be in force, so a server that falls
+// silent during a change can still be excluded.
 func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	r := l.Newest()
 	old := r.Voters()
@@ -148,12 +148,12 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	return r, nil
 }
 
-// forksKept is how many forks stay when all members have agreed on them. One would do for these, but a
-// server that was removed meanwhile and is added again looks for the first one that it lacks.
+// forksKept is how many forks survive pruning. One would be enough for the current members, but a server that
+// was removed and is added again looks for the first fork it lacks.
 const forksKept = 16
 
-// agreed reports whether every member has accepted the roster in force: no two can part at a fork
-// before the last one.
+// agreed reports whether every member has accepted the roster in force. If so, no two members can disagree
+// about an earlier fork.
 func (l *Leader) agreed() bool {
 	return l.Settled() && !slices.ContainsFunc(l.list[0].Members, func(m Member) bool { return l.Lacks(m.Server) })
 }
@@ -164,8 +164,8 @@ func (l *Leader) Settled() bool { return len(l.list) == 1 && l.inForce(&l.list[0
 // Lacks reports whether a server has not accepted the newest roster.
 func (l *Leader) Lacks(s Server) bool { return !slices.Contains(l.list[len(l.list)-1].accepted, s) }
 
-// WaitsFor is whose acknowledgements a write needs (rule 5): the servers in sync by the roster in
-// force and by all that were proposed since.
+// WaitsFor returns the servers that must acknowledge a write (rule R5): the in-sync sets of the roster in
+// force and of every later proposal.
 func (l *Leader) WaitsFor() []Server {
 	var all []Server
 	for s := range l.awaited {
@@ -187,8 +187,8 @@ func (l *Leader) awaited(yield func(Server) bool) {
 	}
 }
 
-// Durable is the number up to which all have the epoch's history that a write waits for. It is
-// committed when the master serves.
+// Durable returns the highest number acknowledged in this epoch by every server of WaitsFor. Once the master
+// serves, that is the commit number.
 func (l *Leader) Durable(acknowledged func(Server) record.Seq) record.Seq {
 	least := acknowledged(l.self)
 	for s := range l.awaited {

@@ -2,14 +2,14 @@ package roster
 
 import "fmt"
 
-// OnDegraded is what happens when a server in sync is silent.
+// OnDegraded is the policy that applies when an in-sync server falls silent.
 type OnDegraded uint8
 
 // The policies. Zero is invalid.
 const (
-	Suspend  OnDegraded = 1 // writes wait until it is back or forgotten
-	Continue OnDegraded = 2 // the master goes on without it, alone if it must
-	Majority OnDegraded = 3 // a majority goes on without it, and replaces the master likewise
+	Suspend  OnDegraded = 1 // writes block until it returns or the operator excludes it
+	Continue OnDegraded = 2 // the master excludes it, even without a majority
+	Majority OnDegraded = 3 // a majority excludes it, or replaces it if it is the master
 )
 
 func (d OnDegraded) String() string {
@@ -24,7 +24,7 @@ func (d OnDegraded) String() string {
 	return fmt.Sprintf("policy %d", uint8(d))
 }
 
-// ParseOnDegraded reads the word that String gives.
+// ParseOnDegraded is the inverse of String.
 func ParseOnDegraded(word string) (OnDegraded, error) {
 	for d := Suspend; d <= Majority; d++ {
 		if d.String() == word {

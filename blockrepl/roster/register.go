@@ -7,23 +7,23 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a candidate that asks for a promise, a master that tells its roster. Does: decides
-// whether this server goes along. Goes to: the disk, then the answer.
+// Comes from: a candidate's request for a promise, or a master's roster. Does: decides whether this server
+// agrees. Goes to: the disk, then the reply.
 
-// Why a roster is not accepted.
+// Errors of Accept.
 var (
 	// ErrOld: a newer epoch is promised, or a newer roster accepted.
 	ErrOld = errors.New("a newer epoch or roster is known")
-	// ErrSplit: the roster is of another side of a fork, and to follow it could drop what this
-	// side committed. People choose a side.
+	// ErrSplit: the roster belongs to the other side of a fork, and following it could drop records that this
+	// side committed. The operator must choose a side.
 	ErrSplit = errors.New("the other side of a fork")
 )
 
-// Register is what each server keeps durably beside its journal. A change counts, and is told,
-// only when it is fsynced.
+// Register is the state that each server persists next to its journal. A change must be fsynced before it is
+// relied on or revealed to a peer.
 type Register struct {
-	Promised record.Epoch // no older epoch gets anything from this server any more
-	Accepted Roster       // the newest
+	Promised record.Epoch // this server rejects all older epochs
+	Accepted Roster       // the newest roster accepted
 }
 
 // Promise promises epoch e unless a newer one is promised (rule R1). The server then leads no older epoch.
@@ -36,8 +36,8 @@ func (g *Register) Promise(e record.Epoch) bool {
 	return true
 }
 
-// Accept takes a roster in (rules 1 and 8) at server self. whole says that nothing of its journal
-// would be cut by the history of the roster's epoch.
+// Accept adopts roster r at server self (rules R1 and R8). whole is true if the history of r's epoch would
+// cut no record from self's journal.
 func (g *Register) Accept(self Server, r *Roster, whole bool) error {
 	if r.Epoch.Less(g.Promised) || r.Compare(&g.Accepted) <= 0 {
 		return ErrOld
@@ -50,20 +50,21 @@ func (g *Register) Accept(self Server, r *Roster, whole bool) error {
 	return nil
 }
 
-// Takes reports whether this server takes records of an epoch (rule 5): only after a roster of
-// it, and none once a newer epoch is promised.
+// Takes reports whether this server accepts records of epoch e (rule R5): it must have accepted a roster of e
+// and promised no newer epoch.
 func (g *Register) Takes(e record.Epoch) bool {
 	return e == g.Accepted.Epoch && e == g.Promised
 }
 
-// Follows reports whether server self, with one roster, goes over to another one by itself (rule 8):
+// Follows reports whether server self may move from roster own to next without the operator (rule R8). It may
+// if:
 //   - without a fork between them, or where people gave its side up;
 //   - where it is in sync by its own roster, and nothing of its journal would be cut (whole). Any other
 //     server cannot judge by its journal: its side may have committed what it never had, and needs its vote;
 //   - where the server of the first fork that it lacks has all that was committed here. That is so when
 //     it was in sync by self's roster, or knew a newer one by which it was.
 //
-// Else it is a split brain.
+// Anything else is a split brain.
 func Follows(self Server, own, next *Roster, whole bool) bool {
 	a, b := aligned(own.Forks, next.Forks)
 	n := len(a)
@@ -80,8 +81,8 @@ func Follows(self Server, own, next *Roster, whole bool) bool {
 	return slices.Contains(own.InSync, f.Server) || own.Compare(&base) <= 0
 }
 
-// aligned leaves out the forks of one list that are older than all of the other, where that has
-// forgotten them (Leader.Propose): every member had agreed on those.
+// aligned drops the leading forks of one list that the other has pruned (Leader.Propose). Every member had
+// agreed on those.
 func aligned(a, b []Fork) (_, _ []Fork) {
 	from := func(long, short []Fork) []Fork {
 		if len(short) == 0 {

@@ -1,19 +1,18 @@
-// Package roster decides who leads a volume and whose acknowledgement a write waits for. A
-// volume has one roster. Its servers keep it as a register that changes only when a majority of
-// the voters has accepted the change: single-decree Paxos over one value, as in CASPaxos. It is
-// no second log.
+// Package roster decides which server leads a volume and which servers must acknowledge a write. A volume has
+// one roster. Its servers keep it as a register that changes only when a majority of the voters accepts the
+// change: single-decree Paxos over one value, as in CASPaxos. There is no second log.
 //
 // # Promise
 //
-// Of a record that was committed under one roster every later master has it, at its number.
-// Where people let one server go on alone this holds on each side of the fork, and no server
-// that may have taken part in a commit goes over to the other side by itself.
+// Every later master holds each committed record, at the same number. If the operator forces a server to lead
+// alone, this holds on each side of the fork, and a server that may have taken part in a commit never changes
+// sides automatically.
 //
 // # What it does not do
 //
-// It has no clock, no network and no disk, and it knows nothing of journals. Its caller stores a
-// [Register] before it answers by it, compares pasts, appends a record of the epoch before it
-// serves, takes a new epoch at each start, and keeps the leases of reads.
+// The package has no clock, network or disk, and knows nothing about journals. The caller stores a [Register]
+// before replying, compares journal histories, appends an epoch record before serving, takes a new epoch at
+// each start, and tracks read leases.
 //
 // # The walk of a takeover
 //
@@ -22,7 +21,8 @@
 //	leader.go     the master: Proposes, and knows who is waited for   rules 4, 5, 6, 7
 //	edit.go       the rosters that it proposes: others with one change
 //
-// The rules' numbers stand in the code where they are kept. Tests break each of them once.
+// The code cites each rule where it enforces it, and the tests break each rule once. Rules M1 to M11 are in
+// ARCHITECTURE.md.
 //
 // # Rules
 //
@@ -50,8 +50,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Server is one life of a server: who lost its data directory comes back as another one, and
-// nothing that the old one said counts for it (rule 9).
+// Server is one incarnation of a server. A server that loses its data directory returns as a different
+// Server, and its earlier promises and acknowledgements do not carry over (rule R9).
 type Server struct {
 	ID          record.ServerID
 	Incarnation record.Incarnation
@@ -71,22 +71,22 @@ const (
 type Member struct {
 	Server
 	Role Role
-	// Votes: it is one of those of whom a majority is needed. Who was left behind by a fork, or
-	// was just added, gets its vote when it has caught up.
+	// Votes is true if the member counts toward a majority. A member that is new, or was left behind by a
+	// fork, gains its vote once it follows the master.
 	Votes bool
 }
 
-// Fork is a step that people forced past the majority.
+// Fork records a roster that was forced without a majority.
 type Fork struct {
 	ID     uint64 // random
-	Server Server // who was to lead alone
-	// Epoch and Number are of the roster that it had accepted, and by which it was in sync.
+	Server Server // the server that was forced to lead
+	// Epoch and Number identify the roster that Server had accepted, and in which it was in sync.
 	Epoch  record.Epoch
 	Number uint64
 }
 
-// Roster is the value of the register. Its slices are never changed in place, so that a copy of
-// the struct is a copy of the roster. The zero value is that of a server which knows none.
+// Roster is the value of the register. Its slices are never modified in place, so copying the struct copies
+// the roster. The zero value means that no roster is known.
 //
 // Invariant: InSync are copies among Members that vote, and the server of Epoch is one of them.
 type Roster struct {
@@ -95,22 +95,22 @@ type Roster struct {
 	Members []Member     // ascending by ID
 	InSync  []Server     // hold every committed record; writes wait for them
 	Forks   []Fork       // oldest first
-	// Overruled: people gave up all rosters of epochs through this, when they chose another side
-	// of a split brain or accepted a loss.
+	// Overruled is the epoch through which the operator has abandoned all rosters, by resolving a split brain
+	// or accepting data loss.
 	Overruled record.Epoch
 	Options
 }
 
-// Options are what people choose for the volume.
+// Options are the operator's settings for the volume.
 type Options struct {
 	OnDegraded OnDegraded
 	Keep       int64 // bytes of records that are kept for servers that are away
 }
 
-// Master is the server that leads by this roster.
+// Master returns the server that leads under this roster.
 func (r *Roster) Master() record.ServerID { return r.Epoch.Server }
 
-// Member finds a member by its id, in whatever life.
+// Member looks up a member by ID, in any incarnation.
 func (r *Roster) Member(id record.ServerID) (Member, bool) {
 	for _, m := range r.Members {
 		if m.ID == id {
@@ -120,7 +120,7 @@ func (r *Roster) Member(id record.ServerID) (Member, bool) {
 	return Member{}, false
 }
 
-// Members makes the list that a volume begins with. Who they are is known when they are there.
+// Members returns the initial member list of a volume. Incarnations are set later, when the servers connect.
 func Members(role Role, list ...record.ServerID) []Member {
 	out := make([]Member, len(list))
 	for i, id := range list {
@@ -129,7 +129,7 @@ func Members(role Role, list ...record.ServerID) []Member {
 	return out
 }
 
-// MemberIDs are all members.
+// MemberIDs returns the IDs of all members.
 func (r *Roster) MemberIDs() []record.ServerID {
 	list := make([]record.ServerID, len(r.Members))
 	for i, m := range r.Members {
@@ -138,7 +138,7 @@ func (r *Roster) MemberIDs() []record.ServerID {
 	return list
 }
 
-// Synced finds a server in sync by its id.
+// Synced looks up an in-sync server by ID.
 func (r *Roster) Synced(id record.ServerID) (Server, bool) {
 	for _, s := range r.InSync {
 		if s.ID == id {
@@ -148,13 +148,13 @@ func (r *Roster) Synced(id record.ServerID) (Server, bool) {
 	return Server{}, false
 }
 
-// HasInSync reports whether a server is in sync, in whatever life.
+// HasInSync reports whether any incarnation of a server is in sync.
 func (r *Roster) HasInSync(id record.ServerID) bool {
 	_, ok := r.Synced(id)
 	return ok
 }
 
-// OutOfSync are the copies that writes do not wait for. Of an asynchronous one they never do.
+// OutOfSync returns the copies outside the in-sync set, not counting asynchronous ones.
 func (r *Roster) OutOfSync() (list []record.ServerID) {
 	for _, m := range r.Members {
 		if m.Role == Copy && !r.HasInSync(m.ID) {
@@ -164,7 +164,7 @@ func (r *Roster) OutOfSync() (list []record.ServerID) {
 	return list
 }
 
-// IDs are those of some servers.
+// IDs returns the IDs of the servers.
 func IDs(list []Server) []record.ServerID {
 	ids := make([]record.ServerID, len(list))
 	for i, s := range list {
@@ -181,7 +181,7 @@ func (r *Roster) Compare(o *Roster) int {
 	return cmp.Or(r.Epoch.Compare(o.Epoch), cmp.Compare(r.Number, o.Number))
 }
 
-// Voters are the members that vote.
+// Voters returns the members that vote.
 func (r *Roster) Voters() []Server {
 	var list []Server
 	for _, m := range r.Members {
@@ -192,7 +192,7 @@ func (r *Roster) Voters() []Server {
 	return list
 }
 
-// Majority counts the voters among some servers, and how many are needed.
+// Majority returns how many of the given servers vote, and how many votes make a majority.
 func (r *Roster) Majority(some []Server) (have, need int) {
 	voters := 0
 	for i := range r.Members {
@@ -206,8 +206,8 @@ func (r *Roster) Majority(some []Server) (have, need int) {
 	return have, voters/2 + 1
 }
 
-// is reports whether o is this server. Without an incarnation it is in any life: the first
-// release did not note those of servers that were not in sync.
+// is reports whether o is this server. A zero incarnation matches any, because the first release stored none
+// for out-of-sync servers.
 func (s Server) is(o Server) bool { return s == o || s.ID == o.ID && s.Incarnation.IsZero() }
 
 func (r *Roster) hasMajority(some []Server) bool {
@@ -215,7 +215,7 @@ func (r *Roster) hasMajority(some []Server) bool {
 	return have >= need
 }
 
-// minus gives those of list that are not in other.
+// minus returns the servers of list that are not in other.
 func minus(list, other []Server) []Server {
 	return slices.DeleteFunc(slices.Clone(list), func(s Server) bool { return slices.Contains(other, s) })
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Told is the payload of the records that tell of a roster: for people and for `journal show`. Decisions
-// use the roster itself, and of this only who is kept out of sync.
+// Summary returns the payload of an epoch or members record, as `journal show` displays it. Only keptOut is
+// ever read back: all other decisions use the roster itself.
 func (r *Roster) Told(size int64, keptOut []record.ServerID) []byte {
 	b := fmt.Appendf(nil, `{"number":%d,"epoch":%q,"master":%q,"in_sync":%q,"members":%q,"size":%d,"forced":%t`,
 		r.Number, r.Epoch, r.Master(), Names(IDs(r.InSync)), Names(r.MemberIDs()), size, len(r.Forks) > 0)
@@ -19,7 +19,8 @@ func (r *Roster) Told(size int64, keptOut []record.ServerID) []byte {
 	return append(b, '}')
 }
 
-// KeptOut reads that again, and no more than so many servers. It is false for what another version wrote.
+// KeptOut parses the keptOut list of a Summary, truncated to most servers. It returns false for a payload in
+// an unknown format.
 func KeptOut(payload []byte, most int) (list []record.ServerID, ok bool) {
 	var told struct{ Held string }
 	if json.Unmarshal(payload, &told) != nil {
@@ -33,7 +34,7 @@ func KeptOut(payload []byte, most int) (list []record.ServerID, ok bool) {
 	return list, true
 }
 
-// Names writes servers down, separated by spaces.
+// Names joins server IDs with spaces.
 func Names(list []record.ServerID) string {
 	words := make([]string, len(list))
 	for i, id := range list {

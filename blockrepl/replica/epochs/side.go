@@ -6,8 +6,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Side is what a server stands for when it meets another one: the roster that it has accepted, its
-// journal's past, and how far that is committed as far as it knows.
+// Side is the state that two servers compare to detect a split brain: the accepted roster, the journal's
+// history and the known commit number.
 type Side struct {
 	Server    roster.Server
 	State     *wire.State
@@ -16,14 +16,14 @@ type Side struct {
 	Committed record.Seq
 }
 
-// SideOf is that of server id, which said g.
+// SideOf returns the Side described by the greeting of server id.
 func SideOf(id record.ServerID, g *wire.Greeting) *Side {
 	return &Side{roster.Server{ID: id, Incarnation: g.Incarnation}, &g.State, g.Following, Journal{g.History, g.Last.Seq}, g.Committed}
 }
 
-// Parted reports whether two servers stand on sides of a fork that neither leaves by itself: a split
-// brain (rule 8). The one with the older roster would follow. It never gives up what it knows to be
-// committed: by the rules it need not, but a server may have been elected that was put back to a copy.
+// Parted reports a split brain (rule R8): the server with the older roster cannot safely follow the other. It
+// never discards records it knows to be committed. The rules alone would not ask it to, but a server restored
+// from an old copy may have been elected.
 func Parted(a, b *Side) bool {
 	if b.State.Epoch.Less(a.State.Epoch) {
 		a, b = b, a
@@ -43,7 +43,7 @@ func Parted(a, b *Side) bool {
 	if at == b.Journal.Last {
 		return false // b has nothing of its side yet, or is a witness
 	}
-	gaveUp := !b.State.Overruled.Less(a.Following) // people did, and a heard of it before it could follow
+	gaveUp := !b.State.Overruled.Less(a.Following) // the operator overruled a's journal, and a learned so before it could follow
 	behind := b.Following.Less(a.Following)        // b accepted its side's roster; its journal shows nothing of that side yet
 	return at < a.Committed && !gaveUp && !behind || !roster.Follows(a.Server, &a.State.Roster, &b.State.Roster, false)
 }

@@ -2,28 +2,28 @@ package health
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// Advice is one thing to do about a volume. A View lists them in order: each is another way out,
-// unless Then says that it is the next step of the way before it. Package explain puts them into words.
+// Advice is one action for the operator. In a list each is an alternative, unless Then makes it the next step
+// of the previous one. Package explain renders it.
 type Advice struct {
 	Do      Do
 	Then    bool
 	At      []record.ServerID // do it at any one of these; nil: at this server
 	Highest bool              // do it at the one with the highest number, of these or of all
-	Servers []record.ServerID // whom it is about
-	// Off are servers that must be off, which cannot be seen from here.
+	Servers []record.ServerID // the servers it concerns
+	// Off lists servers that must be powered off, which this server cannot verify.
 	Off    []record.ServerID
-	Resync bool // to forget the server has it resynced
-	Alone  bool // to forget the server leaves one copy in sync
-	Loss   bool // what only other servers hold is given up
+	Resync bool // excluding the server causes its resync
+	Alone  bool // excluding the server leaves one copy in sync
+	Loss   bool // records held only by other servers are lost
 	Flags  []string
 	Seq    record.Seq
 	Path   string
 }
 
-// Do is what an Advice asks for.
+// Do is the kind of action.
 type Do string
 
-// Commands, which name the volume, and Servers where there are any.
+// Commands. Their arguments are the volume and any Servers.
 const (
 	DoStatus    Do = "status"
 	DoPromote   Do = "promote"
@@ -34,7 +34,7 @@ const (
 	DoAddMember Do = "member-add"
 )
 
-// What is done by other means.
+// Actions other than commands.
 const (
 	DoWait         Do = "wait"          // for what is under way
 	DoStopClients  Do = "stop-clients"  // of the volume
@@ -68,13 +68,13 @@ func (a *Advice) Command() bool {
 	return false
 }
 
-// PromoteAt sends people to one of these servers, which are in sync.
+// PromoteAt advises promoting one of these in-sync servers.
 func PromoteAt(list ...record.ServerID) Advice { return Advice{Do: DoPromote, At: list} }
 
-// Resolve has people choose between two masters that each went on without the other.
+// Resolve advises choosing between the two masters of a split brain.
 func Resolve(a, b record.ServerID) []Advice {
 	return []Advice{{Do: DoStopClients}, {Do: DoResolve, Then: true, Servers: []record.ServerID{a, b}}, {Do: DoResolve, Servers: []record.ServerID{b, a}}}
 }
 
-// promoteHighest gives up what only the servers hold that are gone.
+// promoteHighest advises abandoning the records that only lost servers hold.
 var promoteHighest = Advice{Do: DoPromote, Highest: true, Loss: true}

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Condition is the one word on a volume. The text is status's vocabulary.
+// Condition is a volume's one-word state, as shown by status.
 type Condition string
 
 // The conditions.
@@ -24,7 +24,7 @@ const (
 	FailedHere Condition = "failed"
 )
 
-// Condition is how the volume is doing here, why, and what people can do.
+// Condition returns the volume's state on this server, with reasons and advice.
 func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 	notBelieved := Reason{Why: WhyNotBelieved, Text: f.Forgot}
 	switch {
@@ -46,7 +46,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		return Suspended, why, next
 	case f.Forgot != "" && f.Blank:
 		if id := f.Keeper(); !id.IsZero() {
-			if why, next := f.copyToCome(id); next != nil { // then what it lost does not matter
+			if why, next := f.copyToCome(id); next != nil { // the loss is irrelevant in that case
 				return Suspended, []Reason{why}, next
 			}
 		}
@@ -54,7 +54,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		return Diverged, append([]Reason{notBelieved}, why...), next
 	case f.Forgot != "" && len(f.members()) == 1:
 		restore := Advice{Do: DoRestore, Servers: one(f.Self.ID)}
-		if f.Unlike { // a journal would not agree with the image alone that has noted what it lost
+		if f.Unlike { // only the image is wrong, so only the image needs restoring
 			restore.Do = DoRestoreImage
 		}
 		return Diverged, []Reason{notBelieved}, []Advice{restore, {Do: DoPromote, Loss: true}}
@@ -81,7 +81,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		state, why, next := f.masterCondition()
 		if id := f.Master.Slow.Server; (state == Healthy || state == Degraded) && !id.IsZero() && !f.goes(id) {
 			slow, check := f.slow()
-			if state == Degraded && next == nil { // or only the slow server would get help
+			if state == Degraded && next == nil { // otherwise the advice would cover only the slow server
 				next = f.bringBack(why)
 			}
 			check[0].Then = next != nil
@@ -95,7 +95,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 	return f.slaveCondition()
 }
 
-// afterFailure says how the volume goes on when this server's disk failed, or its journal.
+// afterFailure returns the advice for a failed disk or journal on this server.
 func (f *Facts) afterFailure() []Advice {
 	if f.Hole == 0 {
 		next := []Advice{{Do: DoRepairDisk, Servers: one(f.Self.ID)}}
@@ -124,13 +124,13 @@ func (f *Facts) afterFailure() []Advice {
 	return append(next, promote)
 }
 
-// forgetHere asks the master to go on without this server.
+// forgetHere advises excluding this server.
 func (f *Facts) forgetHere() Advice {
 	return Advice{Do: DoForget, At: one(f.State.Master()), Servers: one(f.Self.ID)}
 }
 
-// nobodyElse reports that this server is in sync, and that no other one which is can
-// be promoted, by what they said when they were linked.
+// nobodyElse reports whether this server is in sync and the greetings of all other in-sync servers rule out
+// their promotion.
 func (f *Facts) nobodyElse() bool {
 	st := f.Newest // our own may be an old copy
 	for _, m := range st.InSync {

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// What happens between servers, and between a server and its clients: for the log, and for who looks
-// closer. Each kind says what About holds, in this order.
+// These reasons describe events between servers, or between a server and its clients, mostly for the log. The
+// comment on each lists the contents of About, in order.
 
-// How a link is, or why it ended.
+// The state of a link, or why it closed.
 const (
 	WhyNoLinkYet   Why = "no-link-yet"
 	WhyNewerLink   Why = "newer-link"
@@ -85,7 +85,7 @@ const (
 	WhyFilling       Why = "filling"
 )
 
-// In what a server contradicts itself, or this one. Its link is closed.
+// Protocol violations, which close the link.
 const (
 	WhyCommitAbove  Why = "commit-above"  // numbers
 	WhyJoinAbove    Why = "join-above"    // epoch, numbers
@@ -100,7 +100,7 @@ const (
 	WhyRecordPrev   Why = "record-prev"   // number, epoch, sum, position
 )
 
-// Why a client is sent away, or refused.
+// Why a client is disconnected or refused.
 const (
 	WhyNewerClient   Why = "newer-client"
 	WhyWroteThere    Why = "wrote-there" // server on the other side of a split brain
@@ -114,7 +114,7 @@ const (
 	WhyShrinks       Why = "shrinks"        // size
 )
 
-// Why the past of a server is not believed.
+// Why a server is distrusted.
 const (
 	WhyMarks          Why = "marks"
 	WhyDirReplaced    Why = "dir-replaced"    // its incarnations, number
@@ -135,10 +135,10 @@ const (
 	WhyImageLacks     Why = "image-lacks" // number
 )
 
-// Fact is a reason that is about servers, numbers, epochs and the like.
+// Fact returns a Reason with the given About values.
 func Fact(why Why, about ...any) Reason { return Reason{Why: why, About: about} }
 
-// Told is what another server said, or an error; "": nothing.
+// Quote wraps the text of an error or of a peer's message. It returns the zero Reason for "".
 func Told(text string) Reason {
 	if text == "" {
 		return Reason{}
@@ -146,7 +146,7 @@ func Told(text string) Reason {
 	return Reason{Why: WhyTold, Text: text}
 }
 
-// String is for traces: the kind, and what it is about. Package explain writes for people.
+// String formats the reason for traces. Package explain formats it for the operator.
 func (r Reason) String() string {
 	words := []string{string(r.Why)}
 	for _, a := range r.About {
@@ -161,12 +161,12 @@ func (r Reason) String() string {
 	return strings.Join(words, " ")
 }
 
-// Sum is that of a record's header.
+// Sum is a record's header sum.
 type Sum uint64
 
 func (s Sum) String() string { return fmt.Sprintf("%016x", uint64(s)) }
 
-// Name is one that people or clients choose.
+// Name is a name chosen by an operator or client. It prints quoted.
 type Name string
 
 func (n Name) String() string { return fmt.Sprintf("%q", string(n)) }

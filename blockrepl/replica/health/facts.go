@@ -1,6 +1,6 @@
-// Package health finds out how a volume is doing on one server, why, and what people can do about it. It
-// is pure: the state machine fills in the facts, and the condition follows from them. Package explain
-// writes it in English; the operators of the simulators obey it as data.
+// Package health derives a volume's condition on one server, with reasons and advice, as a pure function of
+// the facts that the state machine supplies. Package explain renders the result in English, and the
+// simulators' operators follow the advice as data.
 package health
 
 import (
@@ -13,76 +13,77 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Facts are all that a server knows of its volume that matters to people.
+// Facts is everything a server knows about its volume that matters to the operator.
 type Facts struct {
 	Self roster.Server
 	Role wire.Role
 
-	Config  *wire.State // what the volume is to be, by this server's configuration
+	Config  *wire.State // from this server's configuration
 	First   record.ServerID
-	State   *wire.State // whose roster this server has accepted
-	InForce *wire.State // by whose roster a master commits; elsewhere State
-	Newest  *wire.State // that anyone who is linked knows
+	State   *wire.State // holds the accepted roster
+	InForce *wire.State // on a master, holds the roster in force; elsewhere equals State
+	Newest  *wire.State // the newest known here or to a connected peer
 	Blank   bool        // this server has never had the volume
 	Peers   []Peer
-	Unasked []record.ServerID // outside of the configuration's list; they may have a volume that is to be created
+	Unasked []record.ServerID // non-members that may already hold the volume to be created
 
 	Failure   string          // of the journal or the image; the role is RoleFailed then
-	Hole      record.Seq      // its image can never hold that record; 0: it can hold all
+	Hole      record.Seq      // a record that can never be applied here; 0: none
 	Split     record.ServerID // the other side of a split brain; zero: there is none
 	SplitFrom record.ServerID // that side's master
-	KeptOff   []string        // clients that wrote there and wanted in here
-	Forgot    string          // why this server's past is not believed; "" when it is
-	Unlike    bool            // since its image is another one than the journal speaks of
+	KeptOff   []string        // clients rejected because they wrote on that side
+	Forgot    string          // why this server is distrusted; "": it is trusted
+	Unlike    bool            // the cause is an image that does not belong to the journal
 	Resyncing bool
-	History   record.Seq // masterships that are recorded, when few more can be; else 0
+	History   record.Seq // length of the epoch history if it is nearly full, else 0
 
 	Last, Durable, Applied record.Seq // of this server's journal and image
 
-	DiskHangs time.Duration // no fsync of the journal has ended for so long; 0: not for long
+	DiskHangs time.Duration // how long a journal fsync has been pending; 0: not overdue
 	Room      Room
-	Reserve   int64 // bytes that each server must have left to promise
-	Needed    int64 // likewise, for the largest change that waits
+	Reserve   int64 // spare bytes that every server must have
+	Needed    int64 // spare bytes required by the largest queued change
 
-	// Promised is the newest epoch that this server promised, and Unused that it was long ago.
+	// Promised is the newest epoch that this server promised. Unused is true if that was long ago.
 	Promised record.Epoch
 	Unused   bool
-	Takeover []Reason // why this server does not take over by itself; nil: it has not been refused
+	Takeover []Reason // why the last automatic takeover was refused, or nil
 
-	Master    Master    // when Role is that
-	Candidate Candidate // likewise
-	Slave     Slave     // likewise
+	Master    Master    // set in that role
+	Candidate Candidate // set in that role
+	Slave     Slave     // set in that role
 }
 
-// Master is what only a master knows.
+// Master holds the facts of the master role.
 type Master struct {
 	Serving bool
 	Stuck   bool       // too few servers can accept the newest roster
-	Hole    record.Seq // nobody can send that record; 0: there is none
-	Mending record.Seq // the other servers are asked for it; 0: there is none
+	Hole    record.Seq // a record that no server can send; 0: none
+	Mending record.Seq // a record being fetched from peers; 0: none
 	Slow    pace.Slow
-	Slowed  record.ServerID // clients' writes are slowed down for it
+	Slowed  record.ServerID // the server for which clients are throttled
 
-	// Fills is the server whose image might be filled by what waits; it has been At that for so long.
+	// Tight is the server whose image may lack room for the numbered records. The image has been at number
+	// TightAt for TightFor.
 	Fills    record.ServerID
 	FillsAt  record.Seq
 	FillsFor time.Duration
 }
 
-// Candidate is what only a candidate knows.
+// Candidate holds the facts of the candidate role.
 type Candidate struct {
-	Asks       bool // for promises; else it is about to
-	Restarts   bool // it led last
-	Promotes   bool // by command, or since nobody leads
-	Waits      bool // for the end of a lease, or to be heard
+	Asks       bool // it has begun to request promises
+	Restarts   bool // it was the previous master
+	Promotes   bool // by command or takeover
+	Waits      bool // for a lease to expire, or for greetings
 	Away       []record.ServerID
-	Tail       record.ServerID // whose records it waits for
-	TailFor    time.Duration   // it has sent none for so long; 0: not for long
+	Tail       record.ServerID // the server whose records it is fetching
+	TailFor    time.Duration   // how long that fetch has stalled; 0: not overdue
 	Newest     *roster.Roster
-	Have, Need int // promises, by that
+	Have, Need int // promises, counted under Newest
 }
 
-// Slave is what only a slave knows.
+// Slave holds the facts of the slave role.
 type Slave struct {
 	Master record.ServerID
 	Joined bool
@@ -90,7 +91,7 @@ type Slave struct {
 	Ahead  record.Seq // the master's last number, when this server is far behind; else 0
 }
 
-// Room is what a server has left to promise, in bytes, and how its disk is filled.
+// Room is a server's spare space in bytes, and its disk usage.
 type Room struct {
 	Spare int64
 	Known bool
@@ -99,49 +100,49 @@ type Room struct {
 
 func (m *Room) short(least int64) bool { return m.Known && m.Spare < least }
 
-// Peer is what a server knows of another one. The second part is a master's knowledge.
+// Peer holds the facts about another server. The progress and probation fields are set only on the master.
 type Peer struct {
 	roster.Server
 	Role      roster.Role
 	State     PeerState
-	Reason    Reason // zero: there is no more to say
+	Reason    Reason // explains State; may be zero
 	Linked    bool
-	Heard     time.Duration  // since it was; 0: it never was
+	Heard     time.Duration  // time since its last message; 0: there was none
 	Silent    bool           // for peer_timeout
 	Said      *wire.Greeting // its newest greeting over this link; nil: none
-	Asked     bool           // for another one, which has not come
-	SaidLate  bool           // that is older than peer_timeout
-	Differs   Reason         // in what its configuration does, while there is no volume
-	Foreign   bool           // what it holds is another volume
+	Asked     bool           // a newer greeting is requested and outstanding
+	SaidLate  bool           // Greeting is older than peer_timeout
+	Differs   Reason         // how its configuration differs, before the volume exists
+	Foreign   bool           // it holds a different volume
 	Promised  bool           // to this candidate
 	Joined    bool
 	Waited    bool // writes wait for it
-	Matches   bool // it holds the beginning of this mastership
-	Follows   bool // it has joined it at least
-	NeedsCopy bool // it lost what it held
-	Forced    bool // to forget it takes people's word
+	Matches   bool // it holds this epoch's first record
+	Follows   bool // it has joined this epoch
+	NeedsCopy bool // it has lost data
+	Forced    bool // excluding it requires --force
 
 	Durable, Applied record.Seq
-	Hole             record.Seq    // it cannot join without that record, which nobody can send
+	Hole             record.Seq    // a record that it needs to join and no server can send
 	Hangs            time.Duration // it makes nothing durable, or has not joined
 	NoRoster         time.Duration // it has not accepted the newest roster
 	Room             Room
-	Least            int64 // what it must have left to promise to come back in sync
-	Shed             bool  // records that it lacks were given up
+	Least            int64 // spare bytes that it needs to be readmitted
+	Shed             bool  // records that it lacks were dropped to free space
 
-	// Of its way back into the in-sync set.
+	// Its probation.
 	KeptOut, Stops, Unsteady bool
 	Trial                    time.Duration // how long it must keep up
-	First                    record.Seq    // and take that; 0: the trial has not begun
+	First                    record.Seq    // the number it must reach; 0: probation has not begun
 }
 
-// PeerState is how far another server is.
+// PeerState is a peer's stage of replication.
 type PeerState uint8
 
 // The states of a peer. Zero is invalid.
 const (
 	Down    PeerState = 1 // no link, or silent for peer_timeout
-	Probe   PeerState = 2 // linked; its journal's place is being found
+	Probe   PeerState = 2 // connected; the last common record is being determined
 	CatchUp PeerState = 3 // receives kept records
 	Live    PeerState = 4 // receives records as they are numbered
 	Resync  PeerState = 5 // its image is being copied
@@ -151,7 +152,7 @@ func (s PeerState) String() string {
 	return [...]string{"", "down", "probe", "catch-up", "live", "resync"}[s]
 }
 
-// Answer is what the peer said since it was asked, nil when it has not.
+// Answer returns the peer's greeting, or nil while a query is outstanding.
 func (p *Peer) Answer() *wire.Greeting {
 	if p.Asked {
 		return nil
@@ -159,7 +160,7 @@ func (p *Peer) Answer() *wire.Greeting {
 	return p.Said
 }
 
-// Peer finds another server; nil: it is none of the volume's.
+// Peer returns the peer with this ID, or nil.
 func (f *Facts) Peer(id record.ServerID) *Peer {
 	for i := range f.Peers {
 		if f.Peers[i].ID == id {
@@ -169,7 +170,7 @@ func (f *Facts) Peer(id record.ServerID) *Peer {
 	return nil
 }
 
-// members are the volume's servers.
+// members returns the volume's servers.
 func (f *Facts) members() []roster.Member {
 	if f.Blank {
 		return f.Config.Members
@@ -177,8 +178,7 @@ func (f *Facts) members() []roster.Member {
 	return f.State.Members
 }
 
-// Votes counts the voters of a roster that this server has lately heard from, itself included, and how
-// many are needed.
+// Votes returns how many of a roster's voters are reachable, including this server, and how many are needed.
 func (f *Facts) Votes(ro *roster.Roster) (have, need int) {
 	list := []roster.Server{f.Self}
 	for i := range f.Peers {
@@ -189,11 +189,11 @@ func (f *Facts) Votes(ro *roster.Roster) (have, need int) {
 	return ro.Majority(list)
 }
 
-// goes reports whether the newest roster leaves id out; until that is in force writes may still wait for it.
+// dropped reports whether the newest roster excludes id. Writes may still wait for id until that roster is in
+// force.
 func (f *Facts) goes(id record.ServerID) bool { return !f.State.HasInSync(id) }
 
-// Keeper is a server that holds the volume, zero when none is known. A witness, which only knows of it, is
-// named where no other one does.
+// Keeper returns a peer that has the volume, or zero. It returns a witness only if it finds no copy.
 func (f *Facts) Keeper() (id record.ServerID) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
@@ -207,13 +207,13 @@ func (f *Facts) Keeper() (id record.ServerID) {
 	return id
 }
 
-// isWitness reports whether the peer is one, by what it says itself.
+// isWitness reports whether the peer's own roster makes it a witness.
 func (p *Peer) isWitness() bool {
 	m, _ := p.Said.State.Member(p.ID)
 	return m.Role == roster.Witness
 }
 
-// foreign is a server that answers and holds another volume of this name, zero when none does.
+// foreign returns a connected peer that holds a different volume of this name, or zero.
 func (f *Facts) foreign() record.ServerID {
 	for i := range f.Peers {
 		if p := &f.Peers[i]; p.Linked && p.Foreign {
@@ -223,8 +223,8 @@ func (f *Facts) foreign() record.ServerID {
 	return record.ServerID{}
 }
 
-// unheard are the servers that this one does not hear, when so few are left that the others may
-// have a master by now; else nil. Of two servers the other one has none unless a person said so.
+// unheard returns the unreachable servers if this server lacks a majority, so that they may have elected a
+// master. With two voters it returns nil: the other cannot win an election alone.
 func (f *Facts) unheard() []record.ServerID {
 	if have, need := f.Votes(&f.State.Roster); len(f.State.Voters()) < 3 || have >= need {
 		return nil
@@ -232,7 +232,7 @@ func (f *Facts) unheard() []record.ServerID {
 	return f.down()
 }
 
-// down are the servers that do not answer.
+// down returns the servers that do not respond.
 func (f *Facts) down() (list []record.ServerID) {
 	for i := range f.Peers {
 		if p := &f.Peers[i]; p.State == Down && !p.Foreign {
@@ -242,8 +242,8 @@ func (f *Facts) down() (list []record.ServerID) {
 	return list
 }
 
-// onlyOther reports whether without id less than two servers that answer are in sync by st. To exclude one whose
-// disk can be mended is no advice then: a failure of the last disk would be the end of the data.
+// onlyOther reports whether excluding id would leave fewer than two responsive in-sync servers in st.
+// Excluding a repairable server is then bad advice: one more disk failure would lose the data.
 func (f *Facts) onlyOther(st *wire.State, id record.ServerID) bool {
 	left := 0
 	for _, m := range st.InSync {
@@ -254,7 +254,8 @@ func (f *Facts) onlyOther(st *wire.State, id record.ServerID) bool {
 	return left < 2
 }
 
-// othersInSync are the servers in sync by st but this one and the master, and those that hold that no more.
+// othersInSync returns the in-sync servers of st, except this server, the master and any that lost their
+// data.
 func (f *Facts) othersInSync(st *wire.State) []record.ServerID {
 	return slices.DeleteFunc(roster.IDs(st.InSync), func(id record.ServerID) bool {
 		p := f.Peer(id)

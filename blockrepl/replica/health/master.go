@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What a master finds, and a server that is about to be one.
+// Conditions of a master or a candidate.
 
 func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 	if why, next := f.holeCondition(); next != nil {
@@ -57,7 +57,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 	return Healthy, nil, nil
 }
 
-// beginningCondition is that of a master whose epoch has not begun to serve.
+// beginningCondition returns the condition of a master that does not serve yet.
 func (f *Facts) beginningCondition() (Condition, []Reason, []Advice) {
 	next := f.stuck()
 	for i := range f.Peers {
@@ -73,8 +73,8 @@ func (f *Facts) beginningCondition() (Condition, []Reason, []Advice) {
 	return Suspended, f.cutOff(f.Awaits()...), next
 }
 
-// stuck says what to do about a roster that too few servers can accept, nil if there is none: some that
-// could have are gone, or their disks hang.
+// stuck returns advice if too few voters can accept the newest roster, because they are gone or hung.
+// Otherwise it returns nil.
 func (f *Facts) stuck() []Advice {
 	if !f.Master.Stuck {
 		return nil
@@ -87,7 +87,7 @@ func (f *Facts) stuck() []Advice {
 	return []Advice{f.startMore(nil)}
 }
 
-// cutOff says so in place of why writes wait, which is no news then.
+// cutOff replaces why with the root cause if this server is cut off from the majority.
 func (f *Facts) cutOff(why ...Reason) []Reason {
 	if away := f.unheard(); len(away) > 0 {
 		return []Reason{{Why: WhyCutOff, Servers: away}}
@@ -95,8 +95,8 @@ func (f *Facts) cutOff(why ...Reason) []Reason {
 	return why
 }
 
-// startMore asks for who, who is away or stuck; nil: more servers. A server that is parted from the others
-// cannot know whether they run, and who leads: that can only be seen there.
+// startMore advises starting the given absent or stuck servers, or any further servers if who is nil. A
+// server that is cut off cannot know whether the others run or which one leads, so it advises checking there.
 func (f *Facts) startMore(who []record.ServerID) Advice {
 	if away := f.unheard(); len(away) > 0 {
 		return Advice{Do: DoReach, Servers: away}
@@ -111,7 +111,7 @@ func (f *Facts) startMore(who []record.ServerID) Advice {
 	return Advice{Do: DoStart, Servers: off}
 }
 
-// backOrForget says what to do about a server that is waited for.
+// backOrForget returns the advice for a server that blocks writes.
 func (f *Facts) backOrForget(id record.ServerID) []Advice {
 	switch p := f.Peer(id); {
 	case p.Foreign:
@@ -122,11 +122,11 @@ func (f *Facts) backOrForget(id record.ServerID) []Advice {
 	return f.orForget(f.startMore(one(id)), id)
 }
 
-// orForget is help, and to go on without the server where that helps, too. While this
-// server lacks a record it may be the one that has it.
+// orForget returns help, plus the alternative of excluding the server where that works too. It never offers
+// that while this server lacks a record that the peer may hold.
 //
-// Whether forget needs --force is for its refusal to say: what that asserts nobody can see
-// at this server, and who obeyed it here would make a second master.
+// The advice never includes --force; the command's refusal asks for it. The flag asserts a fact that this
+// server cannot verify, and an operator who copied it blindly could create a second master.
 func (f *Facts) orForget(help Advice, id record.ServerID) []Advice {
 	p := f.Peer(id)
 	if f.Role == wire.RoleMaster && max(f.Master.Hole, f.Master.Mending, p.Hole) > f.Applied {
@@ -153,14 +153,14 @@ func (f *Facts) orForget(help Advice, id record.ServerID) []Advice {
 	return []Advice{help, forget}
 }
 
-// candidateCondition says what keeps a candidate from leading.
+// candidateCondition explains why a candidate does not lead yet.
 func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	c := &f.Candidate
 	becoming := func(more ...Reason) []Reason { return append([]Reason{{Why: WhyBecoming}}, more...) }
 	if !c.Asks {
-		return becoming(), nil // nobody was asked yet
+		return becoming(), nil // no promise has been requested yet
 	}
-	if id := f.foreign(); !id.IsZero() && len(c.Away) > 0 { // to forget any would make a second master
+	if id := f.foreign(); !id.IsZero() && len(c.Away) > 0 { // excluding any of them would create a second master
 		next := []Advice{{Do: DoFindSwapped, Servers: []record.ServerID{id, f.Self.ID}}}
 		if !slices.Contains(c.Away, id) {
 			next = append([]Advice{f.startMore(c.Away)}, next...)
@@ -194,7 +194,7 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 		[]Advice{f.startMore(c.Away), {Do: DoForget, Servers: c.Away[:1], Off: c.Away[:1]}}
 }
 
-// Awaits says what keeps a new master from serving.
+// Awaits explains why a new master does not serve yet.
 func (f *Facts) Awaits() []Reason {
 	var list []record.ServerID
 	for i := range f.Peers {

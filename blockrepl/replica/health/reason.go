@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Reason is one fact: why a volume is as it is, or what a command is answered. Package explain puts it
-// into words. Each kind says which fields it uses; the others are zero.
+// Reason is one fact that explains a volume's condition or a command's result. Package explain renders it.
+// The comment on each kind names the fields it uses; the others are zero.
 type Reason struct {
 	Why     Why
 	Servers []record.ServerID
@@ -18,21 +18,21 @@ type Reason struct {
 	Others  time.Duration
 	Disk    wire.Disk
 	Peer    PeerState
-	Votes   Votes       // Have of Of answer, Need must
+	Votes   Votes
 	Role    roster.Role // 0: none
-	// Text comes from elsewhere: an error, or what another server said.
+	// Text is an error message or text from a peer.
 	Text  string
-	About []any   // what a detail is about (detail.go)
+	About []any   // arguments of the kinds in detail.go
 	Cause *Reason // the fact behind this one; nil: none is known
 }
 
-// Votes is how many servers vote, answer, and must.
+// Votes counts all voters, the reachable ones and the number needed.
 type Votes struct{ Of, Have, Need int }
 
 // Why is the kind of a Reason.
 type Why string
 
-// What keeps this server from taking part.
+// Why this server cannot take part.
 const (
 	WhyFailed      Why = "failed"        // Text
 	WhySplit       Why = "split"         // Servers[0] led beside this one
@@ -46,7 +46,7 @@ const (
 	WhyDiskHangs   Why = "disk-hangs"
 )
 
-// What a volume waits for that was never created.
+// Why the volume has not been created.
 const (
 	WhyExists         Why = "exists"          // on Servers[0]
 	WhyMayExist       Why = "may-exist"       // on Servers, to which there is no link
@@ -60,7 +60,7 @@ const (
 	WhyAwaitsCreation Why = "awaits-creation" // by Servers[0]
 )
 
-// What a master's writes wait for.
+// Why a master's writes are blocked.
 const (
 	WhyLacksRecord Why = "lacks-record" // Servers[0] lacks Seq, which nobody can send
 	WhyMending     Why = "mending"      // likewise, and the others are asked for it
@@ -78,7 +78,7 @@ const (
 	WhyImageHangs  Why = "image-hangs"  // that of Servers[0], at Seq, For
 )
 
-// What a candidate needs.
+// Why a candidate does not lead yet.
 const (
 	WhyForeign  Why = "foreign"   // Servers[0] is another volume's; Text
 	WhyLostData Why = "lost-data" // Servers[0]
@@ -88,7 +88,7 @@ const (
 	WhyVotes    Why = "votes"     // Votes
 )
 
-// What a volume lacks that serves.
+// Why a serving volume is degraded.
 const (
 	WhyWitnessDown Why = "witness-down" // Servers[0]; Peer, Text
 	WhyAsyncDown   Why = "async-down"   // likewise
@@ -103,7 +103,7 @@ const (
 	WhySlow        Why = "slow"         // Servers[0]: each write waits For for it, and Others for the other servers
 )
 
-// What a slave says.
+// Conditions of a slave.
 const (
 	WhyBehind     Why = "behind"      // at Seq of Of
 	WhyNotYet     Why = "not-yet"     // in sync, at Seq
@@ -122,7 +122,7 @@ const (
 	WhyNoWord     Why = "no-word" // from Servers[0], as this witness
 )
 
-// Why a command is refused. Most kinds above say that, too.
+// Why a command is refused. Most kinds above are used for refusals too.
 const (
 	WhyTold        Why = "told"         // Text: what another server said, or why this one stepped down
 	WhyBlank       Why = "blank"        // this server has never had the volume
@@ -153,7 +153,7 @@ const (
 	WhyMayCreate   Why = "may-create"   // Servers[0] may be creating the volume
 )
 
-// What speaks for a promotion, or against it.
+// Reasons for and against a promotion.
 const (
 	WhyLeads        Why = "leads"         // this server, already
 	WhyStepsDown    Why = "steps-down"    // the master, Servers[0], which answers
@@ -166,7 +166,7 @@ const (
 	WhyMayTakeOver  Why = "may-take-over" // likewise, by the policy majority
 )
 
-// What is told of a command that is done.
+// Remarks on a successful command.
 const (
 	WhyBarred    Why = "barred"     // Servers must not be promoted before they are in sync again
 	WhyUnchanged Why = "unchanged"  // it was so before: the next reason says how
@@ -177,16 +177,16 @@ const (
 	WhyAwaitsAll Why = "awaits-all" // the data, before writes wait for Servers[0]
 )
 
-// Because is a reason that is about servers, or about none.
+// Because returns a Reason about the given servers.
 func Because(why Why, servers ...record.ServerID) Reason { return Reason{Why: why, Servers: servers} }
 
-// VotesOf says whether enough servers vote for a roster.
+// VotesOf returns a Reason that reports the votes for a roster.
 func VotesOf(ro *roster.Roster, have, need int) Reason {
 	return Reason{Why: WhyVotes, Votes: Votes{len(ro.Voters()), have, need}}
 }
 
-// NoRoom says what a server's disk lacks that is to have more left than clients' writes need. What is
-// needed is zero where that is not known.
+// NoRoom returns the Reason for a server that needs more bytes beyond d.Need. Disk is left zero if d does not
+// show the shortfall.
 func NoRoom(id record.ServerID, d wire.Disk, more int64) Reason {
 	if d.Need == 0 || d.Free >= d.Need+more {
 		return Because(WhyNoRoom, id)

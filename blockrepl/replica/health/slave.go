@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What a slave finds, and a witness.
+// Conditions of a slave or a witness.
 
 func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 	if f.Blank {
@@ -51,22 +51,22 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 		if !p.Linked && p.Role != roster.Copy {
 			return Degraded, []Reason{{Why: WhyNoLink, Servers: one(p.ID)}}, nil
 		}
-		if !p.Linked { // nor has the master one, most likely
+		if !p.Linked { // the master probably has no link to it either
 			return Degraded, []Reason{{Why: WhyNoLink, Servers: one(p.ID)}, {Why: WhyMayBlock, Servers: one(f.Slave.Master)}}, []Advice{{Do: DoStatus, At: one(f.Slave.Master)}}
 		}
 	}
 	return Healthy, nil, nil
 }
 
-// replaced reports whether a server that st has in sync says that it is another one since.
+// replaced reports whether an in-sync server of st now announces a different incarnation.
 func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
 	p := f.Peer(id)
 	m, ok := st.Synced(id)
 	return ok && p != nil && p.Said != nil && p.Said.Incarnation != m.Incarnation
 }
 
-// masterless is about a slave that follows nobody. Beside a server that holds another volume this one may be the
-// one that does, and then the clients of the right one would get what it holds.
+// masterless returns the condition of a slave without a master. If a peer holds a different volume it advises
+// no command: ours may be the wrong one, and clients would then be served its data.
 func (f *Facts) masterless() ([]Reason, []Advice) {
 	why, next := f.withoutMaster()
 	if id := f.foreign(); !id.IsZero() {
@@ -76,8 +76,7 @@ func (f *Facts) masterless() ([]Reason, []Advice) {
 	return why, next
 }
 
-// withoutMaster goes by the newest state that anyone who is linked knows: this server's own may be older than
-// the one that leaves it out.
+// withoutMaster uses the newest state known to any connected server, because ours may predate our exclusion.
 func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	st := f.Newest
 	p := f.Peer(st.Master())
@@ -98,12 +97,12 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	} else if !p.Linked && (len(st.Voters()) < 3 || st.OnDegraded == roster.Continue) {
 		off = one(p.ID)
 	}
-	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it runs, and may wait for somebody
+	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
 	help := look
 	switch lost := f.replaced(st, p.ID) || p.Said != nil && p.Said.Forgot; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
-	case lost: // it waits for this server, or another one like it
+	case lost: // it has lost data and needs a server like this one to lead
 		help = nil
 	}
 	switch {
@@ -133,7 +132,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	return why, []Advice{{Do: DoStart, Servers: one(st.Master())}, highest}
 }
 
-// leaderless says why p does not lead this server. One without a link may lead others.
+// leaderless explains why p does not lead this server. An unreachable p may still lead others.
 func leaderless(p *Peer) Reason {
 	why := Because(WhyNotLeading, p.ID)
 	switch {

@@ -8,11 +8,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What holds up writes although every server answers: a record that nobody can send, a disk that hangs or
-// is full, a server that is slow; and what keeps one out of the in-sync set.
+// Conditions that delay writes although every server responds: an unreadable record, a hung or full disk, a
+// slow server. Also the reasons why a server stays out of sync.
 
-// holeCondition names a record that writes wait for and that nobody can send: it was
-// never acknowledged by all, and goes with this mastership. No advice when there is none.
+// holeCondition names a record that blocks writes and that no server can send. It was never committed, so a
+// new master can discard it. The advice is nil if there is no such record.
 func (f *Facts) holeCondition() (Reason, []Advice) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
@@ -25,22 +25,22 @@ func (f *Facts) holeCondition() (Reason, []Advice) {
 		case hole > f.Applied:
 			return Reason{Why: WhyLacksRecord, Servers: one(p.ID), Seq: hole}, f.stopAndPromote(f.othersInSync(f.InForce))
 		case p.State != Down && f.Master.Mending > max(f.Applied, p.Durable):
-			// Nobody may have it. To go on without this server would be the end of ours, which could
-			// apply nothing any more.
+			// No peer may have the record. Excluding p would leave only this server, which can no longer
+			// apply records.
 			return Reason{Why: WhyMending, Servers: one(p.ID), Seq: f.Master.Mending}, []Advice{{Do: DoWait}}
 		}
 	}
 	return Reason{}, nil
 }
 
-// stopAndPromote replaces this master.
+// stopAndPromote advises replacing this master.
 func (f *Facts) stopAndPromote(others []record.ServerID) []Advice {
 	promote := PromoteAt(others...)
 	promote.Then = true
 	return []Advice{{Do: DoStop}, promote}
 }
 
-// hangCondition names the other server whose disk writes wait for; no advice when there is none.
+// hangCondition names a peer whose hung disk blocks writes. The advice is nil if there is none.
 func (f *Facts) hangCondition() (Reason, []Advice) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
@@ -61,8 +61,8 @@ func (f *Facts) hangCondition() (Reason, []Advice) {
 	return Reason{}, nil
 }
 
-// fullCondition names the server whose image writes wait for; no advice when there is none, when
-// it goes on, or when people have removed it since.
+// fullCondition names the server whose image blocks writes. The advice is nil if there is none, if the image
+// is making progress, or if the server has been removed.
 func (f *Facts) fullCondition() (Reason, []Advice) {
 	id, d := f.Master.Fills, f.Master.FillsFor
 	if id.IsZero() || d == 0 || id != f.Self.ID && f.Peer(id) == nil {
@@ -79,7 +79,7 @@ func (f *Facts) fullCondition() (Reason, []Advice) {
 	return why, []Advice{repair}
 }
 
-// diskCondition says that this server's own journal has hung for d.
+// diskCondition reports that this server's journal has hung for d.
 func (f *Facts) diskCondition(d time.Duration) ([]Reason, []Advice) {
 	why, repair := []Reason{{Why: WhyDiskHangs, For: d, Seq: f.Durable}}, Advice{Do: DoRepairDisk, Servers: one(f.Self.ID)}
 	if f.Room.short(f.Reserve) {
@@ -95,7 +95,8 @@ func (f *Facts) diskCondition(d time.Duration) ([]Reason, []Advice) {
 	return why, []Advice{repair}
 }
 
-// roomCondition names the server in sync whose room writes wait for; no advice when there is none.
+// roomCondition names the in-sync server whose lack of space blocks writes. The advice is nil if there is
+// none.
 func (f *Facts) roomCondition() (Reason, []Advice) {
 	if f.Room.short(f.Needed) {
 		return f.noRoom(f.Self.ID, &f.Room, f.Needed), []Advice{makeRoomOn(f.Self.ID, &f.Room)}
@@ -108,7 +109,7 @@ func (f *Facts) roomCondition() (Reason, []Advice) {
 	return Reason{}, nil
 }
 
-// noRoom says what a server lacks that is to have least left to promise.
+// noRoom returns the Reason for a server with fewer than least spare bytes.
 func (f *Facts) noRoom(id record.ServerID, m *Room, least int64) Reason {
 	return NoRoom(id, m.Disk, least-f.Reserve)
 }
@@ -117,7 +118,7 @@ func makeRoomOn(id record.ServerID, m *Room) Advice {
 	return Advice{Do: DoMakeRoom, Servers: one(id), Path: m.Disk.Path}
 }
 
-// outside says what keeps a server out of the in-sync set, beside the state of its link.
+// outside explains why a server is out of sync.
 func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
 	id := one(p.ID)
 	out := Reason{Why: WhyOutOfSync, Servers: id, Peer: p.State, Cause: &p.Reason}
@@ -152,8 +153,7 @@ func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
 	return why, next
 }
 
-// bringBack is help for the server that a degraded volume lacks, which is the one that why is about; nil: it
-// returns by itself.
+// bringBack returns advice for recovering the server named in why, or nil if it will return unaided.
 func (f *Facts) bringBack(why []Reason) (next []Advice) {
 	if len(why) == 0 || len(why[0].Servers) == 0 {
 		return nil
@@ -174,8 +174,8 @@ func (f *Facts) bringBack(why []Reason) (next []Advice) {
 	return next
 }
 
-// slow names the server that holds writes up. The master can be replaced. Another one can be left out, but
-// not where this server would then be the only one that has all of the data.
+// slow names the server that delays writes. It advises replacing a slow master or excluding a slow slave,
+// unless that would leave a single complete copy.
 func (f *Facts) slow() (Reason, []Advice) {
 	slow := f.Master.Slow
 	why := Reason{Why: WhySlow, Servers: one(slow.Server), For: slow.Wait, Others: slow.Others}

@@ -7,10 +7,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What a server finds that has never had the volume: why that does not come into being here.
+// Conditions of a server that has never had the volume.
 
-// filled says what to do about a server that has never seen the volume, and whose image holds
-// something. While a server is away that may have the volume, an init here would make a second.
+// nonEmpty returns the advice for a blank server whose image holds data. It does not advise init while a peer
+// that may have the volume is away, since that would create a second one.
 func (f *Facts) filled() ([]Reason, []Advice) {
 	if id := f.Keeper(); !id.IsZero() {
 		if why, next := f.onlyWitnessed(id); next != nil {
@@ -21,7 +21,7 @@ func (f *Facts) filled() ([]Reason, []Advice) {
 	var away []record.ServerID
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.Said == nil || p.SaidLate { // one that only speaks may have created it since
+		if p.Said == nil || p.SaidLate { // it may have created the volume since that greeting
 			away = append(away, p.ID)
 		}
 	}
@@ -35,8 +35,8 @@ func (f *Facts) filled() ([]Reason, []Advice) {
 	return nil, []Advice{{Do: DoInit, Flags: []string{"--keep"}}, {Do: DoInit, Flags: []string{"--zero"}}}
 }
 
-// uncreated says why the volume does not come into being, and what the operator can do.
-// Every blank server says it, not only the one that would create the volume.
+// uncreated explains why the volume has not been created, with advice. Every blank server reports this, not
+// only the creator.
 func (f *Facts) uncreated() (Reason, []Advice) {
 	if keeper := f.Keeper(); !keeper.IsZero() {
 		return f.copyToCome(keeper)
@@ -66,7 +66,7 @@ func (f *Facts) uncreated() (Reason, []Advice) {
 	return Because(WhyAwaitsCreation, f.First), nil
 }
 
-// copyToCome says what becomes of a server that has never had the volume, which keeper holds.
+// copyToCome returns the condition of a blank server when keeper already has the volume.
 func (f *Facts) copyToCome(keeper record.ServerID) (Reason, []Advice) {
 	id, members := f.Newest.Master(), f.Newest.MemberIDs()
 	master := f.Peer(id)
@@ -83,8 +83,8 @@ func (f *Facts) copyToCome(keeper record.ServerID) (Reason, []Advice) {
 	return Because(WhyCopyToCome, keeper), nil
 }
 
-// onlyWitnessed says that all copies of the volume are lost, when a witness alone knows of it. No advice when one
-// may be left.
+// onlyWitnessed reports that all copies are lost if only a witness knows the volume. The advice is nil if a
+// copy may remain.
 func (f *Facts) onlyWitnessed(keeper record.ServerID) (Reason, []Advice) {
 	p := f.Peer(keeper)
 	if !p.isWitness() {

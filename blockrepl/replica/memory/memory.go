@@ -1,5 +1,5 @@
-// Package memory finds out which servers come back with less than they once held (rule 10). Each server
-// remembers how far the journal of each other one was, and tells it when they meet. It is pure.
+// Package memory detects servers that return with less data than they once held (rule M10). Each server
+// remembers how far every peer's journal reached and includes that in its greetings. The package is pure.
 package memory
 
 import (
@@ -13,17 +13,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// List is what is remembered of other servers. It is stored with batches that are written anyway.
+// List holds the remembered positions of other servers. It is usually stored along with other batches.
 type List struct {
 	Servers []wire.Memory // ascending by Server
 	dirty   int           // changes since it was last stored
-	at      time.Duration // when it was stored alone
+	at      time.Duration // when it was last stored in a batch of its own
 }
 
-// ManyChanges of the list are stored with the next batch.
+// ManyChanges is the number of changes after which the list is stored with the next batch.
 const ManyChanges = 1024
 
-// Of gives what is remembered of a server, zero when nothing is.
+// Of returns a server's entry, or the zero value.
 func (l *List) Of(id record.ServerID) wire.Memory {
 	if i, ok := l.find(id); ok {
 		return l.Servers[i]
@@ -35,7 +35,7 @@ func (l *List) find(id record.ServerID) (int, bool) {
 	return slices.BinarySearchFunc(l.Servers, id, func(m wire.Memory, id record.ServerID) int { return m.Server.Compare(id) })
 }
 
-// Note remembers m of its server.
+// Note sets the entry of m.Server.
 func (l *List) Note(m wire.Memory) {
 	i, ok := l.find(m.Server)
 	if !ok {
@@ -45,10 +45,10 @@ func (l *List) Note(m wire.Memory) {
 	l.dirty++
 }
 
-// Changed reports whether so many changes are not stored.
+// Changed reports whether at least n changes are unsaved.
 func (l *List) Changed(n int) bool { return l.dirty >= n }
 
-// Due reports whether the list is to be stored alone, which is done once in a while.
+// Due reports, at most once per interval, that the list needs a batch of its own.
 func (l *List) Due(now, every time.Duration) bool {
 	if l.dirty == 0 || now-l.at < every {
 		return false
@@ -63,8 +63,8 @@ func (l *List) ToStore() []wire.Memory {
 	return slices.Clone(l.Servers)
 }
 
-// Amnesia says why a peer's past, as g tells it, is not what is known of it, or nothing. in is the peer as the
-// roster has it in sync; zero: it has not.
+// Amnesia returns how greeting g contradicts known, or the zero Reason. in is the peer's entry in the in-sync
+// set, or zero if it has none.
 func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reason {
 	switch {
 	case g.Forgot:
@@ -72,7 +72,7 @@ func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reas
 	case known.Server.IsZero():
 		return health.Reason{}
 	case known.Incarnation != g.Incarnation && !in.ID.IsZero() && in.Incarnation == g.Incarnation:
-		return health.Reason{} // what is remembered is of the data directory before; it was found equal since
+		return health.Reason{} // known describes the previous data directory, and the new one has been admitted since
 	case known.Incarnation != g.Incarnation:
 		return health.Fact(health.WhyDirReplaced, g.Incarnation, known.Incarnation, known.Durable.Seq)
 	case g.Following.Less(known.Epoch):
@@ -85,7 +85,7 @@ func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reas
 	return health.Reason{}
 }
 
-// Own is what a server knows of its own past.
+// Own describes this server's own history.
 type Own struct {
 	*epochs.Side
 	Server    roster.Server
@@ -93,7 +93,7 @@ type Own struct {
 	Resyncing bool
 }
 
-// Lost says what the server by knows that this one should, and does not; or nothing.
+// Lost returns the evidence in a peer's greeting that this server has lost data, or the zero Reason.
 func (o *Own) Lost(by record.ServerID, g *wire.Greeting) health.Reason {
 	for _, m := range g.Memory {
 		switch {
@@ -106,12 +106,12 @@ func (o *Own) Lost(by record.ServerID, g *wire.Greeting) health.Reason {
 			return health.Fact(health.WhyAcceptedLater, by, m.Accepted(), m.Epoch, o.State.Number)
 		}
 	}
-	// An epoch of ours is followed here before anyone else hears of it. A candidate
-	// may just be taking it for the second time.
+	// We store each epoch that we lead before any peer learns of it. Promised proves nothing here: a
+	// candidate may be taking the epoch a second time.
 	if own := g.State.Epoch; own.Server == o.Server.ID && o.Following.Less(own) {
 		return health.Fact(health.WhyLedLater, by, own, o.Following)
 	}
-	// Whoever is in sync promised the epoch before it began with that server, or joined it.
+	// Every in-sync server has promised or joined the roster's epoch.
 	if m, ok := g.State.Synced(o.Server.ID); ok && m == o.Server && o.Promised.Less(g.State.Epoch) {
 		return health.Fact(health.WhyNeverPromised, by, g.State.Epoch)
 	}
@@ -131,10 +131,10 @@ func (o *Own) lacks(g *wire.Greeting) bool {
 		return false
 	}
 	if epochs.BeforeAll(o.Journal.History, g.Following) {
-		return false // an old copy: what was lost since is not known any more
+		return false // the peer is an old copy, and any losses accepted since are pruned from the history
 	}
 	for i := range o.Journal.History {
-		// Which records an epoch of another server began without was for that server to know.
+		// If another server began an epoch without those records, that is not our loss.
 		h := &o.Journal.History[i]
 		given := h.Loss || h.First.Seq <= g.Committed && h.Epoch.Server != o.Server.ID
 		if given && g.Following.Less(h.Epoch) {

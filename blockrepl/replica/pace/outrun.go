@@ -7,48 +7,47 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Outrun is the master's account of a server that catches up, over a span of time: whether clients write
-// faster than its disk or link takes records. Its zero value is that of one which does not catch up.
+// CatchUp measures, span by span, whether clients write faster than a catching-up server can follow. The zero
+// value describes a server that is not catching up.
 type Outrun struct {
-	since time.Duration // it began; 0: the server does not catch up
-	from  record.Seq    // what the server held then
-	lag   int64         // and lacked, in bytes
+	since time.Duration // start of the span; 0: not catching up
+	from  record.Seq    // the server's durable number at that time
+	lag   int64         // its backlog at that time, in bytes
 	took  int64         // bytes of records that it acknowledged since
-	least record.Seq    // how many it has lacked at least since
-	best  int64         // bytes a second that it took in its best span
-	rate  int64         // as allowed gave it
+	least record.Seq    // its smallest backlog in this span, in records
+	best  int64         // its best rate in any span, in bytes per second
+	rate  int64         // the last result of allowed
 }
 
 const (
-	// outrunSpan: a server is measured over so many times peer_timeout, and until its next
-	// acknowledgement: on a slow link a frame of records may take longer. After outrunMost of
-	// them without an end it counts as one that takes nothing.
+	// A span lasts catchUpSpan*peer_timeout and then until the next acknowledgement, since one frame may take
+	// longer on a slow link. After catchUpMost*peer_timeout the server counts as stalled.
 	outrunSpan, outrunMost = 4, 16
-	// gainParts: who gains on clients by this part of what it takes comes to the end by itself.
+	// gainParts: a server whose backlog shrinks by 1/gainParts of its intake catches up unaided.
 	gainParts = 8
-	// endParts: who has lacked no more than this part of what it took in a span was at the end,
-	// and holds a record soon enough to be taken back (probation.Parts).
+	// endParts: a server whose backlog fell to 1/endParts of a span's intake has reached the end, and stores
+	// records fast enough to be readmitted (probation.Parts).
 	endParts = probation.Parts * outrunSpan
-	// bestParts: clients may always write so much of what the server took in its best span, also
-	// where a long way to it looks like a lag.
+	// bestParts: clients always get 1/bestParts of the server's best rate, even if network latency looks like
+	// a backlog.
 	bestParts = 4
-	// turnLeast is the least time between two looks at what waits for its turn; turnMost bounds
-	// what clients save up while they write less than they may.
+	// turnLeast is the minimum interval between refills of the throttle. turnMost bounds the burst that idle
+	// clients can save up.
 	turnLeast = 2 * time.Millisecond
 	turnMost  = 50 * time.Millisecond
 	// turnWait bounds how long the next change waits for its turn after a large one.
 	turnWait = 4 * time.Second
 )
 
-// Held is what a server holds at a moment, and lacks.
+// Held is a snapshot of a server's position and backlog.
 type Held struct {
 	Now, Timeout  time.Duration
 	Durable, Last record.Seq
 	Lag           int64 // bytes
 }
 
-// Look gives how many bytes a second may be numbered so that the server comes to the end; 0: as many as
-// clients write. Without catches nobody is to be slowed for it.
+// Look returns the write rate, in bytes per second, at which the server can catch up, or 0 for no limit.
+// catches is false if clients must not be throttled for it.
 func (o *Outrun) Look(h *Held, catches bool) int64 {
 	if !catches || h.Now-o.since >= outrunMost*h.Timeout {
 		*o = Outrun{}
@@ -82,30 +81,30 @@ func (o *Outrun) next(h *Held) Outrun {
 	return n
 }
 
-// allowed gives the rate for a server that takes so many bytes a second.
+// allowed returns the write rate for a server that stores took bytes per second.
 func (o *Outrun) allowed(took int64, durable record.Seq, lag int64) int64 {
 	switch {
 	case took == 0:
 		return 0
 	case o.least <= (durable-o.from)/endParts:
-		return o.rate // it took what there was, which says nothing of what it can
+		return o.rate // it stored all there was, so its capacity is unknown
 	case o.rate == 0 && o.lag-lag >= o.took/gainParts:
 		return 0
 	}
 	return max(1, took*3/4, o.best/bestParts)
 }
 
-// Turns lets clients' changes wait for their turn. Its zero value lets them all go.
+// Throttle is a token bucket for client changes. The zero value imposes no limit.
 type Turns struct {
-	Rate int64           // bytes a second; 0: nobody waits
-	Slow record.ServerID // for whom
+	Rate int64           // bytes per second; 0: unlimited
+	Slow record.ServerID // the server that is catching up
 
-	left  int64         // bytes that may be numbered now; a large change leaves less than none
-	at    time.Duration // left was counted then
-	begun bool          // what waits is being looked at: others come behind it
+	left  int64         // bytes that may be numbered now; negative after a large change
+	at    time.Duration // when left was last refilled
+	begun bool          // between Begin and End; at other times new changes must queue
 }
 
-// Change lets clients write at another rate from now on.
+// Change sets a new rate.
 func (t *Turns) Change(rate int64, slow record.ServerID, now time.Duration) {
 	if t.Rate == 0 {
 		t.left, t.at = 0, now
@@ -113,16 +112,16 @@ func (t *Turns) Change(rate int64, slow record.ServerID, now time.Duration) {
 	t.Rate, t.Slow = rate, slow
 }
 
-// Open reports whether the next change may go.
+// Open reports whether the next change may be numbered.
 func (t *Turns) Open() bool { return t.Rate == 0 || t.begun && t.left > 0 }
 
-// Spend takes n bytes from what may go.
+// Spend charges n bytes to the bucket.
 func (t *Turns) Spend(n int64) { t.left = max(t.left-n, -t.in(turnWait)) }
 
-// in is how many bytes may be numbered in d.
+// in returns how many bytes may be numbered in d.
 func (t *Turns) in(d time.Duration) int64 { return int64(float64(t.Rate) * d.Seconds()) }
 
-// Begin has what waits go until End, as far as it may.
+// Begin refills the bucket and opens it to queued changes until End.
 func (t *Turns) Begin(now time.Duration) {
 	if t.Rate > 0 && now-t.at >= turnLeast {
 		t.left, t.at = min(t.left+t.in(now-t.at), 1+t.in(turnMost)), now
@@ -130,7 +129,7 @@ func (t *Turns) Begin(now time.Duration) {
 	t.begun = true
 }
 
-// End gives when the next change has its turn, if one waits; 0: it has.
+// End returns when the next change may be numbered, or 0 if it need not wait.
 func (t *Turns) End() time.Duration {
 	t.begun = false
 	if t.Rate == 0 || t.left > 0 {

@@ -1,5 +1,5 @@
-// Package pace measures how long writes wait for each server in sync, over the last minute, and
-// finds the one that holds all others up. Times are those since boot.
+// Package pace measures how long writes waited for each in-sync server over the last minute, finds a server
+// that delays them all, and throttles clients while a server catches up. Times are measured since boot.
 package pace
 
 import (
@@ -11,50 +11,48 @@ import (
 )
 
 const (
-	// spanTime and spanParts: times are kept for a minute, in parts of which the oldest goes at
-	// a time.
+	// Latencies are kept for spanTime, in spanParts parts that expire one at a time.
 	spanTime  = time.Minute
 	spanParts = 12
-	// recentParts, the present one included, tell whether a server has become slow.
+	// recentParts is how many parts, including the current one, decide whether a server has become slow.
 	recentParts = 2
-	// marksMax bounds the marks of numbers that are not committed. Beyond it the last one
-	// takes further numbers in, so that these seem to have waited a little longer.
+	// marksMax bounds the marks for uncommitted records. Beyond it the last mark absorbs new records, which
+	// slightly overstates their latency.
 	marksMax = 1024
-	// A server is called slow once writes have waited for it for slowLeast on average, and slowTimes as long
-	// as for the next slowest one, all through a minute: not since something has just started, or got stuck
-	// once. It is called so until the average of a minute is less than half of both. An average counts from
-	// slowWrites on.
+	// A server is slow once its mean latency has been at least slowLeast, and slowTimes that of the next
+	// slowest server, for all of slowFor. That rules out warm-up and single stalls. It stays slow until the
+	// minute's mean falls below half of either threshold. A mean needs slowWrites samples.
 	slowLeast  = 20 * time.Millisecond
 	slowTimes  = 5
 	slowWrites = 5
 	slowFor    = time.Minute
 )
 
-// Waits says how long writes waited for one server in the last minute.
+// Waits summarizes how long writes waited for one server in the last minute.
 type Waits struct {
 	Writes            uint64 // how many were measured
 	Mean, Median, P99 time.Duration
 }
 
-// Slow is a server in sync that holds writes up: how long each waited for it on average, and
-// for the next slowest one. A zero Server: none does.
+// Slow names an in-sync server that delays writes, with its mean latency and that of the next slowest server.
+// Server is zero if there is none.
 type Slow struct {
 	Server       record.ServerID
 	Wait, Others time.Duration
 }
 
-// Meter is the measurement. Its zero value is ready.
+// Meter measures write latency per server. The zero value is ready to use.
 type Meter struct {
-	marks   []mark     // ascending; what is not committed
-	last    record.Seq // through which there are marks
+	marks   []mark     // for uncommitted records, ascending
+	last    record.Seq // the last number covered by a mark
 	servers []*serverWaits
 	looked  time.Duration
 	suspect record.ServerID // holds writes up; zero: none does
 	since   time.Duration   // when that was first seen
-	Slow    Slow            // as Look found last
+	Slow    Slow            // the last result of Look
 }
 
-// mark stands for the numbers above the mark before it.
+// mark timestamps the records after the previous mark.
 type mark struct {
 	seq record.Seq
 	n   uint64        // how many
@@ -74,7 +72,7 @@ type waitsPart struct {
 	buckets [waitBuckets]uint64
 }
 
-// Numbered notes when the numbers through last were given, and forgets what is committed.
+// Numbered timestamps the records through last and drops the marks of committed ones.
 func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
 	if last <= k.last && len(k.marks) == 0 {
 		return
@@ -121,7 +119,7 @@ func (k *Meter) server(id record.ServerID) *serverWaits {
 	return k.servers[i]
 }
 
-// Of gives what was measured of a server.
+// Of returns a server's latencies.
 func (k *Meter) Of(id record.ServerID, now time.Duration) Waits {
 	i := slices.IndexFunc(k.servers, func(s *serverWaits) bool { return s.id == id })
 	if i < 0 {
@@ -130,8 +128,8 @@ func (k *Meter) Of(id record.ServerID, now time.Duration) Waits {
 	return k.servers[i].last(spanParts, now)
 }
 
-// Look finds, once a second, which one of servers, those that writes wait for, holds them up. It gives
-// what was found before, and now.
+// Look checks, at most once a second, whether one of the awaited servers is slow. It returns the previous and
+// the current result.
 func (k *Meter) Look(servers []record.ServerID, now time.Duration) (was, is Slow) {
 	was = k.Slow
 	if now-k.looked >= time.Second {
@@ -140,7 +138,7 @@ func (k *Meter) Look(servers []record.ServerID, now time.Duration) (was, is Slow
 	return was, k.Slow
 }
 
-// slowest looks for the one of servers, those that writes wait for, that holds all others up.
+// slowest returns the slow server among servers, if there is one.
 func (k *Meter) slowest(servers []record.ServerID, now time.Duration) Slow {
 	switch recent, measured := k.outlier(servers, recentParts, now); {
 	case !measured && slices.Contains(servers, k.suspect): // too few writes to tell
@@ -159,12 +157,13 @@ func (k *Meter) slowest(servers []record.ServerID, now time.Duration) Slow {
 	return Slow{}
 }
 
-// atLeast reports whether writes wait so long for s, and so many times as long as for the others.
+// atLeast reports whether s reaches both the absolute and the relative threshold.
 func (s Slow) atLeast(wait time.Duration, times float64) bool {
 	return s.Wait >= wait && float64(s.Wait) >= times*float64(s.Others)
 }
 
-// outlier compares the server that writes waited for longest with the next one; false: less than two were measured.
+// outlier compares the slowest server with the next slowest. It returns false if fewer than two have enough
+// samples.
 func (k *Meter) outlier(servers []record.ServerID, parts int64, now time.Duration) (Slow, bool) {
 	var out Slow
 	measured := 0
@@ -199,7 +198,7 @@ func (s *serverWaits) add(now time.Duration, wait time.Duration, n uint64) {
 	p.buckets[waitBucket(wait)] += n
 }
 
-// last sums the newest parts up.
+// last summarizes the newest parts.
 func (s *serverWaits) last(parts int64, now time.Duration) Waits {
 	var all waitsPart
 	for i := range s.parts {
@@ -233,7 +232,7 @@ func waitBucket(wait time.Duration) int {
 	return min(int(math.Ceil(4*math.Log2(float64(wait)/float64(waitLeast)))), waitBuckets-1)
 }
 
-// quantile is the end of the bucket in which it lies.
+// quantile returns the upper bound of the bucket that contains quantile q.
 func (p *waitsPart) quantile(q float64) time.Duration {
 	rank, seen := uint64(math.Ceil(q*float64(p.n))), uint64(0)
 	for b, n := range p.buckets {

@@ -1,5 +1,5 @@
-// Package probation decides when writes may wait again for a server that is out of the in-sync set: when it
-// has proved that it keeps up. It is pure. Times are those since boot.
+// Package probation decides when an out-of-sync server has proved that it keeps up, so that writes may wait
+// for it again. The package is pure. Times are measured since boot.
 //
 //	Behind    it is away, is resynced, or lacks much; writes do not wait for it
 //	OnTrial   it keeps up over its present link, and has to go on with that for a while
@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Standing is how far a server out of sync is on its way back.
+// Standing is an out-of-sync server's stage on its way back.
 type Standing uint8
 
 // The standings.
@@ -22,53 +22,53 @@ const (
 	Awaited
 )
 
-// Account is the master's of one other server. Its zero value is that of one which never left.
+// Account is the master's probation record of one peer. The zero value describes a peer that never left.
 type Account struct {
 	At      Standing
-	KeptOut bool // an operator forgot it while it answered
-	Stops   bool // it leaves in order: nobody waits for it over this link any more
+	KeptOut bool // the operator excluded it while it was responsive
+	Stops   bool // it is stopping gracefully and is not readmitted on this link
 
-	since time.Duration // the trial began
-	first record.Seq    // the last number then: it has to take that, or had it already
-	mark  record.Seq    // a number by which it is timed; 0: it lacks nothing
+	since time.Duration // start of the probation
+	first record.Seq    // the master's last number at that time, which it must reach
+	mark  record.Seq    // the record being timed; 0: it lacks none
 	given time.Duration // when mark was the last number
-	late  time.Duration // for how long it was late in this trial, all in all
+	late  time.Duration // total lateness during this probation
 
-	term  time.Duration // how long its next trial lasts; 0: the shortest
-	taken time.Duration // when it was last taken back; 0: never
+	term  time.Duration // length of its next probation; 0: the minimum
+	taken time.Duration // when it was last readmitted; 0: never
 }
 
-// The times of a trial, as parts and multiples of peer_timeout.
+// Probation times, as fractions and multiples of peer_timeout.
 const (
-	// Parts: the shortest trial is this part of it. So long may a server lack a record
-	// before it is behind: that is the most that writes wait for one that is taken back.
+	// Parts: the shortest probation lasts peer_timeout/Parts. A server that lacks a record for longer starts
+	// over, which bounds the delay that a readmission adds to writes.
 	Parts = 4
-	// nearFor: who has been near the end for so long and gets no nearer, since clients write as
-	// fast as its disk does, may lack a record for most of peer_timeout. Else the volume would
-	// have one copy less for as long as they do.
+	// nearFor: a server that has stayed near the end for this many timeouts, because clients write as fast as
+	// its disk, may lack a record for most of peer_timeout. Otherwise the volume would be a copy short for as
+	// long as the load lasts.
 	nearFor = 8
-	// Most bounds how long trials get; who was in sync for so long begins anew.
+	// Most bounds the length of a probation. Staying in sync for as long clears the penalty.
 	Most = 64
-	// forgotten: the trial of a server that an operator forgot although it answered.
+	// forgotten is the probation of a responsive server that the operator excluded.
 	forgotten = 32
-	// lateParts: it is late when it lacks a record for longer than this part of it. lateShare:
-	// who was too slow may be so for this share of its trial.
+	// Any delay beyond peer_timeout/lateParts counts as lateness. A server excluded for being slow may be
+	// late for 1/lateShare of its probation.
 	lateParts, lateShare = 20, 64
 )
 
-// Seen is what the master sees of the server at a moment.
+// Seen is the master's current view of the server.
 type Seen struct {
 	Now, Timeout     time.Duration
 	Live             time.Duration // for how long it has been near the end
-	Answered         time.Duration // when the newest heartbeat was sent that it has answered
+	Answered         time.Duration // send time of the newest heartbeat it has answered
 	Durable, Applied record.Seq
 	Last, Committed  record.Seq // of the master
 }
 
-// Lasts is how long the next trial does.
+// Lasts returns the length of the next probation.
 func (a *Account) Lasts(timeout time.Duration) time.Duration { return max(a.term, timeout/Parts) }
 
-// First is the number that it has to take; 0: the trial has not begun.
+// First returns the number that the server must reach, or 0 before probation begins.
 func (a *Account) First() record.Seq {
 	if a.At == Behind {
 		return 0
@@ -76,13 +76,13 @@ func (a *Account) First() record.Seq {
 	return a.first
 }
 
-// Unsteady reports whether it left again and again.
+// Unsteady reports whether the server has been flapping.
 func (a *Account) Unsteady(timeout time.Duration) bool { return a.term >= timeout }
 
-// Left notes that the server leaves the set, or that writes waited for it in vain.
+// Left records that the server left the in-sync set or failed while writes waited for it.
 func (a *Account) Left(now, timeout time.Duration) {
 	if a.At = Behind; a.Stops {
-		return // that is no fault
+		return // a graceful stop carries no penalty
 	}
 	if a.taken == 0 || now-a.taken > Most*timeout {
 		a.term = 0
@@ -91,23 +91,23 @@ func (a *Account) Left(now, timeout time.Duration) {
 	}
 }
 
-// Hold notes that an operator forgot a server that answers: it is too slow, or its disk hangs.
+// Hold records that the operator excluded a responsive server, because it is slow or its disk hangs.
 func (a *Account) Hold(now, timeout time.Duration) {
 	a.Left(now, timeout)
 	a.KeptOut, a.term = true, max(a.term, forgotten*timeout)
 }
 
-// Forgive lets it come back as soon as it keeps up.
+// Forgive clears the penalty, so that the server returns as soon as it keeps up.
 func (a *Account) Forgive() { a.KeptOut, a.term = false, 0 }
 
-// Taken notes that it was proposed for the set. It may leave before that is in force.
+// Taken records that the server's readmission was proposed. It may leave again before that is in force.
 func (a *Account) Taken(now time.Duration) { a.taken = now }
 
-// Returned notes that it is in sync.
+// Returned records that the server is in sync.
 func (a *Account) Returned(now time.Duration) { *a = Account{taken: now, term: a.term} }
 
-// Try moves a server that is out of sync between behind and on trial. Who is fit has a live link, and
-// room. It reports that writes waited for it in vain.
+// Try starts, restarts or ends the probation of an out-of-sync server. fit means that it has a live link and
+// enough space. Try returns true if the server fell behind while writes waited for it.
 func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 	if !fit {
 		a.At = Behind
@@ -137,21 +137,20 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 	return failed
 }
 
-// begin starts a trial, or starts it again.
+// begin starts or restarts the probation.
 func (a *Account) begin(s *Seen) {
 	a.At, a.since, a.first, a.mark, a.late = OnTrial, s.Now, s.Last, 0, 0
 }
 
-// Lags counts for how long it was late: it lacked a record, or did not answer.
+// Lags adds the delay of an acknowledgement or heartbeat reply to the server's lateness.
 func (a *Account) Lags(d, timeout time.Duration) { a.late += max(0, d-timeout/lateParts) }
 
-// Passed reports whether writes may wait for a server that is on trial. It has answered since
-// that began: what was under way before tells nothing, for it may have promised another epoch
-// since. And its image goes on, too, as far as anything was committed.
+// Passed reports whether writes may wait for a server on probation. It must have answered a heartbeat sent
+// during the probation, since it may have promised another epoch after earlier ones. Its image must also be
+// applying committed records.
 //
-// One that has not left soon after it was taken back need not go on for a while: it has passed
-// with the first record that it takes of those numbered since. Clients may write faster than its
-// link carries for as long as they do not wait for it, and it would fall behind.
+// A server without a penalty passes as soon as it stores one record numbered during the probation. Until
+// clients wait for it they may write faster than its link, and it would fall behind again.
 func (a *Account) Passed(s *Seen) bool {
 	if a.At == Awaited || s.Durable > a.first && a.term == 0 && !a.KeptOut {
 		return true

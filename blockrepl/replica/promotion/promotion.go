@@ -1,6 +1,6 @@
-// Package promotion judges whether a server may be promoted, and with which of people's assertions, from
-// what everyone who answers knows. It is pure. Package roster says who may lead; what is judged here is
-// what a majority does not answer for: a master that may be alive, and records that may be lost.
+// Package promotion judges from the peers' replies whether a server may be promoted, and what the operator
+// must assert for it. The package is pure. Package roster decides which server may lead. This one covers the
+// risks that a majority does not: a master that may be alive, and records that may be lost.
 package promotion
 
 import (
@@ -11,23 +11,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Report is what people are shown.
+// Report is the verdict shown to the operator.
 type Report struct {
 	Graceful bool
-	Already  bool // this server is the master, as it was before the command: nothing changes
+	Already  bool // this server was already the master; nothing changes
 	Allowed  bool
 	Split    bool   // refused: a side of a split brain is to be chosen first
 	Needs    string // the flag without which it is refused
 	Why      []health.Reason
-	Next     []health.Advice // what people can do instead
+	Next     []health.Advice // alternatives for the operator
 	Servers  []Line
-	// Missing are the numbers that could be lost as far as anyone who answers
-	// knows: MissingFirst..MissingLast, zero for none.
+	// MissingFirst..MissingLast are the records known to be at risk, or zero.
 	MissingFirst, MissingLast record.Seq
-	// SilentFor is how long the old master has not been heard.
+	// SilentFor is how long the old master has been silent.
 	SilentFor int64 // ns
-	// Epoch has begun with the servers InSync, or goes on with them (Already); zero
-	// where none does.
+	// Epoch and InSync describe the new mastership, or the existing one if Already is set. Otherwise they are
+	// zero.
 	Epoch  record.Epoch
 	InSync []record.ServerID
 }
@@ -45,34 +44,33 @@ type Line struct {
 // Case is a promotion that is to be judged.
 type Case struct {
 	*health.Facts
-	OldMasterDead, AcceptLoss bool // what people assert
+	OldMasterDead, AcceptLoss bool // the operator's assertions
 
-	Side  *epochs.Side // that this server stands for
-	Known record.Seq   // the highest number that it has heard of
-	Vow   record.Epoch // it is not to be promoted beside the master of that
-	Leads bool         // another server hears the master, to which this one may have no link
+	Side  *epochs.Side // this server's
+	Known record.Seq   // the highest number it has seen
+	Vow   record.Epoch // the epoch to whose master it has vowed not to be promoted
+	Leads bool         // a peer still receives the master's heartbeats, even if this server does not
 
-	// Led: it was the master when it was asked. HandsTo is who takes over from it, and Ends that its
-	// mastership does.
+	// Led: this server was the master when the survey began. HandsTo is its successor in a handover, and Ends
+	// means that its epoch is fenced.
 	Led     bool
 	HandsTo record.ServerID
 	Ends    bool
 }
 
-// Heard is what the answers say together.
+// Tally summarizes the replies to a survey.
 type Heard struct {
 	Base       wire.State      // the newest state
-	Have, Need int             // votes, by that
-	silent     bool            // a server in sync by that does not answer
-	master     *wire.Greeting  // of the base's master, when it answers as such
-	other      record.ServerID // one that answers from the other side of a split brain
+	Have, Need int             // votes under Base
+	silent     bool            // an in-sync server of Base did not reply
+	master     *wire.Greeting  // the reply of Base's master, if it still leads
+	other      record.ServerID // a peer that replied from the other side of a split brain
 }
 
-// Elect reports whether a majority answers that may elect this server, so that what people assert need
-// not make a fork.
+// Elect reports whether the servers that replied can elect id, so that no fork is needed.
 func (h *Heard) Elect(id record.ServerID) bool { return h.Have >= h.Need && h.Base.HasInSync(id) }
 
-// Hear puts together what this server and everyone who answers say.
+// Tally combines this server's state with the peers' replies.
 func (c *Case) Hear() *Heard {
 	h := &Heard{Base: *c.State}
 	newest := c.Side
@@ -82,7 +80,7 @@ func (c *Case) Hear() *Heard {
 		if g := p.Answer(); g != nil && !g.UUID.IsZero() {
 			voters = append(voters, p.Server)
 		}
-		g := p.Said // who is silent now has told of its roster all the same
+		g := p.Said // an earlier greeting still proves that its roster exists
 		if g == nil {
 			continue
 		}
@@ -115,7 +113,7 @@ func (c *Case) Judge() (*Report, *Heard) {
 	h, self := c.Hear(), c.Side
 	rep := &Report{Servers: []Line{{c.Self.ID, true, c.Role, c.Last, self.Following, h.Base.HasInSync(c.Self.ID)}}}
 	known := c.Known
-	same, end := c.Last, record.Seq(0) // other records of ours lie between
+	same, end := c.Last, record.Seq(0) // the range that peers hold and we lack or hold differently
 	for i := range c.Peers {
 		p := &c.Peers[i]
 		line := Line{Server: p.ID, InSync: h.Base.HasInSync(p.ID)}
@@ -125,11 +123,11 @@ func (c *Case) Judge() (*Report, *Heard) {
 			at := epochs.Common(self.Journal, epochs.SideOf(p.ID, g).Journal)
 			switch {
 			case !epochs.Knows(self.Journal.History, g.Following):
-				// A mastership of which nothing is here: from where it parts from ours,
-				// numbers name its records, and ours of those numbers are others.
+				// The peer follows an epoch unknown here. After the point of divergence, the same numbers
+				// name different records.
 				same, end = min(same, at), max(end, g.Last.Seq, c.Last)
 			case at < g.Last.Seq:
-				// Ours may have gone on without them by force, and another server with them.
+				// Our side may have been forced on without these records while another server kept them.
 				same, end = min(same, at), max(end, g.Last.Seq)
 			}
 		}
@@ -143,7 +141,7 @@ func (c *Case) Judge() (*Report, *Heard) {
 		return rep, h // it loses nothing by going on
 	}
 	if rep.Needs == "" {
-		same, end = c.Last, 0 // by the rules nothing that others hold there was committed
+		same, end = c.Last, 0 // the rules guarantee that the diverged records were never committed
 	}
 	if known > c.Last {
 		end = max(end, known)
@@ -154,12 +152,12 @@ func (c *Case) Judge() (*Report, *Heard) {
 	return rep, h
 }
 
-// verdict fills in whether, and with which flag, the promotion is allowed, and why.
+// verdict sets whether the promotion is allowed, which flag it needs, and why.
 func (c *Case) verdict(rep *Report, h *Heard) {
 	base, master := &h.Base, h.Base.Master()
 	no := func(why ...health.Reason) { rep.Allowed, rep.Why = false, why }
 	ifLost := func(why ...health.Reason) { rep.Allowed, rep.Needs, rep.Why = c.AcceptLoss, "accept-loss", why }
-	// To accept a loss does not say that the master is dead.
+	// Accepting loss does not assert that the master is dead.
 	ifDead := func(why ...health.Reason) {
 		rep.Allowed, rep.Needs, rep.Why = c.OldMasterDead, "old-master-dead", why
 	}
@@ -184,11 +182,11 @@ func (c *Case) verdict(rep *Report, h *Heard) {
 	case c.Forgot != "":
 		ifLost(health.Reason{Why: health.WhyNotBelieved, Text: c.Forgot})
 	case !h.other.IsZero() && (h.master == nil || !base.HasInSync(c.Self.ID)):
-		// This server may have seen neither side's epoch, and so be split from nobody itself.
+		// This server may have seen neither side's epoch, and so know of no split itself.
 		ifLost(health.Because(health.WhyParted, base.Epoch.Server, h.other))
 		rep.Next = health.Resolve(base.Master(), h.other)
 	case !base.HasInSync(c.Self.ID) && leads:
-		// To accept a loss does not say that the master is gone, and beside it this server would be another one.
+		// Accepting loss does not remove the live master, and this server would become a second one.
 		no(health.Because(health.WhyNotInSync), health.Because(health.WhyStopFirst, master))
 	case !base.HasInSync(c.Self.ID):
 		ifLost(health.Because(health.WhyNotInSync), health.Because(health.WhyInSync, roster.IDs(base.InSync)...))
@@ -213,9 +211,8 @@ func (c *Case) verdict(rep *Report, h *Heard) {
 	}
 }
 
-// standing says how a server stands that was the master when it was asked: whether it
-// serves, will go on to, and clients' writes do not wait. Else something is to be done,
-// and the command must not look as if it were.
+// standing judges a Promote on the current master. It succeeds only if the master serves, will remain the
+// master and has no blocked writes. Otherwise success would hide a problem that needs action.
 func (c *Case) standing(rep *Report, h *Heard) {
 	rep.Allowed = false
 	if c.Role != wire.RoleMaster {
@@ -238,9 +235,9 @@ func (c *Case) standing(rep *Report, h *Heard) {
 	}
 }
 
-// Behind reports whether another server in sync follows a newer epoch than this one does, which promised
-// that and never joined it. That one should stand: this one can join it, whereas its image may hold what
-// this journal lacks, so that it would need a resync.
+// Behind reports whether another in-sync server follows a newer epoch, which this server promised but never
+// joined. That server is the better candidate: its image may hold records that this journal lacks, so it
+// would need a resync to follow us.
 func (rep *Report) Behind(following record.Epoch) bool {
 	for i := range rep.Servers {
 		if l := &rep.Servers[i]; l.Answers && l.InSync && following.Less(l.Epoch) {

@@ -1,5 +1,5 @@
-// Package reads is the queue of a volume's reads that wait for their turn: first for a number that was
-// committed when they began, then for the image to hold it. Times are those since boot.
+// Package reads queues a volume's reads. A read first waits for a commit number obtained after it began, then
+// for the image to reach that number. Times are measured since boot.
 package reads
 
 import (
@@ -22,13 +22,13 @@ type grant struct {
 	reads  []uint64
 }
 
-// Add has a read wait for the next round.
+// Add queues a read for the next round.
 func (q *Queue) Add(id uint64) { q.next = append(q.next, id) }
 
 // Wait reports whether reads wait for the next round.
 func (q *Queue) Wait() bool { return len(q.next) > 0 }
 
-// Asked is the round whose answer is awaited; 0: there is none.
+// Asked returns the outstanding round, or 0.
 func (q *Queue) Asked() uint64 {
 	if len(q.asked) == 0 {
 		return 0
@@ -36,26 +36,26 @@ func (q *Queue) Asked() uint64 {
 	return q.round
 }
 
-// Ask begins a round with all that wait.
+// Ask starts a round with all queued reads.
 func (q *Queue) Ask(now time.Duration) (round uint64) {
 	q.round++
 	q.asked, q.next, q.at = q.next, nil, now
 	return q.round
 }
 
-// Answer lets the reads of the round go when commit is applied.
+// Answer makes the outstanding round's reads wait for commit to be applied.
 func (q *Queue) Answer(commit record.Seq) {
 	q.granted = append(q.granted, grant{commit, q.asked})
 	q.asked = nil
 }
 
-// Grant does that on a master, which need not ask, with all that wait for a round.
+// Grant makes all queued reads wait for commit to be applied. A master uses it instead of a round.
 func (q *Queue) Grant(commit record.Seq) {
 	q.granted = append(q.granted, grant{commit, q.next})
 	q.next = nil
 }
 
-// Apply gives the reads that may go now.
+// Apply removes and returns the reads that may proceed.
 func (q *Queue) Apply(applied record.Seq) (list []uint64) {
 	for len(q.granted) > 0 && q.granted[0].commit <= applied {
 		list = append(list, q.granted[0].reads...)
@@ -64,22 +64,22 @@ func (q *Queue) Apply(applied record.Seq) (list []uint64) {
 	return list
 }
 
-// Lost makes the reads of an unanswered round wait for another one.
+// Lost requeues the reads of the outstanding round.
 func (q *Queue) Lost() {
 	q.next = append(q.asked, q.next...)
 	q.asked = nil
 	q.round++
 }
 
-// Late does that when the answer has not come for so long.
+// Late calls Lost if the round has been outstanding for most or longer.
 func (q *Queue) Late(now, most time.Duration) {
 	if len(q.asked) > 0 && now-q.at >= most {
 		q.Lost()
 	}
 }
 
-// Anew makes also those reads ask again that wait for a number to be applied: it may
-// be given up by whoever is master next, and would hold up all that come after.
+// Restart requeues all reads, including granted ones. The next master may abandon their commit number, and
+// they would block all later reads.
 func (q *Queue) Anew() {
 	for _, g := range q.granted {
 		q.next = append(q.next, g.reads...)
@@ -88,7 +88,7 @@ func (q *Queue) Anew() {
 	q.Lost()
 }
 
-// Next is the number that granted reads wait for, and how many reads there are in all.
+// Next returns the lowest number that a granted read waits for, and the total number of reads.
 func (q *Queue) Next() (commit record.Seq, n int) {
 	n = len(q.asked) + len(q.next)
 	for _, g := range q.granted {

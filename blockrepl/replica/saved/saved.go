@@ -1,5 +1,5 @@
-// Package saved is what a volume's state machine has stored, and finds again when its server starts: the
-// shapes that it shares with whoever writes them down.
+// Package saved defines the persistent state of a replica. The state machine shares these types with the code
+// that stores and loads them.
 package saved
 
 import (
@@ -12,8 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Start is what the journal held at the start. The zero value is a server that
-// has never seen the volume.
+// Start is the state loaded at startup. The zero value describes a server that never had the volume.
 type Start struct {
 	Hard   Hard
 	First  record.Seq // lowest number kept; Last.Seq+1 when none is
@@ -23,24 +22,22 @@ type Start struct {
 	// Marks are the kept records above Table.AsOf that change the table: kinds
 	// mark and resize, ascending.
 	Marks []*record.Record
-	// Missed are the numbers above Table.AsOf whose records could not be read, ascending:
-	// what they do to the table is told when they are applied.
+	// Missed lists the unreadable records above Table.AsOf, ascending. Their effect on the table is reported
+	// when they are applied.
 	Missed []record.Seq
 	// Sums are the header sums of the last records, the newest last: Sums[len-1]
 	// is Last.Sum. At least those above Hard.Checkpoint, as far as kept.
 	Sums []uint64
-	// Forgot says why this server's own marks prove that its journal once held
-	// more; "" when they do not.
+	// Forgot is the evidence from this server's marks file that its journal once held more, or "".
 	Forgot string
-	// Unlike says why the image is not the one that the journal speaks of, "" when it
-	// may be. It holds for this run: the next start looks again, at the samples that
-	// are kept as they are meanwhile, and believes the right image when it is back.
+	// Unlike explains why the image does not belong to the journal, or is "". It is not persisted and the
+	// samples stay unchanged, so the next start accepts the correct image if it is back.
 	Unlike string
-	// Bytes is how many bytes of records First..Last are.
+	// Bytes is the total size of records First..Last.
 	Bytes int64
-	// Free is how many journal and image bytes may still be promised.
+	// Free is the number of bytes available for journal and image.
 	Free int64
-	// Image is what of them the image may take.
+	// Image is the share of Free that the image may take.
 	Image wire.Room
 }
 
@@ -49,7 +46,7 @@ type Start struct {
 type Store struct {
 	ID      uint64 // ascending by one
 	Cut     *record.Pos
-	Reset   *record.Pos // drop all records; the journal begins behind this
+	Reset   *record.Pos // drop all records and restart the journal after this position
 	Records []*record.Record
 	Hard    *Hard
 	Table   *writers.Table
@@ -61,46 +58,46 @@ type Store struct {
 //
 // Invariant: Following <= State.Epoch <= Promised.
 type Hard struct {
-	State     wire.State   // whose roster is the newest that this server has accepted
-	Promised  record.Epoch // no older epoch gets anything from this server any more
-	Following record.Epoch // whose stream the tail belongs to
+	State     wire.State   // holds the newest accepted roster
+	Promised  record.Epoch // this server rejects all older epochs
+	Following record.Epoch // the epoch of the journal's tail
 	History   []wire.EpochStart
-	// Life is drawn when this server finds that it lost what it had acknowledged or promised. It
-	// is another server from then on (me).
+	// Life is a random value drawn when this server finds that it lost acknowledged records or promises. It
+	// changes the server's Incarnation.
 	Life uint64 `json:",omitempty"`
 	// Checkpoint: the image is fsynced with everything through this.
 	// Invariant: Checkpoint <= applied <= committed.
 	Checkpoint record.Seq
 	Resync     *Resync
-	// Match is where the journal agreed with the epoch that is followed when that
-	// began: it held as much then.
+	// Match is the last number shared with the master when this server joined. The journal held at least that
+	// much.
 	Match record.Seq
-	// Vow is the epoch under whose master this server stopped in order: that master
-	// may go on answering reads without its lease (Leaving.Vow). Zero: none.
+	// Vow is the epoch in which this server stopped gracefully, or zero. That epoch's master may serve reads
+	// without this server's lease (Leaving.Vow).
 	Vow record.Epoch
-	// Lease is at least as long as any lease lasts that this server has granted and that
-	// may not have run out, in ns; 0: none was. A restart waits for it.
+	// Lease bounds the length of any unexpired lease that this server has granted; 0: none. After a restart
+	// it waits this long before a promotion.
 	Lease time.Duration `json:",omitempty"`
-	// Image are blocks of the image as they were at Checkpoint, so that another
-	// image is not taken for it (the shell compares them at a start).
+	// Image holds samples of the image at Checkpoint. The shell compares them at startup to detect a swapped
+	// image.
 	Image []Sample
-	// Forgot says why this server's past is not believed, "" when it is. Durable,
-	// so that a second restart does not take what is left for the whole.
+	// Forgot explains why this server is distrusted, or is "". It is persisted so that a second restart does
+	// not hide the loss.
 	Forgot string
-	// KeptOut are the servers that an operator forgot although they answered, by the newest
-	// members record: whoever is master next does not take them back at once.
+	// KeptOut lists the responsive servers that the operator excluded, from the newest members record, so
+	// that the next master does not readmit them at once.
 	KeptOut []record.ServerID `json:"Held,omitempty"` // as it was first saved
 }
 
-// Sample is what a block of the image held: Sum is the shell's to make and compare.
+// Sample is the checksum of one image block, computed and compared by the shell.
 type Sample struct {
 	Off, Len int64 // bytes
 	Sum      uint64
 }
 
-// Resync says that the image is a mixture until everything through Target is applied.
+// Resync marks the image as inconsistent until everything through Target is applied.
 type Resync struct {
-	Base   record.Seq // S0: the journal begins behind it
+	Base   record.Seq // S0: the journal starts after it
 	Target record.Seq // S1; zero until the last extent was read
 	Offset int64      // extents below are copied and fsynced
 	// High is the highest number applied at the master when any extent so far was read.
@@ -118,7 +115,7 @@ func (h *Hard) Clone() *Hard {
 	return &c
 }
 
-// Incarnation is that of the data directory, or of the life that began in it since.
+// Incarnation combines the data directory's incarnation i with Life.
 func (h *Hard) Incarnation(i record.Incarnation) record.Incarnation {
 	for k := range 8 {
 		i[8+k] ^= byte(h.Life >> (8 * k))
@@ -126,9 +123,9 @@ func (h *Hard) Incarnation(i record.Incarnation) record.Incarnation {
 	return i
 }
 
-// Lost says why the small state itself proves that the journal of server self once
-// went beyond last: the image holds more, or an epoch of its own begins above,
-// whose record was in the same batch as its name. Nothing when it proves none.
+// Lost returns the evidence in h that the journal of server self once extended beyond last, or the zero
+// Reason. The evidence is a higher Match or Checkpoint, or an epoch of self that begins later: its record was
+// stored in the same batch as h.
 func (h *Hard) Lost(self record.ServerID, last record.Seq) health.Reason {
 	if h.Match > last {
 		return health.Fact(health.WhyHeldMore, last, h.Match, h.Following)
@@ -142,7 +139,6 @@ func (h *Hard) Lost(self record.ServerID, last record.Seq) health.Reason {
 	return health.Reason{}
 }
 
-// Anew lets every extent be compared again. A restart in the middle of the copying does so,
-// too: nothing tells that the image is still the one that was copied to, and not that of a
-// disk which was not mounted then. What is equal is only read.
+// Restart makes the resync compare every extent again; equal extents are only read. A server restart during
+// the copy does this too, because the image may have been swapped, for example by mounting a disk.
 func (m *Resync) Anew() { m.Offset, m.High, m.Target = 0, m.Base, 0 }

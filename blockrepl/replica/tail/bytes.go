@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bytes knows how many bytes of records lie above a number, to within
-// step records or stepBytes (never too few, but below its first sample).
+// Bytes estimates the size of the records above a number, to within step records or stepBytes. It never
+// underestimates, except below its first sample.
 type Bytes struct {
 	total   int64
 	samples []sample // ascending by seq
@@ -21,19 +21,18 @@ type sample struct {
 	total int64 // bytes through seq
 }
 
-// step is the records between two samples at most, stepBytes about their
-// bytes.
+// A sample is taken after step records or stepBytes bytes, whichever comes first.
 const (
 	step      = 64
 	stepBytes = 1 << 20
 )
 
-// Reset begins anew behind seq.
+// Reset restarts the count after seq.
 func (k *Bytes) Reset(seq record.Seq) {
 	*k = Bytes{samples: []sample{{seq: seq}}}
 }
 
-// Found takes in what the journal held at the start, as one step.
+// Found adds the records found at startup as a single sample.
 func (k *Bytes) Found(last record.Seq, bytes int64) {
 	if bytes > 0 {
 		k.total = bytes
@@ -41,7 +40,7 @@ func (k *Bytes) Found(last record.Seq, bytes int64) {
 	}
 }
 
-// Add takes in the next record, of n bytes.
+// Add counts the next record, of n bytes.
 func (k *Bytes) Add(seq record.Seq, n int64) {
 	k.total += n
 	k.n++
@@ -52,7 +51,7 @@ func (k *Bytes) Add(seq record.Seq, n int64) {
 	}
 }
 
-// at is the newest sample that is not above seq, else the first one.
+// at returns the index of the newest sample at or below seq, or 0.
 func (k *Bytes) at(seq record.Seq) int {
 	i, found := slices.BinarySearchFunc(k.samples, seq, func(s sample, q record.Seq) int { return cmp.Compare(s.seq, q) })
 	if !found {
@@ -61,11 +60,10 @@ func (k *Bytes) at(seq record.Seq) int {
 	return max(i, 0)
 }
 
-// Above is how many bytes lie above seq, at most one step too many.
+// Above returns the bytes above seq, overestimating by at most one step.
 func (k *Bytes) Above(seq record.Seq) int64 { return k.total - k.samples[k.at(seq)].total }
 
-// Below is the highest sampled number with at least budget bytes above it; zero
-// when all records together are fewer.
+// Below returns the highest sampled number with at least budget bytes above it, or zero if there is none.
 func (k *Bytes) Below(budget int64) record.Seq {
 	i, found := slices.BinarySearchFunc(k.samples, k.total-budget, func(s sample, q int64) int { return cmp.Compare(s.total, q) })
 	if !found {
@@ -77,14 +75,13 @@ func (k *Bytes) Below(budget int64) record.Seq {
 	return k.samples[i].seq
 }
 
-// First is the number above which the bytes are known.
+// First returns the number above which sizes are known.
 func (k *Bytes) First() record.Seq { return k.samples[0].seq }
 
-// Trim forgets what is below seq. Nothing is moved: there may be millions of samples.
+// Trim drops the samples below seq. It does not copy, since there may be millions.
 func (k *Bytes) Trim(seq record.Seq) { k.samples = k.samples[k.at(seq):] }
 
-// Cut forgets what is above last. Of the step that is cut through all bytes count as
-// kept.
+// Cut drops the records above last. A step that is cut in the middle still counts in full.
 func (k *Bytes) Cut(last record.Seq) {
 	n := len(k.samples)
 	for n > 1 && k.samples[n-1].seq > last {
@@ -101,5 +98,5 @@ func (k *Bytes) Cut(last record.Seq) {
 	}
 }
 
-// Len is how many samples there are.
+// Len returns the number of samples.
 func (k *Bytes) Len() int { return len(k.samples) }

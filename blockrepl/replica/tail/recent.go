@@ -2,11 +2,11 @@ package tail
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// RecentMax is how many of the newest changes of the image a master knows by their
-// extents, at least. Zeroes over a hole that was looked at before that get a record.
+// RecentMax is the minimum number of recent extents that a master remembers. A trim whose zero check is older
+// than those gets a record.
 const RecentMax = 256
 
-// Recent are the newest records that change the image.
+// Recent holds the extents of the newest records that change the image.
 type Recent struct {
 	Since record.Seq // every such record above it is known
 	list  []changed  // ascending by seq, at most 2*RecentMax
@@ -17,7 +17,7 @@ type changed struct {
 	record.Extent
 }
 
-// Add takes in the next record.
+// Add remembers the next record's extent.
 func (c *Recent) Add(rec *record.Record) {
 	if !rec.Kind.ChangesImage() {
 		return
@@ -29,7 +29,7 @@ func (c *Recent) Add(rec *record.Record) {
 	c.list = append(c.list, changed{rec.Seq, rec.Extent()})
 }
 
-// Spare reports whether surely no record above seq changes x.
+// Spare reports whether x is certainly untouched by the records above seq.
 func (c *Recent) Spare(x record.Extent, seq record.Seq) bool {
 	for i := len(c.list) - 1; i >= 0 && c.list[i].seq > seq; i-- {
 		if c.list[i].Overlaps(x) {

@@ -1,5 +1,5 @@
-// Package tail is what a state machine keeps in memory of the records at a journal's end, or
-// beyond it: their sums, how many bytes they are, and those that came too early.
+// Package tail holds the in-memory bookkeeping for the end of a journal: record sums, sizes and extents, and
+// records that arrived early.
 package tail
 
 import "github.com/blockrepl/blockrepl/journal/record"
@@ -8,7 +8,7 @@ const (
 	// SumsMax is how many header sums of recent records are kept in memory (512 KiB), for
 	// positions of acknowledgements under way; older ones are looked up in the journal.
 	SumsMax = 1 << 16
-	// sumsMin is how many a volume begins with.
+	// sumsMin is the ring's initial size.
 	sumsMin = 1 << 10
 )
 
@@ -24,7 +24,7 @@ type Sums struct {
 	count int
 }
 
-// NewSums begins with the sums of the newest records, or some of them; the last one is last.
+// NewSums returns a ring that holds newest, the sums of the records ending at last.
 func NewSums(last record.Pos, newest []uint64) Sums {
 	if len(newest) > SumsMax {
 		newest = newest[len(newest)-SumsMax:]
@@ -39,7 +39,7 @@ func NewSums(last record.Pos, newest []uint64) Sums {
 	return s
 }
 
-// Push adds the sum of the next number. Those from number need on are not forgotten.
+// Push adds the next record's sum. Sums from number need onward are never evicted.
 func (s *Sums) Push(sum uint64, need record.Seq) {
 	if s.count == len(s.ring) && (s.count < SumsMax || s.first >= need) {
 		s.grow()
@@ -62,7 +62,7 @@ func (s *Sums) grow() {
 	s.ring = bigger
 }
 
-// At gives the sum of number seq if it is remembered. Number 0 has sum 0.
+// At returns the sum of number seq if the ring holds it. Number 0 has sum 0.
 func (s *Sums) At(seq record.Seq) (uint64, bool) {
 	if seq == 0 {
 		return 0, true
@@ -82,5 +82,5 @@ func (s *Sums) Cut(last record.Pos) {
 	s.count = int(last.Seq + 1 - s.first)
 }
 
-// Len is how many there is room for.
+// Len returns the ring's capacity.
 func (s *Sums) Len() int { return len(s.ring) }

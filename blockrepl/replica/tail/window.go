@@ -15,9 +15,8 @@ const (
 	bytesMax = 64 << 20
 )
 
-// Window holds early records back until the missing ones have come: the record
-// that is held back of the reference system. Bounded; what does not fit is
-// dropped and requested again.
+// Window buffers early records until the gap before them is filled. Records beyond its bounds are dropped and
+// requested again.
 //
 // Invariant: ascending by number, no duplicates.
 type Window struct {
@@ -25,10 +24,10 @@ type Window struct {
 	bytes int
 }
 
-// Empty reports whether none is held.
+// Empty reports whether the window holds no record.
 func (w *Window) Empty() bool { return len(w.early) == 0 }
 
-// Clear drops all.
+// Clear drops all records.
 func (w *Window) Clear() { w.early, w.bytes = nil, 0 }
 
 // Hold keeps an early record.
@@ -46,7 +45,7 @@ func (w *Window) Hold(rec *record.Record) {
 	}
 }
 
-// First is the lowest number held.
+// First returns the lowest number held.
 func (w *Window) First() (record.Seq, bool) {
 	if len(w.early) == 0 {
 		return 0, false
@@ -54,7 +53,7 @@ func (w *Window) First() (record.Seq, bool) {
 	return w.early[0].Seq, true
 }
 
-// Take removes and gives the record with number next, and drops those below it.
+// Take removes and returns record next, or nil, and drops all records below it.
 func (w *Window) Take(next record.Seq) *record.Record {
 	for len(w.early) > 0 && w.early[0].Seq <= next {
 		rec := w.early[0]
@@ -67,5 +66,5 @@ func (w *Window) Take(next record.Seq) *record.Record {
 	return nil
 }
 
-// Len is how many are held.
+// Len returns the number of records held.
 func (w *Window) Len() int { return len(w.early) }

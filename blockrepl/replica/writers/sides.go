@@ -2,12 +2,12 @@ package writers
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// WroteThere reports whether a client wrote last on the other side of a split brain, so that it would miss
-// its own writes on this one. The tables of the two sides agree up to number common. theirs is nil where
-// that side has not told. there reports whether a server belongs to it.
+// WroteThere reports whether a client last wrote on the other side of a split brain, and would miss its own
+// writes on ours. The two tables agree through number common. theirs is nil if it has not been received.
+// there reports whether a server is on the other side.
 func WroteThere(identity string, ours, theirs *Table, common record.Seq, there func(record.ServerID) bool) bool {
 	a := ours.entry(identity)
-	if theirs == nil { // whoever once wrote through one of its servers may have gone on there
+	if theirs == nil { // a client that wrote through one of those servers may have continued there
 		return a != nil && a.Gen <= common && there(a.Server)
 	}
 	b := theirs.entry(identity)
@@ -17,17 +17,18 @@ func WroteThere(identity string, ours, theirs *Table, common record.Seq, there f
 	case a == nil:
 		return b.Gen > common || b.Attached && there(b.Server)
 	case a.Gen == b.Gen && a.Server == b.Server:
-		// It attached before the sides parted, and went on at the same server if it was still there.
+		// It attached before the split and, if still attached, continued on the same server.
 		return (a.Attached || b.Attached) && there(a.Server)
 	case b.Gen <= common:
 		return false
 	case a.Gen <= common:
 		return true
 	}
-	return a.Token <= b.Token // it was on both; without tokens nobody can tell where last
+	return a.Token <= b.Token // it wrote on both sides, and only tokens show which was last
 }
 
-// Since takes in that its owner said was earlier: who was attached then has been there since the sides parted.
+// Since merges an earlier table from the same side. A client attached in it stays marked as attached, because
+// it has been on that side since the split.
 func (t *Table) Since(was *Table) {
 	for i := range was.Entries {
 		a := &was.Entries[i]
@@ -37,7 +38,7 @@ func (t *Table) Since(was *Table) {
 	}
 }
 
-// entry finds an identity's; nil: it has none.
+// entry returns an identity's entry, or nil.
 func (t *Table) entry(identity string) *Entry {
 	if i, ok := t.find(identity); ok {
 		return &t.Entries[i]

@@ -1,6 +1,6 @@
-// Package writers knows which clients may write to a volume: the table of attachments after some
-// number, which is a function of the log, so that every server has the same one. An attachment's
-// generation is the number of the record that made it.
+// Package writers tracks which clients may write to a volume. The table of attachments is a function of the
+// log, so all servers have the same table at the same number. An attachment's generation is the number of the
+// record that created it.
 package writers
 
 import (
@@ -16,21 +16,21 @@ import (
 
 // Bounds.
 const (
-	// entriesMax bounds the table: beyond it the oldest detached identities are
-	// forgotten, and what they still have under way is discarded.
+	// entriesMax bounds the table. Beyond it the oldest detached identities are evicted and their in-flight
+	// changes discarded.
 	entriesMax = 4096
-	// bytesMax bounds it as JSON, likewise: the saved state must fit a value of the
-	// journal. 4096 names of 128 letters do.
+	// bytesMax bounds the table's JSON size in the same way, so that it fits in one journal value. It allows
+	// 4096 names of 128 letters.
 	bytesMax = 1<<20 - 64
-	// entryBytes is what an entry takes beside its identity at most, escapeBytes what a
-	// byte of that does.
+	// entryBytes bounds the encoded size of an entry without its identity, and escapeBytes that of one
+	// identity byte.
 	entryBytes  = 120
 	escapeBytes = 6
 	// identityMax bounds an identity's length in bytes; longer ones are cut.
 	identityMax = 256
 )
 
-// Table is who may write, and the volume's size.
+// Table holds the attachments and the volume's size as of one number.
 type Table struct {
 	AsOf    record.Seq
 	Size    int64   // bytes
@@ -39,16 +39,16 @@ type Table struct {
 	bytes   int     // size of Entries; 0: not counted yet
 }
 
-// Back says that the volume is going back to an earlier state: until it is there it holds a mixture,
-// and nobody may use it. It is never changed, only replaced.
+// Back describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
+// It is immutable.
 type Back struct {
-	Name string     // of the bookmark from which it goes
-	To   record.Seq // the number behind which it held what it gets back
-	// Mixed: an earlier way back had not ended, so that the bookmark holds a mixture, too.
+	Name string     // the bookmark taken at the start of the rollback
+	To   record.Seq // the number whose state is being restored
+	// Mixed: an earlier rollback was unfinished, so the bookmark is inconsistent too.
 	Mixed bool `json:",omitempty"`
 }
 
-// Undo is the bookmark by which that can be undone; "": it holds a mixture.
+// Undo returns the bookmark that undoes the rollback, or "" if it is inconsistent.
 func (b *Back) Undo() string {
 	if b.Mixed {
 		return ""
@@ -56,7 +56,7 @@ func (b *Back) Undo() string {
 	return b.Name
 }
 
-// End is what ends it. A bookmark of a mixture is of no use then.
+// End returns the Bookmark that ends the rollback. It removes an inconsistent bookmark.
 func (b *Back) End() Bookmark { return Bookmark{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
 
 // Entry is one client identity's newest attachment.
@@ -74,23 +74,23 @@ type Mark struct {
 	Identity string `json:"identity,omitempty"`
 	Token    uint64 `json:"token,omitempty"`
 	Takeover bool   `json:"takeover,omitempty"`
-	// Bookmark stands beside Detach, in a record without an attachment: such a mark changes no
-	// attachment, also on servers that know no bookmarks.
+	// Bookmark is sent with Detach set and no attachment, so that servers without bookmark support treat the
+	// mark as a no-op.
 	Bookmark *Bookmark `json:"bookmark,omitempty"`
 }
 
-// Bookmark names the number of its record, or takes a name back.
+// Bookmark names the number of its record, or removes a name.
 type Bookmark struct {
 	Name   string        `json:"name"`
 	Keep   time.Duration `json:"keep,omitempty"` // 0: until it is removed
 	Remove bool          `json:"remove,omitempty"`
-	// Back is the number of an earlier state to which the volume goes back from here. Until a
-	// record of the same name says Done, or Remove, it holds a mixture.
+	// Back starts a rollback to that number. The volume is inconsistent until a record with the same name
+	// sets Done or Remove.
 	Back record.Seq `json:"back,omitempty"`
 	Done bool       `json:"done,omitempty"`
 }
 
-// BookmarkOf gives what a record says of a bookmark; nil: nothing.
+// BookmarkOf returns the bookmark in a record, or nil.
 func BookmarkOf(r *record.Record) *Bookmark {
 	if r.Kind != record.KindMark || r.Attachment != 0 {
 		return nil
@@ -102,10 +102,10 @@ func BookmarkOf(r *record.Record) *Bookmark {
 	return m.Bookmark
 }
 
-// Record makes the record of a mark, unsealed.
+// Record encodes the mark as an unsealed record.
 func (m Mark) Record() *record.Record { return record.NewState(record.KindMark, encode(m)) }
 
-// ReadMark reads what Record wrote.
+// ReadMark is the inverse of Mark.Record.
 func ReadMark(r *record.Record) (Mark, error) {
 	var m Mark
 	b, err := r.Payload(nil)
@@ -116,25 +116,25 @@ func ReadMark(r *record.Record) (Mark, error) {
 		return m, fmt.Errorf("mark record %d: %w", r.Seq, err)
 	}
 	if len(m.Identity) > identityMax {
-		m.Identity = strings.ToValidUTF8(m.Identity[:identityMax], "") // else it would change on its way through JSON
+		m.Identity = strings.ToValidUTF8(m.Identity[:identityMax], "") // invalid UTF-8 would not survive a JSON round trip
 	}
 	return m, nil
 }
 
-// Identity cuts a client's name to what is noted of it.
+// Identity truncates a client's name to its stored length.
 func Identity(name string) string { return name[:min(len(name), identityMax)] }
 
-// Change is what a sealed record does to the table.
+// Change is a sealed record's effect on the table.
 type Change struct {
 	Seq        record.Seq
 	at         int64 // its time, ns since 1970
 	size       int64 // of a resize, else 0
 	origin     record.ServerID
 	attachment uint64
-	mark       *Mark // nil: it does not parse, and changes nothing: it was numbered, so every server must treat it alike
+	mark       *Mark // nil if it does not parse; every server must then ignore it alike
 }
 
-// ChangeOf is that of a record; false: it does not change the table.
+// ChangeOf returns a record's Change, or false if it does not affect the table.
 func ChangeOf(r *record.Record) (Change, bool) {
 	c := Change{Seq: r.Seq, at: r.Time, origin: r.Origin, attachment: r.Attachment}
 	switch r.Kind {
@@ -150,7 +150,7 @@ func ChangeOf(r *record.Record) (Change, bool) {
 	return c, true
 }
 
-// Clone copies the table, so that the copy may go on alone.
+// Clone returns an independent copy of the table.
 func (t *Table) Clone() Table {
 	c := *t
 	c.Entries = slices.Clone(t.Entries)
@@ -161,7 +161,7 @@ func (t *Table) find(identity string) (int, bool) {
 	return slices.BinarySearchFunc(t.Entries, identity, func(e Entry, id string) int { return cmp.Compare(e.Identity, id) })
 }
 
-// Token is the highest that an identity has attached with; 0: none.
+// Token returns the highest token that an identity has attached with, or 0.
 func (t *Table) Token(identity string) uint64 {
 	if i, ok := t.find(identity); ok {
 		return t.Entries[i].Token
@@ -179,7 +179,7 @@ func (t *Table) Live(gen uint64) bool {
 	return false
 }
 
-// Holder is the attached identity of a volume that is not shared, nil if none.
+// Holder returns the attached entry of an unshared volume, or nil.
 func (t *Table) Holder() *Entry {
 	for i := range t.Entries {
 		if t.Entries[i].Attached {
@@ -189,7 +189,7 @@ func (t *Table) Holder() *Entry {
 	return nil
 }
 
-// Apply takes in a change. Those up to AsOf are ignored.
+// Apply applies a change, unless it is at or below AsOf.
 func (t *Table) Apply(c *Change, shared bool) {
 	if c.Seq <= t.AsOf {
 		return
@@ -229,7 +229,7 @@ func (t *Table) Apply(c *Change, shared bool) {
 	}
 }
 
-// bookmark takes in where the volume goes back, and that it is there.
+// bookmark records the start or end of a rollback.
 func (t *Table) bookmark(b *Bookmark, at int64) {
 	switch {
 	case b.Back != 0:
@@ -240,9 +240,9 @@ func (t *Table) bookmark(b *Bookmark, at int64) {
 	}
 }
 
-// endAll ends all attachments for good: a client that was away, or is cut off, must not go on with what it knows of
-// another content. It asks with the token of its last connection first, and hears that there is a newer one. Tokens
-// are taken from the clock, in nanoseconds; of one that is not only the next can be told.
+// endAll ends all attachments for good, so that a disconnected client cannot resume with a cache of the old
+// content. It raises each token, which rejects a client that reconnects with its last one. Tokens that look
+// like nanosecond timestamps are raised to at; others can only be incremented.
 func (t *Table) endAll(at uint64) {
 	for i := range t.Entries {
 		e := &t.Entries[i]
@@ -258,8 +258,8 @@ func (t *Table) endAll(at uint64) {
 // Fits reports whether the table is within its bounds.
 func (t *Table) Fits() bool { return len(t.Entries) <= entriesMax && t.size() <= bytesMax }
 
-// size is at least what the table takes as JSON, in bytes. It is counted and not asked
-// of the encoder: all servers must forget the same identities, whatever built them.
+// size returns an upper bound of the table's JSON size. It does not use the encoder, because all servers must
+// evict the same identities whichever Go version built them.
 func (t *Table) size() int {
 	if t.bytes == 0 {
 		for i := range t.Entries {
@@ -299,10 +299,10 @@ func (t *Table) forgetOldest() {
 	t.Entries = slices.Delete(t.Entries, oldest, oldest+1)
 }
 
-// Encode is the table for another server.
+// Encode serializes the table for another server.
 func (t *Table) Encode() []byte { return encode(t) }
 
-// Decode reads what Encode wrote.
+// Decode is the inverse of Encode.
 func Decode(b []byte) (Table, error) {
 	var t Table
 	if err := json.Unmarshal(b, &t); err != nil {

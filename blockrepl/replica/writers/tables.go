@@ -7,24 +7,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Tables are the table as the image has it, and as the journal's end has it, by which changes are
-// numbered.
+// Tables holds the table at the applied number and at the journal's end. New changes are validated against
+// the latter.
 type Tables struct {
 	Applied  Table
 	Numbered Table
 	Between  []Change // ascending
 }
 
-// Begin takes t for what is applied, with nothing behind it.
+// Begin resets both tables to applied.
 func (t *Tables) Begin(applied Table) { *t = Tables{Applied: applied, Numbered: applied.Clone()} }
 
-// Add takes in the next change of the journal.
+// Add appends the journal's next change.
 func (t *Tables) Add(c Change, shared bool) {
 	t.Between = append(t.Between, c)
 	t.Numbered.Apply(&c, shared)
 }
 
-// Find takes in a change that could not be read before, unless it is known.
+// Find inserts a previously unreadable change, unless it is already known.
 func (t *Tables) Find(c Change, shared bool) {
 	i, there := slices.BinarySearchFunc(t.Between, c.Seq, func(c Change, q record.Seq) int { return cmp.Compare(c.Seq, q) })
 	if !there && c.Seq > t.Applied.AsOf {
@@ -33,7 +33,7 @@ func (t *Tables) Find(c Change, shared bool) {
 	}
 }
 
-// Apply takes in that the image holds everything through seq.
+// Apply advances the applied table to seq.
 func (t *Tables) Apply(seq record.Seq, shared bool) {
 	for len(t.Between) > 0 && t.Between[0].Seq <= seq {
 		t.Applied.Apply(&t.Between[0], shared)
@@ -50,7 +50,7 @@ func (t *Tables) Cut(last record.Seq, shared bool) {
 	t.renumber(shared)
 }
 
-// renumber makes the numbered table again from the applied one.
+// renumber rebuilds the numbered table from the applied one.
 func (t *Tables) renumber(shared bool) {
 	t.Numbered = t.Applied.Clone()
 	for i := range t.Between {
