@@ -34,7 +34,7 @@ func (r *Replica) adopting(set []roster.Server) bool {
 	if from == nil {
 		return false
 	}
-	if contains(r.letGo, from.id) && c.tail == from.id && r.overdue(c.tailing) > 0 {
+	if contains(r.givenUp, from.id) && c.tail == from.id && r.overdue(c.tailing) > 0 {
 		// The operator has given up on this server and the records it failed to send.
 		c.mute = append(c.mute, from.id)
 		c.tail = record.ServerID{}
@@ -45,7 +45,7 @@ func (r *Replica) adopting(set []roster.Server) bool {
 		from.promise = nil
 		return true
 	}
-	if c.why == promoting && r.now >= c.give {
+	if c.why == promoting && r.now >= c.deadline {
 		r.notElected(health.Reason{Why: health.WhyTail, Servers: []record.ServerID{from.id}, Seq: r.last.Seq})
 		r.stepDown(health.Fact(health.WhyNoTail))
 		return true
@@ -79,7 +79,7 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 		}
 		r.push(rec)
 		c.tailing, c.tailAt = r.now, r.now.Add(r.cfg.PeerTimeout/4)
-		c.give = max(c.give, r.now.Add(r.cfg.PeerTimeout))
+		c.deadline = max(c.deadline, r.now.Add(r.cfg.PeerTimeout))
 	}
 	return true
 }

@@ -30,7 +30,7 @@ type candidate struct {
 	wait     Time // restarting: how long to wait for the peers' greetings
 	until    Time // servers that have not promised by then may be excluded
 	asked    Time // when promises were last asked for
-	give     Time // promoting: when the promotion times out
+	deadline Time // promoting: when the promotion times out
 	retry    Time // when to retry with a higher epoch; 0: never
 
 	// tail is the server whose longer journal is being fetched, and tailAt the time of the next request
@@ -68,21 +68,21 @@ func (r *Replica) mayRestart() {
 	st := &r.hard.State
 	m, ok := st.Synced(r.cfg.Self)
 	if r.role() != wire.RoleSlave || st.Master() != r.cfg.Self || !ok || m != r.me() ||
-		!r.whole() || r.deposed(st) || r.diskHangsFor() > r.cfg.PeerTimeout {
+		!r.intact() || r.deposed(st) || r.diskHangsFor() > r.cfg.PeerTimeout {
 		return
 	}
-	if !r.allGreeted() && r.now < r.born.Add(r.cfg.PeerTimeout/4) {
-		r.wake(r.born.Add(r.cfg.PeerTimeout / 4))
+	if !r.allGreeted() && r.now < r.started.Add(r.cfg.PeerTimeout/4) {
+		r.wake(r.started.Add(r.cfg.PeerTimeout / 4))
 		return // a peer may know of a newer master
 	}
 	if r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout) {
 		return // the candidate that holds our promise may still use it
 	}
-	r.beginCandidacy(&candidate{why: restarting, wait: r.born.Add(r.cfg.PeerTimeout / 2)})
+	r.beginCandidacy(&candidate{why: restarting, wait: r.started.Add(r.cfg.PeerTimeout / 2)})
 }
 
 // intact reports whether this server's data allows it to lead without the operator's consent.
-func (r *Replica) whole() bool {
+func (r *Replica) intact() bool {
 	return !r.blank() && r.forgot == "" && r.hard.Resync == nil && r.splitBy.IsZero() && !r.historyFull()
 }
 
@@ -100,7 +100,7 @@ func (r *Replica) allGreeted() bool {
 
 // nextEpoch returns an epoch above every epoch this server has seen.
 func (r *Replica) nextEpoch() record.Epoch {
-	return record.Epoch{Counter: max(r.hard.Promised.Counter, r.heard.Counter) + 1, Server: r.cfg.Self}
+	return record.Epoch{Counter: max(r.hard.Promised.Counter, r.maxEpoch.Counter) + 1, Server: r.cfg.Self}
 }
 
 // restart moves a master whose epoch is fenced to a new one.
@@ -110,10 +110,10 @@ func (r *Replica) restart() { r.beginCandidacy(&candidate{why: restarting}) }
 func (r *Replica) beginCandidacy(c *candidate) {
 	c.epoch = r.nextEpoch()
 	c.until = r.now.Add(r.cfg.PeerTimeout)
-	if c.give == 0 { // a retry keeps the command's original deadline
-		c.give = r.now.Add(5 * r.cfg.PeerTimeout)
+	if c.deadline == 0 { // a retry keeps the command's original deadline
+		c.deadline = r.now.Add(5 * r.cfg.PeerTimeout)
 	}
-	r.standAside(health.Fact(health.WhyNewEpoch))
+	r.resetRole(health.Fact(health.WhyNewEpoch))
 	r.candidate = c
 	c.own, c.retry = false, 0
 	if c.why != creating {
@@ -126,7 +126,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 			return
 		}
 		c.own = true
-		if c.why == promoting && r.now >= c.give {
+		if c.why == promoting && r.now >= c.deadline {
 			r.stepDown(health.Fact(health.WhyOwnPromise))
 			return
 		}
@@ -139,7 +139,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 }
 
 // resetRole discards the state of the current role. Commands that wait for a roster change fail with why.
-func (r *Replica) standAside(why health.Reason) {
+func (r *Replica) resetRole(why health.Reason) {
 	if r.master != nil {
 		for _, a := range r.master.asked {
 			r.result(Result{ID: a.command, Err: ErrFenced, Why: []health.Reason{why}})
@@ -148,7 +148,7 @@ func (r *Replica) standAside(why health.Reason) {
 	r.master, r.candidate = nil, nil
 	r.slave = slave{floor: r.slave.floor, link: r.slave.link + 1}
 	r.dropForwards(nil)
-	r.reads.Anew()
+	r.reads.Restart()
 	r.stopResync()
 	for _, p := range r.peers {
 		p.joined, p.joining, p.lease, p.promise = false, false, 0, nil
@@ -156,7 +156,7 @@ func (r *Replica) standAside(why health.Reason) {
 }
 
 // promiseOf returns the greeting that came with a server's promise, or nil if it has not promised.
-func (r *Replica) pledge(id record.ServerID) *wire.Greeting {
+func (r *Replica) promiseOf(id record.ServerID) *wire.Greeting {
 	if p := r.peer(id); p != nil {
 		return p.promise
 	}
@@ -169,7 +169,7 @@ func (r *Replica) askPromise(p *peer) {
 	}
 	st := r.hard.State
 	if r.candidate.why == creating {
-		st = r.unborn()
+		st = r.initialState()
 	}
 	r.send(p, &wire.Prepare{Epoch: r.candidate.epoch, State: st})
 }
@@ -208,16 +208,16 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 		r.note(NotePromised, "epoch", q.Epoch.String(), "to", p.id.String())
 	}
 	session := p.session
-	give := func() {
+	reply := func() {
 		if p.session == session && r.hard.Promised == q.Epoch {
 			r.send(p, &wire.Promise{Epoch: q.Epoch, OK: true, Greeting: *r.greeting()})
 		}
 	}
 	if r.stable.Promised == q.Epoch && len(r.storing) == 0 {
-		give() // a repeated request, and everything in the reply is durable
+		reply() // a repeated request, and everything in the reply is durable
 		return
 	}
-	r.saveHard(give)
+	r.saveHard(reply)
 }
 
 // refusal returns the reason to refuse a promise, or the zero Reason. Only the first two cases matter for
@@ -257,8 +257,8 @@ func (r *Replica) leaveMaster() {
 func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 	g := m.Greeting
 	p.greeting, p.incarnation, p.stale = &g, g.Incarnation, false
-	r.hearEpoch(&g)
-	r.hearMemory(p, &g)
+	r.observeEpoch(&g)
+	r.checkOwnPast(p, &g)
 	c := r.candidate
 	if c == nil || m.Epoch != c.epoch {
 		return
@@ -267,9 +267,9 @@ func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 		r.refused(p, m)
 		return
 	}
-	p.promise, p.pledged = &g, r.now
+	p.promise, p.promisedAt = &g, r.now
 	if c.vote != nil {
-		c.vote.Hear(p.server(), g.State.Roster)
+		c.vote.Add(p.server(), g.State.Roster)
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 type asked struct {
 	command uint64
 	number  uint64          // of the roster
-	told    []health.Reason // included in the result
+	details []health.Reason // included in the result
 	force   bool            // lead alone if too few voters remain to accept the roster
 }
 
@@ -57,7 +57,7 @@ func (r *Replica) InForce() (*wire.State, bool) {
 
 // propose starts a roster change. The roster is made durable here before it is sent, and command is answered
 // once it is in force.
-func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Reason) error {
+func (r *Replica) propose(next roster.Roster, command uint64, details ...health.Reason) error {
 	m := r.master
 	ro, err := m.lead.Propose(next, r.hasCommitted)
 	if err != nil {
@@ -73,7 +73,7 @@ func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Rea
 	st.Roster = ro
 	r.hard.State, m.changed = st, r.now
 	if command != 0 {
-		m.asked = append(m.asked, asked{command: command, number: ro.Number, told: told})
+		m.asked = append(m.asked, asked{command: command, number: ro.Number, details: details})
 	}
 	r.setPeers(roster.Everyone(ro.Members, m.state.Members)) // a removed member stays a peer until its removal is in force
 	r.settle()
@@ -84,7 +84,7 @@ func (r *Replica) propose(next roster.Roster, command uint64, told ...health.Rea
 		m.lead.Accepted(r.me(), ro.Number)
 		for _, p := range r.peers {
 			if p.joined || p.role == roster.Witness {
-				r.tell(p)
+				r.sendRoster(p)
 			}
 		}
 		r.settle()
@@ -99,36 +99,36 @@ func (r *Replica) hasCommitted(s roster.Server) bool {
 }
 
 // sendRoster sends the newest roster to a peer that lacks it, provided it is durable here.
-func (r *Replica) tell(p *peer) {
+func (r *Replica) sendRoster(p *peer) {
 	blank := !p.joined && (p.greeting == nil || p.greeting.UUID.IsZero()) // a blank copy receives the roster with its Join
 	if !blank || p.role == roster.Witness {
-		r.tellBlank(p)
+		r.sendRosterEvenIfBlank(p)
 	}
 }
 
 // sendRosterEvenIfBlank is sendRoster without the exception for copies that never had the volume.
-func (r *Replica) tellBlank(p *peer) {
+func (r *Replica) sendRosterEvenIfBlank(p *peer) {
 	if r.master.lead.Lacks(r.me()) || p.split || !r.master.lead.Lacks(p.server()) {
 		return
 	}
-	p.toldAt = r.now
+	p.rosterSentAt = r.now
 	r.send(p, &wire.StateUpdate{State: r.hard.State})
 }
 
 // resendRoster retries unacknowledged rosters. It includes peers that have not joined, because their Join may
 // have to wait until this master serves.
-func (r *Replica) tellAgain() {
+func (r *Replica) resendRoster() {
 	for _, p := range r.peers {
-		if p.session == 0 || r.now.Sub(p.toldAt) < r.cfg.PeerTimeout/4 {
+		if p.session == 0 || r.now.Sub(p.rosterSentAt) < r.cfg.PeerTimeout/4 {
 			continue
 		}
 		if !p.joined && r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout {
 			// The peer may not know us as a member, in which case it only listens to greetings.
-			p.toldAt = r.now
+			p.rosterSentAt = r.now
 			r.send(p, r.greeting())
 			continue
 		}
-		r.tell(p)
+		r.sendRoster(p)
 	}
 }
 
@@ -165,11 +165,11 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 			r.hard.Resync = &saved.Resync{}
 		}
 		if witness && self.Server == r.me() {
-			r.believe() // the roster names the incarnation that began after our data loss
+			r.trust() // the roster names the incarnation that began after our data loss
 		}
 		r.setPeers(st.Members)
 		r.noteState(&old, &st)
-		r.unresolved()
+		r.recheckSplit()
 		if r.removed() {
 			r.warn(NoteRemoved, "servers", roster.Names(st.MemberIDs()))
 			r.leaveMaster()
@@ -216,11 +216,11 @@ func (r *Replica) settle() {
 	old := m.state
 	m.state.Roster, m.inForce = ro, true
 	r.noteState(&old, &m.state)
-	r.unresolved() // an admitted server may have come from the other side
+	r.recheckSplit() // an admitted server may have come from the other side
 	for _, p := range r.peers {
 		in := inSync(&m.state, p.id)
 		if in && !inSync(&old, p.id) {
-			p.back.Returned(time.Duration(r.now))
+			p.probation.Returned(time.Duration(r.now))
 			p.lost = nil
 		}
 		if !in && p.lost != nil {
@@ -231,18 +231,18 @@ func (r *Replica) settle() {
 	if m.lead.Settled() {
 		r.setPeers(ro.Members)
 	}
-	r.noteHeld()
+	r.saveKeptOut()
 	r.numberState()
 	m.asked = slices.DeleteFunc(m.asked, func(a asked) bool {
 		if a.number <= ro.Number {
-			r.result(Result{ID: a.command, Why: a.told})
+			r.result(Result{ID: a.command, Why: a.details})
 		}
 		return a.number <= ro.Number
 	})
 }
 
 // saveKeptOut persists the list of servers that the operator keeps out of sync.
-func (r *Replica) noteHeld() {
+func (r *Replica) saveKeptOut() {
 	if held := r.keptOut(&r.master.state); !slices.Equal(held, r.hard.KeptOut) {
 		r.hard.KeptOut = held
 		r.saveHard(nil)
@@ -252,7 +252,7 @@ func (r *Replica) noteHeld() {
 // numberState appends a members record for the state in force.
 func (r *Replica) numberState() {
 	if r.master.serving {
-		rec := record.NewState(record.KindMembers, r.master.state.Told(r.master.state.Size, r.hard.KeptOut))
+		rec := record.NewState(record.KindMembers, r.master.state.Summary(r.master.state.Size, r.hard.KeptOut))
 		rec.Origin = r.cfg.Self
 		r.number(rec)
 	}
@@ -278,38 +278,8 @@ func (r *Replica) waited(id record.ServerID) bool {
 }
 
 // rejoining reports whether writes wait for a peer that is not in sync yet, so that it can catch up completely.
-func (p *peer) rejoining() bool { return p.joined && p.back.At == probation.Awaited }
+func (p *peer) rejoining() bool { return p.joined && p.probation.At == probation.Awaited }
 
 // dropped reports whether the newest roster excludes id. Writes may still wait for id until that roster is in
 // force.
-func (r *Replica) goes(id record.ServerID) bool { return !inSync(&r.hard.State, id) }
-
-// commitMore advances the commit number to the last record that is durable here and on every awaited server.
-// Nothing commits before a roster is in force and the epoch record is covered.
-func (r *Replica) commitMore() {
-	if !r.master.inForce {
-		return
-	}
-	to := r.master.lead.Durable(r.durableAt)
-	for _, p := range r.peers {
-		if p.rejoining() {
-			to = min(to, r.durableAt(p.server()))
-		}
-	}
-	if to < r.master.start || to <= r.commit {
-		return
-	}
-	r.commit = to
-	r.complete()
-}
-
-// durableAt returns the last number that s has made durable in this epoch.
-func (r *Replica) durableAt(s roster.Server) record.Seq {
-	if s.ID == r.cfg.Self {
-		return r.durable
-	}
-	if p := r.peer(s.ID); p != nil && p.ackEpoch == r.epoch() {
-		return p.durable
-	}
-	return 0
-}
+func (r *Replica) dropped(id record.ServerID) bool { return !inSync(&r.hard.State, id) }

@@ -3,33 +3,32 @@
 // randomness, socket, file or lock, and never depends on map order, so any schedule of events can be replayed
 // from a seed and every rule can be tested by a script.
 //
-// # The way of a write
+// # The walk of a write
 //
-//	write.go    submit: a client of this server asks; complete: it is answered
-//	number.go   order: the master gives the write its number
-//	forward.go  forward: a slave sends it to the master, whose onForward orders it
-//	store.go    push: it is a record, stored here, and streamed to the slaves
-//	slave.go    onAppend: a slave takes the record; ack.go: and acknowledges it
-//	change.go   commitMore: every server that writes wait for has it
+//	write.go    submit, order: the master numbers a client's change (a slave forwards it: forward.go)
+//	store.go    push, stream, flush: the record goes to the slaves and to the journal
+//	append.go   onAppend, ackDurable: a slave stores and acknowledges it
+//	commit.go   onAck, commitMore, complete: the master commits it and answers the client
 //
 // The image is updated afterwards (Apply, Applied), and reads wait for it (reads.go).
 //
-// # Who leads
+// # Mastership
 //
 // Package roster defines which server may lead (rules R1 to R10). Rules M1 to M11 are in ARCHITECTURE.md. A
 // server is a slave until it wins an epoch:
 //
-//	candidate.go  asks for promises: after a start, for people, or since nobody leads (takeover.go)
-//	elect.go      begins when they are enough, and nobody is to be waited for
-//	adopt.go      fetches first what others hold beyond this journal's end
-//	master.go     begins the epoch, and serves when its record is committed
-//	progress.go   brings each slave to the common history, and on
+//	takeover.go   notices that no master leads
+//	promote.go    surveys the peers, for a takeover or the operator's command
+//	candidate.go  requests promises; a restarted master begins here
+//	elect.go      begins the epoch, after fetching any longer journal tail (adopt.go)
+//	progress.go   joins each slave at the last common record (slave.go on the other end)
+//	master.go     serves once the epoch record is committed and applied
 //	change.go     changes the roster, for exclude.go, readmit.go, member.go and options.go
 //
 // handover.go replaces a live master, split.go detects and resolves a split brain, and resync.go rebuilds an
 // image when the records it needs have been trimmed.
 //
-// # What stands alone
+// # Subpackages
 //
 // Subpackages make the decisions that need only a few facts: epochs finds where two journals diverge, memory
 // detects lost data, probation decides on readmission, promotion judges a promotion, and health derives the

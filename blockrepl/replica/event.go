@@ -144,7 +144,7 @@ type Promote struct {
 	DryRun        bool
 	OldMasterDead bool
 	AcceptLoss    bool
-	unasked       bool // issued by this server itself (takeover.go)
+	automatic     bool // issued by this server itself (takeover.go)
 }
 
 // Forget: the operator excludes Server from the in-sync set. With Undo, it is instead readmitted as soon as
@@ -230,7 +230,7 @@ func (ev Looked) take(r *Replica)         { r.looked(ev) }
 func (ev Mending) take(r *Replica)        { r.mending(ev.Seq) }
 func (ev Unreadable) take(r *Replica)     { r.unreadable(ev) }
 func (ev Failed) take(r *Replica)         { r.fail(ev) }
-func (ev Space) take(r *Replica)          { r.heardSpace(ev) }
+func (ev Space) take(r *Replica)          { r.onSpace(ev) }
 func (ev ResyncProgress) take(r *Replica) { r.resyncProgress(ev) }
 func (ev Promote) take(r *Replica)        { r.promote(ev) }
 func (ev Forget) take(r *Replica)         { r.forget(ev) }

@@ -14,10 +14,10 @@ import (
 // Comes from: the forget command, and in-sync servers that block writes. Does: proposes a roster without
 // them, if the volume's policy allows it:
 //
-//	suspend   people say so
-//	majority  a majority of the voters accepts it
-//	continue  likewise; the server loses its vote with that, so that of two servers one is a majority.
-//	          Where too many are gone at once the master leads alone: a fork
+//	suspend   only on the operator's command
+//	majority  if a majority of the voters accepts it
+//	continue  always. If necessary the server loses its vote, so that one of two servers is a majority.
+//	          If too many are gone at once, the master leads alone, creating a fork.
 //
 // Goes to: change.go.
 
@@ -29,7 +29,7 @@ const hungParts = 5
 func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 	list := []roster.Server{r.me()}
 	for _, p := range r.peers {
-		if p.session != 0 && p.greeting != nil && p.state != health.Down && !p.back.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 {
+		if p.session != 0 && p.greeting != nil && p.state != health.Down && !p.probation.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 {
 			list = append(list, p.server())
 		}
 	}
@@ -39,7 +39,7 @@ func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 // retireIncarnations records which voters came back with a new incarnation, since the old one can never vote
 // again. A candidate must not rely on this: the old incarnation may have accepted a roster that the candidate
 // has not seen.
-func (r *Replica) bury() {
+func (r *Replica) retireIncarnations() {
 	for _, m := range slices.Concat(r.hard.State.Members, r.master.state.Members) {
 		p := r.peer(m.ID)
 		if p == nil || p.greeting == nil || p.session == 0 || m.Incarnation.IsZero() {
@@ -70,9 +70,9 @@ func (r *Replica) without(id record.ServerID, vote bool) (next roster.Roster, ha
 
 // autoExclude excludes a server that blocks writes, if the policy allows that without the operator. The next
 // tick retries a refused proposal.
-func (r *Replica) leaveOut(p *peer, why ...health.Reason) {
+func (r *Replica) autoExclude(p *peer, why ...health.Reason) {
 	policy := r.policy()
-	if policy == roster.Suspend || r.goes(p.id) || r.gap() != 0 && !p.needsCopy {
+	if policy == roster.Suspend || r.dropped(p.id) || r.gap() != 0 && !p.needsCopy {
 		return
 	}
 	next, have, need := r.without(p.id, policy == roster.Continue || p.needsCopy)
@@ -89,7 +89,7 @@ func (r *Replica) leaveOut(p *peer, why ...health.Reason) {
 	default:
 		p.lost = why
 	}
-	p.back.Left(time.Duration(r.now), r.cfg.PeerTimeout)
+	p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 }
 
 // goOnAlone forks, as on_degraded = continue allows when no majority is left.
@@ -97,7 +97,7 @@ func (r *Replica) goOnAlone(why []health.Reason) {
 	out := slices.DeleteFunc(roster.IDs(r.state().InSync), func(id record.ServerID) bool { return id == r.cfg.Self })
 	r.warn(NoteOnContinue, "server", roster.Names(out), "reason", why)
 	for _, id := range out {
-		r.peer(id).back.Left(time.Duration(r.now), r.cfg.PeerTimeout)
+		r.peer(id).probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 	}
 	r.leadAlone(false)
 }
@@ -117,7 +117,7 @@ func (r *Replica) policy() roster.OnDegraded {
 
 // excludeHung excludes a peer that responds while its disk hangs. If our own disk hangs, no roster can be
 // stored, so the master steps down provided the others can continue.
-func (r *Replica) leaveOutHung() {
+func (r *Replica) excludeHung() {
 	if r.policy() != roster.Majority {
 		return
 	}
@@ -135,7 +135,7 @@ func (r *Replica) leaveOutHung() {
 				r.failAt(at)
 				return
 			}
-			r.leaveOut(p, health.Fact(health.WhyStoresNothing))
+			r.autoExclude(p, health.Fact(health.WhyStoresNothing))
 			return
 		}
 	}
@@ -171,17 +171,17 @@ func (r *Replica) othersCan() bool {
 
 // missing tries to exclude a peer that is silent or stopping gracefully.
 func (r *Replica) missing(p *peer, silent bool) {
-	if p.back.Stops {
-		r.leaveOut(p, health.Because(health.WhyStopping, p.id))
+	if p.probation.Stops {
+		r.autoExclude(p, health.Because(health.WhyStopping, p.id))
 	} else if silent {
-		r.leaveOut(p, p.reason)
+		r.autoExclude(p, p.reason)
 	}
 }
 
 // updateVotes revokes the vote of a replaced incarnation, or grants one to a member that follows again, one
 // change at a time (rule R7). A copy votes even during its resync. Otherwise the volume could not survive
 // another failure for hours.
-func (r *Replica) tidyVotes() {
+func (r *Replica) updateVotes() {
 	if !r.master.serving || !r.master.lead.Settled() {
 		return
 	}
@@ -225,16 +225,16 @@ func (r *Replica) forget(ev Forget) {
 	case ev.Server == r.cfg.Self:
 		r.refuse(ev.ID, health.Because(health.WhyIsMaster, r.cfg.Self))
 		return
-	case p != nil && r.master.turns.Slow == ev.Server && !r.waited(ev.Server):
-		r.forgetOutrun(ev)
+	case p != nil && r.master.throttle.Slow == ev.Server && !r.waited(ev.Server):
+		r.forgetThrottling(ev)
 		return
 	case p == nil || !r.waited(ev.Server):
 		r.refuse(ev.ID, health.Because(health.WhyIsOut, append([]record.ServerID{ev.Server}, roster.IDs(r.state().InSync)...)...))
 		return
-	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.back.At == probation.Awaited:
+	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.probation.At == probation.Awaited:
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
-	case r.goes(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
+	case r.dropped(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
 		r.master.asked = append(r.master.asked, asked{ev.ID, r.hard.State.Number, r.forgotten(p, &r.hard.State.Roster), ev.Force})
 		return
 	}
@@ -243,9 +243,9 @@ func (r *Replica) forget(ev Forget) {
 		return
 	}
 	if slow {
-		p.back.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
+		p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
 	} else {
-		p.back.Left(time.Duration(r.now), r.cfg.PeerTimeout)
+		p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 	}
 }
 
@@ -270,7 +270,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 }
 
 // forceIfStuck leads alone when a change requested with --force can no longer reach a majority.
-func (r *Replica) insist() {
+func (r *Replica) forceIfStuck() {
 	if r.master.lead.Settled() || !r.master.heir.IsZero() || !slices.ContainsFunc(r.master.asked, func(a asked) bool { return a.force }) {
 		return
 	}
@@ -280,7 +280,7 @@ func (r *Replica) insist() {
 }
 
 // requiresForce reports whether excluding p requires --force.
-func (r *Replica) needsWord(p *peer) bool {
+func (r *Replica) requiresForce(p *peer) bool {
 	_, have, need := r.without(p.id, p.needsCopy)
 	return have < need
 }
@@ -290,7 +290,7 @@ func (r *Replica) needsWord(p *peer) bool {
 // server that responds and has lost its data, which cannot be leading.
 func (r *Replica) forgetUnheard(ev Forget) {
 	have, need := r.candidate.vote.Votes()
-	lost := r.pledge(ev.Server) != nil && !r.counts(ev.Server)
+	lost := r.promiseOf(ev.Server) != nil && !r.counts(ev.Server)
 	if (have < need || !lost) && !ev.Force {
 		r.needsForce(ev, health.VotesOf(r.candidate.vote.Newest(), have, need))
 		return
@@ -299,7 +299,7 @@ func (r *Replica) forgetUnheard(ev Forget) {
 		r.leadAlone(false, ev.ID)
 		return
 	}
-	r.letGo = append(r.letGo, ev.Server)
+	r.givenUp = append(r.givenUp, ev.Server)
 	r.result(Result{ID: ev.ID, Why: barred(ev.Server)})
 }
 
@@ -314,11 +314,11 @@ func barred(list ...record.ServerID) []health.Reason {
 // forgotten returns the warnings for a Forget that results in roster next. A responsive peer is a good copy,
 // and may be the last one apart from ours.
 func (r *Replica) forgotten(p *peer, next *roster.Roster) []health.Reason {
-	told := barred(p.id)
+	details := barred(p.id)
 	if p.state != health.Down && !p.needsCopy && leavesOneCopy(&r.state().Roster, next) {
-		return append([]health.Reason{health.Because(health.WhyOneCopy, r.cfg.Self)}, told...)
+		return append([]health.Reason{health.Because(health.WhyOneCopy, r.cfg.Self)}, details...)
 	}
-	return told
+	return details
 }
 
 // mayChange reports whether this server can change the roster. If not, it refuses the command.

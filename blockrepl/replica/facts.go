@@ -35,8 +35,8 @@ func (r *Replica) facts() *health.Facts {
 		have, need := r.canAccept(&r.hard.State.Roster)
 		f.Needed = roomFor(r.largestWaiting())
 		f.Master = health.Master{
-			Serving: m.serving, Stuck: !m.lead.Settled() && have < need, Hole: m.hole, Mending: m.mending, Slow: m.pace.Slow, Slowed: m.turns.Slow,
-			Fills: m.fills.id, FillsAt: m.fills.at, FillsFor: r.overdue(m.fills.since),
+			Serving: m.serving, Stuck: !m.lead.Settled() && have < need, Hole: m.hole, Mending: m.mending, Slow: m.pace.Slow, Slowed: m.throttle.Slow,
+			Tight: m.imageWait.id, TightAt: m.imageWait.at, TightFor: r.overdue(m.imageWait.since),
 		}
 	case wire.RoleCandidate:
 		c := r.candidate
@@ -60,7 +60,7 @@ func (r *Replica) facts() *health.Facts {
 func (r *Replica) factsOf(p *peer) health.Peer {
 	f := health.Peer{
 		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.asked, Heard: r.silence(p), Silent: r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout,
-		Said: p.greeting, SaidLate: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Promised: p.promise != nil,
+		Greeting: p.greeting, GreetingOld: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Promised: p.promise != nil,
 		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Room: r.roomOf(p),
 	}
 	if r.blank() && p.greeting != nil {
@@ -69,11 +69,11 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 	if r.master == nil {
 		return f
 	}
-	b := &p.back
-	f.Follows, f.Forced = p.ackEpoch == r.epoch(), r.needsWord(p)
+	b := &p.probation
+	f.Follows, f.Forced = p.ackEpoch == r.epoch(), r.requiresForce(p)
 	f.Matches = f.Follows && p.durable >= r.master.start
 	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.past.hole, r.hangs(p), r.lacksRosterFor(p), r.roomToCome(p), p.shed
-	f.KeptOut, f.Stops, f.Unsteady, f.Trial, f.First = b.KeptOut, b.Stops, b.Unsteady(r.cfg.PeerTimeout), b.Lasts(r.cfg.PeerTimeout).Round(time.Second), b.First()
+	f.KeptOut, f.Stops, f.Unsteady, f.Probation, f.First = b.KeptOut, b.Stops, b.Unsteady(r.cfg.PeerTimeout), b.Lasts(r.cfg.PeerTimeout).Round(time.Second), b.First()
 	return f
 }
 

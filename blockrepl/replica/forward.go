@@ -31,7 +31,7 @@ func (r *Replica) sendForwards() {
 	}
 	r.slave.out = nil
 	p := r.peer(r.slave.master)
-	r.tellZeroes(p, out)
+	r.sendZeroes(p, out)
 	for len(out) > 0 {
 		r.slave.index++
 		f := &wire.Forward{Epoch: r.hard.Following, Index: r.slave.index}
@@ -60,7 +60,7 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 		r.closeLink(p, health.Fact(health.WhyManyForwards))
 		return
 	}
-	p.forwards, p.wants = f.Index, true
+	p.forwards, p.eager = f.Index, true
 	ops := make([]Op, len(f.Records))
 	for i, rec := range f.Records {
 		if rec.Origin != p.id {
@@ -92,7 +92,7 @@ func (r *Replica) answered(p *peer, e record.Epoch, key opKey) *Op {
 // onRefuse handles the master's rejection of a forwarded change.
 func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
 	if op := r.answered(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil {
-		r.refuseOp(op, m.Code, health.Told(m.Reason))
+		r.refuseOp(op, m.Code, health.Quote(m.Reason))
 	}
 }
 
@@ -103,12 +103,12 @@ func (r *Replica) drawLine() {
 		return
 	}
 	r.slave.lined = true
-	r.again()
+	r.retryForwards()
 }
 
 // retryForwards routes the unnumbered forwards of earlier links again, in their original order. It copies the
 // records because the old link may still be sending them.
-func (r *Replica) again() {
+func (r *Replica) retryForwards() {
 	var ops []*Op
 	for _, op := range r.sent {
 		if op.seq == 0 && op.link != r.slave.link {

@@ -53,7 +53,7 @@ func (r *Replica) handOver() {
 		return
 	}
 	h.ready = true
-	p.told = r.commit
+	p.commitSent = r.commit
 	r.send(p, &wire.Append{Epoch: r.epoch(), Commit: r.commit, Floor: r.Floor()})
 	r.send(p, &wire.HandoverReady{Epoch: r.epoch(), OK: true, Last: r.last, State: r.hard.State})
 }
@@ -76,7 +76,7 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 // The operator's assertion that it is dead is evidently false, so it only causes the master to be treated as
 // unreachable: a majority must still promise, which fences it, and our lease to it must expire.
 func (r *Replica) notHandedOver() {
-	base, rep := &r.promotion().Hear().Base, r.survey.report
+	base, rep := &r.promotion().Tally().Base, r.survey.report
 	if r.survey.ask.OldMasterDead && base.Epoch == r.survey.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
 		rep.Graceful, rep.Why = false, []health.Reason{health.Because(health.WhyNoHandover, base.Master())}
 		r.warn(NoteNotHandedOver, "master", base.Master().String(), "epoch", r.survey.epoch.String())
@@ -92,7 +92,7 @@ func (r *Replica) notHandedOver() {
 // is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
-		p.back.Stops = true
+		p.probation.Stops = true
 		r.missing(p, false)
 		return
 	}
@@ -107,7 +107,7 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 func (r *Replica) stop(ev Stop) {
 	if r.role() == wire.RoleMaster && r.master.serving && ev.Handover {
 		if h := r.master.leaving; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
-			r.stay() // otherwise onHandover would refuse the next successor
+			r.cancelHandover() // otherwise onHandover would refuse the next successor
 		}
 		for _, p := range r.peers {
 			if p.joined && p.state == health.Live && inSync(r.state(), p.id) {

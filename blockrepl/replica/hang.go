@@ -31,7 +31,7 @@ func (p *peer) last() Time {
 
 // lags reports whether writes are waiting for a connected peer.
 func (r *Replica) lags(p *peer) bool {
-	return r.waited(p.id) && !r.goes(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
+	return r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
 }
 
 // diskHangs is like hangs for this server's journal.
@@ -71,15 +71,15 @@ func (r *Replica) lacksRoster(p *peer) bool {
 
 // imageWait identifies the image that blocks changes because it may run out of space (tightImage). id is zero
 // if there is none.
-type fills struct {
+type imageWait struct {
 	id    record.ServerID
 	at    record.Seq
 	since Time // when the image was first seen at that number
 }
 
 // trackImageWait updates imageWait on each tick.
-func (r *Replica) lookForFull() {
-	if id, at := r.mayFill(); id != r.master.fills.id || at != r.master.fills.at {
-		r.master.fills = fills{id, at, r.now}
+func (r *Replica) trackImageWait() {
+	if id, at := r.tightImage(); id != r.master.imageWait.id || at != r.master.imageWait.at {
+		r.master.imageWait = imageWait{id, at, r.now}
 	}
 }

@@ -35,7 +35,7 @@ func (r *Replica) passOver(op *Op, behind record.Seq) {
 
 // sendZeroes announces which of the following forwards look like no-ops to this slave. A master that does not
 // know the message numbers them all.
-func (r *Replica) tellZeroes(p *peer, ops []*Op) {
+func (r *Replica) sendZeroes(p *peer, ops []*Op) {
 	z := wire.Zeroes{Epoch: r.hard.Following}
 	for _, op := range ops {
 		if op.ZeroAt == 0 || len(z.Operations) == wire.MaxRecords {

@@ -30,7 +30,7 @@ func (r *Replica) mayCreate() {
 }
 
 // initialState returns the volume's state before its first epoch.
-func (r *Replica) unborn() wire.State {
+func (r *Replica) initialState() wire.State {
 	base := r.cfg.Create
 	base.Number, base.Epoch, base.InSync = 0, record.Epoch{}, nil
 	return base
@@ -44,7 +44,7 @@ func (r *Replica) initStart(ev InitStart) {
 	}
 	r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitFills)), false
 	r.hard.Forgot = r.forgot
-	r.filling = true
+	r.initializing = true
 	r.saveHard(func() {
 		for _, p := range r.peers {
 			r.send(p, r.greeting())
@@ -76,8 +76,8 @@ func (r *Replica) mayInit(command uint64) bool {
 // refuseJoinDuringInit refuses a Join while init writes this image, because the resync would write the same
 // bytes. It sends no greeting, which would trigger the next Join at once. It remembers that the volume
 // exists, since the master may be unreachable when init ends.
-func (r *Replica) notWhileFilling(p *peer, j *wire.Join) bool {
-	if !r.filling {
+func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
+	if !r.initializing {
 		return false
 	}
 	r.elsewhere = j.Epoch
@@ -87,10 +87,10 @@ func (r *Replica) notWhileFilling(p *peer, j *wire.Join) bool {
 
 // initEnd allows Joins again, and greets the peers so that a master retries at once.
 func (r *Replica) initEnd() {
-	if !r.filling {
+	if !r.initializing {
 		return
 	}
-	r.filling = false
+	r.initializing = false
 	for _, p := range r.peers {
 		r.send(p, r.greeting())
 	}
@@ -121,7 +121,7 @@ func (r *Replica) initialize(ev Init) {
 		r.initEnd()
 		return
 	}
-	r.filling = false
+	r.initializing = false
 	if r.forgot == "" { // there was no InitStart: block creation by other servers from now on
 		r.forgot = r.cfg.Say(health.Fact(health.WhyInitCreates))
 	}
@@ -132,7 +132,7 @@ func (r *Replica) initialize(ev Init) {
 // false while any member is missing, since even a witness may know that the volume exists. With Init this
 // server starts alone, and the others gain their votes when they follow.
 func (r *Replica) firstState() (wire.State, bool) {
-	st := r.unborn()
+	st := r.initialState()
 	st.Epoch, st.Number, st.Members = r.candidate.epoch, 1, slices.Clone(st.Members)
 	for i := range st.Members {
 		m := &st.Members[i]
@@ -141,7 +141,7 @@ func (r *Replica) firstState() (wire.State, bool) {
 			st.InSync = append(st.InSync, m.Server)
 			continue
 		}
-		g, p := r.pledge(m.ID), r.peer(m.ID)
+		g, p := r.promiseOf(m.ID), r.peer(m.ID)
 		if r.candidate.alone {
 			continue
 		}

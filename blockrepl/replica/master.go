@@ -4,10 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/pace"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/tail"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
@@ -32,10 +30,10 @@ type master struct {
 	leaving *handover
 	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
 	// this master must no longer lead alone.
-	heir   record.ServerID
-	beat   Time // of the last round of heartbeats
-	tellAt Time // when the commit number must be sent on its own; 0: not pending
-	again  Time // when to replace this fenced epoch; 0: not fenced
+	heir      record.ServerID
+	beat      Time // of the last round of heartbeats
+	commitDue Time // when the commit number must be sent on its own; 0: not pending
+	again     Time // when to replace this fenced epoch; 0: not fenced
 	// leaseFrom: replies to earlier heartbeats grant no lease. It is set when a handover is canceled, because
 	// the successor may have begun to serve.
 	leaseFrom Time
@@ -45,11 +43,11 @@ type master struct {
 	// hole is the latest unreadable record that is not applied either. A peer that lacks it cannot advance.
 	hole record.Seq
 	// mending is a damaged record being fetched from peers; 0: none.
-	mending record.Seq
-	fills   fills
-	recent  tail.Recent
-	pace    pace.Meter
-	turns   pace.Turns
+	mending   record.Seq
+	imageWait imageWait
+	recent    tail.Recent
+	pace      pace.Meter
+	throttle  pace.Throttle
 
 	full    Time // when this server ran out of space; 0: it has space
 	offered Time // when a peer was last asked to take over for lack of space
@@ -64,59 +62,6 @@ type handover struct {
 	until Time // when to give up and resume as master
 }
 
-// beginEpoch makes this server the master under the epoch's first roster. It keeps the whole journal, appends
-// an epoch record, and stores roster, history and record in one batch. line records whether the epoch was
-// forced.
-func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
-	e := st.Epoch
-	var s saved.Store
-	if line.Loss && r.forgot != "" {
-		s = r.takeWhole()
-	}
-	rec := record.NewState(record.KindEpoch, st.Told(st.Size, r.hard.KeptOut))
-	rec.Volume, rec.Origin = st.UUID, r.cfg.Self
-	rec.Seal(e, r.last, r.wall)
-	first := rec.Pos()
-	r.hard.Vow = record.Epoch{}
-	r.promise(e)
-	r.hard.State, r.hard.Following = st, e
-	r.hard.Match = min(r.hard.Match, first.Seq) // any loss above this was accepted
-	line.Epoch, line.First = e, first
-	r.hard.History = append(epochs.Reached(r.hard.History, r.last.Seq), line)
-	r.candidate, r.letGo = nil, nil
-	r.master = &master{start: first.Seq, since: r.now, recent: tail.Recent{Since: first.Seq}, lead: roster.Lead(r.me(), st.Roster), state: st, changed: r.now}
-	// After an accepted loss the old commit number may exceed our journal. New records that reuse those
-	// numbers are not committed.
-	r.commit = min(r.commit, first.Seq-1)
-	r.setPeers(st.Members)
-	for _, p := range r.peers {
-		p.vowed, p.stale = false, p.greeting != nil && p.promise == nil
-		p.ackEpoch, p.durable = record.Epoch{}, 0
-		p.moved, p.stalled = r.now, 0
-		if contains(r.hard.KeptOut, p.id) && !p.back.KeptOut {
-			p.back.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
-		}
-	}
-	r.flush()
-	r.push(rec)
-	s.Records, s.Hard = r.batch, r.hard.Clone()
-	r.batch = nil
-	m := r.master
-	r.storeSeq(s, first.Seq, func() {
-		if r.master != m {
-			return
-		}
-		m.lead.Accepted(r.me(), st.Number)
-		r.settle()
-		for _, p := range r.peers {
-			r.join(p)
-		}
-	})
-	r.settle()
-	r.note(NoteBegins, "epoch", e.String(), "seq", uint64(first.Seq), "in_sync", roster.Names(roster.IDs(st.InSync)))
-	r.unresolved()
-}
-
 // advanceMaster runs after every event on a master.
 func (r *Replica) advanceMaster() {
 	r.commitMore()
@@ -127,78 +72,20 @@ func (r *Replica) advanceMaster() {
 		r.note(NoteServing, "epoch", r.epoch().String(), "seq", uint64(r.master.start))
 		r.routeHeld()
 	}
-	r.numberInTurn()
+	r.numberThrottled()
 	r.stream()
 	r.master.pace.Numbered(r.last.Seq, r.commit, time.Duration(r.now))
-	r.tellCommit()
+	r.sendCommit()
 	r.handOver()
-	r.serveAsks()
-}
-
-// stream releases newly numbered records to every joined slave.
-func (r *Replica) stream() {
-	for _, p := range r.peers {
-		if p.joined && p.streamed < r.last.Seq && !r.idle(p) && !r.gathers(p) {
-			if p.durable >= p.streamed {
-				p.moved = r.now
-			}
-			p.streamed = r.last.Seq
-			p.told = r.commit
-			r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.epoch(), End: r.last.Seq})
-		}
-	}
-}
-
-// gathers reports whether records for an asynchronous copy are held back to form a batch. No write waits for
-// that copy, and a frame, fsync and acknowledgement per write would slow the clients.
-func (r *Replica) gathers(p *peer) bool {
-	if p.role != roster.Async || p.wants {
-		p.gather = 0
-		return false
-	}
-	if p.gather == 0 {
-		p.gather = r.now.Add(gatherFor)
-	}
-	if r.now >= p.gather || r.kept.Above(p.streamed) >= gatherBytes {
-		p.gather = 0
-		return false
-	}
-	r.wake(p.gather)
-	return true
-}
-
-// sendCommit sends the commit number in an empty Append if no record carries it soon enough.
-func (r *Replica) tellCommit() {
-	due := r.master.tellAt != 0 && r.now >= r.master.tellAt
-	behind := false
-	for _, p := range r.peers {
-		if !p.joined || p.told >= r.commit || p.gather != 0 {
-			continue
-		}
-		if !due && !p.wants {
-			behind = true
-			continue
-		}
-		p.told = r.commit
-		r.send(p, &wire.Append{Epoch: r.epoch(), Commit: r.commit, Floor: r.Floor()})
-	}
-	switch {
-	case !behind:
-		r.master.tellAt = 0
-	case r.master.tellAt == 0 || due:
-		r.master.tellAt = r.now.Add(commitDelay)
-	}
-	if r.master.tellAt != 0 {
-		r.wake(r.master.tellAt)
-	}
+	r.serveReads()
 }
 
 // tickMaster runs the master's timers: heartbeats, silent peers, a fenced epoch.
 func (r *Replica) tickMaster() {
 	r.shortenHistory()
-	r.lookForFull()
+	r.trackImageWait()
 	r.lookForSlow()
-	r.lookForOutrun()
+	r.adjustThrottle()
 	r.master.starved = 0
 	every := r.beatEvery()
 	if r.now.Sub(r.master.beat) >= every {
@@ -218,7 +105,7 @@ func (r *Replica) tickMaster() {
 		if p.role == roster.Witness && !silent && !p.split && p.session != 0 && p.greeting != nil {
 			r.setState(p, health.Live, health.Reason{})
 		}
-		if silent || p.back.Stops {
+		if silent || p.probation.Stops {
 			r.missing(p, silent)
 		}
 		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
@@ -239,17 +126,17 @@ func (r *Replica) tickMaster() {
 	}
 	if h := r.master.leaving; h != nil && r.now >= h.until {
 		r.warn(NoteNotTakenOver, "to", h.to.String())
-		r.stay()
+		r.cancelHandover()
 		r.routeHeld()
 	}
 	r.takeover.hasLed(r.now)
 	r.makeRoom()
-	r.leaveOutHung()
+	r.excludeHung()
 	if r.master != nil {
-		r.bury()
-		r.tellAgain()
-		r.tidyVotes()
-		r.insist()
+		r.retireIncarnations()
+		r.resendRoster()
+		r.updateVotes()
+		r.forceIfStuck()
 	}
 }
 
@@ -267,7 +154,7 @@ func (r *Replica) heartbeat() {
 }
 
 // cancelHandover resumes the mastership after an unused handover.
-func (r *Replica) stay() {
+func (r *Replica) cancelHandover() {
 	r.master.leaving, r.master.leaseFrom = nil, r.now
 	for _, p := range r.peers {
 		p.lease = 0
@@ -342,24 +229,7 @@ func (r *Replica) stepDown(why health.Reason) {
 	if r.promoting() {
 		r.refuse(r.candidate.command, why)
 	}
-	r.standAside(why)
-}
-
-// takeWhole declares this distrusted server's remaining data to be the volume, on the operator's command. The
-// image may be ahead of or behind the journal and matches no peer's state, so every peer joins by a full
-// resync. If the image is ahead, the journal restarts after it. Otherwise new records with those numbers
-// would count as applied and never reach the image.
-func (r *Replica) takeWhole() saved.Store {
-	r.believe()
-	r.hard.History, r.hard.Image = epochs.Unlike(r.hard.History), nil
-	at := record.Pos{Seq: max(r.hard.Checkpoint, r.tables.Applied.AsOf)}
-	if at.Seq <= r.last.Seq {
-		return saved.Store{}
-	}
-	t := r.tables.Applied.Clone()
-	t.AsOf = at.Seq
-	r.beginBehind(at, t)
-	return saved.Store{Reset: &at, Table: &t}
+	r.resetRole(why)
 }
 
 func (r *Replica) result(res Result) {

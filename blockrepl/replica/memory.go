@@ -15,23 +15,23 @@ import (
 // checkOwnPast distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
 // brain is ignored: the operator may have promoted a server restored from a copy, and must remain able to
 // choose that side.
-func (r *Replica) hearMemory(p *peer, g *wire.Greeting) {
+func (r *Replica) checkOwnPast(p *peer, g *wire.Greeting) {
 	if !r.blank() && !g.UUID.IsZero() && !r.hasFollowed(g.Following) && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		return
 	}
 	own := memory.Own{Side: r.side(), Server: r.me(), Promised: r.hard.Promised, Resyncing: r.hard.Resync != nil}
 	if why := own.Lost(p.id, g); why.Why != "" {
-		r.forgets(why)
+		r.distrust(why)
 	}
 }
 
 // distrust marks this server as having lost data.
-func (r *Replica) forgets(why health.Reason) {
+func (r *Replica) distrust(why health.Reason) {
 	if r.forgot != "" && !r.unlike {
 		return
 	}
 	r.forgot, r.unlike = r.cfg.Say(why), false
-	r.liveAnew()
+	r.newIncarnation()
 	r.warn(NoteDistrusted, "reason", r.forgot)
 	if r.survey.open && r.survey.handing { // the promotion was approved before the loss was known
 		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.forgot})
@@ -53,14 +53,14 @@ func (r *Replica) greetAll() {
 
 // newIncarnation makes this a different server to every roster, because it no longer knows its own promises
 // and acknowledgements (rule R9).
-func (r *Replica) liveAnew() {
+func (r *Replica) newIncarnation() {
 	if !r.blank() {
 		r.hard.Life = r.newID()
 	}
 }
 
 // rememberGreeting records the journal end that a peer announces, unless we remember a later one.
-func (r *Replica) hearAnnounced(p *peer, g *wire.Greeting) {
+func (r *Replica) rememberGreeting(p *peer, g *wire.Greeting) {
 	if g.UUID.IsZero() || g.Resyncing || g.Following.IsZero() || r.amnesia(p, g).Why != "" {
 		return
 	}

@@ -121,7 +121,7 @@ func waysOf(next []health.Advice) (ways [][]health.Advice) {
 // follow takes one way out, and then what status says further, until the volume serves. In the end all that can
 // be repaired is.
 func (w *world) follow(n *node, way int) {
-	w.tell("and at %v", n.id)
+	w.narrate("and at %v", n.id)
 	for off, seq := range w.acked {
 		if !slices.ContainsFunc(w.nodes, func(m *node) bool { return m.find(off) != 0 || m.base.Seq >= seq }) {
 			delete(w.acked, off) // a disk took it with it
@@ -176,13 +176,13 @@ func (w *world) take(n *node, way []health.Advice) {
 	for i := range way {
 		a := &way[i]
 		if slices.ContainsFunc(a.Off, func(id record.ServerID) bool { return w.node(id.String()).up }) {
-			w.tell("not %s", steps(way[i:i+1]))
+			w.narrate("not %s", steps(way[i:i+1]))
 			return
 		}
 		for _, id := range a.Off {
 			w.gone[w.node(id.String())] = true
 		}
-		w.tell("%s", steps(way[i:i+1]))
+		w.narrate("%s", steps(way[i:i+1]))
 		w.act(n, a)
 		w.run()
 	}
@@ -296,7 +296,7 @@ func (w *world) look(n *node, a *health.Advice) {
 // promote is the command, and again with the flag that its answer names, where what that asserts is true.
 func (w *world) promote(n *node, a *health.Advice) {
 	if w.barred[n.id] && !n.r.hard.State.HasInSync(n.id) && !a.Loss {
-		w.tell("not at %v, as the answer to forget said", n.id)
+		w.narrate("not at %v, as the answer to forget said", n.id)
 		return
 	}
 	res := n.command(func(id uint64) Event { return Promote{ID: id} })
@@ -306,17 +306,17 @@ func (w *world) promote(n *node, a *health.Advice) {
 	switch res.Report.Needs {
 	case "old-master-dead":
 		if len(w.masters()) > 0 {
-			w.tell("another one leads")
+			w.narrate("another one leads")
 			return
 		}
 	case "accept-loss":
 		if !a.Loss {
-			w.tell("it would lose something")
+			w.narrate("it would lose something")
 			return
 		}
 		w.spent = true
 	}
-	w.tell("--%s", res.Report.Needs)
+	w.narrate("--%s", res.Report.Needs)
 	n.command(func(id uint64) Event {
 		return Promote{ID: id, OldMasterDead: res.Report.Needs == "old-master-dead", AcceptLoss: res.Report.Needs == "accept-loss"}
 	})
@@ -336,7 +336,7 @@ func (w *world) forget(n *node, a *health.Advice) {
 		if list := w.masters(); len(list) == 1 && list[0] != n {
 			return
 		}
-		w.tell("--force")
+		w.narrate("--force")
 		ev.Force = true
 		if res = n.command(command); res == nil {
 			return

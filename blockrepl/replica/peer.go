@@ -32,15 +32,15 @@ type peer struct {
 	lastRefusal Time // rate-limits the greetings that fence an old epoch
 	// known is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
 	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
-	known   wire.Memory
-	promise *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
-	pledged Time            // when that promise last arrived
-	split   bool            // it is known to be on the other side of a split brain
-	clients *writers.Table  // that side's writer table; nil: not received
-	parted  record.Seq      // through this number the two sides agree
-	sideOf  record.ServerID // that side's master
-	foreign bool            // it holds a different or incompatible volume
-	vowed   bool            // it stopped gracefully and will not be promoted before it rejoins
+	known      wire.Memory
+	promise    *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
+	promisedAt Time            // when that promise last arrived
+	split      bool            // it is known to be on the other side of a split brain
+	clients    *writers.Table  // that side's writer table; nil: not received
+	parted     record.Seq      // through this number the two sides agree
+	sideOf     record.ServerID // that side's master
+	foreign    bool            // it holds a different or incompatible volume
+	vowed      bool            // it stopped gracefully and will not be promoted before it rejoins
 
 	state  health.PeerState
 	reason health.Reason // explains state; may be zero
@@ -58,8 +58,8 @@ type peer struct {
 	stalled   Time
 	resyncing bool
 	answered  Time              // send time of the newest heartbeat it has answered
-	back      probation.Account // while out of sync
-	outrun    pace.Outrun       // while out of sync
+	probation probation.Account // while out of sync
+	catchUp   pace.CatchUp      // while out of sync
 	lost      []health.Reason   // why it is being excluded, until that is logged
 	free      int64
 	image     wire.Room
@@ -81,21 +81,21 @@ type link struct {
 	disk  wire.Disk  // as last announced, for status
 	named record.Seq // in a split brain: AsOf of the last writer table sent to it
 
-	joined   bool // it answered Join in this epoch
-	joining  bool // Join is sent or being prepared
-	refused  Time // when it refused to join; 0: it did not, or joined since
-	past     past
-	state0   uint64        // the number of the roster in the Join
-	toldAt   Time          // when it was last sent a roster
-	streamed record.Seq    // the sender's cursor may go up to here
-	gather   Time          // when the batch for an asynchronous copy is due; 0: no batch
-	told     record.Seq    // the last commit number sent
-	wants    bool          // it serves clients, so it gets commit numbers without delay
-	forwards uint64        // Forward frames received
-	zeroes   wire.Zeroes   // its latest announcement of no-op trims
-	round    uint64        // its read round that waits for the lease; 0: none
-	lease    Time          // it will not be promoted before this time
-	granted  time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
+	joined       bool // it answered Join in this epoch
+	joining      bool // Join is sent or being prepared
+	refused      Time // when it refused to join; 0: it did not, or joined since
+	past         past
+	joinRoster   uint64        // the number of the roster in the Join
+	rosterSentAt Time          // when it was last sent a roster
+	streamed     record.Seq    // the sender's cursor may go up to here
+	gather       Time          // when the batch for an asynchronous copy is due; 0: no batch
+	commitSent   record.Seq    // the last commit number sent
+	eager        bool          // it serves clients, so it gets commit numbers without delay
+	forwards     uint64        // Forward frames received
+	zeroes       wire.Zeroes   // its latest announcement of no-op trims
+	round        uint64        // its read round that waits for the lease; 0: none
+	lease        Time          // it will not be promoted before this time
+	granted      time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
 	// needsCopy: it is in sync but has lost data, and will be resynced once it is excluded.
 	needsCopy bool
 }
@@ -122,7 +122,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 			p = &peer{id: m.ID, state: health.Down, reason: health.Fact(health.WhyNoLinkYet), since: r.now}
 		}
 		if p.role = m.Role; m.Role != roster.Copy {
-			p.back.At = probation.Behind
+			p.probation.At = probation.Behind
 		}
 		peers = append(peers, p)
 	}
@@ -178,7 +178,7 @@ func (r *Replica) linkUp(ev LinkUp) {
 	}
 	p.link = link{session: ev.Session}
 	p.incarnation, p.lastHeard, p.known = ev.Incarnation, r.now, r.memory.Of(p.id)
-	p.vowed, p.moved, p.back.Stops = false, r.now, false
+	p.vowed, p.moved, p.probation.Stops = false, r.now, false
 	if r.now.Sub(p.since) > r.cfg.PeerTimeout {
 		p.stalled = 0
 	}
@@ -192,7 +192,7 @@ func (r *Replica) linkUp(ev LinkUp) {
 func (r *Replica) linkDown(ev LinkDown) {
 	r.strangers = slices.DeleteFunc(r.strangers, func(s stranger) bool { return s.Session == ev.Session })
 	if p := r.peer(ev.Peer); p != nil && p.session == ev.Session {
-		reason := health.Told(ev.Reason)
+		reason := health.Quote(ev.Reason)
 		if ev.Reason == "" {
 			reason = health.Fact(health.WhyLinkClosed)
 		}
@@ -266,9 +266,9 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	p.greeting, p.greetedAt, p.incarnation = g, r.now, g.Incarnation
 	p.asked, p.stale, p.needsCopy = false, false, false
 	r.learnMembers(g)
-	r.hearEpoch(g)
-	r.hearMemory(p, g)
-	r.hearAnnounced(p, g)
+	r.observeEpoch(g)
+	r.checkOwnPast(p, g)
+	r.rememberGreeting(p, g)
 	apart := r.split(p, g)
 	r.surveyed(p)
 	if apart {
@@ -286,10 +286,10 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 }
 
 // observeEpoch tracks the highest epoch seen, for nextEpoch.
-func (r *Replica) hearEpoch(g *wire.Greeting) {
+func (r *Replica) observeEpoch(g *wire.Greeting) {
 	for _, e := range []record.Epoch{g.Promised, g.State.Epoch} {
-		if r.heard.Less(e) {
-			r.heard = e
+		if r.maxEpoch.Less(e) {
+			r.maxEpoch = e
 		}
 	}
 }
@@ -310,16 +310,16 @@ func (r *Replica) stranger(g *wire.Greeting) health.Reason {
 
 // onLeaving handles a peer's notice that it is stopping or has failed.
 func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
-	reason := health.Told(m.Reason)
+	reason := health.Quote(m.Reason)
 	if m.Restart {
 		reason = health.Fact(health.WhyStops, m.Reason)
 	}
 	r.note(NotePeerLeaves, "peer", p.id.String(), "reason", []health.Reason{reason}, "failed", m.Failed)
 	p.vowed = p.vowed || p.joined && r.role() == wire.RoleMaster && m.Vow == r.epoch()
 	p.joined, p.joining, p.lease = false, false, 0
-	p.greeting, p.back.Stops = nil, m.Restart
+	p.greeting, p.probation.Stops = nil, m.Restart
 	if m.Restart { // a deliberate restart clears its penalty
-		p.back.Forgive()
+		p.probation.Forgive()
 	}
 	r.setState(p, health.Down, reason)
 	if m.Failed {

@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
@@ -20,7 +19,7 @@ import (
 func (r *Replica) join(p *peer) {
 	g := p.greeting
 	if p.role == roster.Witness {
-		r.tell(p)
+		r.sendRoster(p)
 		return
 	}
 	if r.stable.Following != r.epoch() || p.session == 0 || g == nil || p.joined || p.joining || p.split {
@@ -42,7 +41,7 @@ func (r *Replica) join(p *peer) {
 			// The peer lost its data after it promised. Its resync and our epoch would wait for each other.
 			p.needsCopy = true
 			r.setState(p, health.Down, health.Fact(health.WhyCopying))
-			r.leaveOut(p, health.Fact(health.WhyCopying))
+			r.autoExclude(p, health.Fact(health.WhyCopying))
 			return
 		}
 		// It would read extents that this server's redo has not reached yet.
@@ -149,12 +148,12 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 	if r.waited(p.id) {
 		p.needsCopy = true
 		r.setState(p, health.Down, why)
-		r.leaveOut(p, why)
+		r.autoExclude(p, why)
 		return
 	}
 	if !r.master.serving {
 		r.setState(p, health.Probe, health.Reason{Why: health.WhyResyncLater, Cause: &why})
-		r.tellBlank(p) // the roster may need its vote, and no Join delivers it yet
+		r.sendRosterEvenIfBlank(p) // the roster may need its vote, and no Join delivers it yet
 		return
 	}
 	if p.refused == 0 { // after a refusal keep showing its reason until the peer joins
@@ -170,10 +169,10 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 }
 
 func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
-	p.joining, p.vowed, p.toldAt = true, false, r.now
+	p.joining, p.vowed, p.rosterSentAt = true, false, r.now
 	// Queued forwards would land above this Join's line, and the slave will resend them.
 	r.dropForwards(p)
-	p.forwards, p.state0 = 0, r.stable.State.Number
+	p.forwards, p.joinRoster = 0, r.stable.State.Number
 	j := &wire.Join{
 		Epoch: r.epoch(), State: r.stable.State, History: slices.Clone(r.hard.History),
 		Match: match, Resync: resync, Last: r.last.Seq, Commit: r.commit,
@@ -192,11 +191,11 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.joining = false
 	switch {
 	case !j.OK:
-		p.refused, p.toldAt = r.now, 0 // send the roster separately: even a server being removed must accept it
+		p.refused, p.rosterSentAt = r.now, 0 // send the roster separately: even a server being removed must accept it
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
 		return
 	case j.Resync:
-		r.joinResync(p, health.Told(j.Reason))
+		r.joinResync(p, health.Quote(j.Reason))
 		return
 	case j.Last.Seq > r.last.Seq:
 		r.closeLink(p, health.Fact(health.WhyJoinedAbove, j.Last.Seq, r.last.Seq))
@@ -208,11 +207,11 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	if j.Last.Seq > p.durable {
 		p.stalled = 0
 	}
-	p.joined, p.refused, p.ackEpoch, p.durable, p.back.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
+	p.joined, p.refused, p.ackEpoch, p.durable, p.probation.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
 	p.free, p.image = p.greeting.Free, wire.Room{} // until its first answer
 	p.full, p.shed = 0, false
 	p.greeting.Promised = r.epoch()
-	p.streamed, p.gather, p.told, p.moved = r.last.Seq, 0, r.commit, r.now
+	p.streamed, p.gather, p.commitSent, p.moved = r.last.Seq, 0, r.commit, r.now
 	// This is a guess. The first acknowledgement corrects it before writes can wait for the peer
 	// (probation.Account).
 	p.resyncing = p.state == health.Resync || p.greeting.Resyncing
@@ -224,37 +223,9 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		r.setState(p, health.Resync, health.Fact(health.WhyBeingCopied))
 	}
 	r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.epoch(), From: j.Last.Seq + 1, End: r.last.Seq})
-	r.master.lead.Accepted(p.server(), p.state0)
+	r.master.lead.Accepted(p.server(), p.joinRoster)
 	r.settle()
-	r.tell(p) // the roster may have changed since
-	r.progressed(p)
-}
-
-// onAck counts an acknowledgement if its epoch, incarnation, number and sum all match (rule M5).
-func (r *Replica) onAck(p *peer, a *wire.Ack) {
-	if r.role() != wire.RoleMaster || !p.joined || a.Epoch != r.epoch() || a.Incarnation != p.incarnation {
-		r.count("acks_ignored", 1)
-		return
-	}
-	if a.Durable.Seq > r.last.Seq {
-		r.closeLink(p, health.Fact(health.WhyAcksAbove, a.Durable.Seq, r.last.Seq))
-		return
-	}
-	if sum, ok := r.sums.At(a.Durable.Seq); ok && sum != a.Durable.Sum {
-		r.warn(NoteForeignAck, "peer", p.id.String(), "seq", uint64(a.Durable.Seq))
-		r.closeLink(p, health.Fact(health.WhyOtherSum, a.Durable.Seq, health.Sum(a.Durable.Sum), health.Sum(sum)))
-		return
-	}
-	p.free, p.image, p.resyncing = a.Free, a.Image, a.Resyncing
-	p.applied = max(p.applied, a.Applied)
-	if a.Durable.Seq > p.durable {
-		if inSync(r.state(), p.id) {
-			r.master.pace.Acknowledged(p.id, p.durable, a.Durable.Seq, time.Duration(r.now))
-		}
-		p.outrun.Takes(r.held(a.Durable.Seq), r.kept.Above(p.durable)-r.kept.Above(a.Durable.Seq))
-		p.durable, p.moved, p.stalled = a.Durable.Seq, r.now, 0
-		r.remember(p, a.Durable)
-	}
+	r.sendRoster(p) // the roster may have changed since
 	r.progressed(p)
 }
 
@@ -340,7 +311,7 @@ func (r *Replica) unappliable(seq record.Seq) {
 	}
 	if r.role() == wire.RoleSlave && r.slave.joined {
 		r.hole = seq
-		r.forgets(health.Fact(health.WhyImageLacks, seq))
+		r.distrust(health.Fact(health.WhyImageLacks, seq))
 		return
 	}
 	r.failAt(seq)

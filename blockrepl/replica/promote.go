@@ -32,7 +32,7 @@ type survey struct {
 func (r *Replica) promote(ev Promote) {
 	leads := r.role() == wire.RoleMaster
 	switch {
-	case r.survey.open && !r.survey.ask.unasked, r.promoting() && !ev.DryRun: // a command replaces an automatic survey
+	case r.survey.open && !r.survey.ask.automatic, r.promoting() && !ev.DryRun: // a command replaces an automatic survey
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 		return
 	case leads:
@@ -58,7 +58,7 @@ func (r *Replica) askAll(s survey) {
 	r.survey = s
 	for _, p := range r.peers {
 		if p.session != 0 {
-			if !s.ask.unasked || p.state != health.Down { // a takeover does not wait for a peer that is already down
+			if !s.ask.automatic || p.state != health.Down { // a takeover does not wait for a peer that is already down
 				r.survey.asked = append(r.survey.asked, p.id)
 			}
 			p.asked = true
@@ -88,7 +88,7 @@ func (r *Replica) judgeWhenDone() {
 	switch {
 	case r.survey.ask.DryRun, rep.Already:
 		r.endSurvey(nil)
-	case r.survey.ask.unasked && !r.mayTakeOver(rep):
+	case r.survey.ask.automatic && !r.mayTakeOver(rep):
 		r.survey = survey{}
 	case !rep.Allowed:
 		r.endSurvey(ErrRefused, rep.Why...)

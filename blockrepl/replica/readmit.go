@@ -20,7 +20,7 @@ import (
 // slow reports whether writes make any progress with p. The end of a complete stall is obvious, but a slow
 // server must prove that it has recovered.
 func (r *Replica) slow(p *peer) bool {
-	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToCome(p)) && r.master.fills.id != p.id
+	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToCome(p)) && r.master.imageWait.id != p.id
 }
 
 // unforget clears a server's probation penalty.
@@ -34,7 +34,7 @@ func (r *Replica) unforget(ev Forget) {
 	case inSync(&r.hard.State, p.id):
 		r.result(Result{ID: ev.ID, Why: []health.Reason{{Why: health.WhyUnchanged}, health.Because(health.WhyIsInSync, p.id)}})
 	default:
-		p.back.Forgive()
+		p.probation.Forgive()
 		r.result(Result{ID: ev.ID})
 	}
 }
@@ -43,7 +43,7 @@ func (r *Replica) unforget(ev Forget) {
 // Members records pass the list to the next master.
 func (r *Replica) keptOut(st *wire.State) (list []record.ServerID) {
 	for _, p := range r.peers {
-		if p.back.KeptOut && !inSync(st, p.id) {
+		if p.probation.KeptOut && !inSync(st, p.id) {
 			list = append(list, p.id)
 		}
 	}
@@ -51,7 +51,7 @@ func (r *Replica) keptOut(st *wire.State) (list []record.ServerID) {
 }
 
 // learnKeptOut reads the keptOut list from a members or epoch record.
-func (r *Replica) hearHeld(rec *record.Record) {
+func (r *Replica) learnKeptOut(rec *record.Record) {
 	if rec.Kind != record.KindMembers && rec.Kind != record.KindEpoch {
 		return
 	}
@@ -80,10 +80,10 @@ func (r *Replica) readmit() {
 		return
 	}
 	for _, p := range r.peers {
-		if inSync(&r.hard.State, p.id) || p.back.At == probation.Behind || !p.back.Passed(r.seen(p)) || r.oldVote(p) {
+		if inSync(&r.hard.State, p.id) || p.probation.At == probation.Behind || !p.probation.Passed(r.seen(p)) || r.oldVote(p) {
 			continue
 		}
-		p.back.At = probation.Awaited
+		p.probation.At = probation.Awaited
 		if r.hasCommitted(p.server()) {
 			r.takeBack(p)
 			return
@@ -93,8 +93,8 @@ func (r *Replica) readmit() {
 
 // try updates the probation of an out-of-sync peer.
 func (r *Replica) try(p *peer) {
-	fit := p.joined && p.state == health.Live && !p.resyncing && !p.back.Stops && !r.short(p, r.roomToCome(p))
-	if p.back.Try(r.seen(p), fit) {
+	fit := p.joined && p.state == health.Live && !p.resyncing && !p.probation.Stops && !r.short(p, r.roomToCome(p))
+	if p.probation.Try(r.seen(p), fit) {
 		r.note(NoteFallsBehind, "peer", p.id.String(), "seq", uint64(p.durable))
 	}
 }
@@ -116,7 +116,7 @@ func (r *Replica) oldVote(p *peer) bool {
 // takeBack proposes the roster with p in sync, and voting.
 func (r *Replica) takeBack(p *peer) {
 	if r.propose(r.hard.State.Admit(p.server()), 0) == nil {
-		p.back.Taken(time.Duration(r.now)) // it may leave before that is in force
+		p.probation.Taken(time.Duration(r.now)) // it may leave before that is in force
 		r.note(NoteAdmits, "peer", p.id.String(), "seq", uint64(p.durable), "incarnation", p.incarnation.String())
 	}
 }

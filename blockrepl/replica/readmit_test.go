@@ -214,7 +214,7 @@ func TestServerBehindASlowLinkIsTakenBack(t *testing.T) {
 	var under []*Op
 	for !inSync(&a.r.hard.State, b.id) {
 		if c.now.Sub(began) > 10*time.Second {
-			t.Fatalf("b is not in sync after 10 s: %+v", a.r.peer(b.id).back)
+			t.Fatalf("b is not in sync after 10 s: %+v", a.r.peer(b.id).probation)
 		}
 		under = slices.DeleteFunc(under, func(op *Op) bool { done, _ := a.completed(op); return done })
 		for n := 0; n < 20 && len(under) < 4; n++ { // up to 2000 a second

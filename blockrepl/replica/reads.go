@@ -21,7 +21,7 @@ type lease struct {
 // noteLease updates Hard.Lease. If peer_timeout was lowered since the last run, the old value stays until the
 // leases of that run have expired.
 func (r *Replica) noteLease() {
-	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.born.Add(r.hard.Lease) {
+	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.started.Add(r.hard.Lease) {
 		r.hard.Lease = r.cfg.PeerTimeout
 	}
 }
@@ -58,12 +58,12 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() {
 		return
 	}
-	p.wants, p.round = true, m.ID
-	r.serveAsks()
+	p.eager, p.round = true, m.ID
+	r.serveReads()
 }
 
 // serveReads answers the read rounds and local reads that wait for the master's lease.
-func (r *Replica) serveAsks() {
+func (r *Replica) serveReads() {
 	for _, p := range r.peers {
 		if p.round == 0 || !r.leased() {
 			continue
@@ -81,7 +81,7 @@ func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || p.id != r.slave.master || m.Epoch != r.hard.Following || m.ID == 0 || m.ID != r.reads.Asked() {
 		return
 	}
-	r.heardCommit(m.Commit)
+	r.learnCommit(m.Commit)
 	r.reads.Answer(m.Commit)
 	r.readsApplied()
 	r.askRound()
@@ -106,7 +106,7 @@ func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
 	}
 	if Time(m.SentAt) <= r.now {
 		p.answered = max(p.answered, Time(m.SentAt))
-		p.back.Lags(r.now.Sub(Time(m.SentAt)), r.cfg.PeerTimeout)
+		p.probation.Lags(r.now.Sub(Time(m.SentAt)), r.cfg.PeerTimeout)
 	}
 	r.onAck(p, &m.Ack)
 }

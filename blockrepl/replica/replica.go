@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/memory"
@@ -45,11 +44,11 @@ type Replica struct {
 	// server the last choice in a takeover.
 	differing bool
 	hole      record.Seq // a record that can never be applied here; 0: none
-	born      Time
+	started   Time
 	// initializing: init is writing the image. elsewhere is the epoch of any Join refused meanwhile.
-	filling   bool
-	asCopy    bool // a master asked this server, which opened no image, to follow it
-	elsewhere record.Epoch
+	initializing bool
+	asCopy       bool // a master asked this server, which opened no image, to follow it
+	elsewhere    record.Epoch
 	// promisedAt is when this server last promised another candidate's epoch.
 	promisedAt Time
 
@@ -83,10 +82,10 @@ type Replica struct {
 	reads    reads.Queue
 	redo     redo
 	resync   resync
-	takeover leading
-	heard    record.Epoch // the highest epoch in any peer's roster or promise
+	takeover takeover
+	maxEpoch record.Epoch // the highest epoch in any peer's roster or promise
 	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
-	letGo []record.ServerID
+	givenUp []record.ServerID
 
 	lookups  []lookup
 	counters map[string]uint64
@@ -109,7 +108,7 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		cfg.Say = health.Reason.String
 	}
 	r := &Replica{
-		cfg: cfg, now: now, born: now,
+		cfg: cfg, now: now, started: now,
 		hard: was.Hard, stable: &was.Hard, first: max(was.First, 1), last: was.Last, durable: was.Last.Seq,
 		free: was.Free, image: was.Image, forgot: was.Forgot,
 		sums: tail.NewSums(was.Last, was.Sums), memory: memory.List{Servers: was.Memory},
@@ -118,11 +117,11 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 	if m := r.hard.Resync; m != nil && m.Target == 0 {
 		again := *m
 		r.hard.Resync = &again
-		again.Anew()
+		again.Restart()
 	}
 	r.commit, r.applied, r.applyTo = r.hard.Checkpoint, r.hard.Checkpoint, r.hard.Checkpoint
 	if was.Table.AsOf == 0 && was.Table.Size == 0 {
-		was.Table.Size = r.size0()
+		was.Table.Size = r.initialSize()
 	}
 	r.tables.Begin(was.Table)
 	for _, rec := range was.Marks {
@@ -136,7 +135,7 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		r.forgot = cfg.Say(r.hard.Lost(cfg.Self, was.Last.Seq))
 	}
 	if r.forgot != "" && r.hard.Forgot == "" {
-		r.liveAnew()
+		r.newIncarnation()
 	}
 	if r.forgot == "" {
 		r.forgot = r.hard.Forgot
@@ -221,7 +220,7 @@ func (r *Replica) received(ev Received) {
 	case *wire.Greeting:
 		r.onGreeting(p, m)
 	case *wire.Query:
-		r.hears(p)
+		r.onQuery(p)
 	case *wire.Prepare:
 		r.onPrepare(p, m)
 	case *wire.Promise:
@@ -261,65 +260,6 @@ func (r *Replica) advance() {
 	r.advanceTrim()
 }
 
-// advanceApply releases records to the image once they are committed and durable here, so the image never
-// holds a record that can be cut. Nothing is applied while a resync copies extents.
-func (r *Replica) advanceApply() {
-	to := min(r.commit, r.durable)
-	if r.hard.Resync != nil && r.hard.Resync.Target == 0 {
-		return
-	}
-	if r.stable.Following != r.hard.Following {
-		return // after a crash we would not know which epoch changed the image
-	}
-	if to > r.applyTo {
-		r.applyTo = to
-		r.out.Apply = to
-	}
-}
-
-// addMissed adds records to the writer table that were unreadable at startup. Without a mark the table would
-// admit stale writes, and without a resize a resync would compare too little. The delay is safe: this server
-// neither serves nor resyncs a peer until they are applied.
-func (r *Replica) notMissed(recs []*record.Record) {
-	for _, rec := range recs {
-		if c, ok := writers.ChangeOf(rec); ok && rec.Seq > r.applied {
-			r.tables.Find(c, r.hard.State.Shared)
-		}
-	}
-}
-
-// onApplied advances the applied number and releases the work that waited for it.
-func (r *Replica) onApplied(ev Applied) {
-	r.notMissed(ev.Missed)
-	seq := ev.Seq
-	if seq <= r.applied {
-		return
-	}
-	r.applied = seq
-	r.trimPlain()
-	r.tables.Apply(seq, r.hard.State.Shared)
-	r.complete()
-	r.redone()
-	r.readsApplied()
-	r.resyncApplied()
-}
-
-// imageSynced moves the checkpoint: the table and the number are stored together.
-func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
-	if r.unlike {
-		return // keep the samples of the correct image
-	}
-	ends := r.resync.ending && seq >= r.hard.Resync.Target
-	same := seq == r.hard.Checkpoint && (r.hard.Resync != nil || slices.Equal(image, r.hard.Image))
-	if seq > r.applied || seq < r.hard.Checkpoint || same && !ends {
-		return
-	}
-	r.hard.Checkpoint, r.hard.Image = seq, image
-	ended := r.endResync()
-	t := r.tables.Applied.Clone()
-	r.store(saved.Store{Table: &t, Hard: r.hard.Clone(), Memory: r.memory.ToStore()}, ended)
-}
-
 // role returns this server's current role.
 func (r *Replica) role() wire.Role {
 	switch {
@@ -334,7 +274,7 @@ func (r *Replica) role() wire.Role {
 }
 
 // trust clears the distrust of this server, because its data is being replaced or the operator accepts it.
-func (r *Replica) believe() { r.forgot, r.hard.Forgot, r.unlike = "", "", false }
+func (r *Replica) trust() { r.forgot, r.hard.Forgot, r.unlike = "", "", false }
 
 // blank reports whether this server has never seen the volume.
 func (r *Replica) blank() bool { return r.hard.State.Epoch.IsZero() }
@@ -347,7 +287,7 @@ func (r *Replica) members() []roster.Member {
 	return r.cfg.Create.Members
 }
 
-func (r *Replica) size0() int64 {
+func (r *Replica) initialSize() int64 {
 	if !r.blank() {
 		return r.hard.State.Size
 	}
@@ -392,7 +332,7 @@ func (r *Replica) fail(ev Failed) {
 	r.result(Result{ID: r.vowing})
 	r.result(Result{ID: r.leaves.command})
 	r.batch = nil
-	r.abortAll(health.Told(r.failure))
+	r.abortAll(health.Quote(r.failure))
 }
 
 // takeFailed handles the few events that a failed replica still answers.
@@ -403,7 +343,7 @@ func (r *Replica) takeFailed(ev Event) {
 	switch ev := ev.(type) {
 	case Submit:
 		for _, op := range ev.Ops {
-			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Told(r.failure)})
+			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Quote(r.failure)})
 		}
 	case LinkUp:
 		if p := r.peer(ev.Peer); p != nil {

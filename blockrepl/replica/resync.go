@@ -12,11 +12,11 @@ import (
 // A resync copies the extents that differ from the master's, because the needed records are trimmed or this
 // image is distrusted. Hard.Resync, the mark, tracks it across restarts:
 //
-//  1. beginResync: the mark is durable, the journal begins anew behind Base (S0).
+//  1. beginResync: the mark is durable, the journal restarts after Base (S0).
 //  2. The stream from S0+1 goes to the journal as always; nothing is applied.
 //  3. The shell compares and copies extents; resyncProgress notes how far.
 //  4. With the last extent Target (S1) is known: S0+1..S1 are applied, which
-//     leaves the image as the state at S1; the mark goes with the next image fsync.
+//     leaves the image as the state at S1; the next image fsync clears the mark.
 
 // resync is the volatile state of a resync.
 type resync struct {
@@ -50,7 +50,7 @@ func (r *Replica) beginResync(base record.Pos, t writers.Table) {
 	r.warn(NoteResync, "seq", uint64(base.Seq), "master", r.slave.master.String())
 	r.beginBehind(base, t)
 	r.hard.Resync = &saved.Resync{Base: base.Seq, High: base.Seq}
-	r.believe()
+	r.trust()
 	r.resync = resync{order: r.resync.order}
 }
 

@@ -14,10 +14,9 @@ import (
 //
 // Comes from: Space of this server, Ack of the others. Does, in this order:
 //
-//	shed       gives up records that are kept for servers out of sync
-//	leaveFull  has a majority go on without who still has no room, or hands over to
-//	           a server that has
-//	hasRoom    lets changes wait
+//	shed         drops records kept for out-of-sync servers
+//	excludeFull  excludes a slave that stays full, or hands over if the master does
+//	hasRoom      makes changes wait
 //
 // Goes to: floor.go, exclude.go, write.go. A full slave drops incoming records and requests them again once
 // it has space.
@@ -62,9 +61,9 @@ func (r *Replica) idOf(p *peer) record.ServerID {
 // bypass waiting writes, but only up to smallMost, since the disk may be completely full.
 func (r *Replica) hasRoom(rec *record.Record) bool {
 	if takesRoom(rec) {
-		return r.wanting(int64(len(rec.Raw))).IsZero()
+		return r.lackingRoom(int64(len(rec.Raw))).IsZero()
 	}
-	return r.last.Seq < r.commit+smallMost || r.wanting(0).IsZero()
+	return r.last.Seq < r.commit+smallMost || r.lackingRoom(0).IsZero()
 }
 
 // takesRoom reports whether a record may allocate space in the image.
@@ -77,7 +76,7 @@ func takesRoom(rec *record.Record) bool {
 func roomFor(n int64) int64 { return SpaceReserve + 2*n }
 
 // lackingRoom returns the first in-sync server that may lack space for a change of n bytes, or zero.
-func (r *Replica) wanting(n int64) record.ServerID {
+func (r *Replica) lackingRoom(n int64) record.ServerID {
 	if r.short(nil, roomFor(n)) {
 		return r.cfg.Self
 	}
@@ -86,7 +85,7 @@ func (r *Replica) wanting(n int64) record.ServerID {
 			return p.id
 		}
 	}
-	id, _ := r.mayFill()
+	id, _ := r.tightImage()
 	return id
 }
 
@@ -108,7 +107,7 @@ func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
 // and the number at which its space was measured. Later records count uncompressed and as new allocations
 // until the next measurement. If the measurement is current, one change of any size may proceed, and
 // SpaceReserve plus the server's own margin must absorb it.
-func (r *Replica) mayFill() (record.ServerID, record.Seq) {
+func (r *Replica) tightImage() (record.ServerID, record.Seq) {
 	for id, at := range r.rooms() {
 		if n := r.onWay(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
 			return id, at.At
@@ -127,9 +126,9 @@ func (r *Replica) onWay(seq record.Seq) int64 {
 
 // onSpace records this server's free space. If it is low and records are kept only for crash recovery, it
 // requests a checkpoint so that they can be trimmed.
-func (r *Replica) heardSpace(ev Space) {
+func (r *Replica) onSpace(ev Space) {
 	r.free, r.image = ev.Free, ev.Image
-	r.tellDisk(ev.Disk)
+	r.announceDisk(ev.Disk)
 	r.trimPlain()
 	if r.free < roomLow && r.hard.Resync == nil && r.applied > r.hard.Checkpoint && r.kept.Above(r.hard.Checkpoint) > r.free/4 {
 		r.out.SyncImage = max(r.out.SyncImage, r.applied)
@@ -160,7 +159,7 @@ func (r *Replica) resume(master *peer) {
 }
 
 // paused reports whether the stream to p is paused because p is full and no write waits for it.
-func (r *Replica) idle(p *peer) bool {
+func (r *Replica) paused(p *peer) bool {
 	return p.free > 0 && p.free < SpaceReserve && !r.waited(p.id)
 }
 
@@ -171,7 +170,7 @@ func (r *Replica) makeRoom() {
 	}
 	r.shed()
 	if r.policy() == roster.Majority {
-		r.leaveFull()
+		r.excludeFull()
 	}
 }
 
@@ -215,7 +214,7 @@ func (r *Replica) shed() {
 
 // excludeFull handles an in-sync server that has stayed full for peer_timeout despite shed. If another server
 // has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting.
-func (r *Replica) leaveFull() {
+func (r *Replica) excludeFull() {
 	var to *peer // may take over
 	any := false
 	for p := range r.linkedInSync() {
@@ -236,7 +235,7 @@ func (r *Replica) leaveFull() {
 	for _, p := range r.peers {
 		if p.joined && inSync(r.state(), p.id) && full(p, &p.full) {
 			p.crowded = true
-			r.leaveOut(p, health.NoRoom(p.id, p.disk, 0))
+			r.autoExclude(p, health.NoRoom(p.id, p.disk, 0))
 		}
 	}
 	if full(nil, &r.master.full) && to != nil && r.master.serving && r.master.leaving == nil && r.master.lead.Settled() && r.now.Sub(r.master.offered) > hungParts*r.cfg.PeerTimeout {
@@ -274,7 +273,7 @@ func (r *Replica) largestWaiting() (n int64) {
 // can name a full one.
 
 // announceDisk records this server's disk usage and sends significant changes to the peers.
-func (r *Replica) tellDisk(d wire.Disk) {
+func (r *Replica) announceDisk(d wire.Disk) {
 	if d == r.disk || !diskNews(&r.disk, &d) {
 		return
 	}

@@ -46,15 +46,15 @@ func (r *Replica) onJoin(p *peer, j *wire.Join) {
 		r.closeLink(p, health.Fact(health.WhyJoinAbove, j.Epoch, has, j.Last))
 		return
 	}
-	if r.notWhileFilling(p, j) || r.refuseJoin(p, j) {
+	if r.refuseJoinDuringInit(p, j) || r.refuseJoin(p, j) {
 		return
 	}
 	if j.Resync {
 		if _, err := writers.Decode(j.Table); err != nil {
-			r.notJoined(p, j, false, health.Told(err.Error()))
+			r.notJoined(p, j, false, health.Quote(err.Error()))
 			return
 		}
-		r.followAnew(p, j)
+		r.followByResync(p, j)
 		return
 	}
 	if why := r.needsResync(j); why.Why != "" {
@@ -91,7 +91,7 @@ func (r *Replica) needsResync(j *wire.Join) health.Reason {
 	case j.Match.Seq > r.last.Seq:
 		return health.Fact(health.WhyEndsAt, r.last.Seq, j.Match.Seq)
 	}
-	return health.Told(r.forgot)
+	return health.Quote(r.forgot)
 }
 
 // keeping moves the Join's match to the end of this journal if we already follow its epoch. The whole tail
@@ -108,7 +108,7 @@ func (r *Replica) keeping(j *wire.Join) *wire.Join {
 
 // followByResync joins an epoch through a resync. Records that the master lacks are quarantined before the
 // journal is reset, since the operator may need them.
-func (r *Replica) followAnew(p *peer, j *wire.Join) {
+func (r *Replica) followByResync(p *peer, j *wire.Join) {
 	at := max(epochs.Records(r.journal(), epochs.Journal{History: j.History, Last: j.Last}), r.first-1)
 	if r.blank() || r.hard.Resync != nil || at >= r.last.Seq {
 		r.follow(p, j, nil)
@@ -178,7 +178,7 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 	case r.cfg.Imageless:
 		r.asCopy = true
 		return health.Fact(health.WhyWasWitness)
-	case r.filling: // init began during the lookup
+	case r.initializing: // init began during the lookup
 		return health.Fact(health.WhyFilling)
 	}
 	return health.Reason{}
@@ -216,7 +216,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	newEpoch := r.hard.Following != j.Epoch
 	if m := r.hard.Resync; m != nil && !j.Resync && m.High > epochs.Common(epochs.Journal{History: r.hard.History, Last: max(r.last.Seq, m.High)}, epochs.Journal{History: j.History, Last: j.Last}) {
 		r.warn(NoteCopiesAnew, "high", uint64(m.High), "epoch", j.Epoch.String())
-		m.Anew()
+		m.Restart()
 		r.resync.ending = false
 	}
 	r.promise(j.Epoch)
@@ -227,12 +227,12 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	}
 	r.hard.History = j.History
 	r.setPeers(r.hard.State.Members)
-	r.unresolved() // a peer marked as split may belong to this epoch
+	r.recheckSplit() // a peer marked as split may belong to this epoch
 	p = r.peer(p.id)
 	r.takeover.hasLed(r.now)
-	r.letGo = nil
+	r.givenUp = nil
 	r.slave = slave{master: p.id, joined: true, begin: j.History[len(j.History)-1].First.Seq, line: j.Last, floor: r.slave.floor, link: r.slave.link + 1}
-	r.reads.Anew()
+	r.reads.Restart()
 	if newEpoch {
 		r.redo.to = 0 // the previous master's commit number may never be reached
 		r.note(NoteFollowing, "epoch", j.Epoch.String(), "master", p.id.String(), "seq", uint64(j.Match.Seq))
@@ -264,140 +264,15 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 			return
 		}
 		if r.forgot != "" {
-			r.notJoined(p, j, true, health.Told(r.forgot))
+			r.notJoined(p, j, true, health.Quote(r.forgot))
 			return
 		}
 		r.send(p, &wire.Joined{Epoch: j.Epoch, OK: true, Last: j.Match})
 		r.continueResync()
 	})
-	r.heardCommit(j.Commit)
+	r.learnCommit(j.Commit)
 	r.routeHeld()
 	r.drawLine()
-}
-
-// onAppend receives a frame of the master's stream.
-func (r *Replica) onAppend(p *peer, a *wire.Append) {
-	if r.adopt(p, a) {
-		return
-	}
-	if r.hard.Following != a.Epoch || !r.takes(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
-		if r.now.Sub(p.lastRefusal) >= r.cfg.PeerTimeout/4 || p.lastRefusal == 0 {
-			p.lastRefusal = r.now
-			r.send(p, r.greeting()) // fences a master of an older epoch
-		}
-		return
-	}
-	if !r.slave.joined {
-		return
-	}
-	for _, rec := range a.Records {
-		if !r.offer(p, rec) {
-			return
-		}
-	}
-	r.askMissing(p)
-	r.slave.floor = max(r.slave.floor, a.Floor)
-	r.heardCommit(a.Commit)
-	r.drawLine()
-}
-
-// offer handles one record, which may be the next, a duplicate or early. It returns false if it closed the
-// link.
-func (r *Replica) offer(p *peer, rec *record.Record) bool {
-	switch {
-	case rec.Seq <= r.last.Seq:
-		r.count("records_duplicate", 1)
-		if sum, ok := r.sums.At(rec.Seq); ok && sum != rec.Sum {
-			r.warn(NoteOtherRecord, "peer", p.id.String(), "seq", uint64(rec.Seq))
-			r.closeLink(p, health.Fact(health.WhyOtherSum, rec.Seq, health.Sum(rec.Sum), health.Sum(sum)))
-			return false
-		}
-		return true
-	case r.refuses(rec):
-		return true
-	case rec.Seq > r.last.Seq+1:
-		r.count("records_early", 1)
-		r.slave.window.Hold(rec)
-		return true
-	}
-	if !r.append1(p, rec) {
-		return false
-	}
-	for {
-		next := r.slave.window.Take(r.last.Seq + 1)
-		if next == nil {
-			return true
-		}
-		if !r.append1(p, next) {
-			return false
-		}
-	}
-}
-
-// appendNext appends the next record if it continues our journal.
-func (r *Replica) append1(p *peer, rec *record.Record) bool {
-	if why := r.strays(rec); why.Why != "" {
-		r.warn(NoteStrayRecord, "peer", p.id.String(), "seq", uint64(rec.Seq), "epoch", rec.Epoch.String(), "reason", []health.Reason{why})
-		r.slave.window.Clear()
-		r.closeLink(p, why)
-		return false
-	}
-	r.push(rec)
-	r.hearHeld(rec)
-	return true
-}
-
-// strays returns why the next record does not continue our journal, or the zero Reason.
-func (r *Replica) strays(rec *record.Record) health.Reason {
-	switch {
-	case rec.Volume != r.hard.State.UUID:
-		return health.Fact(health.WhyRecordVolume, rec.Seq, rec.Volume, r.hard.State.UUID)
-	case rec.Epoch.Compare(r.hard.Following) > 0:
-		return health.Fact(health.WhyRecordEpoch, rec.Seq, rec.Epoch, r.hard.Following)
-	case rec.Prev != r.last.Sum:
-		return health.Fact(health.WhyRecordPrev, rec.Seq, rec.Epoch, health.Sum(rec.Prev), r.last)
-	}
-	return health.Reason{}
-}
-
-// askMissing requests the gap before the lowest early record.
-func (r *Replica) askMissing(p *peer) {
-	first, ok := r.slave.window.First()
-	if !ok {
-		r.slave.asked = 0
-		return
-	}
-	if r.slave.asked >= first-1 && r.now < r.slave.askAt {
-		r.wake(r.slave.askAt)
-		return
-	}
-	r.slave.asked, r.slave.askAt = first-1, r.now.Add(requestAgain)
-	r.count("requests_sent", 1)
-	r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: first - 1})
-	r.wake(r.slave.askAt)
-}
-
-// learnCommit adopts the master's commit number. Numbers below the epoch record are ignored, because a new
-// master does not yet know how far the log is committed.
-func (r *Replica) heardCommit(c record.Seq) {
-	if !r.slave.joined || c < r.slave.begin {
-		return
-	}
-	if c > r.commit {
-		r.commit = c
-		r.rememberMaster()
-	}
-	if r.redo.to == 0 {
-		r.redo.to = r.commit
-	}
-	r.redone()
-	if r.stopID != 0 {
-		// A master that handed over may stop now: its successor's epoch record is durable on the whole
-		// in-sync set, which still includes this server.
-		id := r.stopID
-		r.stopID = 0
-		r.depart(id)
-	}
 }
 
 // tickSlave runs the slave's timers.

@@ -98,7 +98,7 @@ func (r *Replica) askSides() {
 
 // recheckSplit re-evaluates the split brain after our own state changed. Peers that are no longer split
 // become ordinary peers, which a master then joins.
-func (r *Replica) unresolved() {
+func (r *Replica) recheckSplit() {
 	if r.splitBy.IsZero() {
 		return
 	}
@@ -165,9 +165,9 @@ func (r *Replica) judgeSide() {
 		if p.session == 0 || p.greeting == nil || slices.Contains(silent, p.id) {
 			continue
 		}
-		said := &p.greeting.State
-		if by := r.peer(said.Master()); !p.split && (by == nil || !by.split) && newer(said, st) && !inSync(said, r.cfg.Self) {
-			r.refuse(id, health.Reason{Why: health.WhyPartOfSide, Servers: roster.IDs(said.InSync)})
+		theirs := &p.greeting.State
+		if by := r.peer(theirs.Master()); !p.split && (by == nil || !by.split) && newer(theirs, st) && !inSync(theirs, r.cfg.Self) {
+			r.refuse(id, health.Reason{Why: health.WhyPartOfSide, Servers: roster.IDs(theirs.InSync)})
 			return
 		}
 		answered = append(answered, p.server())

@@ -33,7 +33,7 @@ func (r *Replica) nameClients() {
 func (r *Replica) onClients(p *peer, m *wire.Clients) {
 	t, err := writers.Decode(m.Table)
 	if err != nil {
-		r.closeLink(p, health.Told(err.Error()))
+		r.closeLink(p, health.Quote(err.Error()))
 		return
 	}
 	if p.split {

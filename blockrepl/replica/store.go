@@ -8,12 +8,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: sealed records, and changes of saved.Hard. Does: issues journal batches and runs their
-// callbacks once they are durable. Goes to: Store, then Stored; Ack.
+// Comes from: sealed records, and changes of saved.Hard. Does: streams records to the slaves, issues journal
+// batches, and runs their callbacks once they are durable. Goes to: Stream and Store, then Stored.
 
 // storing is a Store in flight, with the state that it will make durable.
 type storing struct {
@@ -37,6 +38,55 @@ func (r *Replica) push(rec *record.Record) {
 		r.changeTable(c)
 	}
 	r.find(rec)
+}
+
+// find records the number of rec if it is one of our own changes.
+func (r *Replica) find(rec *record.Record) {
+	if op := r.sent[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
+		op.seq = rec.Seq
+		r.found = append(r.found, op)
+	}
+}
+
+// unfind clears the numbers above last, whose records were cut.
+func (r *Replica) unfind(last record.Seq) {
+	n := len(r.found)
+	for ; n > 0 && r.found[n-1].seq > last; n-- {
+		r.found[n-1].seq = 0
+	}
+	r.found = r.found[:n]
+}
+
+// stream releases newly numbered records to every joined slave.
+func (r *Replica) stream() {
+	for _, p := range r.peers {
+		if p.joined && p.streamed < r.last.Seq && !r.paused(p) && !r.gathers(p) {
+			if p.durable >= p.streamed {
+				p.moved = r.now
+			}
+			p.streamed = r.last.Seq
+			p.commitSent = r.commit
+			r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.epoch(), End: r.last.Seq})
+		}
+	}
+}
+
+// gathers reports whether records for an asynchronous copy are held back to form a batch. No write waits for
+// that copy, and a frame, fsync and acknowledgement per write would slow the clients.
+func (r *Replica) gathers(p *peer) bool {
+	if p.role != roster.Async || p.eager {
+		p.gather = 0
+		return false
+	}
+	if p.gather == 0 {
+		p.gather = r.now.Add(gatherFor)
+	}
+	if r.now >= p.gather || r.kept.Above(p.streamed) >= gatherBytes {
+		p.gather = 0
+		return false
+	}
+	r.wake(p.gather)
+	return true
 }
 
 // flush hands the Step's records to the journal in one batch.

@@ -15,9 +15,9 @@ import (
 // stranger is a link to a non-member.
 type stranger struct {
 	LinkUp
-	said  *wire.Greeting // nil: nothing yet
-	since Time
-	lacks bool // it reported that it has no such volume
+	greeting *wire.Greeting // nil: nothing yet
+	since    Time
+	lacks    bool // it reported that it has no such volume
 }
 
 func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greeting) {
@@ -26,7 +26,7 @@ func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greetin
 	if i < 0 {
 		return
 	}
-	r.strangers[i].said = g
+	r.strangers[i].greeting = g
 	if st, ok := r.InForce(); ok && g.UUID == st.UUID && newer(st, &g.State) && contains(g.State.MemberIDs(), id) {
 		r.out.Sends = append(r.out.Sends, Send{id, session, &wire.StateUpdate{State: *st}}) // it was removed
 	}
@@ -71,10 +71,10 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 // may be off, so each wait is bounded; next is the earliest deadline.
 func (r *Replica) unasked() (list []record.ServerID, next Time) {
 	for _, id := range r.cfg.Outside {
-		until := r.born.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
+		until := r.started.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
 		if i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id }); i >= 0 {
 			s := &r.strangers[i]
-			if s.lacks || s.said != nil {
+			if s.lacks || s.greeting != nil {
 				continue
 			}
 			until = s.since.Add(r.cfg.PeerTimeout)
@@ -91,10 +91,10 @@ func (r *Replica) unasked() (list []record.ServerID, next Time) {
 // unfit returns a known reason why a server cannot be added, or the zero Reason.
 func (r *Replica) unfit(id record.ServerID) health.Reason {
 	i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id })
-	if i < 0 || r.strangers[i].said == nil || r.strangers[i].said.UUID.IsZero() {
+	if i < 0 || r.strangers[i].greeting == nil || r.strangers[i].greeting.UUID.IsZero() {
 		return health.Reason{}
 	}
-	switch g := r.strangers[i].said; {
+	switch g := r.strangers[i].greeting; {
 	case g.UUID != r.hard.State.UUID:
 		return health.Because(health.WhyOtherVolume, id)
 	case r.epoch().Less(g.State.Epoch): // this master would follow it

@@ -17,13 +17,13 @@ import (
 // Comes from: the clock, and Ended. Does: decides when to promote this server. Goes to: promote.go.
 
 // takeover is the state of the master failure detector.
-type leading struct {
+type takeover struct {
 	// led is when this server last led or followed a live master. A start or a pause of the process resets
 	// it, since no heartbeat could be received then.
-	led   Time
-	heard Time // when the last heartbeat arrived; 0: never
-	asked Time // start of the last automatic survey; 0: none since led
-	again Time // earliest time of the next attempt
+	led      Time
+	lastBeat Time // when the last heartbeat arrived; 0: never
+	asked    Time // start of the last automatic survey; 0: none since led
+	again    Time // earliest time of the next attempt
 	// ended is when the master's process was seen to exit; 0: it was not.
 	ended Time
 	tries int
@@ -37,7 +37,7 @@ const (
 	takeOverParts = 4
 	// vouchParts: a slave vouches for its master for PeerTimeout/vouchParts after a heartbeat. That is two
 	// intervals, so one heartbeat may be lost.
-	hearsParts = 2
+	vouchParts = 2
 	// endedParts: after the master's process exits, the first server takes over at once and each further one
 	// PeerTimeout/endedParts later.
 	endedParts = 8
@@ -46,7 +46,7 @@ const (
 )
 
 // hasLed records that a master leads, which resets all attempts.
-func (a *leading) hasLed(now Time) { *a = leading{led: now, heard: a.heard} }
+func (a *takeover) hasLed(now Time) { *a = takeover{led: now, lastBeat: a.lastBeat} }
 
 // ended starts a takeover without waiting for peer_timeout when the master's process has exited. A false
 // report costs a change of master but is safe, because the lease must still expire.
@@ -62,7 +62,7 @@ func (r *Replica) ended(id record.ServerID) {
 // takeOver starts an automatic promotion once this server's turn has come.
 func (r *Replica) takeOver() {
 	a := &r.takeover
-	if r.newest().OnDegraded != roster.Majority || r.now < a.again || !r.whole() ||
+	if r.newest().OnDegraded != roster.Majority || r.now < a.again || !r.intact() ||
 		r.survey.open || r.stopID != 0 || r.leaves.command != 0 || r.vowing != 0 {
 		return
 	}
@@ -89,15 +89,15 @@ func (r *Replica) takeOver() {
 	}
 	a.asked, a.tries = r.now, min(a.tries+1, triesMost)
 	a.again = r.now.Add(r.cfg.PeerTimeout<<a.tries + turn)
-	r.promote(Promote{unasked: true})
+	r.promote(Promote{automatic: true})
 }
 
 // onQuery replies to a survey with a greeting. A slave with a live master first vouches for it with a
 // StateAck.
-func (r *Replica) hears(p *peer) {
+func (r *Replica) onQuery(p *peer) {
 	st := &r.stable.State
-	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.heard != 0 && r.takeover.ended == 0 &&
-		r.now.Sub(r.takeover.heard) <= r.cfg.PeerTimeout/hearsParts {
+	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.ended == 0 &&
+		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts {
 		r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
 	}
 	r.send(p, r.greeting())

@@ -43,7 +43,7 @@ func (r *Replica) tickCandidate() {
 		r.beginCandidacy(&again)
 		return
 	}
-	if !c.own && c.why == promoting && r.now >= c.give && c.command != 0 {
+	if !c.own && c.why == promoting && r.now >= c.deadline && c.command != 0 {
 		r.notElected(health.Reason{Why: health.WhyDiskHangs, For: r.diskHangsFor(), Seq: r.durable})
 	}
 	if r.now.Sub(c.asked) < r.cfg.PeerTimeout/4 {
@@ -51,7 +51,7 @@ func (r *Replica) tickCandidate() {
 	}
 	c.asked = r.now
 	for _, p := range r.peers {
-		if p.greeting != nil && (p.promise == nil || r.now.Sub(p.pledged) >= r.cfg.PeerTimeout) {
+		if p.greeting != nil && (p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout) {
 			r.askPromise(p)
 		}
 	}
@@ -62,7 +62,7 @@ func (r *Replica) tickCandidate() {
 // out first would, with on_degraded = continue, lead alongside its successor.
 func (r *Replica) woke() {
 	for _, p := range r.peers {
-		p.lastHeard, p.back.At = r.now, probation.Behind
+		p.lastHeard, p.probation.At = r.now, probation.Behind
 	}
 	r.takeover.hasLed(r.now)
 }

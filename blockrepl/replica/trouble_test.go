@@ -161,7 +161,7 @@ func (w *world) masters() (list []*node) {
 	return list
 }
 
-func (w *world) tell(format string, args ...any) {
+func (w *world) narrate(format string, args ...any) {
 	w.story = append(w.story, fmt.Sprintf(format, args...))
 }
 
@@ -327,7 +327,7 @@ func (w *world) befall(list []misfortune) {
 		if !n.up {
 			continue
 		}
-		w.tell("%v %s", n.id, troubles[m.trouble].name)
+		w.narrate("%v %s", n.id, troubles[m.trouble].name)
 		troubles[m.trouble].of(w, n)
 		w.run()
 		w.write()

@@ -38,7 +38,7 @@ func Stand(e record.Epoch, self Server, own Roster) *Candidacy {
 }
 
 // Add counts another server's promise, which carries the roster that server has accepted.
-func (c *Candidacy) Hear(by Server, accepted Roster) {
+func (c *Candidacy) Add(by Server, accepted Roster) {
 	if accepted.Compare(&c.newest) > 0 {
 		c.newest = accepted
 	}

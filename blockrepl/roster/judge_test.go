@@ -136,7 +136,7 @@ func (p *play) goOn() {
 		p.add(m)
 		for _, o := range some {
 			if o != s && p.promise(o, m.epoch) {
-				m.cand.Hear(o.Server, o.reg.Accepted)
+				m.cand.Add(o.Server, o.reg.Accepted)
 			}
 		}
 		first, err := m.cand.Begin(p.leased(m.at))

@@ -61,24 +61,24 @@ func (l *Leader) inForce(p *proposal) bool {
 // unanimous reports whether every remaining voter of every roster that may be in force has accepted p. That
 // replaces a majority: a rival would need a promise from one of them.
 func (l *Leader) unanimous(p *proposal) bool {
-	return len(l.gone) > 0 && l.hasLiving(p.accepted)
+	return len(l.gone) > 0 && l.hasAllRemaining(p.accepted)
 }
 
-func (l *Leader) living(r *Roster) []Server { return minus(r.Voters(), l.gone) }
+func (l *Leader) remaining(r *Roster) []Server { return minus(r.Voters(), l.gone) }
 
 // Enough returns how many of the given servers vote in r, and how many are needed to put r in force.
 func (l *Leader) Enough(r *Roster, some []Server) (have, need int) {
-	living := l.living(r)
-	if len(l.gone) > 0 && within(living, some) && l.hasLiving(some) {
-		return len(living), len(living)
+	remaining := l.remaining(r)
+	if len(l.gone) > 0 && within(remaining, some) && l.hasAllRemaining(some) {
+		return len(remaining), len(remaining)
 	}
 	return r.Majority(some)
 }
 
 // hasAllRemaining reports whether some includes every voter of every roster that may be in force, ignoring
 // incarnations that are gone.
-func (l *Leader) hasLiving(some []Server) bool {
-	return !slices.ContainsFunc(l.list, func(p proposal) bool { return !within(l.living(&p.Roster), some) })
+func (l *Leader) hasAllRemaining(some []Server) bool {
+	return !slices.ContainsFunc(l.list, func(p proposal) bool { return !within(l.remaining(&p.Roster), some) })
 }
 
 // Gone records that incarnation s has ended: its server came back with a different one.

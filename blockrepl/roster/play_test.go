@@ -194,7 +194,7 @@ func (p *play) answer(s *server, m *mastership) {
 	}
 	if len(m.told) > 0 && p.dice.IntN(2) == 0 {
 		a := m.told[p.dice.IntN(len(m.told))]
-		m.cand.Hear(a.by, a.accepted)
+		m.cand.Add(a.by, a.accepted)
 		p.say("%v hears the promise of %v %x", m.epoch, a.by.ID, a.by.Incarnation[0])
 		return
 	}

@@ -58,11 +58,11 @@ func (g *Register) Takes(e record.Epoch) bool {
 
 // Follows reports whether server self may move from roster own to next without the operator (rule R8). It may
 // if:
-//   - without a fork between them, or where people gave its side up;
-//   - where it is in sync by its own roster, and nothing of its journal would be cut (whole). Any other
-//     server cannot judge by its journal: its side may have committed what it never had, and needs its vote;
-//   - where the server of the first fork that it lacks has all that was committed here. That is so when
-//     it was in sync by self's roster, or knew a newer one by which it was.
+//   - no fork separates the rosters, or the operator has overruled self's side;
+//   - self is in sync in own and no record of its journal would be cut (whole). Other servers cannot judge
+//     by their journals: their side may have committed records they never saw, and needs their vote; or
+//   - the server of the first fork that self lacks holds everything committed on this side, because it is
+//     in sync in own or forked from a roster at least as new.
 //
 // Anything else is a split brain.
 func Follows(self Server, own, next *Roster, whole bool) bool {

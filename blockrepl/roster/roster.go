@@ -16,31 +16,31 @@
 //
 // # The walk of a takeover
 //
-//	register.go   each server: Promise an epoch, Accept a roster      rules 1, 5, 8
-//	candidacy.go  who asks for promises, and Begins with a majority   rules 2, 3, 4, 10
-//	leader.go     the master: Proposes, and knows who is waited for   rules 4, 5, 6, 7
-//	edit.go       the rosters that it proposes: others with one change
+//	register.go   every server: Promise an epoch, Accept a roster   R1, R5, R8
+//	candidacy.go  the candidate: collect promises, then Begin       R2, R3, R4, R10
+//	leader.go     the master: Propose rosters, compute the commit   R4, R5, R6, R7
+//	edit.go       the changes that a master can propose
 //
 // The code cites each rule where it enforces it, and the tests break each rule once. Rules M1 to M11 are in
 // ARCHITECTURE.md.
 //
 // # Rules
 //
-//  1. A server accepts a roster that is newer than what it has, of an epoch that it has not promised away; with
-//     that it promises the epoch.
-//  2. A candidate goes on with the newest roster among the answers, from a majority of that one's voters.
-//  3. Only a server that is in sync by it leads.
-//  4. The new epoch begins with those in sync that promised. It serves when its roster is in force and a record of
-//     it is committed. A master that starts again takes a new epoch.
-//  5. Records are taken of the accepted roster's epoch only, and are committed when they are durable on all in
-//     sync, by the roster in force and by each that was proposed since.
-//  6. A roster is in force when a majority of its voters and all in sync have accepted it. Who joins the in-sync
-//     set has all that is committed.
-//  7. Voters are added and removed one at a time.
-//  8. People may let one server lead alone: a fork. Others follow it by themselves only if nothing is lost by it:
-//     a server in sync judges that by its journal, any other one by who was in sync when it last knew.
-//  9. Who lost its disk, or what it held, is another server.
-//  10. A server begins no epoch of its own while a lease that it granted is running.
+//   - R1. A server accepts a roster that is newer than its own, unless it has promised a newer epoch.
+//     Accepting a roster also promises its epoch.
+//   - R2. A candidate adopts the newest roster among the promises, and needs a majority of that roster's voters.
+//   - R3. Only a server that is in sync in that roster may lead.
+//   - R4. A new epoch's in-sync set is the old one reduced to the servers that promised. The master serves once
+//     that roster is in force and a record of the epoch is committed. A restarted master takes a new epoch.
+//   - R5. A server accepts records only from the epoch of its accepted roster. A record is committed once it is
+//     durable on the in-sync sets of the roster in force and of every later proposal.
+//   - R6. A roster is in force once a majority of its voters and its whole in-sync set have accepted it. A server
+//     joins the in-sync set only if it holds every committed record.
+//   - R7. Voters are added and removed one at a time.
+//   - R8. The operator may force a server to lead alone, which creates a fork. Others follow it automatically only
+//     if nothing is lost: an in-sync server judges by its journal, any other by the last in-sync set it accepted.
+//   - R9. A server that has lost its disk or any of its data counts as a different server.
+//   - R10. A server begins no epoch of its own while a lease that it granted is running.
 package roster
 
 import (

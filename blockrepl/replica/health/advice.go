@@ -55,7 +55,7 @@ const (
 	DoSwitchOff    Do = "switch-off"    // Servers[0]
 	DoFindRecord   Do = "find-record"   // start a server that has Seq, then restart this one
 	DoGiveUp       Do = "give-up"       // the volume, whose image is the state before Seq
-	DoConfigure    Do = "configure"     // all servers alike, then restart who changed
+	DoConfigure    Do = "configure"     // all servers alike, then restart the changed ones
 	DoUnconfigure  Do = "unconfigure"   // take the volume out of this server's configuration
 )
 

@@ -50,7 +50,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 				return Suspended, []Reason{why}, next
 			}
 		}
-		why, next := f.filled()
+		why, next := f.nonEmpty()
 		return Diverged, append([]Reason{notBelieved}, why...), next
 	case f.Forgot != "" && len(f.members()) == 1:
 		restore := Advice{Do: DoRestore, Servers: one(f.Self.ID)}
@@ -62,7 +62,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		in, lost, promote := roster.IDs(f.Newest.InSync), Reason{Why: WhyAllLost}, promoteHighest
 		if len(in) == 1 {
 			lost.Why = WhyOnlyInSync
-			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Said != nil && p.Said.Last.Seq > f.Last })
+			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Greeting != nil && p.Greeting.Last.Seq > f.Last })
 		}
 		return Diverged, []Reason{notBelieved, lost}, []Advice{{Do: DoRestore, Servers: in}, promote}
 	case f.Forgot != "" && !f.Resyncing && f.State.Master() == f.Self.ID:
@@ -79,7 +79,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 	switch f.Role {
 	case wire.RoleMaster:
 		state, why, next := f.masterCondition()
-		if id := f.Master.Slow.Server; (state == Healthy || state == Degraded) && !id.IsZero() && !f.goes(id) {
+		if id := f.Master.Slow.Server; (state == Healthy || state == Degraded) && !id.IsZero() && !f.dropped(id) {
 			slow, check := f.slow()
 			if state == Degraded && next == nil { // otherwise the advice would cover only the slow server
 				next = f.bringBack(why)
@@ -135,7 +135,7 @@ func (f *Facts) nobodyElse() bool {
 	st := f.Newest // our own may be an old copy
 	for _, m := range st.InSync {
 		p := f.Peer(m.ID)
-		if m.ID != f.Self.ID && (p == nil || p.Said == nil || !p.Said.Forgot && !p.Said.Resyncing && !f.replaced(st, m.ID)) {
+		if m.ID != f.Self.ID && (p == nil || p.Greeting == nil || !p.Greeting.Forgot && !p.Greeting.Resyncing && !f.replaced(st, m.ID)) {
 			return false
 		}
 	}

@@ -13,9 +13,9 @@ const (
 	WhyNoLinkYet   Why = "no-link-yet"
 	WhyNewerLink   Why = "newer-link"
 	WhyLinkClosed  Why = "link-closed"
-	WhyStops       Why = "stops"        // what it says
-	WhyNoAnswer    Why = "no-answer"    // for so long
-	WhyMasterQuiet Why = "master-quiet" // for so long
+	WhyStops       Why = "stops"        // the peer's text
+	WhyNoAnswer    Why = "no-answer"    // duration
+	WhyMasterQuiet Why = "master-quiet" // duration
 	WhyOtherName   Why = "other-name"   // its name for the volume
 	WhyOtherUUID   Why = "other-uuid"   // its and ours
 	WhyManyEpochs  Why = "many-epochs"  // how many it claims
@@ -35,22 +35,22 @@ const (
 	WhyDataLost     Why = "data-lost"
 	WhyCreationLate Why = "creation-late"
 	WhyNoTail       Why = "no-tail"
-	WhyDiskSlow     Why = "disk-slow" // for so long
-	WhySays         Why = "says"      // server, what it says
-	WhyRefuses      Why = "refuses"   // server, what it says
+	WhyDiskSlow     Why = "disk-slow" // duration
+	WhySays         Why = "says"      // server, the peer's text
+	WhyRefuses      Why = "refuses"   // server, the peer's text
 	WhyOutBy        Why = "out-by"    // number, epoch, servers
 )
 
 // Why a promise is refused, or a handover.
 const (
-	WhyNoPromise     Why = "no-promise"     // what it says
+	WhyNoPromise     Why = "no-promise"     // the peer's text
 	WhyNotItsEpoch   Why = "not-its-epoch"  // epoch, server
 	WhyIsPromised    Why = "is-promised"    // epoch
-	WhyImageFilled   Why = "image-filled"   // what it says of that
+	WhyImageFilled   Why = "image-filled"   // the reason as text
 	WhyExistsIn      Why = "exists-in"      // server, epoch
 	WhyOtherHere     Why = "other-here"     // server, volumes
-	WhyServersDiffer Why = "servers-differ" // servers and who has them, twice
-	WhySizesDiffer   Why = "sizes-differ"   // sizes and who has them
+	WhyServersDiffer Why = "servers-differ" // member list and server, twice
+	WhySizesDiffer   Why = "sizes-differ"   // size and server, twice
 	WhyResolveFirst  Why = "resolve-first"
 	WhyNotMaster     Why = "not-master"    // server, epoch
 	WhyNotServing    Why = "not-serving"   // epoch
@@ -60,7 +60,7 @@ const (
 
 // Why a server does not follow, or only by a resync.
 const (
-	WhyDoesNotJoin   Why = "does-not-join" // what it says
+	WhyDoesNotJoin   Why = "does-not-join" // the peer's text
 	WhyCopying       Why = "copying"
 	WhyBeingCopied   Why = "being-copied"
 	WhyResyncWaits   Why = "resync-waits"
@@ -139,7 +139,7 @@ const (
 func Fact(why Why, about ...any) Reason { return Reason{Why: why, About: about} }
 
 // Quote wraps the text of an error or of a peer's message. It returns the zero Reason for "".
-func Told(text string) Reason {
+func Quote(text string) Reason {
 	if text == "" {
 		return Reason{}
 	}

@@ -65,9 +65,9 @@ type Master struct {
 
 	// Tight is the server whose image may lack room for the numbered records. The image has been at number
 	// TightAt for TightFor.
-	Fills    record.ServerID
-	FillsAt  record.Seq
-	FillsFor time.Duration
+	Tight    record.ServerID
+	TightAt  record.Seq
+	TightFor time.Duration
 }
 
 // Candidate holds the facts of the candidate role.
@@ -103,24 +103,24 @@ func (m *Room) short(least int64) bool { return m.Known && m.Spare < least }
 // Peer holds the facts about another server. The progress and probation fields are set only on the master.
 type Peer struct {
 	roster.Server
-	Role      roster.Role
-	State     PeerState
-	Reason    Reason // explains State; may be zero
-	Linked    bool
-	Heard     time.Duration  // time since its last message; 0: there was none
-	Silent    bool           // for peer_timeout
-	Said      *wire.Greeting // its newest greeting over this link; nil: none
-	Asked     bool           // a newer greeting is requested and outstanding
-	SaidLate  bool           // Greeting is older than peer_timeout
-	Differs   Reason         // how its configuration differs, before the volume exists
-	Foreign   bool           // it holds a different volume
-	Promised  bool           // to this candidate
-	Joined    bool
-	Waited    bool // writes wait for it
-	Matches   bool // it holds this epoch's first record
-	Follows   bool // it has joined this epoch
-	NeedsCopy bool // it has lost data
-	Forced    bool // excluding it requires --force
+	Role        roster.Role
+	State       PeerState
+	Reason      Reason // explains State; may be zero
+	Linked      bool
+	Heard       time.Duration  // time since its last message; 0: there was none
+	Silent      bool           // for peer_timeout
+	Greeting    *wire.Greeting // its newest greeting over this link; nil: none
+	Asked       bool           // a newer greeting is requested and outstanding
+	GreetingOld bool           // Greeting is older than peer_timeout
+	Differs     Reason         // how its configuration differs, before the volume exists
+	Foreign     bool           // it holds a different volume
+	Promised    bool           // to this candidate
+	Joined      bool
+	Waited      bool // writes wait for it
+	Matches     bool // it holds this epoch's first record
+	Follows     bool // it has joined this epoch
+	NeedsCopy   bool // it has lost data
+	Forced      bool // excluding it requires --force
 
 	Durable, Applied record.Seq
 	Hole             record.Seq    // a record that it needs to join and no server can send
@@ -132,7 +132,7 @@ type Peer struct {
 
 	// Its probation.
 	KeptOut, Stops, Unsteady bool
-	Trial                    time.Duration // how long it must keep up
+	Probation                time.Duration // how long it must keep up
 	First                    record.Seq    // the number it must reach; 0: probation has not begun
 }
 
@@ -157,7 +157,7 @@ func (p *Peer) Answer() *wire.Greeting {
 	if p.Asked {
 		return nil
 	}
-	return p.Said
+	return p.Greeting
 }
 
 // Peer returns the peer with this ID, or nil.
@@ -191,13 +191,13 @@ func (f *Facts) Votes(ro *roster.Roster) (have, need int) {
 
 // dropped reports whether the newest roster excludes id. Writes may still wait for id until that roster is in
 // force.
-func (f *Facts) goes(id record.ServerID) bool { return !f.State.HasInSync(id) }
+func (f *Facts) dropped(id record.ServerID) bool { return !f.State.HasInSync(id) }
 
 // Keeper returns a peer that has the volume, or zero. It returns a witness only if it finds no copy.
 func (f *Facts) Keeper() (id record.ServerID) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.Said == nil || p.Said.UUID.IsZero() {
+		if p.Greeting == nil || p.Greeting.UUID.IsZero() {
 			continue
 		}
 		if id = p.ID; !p.isWitness() {
@@ -209,7 +209,7 @@ func (f *Facts) Keeper() (id record.ServerID) {
 
 // isWitness reports whether the peer's own roster makes it a witness.
 func (p *Peer) isWitness() bool {
-	m, _ := p.Said.State.Member(p.ID)
+	m, _ := p.Greeting.State.Member(p.ID)
 	return m.Role == roster.Witness
 }
 

@@ -26,7 +26,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 	}
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.Waited && (!p.Joined || p.State == Down) && !f.goes(p.ID) {
+		if p.Waited && (!p.Joined || p.State == Down) && !f.dropped(p.ID) {
 			return Suspended, f.cutOff(Reason{Why: WhyWaitsFor, Servers: one(p.ID), Peer: p.State, Cause: &p.Reason}), f.backOrForget(p.ID)
 		}
 	}
@@ -49,7 +49,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 			return Degraded, []Reason{{Why: WhyWitnessDown, Servers: one(p.ID), Cause: &p.Reason}}, nil
 		case p.Role == roster.Async && p.State == Down:
 			return Degraded, []Reason{{Why: WhyAsyncDown, Servers: one(p.ID), Cause: &p.Reason}}, nil
-		case p.Role == roster.Copy && f.goes(p.ID): // or is out already
+		case p.Role == roster.Copy && f.dropped(p.ID): // or is out already
 			why, next := f.outside(p)
 			return Degraded, why, next
 		}
@@ -62,7 +62,7 @@ func (f *Facts) beginningCondition() (Condition, []Reason, []Advice) {
 	next := f.stuck()
 	for i := range f.Peers {
 		p := &f.Peers[i] // in the set, even when only a pending change waits for it
-		if p.Waited && p.State == Down && !f.goes(p.ID) {
+		if p.Waited && p.State == Down && !f.dropped(p.ID) {
 			next = f.backOrForget(p.ID)
 			break
 		}
@@ -80,7 +80,7 @@ func (f *Facts) stuck() []Advice {
 		return nil
 	}
 	for _, m := range f.InForce.InSync {
-		if f.goes(m.ID) {
+		if f.dropped(m.ID) {
 			return f.orForget(f.startMore(nil), m.ID)
 		}
 	}

@@ -35,10 +35,10 @@ type Why string
 // Why this server cannot take part.
 const (
 	WhyFailed      Why = "failed"        // Text
-	WhySplit       Why = "split"         // Servers[0] led beside this one
+	WhySplit       Why = "split"         // Servers[0] is on the other side
 	WhyKeptOff     Why = "kept-off"      // clients, by name in Text, which wrote on the side of Servers[0]
-	WhyNotBelieved Why = "not-believed"  // Text: what this server's past lacks
-	WhyOnlyInSync  Why = "only-in-sync"  // nobody else is
+	WhyNotBelieved Why = "not-believed"  // Text: the evidence of data loss
+	WhyOnlyInSync  Why = "only-in-sync"  // no other server is in sync
 	WhyAllLost     Why = "all-lost-data" // every other server in sync lost data, too
 	WhyHistoryFull Why = "history-full"  // Seq masterships since all servers were last in sync
 	WhyResyncing   Why = "resyncing"
@@ -52,7 +52,7 @@ const (
 	WhyMayExist       Why = "may-exist"       // on Servers, to which there is no link
 	WhyNotMember      Why = "not-member"      // it exists on Servers[0], with Servers[1:]
 	WhyAwaitsMaster   Why = "awaits-master"   // it exists on Servers[0], and its master, Servers[1], has no link here
-	WhyConfigs        Why = "configurations"  // Text: in what they differ
+	WhyConfigs        Why = "configurations"  // Cause: how they differ
 	WhyMissing        Why = "missing"         // Servers
 	WhyCopyToCome     Why = "copy-to-come"    // from Servers[0], which has the volume
 	WhyHasContent     Why = "has-content"     // the images of Servers
@@ -66,8 +66,8 @@ const (
 	WhyMending     Why = "mending"      // likewise, and the others are asked for it
 	WhyHeir        Why = "heir"         // Servers[0] may take over: this server is stopping
 	WhyBecoming    Why = "becoming"     // this server is becoming the master
-	WhyAwaits      Why = "awaits"       // Servers, to become it
-	WhyAwaitsDisk  Why = "awaits-disk"  // its own, likewise
+	WhyAwaits      Why = "awaits"       // the new master waits for Servers
+	WhyAwaitsDisk  Why = "awaits-disk"  // the new master waits for its own disk
 	WhyCutOff      Why = "cut-off"      // from Servers
 	WhyWaitsFor    Why = "waits-for"    // Servers[0], which is Peer; Text
 	WhyNoRoster    Why = "no-roster"    // Servers[0] has not accepted the newest roster, For
@@ -94,12 +94,12 @@ const (
 	WhyAsyncDown   Why = "async-down"   // likewise
 	WhyOutOfSync   Why = "out-of-sync"  // Servers; Peer and Text of a single one
 	WhyStopping    Why = "stopping"     // Servers[0]
-	WhyForgotten   Why = "forgotten"    // Servers[0], while it answered; it must keep up For
-	WhyUnsteady    Why = "unsteady"     // Servers[0] left again and again; likewise
+	WhyForgotten   Why = "forgotten"    // Servers[0] was excluded while responsive; it must keep up For
+	WhyUnsteady    Why = "unsteady"     // Servers[0] is flapping; it must keep up For
 	WhyJournalAt   Why = "journal-at"   // Seq of Of, that of Servers[0]
 	WhyImageAt     Why = "image-at"     // likewise
 	WhyShed        Why = "shed"         // records that Servers[0] lacks were given up
-	WhySlowed      Why = "slowed"       // clients, for Servers[0]
+	WhySlowed      Why = "slowed"       // clients are throttled for Servers[0]
 	WhySlow        Why = "slow"         // Servers[0]: each write waits For for it, and Others for the other servers
 )
 
@@ -114,42 +114,42 @@ const (
 	WhyNoMaster   Why = "no-master"   // anywhere
 	WhyNotLeading Why = "not-leading" // Servers[0] answers; Text
 	WhySilent     Why = "silent"      // Servers[0] has a link and does not answer; Text
-	WhyNotTaken   Why = "not-taken"   // in by Servers[0], which leads; Text
-	WhyTakeover   Why = "takeover"    // comes by itself when a majority answers
-	WhyNoTakeover Why = "no-takeover" // by itself, for what the next reasons say
+	WhyNotTaken   Why = "not-taken"   // Servers[0] leads but has not joined this server; Cause
+	WhyTakeover   Why = "takeover"    // automatic, once a majority responds
+	WhyNoTakeover Why = "no-takeover" // the following reasons prevent an automatic one
 	WhyNotInSync  Why = "not-in-sync" // this server
 	WhyInSyncLost Why = "in-sync-lost"
-	WhyNoWord     Why = "no-word" // from Servers[0], as this witness
+	WhyNoWord     Why = "no-word" // this witness receives nothing from Servers[0]
 )
 
 // Why a command is refused. Most kinds above are used for refusals too.
 const (
-	WhyTold        Why = "told"         // Text: what another server said, or why this one stepped down
+	WhyTold        Why = "told"         // Text: an error, or a peer's message
 	WhyBlank       Why = "blank"        // this server has never had the volume
 	WhyWitness     Why = "witness"      // this server holds no data; Servers do
-	WhyIsMaster    Why = "is-master"    // Servers[0], of which something else was asked
+	WhyIsMaster    Why = "is-master"    // the command cannot apply to the master, Servers[0]
 	WhyPromoting   Why = "promoting"    // another promotion is under way
 	WhyChanging    Why = "changing"     // the in-sync set
 	WhyHandsOver   Why = "hands-over"   // the master, to Servers[0]
 	WhyEnding      Why = "ending"       // this server's mastership, or it has ended
 	WhyNoHistory   Why = "no-history"   // Seq masterships are recorded, and no more can be
 	WhyNotApplied  Why = "not-applied"  // this server's image can never hold Seq
-	WhyNotElected  Why = "not-elected"  // this server, for what the next reason says
+	WhyNotElected  Why = "not-elected"  // the next reason explains why
 	WhyNoHandover  Why = "no-handover"  // the master, Servers[0], answers and has not handed over; Text
-	WhyStopFirst   Why = "stop-first"   // Servers[0], which leads, or nothing of it can be given up
+	WhyStopFirst   Why = "stop-first"   // Servers[0] still leads and must be stopped first
 	WhyIfItLeads   Why = "if-it-leads"  // Servers[0] must be cut off first
-	WhyNoSplit     Why = "no-split"     // brain here
-	WhyPartOfSide  Why = "part-of-side" // is all that this server may hold; one of Servers has the whole
+	WhyNoSplit     Why = "no-split"     // there is no split brain here
+	WhyPartOfSide  Why = "part-of-side" // this server may lack writes of its side; one of Servers has all
 	WhySideWentOn  Why = "side-went-on" // without this server, perhaps
 	WhyNeedsForce  Why = "needs-force"  // to exclude Servers[0]
-	WhyNotMemberOf Why = "no-member"    // of the volume, which has Servers[1:], is Servers[0]
-	WhyIsOut       Why = "is-out"       // Servers[0] of the in-sync set, Servers[1:]
+	WhyNotMemberOf Why = "no-member"    // Servers[0] is not among the members, Servers[1:]
+	WhyIsOut       Why = "is-out"       // Servers[0] is not in the in-sync set, Servers[1:]
 	WhyMembersMax  Why = "members-max"  // Seq
 	WhyFewVoters   Why = "few-voters"   // Seq, for the policy majority
 	WhyOneCopy     Why = "one-copy"     // only Servers[0] holds all of the data then
-	WhyNeedsYes    Why = "needs-yes"    // likewise, to accept that
+	WhyNeedsYes    Why = "needs-yes"    // the operator must confirm that
 	WhyOtherVolume Why = "other-volume" // Servers[0] has one of this name
-	WhyLedAlone    Why = "led-alone"    // Servers[0] did, beside this master
+	WhyLedAlone    Why = "led-alone"    // Servers[0] was forced to lead in a newer epoch
 	WhyMayCreate   Why = "may-create"   // Servers[0] may be creating the volume
 )
 
@@ -169,12 +169,12 @@ const (
 // Remarks on a successful command.
 const (
 	WhyBarred    Why = "barred"     // Servers must not be promoted before they are in sync again
-	WhyUnchanged Why = "unchanged"  // it was so before: the next reason says how
+	WhyUnchanged Why = "unchanged"  // nothing changed; the next reason has the current state
 	WhyIsInSync  Why = "is-in-sync" // Servers[0]
-	WhyNotSlowed Why = "not-slowed" // for Servers[0] are clients any more
+	WhyNotSlowed Why = "not-slowed" // clients are no longer throttled for Servers[0]
 	WhyIsNow     Why = "is-now"     // Servers[0] has Role
 	WhyWouldBe   Why = "would-be"   // likewise, if it were done
-	WhyAwaitsAll Why = "awaits-all" // the data, before writes wait for Servers[0]
+	WhyAwaitsAll Why = "awaits-all" // writes wait for Servers[0] only once it has all data
 )
 
 // Because returns a Reason about the given servers.

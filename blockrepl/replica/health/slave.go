@@ -62,7 +62,7 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
 	p := f.Peer(id)
 	m, ok := st.Synced(id)
-	return ok && p != nil && p.Said != nil && p.Said.Incarnation != m.Incarnation
+	return ok && p != nil && p.Greeting != nil && p.Greeting.Incarnation != m.Incarnation
 }
 
 // masterless returns the condition of a slave without a master. If a peer holds a different volume it advises
@@ -99,7 +99,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	}
 	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
 	help := look
-	switch lost := f.replaced(st, p.ID) || p.Said != nil && p.Said.Forgot; {
+	switch lost := f.replaced(st, p.ID) || p.Greeting != nil && p.Greeting.Forgot; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
 	case lost: // it has lost data and needs a server like this one to lead
@@ -140,7 +140,7 @@ func leaderless(p *Peer) Reason {
 		why.Why = WhyNoLink
 	case p.State == Down:
 		why.Why = WhySilent
-	case p.Said != nil && p.Said.Role == wire.RoleMaster:
+	case p.Greeting != nil && p.Greeting.Role == wire.RoleMaster:
 		why.Why = WhyNotTaken
 	}
 	if p.Reason.Why != WhyNoLinkYet {

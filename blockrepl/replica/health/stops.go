@@ -21,7 +21,7 @@ func (f *Facts) holeCondition() (Reason, []Advice) {
 			hole = f.Master.Hole
 		}
 		switch {
-		case !p.Waited || f.goes(p.ID):
+		case !p.Waited || f.dropped(p.ID):
 		case hole > f.Applied:
 			return Reason{Why: WhyLacksRecord, Servers: one(p.ID), Seq: hole}, f.stopAndPromote(f.othersInSync(f.InForce))
 		case p.State != Down && f.Master.Mending > max(f.Applied, p.Durable):
@@ -64,11 +64,11 @@ func (f *Facts) hangCondition() (Reason, []Advice) {
 // fullCondition names the server whose image blocks writes. The advice is nil if there is none, if the image
 // is making progress, or if the server has been removed.
 func (f *Facts) fullCondition() (Reason, []Advice) {
-	id, d := f.Master.Fills, f.Master.FillsFor
+	id, d := f.Master.Tight, f.Master.TightFor
 	if id.IsZero() || d == 0 || id != f.Self.ID && f.Peer(id) == nil {
 		return Reason{}, nil
 	}
-	why, repair := Reason{Why: WhyImageHangs, Servers: one(id), Seq: f.Master.FillsAt, For: d}, Advice{Do: DoRepairDisk, Servers: one(id)}
+	why, repair := Reason{Why: WhyImageHangs, Servers: one(id), Seq: f.Master.TightAt, For: d}, Advice{Do: DoRepairDisk, Servers: one(id)}
 	if id != f.Self.ID {
 		return why, f.orForget(repair, id)
 	}
@@ -134,9 +134,9 @@ func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
 	case p.Stops:
 		why = []Reason{out, {Why: WhyStopping, Servers: id}}
 	case p.KeptOut:
-		why, next = []Reason{out, {Why: WhyForgotten, Servers: id, For: p.Trial}}, takeBack
+		why, next = []Reason{out, {Why: WhyForgotten, Servers: id, For: p.Probation}}, takeBack
 	case p.Unsteady:
-		why, next = []Reason{out, {Why: WhyUnsteady, Servers: id, For: p.Trial}}, takeBack
+		why, next = []Reason{out, {Why: WhyUnsteady, Servers: id, For: p.Probation}}, takeBack
 	case p.Durable < p.First:
 		why = []Reason{out, {Why: WhyJournalAt, Servers: id, Seq: p.Durable, Of: p.First}}
 	case p.Applied < p.First:
@@ -181,7 +181,7 @@ func (f *Facts) slow() (Reason, []Advice) {
 	why := Reason{Why: WhySlow, Servers: one(slow.Server), For: slow.Wait, Others: slow.Others}
 	var others []record.ServerID
 	for i := range f.Peers {
-		if p := &f.Peers[i]; p.ID != slow.Server && p.State == Live && f.InForce.HasInSync(p.ID) && !f.goes(p.ID) {
+		if p := &f.Peers[i]; p.ID != slow.Server && p.State == Live && f.InForce.HasInSync(p.ID) && !f.dropped(p.ID) {
 			others = append(others, p.ID)
 		}
 	}

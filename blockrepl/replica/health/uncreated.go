@@ -11,7 +11,7 @@ import (
 
 // nonEmpty returns the advice for a blank server whose image holds data. It does not advise init while a peer
 // that may have the volume is away, since that would create a second one.
-func (f *Facts) filled() ([]Reason, []Advice) {
+func (f *Facts) nonEmpty() ([]Reason, []Advice) {
 	if id := f.Keeper(); !id.IsZero() {
 		if why, next := f.onlyWitnessed(id); next != nil {
 			return []Reason{why}, next
@@ -21,7 +21,7 @@ func (f *Facts) filled() ([]Reason, []Advice) {
 	var away []record.ServerID
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.Said == nil || p.SaidLate { // it may have created the volume since that greeting
+		if p.Greeting == nil || p.GreetingOld { // it may have created the volume since that greeting
 			away = append(away, p.ID)
 		}
 	}
@@ -41,23 +41,23 @@ func (f *Facts) uncreated() (Reason, []Advice) {
 	if keeper := f.Keeper(); !keeper.IsZero() {
 		return f.copyToCome(keeper)
 	}
-	var missing, filled []record.ServerID
+	var missing, nonEmpty []record.ServerID
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		switch g := p.Said; {
+		switch g := p.Greeting; {
 		case g == nil:
 			missing = append(missing, p.ID)
 		case p.Differs.Why != "":
 			return Reason{Why: WhyConfigs, Cause: &p.Differs}, []Advice{{Do: DoConfigure}}
 		case g.Forgot:
-			filled = append(filled, p.ID)
+			nonEmpty = append(nonEmpty, p.ID)
 		}
 	}
 	switch by := f.Promised.Server; {
 	case len(missing) > 0:
 		return Reason{Why: WhyMissing, Servers: missing}, nil
-	case len(filled) > 0:
-		return Reason{Why: WhyHasContent, Servers: filled}, []Advice{{Do: DoStatus, At: filled[:1]}}
+	case len(nonEmpty) > 0:
+		return Reason{Why: WhyHasContent, Servers: nonEmpty}, []Advice{{Do: DoStatus, At: nonEmpty[:1]}}
 	case len(f.Unasked) > 0:
 		return Reason{Why: WhyMayExist, Servers: f.Unasked}, nil
 	case f.First == f.Self.ID && !by.IsZero() && by != f.Self.ID && f.Unused:
@@ -90,9 +90,9 @@ func (f *Facts) onlyWitnessed(keeper record.ServerID) (Reason, []Advice) {
 	if !p.isWitness() {
 		return Reason{}, nil
 	}
-	in := roster.IDs(p.Said.State.InSync)
+	in := roster.IDs(p.Greeting.State.InSync)
 	for _, id := range in {
-		if q := f.Peer(id); id != f.Self.ID && (q == nil || q.Said == nil) {
+		if q := f.Peer(id); id != f.Self.ID && (q == nil || q.Greeting == nil) {
 			return Reason{}, nil
 		}
 	}

@@ -1,9 +1,9 @@
 // Package probation decides when an out-of-sync server has proved that it keeps up, so that writes may wait
 // for it again. The package is pure. Times are measured since boot.
 //
-//	Behind    it is away, is resynced, or lacks much; writes do not wait for it
-//	OnTrial   it keeps up over its present link, and has to go on with that for a while
-//	Awaited   writes wait for it; it is proposed once it holds all that is committed
+//	Behind       it is away, resyncing or far behind; writes do not wait for it
+//	OnProbation  it keeps up over its current link, and must do so for a while
+//	Awaited      writes wait for it; it is proposed once it holds every committed record
 package probation
 
 import (
@@ -18,7 +18,7 @@ type Standing uint8
 // The standings.
 const (
 	Behind Standing = iota
-	OnTrial
+	OnProbation
 	Awaited
 )
 
@@ -139,7 +139,7 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 
 // begin starts or restarts the probation.
 func (a *Account) begin(s *Seen) {
-	a.At, a.since, a.first, a.mark, a.late = OnTrial, s.Now, s.Last, 0, 0
+	a.At, a.since, a.first, a.mark, a.late = OnProbation, s.Now, s.Last, 0, 0
 }
 
 // Lags adds the delay of an acknowledgement or heartbeat reply to the server's lateness.

@@ -65,7 +65,7 @@ func TestAwaitedServerThatStopsToTakeRecordsFails(t *testing.T) {
 	if a.Try(&s, true) {
 		t.Fatal("it fails with the first record that it lacks")
 	}
-	if s.Now += timeout; !a.Try(&s, true) || a.At != OnTrial {
+	if s.Now += timeout; !a.Try(&s, true) || a.At != OnProbation {
 		t.Errorf("it has lacked a record for %v, and stands at %d", timeout, a.At)
 	}
 }

@@ -59,7 +59,7 @@ type Case struct {
 }
 
 // Tally summarizes the replies to a survey.
-type Heard struct {
+type Tally struct {
 	Base       wire.State      // the newest state
 	Have, Need int             // votes under Base
 	silent     bool            // an in-sync server of Base did not reply
@@ -68,11 +68,11 @@ type Heard struct {
 }
 
 // Elect reports whether the servers that replied can elect id, so that no fork is needed.
-func (h *Heard) Elect(id record.ServerID) bool { return h.Have >= h.Need && h.Base.HasInSync(id) }
+func (h *Tally) Elect(id record.ServerID) bool { return h.Have >= h.Need && h.Base.HasInSync(id) }
 
 // Tally combines this server's state with the peers' replies.
-func (c *Case) Hear() *Heard {
-	h := &Heard{Base: *c.State}
+func (c *Case) Tally() *Tally {
+	h := &Tally{Base: *c.State}
 	newest := c.Side
 	voters := []roster.Server{c.Self}
 	for i := range c.Peers {
@@ -80,7 +80,7 @@ func (c *Case) Hear() *Heard {
 		if g := p.Answer(); g != nil && !g.UUID.IsZero() {
 			voters = append(voters, p.Server)
 		}
-		g := p.Said // an earlier greeting still proves that its roster exists
+		g := p.Greeting // an earlier greeting still proves that its roster exists
 		if g == nil {
 			continue
 		}
@@ -109,8 +109,8 @@ func (c *Case) Hear() *Heard {
 }
 
 // Judge decides whether this server may be promoted.
-func (c *Case) Judge() (*Report, *Heard) {
-	h, self := c.Hear(), c.Side
+func (c *Case) Judge() (*Report, *Tally) {
+	h, self := c.Tally(), c.Side
 	rep := &Report{Servers: []Line{{c.Self.ID, true, c.Role, c.Last, self.Following, h.Base.HasInSync(c.Self.ID)}}}
 	known := c.Known
 	same, end := c.Last, record.Seq(0) // the range that peers hold and we lack or hold differently
@@ -153,7 +153,7 @@ func (c *Case) Judge() (*Report, *Heard) {
 }
 
 // verdict sets whether the promotion is allowed, which flag it needs, and why.
-func (c *Case) verdict(rep *Report, h *Heard) {
+func (c *Case) verdict(rep *Report, h *Tally) {
 	base, master := &h.Base, h.Base.Master()
 	no := func(why ...health.Reason) { rep.Allowed, rep.Why = false, why }
 	ifLost := func(why ...health.Reason) { rep.Allowed, rep.Needs, rep.Why = c.AcceptLoss, "accept-loss", why }
@@ -213,7 +213,7 @@ func (c *Case) verdict(rep *Report, h *Heard) {
 
 // standing judges a Promote on the current master. It succeeds only if the master serves, will remain the
 // master and has no blocked writes. Otherwise success would hide a problem that needs action.
-func (c *Case) standing(rep *Report, h *Heard) {
+func (c *Case) standing(rep *Report, h *Tally) {
 	rep.Allowed = false
 	if c.Role != wire.RoleMaster {
 		rep.Why = []health.Reason{health.Because(health.WhyEnding)}

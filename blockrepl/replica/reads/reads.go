@@ -80,7 +80,7 @@ func (q *Queue) Late(now, most time.Duration) {
 
 // Restart requeues all reads, including granted ones. The next master may abandon their commit number, and
 // they would block all later reads.
-func (q *Queue) Anew() {
+func (q *Queue) Restart() {
 	for _, g := range q.granted {
 		q.next = append(q.next, g.reads...)
 	}

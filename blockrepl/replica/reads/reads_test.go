@@ -34,7 +34,7 @@ func TestReadsAskAgainWhenTheMasterChanges(t *testing.T) {
 	q.Add(2)
 	old := q.Ask(0)
 	q.Add(3)
-	q.Anew()
+	q.Restart()
 	if q.Asked() != 0 || len(q.Apply(10)) > 0 {
 		t.Error("something is left of the old master's rounds")
 	}

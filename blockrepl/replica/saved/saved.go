@@ -86,7 +86,7 @@ type Hard struct {
 	Forgot string
 	// KeptOut lists the responsive servers that the operator excluded, from the newest members record, so
 	// that the next master does not readmit them at once.
-	KeptOut []record.ServerID `json:"Held,omitempty"` // as it was first saved
+	KeptOut []record.ServerID `json:"Held,omitempty"` // the key predates the field name
 }
 
 // Sample is the checksum of one image block, computed and compared by the shell.
@@ -141,4 +141,4 @@ func (h *Hard) Lost(self record.ServerID, last record.Seq) health.Reason {
 
 // Restart makes the resync compare every extent again; equal extents are only read. A server restart during
 // the copy does this too, because the image may have been swapped, for example by mounting a disk.
-func (m *Resync) Anew() { m.Offset, m.High, m.Target = 0, m.Base, 0 }
+func (m *Resync) Restart() { m.Offset, m.High, m.Target = 0, m.Base, 0 }

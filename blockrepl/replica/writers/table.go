@@ -35,7 +35,7 @@ type Table struct {
 	AsOf    record.Seq
 	Size    int64   // bytes
 	Entries []Entry // ascending by Identity
-	Back    *Back   `json:",omitempty"` // nil: the volume is not going back
+	Back    *Back   `json:",omitempty"` // nil: no rollback is in progress
 	bytes   int     // size of Entries; 0: not counted yet
 }
 

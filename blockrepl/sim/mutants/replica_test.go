@@ -97,7 +97,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"case r.survey.led && r.takeover.ended == 0:", "case false:"},
 	}},
 	{"never ask again who has promised", test("replica.TestScripts/rule02_epoch"), edits{
-		{"(p.promise == nil || r.now.Sub(p.pledged) >= r.cfg.PeerTimeout)", "p.promise == nil"},
+		{"(p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout)", "p.promise == nil"},
 	}},
 	{"promote beside a master that leads", test("replica.TestScripts/excluded"), edits{
 		{"case !base.HasInSync(c.Self.ID) && leads:", "case false && leads:"},
@@ -117,7 +117,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"if c.why == restarting && c.vote.Newest().OnDegraded != roster.Majority {", "if false {"},
 	}},
 	{"hand over without the old master's promise", test("replica.TestScripts/rule04_handover"), edits{
-		{"if c.handover && r.pledge(r.hard.State.Master()) == nil {", "if false {"},
+		{"if c.handover && r.promiseOf(r.hard.State.Master()) == nil {", "if false {"},
 	}},
 	{"break the vow of an orderly stop", test("TestReadsGoOnAfterAnOrderlyStop"), edits{
 		{"case !c.Vow.IsZero() && c.Vow == base.Epoch:", "case false:"},
@@ -240,7 +240,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{`r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitFills)), false`, ""},
 	}},
 	{"join while an init fills an image", model(120), edits{
-		{"r.filling = true", "r.filling = false"},
+		{"r.initializing = true", "r.initializing = false"},
 	}},
 
 	// What people are told to type.

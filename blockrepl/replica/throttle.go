@@ -15,13 +15,13 @@ import (
 // Writes wait for in-sync servers, so those cannot fall behind. An out-of-sync server could stay behind for
 // as long as clients write. Clients are limited to three quarters of its rate, but never for a server that
 //
-//	takes nothing
-//	gains on clients by itself
-//	an operator forgot for being slow
+//   - makes no progress,
+//   - is catching up unaided, or
+//   - was excluded by the operator for being slow.
 
 // numberThrottled numbers as many queued changes as the throttle allows.
-func (r *Replica) numberInTurn() {
-	t := &r.master.turns
+func (r *Replica) numberThrottled() {
+	t := &r.master.throttle
 	t.Begin(time.Duration(r.now))
 	r.numberWaiting()
 	if next := t.End(); next != 0 && len(r.waiting) > 0 {
@@ -32,7 +32,7 @@ func (r *Replica) numberInTurn() {
 // catchesUp reports whether clients may be throttled for p. During a resync that applies only once its
 // backlog exceeds Keep.
 func (r *Replica) catchesUp(p *peer) bool {
-	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.back.KeptOut && !p.back.Stops && !r.short(p, r.roomToCome(p)) &&
+	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.probation.KeptOut && !p.probation.Stops && !r.short(p, r.roomToCome(p)) &&
 		(!p.resyncing || r.kept.Above(p.durable) > r.state().Keep)
 }
 
@@ -42,15 +42,15 @@ func (r *Replica) held(seq record.Seq) *pace.Held {
 }
 
 // adjustThrottle limits clients to the rate that the slowest catching-up peer allows.
-func (r *Replica) lookForOutrun() {
+func (r *Replica) adjustThrottle() {
 	var rate int64
 	var slow record.ServerID
 	for _, p := range r.peers {
-		if n := p.outrun.Look(r.held(p.durable), r.catchesUp(p)); n > 0 && (rate == 0 || n < rate) {
+		if n := p.catchUp.Look(r.held(p.durable), r.catchesUp(p)); n > 0 && (rate == 0 || n < rate) {
 			rate, slow = n, p.id
 		}
 	}
-	t := &r.master.turns
+	t := &r.master.throttle
 	switch {
 	case slow == t.Slow:
 	case rate > 0:
@@ -62,11 +62,11 @@ func (r *Replica) lookForOutrun() {
 }
 
 // forgetThrottling handles a Forget of the out-of-sync server for which clients are throttled.
-func (r *Replica) forgetOutrun(ev Forget) {
+func (r *Replica) forgetThrottling(ev Forget) {
 	p := r.peer(ev.Server)
-	p.back.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
-	r.lookForOutrun()
-	r.noteHeld()
+	p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
+	r.adjustThrottle()
+	r.saveKeptOut()
 	r.numberState() // informs the next master
 	r.result(Result{ID: ev.ID, Why: []health.Reason{health.Because(health.WhyNotSlowed, p.id)}})
 }

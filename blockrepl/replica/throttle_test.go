@@ -105,7 +105,7 @@ func TestServerThatClientsOutrunComesBack(t *testing.T) {
 	slowed := 0
 	for s := 0; !inSync(&w.a.r.hard.State, w.b.id); s++ {
 		if s > 300 {
-			t.Fatalf("b lacks %d records after %d s; clients wrote %d in the last one: %+v", w.a.r.last.Seq-w.a.r.peer(w.b.id).durable, s, w.wrote, w.a.r.peer(w.b.id).outrun)
+			t.Fatalf("b lacks %d records after %d s; clients wrote %d in the last one: %+v", w.a.r.last.Seq-w.a.r.peer(w.b.id).durable, s, w.wrote, w.a.r.peer(w.b.id).catchUp)
 		}
 		w.pass()
 		if w.wrote < 1000 {
@@ -117,7 +117,7 @@ func TestServerThatClientsOutrunComesBack(t *testing.T) {
 	}
 	t.Logf("clients were slowed down for %d s", slowed)
 	w.pass()
-	if w.a.r.master.turns.Rate != 0 {
+	if w.a.r.master.throttle.Rate != 0 {
 		t.Error("clients are slowed down for a server in sync")
 	}
 }
@@ -125,7 +125,7 @@ func TestServerThatClientsOutrunComesBack(t *testing.T) {
 // Nobody is slowed for a server that an operator forgot.
 func TestOperatorEndsThatClientsAreSlowedDown(t *testing.T) {
 	w := newOutran(t)
-	for s := 0; w.a.r.master.turns.Rate == 0; s++ {
+	for s := 0; w.a.r.master.throttle.Rate == 0; s++ {
 		if s > 60 {
 			t.Fatal("clients are not slowed down")
 		}

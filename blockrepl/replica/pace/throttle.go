@@ -9,7 +9,7 @@ import (
 
 // CatchUp measures, span by span, whether clients write faster than a catching-up server can follow. The zero
 // value describes a server that is not catching up.
-type Outrun struct {
+type CatchUp struct {
 	since time.Duration // start of the span; 0: not catching up
 	from  record.Seq    // the server's durable number at that time
 	lag   int64         // its backlog at that time, in bytes
@@ -22,12 +22,12 @@ type Outrun struct {
 const (
 	// A span lasts catchUpSpan*peer_timeout and then until the next acknowledgement, since one frame may take
 	// longer on a slow link. After catchUpMost*peer_timeout the server counts as stalled.
-	outrunSpan, outrunMost = 4, 16
+	catchUpSpan, catchUpMost = 4, 16
 	// gainParts: a server whose backlog shrinks by 1/gainParts of its intake catches up unaided.
 	gainParts = 8
 	// endParts: a server whose backlog fell to 1/endParts of a span's intake has reached the end, and stores
 	// records fast enough to be readmitted (probation.Parts).
-	endParts = probation.Parts * outrunSpan
+	endParts = probation.Parts * catchUpSpan
 	// bestParts: clients always get 1/bestParts of the server's best rate, even if network latency looks like
 	// a backlog.
 	bestParts = 4
@@ -48,9 +48,9 @@ type Held struct {
 
 // Look returns the write rate, in bytes per second, at which the server can catch up, or 0 for no limit.
 // catches is false if clients must not be throttled for it.
-func (o *Outrun) Look(h *Held, catches bool) int64 {
-	if !catches || h.Now-o.since >= outrunMost*h.Timeout {
-		*o = Outrun{}
+func (o *CatchUp) Look(h *Held, catches bool) int64 {
+	if !catches || h.Now-o.since >= catchUpMost*h.Timeout {
+		*o = CatchUp{}
 	}
 	if o.since == 0 && catches {
 		*o = o.next(h)
@@ -59,20 +59,20 @@ func (o *Outrun) Look(h *Held, catches bool) int64 {
 }
 
 // Takes notes that the server holds n more bytes of records.
-func (o *Outrun) Takes(h *Held, n int64) {
+func (o *CatchUp) Takes(h *Held, n int64) {
 	if o.since == 0 {
 		return
 	}
 	o.took += n
 	o.least = min(o.least, h.Last-h.Durable)
-	if h.Now-o.since >= outrunSpan*h.Timeout {
+	if h.Now-o.since >= catchUpSpan*h.Timeout {
 		*o = o.next(h)
 	}
 }
 
 // next begins another span.
-func (o *Outrun) next(h *Held) Outrun {
-	n := Outrun{since: h.Now, from: h.Durable, lag: h.Lag, least: h.Last - h.Durable}
+func (o *CatchUp) next(h *Held) CatchUp {
+	n := CatchUp{since: h.Now, from: h.Durable, lag: h.Lag, least: h.Last - h.Durable}
 	if o.since != 0 {
 		took := int64(float64(o.took) / (h.Now - o.since).Seconds())
 		n.best = max(o.best, took)
@@ -82,7 +82,7 @@ func (o *Outrun) next(h *Held) Outrun {
 }
 
 // allowed returns the write rate for a server that stores took bytes per second.
-func (o *Outrun) allowed(took int64, durable record.Seq, lag int64) int64 {
+func (o *CatchUp) allowed(took int64, durable record.Seq, lag int64) int64 {
 	switch {
 	case took == 0:
 		return 0
@@ -95,7 +95,7 @@ func (o *Outrun) allowed(took int64, durable record.Seq, lag int64) int64 {
 }
 
 // Throttle is a token bucket for client changes. The zero value imposes no limit.
-type Turns struct {
+type Throttle struct {
 	Rate int64           // bytes per second; 0: unlimited
 	Slow record.ServerID // the server that is catching up
 
@@ -105,7 +105,7 @@ type Turns struct {
 }
 
 // Change sets a new rate.
-func (t *Turns) Change(rate int64, slow record.ServerID, now time.Duration) {
+func (t *Throttle) Change(rate int64, slow record.ServerID, now time.Duration) {
 	if t.Rate == 0 {
 		t.left, t.at = 0, now
 	}
@@ -113,16 +113,16 @@ func (t *Turns) Change(rate int64, slow record.ServerID, now time.Duration) {
 }
 
 // Open reports whether the next change may be numbered.
-func (t *Turns) Open() bool { return t.Rate == 0 || t.begun && t.left > 0 }
+func (t *Throttle) Open() bool { return t.Rate == 0 || t.begun && t.left > 0 }
 
 // Spend charges n bytes to the bucket.
-func (t *Turns) Spend(n int64) { t.left = max(t.left-n, -t.in(turnWait)) }
+func (t *Throttle) Spend(n int64) { t.left = max(t.left-n, -t.in(turnWait)) }
 
 // in returns how many bytes may be numbered in d.
-func (t *Turns) in(d time.Duration) int64 { return int64(float64(t.Rate) * d.Seconds()) }
+func (t *Throttle) in(d time.Duration) int64 { return int64(float64(t.Rate) * d.Seconds()) }
 
 // Begin refills the bucket and opens it to queued changes until End.
-func (t *Turns) Begin(now time.Duration) {
+func (t *Throttle) Begin(now time.Duration) {
 	if t.Rate > 0 && now-t.at >= turnLeast {
 		t.left, t.at = min(t.left+t.in(now-t.at), 1+t.in(turnMost)), now
 	}
@@ -130,7 +130,7 @@ func (t *Turns) Begin(now time.Duration) {
 }
 
 // End returns when the next change may be numbered, or 0 if it need not wait.
-func (t *Turns) End() time.Duration {
+func (t *Throttle) End() time.Duration {
 	t.begun = false
 	if t.Rate == 0 || t.left > 0 {
 		return 0

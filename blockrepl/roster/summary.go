@@ -10,7 +10,7 @@ import (
 
 // Summary returns the payload of an epoch or members record, as `journal show` displays it. Only keptOut is
 // ever read back: all other decisions use the roster itself.
-func (r *Roster) Told(size int64, keptOut []record.ServerID) []byte {
+func (r *Roster) Summary(size int64, keptOut []record.ServerID) []byte {
 	b := fmt.Appendf(nil, `{"number":%d,"epoch":%q,"master":%q,"in_sync":%q,"members":%q,"size":%d,"forced":%t`,
 		r.Number, r.Epoch, r.Master(), Names(IDs(r.InSync)), Names(r.MemberIDs()), size, len(r.Forks) > 0)
 	if len(keptOut) > 0 {
@@ -22,11 +22,11 @@ func (r *Roster) Told(size int64, keptOut []record.ServerID) []byte {
 // KeptOut parses the keptOut list of a Summary, truncated to most servers. It returns false for a payload in
 // an unknown format.
 func KeptOut(payload []byte, most int) (list []record.ServerID, ok bool) {
-	var told struct{ Held string }
-	if json.Unmarshal(payload, &told) != nil {
+	var summary struct{ Held string }
+	if json.Unmarshal(payload, &summary) != nil {
 		return nil, false
 	}
-	for _, word := range strings.Fields(told.Held) {
+	for _, word := range strings.Fields(summary.Held) {
 		if id, err := record.ParseServerID(word); err == nil && len(list) < most {
 			list = append(list, id)
 		}
