@@ -11,9 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 )
 
-// Command posts the event that make gives and waits for its Result, at most commandTimeout. A refusal that
-// is about to pass is not believed for passingWait: scripts type the next command right after the one that
-// caused it. The error says in words why it was not done.
+// Command posts the event built by make and waits up to commandTimeout for its Result. It retries a transient
+// refusal for passingWait, because scripts issue a command while the previous one's change is still in
+// progress. The error explains a refusal to the operator.
 func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

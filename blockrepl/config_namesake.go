@@ -12,34 +12,34 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: another server that has a volume, by the name of one that a table here has begun to make. Does: finds
-// out whether it is that one: it may have been renamed or removed since, and the table be old. Goes to: the volume's
-// loop, which would fill this one with its data.
+// Comes from: a peer's volume with the same name as one that a [[volume]] table is about to create here.
+// Does: checks that they are the same volume; the table may predate a rename or removal. Goes to: the
+// volume's loop, which would otherwise resync from the wrong volume.
 
 const (
-	// meetingTries is how often the other server is asked. An older one does not know the question.
+	// meetingTries bounds the queries to the peer. Older versions do not understand them.
 	meetingTries = 3
-	// meetingMax bounds what is held back of one server meanwhile: heartbeats, and one attempt to fill this volume.
+	// meetingMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
 	meetingMax = 256
 )
 
-// meeting is what a volume that has not come into being knows of those that it meets.
+// meeting holds the identity checks of a volume that has not been created yet.
 type meeting struct {
-	open atomic.Int32 // questions without an answer
+	open atomic.Int32 // checks in progress
 	mu   sync.Mutex
 	held map[record.ServerID]*heldBack
 }
 
-// heldBack is what a server says of a volume that may be another one.
+// heldBack buffers a peer's messages about a volume whose identity is unconfirmed.
 type heldBack struct {
 	session uint64
 	id      record.VolumeID
 	said    []replica.Received
-	// same: it is this one; other: it is not.
+	// The outcome of the check; both are false while it runs.
 	same, other bool
 }
 
-// hear gives the loop what another server says. Until it is known to speak of this volume that is held back.
+// receive passes a peer's message to the loop, or buffers it until it is known to concern this volume.
 func (v *Volume) hear(m replica.Received, size int) {
 	if (v.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.meeting.open.Load() == 0 {
 		v.in.receive(m, size)
@@ -66,8 +66,8 @@ func (v *Volume) hear(m replica.Received, size int) {
 	}
 }
 
-// meet asks the other server what its volume is called now. Where that is this one, the loop gets what was held back;
-// where it is another one of which this server is a member, that takes this one's place.
+// checkIdentity asks the peer for its volume's current name. If it is this volume, the buffered messages go
+// to the loop. If it is another volume with this server as a member, that volume replaces this one.
 func (v *Volume) meet(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) {
 	defer v.meeting.open.Add(-1)
 	same := true

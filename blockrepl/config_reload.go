@@ -10,13 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 )
 
-// Comes from: a configuration that was read again. Does: makes the volumes of tables that are new in it, as a
-// start would. Goes to: the server's volumes; they come into being when all their servers have them.
+// Comes from: a configuration reload. Does: opens the volumes of new [[volume]] tables, as at startup. Goes
+// to: the server's volume set; a volume is created once all its servers have it.
 
-// tables are what the configuration has of volumes now.
+// tables holds the [[volume]] tables of the current configuration.
 type tables struct {
 	named    []datadir.Volume
-	unlisted []VolumeOptions // those whose servers lack this one
+	unlisted []VolumeOptions // tables that do not list this server
 }
 
 func (t *tables) set(volumes, unlisted []VolumeOptions) *tables {
@@ -27,8 +27,8 @@ func (t *tables) set(volumes, unlisted []VolumeOptions) *tables {
 	return t
 }
 
-// UseTables takes the volumes that the configuration names now, and those whose servers there lack this one.
-// It adds what is missing: added has the names, and problems why others are not added.
+// UseTables applies the [[volume]] tables of a reloaded configuration; unlisted are those that do not list
+// this server. It returns the names of the volumes it added, and an error for each that it could not add.
 func (s *Server) UseTables(ctx context.Context, volumes, unlisted []VolumeOptions) (added []string, problems []error) {
 	volumes, unlisted = s.opt.filled(volumes), s.opt.filled(unlisted)
 	s.tables.Store(new(tables).set(volumes, unlisted))
@@ -62,7 +62,7 @@ func (s *Server) addTable(o VolumeOptions) error {
 	if other := s.volumesNow().byTag[o.tag()]; other != nil {
 		return fmt.Errorf("its name clashes with that of volume %s in messages between servers: choose another name", other.Name())
 	}
-	logs, err := s.findLogs(slog.New(slog.DiscardHandler)) // the start has told the rest
+	logs, err := s.findLogs(slog.New(slog.DiscardHandler)) // already logged at startup
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (s *Server) addTable(o VolumeOptions) error {
 	return err
 }
 
-// hasPlace refuses one volume too many, and an image that another volume has.
+// hasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
 func (s *Server) hasPlace(o *VolumeOptions) error {
 	if n := len(s.all()); n >= datadir.VolumesMax {
 		return fmt.Errorf("server %s has %d volumes, and can have no more", s.opt.ID, n)

@@ -9,11 +9,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the tables of the configuration, and the living volumes of the catalog. Does: finds which table makes
-// a volume of its own, and where each image is. Goes to: the start.
+// Comes from: the configuration's [[volume]] tables and the catalog's live volumes. Does: decides which
+// tables define a volume of their own, and where each image is. Goes to: Server.Start.
 
-// joinTables puts the living volumes of the catalog beside those that tables have made alone, in the order of the
-// tables. A table that stands for a volume of the catalog makes none. lost: so may any that has made none yet.
+// joinTables merges the catalog's live volumes with those defined only by a table, in table order. A table
+// that refers to a catalog volume creates nothing. If lost is set, a catalog entry is damaged, and any table
+// without a volume might refer to it.
 func (s *Server) joinTables(list []datadir.Entry, living []VolumeOptions, lost bool) error {
 	made := s.madeByTables()
 	all, joined := make([]VolumeOptions, 0, len(s.opt.Volumes)+len(living)), map[record.VolumeID]bool{}
@@ -59,18 +60,18 @@ func (s *Server) joinTables(list []datadir.Entry, living []VolumeOptions, lost b
 	return nil
 }
 
-// madeByTables has the names of the volumes that the journal knows and the catalog does not.
+// madeByTables returns the names of the volumes that are in the journal but not in the catalog.
 func (s *Server) madeByTables() map[string]bool {
 	made := map[string]bool{}
-	logs, _ := datadir.NamedLogs(s.journal) // FindLogs tells the error
+	logs, _ := datadir.NamedLogs(s.journal) // FindLogs reports the error
 	for _, n := range logs {
 		made[n.Name] = made[n.Name] || !s.lives.Has(n.Log.Volume())
 	}
 	return made
 }
 
-// placeImage takes the image that a table names for this host, where the volume was moved there, or its own is gone.
-// What else a table says is compared by whoever read it.
+// placeImage adopts the image path of a table if the image was moved there or the old one is gone. The
+// configuration's reader checks the table's other fields.
 func (s *Server) placeImage(list []datadir.Entry, o *VolumeOptions, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
 	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names none
@@ -87,7 +88,7 @@ func (s *Server) placeImage(list []datadir.Entry, o *VolumeOptions, path string)
 	return nil
 }
 
-// isIn reports whether the image at path holds what the volume's did when this server stopped.
+// isIn reports whether the image at path matches the volume's last checkpoint.
 func (s *Server) isIn(o *VolumeOptions, path string) bool {
 	log, err := s.journal.Log(o.UUID)
 	if err != nil {
@@ -114,15 +115,15 @@ func usesImage(volumes []VolumeOptions, path string) *VolumeOptions {
 	return nil
 }
 
-// hasImage reports whether the image at path is that of another volume than id, also of a removed one: a device
-// keeps what it held.
+// hasImage reports whether path belongs to a volume other than id. Removed volumes count, because a device
+// keeps their data.
 func (s *Server) hasImage(list []datadir.Entry, id record.VolumeID, path string) bool {
 	return slices.ContainsFunc(list, func(e datadir.Entry) bool {
 		return e.UUID != id && e.State != datadir.EntryGone && e.Path(s.opt.DataDir) == path
 	})
 }
 
-// outdated says of a table whose volume was removed or renamed by command that it has to be corrected.
+// outdated warns about a table whose volume was removed or renamed by command.
 func (s *Server) outdated(e *datadir.Entry, table string) {
 	switch {
 	case e == nil:

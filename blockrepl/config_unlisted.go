@@ -10,10 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: tables of the configuration whose servers lack this one. Does: takes in the volumes of which
-// it is a member all the same, by what the journal keeps. `member add` changes a volume's servers, and a
-// file that nobody has corrected since must not take a copy out of service.
-// Goes to: the start, check.
+// Comes from: [[volume]] tables that do not list this server. Does: opens those volumes anyway if the journal
+// shows that it is a member. `member add` does not edit the configuration, and an outdated file must not take
+// a copy out of service. Goes to: Server.Start and the check command.
 
 // joinUnlisted adds such volumes to those of this server.
 func (s *Server) joinUnlisted() {
@@ -22,7 +21,7 @@ func (s *Server) joinUnlisted() {
 	}
 	logs, err := datadir.NamedLogs(s.journal)
 	if err != nil && !errors.Is(err, journal.ErrIncomplete) {
-		return // FindLogs fails for it
+		return // FindLogs reports the error
 	}
 	logs = slices.DeleteFunc(logs, func(n datadir.NamedLog) bool { return s.lives.Has(n.Log.Volume()) })
 	for _, v := range s.opt.Unlisted {
@@ -34,7 +33,7 @@ func (s *Server) joinUnlisted() {
 	}
 }
 
-// outside are the servers of the cluster that a volume's table does not name.
+// outside returns the cluster's servers that the volume's table does not list.
 func (s *Server) outside(o *VolumeOptions) (ids []record.ServerID) {
 	for _, a := range s.opt.Servers {
 		ids = append(ids, a.ID)
@@ -46,7 +45,7 @@ func (s *Server) outside(o *VolumeOptions) (ids []record.ServerID) {
 	return slices.DeleteFunc(slices.Compact(ids), func(id record.ServerID) bool { return id == s.opt.ID || slices.Contains(o.all(), id) })
 }
 
-// SavedState is a volume's state as the journal keeps it, nil where it does not know the volume.
+// SavedState returns a volume's state from the journal, or nil if there is none.
 func SavedState(logs []datadir.NamedLog, name string) *wire.State {
 	for _, n := range logs {
 		if n.Name != name {

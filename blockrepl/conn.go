@@ -18,17 +18,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the program, one Conn for each NBD connection. Does: makes records
-// of writes in the caller's goroutine (compression runs in parallel), reads the
-// image when a read may look at it (conn_read.go). Goes to: the volume's loop; back by
-// Write.Done.
+// Comes from: the daemon, one Conn per NBD connection. Does: turns writes into records in the caller's
+// goroutine, so that compression runs in parallel; reads are in conn_read.go. Goes to: the volume's loop,
+// which replies through Write.Done.
 
-// ErrAborted says that a request must not be answered: the connection is, or has
-// to be, closed without a reply, and the client asks again elsewhere.
+// ErrAborted means that a request must not be answered. Its connection is closed without a reply, and the
+// client retries on another server.
 var ErrAborted = errors.New("connection is closed without a reply")
 
-// OldTokenError refuses a client that connects with an older token than one it has
-// written with: none of its writes would ever be numbered.
+// OldTokenError rejects a client that has already written with a newer token. The master would discard all
+// its writes.
 type OldTokenError struct {
 	Identity      string
 	Token, Newest uint64
@@ -38,21 +37,21 @@ func (e *OldTokenError) Error() string {
 	return fmt.Sprintf("client %q has written with token %d, newer than %d", e.Identity, e.Newest, e.Token)
 }
 
-// ownAddr is the address of a server's own work, which is a client of its volume.
+// ownAddr is the client address of a server's connections to its own volumes.
 const ownAddr = "this server"
 
-// ClientInfo says who connects.
+// ClientInfo identifies a client and its options.
 type ClientInfo struct {
-	Addr     string // host, for people
-	Export   string // the volume's name by which it comes; "": the one of now
+	Addr     string // host, for display
+	Export   string // the volume name that the client used; "" for the current one
 	Identity string // certificate name, client= of the export, or address
-	Unnamed  bool   // it is the address, which several clients may have
+	Unnamed  bool   // Identity is the address, which several clients may share
 	Token    uint64 // a newer one begins a newer generation; 0: none
 	Takeover bool   // take the volume from another identity
 	ReadOnly bool
 	StaleOK  bool // answer reads at once, from this server's own prefix; read-only
-	rollback bool // it is this server itself, which writes old contents back
-	// Gone asks the kernel whether the peer has closed the connection. Nil: no.
+	rollback bool // the server's own connection for a rollback
+	// Gone reports whether the client has closed the socket. It may be nil.
 	Gone func() bool
 	// Abort closes the connection at once, without a reply. It must not block.
 	Abort func(error)
@@ -66,18 +65,17 @@ const (
 	OpWrite OpKind = iota + 1
 	OpTrim
 	OpZero
-	OpHole // reads as zeroes and need not take space: nothing is done where it does already
+	OpHole // like OpTrim, but needs no record if the range is already a hole
 )
 
 // Write is one change that a client asks for.
 type Write struct {
 	Kind     OpKind
 	Off, Len int64
-	Data     []byte // of OpWrite: from Alloc, taken over by Submit
-	// Done is called once, from any goroutine, perhaps before Submit returns; it
-	// must not block. nil: the change is fsynced in the journal of every in-sync
-	// server, and every read that begins now sees it. ErrAborted: no answer may be given. Other errors
-	// wrap a syscall.Errno.
+	Data     []byte // for OpWrite; comes from Alloc, and Submit takes ownership
+	// Done is called once, from any goroutine, possibly before Submit returns, and must not block. A nil
+	// error means that the change is fsynced in the journal of every in-sync server and visible to all later
+	// reads. After ErrAborted the caller must not reply. Other errors wrap a syscall.Errno.
 	Done func(error)
 }
 
@@ -88,7 +86,7 @@ type Conn struct {
 	id       uint64
 	info     ClientInfo
 	readOnly bool
-	left     atomic.Bool // the client detached, and does not come back
+	left     atomic.Bool // the client detached cleanly and will not reconnect
 	since    time.Time
 	opened   replica.Time
 
@@ -101,33 +99,29 @@ type Conn struct {
 	gone  chan struct{} // closed with dead
 	head  *op           // unanswered operations, the oldest first
 	tail  *op
-	stop  func() bool // ends the watch of the connection's context
-	asked uint64      // the loop's own: round in which Gone was asked last
+	stop  func() bool // stops watching the connection's context
+	asked uint64      // the last round that called Gone; owned by the loop
 }
 
-// op is one operation under way. The state machine gives back the address of its
-// first field.
+// op is an operation in flight. The state machine returns a pointer to its first field.
 type op struct {
 	replica.Op        // must be first
-	mixed      uint64 // Volume.mixed before ZeroAt was found out
+	mixed      uint64 // Volume.mixed before ZeroAt was computed
 	conn       *Conn
 	done       func(error)
 	at         replica.Time
 	kind       OpKind
-	cost       int64 // opCost and its bytes
+	cost       int64 // opCost plus the payload size
 	prev, next *op
 	finished   bool // guarded by conn.mu
 }
 
 func opOf(o *replica.Op) *op { return (*op)(unsafe.Pointer(o)) }
 
-// Connect opens the volume for one connection of a client; ctx is that
-// connection's. It waits until the volume has come into being. A volume that
-// another identity holds is offered read-only. It waits, like a read, until Size is at
-// least what any client saw before; without a master, or during a resync, for peer_timeout
-// only, and with a token not at all where the size is known to stand. ErrAborted: it failed on
-// this server, or that took longer than the io timeout.
-// OldTokenError: the client has written with a newer token, as far as this server knows.
+// Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
+// Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
+// the connection is read-only. Connect returns ErrAborted if the volume has failed here or the wait exceeds
+// the I/O timeout, and an OldTokenError if this server knows a newer token of the client.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	if info.Gone == nil {
 		info.Gone = func() bool { return false }
@@ -174,8 +168,8 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	return c, nil
 }
 
-// keepOff refuses a client in a split brain that has written on the other side, unless it only wants to look.
-// It comes again, or goes where it was.
+// keepOff rejects a writable connection during a split brain if the client has written on the other side. The
+// client then retries, or returns to that side.
 func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 	if info.ReadOnly || info.StaleOK || info.Addr == ownAddr || !v.split.Load() {
 		return nil
@@ -187,9 +181,9 @@ func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 	return fmt.Errorf("%w: split brain of volume %q: client %q has written on the side of server %v, and would miss that here", ErrAborted, v.Name(), info.Identity, by)
 }
 
-// checkToken refuses a token that the master would refuse with the first write, and
-// for good: then the client could only be sent away without a word. A server that
-// nobody has told of the newer one yet lets it in, and that happens.
+// checkToken rejects a token that the master would permanently reject at the first write, when the client
+// could only be disconnected without an explanation. That still happens if this server has not seen the newer
+// token yet.
 func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
 	if info.Token == 0 {
 		return nil
@@ -201,14 +195,13 @@ func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
 	return &OldTokenError{info.Identity, info.Token, newest}
 }
 
-// settle waits like a read, so that a server which is behind does not offer the size of
-// before a resize that completed. Without a master it does not go on waiting: the
-// requests will, and a client must find a server at which they can. What it is offered
-// then it would also have, had it come before the resize. Nor during a resync: that may
-// take hours, and began with the master's size.
+// settle waits like a read, so that a lagging server does not advertise the size from before a completed
+// resize. It stops waiting after the peer timeout in two cases. Without a master, the client needs a server
+// where its requests can wait, and the size is one it could have seen by connecting earlier. A resync may
+// take hours, and starts with the master's size.
 //
-// A client with a token comes again and again. Without a master it is let in at once where no resize can
-// be missing, so that what its dead server left unanswered waits here when the next master leads.
+// A client with a token reconnects by itself. Without a master it is admitted immediately if no resize can be
+// missing, so that its unanswered requests are already queued here when the next master takes over.
 func (c *Conn) settle(ctx context.Context) error {
 	if c.info.StaleOK {
 		return nil
@@ -258,7 +251,7 @@ func (c *Conn) ended() bool {
 	}
 }
 
-// closed says why nobody is let in any more.
+// closed returns the reason why the volume accepts no connections.
 func (v *Volume) closed() error {
 	if why := v.failed.Load(); why != nil {
 		return fmt.Errorf("%w: volume %q failed on this server: %s", ErrAborted, v.Name(), *why)
@@ -269,8 +262,8 @@ func (v *Volume) closed() error {
 	return ErrStopped
 }
 
-// Offers reports whether Connect would offer the volume read-only now, and who holds
-// it, if that is why. OldTokenError: Connect would refuse.
+// Offers reports whether Connect would return a read-only connection, and the volume's holder if that is the
+// reason. It returns an OldTokenError if Connect would.
 func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, holder string, err error) {
 	switch {
 	case info.ReadOnly, info.StaleOK:
@@ -288,30 +281,29 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 	return false, "", v.checkToken(ctx, info)
 }
 
-// FastZero reports whether zeroes of any length take this server a moment.
+// FastZero reports whether this server can zero a range of any length quickly.
 func (v *Volume) FastZero() bool { return v.img != nil && v.img.FastZero() }
 
 // ReadOnly reports whether writes are refused.
 func (c *Conn) ReadOnly() bool { return c.readOnly }
 
-// Size is the volume's present size in bytes.
+// Size returns the volume's current size in bytes.
 func (c *Conn) Size() int64 { return c.v.size.Load() }
 
-// SizeNow is the volume's size after every resize that completed anywhere before the
-// call. It waits for that, like a read.
+// SizeNow waits like a read, then returns a size that reflects every resize completed before the call.
 func (c *Conn) SizeNow(ctx context.Context) (int64, error) {
 	err := c.look(ctx, func() error { return nil })
 	return c.Size(), err
 }
 
-// Alloc gives a buffer of n bytes for the payload of a write.
+// Alloc returns a buffer of n bytes for the payload of a write.
 func (c *Conn) Alloc(n int) []byte { return record.Alloc(n) }
 
-// Free gives back a buffer of Alloc that was not submitted.
+// Free releases a buffer from Alloc that was not submitted.
 func (c *Conn) Free(p []byte) { record.Free(p) }
 
-// Submit starts a change. It waits while the volume has too much under way; ctx
-// is the connection's.
+// Submit starts a change. It blocks while the volume has opsBytesMax in flight. ctx is the connection's
+// context.
 func (c *Conn) Submit(ctx context.Context, w *Write) {
 	if err := c.checkWrite(w); err != nil {
 		record.Free(w.Data)
@@ -342,7 +334,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		c.v.clients.finish(o, ErrAborted)
 	}
 	if c.ended() {
-		c.v.in.withdraw(c) // abandon may not have found it there
+		c.v.in.withdraw(c) // abandon may have run before the operation was queued
 	}
 }
 
@@ -368,8 +360,7 @@ func (c *Conn) draftOf(w *Write) *record.Record {
 	return c.habit.NewWrite(w.Off, w.Data)
 }
 
-// Flush returns when everything completed before it is on stable storage: at
-// once, since nothing completes earlier.
+// Flush returns immediately, because every completed write is already on stable storage.
 func (c *Conn) Flush(context.Context) error {
 	select {
 	case <-c.gone:
@@ -395,10 +386,10 @@ func (c *Conn) Extents(ctx context.Context, off, n int64, limit int) ([]image.Se
 	return segs, err
 }
 
-// Leave notes that the client detaches in order.
+// Leave records that the client is detaching cleanly.
 func (c *Conn) Leave() { c.left.Store(true) }
 
-// Close ends the connection; what it still has under way is not answered.
+// Close ends the connection and aborts its operations in flight.
 func (c *Conn) Close() error {
 	c.stop()
 	c.abandon(ErrAborted)
@@ -425,7 +416,7 @@ func (c *Conn) abandon(err error) {
 	c.v.clients.remove(c)
 	if !c.readOnly {
 		c.v.in.post(replica.Gone{Conn: c.id})
-		c.v.in.withdraw(c) // before there is room for others
+		c.v.in.withdraw(c) // before their budget is released
 	}
 	for o := list; o != nil; o = o.next {
 		c.v.clients.room.Release(o.cost)
@@ -457,7 +448,7 @@ func (c *Conn) push(o *op) bool {
 	return true
 }
 
-// pull takes an operation out; false when it has ended already.
+// pull unlinks an operation. It returns false if the operation has already finished.
 func (c *Conn) pull(o *op) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -479,7 +470,7 @@ func (c *Conn) pull(o *op) bool {
 	return true
 }
 
-// oldest is when the oldest unanswered operation came; false if there is none.
+// oldest returns the arrival time of the oldest unanswered operation, if there is one.
 func (c *Conn) oldest() (replica.Time, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

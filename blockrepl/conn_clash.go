@@ -9,15 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// Comes from: the connections that write, looked at by the sweep. Does: notices two clients
-// that are taken for one, because they have no name and come from one address: two VMs of
-// one host that were given the same disk. Goes to: log and status; nobody is sent away.
+// Comes from: the sweep over the writing connections. Does: detects two unnamed clients that share an address
+// and so pass for one, such as two VMs on one host with the same disk. Goes to: the log and the status;
+// neither is disconnected.
 //
-// One client may have several connections (CAN_MULTI_CONN), and a new one after an old one.
-// But it opens them together, before it writes, and writes no more over one that it has
-// replaced.
+// A single client may also have several connections (CAN_MULTI_CONN), or reconnect. But it opens parallel
+// connections before it writes, and never writes on one that it has replaced.
 
-// clash is two connections that both write and do not look like one client's.
+// clash is a pair of writing connections that seem to belong to different clients.
 type clash struct {
 	older, newer uint64 // Conn.id
 	addr         string
@@ -27,7 +26,7 @@ func (t *clash) text() string {
 	return fmt.Sprintf("two connections from %s write, and neither has a name; if they belong to two clients, such as VMs on one host, they destroy each other's file system: give each its own client=NAME in the export name", t.addr)
 }
 
-// findClash gives the first one, nil when there is none.
+// findClash returns the first clash, or nil.
 func findClash(conns []*Conn) *clash {
 	conns = slices.DeleteFunc(conns, func(c *Conn) bool { return !c.info.Unnamed || c.firstWrite.Load() == 0 || c.ended() })
 	for i, newer := range conns {
@@ -41,8 +40,7 @@ func findClash(conns []*Conn) *clash {
 	return nil
 }
 
-// lookForClash keeps what status says, and logs what is new. Of a shared volume everybody
-// may write.
+// lookForClash updates the status and logs a new clash. Shared volumes allow several writers.
 func (cs *clients) lookForClash() {
 	found := findClash(cs.list())
 	if was := cs.clash.Load(); found == nil || was != nil && *was == *found {

@@ -11,8 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: clients' reads. Does: looks at the image when what it finds there is
-// sure to be current.
+// Comes from: client reads. Does: reads the image once it is known to be current.
 //
 //	master, under its lease   at once: atomics before, the lease again behind
 //	else                      a Read event; all reads that wait are one round
@@ -23,11 +22,10 @@ import (
 // readWait is a read that waits for its round.
 type readWait struct {
 	conn *Conn
-	turn chan uint64 // capacity 1: Volume.mixed as it was when the turn was given
+	turn chan uint64 // capacity 1; receives Volume.mixed when the round is granted
 }
 
-// ReadNow reads without waiting, neither for other servers nor for a disk; false
-// when that is not possible, and p is undefined then.
+// ReadNow reads without waiting for a peer or a disk. If it cannot, it returns false and p is undefined.
 func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 	if err := c.checkRead(off, int64(len(p))); err != nil {
 		return false, err
@@ -49,8 +47,8 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 	return true, nil
 }
 
-// ReadAt fills p with what every write left that completed anywhere before the
-// call. It waits for that, as long as ctx lives.
+// ReadAt reads into p. It waits, until ctx ends, for the image to reflect every write that completed on any
+// server before the call.
 func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := c.checkRead(off, int64(len(p))); err != nil {
 		return err
@@ -66,10 +64,9 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// zeroAt looks whether the extent is a hole in this server's image; then it gives the
-// number up to which that held everything, and mixed as it was before. Who numbers the
-// change decides what follows from it (replica/idle.go). While the disk is slow to take
-// what is written, nothing waits for a look.
+// zeroAt checks whether the extent is a hole in the local image. If so, it returns the applied number from
+// before the check, with Volume.mixed; the master then decides whether a record is needed (replica/idle.go).
+// The check is skipped while the image's disk is slow.
 func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
 	v := c.v
 	mixed = v.mixed.Load()
@@ -83,7 +80,7 @@ func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
 		return err
 	})()
 	if err != nil || !hole {
-		return 0, mixed // a failing image is found out by who needs it
+		return 0, mixed // the next read or write detects a failing image
 	}
 	return at, mixed
 }
@@ -95,13 +92,11 @@ func (c *Conn) checkRead(off, n int64) error {
 	return nil
 }
 
-// mayLook reports whether the image is current now; the number is for wasCurrent,
-// which says whether it still was when it had been looked at.
+// mayLook reports whether the image is current. After reading, the caller passes mixed to wasCurrent.
 //
-// On the master every write that completed anywhere has a number up to commit,
-// because the loop publishes that before it tells anyone; so an image that holds
-// commit is current as long as no other master can have committed: under the
-// lease, which is looked at after the image.
+// On the master, no completed write has a number above commit, because the loop publishes commit before it
+// sends any reply. An image that has reached commit is therefore current unless another master has committed.
+// The lease rules that out, and is checked after the read.
 func (c *Conn) mayLook() (mixed uint64, ok bool) {
 	v := c.v
 	if c.info.StaleOK {
@@ -128,17 +123,15 @@ func (c *Conn) lookNow(see func() error) (bool, error) {
 	}
 	err := see()
 	if errors.Is(err, image.ErrNoSpace) {
-		return false, nil // it holds half a change until there is room
+		return false, nil // a change is half applied until space is freed
 	}
 	err = c.v.unanswerable(err)
 	return c.wasCurrent(mixed), err
 }
 
-// unanswerable keeps a failing image from being told to a client: an error reply
-// ends the client's file system, while another server has the same bytes. The
-// server's part in the volume ends instead, as it does when the image cannot be
-// written. Where nobody else is in sync a failed read is told: nobody else can
-// answer, and the rest of the image can still be read.
+// unanswerable turns an image error into ErrAborted and fails the volume on this server, as a write error
+// would. An error reply would abort the client's file system although a peer has the same data. The last
+// in-sync server does return the error: no peer can answer, and the rest of the image is still readable.
 func (v *Volume) unanswerable(err error) error {
 	if err == nil {
 		return nil // before e is allocated
@@ -157,8 +150,7 @@ func (v *Volume) unanswerable(err error) error {
 	return fmt.Errorf("%w: %w", ErrAborted, err)
 }
 
-// look runs see when the image is current; it waits for that, at most for the io
-// timeout.
+// look runs see once the image is current, waiting for at most the I/O timeout.
 func (c *Conn) look(ctx context.Context, see func() error) error {
 	began := c.v.s.opt.Clock()
 	see = c.inTime(see)
@@ -183,8 +175,8 @@ func (c *Conn) look(ctx context.Context, see func() error) error {
 	}
 }
 
-// inTime is see that sends the client away when the image's disk has hung for the io
-// timeout. Nothing can end the read itself, but another server may answer it.
+// inTime wraps see so that the client is disconnected if the disk hangs for the I/O timeout. The read cannot
+// be canceled, but the client can retry on another server.
 func (c *Conn) inTime(see func() error) func() error {
 	return func() error {
 		limit := c.v.s.opt.IOTimeout
@@ -217,7 +209,7 @@ func (c *Conn) lookInTurn(ctx context.Context, see func() error) (bool, error) {
 		err = v.unanswerable(err)
 		return v.mixed.Load() == mixed, err
 	case <-late.C:
-		// Not by the sweep: a loop that hangs may not have taken the read in yet.
+		// The sweep cannot do this: a hung loop may not have registered the read.
 		c.cutOff(fmt.Sprintf("a read has waited for %v", v.s.opt.IOTimeout))
 		return false, ErrAborted
 	case <-c.gone:
@@ -245,8 +237,8 @@ func (c *Conn) enterGate(ctx context.Context) bool {
 	return false
 }
 
-// waitStale waits a little while the image is no prefix: during a resync and
-// before the redo after a start.
+// waitStale pauses briefly while the image is inconsistent: during a resync, or before the redo after a
+// restart.
 func (c *Conn) waitStale(ctx context.Context) error {
 	t := time.NewTimer(staleAgain)
 	defer t.Stop()
@@ -260,7 +252,7 @@ func (c *Conn) waitStale(ctx context.Context) error {
 	}
 }
 
-// round makes one round of all reads that wait; its id, 0 if there are none.
+// round groups the waiting reads and returns the group's id, or 0 if there are none.
 func (cs *clients) round(waits []*readWait) uint64 {
 	if len(waits) == 0 {
 		return 0
@@ -272,7 +264,7 @@ func (cs *clients) round(waits []*readWait) uint64 {
 	return cs.roundID
 }
 
-// grant gives a round its turn.
+// grant releases the reads of a round.
 func (cs *clients) grant(id uint64) {
 	mixed := cs.v.mixed.Load()
 	cs.mu.Lock()

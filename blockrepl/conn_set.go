@@ -15,22 +15,22 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// clients are a volume's connections, and what the loop does for them.
+// clients is the set of a volume's connections.
 type clients struct {
 	v    *Volume
 	room *semaphore.Weighted // bytes of unanswered operations
 	gate *semaphore.Weighted // reads under way
 
-	clash atomic.Pointer[clash] // nil: none is seen
+	clash atomic.Pointer[clash] // nil if there is none
 
 	mu     sync.Mutex // guards the maps; no callback runs under it, and nothing waits
 	conns  map[uint64]*Conn
-	cutOff map[caller]time.Time   // when: they may come back
+	cutOff map[caller]time.Time   // when each client lost its connection; it may reconnect
 	rounds map[uint64][]*readWait // reads that wait for their turn
 	closed bool
 	next   uint64
 
-	// The loop's own.
+	// Owned by the loop.
 	batch   uint64 // rounds with operations
 	roundID uint64
 }
@@ -43,8 +43,8 @@ func (cs *clients) init(v *Volume) {
 	cs.gate = semaphore.NewWeighted(readsMax)
 }
 
-// add registers a connection and tells the state machine of it; false when the
-// volume is stopping or has failed.
+// add registers a connection, here and with the state machine. It returns false if the volume is stopping or
+// has failed.
 func (cs *clients) add(c *Conn) bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -54,7 +54,7 @@ func (cs *clients) add(c *Conn) bool {
 	cs.next++
 	c.id = cs.next
 	cs.conns[c.id] = c
-	if !c.readOnly { // before anybody can find c and end it
+	if !c.readOnly { // under mu, so that Open precedes Gone
 		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
 	}
 	return true
@@ -78,7 +78,7 @@ func (cs *clients) list() []*Conn {
 	return all
 }
 
-// names are those of the clients that have the volume open, each once; this server's own work is none.
+// names returns the distinct identities of the connected clients, excluding the server itself.
 func (cs *clients) names() (names []string) {
 	for _, c := range cs.list() {
 		if c.info.Addr != ownAddr && !slices.Contains(names, c.info.Identity) {
@@ -88,8 +88,8 @@ func (cs *clients) names() (names []string) {
 	return names
 }
 
-// errno gives a client's error the number that its protocol knows. For any other
-// reason no error is told: the client is sent away and asks again.
+// errno wraps err with the errno for the client. If there is none, ok is false: the client must be
+// disconnected so that it retries.
 func (cs *clients) errno(err error) (_ error, ok bool) {
 	var no syscall.Errno
 	switch {
@@ -113,7 +113,7 @@ func (cs *clients) finish(o *op, err error) {
 	o.done(err)
 }
 
-// abort closes a connection that the state machine names.
+// abort closes a connection at the state machine's request.
 func (cs *clients) abort(id uint64, reason string) {
 	cs.mu.Lock()
 	c := cs.conns[id]
@@ -135,8 +135,8 @@ func (cs *clients) abortAll(reason string) {
 	}
 }
 
-// runSweep sends clients away in time. It has a goroutine of its own because the
-// loop may be what they wait for: a journal whose fsync hangs stops it.
+// runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
+// journal fsync blocks the loop.
 func (v *Volume) runSweep() {
 	t := time.NewTicker(sweepEvery)
 	defer t.Stop()
@@ -156,9 +156,9 @@ func (v *Volume) runSweep() {
 	}
 }
 
-// sweep closes the connections whose oldest change has waited for the io timeout:
-// their clients shall look for another server. Reads see to that themselves
-// (conn_read.go); here those are forgotten whose connections have ended.
+// sweep closes connections whose oldest change has exceeded the I/O timeout, so that their clients try
+// another server. Reads time out by themselves (conn_read.go); sweep only discards those of closed
+// connections.
 func (cs *clients) sweep(now replica.Time) {
 	limit := cs.v.s.opt.IOTimeout
 	late := map[*Conn]replica.Time{}

@@ -14,32 +14,31 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a command that changes the volume below all who use it. Does: finds them, at all servers: those with a
-// connection, and those that lost theirs and come back if they live. Goes to: the refusal.
+// Comes from: a command that would change the content under attached clients. Does: finds those clients on
+// all servers, including ones that may be reconnecting. Goes to: the command's refusal.
 
 const (
-	// comeBack is how long a client that lives may take to find another server, or the same one after a restart. Then
-	// one without a connection has ended.
+	// comeBack is how long a running client may take to reconnect. After that it is considered gone.
 	comeBack = 15 * time.Second
-	// comeBackLook is how often it is looked for meanwhile.
+	// comeBackLook is the polling interval meanwhile.
 	comeBackLook = 500 * time.Millisecond
 )
 
-// Users are the clients that a volume has, by what is known of them.
+// Users lists a volume's clients by state.
 type Users struct {
-	open        []string          // they have it open
-	awaited     []string          // their connection broke a moment ago
-	unreachable map[string]string // they wrote through a server that does not answer: which
+	open        []string          // connected
+	awaited     []string          // recently disconnected
+	unreachable map[string]string // writers whose server does not answer, with that server
 }
 
-// Names gives all of them, each once.
+// Names returns the distinct names of all clients.
 func (u *Users) Names() []string {
 	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
-// Refusal says why the volume may not change below them; "": it may.
+// Refusal explains why the content must not change, or returns "" if it may.
 func (u *Users) Refusal() string {
 	if open := slices.Concat(u.open, u.awaited); len(open) > 0 {
 		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --force", strings.Join(open, ", "))
@@ -50,7 +49,7 @@ func (u *Users) Refusal() string {
 	return ""
 }
 
-// AwaitUsers gives the volume's clients. Unless it is to be at once, it waits for those that may come back.
+// AwaitUsers returns the volume's clients. Unless atOnce is set, it waits for those that may reconnect.
 func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err error) {
 	began := v.s.opt.Clock()
 	for {
@@ -73,8 +72,8 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 	}
 }
 
-// usersOf finds the clients in what the servers say of theirs, and in the table of those that may write. ended
-// reports whether a server that does not answer is known to have ended.
+// usersOf combines the servers' client lists with the table of writers. ended reports whether a silent server
+// is known to have exited.
 func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) Users {
 	u := Users{unreachable: map[string]string{}}
 	own := func(name string) bool { return name == RollbackIdentity || name == InitIdentity }
@@ -105,7 +104,7 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(rec
 	return u
 }
 
-// lately are the clients that lost their connection a moment ago and did not detach.
+// lately returns the clients that recently lost their connection without detaching.
 func (cs *clients) lately(now time.Time) (names []string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

@@ -1,20 +1,17 @@
-// Package blockrepl replicates volumes between servers: it is the shell around the
-// state machine of package replica, which decides; here are the goroutines, the
-// disks and the network that carry out what it decides.
+// Package blockrepl replicates volumes between servers. It is the shell around the state machine of package
+// replica: the goroutines, disks and links that execute its decisions.
 //
 // # Promise
 //
-// A write whose Done was called with nil is fsynced in the journal of every
-// in-sync server, has its place in one order that is the same everywhere, and is
-// what every later read sees, on every server. A request that cannot be decided
-// (no master, fenced, stopping) is never answered with an error: it waits, and
-// then its connection is closed without a reply. What fails on this server's disks
-// ends its part in the volume, with the reason in status and log, until a restart.
+// A write whose Done was called with nil is fsynced in the journal of every in-sync server, is ordered
+// identically on all servers, and is visible to every later read. A request that cannot proceed (no master,
+// fenced, stopping) never gets an error reply: it waits, and eventually its connection is closed. A disk
+// failure takes this server out of the volume until a restart; the status and the log show the reason.
 //
 // # What it does not promise
 //
-// It decides nothing about numbers, epochs or sets; no timer here is needed for a
-// write's safety. Nobody is promoted without an operator, but with on_degraded = majority.
+// It decides nothing about numbers, epochs or in-sync sets, and the safety of writes depends on no timer
+// here. Promotion needs an operator unless on_degraded = majority.
 //
 // # Shapes
 //
@@ -44,6 +41,6 @@
 //
 // # Goroutines
 //
-// Each is named at the type that starts it and waits for it. Locks are leaves:
-// none is held over I/O, a channel send or a callback, but the image's own.
+// Each is documented at the type that starts it and waits for it. Locks are leaves: except for the image's,
+// none is held across I/O, a channel send or a callback.
 package blockrepl

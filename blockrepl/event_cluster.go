@@ -13,13 +13,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: whoever asks one server for the events of all. Does: has the others read their logs. Goes
-// to: the answer, with a reason for each that gave none.
+// Comes from: a request for the events of the cluster. Does: queries each peer's event log. Goes to: the
+// reply, with an error for each peer that did not answer.
 
-// EventLog gives the events of this server, and, unless only those are wanted, of the others.
+// EventLog returns this server's events and, unless here is set, those of its peers.
 func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) client.EventLog {
 	own := client.ServerEvents{Server: s.opt.ID.String(), Events: []client.StateChange{}}
-	if s.log != nil { // else it has not started
+	if s.log != nil { // nil before Start
 		own.Events, own.Last = s.log.Read(q)
 	}
 	log := client.EventLog{Servers: []client.ServerEvents{own}}

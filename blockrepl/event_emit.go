@@ -17,8 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Comes from: the loops of the volumes, the looks at free space, the start, the end, and commands. Does:
-// makes events of what happened. Goes to: the event log (package events).
+// Comes from: the volumes' loops, the free-space checks, startup, shutdown and commands. Does: turns their
+// changes into events. Goes to: the event log (package events).
 
 func (s *Server) happened(e client.StateChange) { s.log.Add(e) }
 
@@ -27,7 +27,7 @@ func (v *Volume) happened(e client.StateChange) {
 	v.s.happened(e)
 }
 
-// tellStory tells what a round has changed of who leads the volume, and who is in sync.
+// tellStory emits an event for each change of master, in-sync set or size in a round.
 func (v *Volume) tellStory(e *replica.Effects) {
 	var list []client.StateChange
 	if st, ok := v.rep.InForce(); ok {
@@ -55,7 +55,7 @@ func (s *Server) tellStart() {
 	s.happened(e)
 }
 
-// tellLife tells that a volume was removed, restored or renamed. heard: by the word of another server.
+// tellLife emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
 func (s *Server) tellLife(was, e *datadir.Entry, heard bool) {
 	kind, text := client.EventRestored, "the volume was restored"
 	var args map[string]string
@@ -69,20 +69,20 @@ func (s *Server) tellLife(was, e *datadir.Entry, heard bool) {
 	s.happened(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
 }
 
-// fullDisks are the file systems with too little free for clients' writes.
+// fullDisks tracks the file systems that have too little free space for client writes.
 type fullDisks struct {
 	mu sync.Mutex
 	by map[string]*fullDisk // by fileSystemOf
 }
 
-// fullDisk is one of them, as the first volume found it that did.
+// fullDisk is a full file system, under the path of the first volume that noticed.
 type fullDisk struct {
 	wire.Disk
-	found map[*Volume]bool // those whose last look says so
+	found map[*Volume]bool // the volumes whose last check found it full
 }
 
-// fileSystemOf is equal for directories on one file system: volumes name that of the journal and those of
-// images.
+// fileSystemOf returns the same key for all directories on one file system, such as the journal's and an
+// image's.
 func fileSystemOf(dir string) string {
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) != nil {
@@ -91,7 +91,7 @@ func fileSystemOf(dir string) string {
 	return fmt.Sprint("device ", st.Dev)
 }
 
-// FullDisks are the disks of this server that have no room for clients' writes, by path.
+// FullDisks returns the local disks that have no room for client writes, sorted by path.
 func (s *Server) FullDisks() (list []wire.Disk) {
 	s.full.mu.Lock()
 	defer s.full.mu.Unlock()
@@ -102,7 +102,7 @@ func (s *Server) FullDisks() (list []wire.Disk) {
 	return list
 }
 
-// tellDisk tells when a disk gets full by a volume's last look, and when it has room again.
+// tellDisk records a volume's free-space check, and emits an event when a disk fills up or recovers.
 func (s *Server) tellDisk(v *Volume, d wire.Disk) {
 	s.full.mu.Lock()
 	defer s.full.mu.Unlock()

@@ -11,17 +11,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Comes from: the sweep of a volume, once a second. Does: finds out whether its writes wait, for whatever
-// reason. Goes to: an event when they have for some seconds, and one when they go on.
+// Comes from: the volume's sweep, once a second. Does: detects that writes are blocked, for any reason. Goes
+// to: one event after a few seconds, and another when they resume.
 
-// waits is what people were told of it. All but look is the sweep's.
+// waits tracks a write stall. The sweep owns all fields except look.
 type waits struct {
-	look  atomic.Bool  // something was noted since all was well
-	since replica.Time // since when writes wait; zero: they do not
+	look  atomic.Bool  // the state may have changed since it was last found healthy
+	since replica.Time // start of the stall, or zero
 	told  bool
 }
 
-// tellWaits looks, unless nothing has happened since all was well.
+// tellWaits emits the start or end of a stall.
 func (v *Volume) tellWaits() {
 	w := &v.waits
 	if !w.look.Swap(false) {
@@ -30,7 +30,7 @@ func (v *Volume) tellWaits() {
 	ctx, cancel := context.WithTimeout(context.Background(), sweepEvery/2)
 	defer cancel()
 	view, err := v.View(ctx)
-	if err != nil { // the loop may go on
+	if err != nil { // retry at the next sweep
 		w.look.Store(true)
 		return
 	}
@@ -53,15 +53,15 @@ func (v *Volume) tellWaits() {
 		w.told = true
 		reason, next := explain.View(&view, nil)
 		text := "writes wait: " + reason
-		if view.Role != wire.RoleMaster { // which may go on without this server
+		if view.Role != wire.RoleMaster { // the master may be writing without this server
 			text = "clients of server " + view.Self.String() + " wait: " + reason
 		}
 		v.happened(v.waitEvent(&view, client.EventWaiting, "wait", text, map[string]string{"reason": reason, "next": next}))
 	}
 }
 
-// waitEvent makes one that counts as heard when another server tells it as well: where nobody leads, the
-// first by id does.
+// waitEvent builds a stall event. A slave marks it as second-hand if a live in-sync peer has a lower id, so
+// that one server reports a stall without a master.
 func (v *Volume) waitEvent(view *replica.View, kind client.EventKind, value, text string, args map[string]string) client.StateChange {
 	e := client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventWaiting, Args: args, Fact: view.Config.UUID.String() + " writes=" + value}
 	for _, p := range view.Peers {

@@ -9,13 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// applied is the volume as package apply knows it.
+// applyAdapter adapts a Volume to package apply.
 type applied struct{ v *Volume }
 
 func (a applied) Stored(id uint64) { a.v.in.stored(id) }
 
 func (a applied) Mark(k datadir.Mark, lower bool) {
-	if id := a.v.uuid.Load(); id != nil { // before it has one there is nothing to lose
+	if id := a.v.uuid.Load(); id != nil { // without a uuid there is nothing to lose
 		a.v.s.data.Marks.Set(*id, k, lower)
 	}
 }
@@ -45,7 +45,7 @@ func (a applied) Fits() { a.v.room.Found(space.InImage) }
 
 func (a applied) Fail(what string, err error) { a.v.fail(what, err) }
 
-// keepDisks makes what keeps journal and image, from what open found.
+// keepDisks creates the journal writer, the applier and the checkpointer.
 func (v *Volume) keepDisks(start *saved.Start) {
 	o, t := &v.s.opt, v.times
 	at := start.Hard.Checkpoint
@@ -59,7 +59,7 @@ func (v *Volume) keepDisks(start *saved.Start) {
 	v.writer = apply.NewWriter(applied{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe})
 }
 
-// records gives records from..to, at least the first, from memory, else from the journal.
+// records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.
 func (v *Volume) records(dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
 	return v.ring.Read(v.log.Load(), dst, from, to, recordsMax, bytesMax)
 }

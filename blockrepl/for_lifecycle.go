@@ -21,23 +21,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package lifecycle, which has volumes come and go. Does: puts a volume into this
-// running server, or takes one out, and has other servers do their part. Goes to: the server's
-// volumes, and the links that stand.
+// Comes from: package lifecycle, which creates, renames and removes volumes. Does: adds a volume to the
+// running server or removes it, and relays steps to peers. Goes to: the server's volume set and its open
+// links.
 
-// ErrExists says that there is a volume of that name.
+// ErrExists means that the volume name is in use.
 var ErrExists = lifecycle.ErrExists
 
-// RemovedKept is how long a server keeps what it has of a removed volume, counted while it runs.
+// RemovedKept is how long a server keeps a removed volume's data, counted in uptime.
 const RemovedKept = lifecycle.RemovedKept
 
-// Lives are the volumes that come and go by command.
+// Lives returns the manager that creates, renames and removes volumes.
 func (s *Server) Lives() *lifecycle.Volumes { return s.lives }
 
-// CreateVolume makes a volume on all its servers, and returns when clients can use it. What o does
-// not say is chosen: the servers, and what happens without one of them. Force: although a file
-// system lacks space for all of it. After an error nothing is left of the volume, on a server that is
-// away after a while.
+// CreateVolume creates a volume on all its servers and returns when clients can use it. It chooses the
+// servers and the policy if o omits them. force skips the free-space check. After an error the volume is
+// removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
 	o.UUID = record.VolumeID(draw16(s.opt.Rand))
 	if err := s.lives.Free(o.Name, record.VolumeID{}); err != nil {
@@ -66,8 +65,8 @@ func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) 
 	return o, s.lives.Create(ctx, s.entryOf(&o), force)
 }
 
-// RenameVolume gives a volume another name, on all its servers or on none. Clients that are attached go
-// on, and find it by the old name as well, until they have detached: old has the names that work so.
+// RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can
+// use the old name until they detach. old lists the names that still work.
 func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []string, err error) {
 	if !client.ValidName(to) {
 		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, ErrName)
@@ -81,7 +80,7 @@ func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []strin
 	return old, nil
 }
 
-// policyFor is what a volume does without a server, where nobody has said it.
+// policyFor returns the default on_degraded policy.
 func policyFor(o *VolumeOptions) roster.OnDegraded {
 	if len(o.Servers)+len(o.Witnesses) >= 3 {
 		return roster.Majority
@@ -89,7 +88,7 @@ func policyFor(o *VolumeOptions) roster.OnDegraded {
 	return roster.Suspend
 }
 
-// known are the servers of the cluster.
+// known returns the set of the cluster's servers.
 func (s *Server) known() map[record.ServerID]bool {
 	known := map[record.ServerID]bool{s.opt.ID: true}
 	for _, id := range s.links.Others() {
@@ -98,7 +97,7 @@ func (s *Server) known() map[record.ServerID]bool {
 	return known
 }
 
-// home is this server as package lifecycle knows it.
+// home adapts a Server to package lifecycle.
 type home struct{ s *Server }
 
 func (h home) Others() []record.ServerID            { return h.s.links.Others() }
@@ -129,7 +128,7 @@ func (s *Server) byID(id record.VolumeID) *Volume {
 	return nil
 }
 
-// Ask sends the part by the way of commands that are passed on.
+// Ask relays one step of a command to a peer.
 func (h home) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (a lifecycle.Answer, err error) {
 	body, err := json.Marshal(q)
 	if err != nil {
@@ -188,8 +187,8 @@ func (h home) MayAdd(e *datadir.Entry, again bool) error {
 	return nil
 }
 
-// holdsNothing reports whether a file has a size and no data. A table leaves one that is taken out before its volume
-// has come into being.
+// holdsNothing reports whether a file has a size but no data. A table that is removed before its volume is
+// created leaves such a file.
 func (s *Server) holdsNothing(path string) bool {
 	img, err := s.opt.OpenImage(image.Options{Path: path})
 	if err != nil {
@@ -199,18 +198,18 @@ func (s *Server) holdsNothing(path string) bool {
 	return img.Blank()
 }
 
-// Had is true where the table of the volume was taken out of the configuration. A file in the place of its image
-// is that, then.
+// Had reports whether the journal has the volume, as it does after its table was removed from the
+// configuration. A file at the image's path is then that volume's image.
 func (h home) Had(id record.VolumeID) bool {
 	ids, err := h.s.journal.Volumes()
 	return err == nil && slices.Contains(ids, id)
 }
 
-// Room measures no device: that is done when it is opened.
+// Room returns the free space for an image. Devices are checked later, when they are opened.
 func (h home) Room(e *datadir.Entry) (free int64, err error) {
 	s, path := h.s, e.Path(h.s.opt.DataDir)
 	if free, err = s.opt.Files.Free(filepath.Dir(path)); err != nil {
-		free = 0 // where nobody can tell, none
+		free = 0 // assume the worst
 	}
 	if lifecycle.IsDevice(path) || slices.Contains(e.Witnesses, s.opt.ID) {
 		return free, nil
@@ -255,7 +254,7 @@ func (h home) Start(e *datadir.Entry) error {
 	return err
 }
 
-// GiveWay finds a volume by its name, since it has no uuid.
+// GiveWay stops a volume that has not been created yet, and so has only a name.
 func (h home) GiveWay(name string) {
 	v := h.s.Volume(name)
 	if v == nil || !(inhabitant{v}).ID().IsZero() {
@@ -263,13 +262,12 @@ func (h home) GiveWay(name string) {
 	}
 	h.end(func() *Volume { return v }, func(life lifecycle.Life) {
 		if e := (inhabitant{v}).Entry(); life.Blank && e.OwnImage {
-			_ = h.s.opt.Files.Remove(v.opt.Image) // an empty file, which stays aside else
+			_ = h.s.opt.Files.Remove(v.opt.Image) // on failure an empty file is left behind
 		}
 	})
 }
 
-// insert has a volume take part. False after the server has begun to stop: then nothing was
-// done.
+// insert adds and starts a volume. It does nothing and returns false if the server is stopping.
 func (s *Server) insert(v *Volume) (done bool) {
 	s.links.Exchange(func() peer.Volume {
 		if s.late.Err() != nil {
@@ -298,7 +296,7 @@ func (h home) end(which func() *Volume, then func(lifecycle.Life)) bool {
 		}
 		s.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(s.all()), func(o *Volume) bool { return o == v })))
 		done = make(chan struct{})
-		s.background.Go(func() { // the server's end waits for it
+		s.background.Go(func() { // Stop waits for it
 			defer close(done)
 			v.stop(true)
 			s.links.Forget(linked{v})
@@ -314,7 +312,7 @@ func (h home) end(which func() *Volume, then func(lifecycle.Life)) bool {
 	return true
 }
 
-// dropRecords removes what the journal keeps of a volume that has ended.
+// dropRecords deletes a stopped volume from the journal.
 func (s *Server) dropRecords(id record.VolumeID) error {
 	if err := datadir.DropRecords(s.journal, id); err != nil {
 		return err
@@ -323,7 +321,7 @@ func (s *Server) dropRecords(id record.VolumeID) error {
 	return nil
 }
 
-// inhabitant is a volume as package lifecycle knows it.
+// inhabitant adapts a Volume to package lifecycle.
 type inhabitant struct{ v *Volume }
 
 func (i inhabitant) Name() string { return i.v.Name() }
@@ -341,7 +339,7 @@ func (i inhabitant) Entry() datadir.Entry {
 	if o.UUID = i.ID(); !o.UUID.IsZero() {
 		return i.v.s.entryOf(&o)
 	}
-	o.UUID = record.VolumeID(draw16(i.v.s.opt.Rand)) // it never came into being
+	o.UUID = record.VolumeID(draw16(i.v.s.opt.Rand)) // it was never created
 	e := i.v.s.entryOf(&o)
 	e.OwnImage = i.v.img != nil && i.v.img.Blank()
 	return e
@@ -369,8 +367,8 @@ func (i inhabitant) Clients() (names []string) {
 	return names
 }
 
-// rejoin adds a volume that others have. One of which nothing is committed may just be taken back, unless a
-// table made it: then a witness says so.
+// rejoin adds a volume that a peer has announced. It ignores one without commits, whose creation may be being
+// undone, unless a table defines it: such a greeting comes from a witness.
 func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
 	if g.UUID.IsZero() || g.Committed == 0 && wire.Tag(g.Name) != tag {
 		return false, ""
@@ -384,7 +382,7 @@ func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
 	return s.lives.Rejoin(m)
 }
 
-// lastRoster is that of a volume's state as the journal keeps it, nil where it has none.
+// lastRoster returns a volume's roster from the journal, or nil.
 func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
 	if !(home{s}).Had(id) {
 		return nil
@@ -400,8 +398,8 @@ func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
 	return &hard.State.Roster
 }
 
-// Invite has another server add this volume, so that it can become a member. Unless it does, the volume goes
-// from there again.
+// Invite asks a peer to add this volume so that it can become a member. The peer drops the volume again if it
+// does not become one.
 func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Role) error {
 	return v.s.lives.Invite(ctx, inhabitant{v}.Entry(), id, role)
 }

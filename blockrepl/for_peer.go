@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the links to other servers. Does: hands each message to the part of the volume that it is
-// for, and gives the records that are to be sent. Goes to: the volume's loop, resync, mender, sizing.
+// Comes from: the links to peers. Does: dispatches incoming messages, and supplies the records to send. Goes
+// to: the volume's loop, resync, record repair and resize.go.
 
 // newLinks prepares this server's links.
 func (s *Server) newLinks() *peer.Links {
@@ -40,7 +40,7 @@ func (s *Server) newLinks() *peer.Links {
 	})
 }
 
-// linked is a volume as links know it: a peer.Volume.
+// peerAdapter implements peer.Volume.
 type linked struct{ v *Volume }
 
 func (l linked) Tag() uint64 { return l.v.tag }
@@ -94,8 +94,8 @@ func recordBytes(recs []*record.Record) int {
 	return n
 }
 
-// CatchUpDelay holds no record back that is in the ring, which is no catching up, nor one that is not
-// committed: clients wait for it.
+// CatchUpDelay throttles catch-up. It never delays records in the ring, which are current, or uncommitted
+// ones, for which clients are waiting.
 func (l linked) CatchUpDelay(next record.Seq) time.Duration {
 	v := l.v
 	if v.ring.Has(next) || next > record.Seq(v.commit.Load()) || !v.busy() {
@@ -118,12 +118,12 @@ func (l linked) Frame(dst []*record.Record, epoch record.Epoch, from, to record.
 	}
 	switch {
 	case errors.Is(err, journal.ErrNotYet):
-		return nil, false, nil // the journal waits for space; retry goes on
+		return nil, false, nil // the journal is full; Volume.retry resumes the stream
 	case errors.Is(err, journal.ErrTrimmed):
 		return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
 	case err != nil:
 		v.mender.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
-		return nil, false, nil // the mender goes on, or the state machine ends this stream
+		return nil, false, nil // the repair resumes the stream, or the state machine ends it
 	}
 	commit, floor := record.Seq(v.commit.Load()), record.Seq(v.floor.Load())
 	// The loop publishes a new epoch before its commit number and before it touches

@@ -80,14 +80,14 @@ func (v *Volume) Warn(text string, args ...any) { v.say(slog.LevelWarn, text, ar
 // Wall returns the server's wall-clock time.
 func (s *Server) Wall() time.Time { return s.opt.Wall() }
 
-// BusyBeside reports whether clients write to another volume than v. What is being filled itself does not count.
+// BusyBeside reports whether clients are writing to a volume other than v. Unfinished clones do not count.
 func (s *Server) BusyBeside(v *Volume) bool {
 	return slices.ContainsFunc(s.all(), func(o *Volume) bool {
 		return o != v && o.busy() && !strings.HasSuffix(o.Name(), client.PartialSuffix)
 	})
 }
 
-// OpenArchive gives the archive of a place. What it does not name is that of the configuration.
+// OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
 	if o := s.opt.Archive; o != nil {
 		store, key = o.Store, o.Key

@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// resynced is the volume as package resync knows it.
+// resyncAdapter adapts a Volume to package resync.
 type resynced struct{ v *Volume }
 
 func (r resynced) Log() *journal.Log { return r.v.log.Load() }
@@ -51,7 +51,7 @@ func (r resynced) Unreadable(seq record.Seq) { r.v.in.post(replica.Unreadable{Se
 
 func (r resynced) Say(level slog.Level, text string, args ...any) { r.v.say(level, text, args...) }
 
-// The master's side of a copying, and of a verification.
+// The master's side of a resync or verification.
 
 func (r resynced) Leads(epoch record.Epoch) bool {
 	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.epoch.Load() == epoch && r.v.stale.Load()
@@ -65,7 +65,7 @@ func (r resynced) Applying() record.Seq { return r.v.app.Applying() }
 
 func (r resynced) Busy() bool { return r.v.busy() }
 
-// The side of the server whose image is filled.
+// The receiving side of a resync.
 
 func (r resynced) Resize(size int64) error { return r.v.resizeImage(size) }
 
@@ -78,7 +78,7 @@ func (r resynced) Copied() []saved.Sample {
 	return r.v.seen.Take()
 }
 
-// order carries out the state machine's.
+// order starts or stops a resync for the state machine.
 func (v *Volume) order(o *replica.ResyncOrder) {
 	if !o.Stop {
 		v.mixed.Add(1)
@@ -99,7 +99,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 	})
 }
 
-// resyncStatus is how far it is, nil when none runs.
+// resyncStatus returns the progress of the local resync, or nil.
 func (v *Volume) resyncStatus() *client.ResyncStatus {
 	p, ok := v.copier.Progress()
 	if !ok {
@@ -108,7 +108,7 @@ func (v *Volume) resyncStatus() *client.ResyncStatus {
 	return &client.ResyncStatus{Source: p.Source.String(), DoneBytes: p.Done, TotalBytes: p.Total, SentBytes: p.Sent, LeftSeconds: p.Left.Seconds()}
 }
 
-// working is what goes over the whole image otherwise, nil when nothing does.
+// working returns the progress of any other operation over the whole image, or nil.
 func (v *Volume) working() *client.WorkStatus {
 	p, ok := v.works.Progress()
 	if !ok {
@@ -135,7 +135,7 @@ func (r resynced) Records(from, to record.Seq) ([]*record.Record, error) {
 
 func (r resynced) Overwrite(c image.Change) error {
 	defer r.v.check.Dirtied(c.Len)
-	r.v.mixed.Add(1) // what was seen there before is not true any more
+	r.v.mixed.Add(1) // invalidates reads in flight
 	return r.v.img.Apply([]image.Change{c})
 }
 

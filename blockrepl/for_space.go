@@ -6,7 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// roomy is a volume as package space knows it.
+// spaceAdapter adapts a Volume to package space.
 type roomy struct{ v *Volume }
 
 func (r roomy) Applied() record.Seq { return r.v.app.Applied() }
@@ -25,7 +25,7 @@ func (r roomy) Full(p space.Part, err error) {
 	r.v.in.call(func() { r.v.note(n) })
 }
 
-// addRoom gives the volume its room, once it has its applier.
+// addRoom registers the volume with the space watcher. The applier must exist.
 func (v *Volume) addRoom() {
 	if v.img == nil {
 		v.room = v.s.space.Add(roomy{v}, nil, "")

@@ -11,14 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: clients' goroutines, link readers, committer, applier, checkpointer,
-// timers and the operator's commands.
-// Does: gathers what happened to one volume while its loop was busy.
-// Goes to: the volume's loop, which takes everything that waits at once.
+// Comes from: client goroutines, link readers, committer, applier, checkpointer, timers and commands. Does:
+// queues a volume's events while its loop is busy. Goes to: the loop, which takes them as one batch.
 //
-// Bounds: operations by opsBytesMax, reads by readsMax, peers' messages by
-// inboxBytesMax (each where it is posted, by waiting, or by dropping); what disk goroutines say
-// is one number each; the rest is a few events a link, client or command.
+// Operations are bounded by opsBytesMax, reads by readsMax and peer messages by inboxBytesMax; the sender
+// blocks or drops. Each disk goroutine posts a single number. The rest is a few events per link, client or
+// command.
 type inbox struct {
 	wake chan struct{} // capacity 1: something was posted
 
@@ -27,16 +25,15 @@ type inbox struct {
 	closed bool
 	now    arrivals
 	spare  arrivals // the arrays of the last round, for reuse
-	// gen counts the resets of the journal: what applier and checkpointer did
-	// before the last one speaks of another journal and is dropped.
+	// gen counts journal resets. Results of the applier and checkpointer from an earlier generation are
+	// dropped.
 	gen uint64
-	// rounds counts what the loop took; stuck: it has not for inboxPatience while
-	// there was no room.
+	// rounds counts calls of take. stuck is set when the inbox has been full for inboxPatience without one.
 	rounds uint64
 	stuck  bool
 }
 
-// arrivals are what came for one round of the loop.
+// arrivals is the input of one round of the loop.
 type arrivals struct {
 	events  []replica.Event
 	ops     []*op
@@ -63,7 +60,7 @@ func (in *inbox) notify() {
 	}
 }
 
-// take gives everything that waits. It is valid until the next take.
+// take returns everything queued. The result is valid until the next call.
 func (in *inbox) take() *arrivals {
 	in.mu.Lock()
 	in.now, in.spare = in.spare, in.now
@@ -92,7 +89,7 @@ func (in *inbox) post(ev replica.Event) {
 	in.notify()
 }
 
-// postIf adds an event that speaks of the journal's generation gen.
+// postIf adds an event unless the journal has been reset since generation gen.
 func (in *inbox) postIf(gen uint64, ev replica.Event) {
 	in.mu.Lock()
 	if !in.closed && gen == in.gen {
@@ -102,10 +99,9 @@ func (in *inbox) postIf(gen uint64, ev replica.Event) {
 	in.notify()
 }
 
-// receive adds a peer's message of n bytes. While too much is held it waits, so that
-// the peer is slowed down, but not for a loop that hangs: other volumes' messages
-// come behind it over the same link. Then records of the stream are dropped, which
-// a slave asks for again; the rest is bounded by those who sent it.
+// receive adds a peer message of n bytes. It blocks while the inbox is full, to slow the peer down. It does
+// not wait for a hung loop, because other volumes share the link; it then drops streamed records, which a
+// slave requests again. Senders bound all other messages.
 func (in *inbox) receive(ev replica.Received, n int) {
 	in.mu.Lock()
 	defer in.notify()
@@ -120,8 +116,7 @@ func (in *inbox) receive(ev replica.Received, n int) {
 	in.now.recv += int64(n)
 }
 
-// awaitRoomLocked waits until the loop has taken what is there, or has not for
-// inboxPatience.
+// awaitRoomLocked waits for the next take, for at most inboxPatience.
 func (in *inbox) awaitRoomLocked() {
 	rounds := in.rounds
 	late := time.AfterFunc(inboxPatience, func() {
@@ -148,8 +143,7 @@ func (in *inbox) submit(o *op) bool {
 	return ok
 }
 
-// withdraw drops the operations of a connection that has ended: its share of
-// opsBytesMax is given to others.
+// withdraw drops the operations of a closed connection, whose share of opsBytesMax is about to be released.
 func (in *inbox) withdraw(c *Conn) {
 	in.mu.Lock()
 	in.now.ops = slices.DeleteFunc(in.now.ops, func(o *op) bool { return o.conn == c })
@@ -168,7 +162,7 @@ func (in *inbox) read(w *readWait) bool {
 	return ok
 }
 
-// call has the loop run f between two rounds; false after close, then f never runs.
+// call schedules f on the loop. After close it returns false, and f never runs.
 func (in *inbox) call(f func()) bool {
 	in.mu.Lock()
 	ok := !in.closed
@@ -208,7 +202,7 @@ func (in *inbox) synced(gen uint64, seq record.Seq, image []saved.Sample) {
 	in.notify()
 }
 
-// generation is to be read before work whose end is told to applied or synced.
+// generation must be read before starting work that is reported through applied or synced.
 func (in *inbox) generation() uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -223,7 +217,7 @@ func (in *inbox) reset() {
 	in.mu.Unlock()
 }
 
-// close refuses what comes from now on and wakes who waits for room.
+// close rejects further input and wakes blocked senders.
 func (in *inbox) close() {
 	in.mu.Lock()
 	in.closed = true

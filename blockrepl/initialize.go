@@ -9,9 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// Comes from: the operator's init. Does: brings a volume that does not exist yet
-// into being from this server's image: as it is, zeroed, or filled from a file or
-// device. Goes to: the state machine, which creates it with this server alone.
+// Comes from: init and restore, through package refill. Does: keeps, zeroes or loads the local image of a
+// volume that does not exist yet. Goes to: the state machine, which creates the volume on this server alone.
 
 // Loader supplies the content of an InitCopy. Init calls one of its methods.
 type Loader interface {
@@ -46,7 +45,7 @@ func (v *Volume) Init(ctx context.Context, what string, from Loader) (out client
 	if !view.Blank {
 		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, view.Epoch)
 	}
-	defer v.in.post(replica.InitEnd{}) // however it ends, also when only its answer did not come
+	defer v.in.post(replica.InitEnd{}) // even if only the reply to InitStart was lost
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {
 		return out, err
 	}
@@ -56,14 +55,13 @@ func (v *Volume) Init(ctx context.Context, what string, from Loader) (out client
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
 		return out, err
 	}
-	v.check.Ask(1) // before the first checkpoint another image in its place is not noticed
+	v.check.Ask(1) // a swapped image goes undetected until the first checkpoint
 	return client.InitReport{Volume: v.Name(), Content: what, SizeBytes: v.size.Load()}, nil
 }
 
-// prepareImage gives the image its content. Nothing else touches it: the volume does
-// not exist here, and since InitStart it neither comes into being here nor is joined
-// when another server's init made it. Should a record to be applied or a resync come
-// all the same it would wait here: a resync begins with the applier's reset.
+// prepareImage writes the image's initial content. It has exclusive access: after InitStart this server
+// neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
+// also blocks a resync because that starts by resetting the applier.
 func (v *Volume) prepareImage(ctx context.Context, what string, from Loader) error {
 	v.app.Hold()
 	defer v.app.Release()
@@ -75,5 +73,5 @@ func (v *Volume) prepareImage(ctx context.Context, what string, from Loader) err
 			return err
 		}
 	}
-	return v.img.Sync() // who wrote it may not have
+	return v.img.Sync() // the image's writer may not have synced it
 }

@@ -15,9 +15,8 @@ import (
 // Comes from: the notes of the state machine, and warnings of the shell. Does: limits the rate of
 // repeated lines. Goes to: the log and the events.
 
-// note writes a state change to the log, to the recent events, and to those that are kept. Those that come again
-// and again are left out but for the newest: a peer's states as one kind, so that
-// the last one written is the present one.
+// note writes a state change to the log and the events. Of repeated lines only the newest is logged. All
+// states of a peer count as one kind, so the last line shows the current state.
 func (v *Volume) note(n *replica.Note) {
 	v.noteFacts(n)
 	n = &replica.Note{Text: n.Text, Args: explain.Speaker{Volume: v.Name()}.Args(n.Args), Warn: n.Warn}
@@ -37,7 +36,7 @@ func (v *Volume) note(n *replica.Note) {
 	})
 }
 
-// noteFacts writes to the log, for who debugs, what the words of a note leave out.
+// noteFacts logs, at debug level, the details that a note's text omits.
 func (v *Volume) noteFacts(n *replica.Note) {
 	if !v.logr.Enabled(context.Background(), slog.LevelDebug) {
 		return
@@ -49,14 +48,14 @@ func (v *Volume) noteFacts(n *replica.Note) {
 	}
 }
 
-// say writes a line to the log, bounded in the same way.
+// logLimited writes a rate-limited log line.
 func (v *Volume) say(level slog.Level, text string, args ...any) {
 	v.lines.Write(v.s.opt.Clock(), kindOf(text, args), func(left int) {
 		v.logr.Log(context.Background(), level, text, unlogged(args, left)...)
 	})
 }
 
-// kindOf is what of lines counts as the same: the text, and the peer that it is about.
+// kindOf returns the rate-limiting key of a line: its text and its peer.
 func kindOf(text string, args []any) string {
 	switch {
 	case strings.HasPrefix(text, replica.NotePeerIs):
@@ -74,8 +73,7 @@ func kindOf(text string, args []any) string {
 	return text
 }
 
-// Notes of want of room. Of a
-// state that comes and goes the last one must be the last word.
+// Notes about free space. Each pair shares a key, so that the last line logged shows the current state.
 const (
 	noSpace      = "no space for the journal; writes wait until there is"
 	spaceAgain   = "there is space for the journal again"
@@ -90,11 +88,11 @@ func unlogged(args []any, left int) []any {
 	return append(slices.Clone(args), "unlogged", left)
 }
 
-// sayLate writes what has waited its time. The loop does it, which writes most of it:
-// the newest line of a kind comes last.
+// sayLate writes the suppressed lines that are due. It does so on the loop, which writes most lines, to keep
+// them in order.
 func (v *Volume) sayLate() {
 	if writes := v.lines.Due(v.s.opt.Clock(), false); len(writes) > 0 {
-		if !v.in.call(func() { callAll(writes) }) { // the volume ends, and its loop has
+		if !v.in.call(func() { callAll(writes) }) { // the loop has stopped
 			callAll(writes)
 		}
 	}

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// Comes from: the logs of all volumes. Does: gathers a warning that many volumes give at once, as when a
-// server dies: the first is written at once, and a second later one line for the others. Goes to: the
-// server's log.
+// Comes from: the loggers of all volumes. Does: merges a warning that many volumes log together, as when a
+// server dies. The first is written immediately, the rest as one line a second later. Goes to: the server's
+// log.
 
 const (
 	// alikeWait is how long warnings are gathered after the first.
 	alikeWait = time.Second
-	// alikeMax bounds the warnings that are gathered at once; what comes beyond it is written at once.
+	// alikeMax bounds the distinct warnings being merged. Further ones are written immediately.
 	alikeMax = 256
 )
 
@@ -34,7 +34,7 @@ type alikeLine struct {
 	first  string
 	others []string
 	newest slog.Record  // of the others
-	log    slog.Handler // where that belongs
+	log    slog.Handler // the handler for newest
 }
 
 // handle writes a volume's warning to log, now or with those of others.
@@ -59,7 +59,7 @@ func (a *alike) gathers(key string, log slog.Handler, volume string, r *slog.Rec
 		a.lines[key] = &alikeLine{first: volume}
 		time.AfterFunc(alikeWait, func() { a.write(key) })
 		return false
-	case l.first == volume || slices.Contains(l.others, volume): // it has happened again
+	case l.first == volume || slices.Contains(l.others, volume): // a repeat from the same volume
 		return false
 	}
 	l.others, l.newest, l.log = append(l.others, volume), r.Clone(), log
@@ -93,7 +93,7 @@ func (a *alike) write(key string) {
 	_ = l.log.Handle(context.Background(), r) // as slog does
 }
 
-// end writes what is left. What comes later is written at once.
+// end flushes pending lines. Later warnings are written immediately.
 func (a *alike) end() {
 	a.mu.Lock()
 	a.ended = true
@@ -108,7 +108,7 @@ func (a *alike) end() {
 	a.late.Wait()
 }
 
-// alikeKey is equal for warnings that say the same: neither the volume's name matters, nor what is counted.
+// alikeKey identifies a warning, ignoring the volume's name and numeric attributes.
 func alikeKey(volume string, r *slog.Record) string {
 	var b strings.Builder
 	b.WriteString(r.Message)
@@ -121,7 +121,7 @@ func alikeKey(volume string, r *slog.Record) string {
 	return b.String()
 }
 
-// counts reports whether a value is a number or a time, which each volume has of its own.
+// counts reports whether a value is a number or a time, which differ between volumes.
 func counts(at slog.Attr) bool {
 	switch at.Value.Kind() {
 	case slog.KindInt64, slog.KindUint64, slog.KindFloat64, slog.KindDuration, slog.KindTime:

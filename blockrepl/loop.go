@@ -19,7 +19,7 @@ import (
 // the journal can block the loop, when its disk falls behind.
 // Goes to: the journal writer, the links, the applier and the clients.
 
-// runLoop is the volume's one order of events.
+// runLoop serializes all events of the volume.
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -36,13 +36,12 @@ func (v *Volume) runLoop() {
 	}
 }
 
-// round takes all that happened and does what follows from it.
+// round feeds one batch from the inbox to the state machine and executes the effects.
 func (v *Volume) round() {
 	t := v.in.take()
 	now := v.s.opt.Clock()
 	v.rep.SetWall(v.s.opt.Wall().UnixNano())
-	// What the disks did comes first: it speaks of the numbers that were known
-	// before any event of this round changed them.
+	// Disk completions come first, because this round's events may change the meaning of their numbers.
 	if t.stored > 0 {
 		v.times.stored(v.s.opt.ID, t.stored, now)
 		v.step(now, replica.Stored{ID: t.stored})
@@ -79,9 +78,8 @@ func (v *Volume) round() {
 	v.finish()
 }
 
-// admit gives the state machine's part of those operations whose connections
-// still live. Each connection is asked once a round, by one system call: a server
-// that wakes from a long sleep must not number what its clients gave up long ago.
+// admit appends to dst the operations whose connections are still open. It checks each socket once per round:
+// a server that wakes from a long pause must not number writes that its clients have abandoned.
 func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 	if len(ops) == 0 {
 		return dst
@@ -99,7 +97,7 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 		case <-c.gone:
 		default:
 			if o.mixed != cs.v.mixed.Load() {
-				o.ZeroAt = 0 // that image is no more
+				o.ZeroAt = 0 // the image was replaced since the check
 			}
 			dst = append(dst, &o.Op)
 		}
@@ -107,10 +105,9 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 	return dst
 }
 
-// departed lets go of the connections whose clients have closed them, before anything
-// else is done by a loop that slept: the process was stopped, or the disk hung. What
-// those clients had sent may have been sent again elsewhere, and newer writes after
-// it, so whatever still waits here for a master must not go its way.
+// departed drops the connections that clients closed while the loop was paused by a stopped process or a hung
+// disk. Those clients may have resent their writes elsewhere and overwritten them since, so the copies queued
+// here must be discarded before any other event.
 func (v *Volume) departed(now replica.Time) {
 	for _, c := range v.clients.list() {
 		if !c.readOnly && c.info.Gone() {
@@ -120,9 +117,8 @@ func (v *Volume) departed(now replica.Time) {
 	}
 }
 
-// step lets the state machine take in one event. Effects of several steps are
-// carried out together, but what drops or cuts the journal is at once, and what came
-// before it before: numbers mean other records after it.
+// step feeds one event to the state machine. Effects are normally batched. A cut or reset of the journal is
+// executed immediately, after all earlier effects, because it changes which records the numbers refer to.
 func (v *Volume) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok {
 		v.times.heard(m, now)
@@ -136,7 +132,7 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 	}
 }
 
-// finish publishes and carries out.
+// finish publishes the new state, then executes the effects.
 func (v *Volume) finish() {
 	v.publish()
 	if v.eff.Wake != 0 {
@@ -146,10 +142,10 @@ func (v *Volume) finish() {
 	v.eff.Reset()
 }
 
-// publish lets readers and senders see where the volume is.
+// publish makes the state machine's position visible to readers and senders.
 func (v *Volume) publish() {
-	// The epoch first: a sender that still sees the old one has read the old commit
-	// number before it, never one that speaks of another past's records.
+	// The epoch goes first. A sender reads commit and then the epoch, so if it sees the old epoch, its commit
+	// number belongs to that epoch.
 	if e := v.rep.Epoch(); v.epoch.Load() == nil || *v.epoch.Load() != e {
 		v.epoch.Store(&e)
 	}
@@ -180,8 +176,8 @@ func (v *Volume) publish() {
 	}
 }
 
-// known reports whether the volume's size is: not between a restart and the end
-// of the redo, which may hold a change of it.
+// known reports whether the volume's size is known. After a restart it is not until the redo ends, which may
+// include a resize.
 func (v *Volume) known() bool {
 	return v.rep.StaleReadable() || v.rep.View(v.s.opt.Clock()).Resync != nil
 }
@@ -238,7 +234,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 	v.tellStory(e)
 }
 
-// store takes one batch.
+// store hands one batch to the journal writer, and to the ring from which the links send.
 func (v *Volume) store(s *saved.Store) {
 	if v.writer.Dead() {
 		return
@@ -259,7 +255,7 @@ func (v *Volume) store(s *saved.Store) {
 	}
 }
 
-// clientsWrote notes clients' changes, before which other work stands back.
+// clientsWrote records client activity, which throttles background work.
 func (v *Volume) clientsWrote(recs []*record.Record) {
 	var n int64
 	for _, r := range recs {
@@ -274,7 +270,7 @@ func (v *Volume) clientsWrote(recs []*record.Record) {
 	}
 }
 
-// openLog gives the volume its log, once its uuid is known.
+// openLog opens the volume's log once its uuid is known.
 func (v *Volume) openLog(s *saved.Store) error {
 	if s.Hard == nil || s.Hard.State.UUID.IsZero() || v.uuid.Load() != nil {
 		return nil
@@ -289,14 +285,14 @@ func (v *Volume) openLog(s *saved.Store) error {
 	return nil
 }
 
-// follow does what a batch means for everything but the journal.
+// follow updates the ring, the applier and the links for a batch.
 func (v *Volume) follow(s *saved.Store) {
 	if s.Hard != nil {
 		v.history.Store(&s.Hard.History)
 		v.noteInSync(s.Hard.State.InSync)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
-		v.archiver.wanted.Store(0) // numbers mean other records now
+		v.archiver.wanted.Store(0) // the numbers now refer to different records
 	}
 	if s.Cut != nil {
 		v.ring.Cut(s.Cut.Seq)
@@ -315,7 +311,7 @@ func (v *Volume) follow(s *saved.Store) {
 	v.ring.Add(s.Records, v.app.Applied())
 }
 
-// retry writes what waited for space.
+// retry writes the batches that were waiting for space.
 func (v *Volume) retry() {
 	found, failed := v.writer.Retry()
 	if failed != nil {
@@ -323,11 +319,11 @@ func (v *Volume) retry() {
 	}
 	if found {
 		v.room.Found(space.InJournal)
-		v.s.links.Restream(linked{v}) // what was neither in the ring nor in the journal is now
+		v.s.links.Restream(linked{v}) // records evicted from the ring are now in the journal
 	}
 }
 
-// trim lets records go, but for those by which somebody looks back.
+// trim discards records through upto, except those that the archive or a past state still needs.
 func (v *Volume) trim(upto record.Seq) {
 	upto = v.unarchived(upto)
 	if v.past != nil {
@@ -360,7 +356,7 @@ func (cs *clients) complete(done replica.Completion) {
 	}
 }
 
-// lookUp answers a question for the header sum of an old record.
+// lookUp finds the header sum of an old record for the state machine.
 func (v *Volume) lookUp(l replica.Lookup) {
 	pos, err := v.position(l.Seq)
 	if l.Mend && err != nil && v.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {

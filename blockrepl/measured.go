@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: timing.go, journal, ring and links. Does: gives what was measured as plain figures.
-// Goes to: the metrics of package admin.
+// Comes from: timing.go, the journal, the ring and the links. Does: exposes their measurements. Goes to: the
+// metrics of package admin.
 
 // CollectTimings sends the volume's latency histograms to ch. The volume label is added only here,
 // because a volume can be renamed.
@@ -19,28 +19,27 @@ func (v *Volume) CollectTimings(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Traffic is how many bytes clients here have read and written, and how many were sent to servers
-// in resync.
+// Traffic returns the bytes read and written by local clients, and the bytes sent for resyncs.
 func (v *Volume) Traffic() (read, written, resynced uint64) {
 	return v.times.read.Load(), v.times.written.Load(), v.answer.Sent()
 }
 
-// Requests is how many reads and changes of clients here were answered.
+// Requests returns the number of completed reads and changes of local clients.
 func (v *Volume) Requests() (reads, writes uint64) {
 	return v.times.reads.Load(), v.times.writes.Load()
 }
 
-// Usage is what a server's volumes take together.
+// Usage is the resource usage of all volumes of a server.
 type Usage struct {
 	Up          time.Duration // since the server's start
-	DataFree    int64         // in the file system of the data directory; 0 where nobody can tell
+	DataFree    int64         // in the data directory's file system; 0 if unknown
 	RingBytes   int64         // memory for recent records
-	JournalFree int64         // what the journal may still promise
+	JournalFree int64         // bytes that the journal can still accept
 	JournalDisk int64
 	LinkFlaps   map[record.ServerID]uint64 // links that broke soon after they were up, by the other server
 }
 
-// Usage gives the figures of now. The server must have been started.
+// Usage returns the current usage. The server must have been started.
 func (s *Server) Usage() Usage {
 	u := Usage{Up: s.opt.Clock().Sub(s.began), RingBytes: s.ring.Used(), JournalFree: s.journal.Free(), JournalDisk: s.journal.DiskBytes(), LinkFlaps: map[record.ServerID]uint64{}}
 	u.DataFree, _ = s.opt.Files.Free(s.opt.DataDir)

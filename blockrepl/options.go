@@ -27,8 +27,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Options is what a Server is made from. The hooks at the end exist for the
-// simulator; nil means the real thing.
+// Options configures a Server. The hooks at the end are for the simulator; nil selects the real
+// implementation.
 type Options struct {
 	Cluster string // must be equal on every server
 	ID      record.ServerID
@@ -36,8 +36,8 @@ type Options struct {
 	Peers   string       // address to listen on for other servers; "" with a single server
 	Servers []ServerAddr // every server, itself included
 	Volumes []VolumeOptions
-	// Unlisted are volumes whose servers in the configuration lack this one. It takes part in those of which
-	// its journal says that it is a member.
+	// Unlisted are configured volumes that do not list this server. It serves those whose saved roster
+	// includes it.
 	Unlisted []VolumeOptions
 
 	PeerTimeout time.Duration // silence after which a peer is down; 0: DefaultPeerTimeout
@@ -46,19 +46,19 @@ type Options struct {
 
 	TLS      *tls.Config // between servers, mutual; nil: plain TCP
 	Insecure bool        // plain TCP is allowed off loopback
-	// Guest takes connections to Peers for which TLS agrees on a protocol that is not that of servers: those of
-	// admins. nil: TLS agrees on none. It must not wait.
+	// Guest, if not nil, receives connections to Peers that negotiate a TLS protocol other than the servers'
+	// own; remote admins use this. It must not block.
 	Guest func(net.Conn)
 
-	Archive *ArchiveOptions // nil: the volumes' records go nowhere else
+	Archive *ArchiveOptions // nil disables archiving
 
 	Logger  *slog.Logger
 	Version string
-	// OnEvent hears of each event of this server, as its log keeps them. It must not wait. nil: nobody does.
+	// OnEvent, if not nil, is called for each event added to this server's event log. It must not block.
 	OnEvent func(client.StateChange)
 
 	Clock       func() replica.Time // boot-time clock
-	Wall        func() time.Time    // for people
+	Wall        func() time.Time    // for display
 	Rand        func() uint64
 	Files       datadir.Files
 	Net         Net
@@ -69,24 +69,23 @@ type Options struct {
 // ServerAddr is where a server listens for its peers.
 type ServerAddr = peer.ServerAddr
 
-// VolumeOptions is one volume as the configuration names it. Size, its servers, OnDegraded,
-// Shared and Keep count when the volume is created; later they are its own.
+// VolumeOptions configures one volume. Size, the servers, OnDegraded, Shared and Keep apply only at creation;
+// afterwards the volume's own state holds them.
 type VolumeOptions struct {
 	Name       string
 	Size       int64             // bytes, a multiple of 512
 	Servers    []record.ServerID // a full copy each; the first creates the volume
 	Witnesses  []record.ServerID // vote and hold no data
-	Async      []record.ServerID // a copy each that nobody waits for, and that does not vote
+	Async      []record.ServerID // non-voting copies that writes do not wait for
 	OnDegraded roster.OnDegraded // 0: roster.Suspend
 	Keep       int64             // bytes; 0: DefaultKeep
 	Shared     bool
-	// History is for how long one shall be able to go back to any moment, until SetHistory says so.
+	// History is the initial length of the history; SetHistory overrides it.
 	History time.Duration
 	Image   string // a device or file; "": DataDir/images/NAME.img
-	// UUID is that of a volume that was created by command; zero: it is drawn when the volume
-	// comes into being.
+	// UUID is set for a volume created by command. If zero, it is generated at creation.
 	UUID  record.VolumeID
-	table bool // although it has a UUID, a table of the configuration made it
+	table bool // created by a [[volume]] table, although UUID is set
 	// former and also are earlier names, as in datadir.Entry.
 	former, also []string
 }
@@ -105,7 +104,7 @@ func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// fill sets what is zero to its default.
+// setDefaults replaces zero fields with their defaults.
 func (o *Options) fill() {
 	if o.PeerTimeout == 0 {
 		o.PeerTimeout = DefaultPeerTimeout
@@ -165,7 +164,7 @@ func (o *Options) filled(list []VolumeOptions) []VolumeOptions {
 	return list
 }
 
-// Check says what is wrong with o, before anything is touched; nil if nothing is.
+// Check validates o without touching any file.
 func (o *Options) Check() error {
 	if o.Cluster == "" || len(o.Cluster) > wire.MaxName {
 		return fmt.Errorf("cluster %q: must have 1 to %d bytes", o.Cluster, wire.MaxName)
@@ -218,8 +217,7 @@ func (o *Options) Check() error {
 	return nil
 }
 
-// checkPlain refuses plain TCP to addresses that are known to leave this host.
-// What a name stands for is not known here; the program asks.
+// checkPlain rejects plain TCP to non-loopback IP addresses. The caller resolves and checks host names.
 func (o *Options) checkPlain() error {
 	if o.TLS != nil || o.Insecure {
 		return nil
@@ -236,7 +234,7 @@ func (o *Options) checkPlain() error {
 	return nil
 }
 
-// CheckSize says why no volume can have a size in bytes, nil when one can.
+// CheckSize validates a volume size in bytes.
 func CheckSize(size int64) error {
 	if size <= 0 || size%512 != 0 || size > record.MaxSize {
 		return fmt.Errorf("size %d: must be a multiple of 512 bytes, at least 512 and at most %d", size, int64(record.MaxSize))
@@ -283,7 +281,7 @@ func listed(known map[record.ServerID]bool) string {
 	return strings.ReplaceAll(roster.Names(ids), " ", ", ")
 }
 
-// Named are the volumes as their data directory is compared with.
+// Named returns the configured volumes, for comparison with the data directory.
 func (o *Options) Named() []datadir.Volume {
 	var list []datadir.Volume
 	for i := range o.Volumes {
@@ -296,12 +294,12 @@ func (v *VolumeOptions) named() datadir.Volume {
 	return datadir.Volume{Name: v.Name, Size: v.Size, Servers: v.all()}
 }
 
-// all are the servers that take part.
+// all returns the servers of every role.
 func (v *VolumeOptions) all() []record.ServerID {
 	return slices.Concat(v.Servers, v.Witnesses, v.Async)
 }
 
-// members is the roster that the volume begins with.
+// members returns the initial roster's members.
 func (v *VolumeOptions) members() []roster.Member {
 	list := slices.Concat(roster.Members(roster.Copy, v.Servers...), roster.Members(roster.Witness, v.Witnesses...), roster.Members(roster.Async, v.Async...))
 	slices.SortFunc(list, func(a, b roster.Member) int { return a.ID.Compare(b.ID) })

@@ -18,10 +18,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's start, and the sweep. Does: connects the past of the image with journal
-// and disk, and says when it cannot be believed. Goes to: package past.
+// Comes from: the volume's startup and its sweep. Does: connects the store of old contents to the journal and
+// the disk, and invalidates it if the image is distrusted. Goes to: package past.
 
-// openPast takes up the bookmarks that the last run had.
+// openPast loads the bookmarks of the previous run.
 func (v *Volume) openPast(start *saved.Start) error {
 	v.past = past.New(past.Options{
 		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr, Room: v.pastRoom,
@@ -48,16 +48,16 @@ func (v *Volume) openPast(start *saved.Start) error {
 	if start.Hard.Resync != nil {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
-	if err := v.past.Load(log, start.Last.Seq, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // it is tried again
+	if err := v.past.Load(log, start.Last.Seq, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
 		return fmt.Errorf("take up bookmarks: %w", err)
 	}
 	return nil
 }
 
-// PostNote has the loop note something, for log and events.
+// PostNote queues a note for the log and the events.
 func (v *Volume) PostNote(n *replica.Note) { v.in.call(func() { v.note(n) }) }
 
-// Bookmarks are those of which this server has the past, the oldest first.
+// Bookmarks returns the bookmarks that this server can read, oldest first.
 func (v *Volume) Bookmarks() []past.Bookmark {
 	if v.past == nil {
 		return nil
@@ -65,7 +65,7 @@ func (v *Volume) Bookmarks() []past.Bookmark {
 	return v.past.Bookmarks()
 }
 
-// PastBytes is what old contents take in this server's journal.
+// PastBytes returns the size of the old contents in the local journal.
 func (v *Volume) PastBytes() int64 {
 	if v.past == nil {
 		return 0
@@ -85,7 +85,7 @@ func (v *Volume) Look(ctx context.Context, b past.Bookmark) (*past.View, error) 
 	return v.past.Look(b)
 }
 
-// pastLog opens the log of old contents. One whose end is damaged is worth nothing.
+// pastLog opens the log of old contents. It discards a log whose end is damaged.
 func (v *Volume) pastLog() (*journal.Log, error) {
 	id := datadir.PastID(*v.uuid.Load())
 	log, err := v.s.journal.Log(id)
@@ -99,7 +99,7 @@ func (v *Volume) pastLog() (*journal.Log, error) {
 	return v.s.journal.Log(id)
 }
 
-// scratch makes a file without a name on the journal's disk. Not every file system can.
+// scratch creates an unnamed file on the journal's disk. Not every file system supports that.
 func (v *Volume) scratch() (past.Scratch, error) {
 	dir := datadir.JournalDir(v.s.opt.DataDir)
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
@@ -115,23 +115,24 @@ func (f scratchFile) Ahead(off, n int64) {
 	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_WILLNEED) // it is a hint
 }
 
-// pastReserves is how many reserves of the journal must stay free beside old contents: clients'
-// writes, records for servers that are away, and often the images need that room.
+// pastReserves is how many journal reserves old contents must leave free for client writes, for records kept
+// for absent servers, and often for the images.
 const pastReserves = 8
 
-// pastRoom is what old contents may still take of the journal's disk, in bytes.
+// pastRoom returns the bytes still available to old contents.
 func (v *Volume) pastRoom() int64 {
 	free, reserve := v.s.journal.Space()
 	return free - pastReserves*reserve
 }
 
-// tidying is work on bookmarks that the sweep begins.
+// tidying tracks a background job that the sweep starts.
 type tidying struct {
 	busy atomic.Bool
-	at   replica.Time // of the last one; the sweep's own
+	at   replica.Time // of the last run; owned by the sweep
 }
 
-// tidyPast counts the time of bookmarks, beside the sweep, which must not wait for a disk.
+// tidyPast ages bookmarks and drives a pending rollback. It uses a goroutine, because the sweep must not
+// block on a disk.
 func (v *Volume) tidyPast() {
 	v.wantsHistory()
 	now := v.s.opt.Clock()

@@ -20,20 +20,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: commands about bookmarks, and clients that look back. Does: asks all servers of a
-// volume which bookmarks they have the past of. Goes to: package admin, past_read.go.
+// Comes from: bookmark commands, and clients that open a past state. Does: collects the bookmarks from all
+// servers of a volume. Goes to: package admin and past_read.go.
 
-// OwnOnly, as an option of GET /v1/volumes/{name}/bookmarks, asks for what a server has itself.
+// OwnOnly is a parameter of GET /v1/volumes/{name}/bookmarks that limits the list to the queried server.
 const OwnOnly = "own"
 
-// Behind, as an option there, names a number: the server answers when it has applied that, or after half of
-// bookmarksWait.
+// Behind is a parameter that delays the answer until a number is applied, by at most half of bookmarksWait.
 const Behind = "behind"
 
-// AtMoment, as an option there, names a moment to be found.
+// AtMoment is a parameter that names a moment to look up.
 const AtMoment = "at"
 
-// Catch waits until this server has applied a number, for a short while at most: it may be far behind.
+// Catch waits until seq is applied, but only briefly, since this server may be far behind.
 func (v *Volume) Catch(ctx context.Context, seq record.Seq) {
 	if v.app == nil {
 		return
@@ -43,7 +42,7 @@ func (v *Volume) Catch(ctx context.Context, seq record.Seq) {
 	_ = v.app.Reach(ctx, seq)
 }
 
-// OwnBookmarks are those that this server has the past of.
+// OwnBookmarks returns this server's part of the bookmark list.
 func (v *Volume) OwnBookmarks() client.BookmarkList {
 	list := client.BookmarkList{Volume: v.Name(), Bookmarks: []client.Bookmark{}}
 	for _, b := range v.Bookmarks() {
@@ -69,13 +68,13 @@ func (v *Volume) OwnBookmarks() client.BookmarkList {
 	return list
 }
 
-// AllBookmarks asks all servers that hold the volume, at once. old is one that knows no bookmarks, "" if
-// none is known to.
+// AllBookmarks queries all copies of the volume in parallel. old names a server whose version lacks
+// bookmarks, if one was found.
 func (v *Volume) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
 	return v.BookmarksAt(ctx, client.Moment{})
 }
 
-// BookmarksAt has each server say, too, how near it comes to a moment.
+// BookmarksAt is like AllBookmarks, and also finds the readable state closest to a moment.
 func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
 	all = v.OwnBookmarks()
 	all.Moment = v.OwnMoment(at)
@@ -113,7 +112,7 @@ func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.
 	asked.Wait()
 	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
 	if copies := view.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
-		all.Differing = nil // it may as well be the others that are wrong
+		all.Differing = nil // without a majority, either side may be wrong
 	}
 	for i := range all.Bookmarks {
 		all.Bookmarks[i].Servers = rather(all.Bookmarks[i].Servers, all.Differing)
@@ -124,7 +123,7 @@ func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.
 	return all, old
 }
 
-// rather leaves out the servers whose images differ from others, unless there is no other.
+// preferIntact omits the servers whose images failed verification, unless no others remain.
 func rather(servers, differing []string) []string {
 	slices.Sort(servers)
 	if others := slices.DeleteFunc(slices.Clone(servers), func(id string) bool { return slices.Contains(differing, id) }); len(others) > 0 {
@@ -133,7 +132,7 @@ func rather(servers, differing []string) []string {
 	return servers
 }
 
-// join adds what another server has.
+// join merges a peer's list into all.
 func join(all, list *client.BookmarkList) {
 	switch m := list.Moment; {
 	case m == nil || all.Moment != nil && m.Seq < all.Moment.Seq:
@@ -160,7 +159,7 @@ func join(all, list *client.BookmarkList) {
 	}
 }
 
-// merged adds what another server says of itself.
+// merged returns all with a peer's entries added.
 func merged[V any](all, own map[string]V) map[string]V {
 	if all == nil {
 		return own
@@ -173,7 +172,7 @@ var errOlder = errors.New("it runs an older version, which knows no bookmarks")
 
 func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
 	path := "/v1/volumes/" + url.PathEscape(v.Name()) + "/bookmarks?" + OwnOnly
-	if v.app != nil { // else a bookmark that is gone here may still be there, and refuse the next one of its name
+	if v.app != nil { // otherwise a lagging peer could list a removed bookmark and block the reuse of its name
 		path += fmt.Sprintf("&%s=%d", Behind, v.app.Applied())
 	}
 	if at != (client.Moment{}) {
@@ -187,7 +186,7 @@ func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.
 		return list, json.Unmarshal(text, &list)
 	}
 	refusal := client.CommandError{}
-	if json.Unmarshal(text, &refusal) != nil || refusal.Text == "" { // it has no such door
+	if json.Unmarshal(text, &refusal) != nil || refusal.Text == "" { // the peer lacks this endpoint
 		return list, errOlder
 	}
 	return list, &refusal

@@ -15,24 +15,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: diff, and NBD clients that copy only what changed. Does: finds a server that has the past
-// from the earlier moment on, this one if it can be, and asks it which extents changed until the later
-// one. Goes to: past.View.ChangesFrom, here or there.
+// Comes from: the diff command and incremental NBD backups. Does: finds a server that has both moments,
+// preferably this one, and queries the extents changed between them. Goes to: past.View.ChangesFrom on that
+// server.
 
-// Changes are the extents that differ between two moments of a volume. Its methods may be called at once.
+// Changes lists the extents that differ between two moments of a volume. It is safe for concurrent use.
 type Changes struct {
 	From client.Bookmark
-	To   client.Bookmark // one without a name is the present
+	To   client.Bookmark // unnamed for the present
 	v    *Volume
-	at   record.ServerID // who knows them
-	view *past.View      // of From, here; nil: it is opened when it is wanted
+	at   record.ServerID // the server to query
+	view *past.View      // the local view of From; opened on demand if nil
 }
 
 // changesMax bounds the extents of one answer.
 const changesMax = 1 << 15
 
-// Changes compares two moments, in any order: each a bookmark's name or a client.Moment, to "" the present.
-// Between bookmarks it takes the nearest ones outside, so that no change is missing.
+// Changes compares two moments, in either order. Each is a bookmark name or a client.Moment; an empty to
+// means the present. Moments between bookmarks are rounded outwards, so no change is missed.
 func (v *Volume) Changes(ctx context.Context, from, to string) (*Changes, error) {
 	list, _ := v.AllBookmarks(ctx)
 	c := &Changes{v: v}
@@ -63,8 +63,8 @@ func (v *Volume) Changes(ctx context.Context, from, to string) (*Changes, error)
 	return c, err
 }
 
-// around gives the newest bookmark that is not behind a moment, and the oldest that is not before it, without a
-// name where there is none yet.
+// around returns the last bookmark at or before a moment, and the first at or after it. above is unnamed if
+// there is none yet.
 func around(list *client.BookmarkList, at string) (below, above client.Bookmark, err error) {
 	now := time.Now()
 	if below, err = list.Find(at, now); err != nil || client.ValidBookmark(at) {
@@ -90,13 +90,13 @@ func (v *Volume) Present(ctx context.Context) (client.Bookmark, error) {
 	return client.Bookmark{Seq: uint64(v.app.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
 }
 
-// Extents gives at most limit extents that may differ, ascending, from byte off on; next is where to go on, 0:
-// that is all. With the present, they have every change that this server has applied.
+// Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset
+// for the following call, or 0 at the end. A comparison with the present covers every change applied locally.
 func (c *Changes) Extents(ctx context.Context, off int64, limit int) (list []record.Extent, next int64, err error) {
 	return c.until(ctx, uint64(c.v.app.Applied()), off, limit)
 }
 
-// until is Extents, with the present that of a number at least.
+// until is like Extents, but the present includes at least number reach.
 func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int) (list []record.Extent, next int64, err error) {
 	q := ChangesQuery{Since: c.From.Seq, Until: c.To.Seq, Off: off, Limit: min(limit, changesMax)}
 	if c.To.Name == "" {
@@ -116,14 +116,14 @@ func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int)
 	}
 	var a ChangesAnswer
 	if refusal := (client.CommandError{}); status != http.StatusOK {
-		_ = json.Unmarshal(text, &refusal) // what is no refusal has no text
+		_ = json.Unmarshal(text, &refusal) // any other body leaves the text empty
 		return nil, 0, fmt.Errorf("server %v does not say what changed since %s: answer %d: %s", c.at, c.From.Name, status, refusal.Text)
 	}
 	err = json.Unmarshal(text, &a)
 	return a.Extents, a.Next, err
 }
 
-// ChangesQuery is what one server asks another for.
+// ChangesQuery requests changed extents from a peer.
 type ChangesQuery struct {
 	Since uint64 `json:"since"` // the number of a bookmark
 	Until uint64 `json:"until"` // of a later one; 0: the present
@@ -168,7 +168,7 @@ func (v *Volume) changesHere(ctx context.Context, q *ChangesQuery, view *past.Vi
 	return view.ChangesFrom(q.Off, until, q.Limit)
 }
 
-// Diff gives a part of what differs between two moments, from byte off on.
+// Diff returns one page of the differences between two moments, starting at off.
 func (v *Volume) Diff(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
 	if off < 0 {
 		return r, fmt.Errorf("%w: offset %d", ErrBadRequest, off)

@@ -17,28 +17,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: the sweep, and the operator, who wants to go back to any moment of some time. Does: takes
-// automatic bookmarks, and says how far back one can go. Goes to: the log, so that all servers do the same;
-// package past holds the records between.
+// Comes from: the sweep and the history setting. Does: takes automatic bookmarks, and reports how far back
+// the history reaches. Goes to: the replicated log, so that all servers take the same bookmarks; package past
+// retains the records between them.
 
 const (
 	// historyLeast and historyMost bound the history of a volume.
 	historyLeast = 10 * time.Minute
 	historyMost  = 366 * 24 * time.Hour
-	// historyEvery is the time between two automatic bookmarks, or a historyParts of a long history.
+	// Automatic bookmarks are historyEvery apart, or 1/historyParts of the history if that is longer.
 	historyEvery = 10 * time.Minute
 	historyParts = 500
-	// historyRecords are so many that a bookmark is taken earlier: who opens a moment reads the headers of all
-	// records since the one before.
+	// historyRecords is the number of records that triggers an early bookmark. Opening a moment reads the
+	// headers of all records since the previous one.
 	historyRecords = 1 << 20
-	// historyStandIn is how much later a slave takes it, where the master does not: that one may have been
-	// resynced, and not know yet that history is wanted.
+	// historyStandIn is how long a slave waits before taking a bookmark that the master has missed. A
+	// resynced master may not know that history is on.
 	historyStandIn = time.Minute
-	// historyAgain is how long the next try waits.
+	// historyAgain is the retry interval.
 	historyAgain = 10 * time.Second
 )
 
-// wantsHistory takes an automatic bookmark when it is time. The sweep calls it, which must not wait.
+// wantsHistory takes an automatic bookmark if one is due. It does not block the sweep.
 func (v *Volume) wantsHistory() {
 	if v.past == nil || v.size.Load() == 0 || v.img == nil {
 		return
@@ -59,7 +59,7 @@ func (v *Volume) wantsHistory() {
 	})
 }
 
-// historyDue says whether one is to be taken now, and for how long.
+// historyDue reports whether a bookmark is due, and how long to keep it.
 func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Duration, due bool) {
 	leads := v.lease.Load() != 0
 	if v.marking.at != 0 && now.Sub(v.marking.at) < historyAgain {
@@ -88,7 +88,8 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 	return h.Wanted, time.Since(h.Taken) >= every
 }
 
-// noteInSync notes who is in sync. A server that is new there hears by the next automatic bookmark that history is wanted.
+// noteInSync detects servers that are new in the in-sync set. They learn from the next automatic bookmark
+// that history is on.
 func (v *Volume) noteInSync(inSync []roster.Server) {
 	first := len(v.met) == 0
 	for _, s := range inSync {
@@ -100,8 +101,8 @@ func (v *Volume) noteInSync(inSync []roster.Server) {
 	}
 }
 
-// lost reports whether this server had no room for history, has some now, and the master, which may know nothing
-// of that, has taken no bookmark since.
+// lost reports whether this server dropped its history for lack of space and can now restart it. The master
+// may be unaware and has taken no bookmark since.
 func (v *Volume) lost(h past.History, now replica.Time) bool {
 	free, reserve := v.s.journal.Space()
 	if h.Exact.Name != "" || v.blend.Load() != 0 || free < (pastReserves+1)*reserve {
@@ -120,7 +121,7 @@ func (v *Volume) mark(ctx context.Context, keep time.Duration) error {
 	return v.CommitBookmark(ctx, b)
 }
 
-// SetHistory has all servers of the volume keep what it takes to go back to any moment of a time; 0: of none.
+// SetHistory sets how far back all servers of the volume keep every moment. Zero turns the history off.
 func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
 	if err := CheckHistory(keep); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadRequest, err)
@@ -131,7 +132,7 @@ func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
 	return v.mark(ctx, keep)
 }
 
-// CheckHistory says why no volume can have a history of that time, nil when one can.
+// CheckHistory validates the length of a history.
 func CheckHistory(keep time.Duration) error {
 	if keep != 0 && (keep < historyLeast || keep > historyMost) {
 		return fmt.Errorf("history of %v: want 10m to 366d", keep)
@@ -139,7 +140,7 @@ func CheckHistory(keep time.Duration) error {
 	return nil
 }
 
-// History says how far back one can go on this server; nil where nobody wants that.
+// History reports how far back the local history reaches, or nil if it is off.
 func (v *Volume) History() *client.HistoryStatus {
 	if v.past == nil {
 		return nil
@@ -158,10 +159,10 @@ func (v *Volume) History() *client.HistoryStatus {
 	return st
 }
 
-// forOthers leaves the state machine the newest records only, of those that a start finds. It counts them all
-// as kept for servers that are away, and would have no room for clients' writes beside a long history.
+// forOthers hides all but the newest records from the state machine at startup. It would count a long history
+// as kept for absent servers, and leave no budget for client writes.
 func forOthers(log *journal.Log, start *saved.Start) error {
-	most := 2 * start.Hard.State.Keep // who is being brought on has twice the budget
+	most := 2 * start.Hard.State.Keep // a server that is catching up gets twice the budget
 	if most == 0 || start.Bytes <= most {
 		return nil
 	}

@@ -14,11 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: who looks back to a time or a number. Does: finds the newest state that a server can show
-// of those until then: a bookmark, or the end of the records that are kept behind one. Goes to: past_read.go.
+// Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
+// a bookmark, or a bookmark plus retained records. Goes to: past_read.go.
 
-// OwnMoment is the newest state between bookmarks that this server can show, and that is not behind m;
-// nil where a bookmark is as near, or m is none.
+// OwnMoment returns the latest state between bookmarks, at or before m, that this server can read. It returns
+// nil if a bookmark is as close or m is zero.
 func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
 	log := v.Journal()
 	if m == (client.Moment{}) || log == nil || v.past == nil {
@@ -59,13 +59,13 @@ func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
 		SizeBytes: size, Servers: []string{v.s.opt.ID.String()}}
 }
 
-// newestBefore finds the last record above a number, at most last, that is not behind m; the zero header
-// where there is none. Where clocks went back, one of those that could be meant.
+// newestBefore returns the last record in (above, last] at or before m, or a zero header. If the clock was
+// set back, it returns one of the possible matches.
 func newestBefore(log *journal.Log, m client.Moment, above, last record.Seq) (found record.Header, err error) {
 	if last <= above {
 		return found, nil
 	}
-	sort.Search(int(last-above), func(i int) bool { // from the end on
+	sort.Search(int(last-above), func(i int) bool { // backwards
 		h, e := log.Header(last - record.Seq(i))
 		if e != nil {
 			err = e
@@ -80,11 +80,11 @@ func newestBefore(log *journal.Log, m client.Moment, above, last record.Seq) (fo
 	return found, err
 }
 
-// ClockSkew is how far ahead the clock may be by which somebody names a moment.
+// ClockSkew is how far in the future a requested moment may be, to allow for the caller's clock.
 const ClockSkew = time.Minute
 
-// FindMoment gives the state of the volume that at names: a bookmark by its name, else the newest one that
-// any server can show until a moment. below is the newest bookmark until then.
+// FindMoment resolves at to a bookmark by name, or else to the latest state up to that moment that any server
+// can read. below is the last bookmark up to then.
 func (v *Volume) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
 	var m client.Moment
 	if !client.ValidBookmark(at) {
@@ -107,8 +107,8 @@ func (v *Volume) FindMoment(ctx context.Context, at string) (found, below client
 	return below, below, nil
 }
 
-// LookAt opens the volume as it was behind a number: at one of Bookmarks, or behind one where the records
-// from there on are kept. After a start it waits until the image has been brought that far again.
+// LookAt opens the local state after record seq. That must be a bookmark, or follow one with all records in
+// between retained. After a restart it waits for the redo to reach seq.
 func (v *Volume) LookAt(ctx context.Context, seq record.Seq) (*past.View, error) {
 	if v.past == nil {
 		return nil, v.closed()

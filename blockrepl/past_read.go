@@ -38,11 +38,11 @@ type LookBack struct {
 	zero atomic.Bool
 }
 
-// looksMax is how often a moment is looked for whose records are trimmed before they can be held. Then its
-// bookmark is shown.
+// looksMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
+// attempt falls back to the preceding bookmark.
 const looksMax = 3
 
-// LookBack opens the volume as it was at what at names, as FindMoment has it.
+// LookBack opens the past state that FindMoment resolves at to.
 func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
 	for try := 1; ; try++ {
 		found, below, err := v.FindMoment(ctx, at)
@@ -115,14 +115,14 @@ func (l *LookBack) localView(ctx context.Context) (*past.View, error) {
 // Server returns the server that reads the old content.
 func (l *LookBack) Server() record.ServerID { return l.from }
 
-// Close ends it.
+// Close releases the local view.
 func (l *LookBack) Close() {
 	if l.view != nil {
 		l.view.Close()
 	}
 }
 
-// ReadAt fills p with what the volume held at off.
+// ReadAt reads the old content at off into p.
 func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if l.from == l.s.opt.ID {
 		view, err := l.localView(ctx)
@@ -196,7 +196,7 @@ func (l *LookBack) ask(ctx context.Context, query string, off, n int64) ([]byte,
 	return body, err
 }
 
-// pastReadMax bounds what another server is asked for at once, in bytes.
+// pastReadMax bounds one remote read, in bytes.
 const pastReadMax = 4 << 20
 
 // readPast reads from a view. While the image has no room for a change it waits, as other reads do.
@@ -225,8 +225,7 @@ func (l *LookBack) Extents(off, n int64, limit int) ([]image.Segment, error) {
 	return list, err
 }
 
-// heldViews are those that other servers read. They stay open for a while: to open one may mean to
-// read long lists.
+// heldViews caches the views that peers and clones read, because opening one may read long lists.
 type heldViews struct {
 	mu   sync.Mutex // no I/O under it
 	list map[record.Seq]*heldView
@@ -237,13 +236,13 @@ type heldView struct {
 	used replica.Time
 }
 
-// heldFor is how long one stays that nobody reads, heldMax how many there may be.
+// heldFor is the idle time after which a cached view is closed; heldMax bounds their number.
 const (
 	heldFor = time.Minute
 	heldMax = 16
 )
 
-// PastAt reads for another server what the volume held at off, behind number seq.
+// PastAt serves a peer's read of the state after record seq.
 func (v *Volume) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
 	view, err := v.heldView(ctx, seq)
 	if err != nil {
@@ -252,7 +251,7 @@ func (v *Volume) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64
 	return readPast(ctx, view, p, off)
 }
 
-// ZeroesAt gives how many bytes from off on are known to have been zeroes behind number seq.
+// ZeroesAt serves a peer's LookBack.Zeroes for the state after record seq.
 func (v *Volume) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
 	view, err := v.heldView(ctx, seq)
 	if err != nil {
@@ -264,7 +263,7 @@ func (v *Volume) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (
 func zeroesIn(view *past.View, off, end int64) (int64, error) {
 	to, zero, err := view.Segment(off, end)
 	if !zero || errors.Is(err, image.ErrNoSpace) {
-		return 0, nil // to read it waits for room, or says what is wrong
+		return 0, nil // the following read waits for space or reports the error
 	}
 	return to - off, err
 }
@@ -300,7 +299,7 @@ func (v *Volume) heldView(ctx context.Context, seq record.Seq) (*past.View, erro
 	return view, nil
 }
 
-// release closes those that nobody reads.
+// release closes idle views.
 func (h *heldViews) release(now replica.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

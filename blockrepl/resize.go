@@ -15,27 +15,26 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator's resize. Does: refuses what an image cannot take, here
-// or on another server. Goes to: the state machine, which numbers the new size.
+// Comes from: the resize command. Does: checks that every server's image can grow to the new size. Goes to:
+// the state machine, which numbers the resize.
 //
-// Once it is numbered every server must take it, at each start again, and there is no
-// way back: a size that no image can have, a slip of the keyboard, would fail them all
-// for good. What happens between the answers and the number is not guarded against.
+// A numbered resize cannot be undone, and is redone at every start, so a mistyped size could fail all servers
+// permanently. Changes between the check and the numbering are not detected.
 
-// sizing are the questions under way.
+// sizing holds the size queries in flight.
 type sizing struct {
-	busy    atomic.Bool // the image is examined for another server
+	busy    atomic.Bool // a peer's query is being served
 	answers pending.Answers[*wire.SizeAnswer]
 }
 
-// SizeAnswer is whether a server can have a size.
+// SizeAnswer reports whether a server's image can grow to a size.
 type SizeAnswer struct {
 	wire.SizeAnswer
 	Server record.ServerID
 }
 
-// AskSize asks this server, then all other members at once; who does not answer within
-// peer_timeout is in doubt.
+// AskSize queries this server, then all other copies in parallel. A peer that does not answer within
+// peer_timeout counts as uncertain.
 func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) {
 	answers := []SizeAnswer{{v.holds(size), v.s.opt.ID}}
 	view, err := v.ViewSoon(ctx)
@@ -56,8 +55,8 @@ func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) 
 	return answers, nil
 }
 
-// askSizeOf sends the question, and gives what waits for the answer. A slave without a
-// link sends the operator to the master, even with force: that one may have it.
+// askSizeOf sends a query and returns a function that waits for the answer. A slave without a link refers the
+// operator to the master, even with force, since the master may have one.
 func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.ServerID, size int64) func() SizeAnswer {
 	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id} }
 	l := v.s.links.To(id)
@@ -84,8 +83,8 @@ func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.Se
 	}
 }
 
-// examine answers another server. The image waits for its disk, the link must not; one
-// question at a time is enough for an operator.
+// examine serves a peer's query in a goroutine, so that the disk cannot block the link. One query at a time
+// suffices.
 func (v *Volume) examine(l resync.Link, m *wire.SizeQuery) {
 	if !v.sizing.busy.CompareAndSwap(false, true) {
 		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
@@ -99,7 +98,7 @@ func (v *Volume) examine(l resync.Link, m *wire.SizeQuery) {
 	})
 }
 
-// holds says whether this server's image can take a size.
+// holds reports whether the local image can grow to size.
 func (v *Volume) holds(size int64) wire.SizeAnswer {
 	if size <= v.size.Load() {
 		return wire.SizeAnswer{OK: true}
@@ -120,17 +119,16 @@ func (v *Volume) holds(size int64) wire.SizeAnswer {
 	return wire.SizeAnswer{OK: true}
 }
 
-// resizeImage gives the image another size, and shows how far it is: zeroing what a
-// device grew by may take minutes, in which nothing else is applied, since records behind
-// may write there. It cannot be done before the size is numbered, when the volume has no
-// claim on these bytes.
+// resizeImage resizes the image and shows progress. Zeroing the new part of a device may take minutes and
+// blocks the applier, since later records may write there. It cannot start earlier, because the volume does
+// not own those bytes until the resize is numbered.
 func (v *Volume) resizeImage(size int64) error {
 	progress, end := v.growing()
 	defer end()
 	return v.img.Resize(size, progress)
 }
 
-// growing shows zeroing as work, once there is some.
+// growing returns callbacks that show zeroing in the status once it starts.
 func (v *Volume) growing() (progress func(done, total int64), end func()) {
 	var w *resync.Work
 	progress = func(done, total int64) {

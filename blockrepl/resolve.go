@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// Resolve keeps this server's side of a split brain. While clients are attached on the other side it is refused,
-// unless it is forced: their file systems would go on above another disk.
+// Resolve keeps this server's side of a split brain. Unless forced, it fails while clients are attached on
+// the other side, because the disk would change under their file systems.
 func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.Result, error) {
 	if !q.Force && v.split.Load() {
 		there, err := askLoop(ctx, v, v.rep.OtherSide)
@@ -21,7 +21,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 		var attached []string
 		all, _ := v.AllBookmarks(ctx)
 		for _, id := range there {
-			if why, silent := all.Silent[id.String()]; silent && v.s.links.To(id) != nil { // one without a link may be off for good
+			if why, silent := all.Silent[id.String()]; silent && v.s.links.To(id) != nil { // a server without a link may be gone for good
 				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --force", replica.ErrRefused, id, why)
 			}
 			for _, name := range all.Clients[id.String()] {

@@ -20,19 +20,19 @@ type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Back) (*Rollba
 // OnRollback registers the function that a master calls, repeatedly if it fails, while a rollback is pending.
 func (s *Server) OnRollback(f RollbackFunc) { s.rollback.Store(&f) }
 
-// PendingRollback says where the volume goes back to; nil: nowhere.
+// PendingRollback returns the rollback in progress, or nil.
 func (v *Volume) PendingRollback() *writers.Back {
 	if b := v.back.Load(); b != nil || v.past == nil {
 		return b
 	}
-	// A server of an earlier version has stored nothing else, or given this one its table.
+	// Older versions record a rollback only in the bookmark, not in the table that they store or send.
 	if b, goes := v.past.Back(); goes {
 		return &writers.Back{Name: b.Name, To: b.Back}
 	}
 	return nil
 }
 
-// GoesBack refuses what cannot be done while the volume goes back to an earlier state.
+// CheckNoRollback returns a refusal for a command while a rollback is in progress.
 func (v *Volume) CheckNoRollback() error {
 	if v.PendingRollback() == nil {
 		return nil
@@ -40,7 +40,7 @@ func (v *Volume) CheckNoRollback() error {
 	return fmt.Errorf("%w: volume %s is going back to an earlier state; try again when it is there: blockrepl status %[2]s", replica.ErrRefused, v.Name())
 }
 
-// rollbackAbort is why no client may be let in; nil when it may.
+// rollbackAbort returns the error for a connecting client during a rollback, or nil.
 func (v *Volume) rollbackAbort() error {
 	b := v.PendingRollback()
 	if b == nil {
@@ -49,8 +49,8 @@ func (v *Volume) rollbackAbort() error {
 	return fmt.Errorf("%w: volume %q is going back to an earlier state; what it held before is bookmark %s", ErrAborted, v.Name(), b.Name)
 }
 
-// driveRollback is for the sweep: it sends clients away, and does the master's part. It ends with the work,
-// or when the volume stops, which closes its connection.
+// driveRollback disconnects clients during a rollback and, on the master, runs it. It returns when the
+// attempt ends or the volume stops.
 func (v *Volume) driveRollback() {
 	b := v.PendingRollback()
 	if b == nil {
@@ -83,10 +83,10 @@ func (v *Volume) driveRollback() {
 	}
 }
 
-// RollbackStall is why a volume that goes back to an earlier state gets no further.
+// RollbackStall describes a rollback whose target no reachable server can read.
 type RollbackStall struct {
-	To     uint64   // the number of that state
-	Undo   string   // the bookmark of the state before; "": no server that answers can show it
-	Others bool     // they can show other bookmarks
-	Silent []string // servers that do not answer, and may have what is missing
+	To     uint64   // the target's number
+	Undo   string   // the undo bookmark; "" if that is unavailable too
+	Others bool     // other bookmarks are available
+	Silent []string // unreachable servers, which may have the target
 }

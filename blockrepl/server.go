@@ -32,8 +32,7 @@ import (
 //	            3 images are applied and fsynced    4 links end   5 volumes end
 //	            6 marks, journal, lock
 //
-// A Server is started once. Stop may be called at any time, from any goroutine,
-// again and again.
+// A Server is started once. Stop may be called repeatedly, at any time and from any goroutine.
 type Server struct {
 	*relay.Relay // admin requests to and from peers
 
@@ -43,29 +42,29 @@ type Server struct {
 	ring    *apply.Budget
 	space   *space.Watch
 	recent  recent      // notes
-	log     *events.Log // what happened; nil before data is open
+	log     *events.Log // nil until data is open
 	alike   alike       // warnings of volumes
 	full    fullDisks
 	lives   *lifecycle.Volumes
-	logs    atomic.Pointer[datadir.FoundLogs] // of the journal, when tables of the configuration were read last
+	logs    atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables  atomic.Pointer[tables]
 	set     atomic.Pointer[volumeSet] // changed by links.Exchange only
 	links   *peer.Links
-	near    neighbours   // whom the links are with
+	near    neighbours   // the cluster's servers
 	began   replica.Time // of Start
-	// copyings has one for each volume that is being resynced.
+	// copyings limits concurrent resyncs.
 	copyings  resync.Turns
 	archiving archiving
 	rollback  atomic.Pointer[RollbackFunc] // nil until OnRollback
 
-	background sync.WaitGroup // marks, space and images that come late
+	background sync.WaitGroup // marks, the space watcher and image reopening
 	quit       context.CancelFunc
-	late       context.Context    // of images that are opened while the server runs
-	quitLate   context.CancelFunc // ends it; nil before the start
+	late       context.Context    // for background work that may open or add volumes
+	quitLate   context.CancelFunc // cancels it; nil before Start
 
 	mu      sync.Mutex
 	started bool
-	ended   bool          // nothing is open any more, or will be
+	ended   bool          // closed for good
 	stopped chan struct{} // closed when Stop has done everything
 	stop    sync.Once
 	stopErr error
@@ -84,8 +83,8 @@ func NewServer(o Options) (*Server, error) {
 	return s, nil
 }
 
-// Start opens everything and begins to take part. After an error nothing is left
-// open, and the Server cannot be used.
+// Start opens the data directory and the volumes, and connects to the peers. After an error nothing is left
+// open and the Server is unusable.
 func (s *Server) Start(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +136,7 @@ func (s *Server) start(ctx context.Context) error {
 	return nil
 }
 
-// openData opens the data directory: nobody else has it, and it is this server's.
+// openData locks the data directory, checks its identity and opens the journal.
 func (s *Server) openData() error {
 	o := &s.opt
 	var err error
@@ -155,10 +154,8 @@ func (s *Server) openData() error {
 	return nil
 }
 
-// openVolumes finds each volume's journal by the name that it keeps, and opens the
-// images. A volume that cannot be opened leaves the others alone, and an image is tried
-// again. When the journal has none that could ever be, the server does not start: it would
-// serve nothing, and whoever started it hears that at once.
+// openVolumes opens each volume's log and image. One failure does not affect the other volumes, and images
+// are retried. If every volume fails permanently, Start fails, so that the operator notices immediately.
 func (s *Server) openVolumes() (err error) {
 	if err := datadir.Salvage(s.journal, s.opt.Wall, s.opt.Logger); err != nil {
 		return err
@@ -190,10 +187,10 @@ func (s *Server) openVolumes() (err error) {
 	return nil
 }
 
-// Volume gives a volume by name, nil if this server has none of that name.
+// Volume returns the local volume of that name, or nil.
 func (s *Server) Volume(name string) *Volume { return s.volumesNow().byName[name] }
 
-// Volumes gives all volumes in the order of the configuration.
+// Volumes returns all volumes in configuration order.
 func (s *Server) Volumes() []*Volume { return slices.Clone(s.all()) }
 
 // ID is the server's id, Cluster the name of its cluster, Version the program's.
@@ -201,10 +198,10 @@ func (s *Server) ID() record.ServerID { return s.opt.ID }
 func (s *Server) Cluster() string     { return s.opt.Cluster }
 func (s *Server) Version() string     { return s.opt.Version }
 
-// Events gives the recent state changes, the oldest first.
+// Events returns the recent state changes, oldest first.
 func (s *Server) Events() []client.StateChange { return s.recent.all() }
 
-// Linked are the other servers that answer now.
+// Linked returns the peers that have an open link.
 func (s *Server) Linked() (ids []record.ServerID) {
 	for _, l := range s.links.Up() {
 		ids = append(ids, l.Peer())
@@ -212,8 +209,8 @@ func (s *Server) Linked() (ids []record.ServerID) {
 	return ids
 }
 
-// CheckReach says what is missing before another server can become a member of a volume: this one
-// has to know its address.
+// CheckReach returns an error if this server has no address for id, which therefore cannot become a member of
+// a volume.
 func (s *Server) CheckReach(id record.ServerID) error {
 	switch {
 	case s.links.Knows(id):
@@ -224,10 +221,9 @@ func (s *Server) CheckReach(id record.ServerID) error {
 	return fmt.Errorf("server %s does not know server %s: type `blockrepl invite %s ADDRESS` where the CA is, or add a [[server]] table for it on every server, and reload them", s.opt.ID, id, id)
 }
 
-// Stop ends the server in the order of the type's text. With handover a master
-// first asks a live in-sync slave to take over. Clients' connections are closed
-// without a reply. It returns within ten seconds, unless a disk hangs; ctx can
-// only shorten that. Later calls wait for the first.
+// Stop shuts down in the order documented on Server. With handover, a master first asks a live in-sync slave
+// to take over. Client connections are closed without a reply. Stop returns within ten seconds unless a disk
+// hangs; ctx can only shorten that. Later calls wait for the first.
 func (s *Server) Stop(ctx context.Context, handover bool) error {
 	s.stop.Do(func() {
 		defer close(s.stopped)
@@ -247,8 +243,7 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 	return s.stopErr
 }
 
-// Close stops without handover and without a checkpoint: what a crash leaves,
-// but for what the kernel would still have written.
+// Close stops without a handover or checkpoint, like a crash of the process.
 func (s *Server) Close() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -276,8 +271,7 @@ func (s *Server) drain(ctx context.Context, handover bool) {
 	all.Wait()
 }
 
-// closeAll ends and closes what was started and opened. With words, the other
-// servers are told that this one stops in order.
+// closeAll stops and closes everything. If graceful is set, it announces the shutdown to the peers.
 func (s *Server) closeAll(words bool) error {
 	var errs []error
 	keep := func(what string, err error) {

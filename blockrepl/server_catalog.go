@@ -13,23 +13,23 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the catalog of the data directory. Does: joins the volumes that were created or removed
-// by command with those of the configuration. Goes to: the start.
+// Comes from: the data directory's catalog. Does: merges volumes created or removed by command with the
+// configured ones. Goes to: Server.Start.
 
-// entryOf is what the catalog keeps of a volume.
+// entryOf converts volume options to a catalog entry.
 func (s *Server) entryOf(o *VolumeOptions) datadir.Entry {
 	e := datadir.Entry{
 		Name: o.Name, UUID: o.UUID, Size: o.Size, Servers: o.Servers, Witnesses: o.Witnesses, Async: o.Async,
 		OnDegraded: o.OnDegraded.String(), Keep: o.Keep, Shared: o.Shared, Table: o.table,
 		Former: o.former, Also: o.also,
 	}
-	if o.Image != datadir.ImageFile(s.opt.DataDir, o.Name) { // else it moves with the directory
+	if o.Image != datadir.ImageFile(s.opt.DataDir, o.Name) { // the default path moves with the data directory
 		e.Image = o.Image
 	}
 	return e
 }
 
-// optionsOf is entryOf the other way round.
+// optionsOf is the inverse of entryOf.
 func (s *Server) optionsOf(e *datadir.Entry) (VolumeOptions, error) {
 	policy, err := roster.ParseOnDegraded(e.OnDegraded)
 	return VolumeOptions{
@@ -39,8 +39,8 @@ func (s *Server) optionsOf(e *datadir.Entry) (VolumeOptions, error) {
 	}, err
 }
 
-// openCatalog joins what it has with the tables of the configuration. All that lives there takes part: a table
-// can keep nothing away but the volume that it made itself. What is damaged is told, and left alone.
+// openCatalog merges the catalog with the configuration's tables. Every live catalog volume is served; a
+// table controls only the volume that it created. Damaged entries are logged and left untouched.
 func (s *Server) openCatalog() error {
 	list, damaged, err := s.data.Catalog.Load()
 	if err != nil {
@@ -81,7 +81,7 @@ func (s *Server) openCatalog() error {
 	return nil
 }
 
-// parted gives each living volume a name of its own. Versions before this one could make a second one of a name.
+// parted renames live volumes with duplicate names, which older versions could create.
 func (s *Server) parted(list []datadir.Entry) error {
 	taken := map[string]bool{}
 	for i := range list {
@@ -101,8 +101,8 @@ func (s *Server) parted(list []datadir.Entry) error {
 	return nil
 }
 
-// tidy ends what a crash interrupted of a removal or a restoration. The living volumes are known by then: a removed
-// one must not take their images.
+// tidy finishes a removal or restoration interrupted by a crash. It runs once the live volumes are known, so
+// that it never moves their images aside.
 func (s *Server) tidy(e *datadir.Entry) error {
 	path := e.Path(s.opt.DataDir)
 	aside := e.Aside(path)
@@ -124,8 +124,8 @@ func (s *Server) tidy(e *datadir.Entry) error {
 	return nil
 }
 
-// lose says that a volume's entry is damaged. Its name is kept, where the journal tells it and no other volume has
-// it by now, so that nothing else gets it.
+// lose registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
+// volume uses it.
 func (s *Server) lose(id record.VolumeID, why error, living []VolumeOptions) {
 	name := id.String()
 	if log, err := s.journal.Log(id); err == nil {
@@ -143,8 +143,8 @@ func (s *Server) lose(id record.VolumeID, why error, living []VolumeOptions) {
 	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
 }
 
-// tag is how servers call the volume among themselves. One that was created by command has its
-// uuid from the beginning: what is left of an earlier one of its name cannot be taken for it.
+// tag identifies the volume in peer messages. A volume created by command uses its uuid, so it cannot be
+// confused with the remains of an earlier one of the same name.
 func (v *VolumeOptions) tag() uint64 {
 	if v.UUID.IsZero() || v.table {
 		return wire.Tag(namesOf(v).first)
@@ -152,7 +152,7 @@ func (v *VolumeOptions) tag() uint64 {
 	return wire.Tag(v.UUID.String())
 }
 
-// firstLog is where the journal keeps what is promised of a volume that does not exist yet.
+// firstLog returns the id of the log that holds the volume's promises before it is created.
 func (v *VolumeOptions) firstLog() record.VolumeID {
 	if v.UUID.IsZero() {
 		return datadir.NameID(v.Name)
@@ -160,7 +160,7 @@ func (v *VolumeOptions) firstLog() record.VolumeID {
 	return v.UUID
 }
 
-// findLog gives the volume's log, nil when it does not exist yet.
+// findLog returns the volume's log, or nil if the volume has not been created.
 func (v *Volume) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
 	if v.opt.UUID.IsZero() {
 		return logs.Of(v.Name())

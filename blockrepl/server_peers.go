@@ -17,39 +17,39 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the configuration, and servers that join or leave by command, here or at another server. Does:
-// keeps what no configuration names, and tells it to the other servers, those that were away included. Goes
-// to: the links.
+// Comes from: the configuration, and servers that join or leave by a command on any server. Does: stores
+// membership that is not in the configuration and gossips it to all peers, including those that were away.
+// Goes to: the links.
 //
-// What a server says of its own address counts for the others. Where their configuration says something else it
-// is tried, too. All is numbered, server by server: of two servers the one with the lower number follows.
+// Each server is the authority on its own address; a different configured address is tried as well. Every
+// entry has a version number, and the higher one wins.
 
 const (
-	// tellEvery is how often a server looks whether another one has yet to hear who joined or left.
+	// tellEvery is the interval at which a server checks for peers with an outdated list.
 	tellEvery = time.Second
-	// tellTimeout bounds how long one server may take to hear it.
+	// tellTimeout bounds sending the list to one peer.
 	tellTimeout = 5 * time.Second
-	// joinedMax bounds the servers that joined, those that left again included. No more can join.
+	// joinedMax bounds the entries, including servers that have left. Further joins are rejected.
 	joinedMax = 64
 )
 
-// JoinedPath is where other servers say who joined or left: POST, with a list of datadir.Joined.
+// JoinedPath is the endpoint to which peers POST their list of datadir.Joined.
 const JoinedPath = "/v1/servers"
 
-// neighbours are the servers of the cluster, as this one knows them.
+// neighbours holds this server's view of the cluster's membership.
 type neighbours struct {
 	changing sync.Mutex // one change at a time, until it is on disk and in use
 	now      atomic.Pointer[neighbourhood]
 }
 
-// neighbourhood is what holds between two changes. Nobody changes it.
+// neighbourhood is an immutable snapshot of the membership.
 type neighbourhood struct {
 	tables []ServerAddr     // of the configuration, this server included
 	joined []datadir.Joined // by id
-	change uint64           // counts those of joined since the start
+	change uint64           // counts changes of joined since startup
 }
 
-// table gives the address of a server that the configuration names.
+// table returns a server's configured address.
 func (n *neighbourhood) table(id record.ServerID) (addr string, ok bool) {
 	i := slices.IndexFunc(n.tables, func(a ServerAddr) bool { return a.ID == id })
 	if i < 0 {
@@ -58,7 +58,7 @@ func (n *neighbourhood) table(id record.ServerID) (addr string, ok bool) {
 	return n.tables[i].Addr, true
 }
 
-// entry gives what is known of a server that joined; zero where none of that id has.
+// entry returns the entry of a server that joined, or the zero value.
 func (n *neighbourhood) entry(id record.ServerID) datadir.Joined {
 	for _, j := range n.joined {
 		if j.ID == id {
@@ -74,8 +74,8 @@ func (n *neighbourhood) put(j datadir.Joined) {
 	slices.SortFunc(n.joined, func(a, b datadir.Joined) int { return a.ID.Compare(b.ID) })
 }
 
-// servers are all of the cluster. One that has another address than its table here is named with both: the table
-// may be outdated, or corrected since.
+// servers returns all servers of the cluster. One whose announced and configured addresses differ appears
+// with both, since either may be outdated.
 func (n *neighbourhood) servers() (list []ServerAddr) {
 	for _, j := range n.joined {
 		if !j.Left {
@@ -90,7 +90,8 @@ func (n *neighbourhood) servers() (list []ServerAddr) {
 	return list
 }
 
-// moved notes that self, whose address the others were told, has another one in its own configuration now.
+// moved updates the entry of self if its configured address differs from the announced one, and reports
+// whether it did.
 func (n *neighbourhood) moved(self record.ServerID) bool {
 	j := n.entry(self)
 	addr, ok := n.table(self)
@@ -101,8 +102,8 @@ func (n *neighbourhood) moved(self record.ServerID) bool {
 	return true
 }
 
-// newerJoined reports whether a server with b has to follow a. Where both have the same number, since two
-// people asked two servers at once, all choose the same one.
+// newerJoined reports whether a supersedes b. Ties from concurrent commands are broken identically on all
+// servers.
 func newerJoined(a, b *datadir.Joined) bool {
 	switch {
 	case a.Change != b.Change:
@@ -113,7 +114,7 @@ func newerJoined(a, b *datadir.Joined) bool {
 	return cmp.Compare(a.Addr, b.Addr) > 0
 }
 
-// recallJoined reads who joined before this start. Where that is damaged the others tell it anew.
+// recallJoined loads the saved membership. If the file is damaged, the peers resend it.
 func (s *Server) recallJoined() {
 	list, err := datadir.LoadJoined(s.opt.DataDir, s.opt.Files)
 	if err != nil {
@@ -129,7 +130,7 @@ func (s *Server) recallJoined() {
 	s.nameClashes(n)
 }
 
-// nameClashes says where the configuration and the other servers differ.
+// nameClashes warns where the configuration contradicts the gossiped membership.
 func (s *Server) nameClashes(n *neighbourhood) {
 	for _, j := range n.joined {
 		addr, ok := n.table(j.ID)
@@ -144,8 +145,8 @@ func (s *Server) nameClashes(n *neighbourhood) {
 	}
 }
 
-// changeNeighbours has f work on a copy of what is known, then keeps and uses that. f reports whether it has
-// changed who joined.
+// changeNeighbours applies f to a copy of the membership, then saves and activates it. f reports whether it
+// changed the joined list.
 func (s *Server) changeNeighbours(f func(*neighbourhood) (joined bool, err error)) error {
 	s.near.changing.Lock()
 	defer s.near.changing.Unlock()
@@ -171,9 +172,8 @@ func (s *Server) changeNeighbours(f func(*neighbourhood) (joined bool, err error
 	return nil
 }
 
-// AddServers takes more servers of the cluster in while this one runs, so that they can become members of
-// its volumes. One that is known gets the address that the list has; when it is this server, the others are told.
-// After an error nothing has changed.
+// AddServers adds servers to the running cluster, so that they can become members of volumes. A known
+// server's address is updated; if it is this server's, the peers are notified. On error nothing changes.
 func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
 	if len(list) == 0 {
 		return nil
@@ -193,16 +193,16 @@ func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
 		return false, nil
 	})
 	if err == nil && slices.ContainsFunc(list, func(a ServerAddr) bool { return a.ID == s.opt.ID }) {
-		s.tellAll(ctx) // at once: were this server to fail now, they would look for it where it was
+		s.tellAll(ctx) // immediately, or after a crash the peers would dial the old address
 	}
 	return err
 }
 
-// Listen has the other servers come to another address of this host from now on. It opens that before it closes
-// the one before, and links that stand go on. After an error nothing has changed.
+// Listen moves the peer listener to addr. It opens the new one first, and existing links stay up. On error
+// nothing changes.
 func (s *Server) Listen(ctx context.Context, addr string) error { return s.links.Listen(ctx, addr) }
 
-// CheckJoin says why a server cannot join the cluster, nil when it can.
+// CheckJoin returns an error if the server cannot join the cluster.
 func (s *Server) CheckJoin(id record.ServerID, addr string) error {
 	n := s.near.now.Load()
 	own, _ := n.table(s.opt.ID)
@@ -226,8 +226,8 @@ func (s *Server) CheckJoin(id record.ServerID, addr string) error {
 	return nil
 }
 
-// Join takes a server into the cluster, and tells the others, of which those that do not answer hear it later. One
-// that takes the place of another has its id, and may have another address than the tables say.
+// Join adds a server to the cluster and notifies the peers, unreachable ones later. A replacement reuses the
+// old server's id, and its address may differ from the configured one.
 func (s *Server) Join(ctx context.Context, id record.ServerID, addr string) error {
 	err := s.changeNeighbours(func(n *neighbourhood) (bool, error) {
 		j := n.entry(id)
@@ -245,8 +245,7 @@ func (s *Server) Join(ctx context.Context, id record.ServerID, addr string) erro
 	return nil
 }
 
-// Retire takes a server out of the cluster that joined it by command. The caller has looked that no volume
-// needs it.
+// Retire removes a server that joined by command. The caller must check that no volume needs it.
 func (s *Server) Retire(ctx context.Context, id record.ServerID) error {
 	err := s.changeNeighbours(func(n *neighbourhood) (bool, error) {
 		j := n.entry(id)
@@ -268,7 +267,7 @@ func (s *Server) Retire(ctx context.Context, id record.ServerID) error {
 	return nil
 }
 
-// HearJoined takes what another server knows of those that joined or left.
+// HearJoined merges a peer's membership list into the local one.
 func (s *Server) HearJoined(list []datadir.Joined) error {
 	for _, j := range list {
 		if err := client.Addr(j.Addr).Check(); err != nil || j.ID.IsZero() {
@@ -293,7 +292,7 @@ func (s *Server) HearJoined(list []datadir.Joined) error {
 	})
 }
 
-// runTelling tells each server that comes, and all after each change, who joined or left. It ends with ctx.
+// runTelling sends the list over each new link, and to all peers after a change, until ctx ends.
 func (s *Server) runTelling(ctx context.Context) {
 	type word struct{ session, change uint64 }
 	told := map[record.ServerID]word{}
@@ -311,7 +310,7 @@ func (s *Server) runTelling(ctx context.Context) {
 	}
 }
 
-// tellAll tells the servers that answer at once. runTelling sees to the others.
+// tellAll sends the list to the linked peers now. runTelling covers the rest.
 func (s *Server) tellAll(ctx context.Context) {
 	list := s.near.now.Load().joined
 	var all sync.WaitGroup
@@ -329,7 +328,7 @@ func (s *Server) tellJoined(ctx context.Context, to record.ServerID, list []data
 		return fmt.Errorf("encode list of servers: %w", err)
 	}
 	status, answer, err := s.Ask(ctx, to, http.MethodPost, JoinedPath, body)
-	if err == nil && status/100 != 2 && status != http.StatusNotFound { // an older version, which a restart tells
+	if err == nil && status/100 != 2 && status != http.StatusNotFound { // an older version, which gets the list after its restart
 		err = fmt.Errorf("server %s does not take the list of servers: %d %s", to, status, answer)
 	}
 	return err

@@ -14,55 +14,53 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the disks, clients and links of this server, of which the state machine knows
-// nothing, or only later. Does: says it as facts. Goes to: package admin, which puts it into the
-// status beside what View says.
+// Comes from: this server's disks, clients and links. Does: collects facts that the state machine lacks or
+// learns late. Goes to: package admin, which combines them with the View into the status.
 
-// ErrBadRequest says that what was asked for makes no sense, now or later.
+// ErrBadRequest marks an invalid request; a retry cannot succeed.
 var ErrBadRequest = lifecycle.ErrBadRequest
 
-// ErrNotFound says that a volume, record or quarantine is not there.
+// ErrNotFound means that a volume, record or quarantine does not exist.
 var ErrNotFound = lifecycle.ErrNotFound
 
-// viewTimeout bounds how long a volume's loop may take to answer people.
+// viewTimeout bounds ViewSoon.
 const viewTimeout = 2 * time.Second
 
-// ViewSoon is View for people, who must have an answer when the loop gives none.
+// ViewSoon is View with a short timeout, so that commands respond even if the loop hangs.
 func (v *Volume) ViewSoon(ctx context.Context) (replica.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
 	defer cancel()
 	return v.View(ctx)
 }
 
-// Local is what this server knows of a volume beside its state machine. It is there also while
-// the loop does not answer.
+// Local is a volume's status outside the state machine. It is available even if the loop hangs.
 type Local struct {
-	Image, DataDir string // where the image lies, and the journal
+	Image, DataDir string // paths of the image and the journal's data directory
 	SizeBytes      int64
 	Clients        []client.ClientStatus
-	Clash          string             // why two connections look like two clients under one name; "": none do
-	Work           *client.WorkStatus // nil: none is under way
+	Clash          string             // describes two clients that seem to share an identity, if any
+	Work           *client.WorkStatus // nil if none is running
 
-	Retry         time.Duration         // an image that could not be opened is tried again within this
-	Late          string                // why the image could not be opened the last time; "": it is not tried again
-	Unseen        string                // why an image is not believed that is being read for that; "": none is
-	JournalFull   bool                  // what was numbered waits in memory for room
-	ImageFull     bool                  // what is committed waits for room in the image
-	GoesBack      bool                  // to a bookmark: what it held before needs room, too
-	RollbackStall *RollbackStall        // why that gets no further; nil: it does, or another server is the master
+	Retry         time.Duration         // the longest interval between attempts to open the image
+	Late          string                // the last error of opening it, while it is being retried
+	Unseen        string                // why the image is distrusted, while it is being scanned for content
+	JournalFull   bool                  // numbered records are waiting in memory for space
+	ImageFull     bool                  // committed records are waiting for space in the image
+	GoesBack      bool                  // a rollback is running; its undo data needs space too
+	RollbackStall *RollbackStall        // set on the master if the rollback cannot proceed
 	Kept          string                // the largest removed volume that this server keeps; "": none
-	Hangs         time.Duration         // for how long the image has not answered; 0: it does
-	Unreadable    Unreadable            // what could not be read of the image
-	Verify        *client.VerifyFinding // what verify found in the image; nil: nothing
+	Hangs         time.Duration         // how long the image has been hanging, or 0
+	Unreadable    Unreadable            // read errors of the image
+	Verify        *client.VerifyFinding // differences found by verify, or nil
 
-	Counters map[string]uint64 // beside those of the View
+	Counters map[string]uint64 // in addition to the View's
 }
 
-// Unreadable is what could not be read of an image on which the volume depends.
+// Unreadable describes read errors of an image that the volume depends on.
 type Unreadable struct {
-	Reads uint64 // of clients that failed, since nobody else could answer
+	Reads uint64 // client reads that failed because no peer could serve them
 	Last  string // the newest of them
-	// A resync that cannot pass: whose, and why. Stuck is zero while all can.
+	// Stuck is the peer whose resync is blocked by a read error, or zero.
 	Stuck record.ServerID
 	Why   string
 }
@@ -75,7 +73,7 @@ func (v *Volume) unreadable() Unreadable {
 	return Unreadable{u.n, u.last, stuck, why}
 }
 
-// Local gives what this server knows by itself. It waits for nothing.
+// Local returns the local status without blocking.
 func (v *Volume) Local() Local {
 	l := Local{
 		Image: v.opt.Image, DataDir: v.s.opt.DataDir, SizeBytes: v.size.Load(), Clients: v.clients.status(), Work: v.working(),
@@ -114,10 +112,10 @@ func (cs *clients) status() []client.ClientStatus {
 	return list
 }
 
-// Resyncing says how far the resync of this server's image is. It is for a View that has one.
+// Resyncing returns the progress of the local resync, or nil.
 func (v *Volume) Resyncing() *client.ResyncStatus { return v.resyncStatus() }
 
-// Lag is how old the oldest record is that another server lacks, as far as View's p tells.
+// Lag returns the age of the oldest record that peer p lacks.
 func (v *Volume) Lag(p *replica.PeerView, view *replica.View) time.Duration {
 	return v.lag(p, view.Hangs)
 }
@@ -125,10 +123,10 @@ func (v *Volume) Lag(p *replica.PeerView, view *replica.View) time.Duration {
 // Journal is the volume's journal, nil until the volume has one.
 func (v *Volume) Journal() *journal.Log { return v.log.Load() }
 
-// Others are the ids of the other servers of the cluster, in no order.
+// Others returns the ids of all peers, unordered.
 func (s *Server) Others() []record.ServerID { return s.links.Others() }
 
-// Links says of each other server whether there is a link to it, by id.
+// Links returns the link status of each peer, sorted by id.
 func (s *Server) Links() []client.LinkStatus {
 	list := []client.LinkStatus{}
 	for _, id := range s.links.Others() {
@@ -143,6 +141,5 @@ func (s *Server) Links() []client.LinkStatus {
 	return list
 }
 
-// Link says why there is no link to another server, "" when there is one, and how many have
-// broken soon after they were up.
+// Link returns the reason why the link to a peer is down, or "", and the number of short-lived links.
 func (s *Server) Link(id record.ServerID) (trouble string, flaps uint64) { return s.links.Status(id) }

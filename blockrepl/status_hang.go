@@ -4,13 +4,11 @@ import (
 	"time"
 )
 
-// Comes from: applier and checkpointer, which say when they begin to wait for the image.
-// Does: tells a disk that hangs below it: nothing fails then, the journal takes every
-// write, and no other server can see it. Goes to: the status; nothing is decided by it,
-// for the disk may also be slow.
+// Comes from: the applier and the checkpointer, which time their calls. Does: detects a hung image disk.
+// Peers cannot see it, because the journal still accepts every write. Goes to: the status only, since the
+// disk may just be slow.
 
-// imageHangs is for how long the image has not answered, when that is longer than a client's
-// request may wait; else 0.
+// imageHangs returns how long the image has been blocked if that exceeds the I/O timeout, otherwise 0.
 func (v *Volume) imageHangs() time.Duration {
 	if d := max(v.app.Waits(), v.check.Waits()); d > v.s.opt.IOTimeout {
 		return d.Round(time.Second)

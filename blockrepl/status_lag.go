@@ -8,11 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the journal, which has the time of each record. Does: says how old the oldest
-// record is that another server lacks. Goes to: status.
+// Comes from: the record timestamps in the journal. Does: computes a peer's lag in time. Goes to: the status.
 
-// ages remembers the times that were read last, one for each other server: while it makes no
-// progress its record is read once.
+// ages caches one timestamp per peer, so that a stalled peer's record is read only once.
 type ages struct {
 	mu sync.Mutex // not held while the journal is read
 	of map[record.ServerID]lacked
@@ -24,9 +22,8 @@ type lacked struct {
 	time int64 // when it was numbered, ns since 1970
 }
 
-// lag is the age of the oldest record that p lacks, at least: of records that are not kept any
-// more the time is not known. 0 when it lacks none, or nobody can tell. With hangs the journal
-// is not asked, since it might not answer.
+// lag returns the age of the oldest record that p lacks, or a lower bound if that has been trimmed. It
+// returns 0 if p is current or the age is unknown. If hangs is set, the journal is not read.
 func (v *Volume) lag(p *replica.PeerView, hangs bool) time.Duration {
 	log := v.log.Load()
 	if p.LagRecords == 0 || log == nil {

@@ -6,11 +6,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/image"
 )
 
-// Comes from: reads of the image that failed and took nothing down with them: a
-// client's, where nobody else is in sync (conn_read.go), and those for another server's resync
-// (package resync). Does: counts the first kind and keeps the last. Goes to: status.
+// Comes from: client reads that failed on the last in-sync server (conn_read.go). Does: counts them and keeps
+// the last error. Goes to: the status, along with the read errors that package resync tracks.
 
-// unreadable counts what could not be read of an image on which a volume depends.
+// unreadable counts failed client reads.
 type unreadable struct {
 	mu   sync.Mutex
 	n    uint64

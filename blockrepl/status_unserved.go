@@ -10,18 +10,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the journal, and the catalog's damaged files. Does: names the volumes that this server has on its disks
-// and that take no part here. Goes to: status, and the commands that remove a volume.
+// Comes from: the journal and damaged catalog files. Does: lists the volumes that are on disk but not served.
+// Goes to: the status and the commands that remove a volume.
 
 // Unserved is a volume on this server's disks that it does not serve.
 type Unserved struct {
 	Name  string
-	State wire.State // as the journal keeps it; zero where that is damaged, too
-	Why   error      // the damage of its file; nil: no table names it any more
+	State wire.State // from the journal; zero if that is damaged too
+	Why   error      // the catalog file's error; nil if the volume's table was removed
 }
 
-// Unserved gives them, by name. What no table names is told while this server serves nothing else: it may have been
-// retired by that.
+// Unserved returns these volumes, sorted by name. One whose table was removed may have been retired on
+// purpose, so it is listed only if the server has no other volume.
 func (s *Server) Unserved() (list []Unserved) {
 	for id, why := range s.lives.Lost() {
 		u := Unserved{Name: why.Name, Why: why.Err}
@@ -39,8 +39,7 @@ func (s *Server) Unserved() (list []Unserved) {
 	return list
 }
 
-// untabled are the volumes that a table made, and that none names any more. One from which this server was taken out
-// is none of them.
+// untabled returns the volumes whose [[volume]] table was removed while this server was still a member.
 func (s *Server) untabled() (list []Unserved) {
 	logs := s.logs.Load()
 	if logs == nil {
@@ -58,7 +57,7 @@ func (s *Server) untabled() (list []Unserved) {
 	return list
 }
 
-// Untabled is for package lifecycle: what its catalog is to have of such a volume.
+// Untabled returns catalog entries for those volumes.
 func (h home) Untabled() (list []datadir.Entry) {
 	for _, u := range h.s.untabled() {
 		st := &u.State

@@ -82,8 +82,7 @@ func (t *times) answered(kind OpKind, bytes int64, took time.Duration) {
 	}
 }
 
-// batches are what this server has numbered as the master and not committed yet. The volume's
-// loop alone uses it.
+// batches tracks the uncommitted batches that this server numbered as master. It is owned by the loop.
 //
 // Invariant: last, id and at ascend.
 type batches struct {
@@ -132,7 +131,7 @@ func (t *times) stored(self record.ServerID, id uint64, now replica.Time) {
 	}
 }
 
-// heard notes what another server has acknowledged.
+// received records a peer's acknowledgement.
 func (t *times) heard(m replica.Received, now replica.Time) {
 	if ack, ok := m.Msg.(*wire.Ack); ok && ack.Epoch == t.batches.epoch {
 		t.acknowledged(m.Peer, ack.Durable.Seq, now)
@@ -155,7 +154,7 @@ func (t *times) acknowledged(server record.ServerID, through record.Seq, now rep
 	t.batches.acked[server] = through
 }
 
-// committed notes that all through seq is.
+// committed records the commit latency of the batches through seq.
 func (t *times) committed(seq record.Seq, now replica.Time) {
 	list, done := t.batches.list, 0
 	for ; done < len(list) && list[done].last <= seq; done++ {

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Comes from: POST …/verify, on a slave. Does: has its image compared with the master's by package resync.
-// Goes to: VerifyReport, and the status (verify_finding.go).
+// Comes from: POST …/verify on a slave. Does: compares its image with the master's, using package resync.
+// Goes to: the VerifyReport and the status (verify_finding.go).
 
 // Verify compares the whole image with the master's.
 func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, error) {
@@ -45,7 +45,7 @@ func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, 
 	if found.Bytes > 0 {
 		n := &replica.Note{Text: "image differs from the master's", Warn: true, Args: []any{
 			"master", master.String(), "bytes", found.Bytes, "first", found.Extents[0].Lo, "repaired", found.Repaired}}
-		v.in.call(func() { v.note(n) }) // false: the volume ends
+		v.in.call(func() { v.note(n) }) // dropped if the volume is stopping
 	}
 	if err != nil {
 		return report, fmt.Errorf("verify volume %q against server %s: %w", v.Name(), master, err)
@@ -53,7 +53,7 @@ func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, 
 	return report, nil
 }
 
-// compare runs a verification of this volume, and shows how far it is.
+// compare runs a verification and shows its progress.
 func (v *Volume) compare(ctx context.Context, r *resync.Verification) (resync.Difference, error) {
 	w := v.works.Begin("verify", v.img.Size())
 	defer w.End()

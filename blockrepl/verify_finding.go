@@ -11,15 +11,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: what verify found in this server's image (resync.Findings), and the journal's metadata.
-// Does: keeps the one in the other. Goes to: the status, also after a restart; and to all that would rather have the
-// content of another server: takeover, clones, bookmarks, the archive.
+// Comes from: differences that verify found in the local image. Does: persists them in the journal's
+// metadata. Goes to: the status, and takeover, clones, bookmarks and the archive, which then prefer another
+// server.
 
-// finding is what verify found.
+// finding is the result of the last verification.
 type finding struct{ resync.Findings }
 
-// load reads what the last run knew. It is for people only: a damaged one is told, also
-// by the next start, until a verify or a resync has seen the whole image.
+// load restores the saved finding. A damaged one is not fatal: every start logs it until a verify or resync
+// has covered the whole image.
 func (f *finding) load(l *journal.Log, logr *slog.Logger) error {
 	var kept client.VerifyFinding
 	ok, err := datadir.LoadFinding(l, &kept)
@@ -34,7 +34,7 @@ func (f *finding) load(l *journal.Log, logr *slog.Logger) error {
 	return err
 }
 
-// keepFinding writes it to the journal. What the journal does not take is known until the next start.
+// keepFinding saves a finding. If that fails, it is remembered only until the next restart.
 func (v *Volume) keepFinding(x *client.VerifyFinding) (wait func()) {
 	v.in.post(replica.Compared{Differs: x != nil})
 	p, err := v.log.Load().Write(journal.Batch{Meta: []journal.MetaOp{datadir.FindingOp(x)}, Urgent: true})
@@ -48,7 +48,7 @@ func (v *Volume) keepFinding(x *client.VerifyFinding) (wait func()) {
 	}
 }
 
-// findingOf is what a verify leaves to be known; nil: nothing.
+// findingOf returns the unrepaired differences of a report, or nil.
 func (v *Volume) findingOf(r *client.VerifyReport) *client.VerifyFinding {
 	if r.DifferentBytes == 0 || r.Repaired {
 		return nil

@@ -26,8 +26,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Volume is one volume on this server: the state machine and the goroutines that
-// do for it what it decides.
+// Volume is one volume on this server: the state machine and the goroutines that execute its decisions.
 //
 //	runLoop      owns rep and eff; takes the inbox, Steps, carries out (loop.go)
 //	committer    waits for the journal's fsyncs
@@ -36,20 +35,20 @@ import (
 //	sweep        sends clients away whose requests wait too long
 //	resync       on demand: copies a whole image (package resync)
 //
-// They end in stop, in the order of its text.
+// stop ends them.
 type Volume struct {
 	s     *Server
 	names atomic.Pointer[names]
 	tag   uint64
-	opt   VolumeOptions // as it was opened; options has the names of now
+	opt   VolumeOptions // as opened; options returns the current names
 	began time.Time
 	logr  *slog.Logger
 
-	disks     // the image, the journal's log, and what writes to them
-	machine   // the state machine, which the loop turns
-	published // what the loop says to all others
-	copying   // images, between servers
-	watching  // what people are told of it
+	disks     // the image, the journal's log and their writers
+	machine   // the state machine
+	published // its state, for other goroutines
+	copying   // resync, verify and repair
+	watching  // status, metrics and log
 
 	in *inbox
 
@@ -59,13 +58,13 @@ type Volume struct {
 	sizing        sizing
 	tidying       tidying
 	marking       tidying         // of automatic bookmarks
-	roomy         replica.Time    // since when there has been room for history, but none; 0: not so. The sweep's own
-	met           []roster.Server // were in sync with this server; the loop's own
-	newer         atomic.Bool     // one of them is new, and knows of no history yet
+	roomy         replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
+	met           []roster.Server // servers seen in the in-sync set; owned by the loop
+	newer         atomic.Bool     // one of them is new and unaware of the history
 	held          heldViews
 	meeting       meeting
-	rollbackStall atomic.Pointer[RollbackStall] // nil: a rollback gets on, or there is none
-	looking       atomic.Bool                   // whether the image is blank (volume_blank.go)
+	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
+	looking       atomic.Bool                   // the image is being scanned for content (volume_blank.go)
 
 	archiver *archiver    // nil: there is no archive
 	recorded atomic.Int64 // bytes of clients' changes since the start
@@ -75,20 +74,19 @@ type Volume struct {
 	loopDone chan struct{}
 	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	failOnce [2]sync.Once
-	failed   atomic.Pointer[string] // why, once it has failed
-	broken   chan struct{}          // closed when it has
+	failed   atomic.Pointer[string] // the reason, once the volume has failed
+	broken   chan struct{}          // closed on failure
 }
 
-// newVolume opens what a volume has on this server; nothing runs yet. With an error the
-// volume is returned too, and has failed: it runs to say so, to clients, operator and
-// the other servers, and neither believes nor changes what is there. Where it is the image
-// that cannot be opened, that is tried again (volume_reopen.go).
+// newVolume opens a volume without starting it. On error it still returns the volume, in a failed state that
+// reports the error to clients, the operator and peers, and neither trusts nor modifies its files. An image
+// that cannot be opened is retried (volume_reopen.go).
 func newVolume(s *Server, opt VolumeOptions) (*Volume, error) {
 	v := bareVolume(s, opt)
 	return v, v.openAll(s.logs.Load())
 }
 
-// openAll opens what logs and the image's file hold.
+// openAll opens the log and the image, and builds the state machine.
 func (v *Volume) openAll(logs *datadir.FoundLogs) error {
 	saved, broken := v.open(logs)
 	v.assemble(saved)
@@ -117,11 +115,11 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 	return v
 }
 
-// assemble makes the state machine, and what surrounds it, from what open found.
+// assemble builds the state machine and its helpers from the saved state.
 func (v *Volume) assemble(saved saved.Start) {
 	s, opt := v.s, &v.opt
 	v.ring.Budget = s.ring
-	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // older servers wrote it, and the file has room for one a volume
+	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.keepDisks(&saved)
 	history := slices.Clone(saved.Hard.History)
@@ -143,7 +141,7 @@ func (v *Volume) assemble(saved saved.Start) {
 			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, record.VolumeID(draw16(s.opt.Rand))),
 		},
 	}
-	if opt.UUID.IsZero() { // a table makes it, and may have made it long ago
+	if opt.UUID.IsZero() { // defined by a table, and possibly created long ago
 		cfg.Outside = s.outside(opt)
 	}
 	v.clients.init(v)
@@ -156,7 +154,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.publish()
 }
 
-// start lets the goroutines run.
+// start starts the goroutines.
 func (v *Volume) start() {
 	for _, run := range []func(){v.writer.Run, v.app.Run, v.check.Run, v.runSweep} {
 		v.wg.Go(run)
@@ -176,8 +174,8 @@ func (v *Volume) start() {
 	}()
 }
 
-// fail tells the state machine, once, that the journal or the image failed, and sends
-// all clients away: also those that only read, of whom it does not know.
+// fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,
+// because the state machine does not track read-only ones.
 func (v *Volume) fail(what string, err error) {
 	i := 0
 	if what == "image" {
@@ -189,23 +187,23 @@ func (v *Volume) fail(what string, err error) {
 			close(v.broken)
 		}
 		late := v.late.Load() != nil
-		if !late { // else the state machine's note is enough
+		if !late { // otherwise the state machine's note suffices
 			v.logr.Error("volume failed", "what", what, "err", err)
 		}
 		v.in.post(replica.Failed{What: what, Err: err, Late: late})
-		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}}) // a later command is answered behind that event
+		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}}) // later commands are queued after Failed
 		v.clients.abortAll("the volume failed on this server")
 	})
 }
 
-// View asks the loop for a snapshot: what Status says of the volume, as data.
+// View returns a snapshot of the state machine.
 func (v *Volume) View(ctx context.Context) (replica.View, error) {
 	view, err := askLoop(ctx, v, func() replica.View { return v.rep.View(v.s.opt.Clock()) })
 	view.Name = v.Name()
 	return view, err
 }
 
-// askLoop has f called by the volume's loop, and waits for what it gives.
+// askLoop runs f on the volume's loop and returns its result.
 func askLoop[T any](ctx context.Context, v *Volume, f func() T) (answer T, err error) {
 	got := make(chan T, 1)
 	if !v.in.call(func() { got <- f() }) {
@@ -221,21 +219,19 @@ func askLoop[T any](ctx context.Context, v *Volume, f func() T) (answer T, err e
 	}
 }
 
-// ErrStopped says that the server is stopping or has stopped.
+// ErrStopped means that the server is stopping or has stopped.
 var ErrStopped = apply.ErrStopped
 
-// Members are the servers that the volume was made with here. View has those of now.
+// Members returns the servers that the volume was opened with. View has the current ones.
 func (v *Volume) Members() []record.ServerID { return v.opt.all() }
 
-// Exported reports whether clients may open the volume at this server: a witness holds no data of it, nor
-// does a server that was removed from it.
+// Exported reports whether clients may open the volume here. Witnesses and removed members have no copy.
 func (v *Volume) Exported() bool { return v.shown.Load() }
 
-// Size is its present size in bytes.
+// Size returns the current size in bytes.
 func (v *Volume) Size() int64 { return v.size.Load() }
 
-// handOver asks the state machine to stop and waits for its answer, then until
-// everything committed is in the image and fsynced, each for a bounded time.
+// handOver asks the state machine to stop, and waits up to handoverTimeout for its answer.
 func (v *Volume) handOver(ctx context.Context, handover bool) {
 	wait, cancel := context.WithTimeout(ctx, handoverTimeout)
 	var watch sync.WaitGroup
@@ -248,8 +244,8 @@ func (v *Volume) handOver(ctx context.Context, handover bool) {
 	}
 }
 
-// drain waits until everything that may be applied is, fsyncs the image, and has
-// the checkpoint stored, so that the next start has nothing to redo.
+// drain waits for the applier, fsyncs the image and stores a checkpoint, so that the next start has nothing
+// to redo.
 func (v *Volume) drain(ctx context.Context) {
 	if !v.app.Wait(ctx) || v.failed.Load() != nil || v.img == nil {
 		return
@@ -258,8 +254,8 @@ func (v *Volume) drain(ctx context.Context) {
 		v.fail("image", err)
 		return
 	}
-	// Two rounds: the first takes ImageSynced and orders the Store, whose end the
-	// committer waits for when its queue is closed.
+	// Two rounds ensure that ImageSynced was processed and its Store queued. The committer waits for the
+	// Store on close.
 	for range 2 {
 		if _, err := v.View(ctx); err != nil {
 			return
@@ -267,9 +263,8 @@ func (v *Volume) drain(ctx context.Context) {
 	}
 }
 
-// stop ends the goroutines: clients, resync, loop, committer, applier,
-// checkpointer; then it closes the image. The links are closed before. running
-// says whether they were started.
+// stop ends clients, resync, loop, committer, applier and checkpointer, in that order, then closes the image.
+// The links must already be closed. running reports whether start was called.
 func (v *Volume) stop(running bool) {
 	v.clients.abortAll("the server stops")
 	v.copier.Stop()

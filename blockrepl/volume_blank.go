@@ -7,18 +7,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/resync"
 )
 
-// Comes from: openImage, which found a device, or a file with space of its own, where no
-// volume was yet. Does: reads it while the server runs, to see whether it is blank: nothing
-// else tells that of a new device. Goes to: the state machine, which then creates the volume
-// as with a new file; else the operator decides, by init.
+// Comes from: openImage, when a new volume's image is a device or an allocated file. Does: scans it in the
+// background, the only way to know that it is blank. Goes to: the state machine, which then creates the
+// volume. If there is content, the operator must run init.
 
-// unseen is the reason that status gives for such an image once it is known to hold something.
+// unseen returns the status text for an image with unknown content.
 func unseen(path string) string {
 	return fmt.Sprintf("the image %s has content, and the journal knows nothing of it", path)
 }
 
-// lookWhetherBlank ends at the first byte that is not zero, and when the volume comes into
-// being otherwise: by init, or on another server.
+// lookWhetherBlank stops at the first non-zero byte, or when init or a peer creates the volume.
 func (v *Volume) lookWhetherBlank() {
 	defer v.looking.Store(false)
 	w := v.works.Begin("look", v.img.Size())

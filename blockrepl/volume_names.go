@@ -12,13 +12,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 )
 
-// Comes from: volume rename, by package lifecycle. Does: gives a volume in use another name. Goes to:
-// clients that attach, status, metrics and log.
+// Comes from: volume rename, through package lifecycle. Does: renames a running volume. Goes to: connecting
+// clients, the status, the metrics and the log.
 //
-// The state machine, the journal and the other servers go on with the name that the volume came into
-// being with.
+// The state machine, the journal and peer messages keep using the original name.
 
-// names are those of a volume. They are exchanged as a whole.
+// names is an immutable set of a volume's names.
 type names struct {
 	now, first   string
 	former, also []string // as in datadir.Entry
@@ -35,14 +34,14 @@ func namesOf(o *VolumeOptions) *names {
 // Name is the volume's name.
 func (v *Volume) Name() string { return v.names.Load().now }
 
-// options are the volume's with the names of now.
+// options returns the volume's options with its current names.
 func (v *Volume) options() VolumeOptions {
 	o, n := v.opt, v.names.Load()
 	o.Name, o.former, o.also = n.now, n.former, n.also
 	return o
 }
 
-// Call has clients find the volume by its new names.
+// Call registers the volume under its new names.
 func (h home) Call(e *datadir.Entry) {
 	s := h.s
 	s.links.Exchange(func() peer.Volume {
@@ -56,8 +55,7 @@ func (h home) Call(e *datadir.Entry) {
 	})
 }
 
-// named is the log of a volume: each line has the name that it has then. A warning that many volumes
-// give is one for all.
+// named is a log handler that adds the volume's current name, and merges warnings across volumes.
 type named struct {
 	slog.Handler
 	of *Volume
@@ -75,7 +73,8 @@ func (h named) WithAttrs(attrs []slog.Attr) slog.Handler {
 }
 func (h named) WithGroup(name string) slog.Handler { return named{h.Handler.WithGroup(name), h.of} }
 
-// Uses is part of lifecycle.Volume. A server that has just started does not know who was cut off.
+// Uses reports whether a client may still use the name. Shortly after a restart it assumes so, since
+// disconnected clients are not persisted.
 func (i inhabitant) Uses(name string) bool {
 	cs := &i.v.clients
 	cs.mu.Lock()
@@ -93,13 +92,13 @@ func (i inhabitant) Uses(name string) bool {
 	return slices.Contains(i.v.opt.also, name) && time.Since(i.v.began) < lifecycle.OldNameKept
 }
 
-// caller is a client by the name with which it attached.
+// caller identifies a client and the volume name that it used.
 type caller struct{ export, identity string }
 
 // cutOffMax bounds the clients that are remembered as cut off; beyond it the others count as gone.
 const cutOffMax = 1024
 
-// noteLeft remembers who may come back, with mu held.
+// noteLeft remembers a client that may reconnect. The caller holds mu.
 func (cs *clients) noteLeft(c *Conn) {
 	who := caller{c.info.Export, c.info.Identity}
 	if c.left.Load() {

@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: newVolume. Does: reads what journal, marks and image hold of a volume, and
-// says what of it is not believed. Goes to: the state machine, as saved.Start.
+// Comes from: newVolume. Does: reads a volume's journal, marks and image, and decides whether to trust them.
+// Goes to: the state machine, as saved.Start.
 
 // failure names the part that failed.
 type failure struct {
@@ -24,8 +24,7 @@ type failure struct {
 	err  error
 }
 
-// open reads what the journal holds and opens the image. Of a journal that cannot be
-// read nothing is given; of a volume without its image, what the journal says.
+// open loads the saved state and opens the image. If only the image fails, the state is still returned.
 func (v *Volume) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	var start saved.Start
 	var expect datadir.Image
@@ -36,7 +35,7 @@ func (v *Volume) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	if err == nil {
 		logr := v.logr
 		if v.retried {
-			logr = slog.New(slog.DiscardHandler) // the first try has told it
+			logr = slog.New(slog.DiscardHandler) // the first attempt logged it
 		}
 		err = v.finding.load(v.log.Load(), logr)
 	}
@@ -61,10 +60,10 @@ func (v *Volume) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	return start, nil
 }
 
-// load reads what the journal holds and compares it with the marks.
+// load reads the saved state and checks it against the marks.
 func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	if log == nil {
-		// Before the volume exists there is no uuid to keep things under.
+		// A volume has no uuid until it is created.
 		var err error
 		if log, err = v.s.journal.Log(v.opt.firstLog()); err != nil {
 			return saved.Start{}, datadir.Image{}, fmt.Errorf("open journal: %w", err)
@@ -92,10 +91,9 @@ func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	return start, expect, nil
 }
 
-// openImage opens the image, or makes that of a new volume. Where that of a known one is
-// missing, its disk may not be mounted yet: nothing is made in its place. An image that is
-// empty, that has bytes of which the journal knows nothing, or that is not like the
-// samples of the last checkpoint, is not believed.
+// openImage opens the image, or creates it for a new volume. A missing image of an existing volume is not
+// recreated, since its disk may not be mounted yet. An image is distrusted if it is empty, has content
+// unknown to the journal, or differs from the samples of the last checkpoint.
 func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
 	known := !start.Hard.State.Epoch.IsZero()
 	size := v.opt.Size
@@ -120,7 +118,7 @@ func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed st
 	}
 	v.img, v.seen = img, apply.NewSampler(img, v.logr)
 	switch {
-	case o.OnCreate != nil && img.Created(): // emptied says so
+	case o.OnCreate != nil && img.Created(): // emptied has set the reason
 	case known && start.Last.Seq == 0 && start.Forgot == "" && !img.Blank():
 		start.Forgot = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
 	case !known && !img.Blank() && start.Forgot == "":
@@ -146,7 +144,7 @@ func imageLost(path string) error {
 	return fmt.Errorf("%w: mount its disk or correct the path; if it is lost, make an empty file, as the user that the server runs as, to be filled from another server: touch %s", fs.ErrNotExist, path)
 }
 
-// ImageThere is an error where no image is at path, though a journal knows the volume.
+// ImageThere returns an error if the image of an existing volume is missing.
 func ImageThere(path string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && image.MayCreate(path) == nil {
 		return imageLost(path)
@@ -154,11 +152,11 @@ func ImageThere(path string) error {
 	return nil
 }
 
-// emptied notes, durably before there is an image again, that it was empty: should this
-// start fail, the next one finds an image.
+// emptied durably records that the image was empty, before it is recreated. Otherwise a crash would leave an
+// image that looks valid.
 func (v *Volume) emptied(start *saved.Start) error {
 	if start.Forgot != "" {
-		return nil // it is not believed anyway
+		return nil // already distrusted
 	}
 	start.Forgot = fmt.Sprintf("the image %s was empty", v.opt.Image)
 	h := start.Hard

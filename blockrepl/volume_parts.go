@@ -18,14 +18,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The parts of a Volume, by who uses them. They are embedded: their fields are the volume's.
+// The embedded parts of a Volume, grouped by their users.
 
-// disks are the image, the log of the journal, and what stands between them. open and assemble set them.
+// disks holds the image, the journal's log and the pipeline between them. open and assemble set it.
 type disks struct {
-	img     *image.Image           // nil: it was not opened; then the volume has failed, unless this server is its witness
+	img     *image.Image           // nil if opening failed or this server is a witness
 	witness bool                   // there is no image, since this server holds no data of the volume
-	copies  bool                   // the image is opened although what is known says witness (volume_witness.go)
-	late    atomic.Pointer[string] // why it could not be opened, as it was tried last; nil: it is not tried again (volume_reopen.go)
+	copies  bool                   // open the image even if the saved role is witness (volume_witness.go)
+	late    atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
 	retried bool                   // this is not the first try
 	room    *space.Room
 	seen    *apply.Sampler // of img
@@ -37,7 +37,7 @@ type disks struct {
 	log     atomic.Pointer[journal.Log] // nil until the volume's uuid is known
 }
 
-// machine is the loop's own.
+// machine is owned by the loop.
 type machine struct {
 	rep       *replica.Replica
 	eff       replica.Effects
@@ -46,11 +46,11 @@ type machine struct {
 	subs      []*replica.Op // scratch for Submit
 	isCreated bool          // created is closed
 	replaced  bool          // openCopy was called
-	story     *events.Story // the loop's
+	story     *events.Story
 }
 
-// published is what the loop says after each round, before it carries out anything: whoever hears of a
-// commit hears of it after these say so.
+// published is updated by the loop before it executes a round's effects, so it reflects a commit before any
+// client or peer learns of it.
 type published struct {
 	commit  atomic.Uint64
 	floor   atomic.Uint64
@@ -58,33 +58,33 @@ type published struct {
 	size    atomic.Int64
 	blend   atomic.Uint64 // Replica.Mixed
 	stale   atomic.Bool   // read-only exports may read the image
-	shown   atomic.Bool   // to clients: this server holds a copy
-	alone   atomic.Bool   // nobody else could answer
+	shown   atomic.Bool   // this server has a copy to export
+	alone   atomic.Bool   // no other server could serve a read
 	split   atomic.Bool   // this server knows of a split brain
 	epoch   atomic.Pointer[record.Epoch]
-	vow     atomic.Pointer[record.Epoch] // for the last words of an orderly stop
+	vow     atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
 	uuid    atomic.Pointer[record.VolumeID]
 	history atomic.Pointer[[]wire.EpochStart]
-	back    atomic.Pointer[writers.Back] // nil: the volume goes back to no earlier state
-	// mixed counts the times at which the image stopped being the state after a
-	// prefix: a read that was under way then is done again.
+	back    atomic.Pointer[writers.Back] // the pending rollback, or nil
+	// mixed is incremented whenever the image stops being the state after a prefix of the log. Reads in
+	// flight are then repeated.
 	mixed  atomic.Uint64
 	busyAt atomic.Int64 // replica.Time of the last batch with a client's record
 }
 
 // copying compares and copies images, here and for other servers.
 type copying struct {
-	extents resync.Answers // of the master, to the copier and to verify
+	extents resync.Answers // the master's replies to the copier and to verify
 	copier  *resync.Copier
 	answer  *resync.Answerer
 	mender  *resync.Mender
 	works   resync.Works
 	// initializing is held while an operator's init prepares the image.
 	initializing sync.Mutex
-	filled       atomic.Bool // initializing is held, and the content is not whole yet
+	filled       atomic.Bool // initializing is held, so the content is incomplete
 }
 
-// watching is what status, metrics and the log tell beside the state machine.
+// watching holds the data for the status, the metrics and the log.
 type watching struct {
 	finding finding
 	ages    ages

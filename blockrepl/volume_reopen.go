@@ -9,15 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 )
 
-// Comes from: volumes whose images could not be opened at the start: the device is busy, as
-// by who scans new disks, or is not there yet. Does: tries again, and puts what is opened into
-// the place of the volume that says so meanwhile. Goes to: the server's volumes, and the links
-// that stand.
+// Comes from: volumes whose image could not be opened at startup, because the device was busy or absent.
+// Does: retries, and replaces the failed volume on success. Goes to: the server's volume set and its open
+// links.
 //
-// A volume that failed later is not tried again: what its journal or image lost by then is
-// for a redo, and a failed fsync is final.
+// A volume that fails later is not retried: it needs a redo, and a failed fsync is final.
 
-// volumeSet is a server's volumes. It is exchanged as a whole.
+// volumeSet is an immutable set of a server's volumes.
 type volumeSet struct {
 	list   []*Volume          // in the order of the options
 	byName map[string]*Volume // also by old names that still work
@@ -31,13 +29,13 @@ func newVolumeSet(list []*Volume) *volumeSet {
 			set.byName[old] = v
 		}
 	}
-	for _, v := range list { // which count more than old names
+	for _, v := range list { // current names take precedence
 		set.byName[v.Name()], set.byTag[v.tag] = v, v
 	}
 	return set
 }
 
-// volumesNow is empty before they were opened.
+// volumesNow returns the current set, which is empty before Start.
 func (s *Server) volumesNow() *volumeSet {
 	if set := s.set.Load(); set != nil {
 		return set
@@ -45,11 +43,11 @@ func (s *Server) volumesNow() *volumeSet {
 	return new(volumeSet)
 }
 
-// all gives the volumes of now.
+// all returns the current volumes.
 func (s *Server) all() []*Volume { return s.volumesNow().list }
 
-// openLate tries to open v's image until it can or ctx ends. One goroutine a volume: the
-// open of a device may hang.
+// openLate retries opening v's image until it succeeds or ctx ends. Each volume has its own goroutine,
+// because opening a device may hang.
 func (s *Server) openLate(ctx context.Context, v *Volume) {
 	for wait := lateMin; clock.Sleep(ctx, wait); wait = min(2*wait, lateMax) {
 		again, broken := v.reopen()
@@ -69,7 +67,7 @@ func (s *Server) openLate(ctx context.Context, v *Volume) {
 	}
 }
 
-// reopen is newVolume for one more try. It says nothing of what the first one has logged.
+// reopen is like newVolume, but does not repeat the first attempt's log lines.
 func (v *Volume) reopen() (*Volume, *failure) {
 	again := bareVolume(v.s, v.options())
 	again.retried, again.copies = true, v.copies
@@ -80,8 +78,7 @@ func (v *Volume) reopen() (*Volume, *failure) {
 	return again, broken
 }
 
-// exchange puts again into v's place. False after ctx has ended, or v was removed:
-// then nothing was done.
+// exchange replaces v with again. It does nothing and returns false if ctx has ended or v was removed.
 func (s *Server) exchange(ctx context.Context, v, again *Volume) (done bool) {
 	s.links.Exchange(func() peer.Volume {
 		if ctx.Err() != nil || !slices.Contains(s.all(), v) {
@@ -93,7 +90,7 @@ func (s *Server) exchange(ctx context.Context, v, again *Volume) (done bool) {
 	return done
 }
 
-// replace puts again, which begins to run, into v's place. Only links.Exchange calls it.
+// replace swaps again in for v and starts it. It must run inside links.Exchange.
 func (s *Server) replace(v, again *Volume) peer.Volume {
 	list := slices.Clone(s.all())
 	list[slices.Index(list, v)] = again
@@ -102,8 +99,7 @@ func (s *Server) replace(v, again *Volume) peer.Volume {
 	return linked{again}
 }
 
-// endLate keeps volumes from being opened from now on. It does not wait for a device that
-// hangs.
+// endLate prevents further volumes from being opened. It does not wait for a hung device.
 func (s *Server) endLate() {
 	if s.quitLate == nil {
 		return

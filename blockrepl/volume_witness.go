@@ -9,12 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// Comes from: a volume whose witness this server is. Does: opens no image, since a witness holds no data,
-// until people make the server a copy; then it is opened as at a start, and filled by the others.
-// Goes to: the server's volumes.
+// Comes from: a volume for which this server is a witness. Does: runs it without an image until the operator
+// makes the server a copy, then reopens it to be resynced. Goes to: the server's volume set.
 
-// holdsNothing reports whether this server is a witness by what it knows, and has no data of the volume:
-// one that was a copy before keeps what it has.
+// holdsNothing reports whether this server is a witness without data. A former copy keeps its data.
 func (v *Volume) holdsNothing(saved *saved.Start) bool {
 	if v.copies || saved.Last.Seq != 0 {
 		return false
@@ -26,12 +24,12 @@ func (v *Volume) holdsNothing(saved *saved.Start) bool {
 	return ok && m.Role == roster.Witness
 }
 
-// openCopy puts a volume with an image into the place of a witness's.
+// openCopy replaces a witness volume with one that has an image.
 func (s *Server) openCopy(v *Volume) {
 	v.logr.Info("this server becomes a copy")
 	s.background.Go(func() { // before quit, which the loops outlive
 		again := s.replaceWitness(v)
-		for _, l := range s.links.Up() { // what was said to the one that ended was lost, and is waited for
+		for _, l := range s.links.Up() { // peers are waiting for replies to messages that the old volume dropped
 			l.Close("a witness became a copy here")
 		}
 		if again != nil && again.late.Load() != nil {
@@ -40,8 +38,8 @@ func (s *Server) openCopy(v *Volume) {
 	})
 }
 
-// replaceWitness ends v first: what it promises and accepts must be known to the next one. Nil when
-// the server stops, or the volume was removed.
+// replaceWitness stops v before opening its successor, which must see everything v promised and accepted. It
+// returns nil if the server is stopping or the volume was removed.
 func (s *Server) replaceWitness(v *Volume) *Volume {
 	var again *Volume
 	s.links.Exchange(func() peer.Volume {
@@ -52,10 +50,10 @@ func (s *Server) replaceWitness(v *Volume) *Volume {
 		again = bareVolume(s, v.options())
 		again.copies = true
 		logs, err := s.findLogs(s.opt.Logger)
-		if err != nil { // taken for new, it would forget what it promised
+		if err != nil { // opening it as new would forget its promises
 			logs = &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
 		}
-		_ = again.openAll(logs) // it says so itself, and is tried again
+		_ = again.openAll(logs) // the volume reports its own failure and is retried
 		return s.replace(v, again)
 	})
 	return again

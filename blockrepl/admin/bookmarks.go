@@ -18,8 +18,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: door.go. Does: takes and removes bookmarks, and asks all servers of a volume which they
-// have. Goes to: the command's report.
+// Comes from: door.go. Does: takes, removes and lists bookmarks, and serves old content to peers. Goes to:
+// the command's report.
 
 func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
 	if !client.ValidBookmark(q.Name) {
@@ -32,7 +32,7 @@ func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookm
 		return out, fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", blockrepl.ErrBadRequest, q.KeepSeconds)
 	}
 	if err := v.CheckNoRollback(); err != nil {
-		return out, err // it holds a mixture, and may need each bookmark that there is
+		return out, err // the content is inconsistent, and any bookmark may be needed to recover
 	}
 	list, old := v.AllBookmarks(ctx)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
@@ -67,7 +67,7 @@ func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookm
 // keepMax bounds the time that a bookmark is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
 
-// bookmarks serves the list of them. Other servers ask for what this one has itself.
+// bookmarks serves the bookmark list. Peers request only this server's part.
 func (d *Door) bookmarks(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has(blockrepl.OwnOnly) && d.seek(w, r, passed, nil) {
 		return
@@ -101,10 +101,10 @@ func (d *Door) listBookmarks(w http.ResponseWriter, r *http.Request, v *blockrep
 	return nil
 }
 
-// pastReadMax bounds what one request reads of the past, in bytes.
+// pastReadMax bounds one read of old content, in bytes.
 const pastReadMax = 8 << 20
 
-// readPast gives bytes of the volume as it was at a bookmark: for other servers.
+// readPast serves old content to a peer.
 func readPast(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error {
 	seq, off, n, err := pastRange(r)
 	if err != nil || n > pastReadMax {
@@ -115,11 +115,11 @@ func readPast(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error
 		return err
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	_, _ = w.Write(p) // an error means that the asker has gone
+	_, _ = w.Write(p) // fails only if the caller has gone
 	return nil
 }
 
-// zeroes tells other servers how many bytes from off on were zeroes at least.
+// zeroes serves the length of a known run of zeroes in old content to a peer.
 func zeroes(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error {
 	seq, off, n, err := pastRange(r)
 	if err != nil || off > math.MaxInt64-n {

@@ -12,17 +12,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a command that another server must carry out, or a request for a named server. Does: has
-// that server answer, over the link between the two. Goes to: whoever asked, with the server's name.
+// Comes from: a command that another server must run, or a request addressed to one. Does: forwards it
+// through package relay. Goes to: the caller, with the answering server's name.
 
 const (
-	// passed marks a request that came from another server: it goes no further.
+	// passed marks a forwarded request, which is not forwarded again.
 	passed = "passed"
-	// sought marks one that came to a server because that has the volume: it may go on to the master.
+	// sought marks a request forwarded to a server with the volume, which may forward it once more to the
+	// master.
 	sought = "sought"
 )
 
-// elsewhere gives the server that must carry out what failed with err, zero when it is this one.
+// elsewhere returns the server to which err redirects the request, or zero.
 func elsewhere(r *http.Request, err error) record.ServerID {
 	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && !r.URL.Query().Has(passed) {
 		return e.Server
@@ -30,7 +31,7 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 	return record.ServerID{}
 }
 
-// seek has another server answer where this one takes no part in the volume. False: nobody else has it either.
+// seek forwards a request for a volume that only a peer has, and reports whether it did.
 func (d *Door) seek(w http.ResponseWriter, r *http.Request, mark string, body []byte) bool {
 	name, q := r.PathValue("name"), r.URL.Query()
 	if d.server.Volume(name) != nil || q.Has(passed) || q.Has(sought) {
@@ -44,7 +45,7 @@ func (d *Door) seek(w http.ResponseWriter, r *http.Request, mark string, body []
 	return ok
 }
 
-// pass has server to answer. why is the refusal that is given when it cannot be asked.
+// pass forwards a request and copies the answer. why prefixes the error if the server is unreachable.
 func (d *Door) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
 	status, text, err := d.server.AskLong(r.Context(), to, r.Method, path, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
@@ -62,10 +63,10 @@ func (d *Door) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, 
 	w.Header().Set("Content-Type", mediaType)
 	w.Header().Set(client.ServerHeader, to.String())
 	w.WriteHeader(status)
-	_, _ = w.Write(text) // an error means that the asker has gone
+	_, _ = w.Write(text) // fails only if the caller has gone
 }
 
-// named serves what is asked of a server by its name.
+// named serves a request addressed to a specific server.
 func (d *Door) named(w http.ResponseWriter, r *http.Request) {
 	to, err := record.ParseServerID(r.PathValue("server"))
 	var body []byte
@@ -78,6 +79,6 @@ func (d *Door) named(w http.ResponseWriter, r *http.Request) {
 	}
 	q := r.URL.Query()
 	q.Set(passed, d.server.ID().String())
-	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // a question mark in the path stays one there
+	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // escapes a question mark in the path
 	d.pass(w, r, to, there.RequestURI(), body, "")
 }

@@ -24,11 +24,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator's volume create, list, rename, remove and restore, for which this server needs no
-// such volume. Does: reads what is asked, or has a server answer that has the volume. Goes to: the
-// server, which works on its volumes with the others.
+// Comes from: volume create, clone, list, rename, remove and restore, which any server accepts. Does: parses
+// the request, or forwards it to a server that has the volume. Goes to: packages lifecycle and refill.
 
-// volumeCommands serves them.
+// volumeCommands registers the handlers.
 func (d *Door) volumeCommands() {
 	d.mux.HandleFunc("GET /v1/volumes", func(w http.ResponseWriter, r *http.Request) {
 		list := d.volumeList(r.Context())
@@ -59,8 +58,8 @@ func (d *Door) volumeCommands() {
 	}, nil)
 }
 
-// cluster serves POST /v1/volumes/{name}/what, which concerns several servers. Where this one does not
-// have what it takes, another one that has it answers; nil: any server can.
+// cluster serves POST /v1/volumes/{name}/what for a command that involves several servers. If has reports
+// false, the request is forwarded to a server with the volume. With a nil has, any server can run it.
 func cluster[Request, Report any](d *Door, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))
 }
@@ -92,7 +91,7 @@ func clusterHandler[Request, Report any](d *Door, what string, do func(context.C
 	}
 }
 
-// refuseVolume answers with an error that no volume's state explains.
+// refuseVolume sends an error without advice from a volume's state.
 func refuseVolume(w http.ResponseWriter, err error) {
 	e, status := client.CommandError{Text: said(err), Code: client.CodeRefused}, http.StatusConflict
 	if there, ok := errors.AsType[*client.CommandError](err); ok && there.Code != "" { // another server's
@@ -194,7 +193,7 @@ func (d *Door) volumeHere(name string) (*blockrepl.Volume, error) {
 	return v, nil
 }
 
-// beginHistory has a server of a new volume turn its history on: this one may take no part.
+// beginHistory turns on a new volume's history, through server if this one has no copy.
 func (d *Door) beginHistory(ctx context.Context, name string, server record.ServerID, seconds int64) error {
 	if v := d.server.Volume(name); v != nil && v.Exported() {
 		return setHistory(ctx, v, seconds)
@@ -205,13 +204,13 @@ func (d *Door) beginHistory(ctx context.Context, name string, server record.Serv
 	}
 	status, text, err := d.server.Ask(ctx, server, http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/set", body)
 	if refusal := (client.CommandError{}); err == nil && status != http.StatusOK {
-		_ = json.Unmarshal(text, &refusal) // what is no refusal has no text
+		_ = json.Unmarshal(text, &refusal) // any other body leaves the text empty
 		err = fmt.Errorf("server %v refuses: %s", server, refusal.Text)
 	}
 	return err
 }
 
-// wanted puts a request into the words of a configuration.
+// volumeOptions validates a request and converts it to options.
 func volumeOptions(name string, q *client.CreateRequest) (o blockrepl.VolumeOptions, err error) {
 	o = blockrepl.VolumeOptions{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
 	for _, part := range []struct {
@@ -266,7 +265,7 @@ func (d *Door) restore(ctx context.Context, name string, _ client.RestoreRequest
 	return client.RestoreReport{Volume: plain}, err
 }
 
-// volumeList asks each volume of this server no more than a line tells.
+// volumeList returns a summary of each local volume.
 func (d *Door) volumeList(ctx context.Context) client.VolumeList {
 	volumes := d.server.Volumes()
 	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: []client.KeptVolume{}}
@@ -305,7 +304,7 @@ func sortVolumes(l *client.VolumeList) {
 	slices.SortFunc(l.Removed, func(a, b client.KeptVolume) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// addOthers adds what the other servers have and this one does not.
+// addOthers adds the volumes that only peers have.
 func (d *Door) addOthers(ctx context.Context, list *client.VolumeList) {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
@@ -315,12 +314,12 @@ func (d *Door) addOthers(ctx context.Context, list *client.VolumeList) {
 	for i, id := range linked {
 		all.Go(func() {
 			if status, text, err := d.server.Ask(ctx, id, http.MethodGet, "/v1/volumes?here", nil); err == nil && status == http.StatusOK {
-				_ = json.Unmarshal(text, &theirs[i]) // a list that is short is better than none
+				_ = json.Unmarshal(text, &theirs[i]) // an incomplete list is better than none
 			}
 		})
 	}
 	all.Wait()
-	stale := func(v client.VolumeLine) bool { // this server was taken out of it: the others know better
+	stale := func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
 		return len(v.Members) > 0 && !slices.Contains(v.Members, d.server.ID().String()) && slices.ContainsFunc(theirs, func(l client.VolumeList) bool {
 			return slices.ContainsFunc(l.Volumes, func(o client.VolumeLine) bool { return o.UUID == v.UUID })
 		})

@@ -11,32 +11,32 @@ import (
 	"net/http"
 )
 
-// PartialSuffix is behind the name of a clone until it is whole.
+// PartialSuffix is appended to the name of a clone until it is complete.
 const PartialSuffix = ".partial"
 
-// CloneRequest is the body of POST /v1/volumes/{name}/clone: a new volume with what that one held.
+// CloneRequest is the body of POST /v1/volumes/{name}/clone.
 type CloneRequest struct {
 	At string `json:"at"` // as BookmarkList.Find has it
 	To string `json:"to"` // the new volume's name
-	// Servers, Witnesses and Async are as in CreateRequest. None: those of the volume that is cloned.
+	// Servers, Witnesses and Async are as in CreateRequest, and default to those of the source.
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
 	Force     bool     `json:"force,omitempty"` // although a file system lacks space for all of it
-	// HistorySeconds is as in CreateRequest; nil: as the volume that is cloned.
+	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 }
 
-// CloneReport is its answer: there is a volume to be filled. Client.Clone gives it when that is done.
+// CloneReport describes a clone.
 type CloneReport struct {
 	Volume   string   `json:"volume"`
 	Source   string   `json:"source"`
 	Bookmark Bookmark `json:"bookmark"`
-	// Partial is what the volume is called until it is whole; "" then.
+	// Partial is the volume's temporary name, or "" once the clone is complete.
 	Partial string `json:"partial,omitempty"`
 	// Servers are those with a copy.
 	Servers []string `json:"servers"`
-	// HistorySeconds is for how long one can go back to any moment of the new volume; 0: not at all.
+	// HistorySeconds is the length of the new volume's history; 0 means off.
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
 }
 

@@ -25,7 +25,7 @@ func (c *Client) cloneInSteps(ctx context.Context, r CloneReport, progress func(
 	return r, nil
 }
 
-// beginHistory turns the history on when all is copied: it would keep each copied byte.
+// beginHistory runs after the copy, because the history would otherwise keep every copied byte.
 func (c *Client) beginHistory(ctx context.Context, r *CloneReport) (err error) {
 	if r.HistorySeconds == 0 {
 		return nil
@@ -40,7 +40,7 @@ func (c *Client) beginHistory(ctx context.Context, r *CloneReport) (err error) {
 	return fmt.Errorf("begin its history: %w", err)
 }
 
-// fill has one server after the other copy, until all is there or none of them can.
+// fill requests parts until the copy is complete or all servers have failed in a row.
 func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkStatus)) error {
 	began, total := time.Now(), r.Bookmark.SizeBytes
 	if len(r.Servers) == 0 {
@@ -75,5 +75,5 @@ func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkSta
 	return nil
 }
 
-// fillAgain is how long to wait before another server is asked to go on.
+// fillAgain is the pause before the next server takes over.
 const fillAgain = time.Second

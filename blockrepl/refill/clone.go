@@ -65,8 +65,8 @@ func (s *Service) post(ctx context.Context, server, volume, command string, requ
 	return s.server.Post(ctx, id, "/v1/volumes/"+url.PathEscape(volume)+"/"+command, request, report)
 }
 
-// CreatePartial creates the volume that a clone fills, or finds the one that an earlier try has left. o has
-// its servers, where they are named.
+// CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier attempt. o
+// holds the requested servers, if any.
 func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *client.CloneRequest, o blockrepl.VolumeOptions) (r client.CloneReport, err error) {
 	r = client.CloneReport{Volume: q.To, Source: v.Name(), Partial: q.To + client.PartialSuffix}
 	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
@@ -111,7 +111,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
 	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
-	o.Image = filepath.Base(datadir.ImageFile("", q.To)) // it keeps the file when it gets its name
+	o.Image = filepath.Base(datadir.ImageFile("", q.To)) // the rename does not move the file
 	o, err = s.server.CreateVolume(ctx, o, q.Force)
 	for _, id := range slices.Concat(o.Servers, o.Async) {
 		r.Servers = append(r.Servers, id.String())
@@ -119,7 +119,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 	return r, err
 }
 
-// copiesOf names the servers that hold a volume, the master first.
+// copiesOf returns the servers that have a copy of a volume, master first.
 func copiesOf(view *replica.View) (names []string) {
 	for _, m := range view.Config.Members {
 		switch {
@@ -132,8 +132,8 @@ func copiesOf(view *replica.View) (names []string) {
 	return names
 }
 
-// placeLike gives a new volume the servers of another one. The first one leads, and copies: one that has the old
-// contents, and rather not the master, which has enough to do.
+// placeLike places a clone on the servers of its source. The first server leads and copies, so it should have
+// the old content and preferably not be the source's busy master.
 func placeLike(o *blockrepl.VolumeOptions, view *replica.View, have []string) {
 	for _, m := range view.Config.Members {
 		switch m.Role {
@@ -157,7 +157,7 @@ func placeLike(o *blockrepl.VolumeOptions, view *replica.View, have []string) {
 	slices.SortStableFunc(o.Servers, func(a, b record.ServerID) int { return cmp.Compare(after(a), after(b)) })
 }
 
-// historyOf is for how long a clone keeps its history: as long as its source, unless something else is wanted.
+// historyOf returns the length of the clone's history, which defaults to the source's.
 func historyOf(ctx context.Context, v *blockrepl.Volume, wanted *int64) (seconds int64, err error) {
 	if wanted != nil {
 		if err := blockrepl.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {

@@ -37,12 +37,13 @@ func Init(ctx context.Context, v *blockrepl.Volume, q client.InitRequest) (clien
 	}})
 }
 
-// content is what a volume is filled with.
+// content is an open file or archive to load.
 type content struct {
-	from string // for people
-	// copy gives put what is not zeroes; later changes replace earlier ones. put does not keep the data.
+	from string // for messages
+	// copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
+	// data.
 	copy  func(ctx context.Context, put func(image.Change) error) error
-	close func() error // nil: nothing is open
+	close func() error // may be nil
 }
 
 func (c *content) end() {
@@ -109,7 +110,8 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	return err
 }
 
-// mayFill refuses where there is something to lose.
+// checkOverwrite rejects a volume that has data to lose. An earlier init does not count: it may have been
+// interrupted or used the wrong file.
 func checkOverwrite(ctx context.Context, v *blockrepl.Volume, conn *blockrepl.Conn) error {
 	writers, err := v.Writers(ctx)
 	if err != nil {
@@ -124,7 +126,7 @@ func checkOverwrite(ctx context.Context, v *blockrepl.Volume, conn *blockrepl.Co
 		}
 	}
 	if len(writers) > 0 {
-		return nil // only what an init has written is there
+		return nil // only init has written
 	}
 	empty, err := conn.IsZero(ctx)
 	if err == nil && !empty {
@@ -133,7 +135,7 @@ func checkOverwrite(ctx context.Context, v *blockrepl.Volume, conn *blockrepl.Co
 	return err
 }
 
-// openSource opens what an init copies, and gives its size in bytes.
+// openSource opens the file or device to copy, and returns its size in bytes.
 func openSource(v *blockrepl.Volume, path string) (src *os.File, size int64, err error) {
 	limit, err := v.ImageSize()
 	if err != nil {
@@ -149,7 +151,7 @@ func openSource(v *blockrepl.Volume, path string) (src *os.File, size int64, err
 	}
 	same, err := isImage(v, src)
 	if err == nil && !same {
-		size, err = src.Seek(0, io.SeekEnd) // of devices too
+		size, err = src.Seek(0, io.SeekEnd) // also works for devices
 	}
 	switch {
 	case err != nil:
@@ -164,7 +166,7 @@ func openSource(v *blockrepl.Volume, path string) (src *os.File, size int64, err
 	return nil, 0, errors.Join(err, src.Close())
 }
 
-// copySource gives the pieces of src that are not zeroes to put, which does not keep them.
+// copySource calls put with the non-zero pieces of src.
 func copySource(ctx context.Context, v *blockrepl.Volume, src *os.File, size int64, put func(image.Change) error) error {
 	w := v.BeginWork("init", size)
 	defer w.End()
@@ -196,7 +198,7 @@ func isImage(v *blockrepl.Volume, f *os.File) (bool, error) {
 	}
 	b, err := os.Stat(v.Local().Image)
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil // Options.OpenImage gave one from elsewhere
+		return false, nil // Options.OpenImage supplied an image without a file
 	}
 	if err != nil {
 		return false, err

@@ -15,10 +15,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator, whose cluster lost a volume. Does: fills a new one with what an archive has, as an init
-// does with a file. Goes to: the image, or records where the volume exists already.
+// Comes from: the restore command. Does: replays an archive into an unused volume. Goes to: the loader of
+// init.go.
 
-// PlanRestore says what FromArchive would give a volume that does not exist yet.
+// PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
 	plan, at, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
 	if err != nil {
@@ -34,7 +34,8 @@ func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client
 		SizeBytes: plan.Base.Size, ReadBytes: int64(plan.Steps()) * archive.ChunkBytes, Lost: q.To == "" && plan.Line < len(plan.Head.Lines)-1}
 }
 
-// FromArchive gives the volume the content that one of an archive had.
+// FromArchive restores an archived state into v. If the store becomes unreachable, it waits and resumes where
+// it stopped.
 func (s *Service) FromArchive(ctx context.Context, v *blockrepl.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
 	size, err := v.ImageSize()
 	if err != nil {
@@ -52,7 +53,7 @@ func (s *Service) FromArchive(ctx context.Context, v *blockrepl.Volume, q client
 	}
 	r = planned(plan, at, &q)
 	r.Volume, r.VolumeBytes = v.Name(), size
-	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown behind the base
+	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown after the base
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
 	}
 	if q.DryRun {
@@ -66,7 +67,7 @@ func (s *Service) FromArchive(ctx context.Context, v *blockrepl.Volume, q client
 			if err := slow.wait(ctx, int64(len(c.Data))); err != nil {
 				return err
 			}
-			defer slow.rest(ctx, time.Now()) // the archive may be slow; who has to wait for the disk is in others' way
+			defer slow.rest(ctx, time.Now()) // times only the write: a slow archive does not load the local disks
 			return put(c)
 		}, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
 		plan.Waits = func(err error) {
@@ -88,14 +89,14 @@ func (s *Service) FromArchive(ctx context.Context, v *blockrepl.Volume, q client
 	}
 	r.Number, r.Time, r.Done = uint64(end.Seq), time.Unix(0, end.Time).UTC(), true
 	r.Seconds = time.Since(began).Seconds()
-	if view, err := v.ViewSoon(ctx); err == nil { // else it is all the same there
+	if view, err := v.ViewSoon(ctx); err == nil { // the restore has succeeded either way
 		r.UUID, r.State, r.Servers = view.Config.UUID.String(), client.VolumeState(view.State), copiesOf(&view)
 	}
 	v.PostNote(&replica.Note{Text: "volume was restored from an archive", Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
 	return r, nil
 }
 
-// planRestore finds what gives the moment that is asked for, to the volume of that name and uuid.
+// planRestore plans the restore of the requested moment into the volume with that name and uuid.
 func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (plan *archive.Plan, at string, err error) {
 	store, key, err := s.server.OpenArchive(q.ArchivePlace)
 	if err != nil {
@@ -140,16 +141,16 @@ func notFound(err error) error {
 	return err
 }
 
-// frontBytes is what is written last. A restore that was cut off leaves a volume that begins with zeroes: nobody
-// finds a file system or partitions there, and takes half of it for all.
+// frontBytes is the size of the volume's start, which is written last. An interrupted restore thus shows no
+// partition table or file system, and cannot be mistaken for a complete one.
 const frontBytes = 1 << 20
 
-// restored is a volume that is being filled.
+// restored is the destination of an archive.Plan.
 type restored struct {
 	put   func(image.Change) error
-	size  int64 // that it has
-	had   int64 // and that it had
-	wrote int64 // beside zeroes
+	size  int64 // of the destination
+	had   int64 // size of the archived volume
+	wrote int64 // bytes, excluding zeroes
 	front []byte
 }
 

@@ -24,11 +24,11 @@ import (
 // from then on all servers keep clients out. The master's sweep then calls runRollback, which
 // writes the old content. Goes to: a final record that ends the rollback.
 
-// rollbackPoll is how often a command looks whether it is done.
+// rollbackPoll is the interval at which the command checks for completion.
 const rollbackPoll = 100 * time.Millisecond
 
-// RollBack gives the volume the content back that it had at a bookmark, or says what that would change. While it
-// is going back already, that ends where it is, and it goes there instead.
+// RollBack reverts v to a bookmark or moment, or reports the effect of doing so in a dry run. It supersedes a
+// rollback in progress.
 func (s *Service) RollBack(ctx context.Context, v *blockrepl.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
 	view, err := v.ViewSoon(ctx)
 	if err != nil {
@@ -48,7 +48,7 @@ func (s *Service) RollBack(ctx context.Context, v *blockrepl.Volume, q client.Ro
 		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", blockrepl.ErrBadRequest, v.Name(), m.Seq, v.Committed())
 	}
 	earlier := v.PendingRollback()
-	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // no server can show either state any more
+	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
 		if r.Done = !q.DryRun; r.Done {
 			err = v.CommitBookmark(ctx, earlier.End())
 		}
@@ -61,7 +61,7 @@ func (s *Service) RollBack(ctx context.Context, v *blockrepl.Volume, q client.Ro
 	}
 	defer back.Close()
 	r.To, r.Records = back.Bookmark, v.Committed()-back.Seq
-	if earlier != nil && uint64(earlier.To) == r.To.Seq { // somebody has asked for it, and perhaps heard no answer
+	if earlier != nil && uint64(earlier.To) == r.To.Seq { // a retry, perhaps after a lost reply
 		if r.Undo = earlier.Undo(); !q.DryRun {
 			err = awaitRollback(ctx, v, earlier.Name, &r)
 		}
@@ -100,7 +100,7 @@ func (s *Service) RollBack(ctx context.Context, v *blockrepl.Volume, q client.Ro
 		if r.Undo = earlier.Undo(); r.Undo == r.To.Name {
 			r.Undo = ""
 		}
-		// For servers of a version that goes both ways, one after the other.
+		// Older versions would otherwise run both rollbacks in turn.
 		if err := v.CommitBookmark(ctx, earlier.End()); err != nil {
 			return r, err
 		}
@@ -114,7 +114,7 @@ func isNow(at string, now time.Time) bool {
 	return err == nil && m.Seq == 0 && !m.Time.Before(now)
 }
 
-// awaitBack waits until the volume has gone back from a bookmark, or cannot for now.
+// awaitRollback waits until the rollback with that undo bookmark completes or stalls.
 func awaitRollback(ctx context.Context, v *blockrepl.Volume, name string, r *client.RollbackReport) error {
 	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
 		b := v.PendingRollback()
@@ -123,13 +123,13 @@ func awaitRollback(ctx context.Context, v *blockrepl.Volume, name string, r *cli
 		}
 		r.Done = b == nil
 		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.To == r.To.Seq {
-			break // status says why
+			break // the status shows the reason
 		}
 	}
 	return nil
 }
 
-// undoName is that of the bookmark by which a rollback can be undone: one that there is not yet.
+// undoName returns an unused name for the undo bookmark.
 func undoName(now time.Time, all *client.BookmarkList) string {
 	name := "before-rollback-" + now.UTC().Format("20060102-150405")
 	for i, try := 2, name; ; i++ {
@@ -140,8 +140,8 @@ func undoName(now time.Time, all *client.BookmarkList) string {
 	}
 }
 
-// shortOf gives the servers in sync that cannot keep so many bytes, and how many they can. One that did not say is
-// taken to have room.
+// shortOf returns the in-sync servers that have room for fewer than bytes, with their room. Servers that did
+// not report are assumed to have enough.
 func shortOf(room map[string]int64, inSync []roster.Server, bytes int64) map[string]int64 {
 	short := map[string]int64{}
 	for _, s := range inSync {
@@ -152,7 +152,7 @@ func shortOf(room map[string]int64, inSync []roster.Server, bytes int64) map[str
 	return short
 }
 
-// least gives the server with the least room, "" where there is none.
+// least returns the server with the least room, or "".
 func least(short map[string]int64) (id string, room int64) {
 	for s, n := range short {
 		if id == "" || n < room || n == room && s < id {
@@ -197,7 +197,7 @@ func runRollback(ctx context.Context, v *blockrepl.Volume, b *writers.Back) (*bl
 	return nil, nil
 }
 
-// openTarget finds a server that can show what the volume goes back to, this one if it can.
+// openTarget opens the rollback's target state, locally if possible.
 func openTarget(ctx context.Context, v *blockrepl.Volume, b *writers.Back) (*blockrepl.LookBack, *blockrepl.RollbackStall, error) {
 	to := client.Moment{Seq: uint64(b.To)}
 	list, _ := v.BookmarksAt(ctx, to)
@@ -217,7 +217,7 @@ func openTarget(ctx context.Context, v *blockrepl.Volume, b *writers.Back) (*blo
 		return nil, stall, fmt.Errorf("%w: no server that answers can show number %d", past.ErrGone, b.To)
 	}
 	l, err := v.OpenBookmark(ctx, list.Bookmarks[i])
-	return l, nil, err // it is tried again
+	return l, nil, err // the sweep retries
 }
 
 // rollbackPass copies the old content over every extent that has changed since.

@@ -15,40 +15,40 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a command that another server passes on, and that may take hours, as a restore. Does: carries it out,
-// and says now and then that it goes on. Goes to: relay.go, by the messages that it has for every command.
+// Comes from: a relayed command that may take hours, such as a restore. Does: runs it as a long call, which
+// the caller polls. Goes to: relay.go, as ordinary requests.
 //
 //	POST /v1/…?errand=NAME     is answered, or 202: it goes on
 //	GET /v1/errands/NAME       the same, again and again, also over another link
 //	DELETE /v1/errands/NAME    nobody waits for it any more; there is no answer
 //
-// An older server overlooks the name. Then it answers within askTimeout, or not at all.
+// An older server ignores the name, and answers within askTimeout or not at all.
 
 const (
 	longKey  = "errand="
 	longPath = "/v1/errands/"
-	// keepAlive is after how long an errand says that it goes on.
+	// keepAlive is how long a poll waits before it is answered with 202.
 	keepAlive = 20 * time.Second
-	// orphanTimeout is how long an errand goes on while nobody asks for it: the link may be broken.
+	// orphanTimeout is how long a call continues without being polled, as when the link is down.
 	orphanTimeout = time.Minute
-	// pollRetry is the wait before it is asked for behind a link that broke.
+	// pollRetry is the pause after a failed poll.
 	pollRetry = time.Second
 )
 
-// errands are those that this server carries out for others.
+// longCalls tracks the long calls that this server is serving.
 type longCalls struct {
-	started atomic.Uint64 // counts those that this server gave to others
+	started atomic.Uint64 // counts outgoing calls, to name them
 
 	mu   sync.Mutex           // guards what follows
-	list map[string]*longCall // by the name that the asking server gave
+	list map[string]*longCall // by the name that the caller chose
 }
 
 type longCall struct {
-	asks chan caller   // capacity 1: one server asks, and waits for the answer
-	gone chan struct{} // capacity 1; has one when nobody waits for it any more
+	asks chan caller   // polls; capacity 1, since the caller sends one at a time
+	gone chan struct{} // cancellation; capacity 1
 }
 
-// caller is a question that wants an answer.
+// caller is the return address of a request or poll.
 type caller struct {
 	link *peer.Link
 	id   uint64
@@ -59,7 +59,7 @@ func (a caller) answer(m wire.Answer) {
 	a.link.Send(0, &m)
 }
 
-// AskLong is Ask for what may take any time. What the other server does ends with ctx.
+// AskLong is Ask without a time limit. Canceling ctx cancels the request on the peer.
 func (r *Relay) AskLong(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
 	if to == r.cfg.Self {
 		a := r.serve(ctx, &wire.Ask{Method: method, Path: path, Body: body})
@@ -96,14 +96,14 @@ func (r *Relay) AskLong(ctx context.Context, to record.ServerID, method, path st
 	return 0, nil, err
 }
 
-// cancelLong tells the other server that nobody waits for an errand. If it does not hear that, it finds out.
+// cancelLong releases a long call. If the message is lost, the peer times out.
 func (r *Relay) cancelLong(to record.ServerID, name string) {
 	if l, err := r.linkTo(to); err == nil {
 		l.Send(0, &wire.Ask{Method: http.MethodDelete, Path: longPath + name})
 	}
 }
 
-// splitName takes the name of an errand from the path of a question; "": it is none.
+// splitName removes a long call's name from a path. name is "" for an ordinary request.
 func splitName(path string) (plain, name string) {
 	i := strings.LastIndex(path, longKey)
 	if i < 1 || strings.ContainsAny(path[i:], "&") {
@@ -135,7 +135,7 @@ func (s *longCalls) end(name string) {
 	delete(s.list, name)
 }
 
-// again takes a question for an errand that is under linkTo. It reports whether there is one.
+// poll delivers a poll or a cancellation, and reports whether the call exists.
 func (s *longCalls) poll(l *peer.Link, q *wire.Ask) bool {
 	e := s.find(strings.TrimPrefix(q.Path, longPath))
 	if e == nil {
@@ -150,12 +150,12 @@ func (s *longCalls) poll(l *peer.Link, q *wire.Ask) bool {
 	}
 	select {
 	case e.asks <- caller{l, q.ID}:
-	default: // the last one is not taken yet; this one comes again
+	default: // the previous poll is still queued; the caller retries
 	}
 	return true
 }
 
-// serveLong carries out a command until it is done and its end was told, or nobody asks for it any more.
+// serveLong runs a command until its answer is delivered or the caller stops polling.
 func (r *Relay) serveLong(ctx context.Context, e *longCall, first caller, q *wire.Ask) {
 	done := make(chan *wire.Answer, 1)
 	var work sync.WaitGroup

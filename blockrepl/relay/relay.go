@@ -26,22 +26,21 @@ import (
 )
 
 const (
-	// askTimeout bounds a command that was passed on, here and there.
+	// askTimeout bounds a relayed request on both servers.
 	askTimeout = 2 * time.Minute
-	// inboundMax bounds the commands that are carried out for other servers at once. At one more the
-	// answer is that this server is busy.
+	// inboundMax bounds the concurrent requests from peers. Further ones are rejected as busy.
 	inboundMax = 64
-	// answerMax bounds an answer that is passed back, in bytes.
+	// answerMax bounds a relayed answer, in bytes.
 	answerMax = 16 << 20
 )
 
-// UnreachableError says why another server cannot be asked, and what to do about it.
+// UnreachableError explains why a request was not sent, and how to fix that.
 type UnreachableError struct {
 	Why, Next string
-	Linked    bool // there is a link to it
+	Linked    bool // a link exists, but cannot carry requests
 }
 
-// Error gives both in one line.
+// Error returns the reason and the advice in one line.
 func (e *UnreachableError) Error() string { return e.Why + ": " + e.Next }
 
 // Config connects a Relay to its server.
@@ -64,13 +63,13 @@ type Relay struct {
 // New returns a Relay that rejects inbound requests until SetHandler is called.
 func New(cfg Config) *Relay { return &Relay{cfg: cfg, busy: make(chan struct{}, inboundMax)} }
 
-// Ask passes a request on to the admin handler of another server, or of this one, and gives the answer.
-// An error means that none came: whether a command was carried out is not known then.
+// Ask sends a request to the admin handler of a server, possibly this one, and returns its answer. An error
+// means that no answer arrived.
 func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	q := &wire.Ask{Method: method, Path: path, Body: body}
-	if _, err := wire.Encode(nil, q); err != nil { // the link would close over it
+	if _, err := wire.Encode(nil, q); err != nil { // an unencodable message would close the link
 		return 0, nil, fmt.Errorf("pass a command on to server %s: %w", to, err)
 	}
 	if to == r.cfg.Self {
@@ -121,13 +120,13 @@ func Refusal(status int, body []byte) *client.CommandError {
 	return e
 }
 
-// NoReplyError says that another server was asked, and may have done it: only its answer did not come.
+// NoReplyError means that a request was sent but not answered. It may have been executed.
 type NoReplyError struct{ why error }
 
 func (e *NoReplyError) Error() string { return e.why.Error() }
 func (e *NoReplyError) Unwrap() error { return e.why }
 
-// linkTo is the link over which another server takes commands from this one.
+// linkTo returns the link to a peer if it can carry requests.
 func (r *Relay) linkTo(to record.ServerID) (*peer.Link, error) {
 	l := r.cfg.Links().To(to)
 	switch {
@@ -141,13 +140,13 @@ func (r *Relay) linkTo(to record.ServerID) (*peer.Link, error) {
 	return l, nil
 }
 
-// Passes reports whether this server passes commands on to another one at this moment.
+// Passes reports whether a request can currently be relayed to a peer.
 func (r *Relay) Passes(to record.ServerID) bool {
 	_, err := r.linkTo(to)
 	return err == nil
 }
 
-// Receive takes what concerns no volume.
+// Receive handles a peer's message that belongs to no volume. It does not block.
 func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.Ask:
@@ -157,7 +156,7 @@ func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 	}
 }
 
-// asked carries out what the other server passes on.
+// accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	refuse := func(status int, text, next string) {
 		body, _ := json.Marshal(client.CommandError{Text: text, Next: next, Code: client.CodeRefused}) // strings only
@@ -196,10 +195,10 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	})
 }
 
-// SetHandler names the handler of this server's admin address: other servers pass commands on to it, too.
+// SetHandler sets the admin handler that serves relayed requests.
 func (r *Relay) SetHandler(h http.Handler) { r.handler.Store(&h) }
 
-// serve has this server's admin handler answer.
+// serve runs a request through the local handler.
 func (r *Relay) serve(ctx context.Context, q *wire.Ask) *wire.Answer {
 	a := &answerWriter{header: http.Header{}, status: http.StatusOK}
 	req, err := http.NewRequestWithContext(ctx, q.Method, "http://blockrepl"+q.Path, bytes.NewReader(q.Body))
