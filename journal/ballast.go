@@ -13,42 +13,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ballastName is a file in the journal's directory that holds nothing. It takes room that
-// nobody else can fill meanwhile.
+// ballastName is a file in the journal's directory that only reserves disk space.
 const ballastName = "BALLAST"
 
-// ballast is given up when the disk is full all the same, by whoever else writes to it:
-// then pebble gets on, which would die of a log or manifest that it cannot write, and a
-// server can start, which has to write what its logs hold into tables. The janitor makes it
-// again when there is room. A crash at any time leaves it, a part of it, or none, and each
-// is right.
+// ballast is a file that is deleted if another writer fills the disk despite the reserve. The freed space
+// keeps pebble alive, which cannot survive a failed log or manifest write, and allows a server to start,
+// which flushes its logs to tables. The janitor recreates it when there is room. A crash may leave all, part
+// or none of it; each is valid.
 type ballast struct {
-	fs   vfs.FS // below what gives it up
+	fs   vfs.FS // below the layer that releases the ballast
 	dir  string
 	want int64 // bytes; 0: none is kept
 	log  *slog.Logger
 
-	mu      sync.Mutex   // held over its I/O: who needs the room waits for it
+	mu      sync.Mutex   // held during I/O, so that a writer that needs the space waits for it
 	size    atomic.Int64 // 0: there is none; changed under mu
-	useless atomic.Bool  // the file system allocates nothing ahead
+	useless atomic.Bool  // the file system cannot preallocate
 }
 
 func (b *ballast) path() string { return b.fs.PathJoin(b.dir, ballastName) }
 
-// find looks for the one of an earlier start.
+// find picks up the ballast of an earlier run.
 func (b *ballast) find() {
 	if i, err := b.fs.Stat(b.path()); err == nil {
 		b.size.Store(i.Size())
 	}
 }
 
-// bytes is what is free without it.
+// bytes returns the ballast's size.
 func (b *ballast) bytes() int64 { return b.size.Load() }
 
-// lacks reports whether it is to be made, or to be of another size, when there is room.
+// lacks reports whether the ballast should be created or resized once there is room.
 func (b *ballast) lacks() bool { return b.want > 0 && b.bytes() != b.want && !b.useless.Load() }
 
-// give removes it, and reports whether there was one.
+// give removes the ballast and reports whether there was one.
 func (b *ballast) give() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -73,8 +71,7 @@ func (b *ballast) removeLocked() error {
 	return syncDir(b.fs, b.dir)
 }
 
-// make makes it in the wanted size. Where the file system allocates nothing ahead there
-// is none.
+// make creates the ballast, unless the file system cannot preallocate.
 func (b *ballast) make() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -104,7 +101,7 @@ func (b *ballast) allocate() error {
 	return errors.Join(err, f.Close())
 }
 
-// allocate makes an empty file n bytes long, with all its room.
+// allocate extends an empty file to n allocated bytes.
 func allocate(f vfs.File, n int64) error {
 	if fd := f.Fd(); fd != vfs.InvalidFd {
 		return unix.Fallocate(int(fd), 0, 0, n)

@@ -9,9 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// creatingName is a file that is there from before pebble's first file until the
-// first Open returns. A power cut in between can leave a database that names files
-// which are gone; this file is the proof that nothing was ever promised by it.
+// creatingName is a marker that exists from before pebble's first file until the first Open returns. A power
+// cut in between can leave a database that refers to missing files; the marker proves that it never
+// acknowledged a write.
 const creatingName = "CREATING"
 
 // makeDir creates a directory and makes it durable, with those above it that it
@@ -66,7 +66,7 @@ func (j *Journal) beginCreation() error {
 			continue
 		}
 		if !started {
-			return nil // a journal that was completely created, or pebble will say what else
+			return nil // a complete journal, or something that pebble will reject
 		}
 		if err := j.fs.RemoveAll(j.fs.PathJoin(j.o.Dir, n)); err != nil {
 			return fmt.Errorf("remove what an unfinished creation left: %w", err)
@@ -85,7 +85,7 @@ func (j *Journal) beginCreation() error {
 	return syncDir(j.fs, j.o.Dir)
 }
 
-// wasCreated gives fs.ErrNotExist for what beginCreation would begin with.
+// wasCreated returns fs.ErrNotExist if beginCreation would create a new database.
 func (j *Journal) wasCreated() error {
 	names, err := j.fs.List(j.o.Dir)
 	if err != nil {
@@ -98,12 +98,12 @@ func (j *Journal) wasCreated() error {
 	return nil
 }
 
-// endCreation makes the new database count.
+// endCreation commits the creation by removing the marker.
 func (j *Journal) endCreation() error {
 	if !j.creating {
 		return nil
 	}
-	// First the names of pebble's files, then the end of the proof.
+	// Pebble's files must be durable before the marker goes.
 	if err := syncDir(j.fs, j.o.Dir); err != nil {
 		return err
 	}

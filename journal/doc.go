@@ -3,30 +3,26 @@
 //
 // # Promise
 //
-// What Pending.Wait returned nil for survives a crash of the process and of the
-// machine, together with everything that was written to the same log before it.
-// After a crash a log ends at some record that was written, never before the last
-// one that was waited for, and each Batch is there as a whole or not at all (but
-// see Batch about large ones). A record that is damaged is never returned: the
-// error names its number. The first failed sync is final: nothing succeeds after
-// it until the journal is opened again.
+// Once Pending.Wait returns nil, the batch and all earlier writes to the same log survive a crash of the
+// process or the machine. After a crash a log ends at a written record, never before the last one waited for,
+// and each Batch is present in full or not at all (but see Batch for exceptions). A damaged record is never
+// returned: the error names its number. The first failed sync is final: nothing succeeds until the journal is
+// reopened.
 //
 // # What it does not promise
 //
-// It never guesses. A flipped bit near the end of a database that was not closed
-// looks like the torn tail of a crash, and pebble drops what follows. The journal
-// cannot know; who remembers the last number elsewhere (peers, a mark in another
-// file) must compare it with Log.Last. A full disk is refused with ErrNoSpace
-// before pebble meets it, unless somebody else fills it when the ballast is gone.
+// It never guesses. A flipped bit near the end of a database that was not closed looks like the torn tail of
+// a crash, and pebble drops what follows. The journal cannot detect that; the caller must remember the last
+// number elsewhere (peers, a mark in another file) and compare it with Log.Last. A full disk is refused with
+// ErrNoSpace before pebble meets it, unless another writer fills it after the ballast is gone.
 //
 // # Shapes
 //
 //	Journal ── one database, one directory, one process
 //	  └ Log ── one volume: begin Pos │ First … Last │ segments │ meta │ quarantines
 //
-// Write applies a Batch to the log and gives a Pending; several may be on their
-// way, one sync serves all that wait. The order of Write calls is the order of
-// durability.
+// Write applies a Batch to the log and returns a Pending. Several may be outstanding, and one sync covers
+// them all. Batches become durable in the order of the Write calls.
 //
 // # Keys and values
 //
@@ -39,8 +35,8 @@
 //	'q' volume[16] name                  a quarantine: JSON of what was cut, below
 //	'r' volume[16] segment u32 number u64   offset u64 little-endian, then the record verbatim
 //
-// The offset is the number of record bytes written to this log up to and with this
-// record. The difference of two is what lies between them, without an index.
+// The offset is the total of record bytes written to this log, including this record. Subtracting two offsets
+// yields the size of a range without an index.
 //
 // A log's numbers are cut into segments, so that a tail of any size can be set
 // aside by a few bytes in one synced batch. A cut opens a new segment behind the
@@ -70,9 +66,8 @@
 //
 //	payload.000007 │ record 812 ··│ record 813 ·····│ record 815 ··│ free │
 //
-// A file has a fixed size, that of a memtable, and holds records of one segment. When none of
-// them counts any more it is written again from its beginning. What 'p' says of it,
-// little-endian:
+// A file has the fixed size of a memtable and holds records of one segment. Once none of them is needed, it
+// is reused from the start. Its 'p' entry, little-endian:
 //
 //	 0  [16]  volume
 //	16  u32   segment
@@ -82,8 +77,8 @@
 //	40  u64   payloads up to this number were synced when this was written
 //	48  u64   XXH3-64 of all before
 //
-// File and WAL are synced at once. So a crash may leave a header without its payload: above the
-// synced number the log then ends before it, below it is damage, as of any other record.
+// The file and the WAL are synced concurrently, so a crash may leave a header without its payload. Above the
+// synced number, the log then ends before that record; below it, the record counts as damaged.
 //
 // The first large record makes the format "blockrepl journal 2", which the first version of the
 // program refuses. Close makes it 1 again when there are no payload files any more.
@@ -101,17 +96,16 @@
 //
 // # Room
 //
-// The journal's directory holds, beside pebble's files:
+// Besides pebble's files, the journal's directory holds:
 //
-//	BALLAST       room that nobody else can fill (ballast.go)
+//	BALLAST       reserved space (ballast.go)
 //	old.N.log     logs that are written again (logfiles.go); removed by each start
 //	payload.N     payload files (payloadfiles.go), up to three of them to be written again
 //
-// When room gets short the old logs and what is free in payload files go first, and large
-// records go through pebble as all others; then what was trimmed, in tables and logs.
-// Writes are refused at the reserve (SizesOf). Where a write of pebble's finds no room all
-// the same, the ballast goes, and the write is tried once more. It is made again when there
-// is room.
+// When space gets short, the journal first frees the old logs and the unused parts of payload files, and
+// sends large records through pebble. Next it frees trimmed data in tables and logs. It rejects writes at the
+// reserve (SizesOf). If pebble runs out of space anyway, the ballast is deleted and the write retried once.
+// The ballast is recreated when there is room.
 //
 // # Failure
 //

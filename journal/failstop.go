@@ -13,26 +13,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// failStop stands between pebble and the file system. The first changing call that
-// fails is the last that reaches the disk: from then on the files on disk stay as
-// they are, as if the process had been killed at that moment, while pebble is told
-// that all went well, on files in memory.
+// failStop sits between pebble and the file system. After the first failed mutation, nothing more reaches the
+// disk: the files stay as if the process had been killed at that moment, while pebble sees its calls succeed
+// on files in memory.
 //
-// Why not let pebble see the error: it dies of many (a WAL that cannot be closed or
-// created ends the process by a throw that nothing can recover), goes on after
-// others, and a process that dies takes all volumes and the reason with it. The
-// journal sees the failure here first, refuses everything that comes later, lets no
-// Wait succeed any more, and can still be closed in order.
+// Pebble must not see the error. It crashes on many (failing to close or create a WAL is an unrecoverable
+// throw) and continues after others, and a crash would take down all volumes and lose the reason. This way
+// the journal sees the failure first, rejects later writes, fails every Wait, and can still close cleanly.
 //
-// One error passes: a table that does not fit on a full disk. Pebble keeps what it
-// has and tries again; the guard of free space keeps clients out meanwhile. But not while
-// it opens, which would last as long, without a word.
+// One error is passed on: a table that does not fit on a full disk. Pebble keeps the data and retries, while
+// the space check holds clients off. That does not apply during Open, which would hang silently.
 type failStop struct {
 	vfs.FS
 	failed func(error) // called once, before the failing call returns
 	opened atomic.Bool
 	dead   atomic.Bool
-	memory *vfs.MemFS // of what is written after the failure
+	memory *vfs.MemFS // holds the files created after the failure
 }
 
 func newFailStop(fs vfs.FS, failed func(error)) *failStop {
@@ -42,7 +38,7 @@ func newFailStop(fs vfs.FS, failed func(error)) *failStop {
 // Unwrap is part of vfs.FS.
 func (f *failStop) Unwrap() vfs.FS { return f.FS }
 
-// check takes the outcome of a changing call and gives what pebble is told.
+// check takes the result of a mutation and returns the error that pebble may see.
 func (f *failStop) check(op, name string, err error) error {
 	if err == nil {
 		return nil
@@ -240,8 +236,7 @@ func (f *failStopFile) sync(fn func() error) error {
 	return f.fs.check("sync", f.name, fn())
 }
 
-// SyncTo is part of vfs.File. Its error counts like that of Sync: the kernel tells
-// a lost write only once.
+// SyncTo is part of vfs.File. Its error counts like that of Sync: the kernel reports a lost write only once.
 func (f *failStopFile) SyncTo(n int64) (full bool, err error) {
 	if f.fs.dead.Load() {
 		return true, nil

@@ -8,10 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// headersAhead is how many headers one iterator reads: it keeps on disk what is trimmed meanwhile.
+// headersAhead bounds the headers read through one iterator, which pins trimmed data on disk.
 const headersAhead = 4096
 
-// Header gives that of one record, of which the payload may be damaged. Errors are as from Get.
+// Header returns a record's header, even if its payload is damaged. Errors are as for Get.
 func (l *Log) Header(seq record.Seq) (record.Header, error) {
 	if err := l.within(seq); err != nil {
 		return record.Header{}, err
@@ -23,8 +23,8 @@ func (l *Log) Header(seq record.Seq) (record.Header, error) {
 	return h, nil
 }
 
-// Headers calls fn for the headers of the records from..to, in order. It reads and verifies no
-// payload, so it says much sooner than Read which bytes were changed. Errors are as from Read, or fn's.
+// Headers calls fn for the headers of the records from..to, in order. It reads and verifies no payload, so it
+// finds the changed ranges much faster than Read. Errors are as from Read, or fn's.
 func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error {
 	if err := l.within(from); err != nil {
 		return err
@@ -50,7 +50,7 @@ func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error 
 	return nil
 }
 
-// headers appends those of the first records of a range, at least one.
+// headers appends the headers of a non-empty prefix of a range.
 func (l *Log) headers(list []record.Header, r keyRange) (_ []record.Header, err error) {
 	if err := l.j.readers.enter(); err != nil {
 		return nil, err

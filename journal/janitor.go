@@ -25,7 +25,7 @@ type waste struct {
 	born  uint64 // flushes before it was deleted
 }
 
-// garbage is what was deleted of one log and may lie in tables, in order.
+// garbage lists, in order, a log's deleted ranges that may still be in tables.
 type garbage struct {
 	mu    sync.Mutex
 	list  []waste
@@ -61,11 +61,10 @@ func (l *Log) dropped(drop []span, n uint64, tomb bool) {
 	}
 }
 
-// take gives what is worth to be excised now: at least a memtable's size in tables,
-// or so many small leftovers that they slow down reading, or old ones: each flush may
-// have made a small table of them. Deletions that may still
-// be in the memtable stay, for Excise would force its flush; but not when they keep
-// very much space occupied, or any that is needed now.
+// take removes and returns the spans worth excising now: at least a memtable's size in tables, enough small
+// leftovers to slow down reads, or old ones, of which each flush may have made a small table. It skips
+// deletions that may still be in the memtable, because Excise would force a flush, unless they occupy very
+// much space or space is needed now.
 func (g *garbage) take(j *Journal, needed bool) []span {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -98,7 +97,7 @@ func (g *garbage) take(j *Journal, needed bool) []span {
 	return out
 }
 
-// join gives the spans of a list, neighbours as one.
+// join returns the spans of a list, with adjacent ones merged.
 func join(list []waste) []span {
 	var out []span
 	for _, w := range list {
@@ -111,19 +110,19 @@ func join(list []waste) []span {
 	return out
 }
 
-// onDisk estimates what the tables hold of the spans, in bytes.
+// onDisk estimates the bytes that the spans occupy in tables.
 func (j *Journal) onDisk(list []span) (sum uint64) {
 	for _, s := range list {
 		n, err := j.db.EstimateDiskUsage(s.lo, s.hi)
 		if err != nil {
-			continue // it decides on the time of a cleaning only
+			continue // the estimate only affects the timing of a cleanup
 		}
 		sum += n
 	}
 	return sum
 }
 
-// janitor frees what was deleted. One goroutine, run, from start to stop.
+// janitor frees the space of deleted records. Its goroutine, run, lasts from start to stop.
 type janitor struct {
 	flushes atomic.Uint64 // of pebble since the journal was opened
 	signal  chan struct{} // capacity 1: a pending wake-up is enough
@@ -131,7 +130,7 @@ type janitor struct {
 	done    chan struct{}
 
 	mu    sync.Mutex
-	spans []span // to be excised, beside those of the logs
+	spans []span // to be excised, in addition to the logs' garbage
 
 	compacted uint64    // flushes at the last compaction; run's own
 	pressed   time.Time // when room was last made because it was short; run's own
@@ -189,9 +188,8 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	}
 }
 
-// press begins to make room where it is short, and reports whether it is: old logs go, and
-// what is in the others is written into tables, without what was trimmed meanwhile. A disk
-// that stays full costs one look at a time.
+// press starts freeing space if it is short, and reports whether it did. It removes old logs and flushes the
+// others to tables, which drops trimmed records. It acts at most once per cleanEvery.
 func (w *janitor) press(j *Journal) bool {
 	if !j.space.short.Load() || time.Since(w.pressed) < cleanEvery || j.Err() != nil {
 		return false
@@ -240,9 +238,9 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 	}
 }
 
-// free takes a span out of the tables. Of one that it cuts through pebble (v2.1.7)
-// looks for the next key beside the span and takes no error for no key: where that key
-// is in a damaged block the rest of the table would go, too. So we look first.
+// free excises a span from the tables. When the span splits a table, pebble (v2.1.7) seeks the neighbouring
+// key and mistakes an error for the absence of one, so a damaged block there would drop the rest of the
+// table. Hence free reads both neighbours first.
 func (j *Journal) free(ctx context.Context, s span) error {
 	it, err := j.db.NewIter(nil)
 	if err != nil {

@@ -32,8 +32,8 @@ type Journal struct {
 	files    *logFiles
 	payloads payloads
 
-	// apply guards the order of batches in pebble, and that nobody enters it
-	// after a panic of its commit path, which leaves pebble's own lock held.
+	// apply orders the batches in pebble, and keeps callers out after a panic in its commit path, which
+	// leaves pebble's own lock held.
 	apply     sync.Mutex
 	abandoned bool // pebble panicked; guarded by apply
 	failure   atomic.Pointer[error]
@@ -51,9 +51,8 @@ type Journal struct {
 // directory holds something else.
 func Open(o Options) (*Journal, error) { return open(o, false) }
 
-// OpenReadOnly opens an existing journal of a stopped server for looking at it.
-// Nothing is written, not even what a recovery would clean up. fs.ErrNotExist where Open
-// would make one.
+// OpenReadOnly opens a stopped server's journal for inspection. It writes nothing, not even recovery's
+// cleanup. It returns fs.ErrNotExist where Open would create a journal.
 func OpenReadOnly(o Options) (*Journal, error) { return open(o, true) }
 
 func open(o Options, readOnly bool) (*Journal, error) {
@@ -100,7 +99,7 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	if err != nil {
 		closing := j.closeDB()
 		if err = j.lacksRoom(err); errors.Is(err, ErrNoSpace) {
-			closing = nil // the same, in other words
+			closing = nil // it would repeat err
 		}
 		return nil, errors.Join(fmt.Errorf("open journal %s: %w", o.Dir, err), closing)
 	}
@@ -158,7 +157,7 @@ func (j *Journal) openPebble() (err error) {
 	o.Lock = j.lock
 	j.db, err = pebble.Open(j.o.Dir, o)
 	if errors.Is(err, chunk.ErrInvalidChunk) || errors.Is(err, chunk.ErrZeroedChunk) {
-		// Whatever comes behind it was called durable, and cannot be found any more.
+		// The data after the damage was acknowledged as durable and is now unreachable.
 		return fmt.Errorf("the newest log in %s is damaged; put the data directory back, or start with an empty one: %w", j.o.Dir, err)
 	}
 	if err != nil {
@@ -225,11 +224,10 @@ func (j *Journal) events() *pebble.EventListener {
 	}
 }
 
-// Log gives the log of a volume, opens it when it is not open yet, and creates it
-// when there is none (it is on disk with its first Write). The log's end is
-// verified; damage that leaves the end known is in Log.Damage. With a
-// *CorruptError the end is not known: the log is returned too, but only for Meta,
-// Quarantines, Salvage and a Write with Reset.
+// Log returns a volume's log, opening or creating it if necessary; a new log reaches the disk with its first
+// Write. It verifies the log's end. Damage that leaves the end known is listed by Log.Damage. If the end is
+// unknown, Log returns a *CorruptError together with the log, which then supports only Meta, Quarantines,
+// Salvage and a Write with Reset.
 func (j *Journal) Log(v record.VolumeID) (*Log, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -270,8 +268,8 @@ func (j *Journal) Volumes() ([]record.VolumeID, error) {
 	return out, nil
 }
 
-// volumesByRecords finds the volumes of which there are records: what hides the
-// others' states from an iterator may be the damage of an old value.
+// volumesByRecords lists volumes by their record keys. It is the fallback when damage, perhaps only to an old
+// value, stops the iteration over states.
 func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 	if j.readers.enter() != nil {
 		return nil
@@ -281,14 +279,14 @@ func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 	if err != nil {
 		return nil
 	}
-	defer it.Close() // it reads only, and who calls has an error already
+	defer it.Close() // read-only, and the caller already has an error
 	for ok := it.First(); ok && len(it.Key()) == recordKeyLen; {
 		v := record.VolumeID(it.Key()[1:])
 		_, closer, err := j.db.Get(volumeKey(keyState, v))
 		if err == nil {
 			err = closer.Close()
 		}
-		if !errors.Is(err, pebble.ErrNotFound) { // else they are what is left of one that was dropped
+		if !errors.Is(err, pebble.ErrNotFound) { // otherwise these are leftovers of a dropped volume
 			out = append(out, v)
 		}
 		ok = it.SeekGE(after(volumeKey(keyRecord, v)))
@@ -335,15 +333,14 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	return nil
 }
 
-// Free is how many bytes ordinary writes may still add, by the free space of the
-// file system without the reserve. It is a look at the present, not a reservation.
+// Free returns how many bytes ordinary writes may still add: the file system's free space minus the reserve.
+// It is a snapshot, not a reservation.
 func (j *Journal) Free() int64 { return j.space.free() }
 
-// Space is the free space of the file system, and what of it is kept from ordinary writes,
-// both in bytes.
+// Space returns the file system's free bytes, and the reserve that ordinary writes may not use.
 func (j *Journal) Space() (free, reserve int64) { return j.space.look(), j.space.reserve }
 
-// DiskBytes is what the database occupies on disk now, in bytes; 0 when it is closed.
+// DiskBytes returns the database's size on disk, or 0 if it is closed.
 func (j *Journal) DiskBytes() int64 {
 	if j.readers.enter() != nil {
 		return 0
@@ -361,9 +358,9 @@ func (j *Journal) Err() error {
 	return nil
 }
 
-// Close syncs what was written, ends all goroutines and releases the directory. It
-// waits for reads that are under way, not for what their fn does; later ones get
-// ErrClosed. Nothing else may run or be called after it. A second Close does nothing.
+// Close syncs what was written, ends all goroutines and releases the directory. It waits for reads that are
+// under way, but not for their callbacks; later ones get ErrClosed. Nothing else may run or be called after
+// it. A second Close does nothing.
 func (j *Journal) Close() error {
 	if j.closed.Swap(true) {
 		return nil
@@ -392,7 +389,7 @@ func (j *Journal) Close() error {
 	return nil
 }
 
-// openLogs gives the logs that are open.
+// openLogs returns the open logs.
 func (j *Journal) openLogs() []*Log {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -408,8 +405,8 @@ func sortedLogs(logs map[record.VolumeID]*Log) []*Log {
 	return out
 }
 
-// closeDB closes pebble, unless it panicked while it held its own locks: then it
-// is left alone, and the process has been told to end.
+// closeDB closes pebble, unless it panicked while holding its own locks. In that case the process is already
+// exiting.
 func (j *Journal) closeDB() error {
 	j.apply.Lock()
 	abandoned := j.abandoned
@@ -420,7 +417,7 @@ func (j *Journal) closeDB() error {
 	return errors.Join(j.db.Close(), j.lock.Close(), j.Err())
 }
 
-// usable says whether the journal is open.
+// usable returns ErrClosed after Close.
 func (j *Journal) usable() error {
 	if j.closed.Load() {
 		return ErrClosed
@@ -441,7 +438,7 @@ func (j *Journal) scan(prefix []byte, fn func(k, v []byte) error) error {
 	return j.scanInside(prefix, fn)
 }
 
-// scanInside is scan for who keeps the database open by other means.
+// scanInside is scan for callers that already keep the database open.
 func (j *Journal) scanInside(prefix []byte, fn func(k, v []byte) error) error {
 	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {

@@ -51,7 +51,7 @@ func putRecordKey(k []byte, v record.VolumeID, segment uint32, seq record.Seq) {
 	binary.BigEndian.PutUint64(k[volumeKeyLen+4:], uint64(seq))
 }
 
-// parseRecordKey gives segment and number of a key of recordKey's form.
+// parseRecordKey returns the segment and number of a key of recordKey's form.
 func parseRecordKey(k []byte) (segment uint32, seq record.Seq, ok bool) {
 	if len(k) != recordKeyLen || k[0] != keyRecord {
 		return 0, 0, false
@@ -85,7 +85,7 @@ type keyRange struct {
 	Last    record.Seq `json:"last"`
 }
 
-// bounds gives the keys of the range, end excluded.
+// bounds returns the keys of the range, end excluded.
 func (r keyRange) bounds(v record.VolumeID) (lo, hi []byte) {
 	// Last+1 and not the next key there is: runs that follow each other must join.
 	return recordKey(v, r.Segment, r.First), recordKey(v, r.Segment, r.Last+1)
@@ -102,7 +102,7 @@ func spans(v record.VolumeID, ranges []keyRange) []span {
 	return out
 }
 
-// state is what a log persists about itself.
+// state is a log's persistent state.
 //
 // Invariant: segments ascend by First, their ids are at most highest, there is at
 // least one, and the first's First <= begin.Seq+1.
@@ -177,7 +177,7 @@ func (s *state) segmentOf(seq record.Seq) uint32 {
 	return s.segments[i].ID
 }
 
-// ranges gives the key ranges of the numbers first..last, both included.
+// ranges returns the key ranges of the numbers first..last, both included.
 func (s *state) ranges(first, last record.Seq) []keyRange {
 	var out []keyRange
 	for i, g := range s.segments {

@@ -11,19 +11,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Write, with records that follow the log's end. Does: puts the large ones into
-// payload files before pebble gets the batch, and knows what of them is synced.
-// Goes to: step.commit, which writes the places; Pending.Wait, which syncs file and WAL at once.
+// Comes from: Write, with records that follow the log's end. Does: puts the large ones into payload files
+// before pebble gets the batch, and tracks how far they are synced. Goes to: step.commit, which writes the
+// places; Pending.Wait, which syncs file and WAL concurrently.
 //
-// A crash may so leave a header without its payload. Then the log ends before it, as at
-// any other torn end (beforeTorn). What could not be undone by that, Meta, Cut and Reset, is
-// handed to pebble only when all payloads before it are synced.
+// A crash may therefore leave a header without its payload. The log then ends before it, as with any torn
+// tail (beforeTorn). Meta, Cut and Reset cannot be undone that way, so they go to pebble only after all
+// earlier payloads are synced.
 
-// largeRecords is what a log knows of its payload files. Guarded by Log.write.
+// largeRecords tracks a log's payload files. Guarded by Log.write.
 type largeRecords struct {
 	files   []*payloadFile // in the order in which they were begun
 	filling *payloadFile   // the one that is written to; nil: the next record begins one
-	open    []*payloadFile // whose entries the database may not have in their last form
+	open    []*payloadFile // files whose entries in the database may be stale
 }
 
 // synced is a file and how far a Pending needs it.
@@ -56,7 +56,7 @@ func (s *step) putLarge(recs []*record.Record) error {
 	return nil
 }
 
-// fileFor gives a file with room for n bytes. New ones begin with e.
+// fileFor returns a file with room for n bytes. A new file gets the entry e.
 func (g *largeRecords) fileFor(p *payloads, e fileEntry, n int64) *payloadFile {
 	if f := g.filling; f != nil && f.segment == e.segment && int64(f.blocks)*payloadBlock+n <= p.size {
 		return f
@@ -75,7 +75,7 @@ func (g *largeRecords) sync() {
 	}
 }
 
-// unsynced is what a batch that is handed to pebble now must wait for besides.
+// unsynced returns the payload syncs that a batch committed now must also wait for.
 func (g *largeRecords) unsynced() (out []synced) {
 	for _, f := range g.open {
 		if n := f.written.Load(); f.synced.Load() < n {
@@ -85,7 +85,7 @@ func (g *largeRecords) unsynced() (out []synced) {
 	return out
 }
 
-// putEntries puts what changed about the files.
+// putEntries adds the changed file entries to pb.
 func (g *largeRecords) putEntries(pb *pebble.Batch) error {
 	for _, f := range g.open {
 		e := f.entry()
@@ -100,7 +100,7 @@ func (g *largeRecords) putEntries(pb *pebble.Batch) error {
 	return nil
 }
 
-// settle closes the files of which the database knows all.
+// settle closes the finished files whose entries are up to date.
 func (g *largeRecords) settle() {
 	g.open = slices.DeleteFunc(g.open, func(f *payloadFile) bool {
 		done := f != g.filling && f.saved.whole == f.last && f.saved == f.entry()
@@ -117,9 +117,9 @@ func (g *largeRecords) forget(gone []*payloadFile) {
 	g.files, g.open = slices.DeleteFunc(g.files, in), slices.DeleteFunc(g.open, in)
 }
 
-// leaveFiles gives up the payload files in which no record counts any more, as the
-// database has the log. The one that is written to stays: on a quiet volume each record may be
-// trimmed before the next. Its caller holds write.
+// leaveFiles releases the payload files that hold no live record according to the database. The current file
+// stays, because on a quiet volume each record may be trimmed before the next arrives. The caller holds
+// write.
 func (l *Log) leaveFiles() {
 	if len(l.large.files) == 0 || l.bad != nil {
 		return
@@ -136,7 +136,7 @@ func (l *Log) leaveFiles() {
 	}
 	aside, _, err := l.quarantinedRanges()
 	if err != nil {
-		return // whose they are is not known
+		return // a quarantine might own them
 	}
 	gone = slices.DeleteFunc(gone, func(f *payloadFile) bool {
 		f.aside = f.within(aside)
@@ -154,9 +154,8 @@ func (f *payloadFile) within(ranges []keyRange) bool {
 	})
 }
 
-// beforeTorn gives the number at which a segment's end is whole: last, or the one before the
-// first record whose payload a crash has cut short. What is whole may still be in memory only,
-// after a crash of the process alone, and is synced.
+// beforeTorn returns the end of a segment's intact records: last, or the number before the first torn
+// payload. It syncs the intact payloads, which after a process crash may be only in the page cache.
 func (l *Log) beforeTorn(segment uint32, last record.Seq) (record.Seq, error) {
 	for _, f := range l.large.files {
 		if f.segment != segment || f.saved.whole >= f.last {
@@ -199,10 +198,10 @@ func (f *payloadFile) syncFound() error {
 	return err
 }
 
-// giveRest gives back the room behind the last record of each file.
+// giveRest frees the unused space after the last record of each file.
 func (l *Log) giveRest() {
 	if !l.write.TryLock() {
-		return // the next time: who writes may wait for this room
+		return // try later: the writer may be waiting for this space
 	}
 	defer l.write.Unlock()
 	for _, f := range l.large.files {

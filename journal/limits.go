@@ -26,8 +26,7 @@ const (
 )
 
 const (
-	// memTableSize is pebble's MemTableSize, in bytes: what is trimmed before so
-	// much was written never reaches a table.
+	// memTableSize is pebble's MemTableSize, in bytes. Records trimmed before it fills never reach a table.
 	memTableSize = 64 << 20
 
 	// memTables is how many memtables may wait for their flush before writes
@@ -48,9 +47,9 @@ const (
 	// trimBytes is how much is trimmed between two DeleteRange, in bytes.
 	trimBytes = 1 << 20
 
-	// leftoversMax is how many freed but unexcised runs a log may have in tables, and
-	// after how many flushes what is trimmed is deleted, and what is deleted is freed,
-	// however little it is: each flush makes a table for each volume that wrote.
+	// leftoversMax bounds a log's deleted but unexcised runs. It is also the number of flushes after which
+	// even a few trimmed records are deleted, and deleted ones freed, because each flush makes a table per
+	// active volume.
 	leftoversMax = 64
 
 	// compactEvery is how many flushes lie between two compactions of the small
@@ -65,9 +64,8 @@ const (
 	// readBytesMax bounds one Read, in bytes, whatever the caller asks for.
 	readBytesMax = 64 << 20
 
-	// aheadMin and aheadMax bound what Read takes from the database before it calls
-	// fn, in bytes, and so what an fn that has enough throws away: it doubles from
-	// one to the other.
+	// aheadMin and aheadMax bound Read's read-ahead, in bytes, and so the work wasted if fn stops early. It
+	// doubles from one to the other.
 	aheadMin = 64 << 10
 	aheadMax = 1 << 20
 
@@ -77,27 +75,25 @@ const (
 	// memTableLeast is the smallest memtable that a small file system gets, in bytes.
 	memTableLeast = 8 << 20
 
-	// slackBytes is what pebble writes beside logs and tables, in bytes: manifests, small
-	// keys, and the tables' own keys and sums.
+	// slackBytes is pebble's overhead beyond logs and table data, in bytes: manifests, small keys, and the
+	// tables' own keys and sums.
 	slackBytes = 8 << 20
 
 	// freeingBytes is what the deletion of a range writes at most, in bytes.
 	freeingBytes = 1 << 20
 
-	// logAhead is how far a log is allocated ahead of its end, in bytes. The next so much is
-	// filled with zeroes when the log was synced logSyncs times since the last: to write it
-	// twice costs as much as a few commits of the file system's journal.
+	// logAhead is how far a log is allocated ahead of its end, in bytes. The next stretch is zero-filled if
+	// the previous one saw logSyncs syncs, since writing it twice costs only as much as a few file system
+	// journal commits.
 	logAhead = 1 << 20
 	logSyncs = 16
 
-	// cleanBelow is how much must be free beyond the reserve for the journal to take its
-	// time with what nobody needs any more, in bytes; with less all of it goes, at most
-	// every cleanEvery, before records go that are kept for servers that are away.
+	// cleanBelow is the free space beyond the reserve, in bytes, below which garbage is freed eagerly, at
+	// most once per cleanEvery. That happens before records kept for absent servers are dropped.
 	cleanBelow = 192 << 20
 	cleanEvery = time.Second
 
-	// spaceEvery bounds how old and how far off the last look at free space may
-	// be when a write is judged by it.
+	// spaceEvery and spaceEveryBytes bound the staleness of the free space by which a write is judged.
 	spaceEvery      = 100 * time.Millisecond
 	spaceEveryBytes = 4 << 20
 

@@ -17,14 +17,14 @@ type Log struct {
 	j *Journal
 	v record.VolumeID
 
-	// write is held by whoever changes the log, over the hand-over to pebble. It
-	// guards what follows, and with mu every change of what mu guards.
+	// write is held during every change of the log, including the commit to pebble. It guards the fields
+	// below. Changing those under mu requires both locks.
 	write sync.Mutex
 	// deleted is the highest number whose deletion was written. Invariant:
 	// state.segments still names every record above it, trimmed or not.
 	deleted       record.Seq
 	deletedOffset uint64
-	deletedAt     uint64 // pebble's flushes when a trim last did
+	deletedAt     uint64 // pebble's flush count at the last deletion by a trim
 	exists        bool   // state is in the database
 	dirty         bool   // state has changes that no batch carries yet
 	known         bool   // the state in the database was whole
@@ -92,7 +92,7 @@ func (l *Log) broken() error {
 	return nil
 }
 
-// Meta gives the value of a key written by a MetaOp, in a new slice.
+// Meta returns the value of a key written by a MetaOp, in a new slice.
 func (l *Log) Meta(key string) (value []byte, ok bool, err error) {
 	if err := l.j.usable(); err != nil {
 		return nil, false, err
@@ -112,7 +112,7 @@ func (l *Log) Meta(key string) (value []byte, ok bool, err error) {
 	return value, true, closer.Close()
 }
 
-// MetaAll gives all meta values of the volume.
+// MetaAll returns all meta values of the volume.
 func (l *Log) MetaAll() (map[string][]byte, error) {
 	out := map[string][]byte{}
 	err := l.j.scan(volumeKey(keyMeta, l.v), func(k, v []byte) error {

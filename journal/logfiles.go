@@ -11,11 +11,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// logFiles stands below pebble for the files of its log (WAL). They took more of a small
-// disk than all records: pebble allocates 70 MiB for each, however little it will hold, and
-// keeps four old ones to write them again: a sync of blocks that were written before leaves
-// the file system's own journal alone. Here a log is allocated a little ahead of its end, or
-// filled with zeroes where it is synced often, and old ones are kept only while there is room.
+// logFiles manages pebble's WAL files, which would otherwise use more of a small disk than all records.
+// Pebble preallocates 70 MiB for each and keeps four old ones for reuse, because syncing overwritten blocks
+// needs no file system journal commit. Here a log is allocated only slightly ahead of its end, or zero-filled
+// if it is synced often, and old logs are kept only while there is room.
 type logFiles struct {
 	vfs.FS
 	dir   string
@@ -116,7 +115,7 @@ func (l *logFiles) Remove(name string) error {
 	return nil
 }
 
-// drop removes the old logs. What cannot be removed goes with the next start.
+// drop removes the old logs. The next start retries any that fail.
 func (l *logFiles) drop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -152,9 +151,8 @@ func (f *logFile) Write(p []byte) (int, error) {
 
 // makeAhead makes room behind end. Failures do no harm: it only saves time.
 //
-// Each sync of blocks that are allocated but were never written commits the file system's
-// journal. Zeroes that go to the disk with the next sync spare that to all those after it; pebble
-// takes them for the log's end, as it does the remains in an old log.
+// Each sync of allocated but unwritten blocks commits the file system's journal. Writing zeroes ahead pays
+// that cost once. Pebble reads them as the end of the log, like the remains in a recycled log.
 func (f *logFile) makeAhead(end int64) {
 	f.allocated = max(f.allocated, f.size.Load()) // written while room was short
 	to := end + cmp.Or(f.all.ahead, logAhead)
@@ -180,8 +178,8 @@ var logZeroes = make([]byte, 64<<10)
 // Preallocate is part of vfs.File; Write does it.
 func (*logFile) Preallocate(int64, int64) error { return nil }
 
-// cleaner removes what pebble needs no more. Pebble keeps old logs by itself unless its
-// cleaner is the embedded one. T is a type of pebble's that has no name outside of it.
+// cleaner removes pebble's obsolete files. It embeds ArchiveCleaner because pebble otherwise recycles old
+// logs itself. T is an internal pebble type that cannot be named here.
 type cleaner[T any] struct{ pebble.ArchiveCleaner }
 
 func newCleaner[T any](func(pebble.ArchiveCleaner, vfs.FS, T, string) error) cleaner[T] {

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// logger passes what pebble says to slog: its chatter at Debug, its errors at most
-// once in logEvery (a full disk makes hundreds a second), and its end to fatal.
+// logger adapts pebble's logging to slog: information at debug level, errors at most once per logEvery (a
+// full disk causes hundreds a second), and fatal errors to fatal.
 type logger struct {
 	log   *slog.Logger
 	fatal func(error)

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 )
 
-// Pebble's manifest is a list of edits, which say what tables there are. It lies in
-// blocks of manifestBlock bytes, each of whole chunks:
+// Pebble's manifest is a list of edits to the set of tables. It lies in blocks of manifestBlock bytes, each
+// of whole chunks:
 //
 //	0  u32  sum     CRC-32C of all behind length, rotated and moved by manifestSum
 //	4  u16  length  of the payload
@@ -22,10 +22,9 @@ const (
 	manifestSum   = 0xa282ead8
 )
 
-// checkManifest refuses a manifest that is damaged in the middle. Pebble (v2.1.7) takes
-// that for the end that a crash left: it would go on with the tables of an earlier time,
-// and delete the newer ones. But an edit is synced before the next one is written, so
-// that a crash leaves nothing whole behind what is not.
+// checkManifest rejects a manifest that is damaged in the middle. Pebble (v2.1.7) mistakes that for a torn
+// tail, continues with an earlier set of tables and deletes the newer ones. But each edit is synced before
+// the next is written, so a crash never leaves an intact edit after a damaged one.
 func (j *Journal) checkManifest() error {
 	name, err := atomicfs.ReadMarker(j.fs, j.o.Dir, "manifest")
 	if err != nil || name == "" {
@@ -63,8 +62,7 @@ func (j *Journal) checkManifest() error {
 	}
 }
 
-// manifestChunk gives the size of the chunk at the beginning of b, 0 where none is whole,
-// and whether an edit begins with it.
+// manifestChunk returns the size of the intact chunk at the start of b, or 0, and whether it begins an edit.
 func manifestChunk(b []byte) (size int, begins bool) {
 	size = manifestHead + int(binary.LittleEndian.Uint16(b[4:]))
 	if b[6] < 1 || b[6] > 4 || size > len(b) {

@@ -7,35 +7,32 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Options says where a journal lives and what it may use.
+// Options configures a journal.
 type Options struct {
 	Dir string // created when missing; not shared with anything else
 
 	FS     vfs.FS       // nil: the operating system's
 	Logger *slog.Logger // nil: nothing is logged
 
-	// ReserveBytes of free space are kept from ordinary writes, so that what a
-	// full server must still do finds room: state changes, records of peers, the
-	// flushes of pebble. As many lie in the ballast. 0: what suits the file system
-	// (SizesOf). Negative: no reserve and no ballast (tests).
+	// ReserveBytes of free space are withheld from ordinary writes, so that a full server can still store
+	// state changes and peers' records, and pebble can flush. The ballast has the same size. 0 selects a size
+	// for the file system (SizesOf). A negative value disables both, for tests.
 	ReserveBytes int64
 
-	// FreeBytes gives the free space of the directory's file system, in bytes.
-	// nil: asks FS; a file system that cannot say has no bound.
+	// FreeBytes returns the free bytes of the directory's file system. If it is nil, FS is queried, and
+	// counts as unlimited if that fails.
 	FreeBytes func() (int64, error)
 
-	// Fatal is called when pebble cannot go on (it says so by Fatalf or a panic).
-	// It must not return; usually it logs and exits. When it is nil or returns,
-	// the journal panics with *FatalError.
+	// Fatal is called when pebble cannot go on (it calls Fatalf or panics). It must not return; usually it
+	// logs and exits. When it is nil or returns, the journal panics with *FatalError.
 	Fatal func(error)
 
-	// MemTableBytes is the size of pebble's memtable, in bytes; 0: what suits the file
-	// system. Small ones make the simulator flush and rotate more often.
+	// MemTableBytes is the size of pebble's memtable, in bytes; 0 selects a size for the file system. Small
+	// ones make the simulator flush and rotate more often.
 	MemTableBytes uint64
 
-	// LargeBytes is the stored payload from which on a record's bytes lie in a payload file,
-	// beside pebble, in bytes; 0: 128 KiB. Negative: all goes through pebble. Small ones make
-	// the simulator use such files.
+	// LargeBytes is the smallest stored payload that goes to a payload file instead of pebble; 0 means 128
+	// KiB. A negative value disables payload files. The simulator uses small values to exercise them.
 	LargeBytes int64
 
 	// syncEach makes each Write wait for its own sync in pebble, the plain way
@@ -92,10 +89,9 @@ func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
 	return o
 }
 
-// tableEnd tells pebble where a table that begins at start must end: at the border
-// between the small keys and the records, and of each volume's records. A table of
-// one volume's records only is freed when they are trimmed; a small key of another
-// region in it would pin the file.
+// tableEnd returns where a table that begins at start must end: at the border between the small keys and the
+// records, and of each volume's records. A table of one volume's records only is freed when they are trimmed;
+// a small key of another region in it would pin the file.
 func tableEnd(start []byte) (pebble.SpanPolicy, []byte, error) {
 	if len(start) == 0 || start[0] < keyRecord {
 		return pebble.SpanPolicy{}, []byte{keyRecord}, nil

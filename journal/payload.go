@@ -18,19 +18,19 @@ import (
 // memtable, WAL, table), which costs three times the CPU from 128 KiB on.
 const (
 	placeLen = 8 // behind the header, in the value of a large record
-	// payloadBlock is what places are counted in, in bytes: a page, so that a write into a
-	// file that is used again reads nothing from the disk.
+	// payloadBlock is the unit of payload positions, in bytes. It is a page, so that overwriting a reused
+	// file needs no read.
 	payloadBlock  = 4096
 	fileEntryLen  = 56
 	payloadLeast  = 64 // a payload of placeLen bytes must never be a large one
 	payloadPrefix = "payload."
 )
 
-// errPayload says that a record's header is whole, and its payload is not.
+// errPayload means that a record's header is intact but its payload is not.
 var errPayload = fmt.Errorf("%w: its payload is not whole", record.ErrCorrupt)
 
-// torn tells what a crash leaves of a payload that was not synced from a bad disk: after a
-// crash every block can be read.
+// torn reports whether err may be an unsynced payload after a crash rather than a bad disk. After a crash
+// every block is readable.
 func torn(err error) bool { return errors.Is(err, errPayload) && !errors.Is(err, syscall.EIO) }
 
 // spot is the place of a payload.
@@ -43,8 +43,7 @@ func (at spot) putLarge(b []byte, r *record.Record) {
 	binary.LittleEndian.PutUint32(b[record.HeaderSize+4:], at.block)
 }
 
-// spotOf gives the place of a large record's payload, and its header. Any other value, and
-// what is damaged, gives false.
+// spotOf returns a large record's payload position and header. It returns false for other or damaged values.
 func spotOf(value []byte) (at spot, h record.Header, large bool) {
 	if len(value) != offsetLen+record.HeaderSize+placeLen {
 		return at, h, false
@@ -84,8 +83,8 @@ func (r *payloadReader) close() {
 	}
 }
 
-// read gives a large record's bytes, which are to be decoded. Its header has been
-// verified, so that its length is in bounds.
+// read returns a large record's bytes, which are to be decoded. Its header has been verified, so that its
+// length is in bounds.
 func (r *payloadReader) read(at spot, header []byte, stored uint32) ([]byte, error) {
 	p := r.p
 	if err := r.open(at.file); err != nil {
@@ -105,8 +104,8 @@ func (r *payloadReader) read(at spot, header []byte, stored uint32) ([]byte, err
 	return raw, nil
 }
 
-// fileEntry says whose payloads a file holds, as the database has it. A file belongs to one
-// segment of one log.
+// fileEntry is the database's record of a payload file's owner and contents. A file belongs to one segment of
+// one log.
 type fileEntry struct {
 	volume  record.VolumeID
 	segment uint32

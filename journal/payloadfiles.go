@@ -26,9 +26,8 @@ import (
 //	made or a spare ─► filled by one log ─► full ─► nothing in it counts ─► idle ─► spare, or removed
 //	                   (fileEntry says whose)       (Log.leaveFiles)        (recycle)
 //
-// It is allocated as a whole when it is made, and keeps its number for life. Before it is
-// written again, what made it idle must be durable: a power cut that brings trimmed records
-// back must bring them back whole.
+// A file is fully allocated at creation and never changes its number. The deletion that made it idle must be
+// durable before it is reused, because trimmed records that a power cut brings back must be intact.
 
 // payloads are the payload files of a journal.
 type payloads struct {
@@ -47,11 +46,11 @@ type payloads struct {
 	idle   []*payloadFile // out of files, but the database may still have their entries
 	spare  []uint32
 	last   uint32 // highest number ever used
-	hidden bool   // damage hides entries: what seems to be nobody's may be somebody's
+	hidden bool   // damage hides entries, so seemingly orphaned files may be in use
 	retry  time.Time
 }
 
-// payloadFile is a file while records in it count.
+// payloadFile is a payload file with live records.
 type payloadFile struct {
 	all    *payloads
 	number uint32
@@ -87,7 +86,7 @@ func (p *payloads) path(number uint32) string {
 	return p.fs.PathJoin(p.dir, fmt.Sprintf("%s%06d", payloadPrefix, number))
 }
 
-// findPayloads reads whose the files are, and removes those that are nobody's.
+// findPayloads loads the file entries and removes orphaned files.
 func (j *Journal) findPayloads() error {
 	p := &j.payloads
 	var damage error
@@ -136,7 +135,7 @@ func (j *Journal) findPayloads() error {
 	return nil
 }
 
-// of gives the files of a volume in the order in which they were begun.
+// of returns a volume's files in the order in which they were started.
 func (p *payloads) of(v record.VolumeID) (out []*payloadFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,8 +150,7 @@ func (p *payloads) of(v record.VolumeID) (out []*payloadFile) {
 	return out
 }
 
-// begin gives a file to write to, nil where none can be had: then pebble takes the payload,
-// too.
+// begin returns a file to write to. If it returns nil, the payload goes through pebble.
 func (p *payloads) begin(e fileEntry) *payloadFile {
 	p.mu.Lock()
 	var n uint32
@@ -202,7 +200,7 @@ func (p *payloads) make(n uint32) bool {
 	return false
 }
 
-// leave takes files in which nothing counts any more; recycle frees them.
+// leave marks files without live records as idle; recycle frees them.
 func (p *payloads) leave(files []*payloadFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,7 +210,7 @@ func (p *payloads) leave(files []*payloadFile) {
 	p.idle = append(p.idle, files...)
 }
 
-// recycle makes it durable that idle files hold nothing, and frees them.
+// recycle durably deletes the entries of idle files, and frees them.
 func (j *Journal) recycle() {
 	p := &j.payloads
 	p.mu.Lock()
@@ -262,7 +260,7 @@ func (p *payloads) drop() {
 	}
 }
 
-// bytes is what the files occupy.
+// bytes returns the total size of the files.
 func (p *payloads) bytes() (sum int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -272,7 +270,7 @@ func (p *payloads) bytes() (sum int64) {
 	return sum + int64(len(p.idle)+len(p.spare))*p.size
 }
 
-// write appends a record, n bytes with what fills its last block.
+// write appends a record, padded to n bytes.
 func (f *payloadFile) write(r *record.Record, n int64) (spot, error) {
 	at := spot{f.number, f.blocks}
 	off := int64(f.blocks) * payloadBlock
@@ -301,7 +299,7 @@ func (f *payloadFile) sync(upto uint64) {
 
 func (f *payloadFile) syncLocked(upto uint64) {
 	if f.file == nil || f.synced.Load() >= upto {
-		return // by who was faster
+		return // another caller has synced it
 	}
 	written := f.written.Load()
 	if f.file.SyncData() == nil {
@@ -320,7 +318,7 @@ func (f *payloadFile) close() {
 	f.file = nil
 }
 
-// entry is what the database is to say of the file now.
+// entry returns the file's current database entry.
 func (f *payloadFile) entry() fileEntry {
 	e := f.fileEntry
 	e.whole = min(e.last, record.Seq(f.synced.Load()))

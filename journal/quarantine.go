@@ -21,16 +21,16 @@ type Quarantine struct {
 	Time   int64      `json:"time"` // ns since 1970
 }
 
-// quarantineInfo is what the database holds under 'q'.
+// quarantineInfo is the value of a 'q' key.
 type quarantineInfo struct {
 	Quarantine
 	Ranges []keyRange `json:"ranges"`
 }
 
-// ErrNoQuarantine says that a volume has no quarantine of a name.
+// ErrNoQuarantine means that a volume has no quarantine of that name.
 var ErrNoQuarantine = errors.New("no such quarantine")
 
-// ErrQuarantineExists says that a name is in use.
+// ErrQuarantineExists means that a name is in use.
 var ErrQuarantineExists = errors.New("a quarantine of this name exists")
 
 func (l *Log) newQuarantine(c *Cut, last record.Pos, tail []keyRange, bytes int64) (*quarantineInfo, error) {
@@ -87,7 +87,7 @@ func decodeQuarantine(v record.VolumeID, name string, b []byte) (*quarantineInfo
 	return q, nil
 }
 
-// Quarantines lists what was set aside, by name.
+// Quarantines lists the log's quarantines, sorted by name.
 func (l *Log) Quarantines() ([]Quarantine, error) {
 	var out []Quarantine
 	err := l.eachQuarantine(l.j.scan, func(q *quarantineInfo) { out = append(out, q.Quarantine) })
@@ -108,8 +108,8 @@ func (l *Log) eachQuarantine(scan func([]byte, func(k, v []byte) error) error, f
 	})
 }
 
-// quarantinedRanges gives the keys that quarantines hold, and their highest segment. Who
-// opens, writes or closes the log may call it.
+// quarantinedRanges returns the quarantined key ranges and their highest segment. It may be called while the
+// log is opened, written or closed.
 func (l *Log) quarantinedRanges() (ranges []keyRange, highest uint32, err error) {
 	err = l.eachQuarantine(l.j.scanInside, func(q *quarantineInfo) {
 		for _, r := range q.Ranges {
@@ -170,7 +170,7 @@ func (l *Log) DropQuarantine(name string) error {
 	}
 	l.dropped(drop, uint64(q.Bytes), true)
 	for _, f := range l.large.files {
-		f.aside = false // or of another quarantine
+		f.aside = false // leaveFiles sets it again if another quarantine needs the file
 	}
 	l.leaveFiles()
 	return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Get gives one record, verified, in memory of its own. ErrTrimmed below First,
-// ErrNotYet above Last, *CorruptError when it is damaged or missing.
+// Get returns one verified record, which the caller owns. It returns ErrTrimmed below First, ErrNotYet above
+// Last, and a *CorruptError if the record is damaged or missing.
 func (l *Log) Get(seq record.Seq) (*record.Record, error) {
 	if err := l.within(seq); err != nil {
 		return nil, err
@@ -23,9 +23,9 @@ func (l *Log) Get(seq record.Seq) (*record.Record, error) {
 	return r, nil
 }
 
-// Position gives the number's position, of the last trimmed record too, from its header
-// or from what stands behind it: a damaged payload does not hinder. ErrTrimmed below
-// First-1, ErrNotYet above Last, *CorruptError when nothing tells it.
+// Position returns the position of a kept record or the last trimmed one. It uses the record's header or its
+// successor's, so a damaged payload does not matter. It returns ErrTrimmed below First-1, ErrNotYet above
+// Last, and a *CorruptError if neither header is readable.
 func (l *Log) Position(seq record.Seq) (record.Pos, error) {
 	err := l.within(seq)
 	if errors.Is(err, ErrTrimmed) && seq == l.Begin().Seq {
@@ -41,11 +41,10 @@ func (l *Log) Position(seq record.Seq) (record.Pos, error) {
 	return pos, nil
 }
 
-// Read calls fn for the records from..to in order, verified each by itself and
-// against the one before, until maxBytes of them were given (at least one) or fn
-// returns an error. It returns the number to continue with. A record is fn's to
-// keep. ErrTrimmed and ErrNotYet are about from, or about what a trim or a cut takes
-// meanwhile; to may be behind the end.
+// Read calls fn for the records from..to in order, after verifying each one and its link to the previous. It
+// stops after maxBytes (but at least one record) or an error from fn, and returns the number to continue
+// with. fn owns the records. to may exceed the log's end; ErrTrimmed and ErrNotYet concern from, or records
+// that a concurrent trim or cut removed.
 func (l *Log) Read(from, to record.Seq, maxBytes int, fn func(*record.Record) error) (next record.Seq, err error) {
 	if err := l.within(from); err != nil {
 		return from, err
@@ -69,7 +68,7 @@ func (l *Log) Read(from, to record.Seq, maxBytes int, fn func(*record.Record) er
 	return c.next, nil
 }
 
-// within says whether seq is in First..Last.
+// within returns an error unless seq is in First..Last.
 func (l *Log) within(seq record.Seq) error {
 	if err := l.j.usable(); err != nil {
 		return err
@@ -87,8 +86,8 @@ func (l *Log) within(seq record.Seq) error {
 	return nil
 }
 
-// gone reports whether a read ended as when the record was deleted meanwhile, and its
-// payload written over.
+// gone reports whether err could result from a concurrent deletion of the record or reuse of its payload
+// file.
 func gone(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, errPayload) }
 
 // orTrimmed turns a hole into ErrTrimmed when the record was trimmed meanwhile.
@@ -138,8 +137,7 @@ func (j *Journal) getRecord(v record.VolumeID, segment uint32, seq record.Seq) (
 	return r, offset, errors.Join(err, closer.Close())
 }
 
-// readError tells damage of a table, which concerns one record, from a disk that
-// does not answer.
+// readError distinguishes table damage, which affects one record, from a failing disk.
 func readError(v record.VolumeID, seq record.Seq, err error) error {
 	if pebble.IsCorruptionError(err) {
 		return &CorruptError{v, seq, err}
@@ -199,7 +197,7 @@ func (l *Log) place(seq record.Seq) (place, error) {
 	return place{h.Pos(), h.Prev, offset, size}, err
 }
 
-// header reads that of a record, with the offset behind the record, and its size.
+// header returns a record's header, the offset after it, and its size.
 func (l *Log) header(seq record.Seq) (h record.Header, offset, size uint64, err error) {
 	l.mu.RLock()
 	id := l.state.segmentOf(seq)
@@ -238,7 +236,7 @@ func headerOf(v record.VolumeID, seq record.Seq, value []byte) (h record.Header,
 	return h, offset, size, nil
 }
 
-// position gives the position and offset of a number from begin to last.
+// position returns the position and offset of a number from begin to last.
 func (l *Log) position(seq record.Seq) (record.Pos, uint64, error) {
 	l.mu.RLock()
 	pos, offset := l.last, l.offset
@@ -253,8 +251,7 @@ func (l *Log) position(seq record.Seq) (record.Pos, uint64, error) {
 	return p.pos, p.offset, err
 }
 
-// positionOrNext is position, told by the record behind when the record itself cannot
-// be read.
+// positionOrNext is position, with the next record as a fallback if this one is unreadable.
 func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	pos, offset, err := l.position(seq)
 	if err == nil {
@@ -267,7 +264,7 @@ func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	return record.Pos{Seq: seq, Sum: next.prev}, next.offset - next.size, nil
 }
 
-// cursor gives records in order to fn.
+// cursor passes records to fn in order.
 type cursor struct {
 	l    *Log
 	next record.Seq
@@ -275,13 +272,12 @@ type cursor struct {
 	left int         // bytes
 	fn   func(*record.Record) error
 
-	ahead      []*record.Record // read, not given yet
-	aheadBytes int              // what the last collect might read
+	ahead      []*record.Record // read but not yet passed on
+	aheadBytes int              // the last collect's limit
 }
 
-// run gives the records of one range, first by an iterator. Where that meets
-// damage, by a Get for each: a damaged block hides its neighbours from an iterator
-// even when they were replaced since.
+// run passes on the records of one range through an iterator. After damage it falls back to a Get per record,
+// because a damaged block hides its neighbours from an iterator even after they were replaced.
 func (c *cursor) run(r keyRange) error {
 	err := c.iterate(r)
 	var corrupt *CorruptError
@@ -308,7 +304,7 @@ func (c *cursor) iterate(r keyRange) error {
 			c.ahead[i] = nil
 			if e := c.give(rec); e != nil {
 				for _, rest := range c.ahead[i+1:] {
-					rest.Free() // nobody has seen it
+					rest.Free() // never passed to fn
 				}
 				return e
 			}
@@ -320,9 +316,8 @@ func (c *cursor) iterate(r keyRange) error {
 	return nil
 }
 
-// collect reads some records into c.ahead, and holds nothing of the database when it
-// returns: an iterator keeps what is trimmed on disk, and Close from its end, for as
-// long as fn likes.
+// collect reads some records into c.ahead and closes its iterator. One held across fn would pin trimmed data
+// and block Close indefinitely.
 func (c *cursor) collect(r keyRange) (err error) {
 	c.ahead = c.ahead[:0]
 	if err := c.l.j.readers.enter(); err != nil {

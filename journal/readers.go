@@ -2,9 +2,8 @@ package journal
 
 import "sync"
 
-// readers counts who is inside the database to read: it panics when it is closed over
-// an iterator or a value that somebody holds. Nobody is inside while a caller's fn
-// runs, which may take any time.
+// readers counts the active reads, because pebble panics if it is closed while an iterator or value is held.
+// A caller's fn, which may take arbitrarily long, runs outside the count.
 type readers struct {
 	mu     sync.Mutex
 	inside int
@@ -32,7 +31,7 @@ func (r *readers) leave() {
 	r.mu.Unlock()
 }
 
-// close lets nobody in any more and waits until nobody is inside.
+// close rejects new readers and waits for the active ones.
 func (r *readers) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

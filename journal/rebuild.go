@@ -9,19 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// rebuilt is a log as its records tell it, where its own state is damaged.
+// rebuilt is a log reconstructed from its records after its state was damaged.
 type rebuilt struct {
 	state  state // without segments where no record is whole
 	last   record.Pos
 	offset uint64     // of last
-	aside  []keyRange // what does not hang together with it
+	aside  []keyRange // records that do not chain to it
 	end    record.Seq // the highest number of that, as far as is known
 }
 
-// rebuild finds the log among the keys that no quarantine holds: the highest whole
-// record of the highest segment, and what its chain of sums reaches downwards. Records
-// that were trimmed may be among it, and a cut that left its segment empty may be
-// undone: that is why the caller must not believe it.
+// rebuild reconstructs the log from the unquarantined keys. It starts at the last intact record of the
+// highest segment and follows the checksum chain down. The result may include trimmed records or undo a cut
+// that left its segment empty, so the caller must not trust it.
 func (l *Log) rebuild() (b rebuilt, err error) {
 	runs, err := l.runs()
 	if err != nil {
@@ -36,8 +35,7 @@ func (l *Log) rebuild() (b rebuilt, err error) {
 	return b, nil
 }
 
-// take adds the whole records of a run to the log below what it has, or sets all of it
-// aside.
+// take prepends a run's intact records to the log, or sets the whole run aside.
 func (b *rebuilt) take(l *Log, r keyRange) error {
 	first, err := l.wholeOf(r, false)
 	if err != nil || first == nil {
@@ -82,8 +80,7 @@ func (l *Log) holds(r keyRange, pos record.Pos) (bool, error) {
 	return err == nil && rec.Pos() == pos, err
 }
 
-// wholeOf gives the place of the run's first whole record, or of its last; nil when it
-// has none.
+// wholeOf returns the place of the run's first or last intact record, or nil.
 func (l *Log) wholeOf(r keyRange, last bool) (*place, error) {
 	for n := range r.Last - r.First + 1 {
 		seq := r.First + n
@@ -102,8 +99,7 @@ func (l *Log) wholeOf(r keyRange, last bool) (*place, error) {
 	return nil, nil
 }
 
-// runs gives what lies under the volume's record keys outside of the quarantines, by
-// segment, ascending. There may be holes in it.
+// runs returns the volume's unquarantined record ranges, one per segment, ascending. They may have holes.
 func (l *Log) runs() (out []keyRange, err error) {
 	for _, s := range l.unclaimed {
 		it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
@@ -114,7 +110,7 @@ func (l *Log) runs() (out []keyRange, err error) {
 			id, first, _ := parseRecordKey(it.Key())
 			next := recordKey(l.v, id+1, 0)
 			if !it.SeekLT(next) {
-				break // another seek would forget why
+				break // another seek would clear the error
 			}
 			_, last, _ := parseRecordKey(it.Key())
 			out = append(out, keyRange{id, first, last})

@@ -36,7 +36,7 @@ func (l *Log) open() error {
 		err = l.checkEnds()
 	}
 	if err2 := l.sweep(err); err2 != nil {
-		if err != nil { // nor is it known what a Reset or Salvage may overwrite: no *CorruptError
+		if err != nil { // not a *CorruptError: Reset and Salvage would not know what they may overwrite
 			return fmt.Errorf("open journal of volume %s: %w; %v", l.v, err2, err)
 		}
 		return fmt.Errorf("open journal of volume %s: %w", l.v, err2)
@@ -123,9 +123,8 @@ func (l *Log) lastKey(id uint32) (record.Seq, error) {
 	return seq, nil
 }
 
-// probeEnd is lastKey where the last keys are in a damaged block. Only a number that
-// is not there gives ErrMissing, not one that is hidden, and there are no holes but
-// where records were lost.
+// probeEnd is lastKey for when the last keys are in a damaged block. It can search because only absent
+// numbers yield ErrMissing, not hidden ones, and a log has no holes unless records were lost.
 func (l *Log) probeEnd(g segment) (record.Seq, error) {
 	there := func(seq record.Seq) (bool, error) {
 		_, _, err := l.j.getRecord(l.v, g.ID, seq)
@@ -154,8 +153,8 @@ func (l *Log) probeEnd(g segment) (record.Seq, error) {
 	return below, nil
 }
 
-// checkEnds verifies the first record and the tail. What it finds does not hinder:
-// the log's end is known, and the records can be replaced.
+// checkEnds verifies the first record and the tail. Damage there is not fatal: the log's end is known, and
+// the records can be replaced.
 func (l *Log) checkEnds() error {
 	if l.last.Seq == l.state.begin.Seq {
 		return nil
@@ -185,9 +184,8 @@ func (l *Log) checkEnds() error {
 	return nil
 }
 
-// checkOne verifies record seq, whose position must be *want unless want is zero,
-// and moves want to the position before it. A damaged record is noted; the chain
-// then begins anew.
+// checkOne verifies record seq, whose position must be *want unless want is zero, and moves want to the
+// position before it. A damaged record is noted; the chain then restarts.
 func (l *Log) checkOne(seq record.Seq, want *record.Pos) (bytes int, err error) {
 	r, _, err := l.get(seq)
 	var c *CorruptError
@@ -212,16 +210,15 @@ func (l *Log) note(c *CorruptError) {
 	}
 }
 
-// sweep finds keys that belong to nothing. Of a broken log it only works out what
-// a Reset has to delete.
+// sweep finds orphaned keys. For a broken log it only computes the spans that a Reset must delete.
 func (l *Log) sweep(openErr error) error {
 	if l.j.readOnly {
 		return nil
 	}
 	claimed, highest, err := l.quarantinedRanges()
 	if openErr == nil && pebble.IsCorruptionError(err) {
-		// What of the records is a quarantine's is not known, so all of it stays. Nothing
-		// above the end is: it begins above every segment that was cut.
+		// Any record might be quarantined, so keep them all, except those above the end, which lies above
+		// every cut segment.
 		l.j.o.Logger.Error("quarantines cannot be read, or an old value beside them; what they hold stays, and what was trimmed before the start", "volume", l.v, "err", err)
 		return l.clear(span{l.end(), after(volumeKey(keyRecord, l.v))})
 	}
@@ -236,7 +233,7 @@ func (l *Log) sweep(openErr error) error {
 		} else if ok && err == nil {
 			l.state.highest = max(l.state.highest, top)
 		}
-		// Up to the segment that a Reset will begin: what it writes must stay.
+		// Stop at the segment that a Reset will start, whose records must stay.
 		l.unclaimed = l.complement(claimed, recordKey(l.v, l.state.highest+1, 0))
 		return nil
 	}
@@ -258,8 +255,7 @@ func (l *Log) end() []byte {
 	return recordKey(l.v, l.state.segments[len(l.state.segments)-1].ID, l.last.Seq+1)
 }
 
-// vacant reports whether no key is in s. What cannot be read is not vacant: damaged
-// garbage is garbage.
+// vacant reports whether s has no keys. An unreadable span is not vacant: damaged garbage is still garbage.
 func (j *Journal) vacant(s span) bool {
 	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
 	if err != nil {
@@ -269,8 +265,8 @@ func (j *Journal) vacant(s span) bool {
 	return errors.Join(it.Error(), it.Close()) == nil && !found
 }
 
-// clear deletes what lies where new records will: in order with them, while the
-// janitor would take them along.
+// clear deletes a span that new records will occupy. The deletion must be ordered before them; the janitor
+// would delete them too.
 func (l *Log) clear(s span) error {
 	if l.j.vacant(s) {
 		return nil
@@ -296,8 +292,7 @@ func (l *Log) topSegment() (seq record.Seq, id uint32, ok bool, err error) {
 	return seq, id, ok, errors.Join(it.Error(), it.Close())
 }
 
-// complement gives the spans of the volume's record keys below end and outside of
-// the ranges.
+// complement returns the spans of the volume's record keys below end and outside of the ranges.
 func (l *Log) complement(ranges []keyRange, end []byte) []span {
 	slices.SortFunc(ranges, func(a, b keyRange) int {
 		return slices.Compare(recordKey(l.v, a.Segment, a.First), recordKey(l.v, b.Segment, b.First))

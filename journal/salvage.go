@@ -8,12 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Salvage makes a log whole that is not: one whose end is damaged ends at its last
-// whole record, or its Begin; one whose state is damaged is what its records tell, or
-// empty. What else lies there is set aside under the quarantine's name, for people;
-// meta goes with it in one batch, durable when it returns. The caller must remember
-// there that the log has lost records. A *CorruptError where even that does not help;
-// then only a Reset does.
+// Salvage makes a broken log usable. If its end is damaged, it is cut back to the last intact record or its
+// Begin. If its state is damaged, it is rebuilt from its records, and may end up empty. The remaining records
+// go to c's quarantine for inspection. meta is written in the same batch, which is durable on return; the
+// caller must record there that the log has lost data. After a *CorruptError only a Reset helps.
 func (l *Log) Salvage(c Cut, meta []MetaOp) (record.Pos, error) {
 	l.write.Lock()
 	defer l.write.Unlock()
@@ -64,7 +62,7 @@ func (l *Log) salvageLocked(c *Cut, meta []MetaOp) (record.Pos, error) {
 	return b.last, l.sweep(nil)
 }
 
-// remains is what is still known of a broken log.
+// remains returns the recoverable part of a broken log.
 func (l *Log) remains() (b rebuilt, err error) {
 	bad := l.bad.Seq
 	if bad == 0 {
@@ -76,7 +74,7 @@ func (l *Log) remains() (b rebuilt, err error) {
 	}
 	b.aside, b.end = l.state.ranges(b.last.Seq+1, bad), bad
 	if r := &b.aside[len(b.aside)-1]; l.hidden && r.Segment == l.state.segmentOf(math.MaxUint64) {
-		r.Last = math.MaxUint64 - 1 // nobody else has of the last segment
+		r.Last = math.MaxUint64 - 1 // nothing else uses the last segment
 	}
 	return b, nil
 }

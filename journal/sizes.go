@@ -1,6 +1,6 @@
 package journal
 
-// Sizes are what a journal takes beside the records that it keeps, in bytes.
+// Sizes is a journal's space overhead beyond its records, in bytes.
 type Sizes struct {
 	// MemTable is Options.MemTableBytes.
 	MemTable int64
@@ -9,12 +9,11 @@ type Sizes struct {
 	Reserve int64
 }
 
-// SizesOf gives what suits a file system of total bytes; 0: its size is not known.
+// SizesOf returns the sizes for a file system of total bytes, which is 0 if unknown.
 //
-// Pebble does not survive a full disk, and the only way to empty its logs is to write what
-// is in them once more, into tables: before a log goes, room for all of the memtables must
-// be there. So their size sets the reserve, and a small disk gets small ones. From 4 GiB on
-// nothing is gained by larger ones; below, more of what is trimmed soon reaches a table.
+// Pebble does not survive a full disk, and can free its logs only by flushing them to tables, which needs
+// room for all memtables. So their size determines the reserve, and a small disk gets small ones. Above 4 GiB
+// larger memtables gain nothing; below, more short-lived records reach a table.
 //
 //	file system   memtable   reserve   ballast
 //	    512 MiB      8 MiB    32 MiB    32 MiB

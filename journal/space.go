@@ -38,14 +38,14 @@ func (s *space) init(o *Options) {
 		s.ask = func() (int64, error) {
 			u, err := o.FS.GetDiskUsage(o.Dir)
 			if err != nil {
-				return math.MaxInt64, nil // a file system that cannot say has no bound
+				return math.MaxInt64, nil // unknown free space counts as unlimited
 			}
 			return int64(min(u.AvailBytes, math.MaxInt64)), nil
 		}
 	}
 }
 
-// totalBytes is the size of the file system that holds dir, or will; 0 when it cannot say.
+// totalBytes is the size of the file system that holds dir, or will; 0 if unknown.
 func totalBytes(fs vfs.FS, dir string) int64 {
 	for ; ; dir = fs.PathDir(dir) {
 		u, err := fs.GetDiskUsage(dir)
@@ -61,7 +61,7 @@ func totalBytes(fs vfs.FS, dir string) int64 {
 // boundless is the free space of a file system that has no bound, in bytes.
 const boundless = math.MaxInt64 / 4
 
-// lookLocked gives the free bytes, from the last look when that is recent.
+// lookLocked returns the free bytes, from the last check if that is recent.
 func (s *space) lookLocked() (int64, error) {
 	now := time.Now()
 	if s.at.IsZero() || s.disk || s.written > spaceEveryBytes || now.Sub(s.at) > spaceEvery || s.known-s.written < 2*s.reserve {
@@ -79,15 +79,15 @@ func (s *space) lookLocked() (int64, error) {
 	return s.known - s.written, nil
 }
 
-// need is what a write asks for.
+// need describes a write's demand for space.
 type need struct {
 	bytes  int64
 	urgent bool // may use half of the reserve
 	state  bool // changes no image: may use all of it, and the ballast
 }
 
-// take judges a write. Whatever it is, there must be room for all that is in logs to
-// become tables, else the logs are never freed.
+// take admits or rejects a write. Every write must leave room to flush the logs to tables, or they could
+// never be freed.
 func (s *space) take(n need) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +113,7 @@ func (s *space) take(n need) error {
 	return nil
 }
 
-// look gives the free bytes, none when nobody can say.
+// look returns the free bytes, or 0 on error.
 func (s *space) look() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,7 +126,7 @@ func (s *space) look() int64 {
 
 func (s *space) free() int64 { return max(0, s.look()-s.reserve) }
 
-// canFree reports whether there is room for the few bytes by which others are freed.
+// canFree reports whether there is room to write a deletion.
 func (s *space) canFree() bool { return s.reserve == 0 || s.look()+s.ballast.bytes() >= freeingBytes }
 
 // full notes that pebble met a full disk.
@@ -136,7 +136,7 @@ func (s *space) full() {
 	s.mu.Unlock()
 }
 
-// roomForBallast reports whether there is enough that clients will not miss it.
+// roomForBallast reports whether the ballast is missing and can be recreated without starving clients.
 func (s *space) roomForBallast() bool {
 	return s.ballast.lacks() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
 }
@@ -151,8 +151,7 @@ func (j *Journal) diskFull() {
 	j.space.full()
 }
 
-// lacksRoom says of an opening that failed for want of room how much it takes: what is in
-// the logs goes into tables.
+// lacksRoom adds to an ENOSPC from Open the space that it needs to flush the logs to tables.
 func (j *Journal) lacksRoom(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err

@@ -9,9 +9,9 @@ import (
 // tableWrite is how much goes to a table at once, in bytes.
 const tableWrite = 256 << 10
 
-// tableFile gathers what pebble writes into a table: a call for each of its small blocks would take more of the
-// processor than the blocks themselves. Pebble syncs each table that counts before it closes it; Close gives up what
-// was gathered since, so that nothing reaches the disk after a failure (failStop).
+// tableFile buffers pebble's writes to a table, because a system call per small block would cost more CPU
+// than the blocks themselves. Pebble syncs every valid table before closing it, so Close discards the buffer;
+// that way nothing reaches the disk after a failure (failStop).
 type tableFile struct {
 	vfs.File
 	buf []byte
@@ -34,7 +34,7 @@ func (f *tableFile) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// flush writes what was gathered, and keeps what the disk did not take.
+// flush writes the buffer and keeps any unwritten rest.
 func (f *tableFile) flush() error {
 	if len(f.buf) == 0 {
 		return nil

@@ -6,10 +6,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Trim forgets the records up to upto: they cannot be read any more from now on.
-// That is durable with the next Write or Close; a crash before may bring them back,
-// never half of them. Trimming what is trimmed does nothing; ErrNotYet behind the
-// log's end.
+// Trim drops the records through upto, which become unreadable at once. It is durable with the next Write or
+// Close; an earlier crash may bring them back, but never in part. Trimming twice does nothing. It returns
+// ErrNotYet beyond the log's end.
 func (l *Log) Trim(upto record.Seq) error {
 	l.write.Lock()
 	defer l.write.Unlock()
@@ -46,10 +45,9 @@ func (l *Log) trimLocked(upto record.Seq) error {
 	return nil
 }
 
-// deleteTrimmed writes the mark and the deletion of what lies below it in one
-// batch, without a sync: the records are still in the memtable, and the sooner
-// their deletion is there too the less reaches a table. What is in tables already
-// is left to the janitor: a deletion in the memtable would only be in its way.
+// deleteTrimmed writes the begin mark and the deletion below it in one unsynced batch. The sooner the
+// deletion joins the records in the memtable, the fewer reach a table. Records already in tables are left to
+// the janitor, whose Excise a tombstone would only delay.
 func (l *Log) deleteTrimmed() error {
 	drop := spans(l.v, l.state.ranges(l.deleted+1, l.state.begin.Seq))
 	size := l.state.beginOffset - l.deletedOffset
@@ -76,7 +74,7 @@ func (l *Log) deleteTrimmed() error {
 	return nil
 }
 
-// persistState writes what no batch has carried yet.
+// persistState writes state changes that no batch has carried yet.
 func (l *Log) persistState() error {
 	l.write.Lock()
 	defer l.write.Unlock()
@@ -86,7 +84,7 @@ func (l *Log) persistState() error {
 	return l.deleteTrimmed()
 }
 
-// BytesThrough is what the kept records up to seq take, in bytes: what Trim would let go.
+// BytesThrough returns the bytes that Trim(seq) would free.
 func (l *Log) BytesThrough(seq record.Seq) (int64, error) {
 	_, offset, err := l.positionOrNext(seq)
 	l.mu.RLock()

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Report is what Verify found.
+// Report is the result of Verify.
 type Report struct {
 	First, Last record.Seq // the log's, when Verify began; Last < First: empty
 	Records     int64      // whole records

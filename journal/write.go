@@ -26,15 +26,15 @@ type MetaOp struct {
 type Cut struct {
 	After      record.Pos // must be a position of the log, or its Begin
 	Quarantine string     // a name not in use, 1..QuarantineNameMax bytes; "" deletes
-	Reason     string     // for people; kept with the quarantine
-	Time       int64      // wall clock, ns since 1970; for people
+	Reason     string     // informational; kept with the quarantine
+	Time       int64      // wall clock, ns since 1970; informational
 }
 
 // Batch is one step of a log, atomic: after a crash all of it is there or nothing.
 //
-// Two exceptions. A Batch above BatchBytes becomes several steps: a crash may then
-// leave Cut or Reset and the first of its Records, but Meta only with all of them. And one of
-// nothing but Records may be left with the first of them when there are large ones.
+// There are two exceptions. A Batch above BatchBytes is split, so a crash may leave its Cut or Reset and a
+// prefix of its Records; Meta survives only with all of them. And a Batch with only Records, some of them
+// large, may be reduced to a prefix.
 type Batch struct {
 	// Cut and Reset happen first, Cut before Reset: a tail that is set aside
 	// outlives the records that Reset drops. A log whose end is damaged has no
@@ -57,14 +57,13 @@ type Batch struct {
 type Pending struct {
 	j     *Journal
 	b     *pebble.Batch
-	files []synced // that hold payloads of it, or of what was written before
+	files []synced // hold payloads of this batch or earlier ones
 	// err is the outcome, once b is nil.
 	err error
 }
 
-// Wait returns nil when the batch and all before it in this log are synced. An
-// error wraps ErrFailed and is final. It must be called once, from one goroutine;
-// a further call gives the same.
+// Wait returns nil when the batch and all before it in this log are synced. An error wraps ErrFailed and is
+// final. It must be called once, from one goroutine; a further call returns the same result.
 func (p *Pending) Wait() error {
 	if p.b == nil {
 		return p.err
@@ -84,8 +83,7 @@ func (p *Pending) Wait() error {
 	if err != nil {
 		p.j.fail(fmt.Errorf("sync: %w", err))
 	}
-	// A failure that was noted before the sync returned may be the sync's own: the
-	// disk's errors are not told to pebble (failStop).
+	// Check the journal's error too, because failStop hides disk errors from pebble.
 	p.err = p.j.Err()
 	return p.err
 }
@@ -114,7 +112,7 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	if b.Reset == nil && l.bad != nil {
 		return nil, l.bad
 	}
-	// The step is worked out on copies; only when pebble has it they become true.
+	// Compute the step on copies, and publish them only after pebble has accepted it.
 	s := step{l: l, state: l.state, last: l.last, offset: l.offset, deleted: l.deleted, deletedOffset: l.deletedOffset}
 	if err := s.begin(b); err != nil {
 		return nil, err
@@ -178,7 +176,7 @@ func metaSize(ops []MetaOp) int64 {
 	return n
 }
 
-// step is a Batch being applied: what the log will be after it.
+// step holds the log's future state while a Batch is applied.
 type step struct {
 	l             *Log
 	state         state
@@ -254,7 +252,7 @@ func (s *step) cut(c *Cut) error {
 	return nil
 }
 
-// check verifies that the records follow the log's end and gives their size.
+// check verifies that the records follow the log's end and returns their size.
 func (s *step) check(recs []*record.Record) (int64, error) {
 	size := int64(0)
 	last := s.last
@@ -323,7 +321,7 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	return p, err
 }
 
-// commit hands a batch to pebble, and knows what it must wait for besides.
+// commit hands a batch to pebble, and adds the unsynced payload files to its Pending.
 func (l *Log) commit(pb *pebble.Batch) (*Pending, error) {
 	p, err := l.j.commit(pb, true)
 	if err == nil {
@@ -339,7 +337,7 @@ func (j *Journal) newBatch(size int) *pebble.Batch {
 	return j.db.NewBatchWithSize(1<<bits.Len(uint(size-1)), pebble.WithMaxRetainedSizeBytes(batchKeptBytes))
 }
 
-// putHead puts what Cut, Reset and a moved begin change.
+// putHead adds the changes from Cut, Reset and a moved begin mark to pb.
 func (s *step) putHead(pb *pebble.Batch) error {
 	if !s.dirty && s.l.exists {
 		return nil
@@ -377,7 +375,7 @@ func (s *step) put(pb *pebble.Batch, r *record.Record, at spot) error {
 	return d.Finish()
 }
 
-// writable says whether the journal takes writes.
+// writable returns an error unless the journal accepts writes.
 func (j *Journal) writable() error {
 	if j.readOnly {
 		return ErrReadOnly
@@ -395,13 +393,13 @@ func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
 	made := &Pending{j: j, b: pb} // not under the lock, where all volumes would wait for the garbage collector
 	j.apply.Lock()
 	defer j.apply.Unlock()
-	if err := j.Err(); err != nil { // Close commits too: whoever else comes asked writable
+	if err := j.Err(); err != nil { // not writable(): Close commits too, and other callers have checked
 		return nil, err
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			// Pebble panics when it can neither close the old WAL nor open the
-			// next, with its commit lock held. Nobody may enter it any more.
+			// Pebble panics when it can neither close the old WAL nor open the next, with its commit lock
+			// held. It must not be called again.
 			j.abandoned = true
 			j.fail(fmt.Errorf("pebble: %v", r))
 			p, err = nil, j.Err()

@@ -17,9 +17,9 @@ import (
 //	└────────────┴──────────────┴───────┴───────────┘
 //	             └ Alloc's slice: length n, capacity up to the array's end
 //
-// The guard tells such a slice from any other: it holds a number drawn at the
-// start of the process, mixed with the payload's address. A slice that was cut
-// at its front or given a smaller capacity no longer shows it, and is copied.
+// The guard distinguishes such a slice from any other: it holds a number drawn at the start of the process,
+// mixed with the payload's address. A slice that was cut at its front or given a smaller capacity no longer
+// shows it, and is copied.
 const (
 	guardSize  = 16
 	classBase  = HeaderSize + guardSize + classSpare
@@ -52,9 +52,8 @@ func classOf(n int) int {
 	return i + 2
 }
 
-// Alloc gives a payload buffer of n bytes with undefined contents, 0 <= n <=
-// MaxPayload. NewWrite takes it over without a copy if it does not compress;
-// Free gives back one that was not used.
+// Alloc returns a payload buffer of n bytes with undefined contents, 0 <= n <= MaxPayload. NewWrite takes it
+// over without a copy if it does not compress; Free releases one that was not used.
 func Alloc(n int) []byte {
 	if n < 0 || n > MaxPayload {
 		panic("record: bug: Alloc of more than MaxPayload")
@@ -72,9 +71,9 @@ func Alloc(n int) []byte {
 	return p[:n]
 }
 
-// Uncleared is make without the zeroes, for what is written as a whole at once: each garbage
-// collection empties the pools, and clearing the next buffers took 6 % of what large writes cost.
-// A strings.Builder is the way that Go has for it.
+// Uncleared is make without zeroing, for a buffer that is about to be overwritten. Each garbage collection
+// empties the pools, and clearing the new buffers cost 6 % of large writes. strings.Builder is the way to get
+// such memory in Go.
 func Uncleared(n int) []byte {
 	var b strings.Builder
 	b.Grow(n)
@@ -82,17 +81,16 @@ func Uncleared(n int) []byte {
 	return unsafe.Slice(unsafe.StringData(b.String()), n)
 }
 
-// AllocRaw gives a buffer of n bytes for a whole record as read from a disk or a
-// link, HeaderSize <= n <= HeaderSize+MaxPayload, for Decode. Record.Free gives it
-// back.
+// AllocRaw returns a buffer of n bytes for a whole record as read from a disk or a link, HeaderSize <= n <=
+// HeaderSize+MaxPayload, for Decode. Record.Free releases it.
 func AllocRaw(n int) []byte {
 	p := Alloc(n - HeaderSize)
 	raw, _ := withRoom(p)
 	return raw
 }
 
-// Free gives back a buffer of Alloc. Any other slice is ignored, so that a
-// caller need not know where it came from. The caller must not use p again.
+// Free releases a buffer from Alloc. Any other slice is ignored, so that a caller need not know where it came
+// from. The caller must not use p again.
 func Free(p []byte) {
 	raw, ok := withRoom(p)
 	if !ok {
@@ -107,9 +105,8 @@ func Free(p []byte) {
 	pools[classOf(size)].Put(unsafe.SliceData(raw))
 }
 
-// Free gives the record's buffer back if it came from Alloc. Only who knows
-// that nobody else holds the record or its bytes may call it; else the garbage
-// collector does the same.
+// Free releases the record's buffer if it came from Alloc. Only the sole owner of the record and its bytes
+// may call it; otherwise leave it to the garbage collector.
 func (r *Record) Free() {
 	if cap(r.Raw) > HeaderSize {
 		Free(r.Raw[HeaderSize:])
@@ -117,8 +114,8 @@ func (r *Record) Free() {
 	r.Raw = nil
 }
 
-// withRoom gives the array of a slice of Alloc, from the header's room to the
-// end of the payload, capacity to the array's end.
+// withRoom returns the array of a slice of Alloc, from the header's room to the end of the payload, capacity
+// to the array's end.
 func withRoom(p []byte) ([]byte, bool) {
 	c := cap(p)
 	if c < classMin+classSpare+guardSize {

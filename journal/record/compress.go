@@ -18,9 +18,8 @@ func IsZero(p []byte) bool {
 	return len(p) == 0 || p[0] == 0 && bytes.Equal(p[:len(p)-1], p[1:])
 }
 
-// Pack compresses data when that saves at least an eighth of it. It gives
-// CodecNone and data itself when it does not, and otherwise the stored bytes in
-// a buffer of Alloc, which the caller owns.
+// Pack compresses data when that saves at least an eighth of it. It returns CodecNone and data itself when it
+// does not, and otherwise the stored bytes in a buffer of Alloc, which the caller owns.
 func Pack(data []byte) (Codec, []byte) {
 	switch guess(data) {
 	case sparse:
@@ -45,16 +44,16 @@ func Pack(data []byte) (Codec, []byte) {
 	return CodecS2, stored
 }
 
-// mostStored is what n bytes may take when they are compressed; else they are stored as they are.
+// mostStored returns the largest compressed size of n bytes that is worth storing.
 func mostStored(n int) int { return n - n/minSaving }
 
-// outlook is what compression promises to do for a payload.
+// outlook is the expected gain from compressing a payload.
 type outlook uint8
 
 const (
 	good   outlook = iota
-	sparse         // nothing but its zeroes is worth it
-	dense          // nothing
+	sparse         // only its zeroes compress
+	dense          // incompressible
 )
 
 // guess looks at samples of data: whether compressing all of it is worth a try.
@@ -85,7 +84,7 @@ func guess(data []byte) outlook {
 	switch {
 	case sum > mostStored(sampleSize):
 		return dense
-	case rest >= piece && sum > mostStored(rest): // of less it is not known
+	case rest >= piece && sum > mostStored(rest): // a smaller rest is no evidence
 		return sparse
 	}
 	return good
@@ -128,7 +127,7 @@ func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 	}
 }
 
-// checkPacked checks what stored claims to hold, without decompressing it.
+// checkPacked checks the decoded length that stored claims, without decompressing it.
 func checkPacked(c Codec, stored []byte, length int64) error {
 	var got int64
 	switch c {

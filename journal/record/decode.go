@@ -9,12 +9,10 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// ErrCorrupt says that bytes are no valid record: a sum does not match, a length
-// is out of bounds, a field has no meaning.
+// ErrCorrupt means that bytes are not a valid record: a sum does not match, or a length or field is invalid.
 var ErrCorrupt = errors.New("record is corrupt")
 
-// ErrVersion says that bytes are a record of a format version this program does
-// not know.
+// ErrVersion means that a record has an unknown format version.
 var ErrVersion = errors.New("record has an unknown format version")
 
 // The magic is the bytes 'B' 'R' 'R' and the version.
@@ -25,10 +23,9 @@ const (
 	magicMask = 1<<24 - 1
 )
 
-// Decode decodes b, which must be one record and nothing else. Any bytes give a
-// record or an error that is ErrCorrupt or ErrVersion. Both sums are verified
-// and the payload's decoded length is compared with the header's. Raw is b: the
-// caller must not write to it again.
+// Decode decodes b, which must be one record and nothing else. Any input yields a record or an error that is
+// ErrCorrupt or ErrVersion. Both sums are verified and the payload's decoded length is compared with the
+// header's. Raw is b: the caller must not write to it again.
 func Decode(b []byte) (*Record, error) {
 	r, rest, err := DecodeNext(b)
 	if err == nil && len(rest) != 0 {
@@ -37,7 +34,7 @@ func Decode(b []byte) (*Record, error) {
 	return r, err
 }
 
-// DecodeNext decodes the record at the start of b and gives what is behind it.
+// DecodeNext decodes the record at the start of b and returns the remaining bytes.
 func DecodeNext(b []byte) (r *Record, rest []byte, err error) {
 	return decode(b, (*Header).validate)
 }
@@ -115,9 +112,8 @@ func (r *Record) AppendPayload(dst []byte) ([]byte, error) {
 	return out, nil
 }
 
-// Payload gives the uncompressed payload: a part of Raw where it is stored so,
-// else decompressed into buf, or into a new buffer where buf is too small. The
-// caller must not write to it.
+// Payload returns the uncompressed payload: a part of Raw where it is stored so, else decompressed into buf,
+// or into a new buffer where buf is too small. The caller must not write to it.
 func (r *Record) Payload(buf []byte) ([]byte, error) {
 	if r.Codec == CodecNone {
 		p := r.StoredPayload()
@@ -126,8 +122,7 @@ func (r *Record) Payload(buf []byte) ([]byte, error) {
 	return r.AppendPayload(buf[:0])
 }
 
-// decode reads the fields and checks what makes them readable: magic, version,
-// header length and sum.
+// decode reads the fields and checks the magic, version, header length and sum.
 func (h *Header) decode(b []byte) error {
 	if len(b) < HeaderSize {
 		return fmt.Errorf("%w: %d bytes, a header has %d", ErrCorrupt, len(b), HeaderSize)

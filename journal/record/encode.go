@@ -14,9 +14,8 @@ import (
 //	                         (sets Volume, Origin, Attachment, Operation)
 //	volume's goroutine       Seal         number, epoch, prev, time; header sum of 120 bytes
 //
-// In between it is a draft: Raw has room for the header, which is not yet valid.
-// SealDraft makes the header of a draft valid for the way to the master, which
-// calls Seal on what DecodeDraft gave.
+// In between it is a draft: Raw has room for the header, which is not yet valid. SealDraft makes the header
+// of a draft valid for the way to the master, which calls Seal on the result of DecodeDraft.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -135,7 +134,7 @@ func (r *Record) SealDraft() {
 	putHeader(r.Raw, &r.Header)
 }
 
-// putHeader encodes h into the first HeaderSize bytes of b and gives the header sum.
+// putHeader encodes h into the first HeaderSize bytes of b and returns the header sum.
 func putHeader(b []byte, h *Header) uint64 {
 	b = b[:HeaderSize]
 	le := binary.LittleEndian

@@ -2,20 +2,20 @@ package record
 
 import "sync/atomic"
 
-// Habit remembers whether the small payloads of one source compress. To try that takes a tenth of what a small write
-// costs, and encrypted or packed data never does. Its zero value is ready; it may be used by any number of goroutines.
+// Habit tracks whether one source's small payloads compress. The attempt costs a tenth of a small write, and
+// is wasted on encrypted or compressed data. The zero value is ready to use, and safe for concurrent use.
 type Habit struct {
 	dense atomic.Int64 // payloads since the last one that compressed
 }
 
 const (
-	// habitAfter is how many payloads in a row must not compress before some are not tried, and habitTry which part of
-	// the others is: data that compresses is noticed after so many.
+	// After habitAfter incompressible payloads in a row, only one in habitTry is tried, which is enough to
+	// notice compressible data again.
 	habitAfter = 32
 	habitTry   = 8
 )
 
-// NewWrite is the function of that name, but that it may store a small payload as it is without a look.
+// NewWrite is like the package's NewWrite, but may store a small payload without trying to compress it.
 func (h *Habit) NewWrite(offset int64, data []byte) *Record {
 	if len(data) > sampleSize {
 		return NewWrite(offset, data) // which looks at samples

@@ -1,8 +1,7 @@
 package record
 
-// Bounds of the format and of this package's memory. What lies above is
-// refused by Decode before anything is allocated, and is a bug in a caller of
-// the New functions.
+// Limits of the format and of this package's memory. Decode rejects larger values before it allocates;
+// passing them to a New function is a bug.
 const (
 	// MaxSize bounds a volume, and with it every offset + length, in bytes:
 	// 1 EiB, so that sums of two never overflow.
@@ -23,7 +22,7 @@ const (
 	sampleSize = 4 << 10
 	samples    = 4
 
-	// minSaving is what compression must save to be kept: 1/minSaving of the
-	// payload. Less is not worth the decompression at each server.
+	// minSaving is the least saving for which compression is kept: 1/minSaving of the payload. Less is not
+	// worth the decompression at each server.
 	minSaving = 8
 )

@@ -1,7 +1,6 @@
-// Package record holds the words every other package counts with (Seq, Epoch,
-// Pos, Extent, ServerID) and the update record: one numbered update of one
-// volume, encoded once at the master and carried verbatim by the wire and by
-// every server's journal.
+// Package record defines the basic types of all other packages (Seq, Epoch, Pos, Extent, ServerID) and the
+// update record: one numbered update of one volume, encoded once at the master and carried verbatim by the
+// wire and by every server's journal.
 //
 // # Layout
 //
@@ -21,7 +20,7 @@
 //	 56  [8]   origin          the server whose client wrote
 //	 64  u64   attachment      number of the attach record; 0 = none
 //	 72  u64   operation       the attachment's operation; 0 = none
-//	 80  i64   time            wall clock, ns since 1970; for people only
+//	 80  i64   time            wall clock, ns since 1970; informational
 //	 88  i64   offset          bytes
 //	 96  i64   length          bytes, uncompressed
 //	104  u32   payload sum     CRC-32C of the stored payload
@@ -84,7 +83,7 @@ func MustServerID(s string) ServerID {
 	return id
 }
 
-// String gives the id without padding, "" for none.
+// String returns the id without padding, "" for none.
 func (id ServerID) String() string {
 	return string(bytes.TrimRight(id[:], "\x00"))
 }
@@ -95,10 +94,10 @@ func (id ServerID) IsZero() bool { return id == ServerID{} }
 // Compare orders ids as their strings.
 func (id ServerID) Compare(o ServerID) int { return bytes.Compare(id[:], o[:]) }
 
-// MarshalText gives String.
+// MarshalText returns the form of String.
 func (id ServerID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText parses what MarshalText gave; empty text is the zero id.
+// UnmarshalText parses the form of String; empty text is the zero id.
 func (id *ServerID) UnmarshalText(b []byte) error {
 	if len(b) == 0 {
 		*id = ServerID{}
@@ -114,7 +113,7 @@ func (id *ServerID) UnmarshalText(b []byte) error {
 // VolumeID is the volume's uuid.
 type VolumeID [16]byte
 
-// String gives the usual 8-4-4-4-12 form.
+// String returns the usual 8-4-4-4-12 form.
 func (v VolumeID) String() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", v[0:4], v[4:6], v[6:8], v[8:10], v[10:])
 }
@@ -125,7 +124,7 @@ func (v VolumeID) IsZero() bool { return v == VolumeID{} }
 // Incarnation is the random id drawn when a server's data directory is created.
 type Incarnation [16]byte
 
-// String gives 32 hex digits.
+// String returns 32 hex digits.
 func (i Incarnation) String() string { return fmt.Sprintf("%x", i[:]) }
 
 // IsZero reports whether i is unset.
@@ -152,7 +151,7 @@ func (e Epoch) Less(o Epoch) bool { return e.Compare(o) < 0 }
 // IsZero reports whether e is none.
 func (e Epoch) IsZero() bool { return e == Epoch{} }
 
-// String gives "3.a", "0" for none.
+// String returns "3.a", "0" for none.
 func (e Epoch) String() string {
 	if e.IsZero() {
 		return "0"
@@ -177,10 +176,10 @@ func ParseEpoch(s string) (Epoch, error) {
 	return Epoch{c, sid}, nil
 }
 
-// MarshalText gives String.
+// MarshalText returns the form of String.
 func (e Epoch) MarshalText() ([]byte, error) { return []byte(e.String()), nil }
 
-// UnmarshalText parses what MarshalText gave.
+// UnmarshalText parses the form of String.
 func (e *Epoch) UnmarshalText(b []byte) error {
 	v, err := ParseEpoch(string(b))
 	if err == nil {
@@ -197,7 +196,7 @@ type Pos struct {
 	Sum uint64
 }
 
-// String gives "1240/89abcdef01234567".
+// String returns "1240/89abcdef01234567".
 func (p Pos) String() string { return fmt.Sprintf("%d/%016x", p.Seq, p.Sum) }
 
 // Extent is the byte range [Lo, Hi).
@@ -209,7 +208,7 @@ func (x Extent) Len() int64 { return x.Hi - x.Lo }
 // Overlaps reports whether the two ranges share a byte.
 func (x Extent) Overlaps(o Extent) bool { return x.Lo < o.Hi && o.Lo < x.Hi }
 
-// String gives "[lo,hi)".
+// String returns "[lo,hi)".
 func (x Extent) String() string { return fmt.Sprintf("[%d,%d)", x.Lo, x.Hi) }
 
 // Kind is the type of update. Zero is invalid.
@@ -226,7 +225,7 @@ const (
 	KindMark    Kind = 7 // attachment table: an identity attached or detached; payload says which
 )
 
-// String gives the kind's name, as people and JSON see it.
+// String returns the kind's name, as shown in output and JSON.
 func (k Kind) String() string {
 	switch k {
 	case KindWrite:
@@ -260,7 +259,7 @@ const (
 	CodecZstd Codec = 2 // decoded, never written yet
 )
 
-// String gives the codec's name.
+// String returns the codec's name.
 func (c Codec) String() string {
 	switch c {
 	case CodecNone:
@@ -300,8 +299,8 @@ func (h *Header) Pos() Pos { return Pos{h.Seq, h.Sum} }
 // Kind.ChangesImage.
 func (h *Header) Extent() Extent { return Extent{h.Offset, h.Offset + h.Length} }
 
-// PlainBytes is what the record writes into the image, in bytes, uncompressed: zeroes
-// that stay allocated too, trims not.
+// PlainBytes returns the uncompressed bytes that the record writes to the image. Allocated zeroes count;
+// trims do not.
 func (h *Header) PlainBytes() int64 {
 	if h.Kind == KindWrite || h.Kind == KindZero {
 		return h.Length
@@ -323,9 +322,8 @@ type Record struct {
 	plain []byte
 }
 
-// TakePlain gives the uncompressed payload of a write that was compressed in this process,
-// once, so that the server that made it need not decompress it again; else nil. Only who
-// applies records may call it, and may Free the bytes.
+// TakePlain returns, once, the original payload of a write that this process compressed, which saves
+// decompressing it. Otherwise it returns nil. Only the applier may call it, and it may Free the bytes.
 func (r *Record) TakePlain() []byte {
 	p := r.plain
 	r.plain = nil

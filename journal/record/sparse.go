@@ -12,16 +12,16 @@ import (
 // The result is an s2 block as any other, of literals and copies from one byte before.
 
 const (
-	// cell is what is looked at as a whole, in bytes: all zero or not.
+	// cell is the granularity of zero detection, in bytes.
 	cell = 64
-	// literalCost is what s2 adds to bytes that it does not compress, and zeroesCost what a run
-	// of zeroes takes, at most, in bytes.
+	// literalCost and zeroesCost are upper bounds, in bytes, on s2's overhead for a literal and on the size
+	// of a run of zeroes.
 	literalCost = 5
 	zeroesCost  = 2 + 5*(MaxPayload>>23)
 )
 
-// packSparse leaves the zeroes out of data. It gives a buffer of Alloc, or nil where that would
-// save less than it must.
+// packSparse compresses only the zeroes in data. It returns a buffer from Alloc, or nil if the saving is too
+// small.
 func packSparse(data []byte) []byte {
 	zero, runs, left := zeroCells(make([]uint64, 0, 256), data)
 	most := binary.MaxVarintLen32 + left + (runs+1)*(literalCost+1+zeroesCost)
@@ -47,8 +47,8 @@ func packSparse(data []byte) []byte {
 	return b
 }
 
-// zeroCells appends a bit for each whole cell of data, set where it is zero, and gives the number
-// of runs and of the bytes that are left.
+// zeroCells appends a bit for each whole cell of data, set where it is zero, and returns the number of runs
+// and of the bytes that are left.
 func zeroCells(zero []uint64, data []byte) (_ []uint64, runs, left int) {
 	left = len(data)
 	before := uint64(0)
@@ -66,7 +66,7 @@ func zeroCells(zero []uint64, data []byte) (_ []uint64, runs, left int) {
 	return zero, runs, left
 }
 
-// isZeroCell is 1 where all is zero, else 0. It does not branch: nobody could foretell where to.
+// isZeroCell returns 1 if the cell is all zero, else 0. It avoids branches, which would be unpredictable.
 func isZeroCell(p *[cell]byte) uint64 {
 	le := binary.LittleEndian
 	x := le.Uint64(p[0:]) | le.Uint64(p[8:]) | le.Uint64(p[16:]) | le.Uint64(p[24:]) |
@@ -74,7 +74,7 @@ func isZeroCell(p *[cell]byte) uint64 {
 	return (x|-x)>>63 ^ 1
 }
 
-// nextCell gives the first cell from at on whose bit differs from those of like.
+// nextCell returns the first cell from at on whose bit differs from those of like.
 func nextCell(zero []uint64, at int, like uint64) int {
 	for i := at / 64; i < len(zero); i++ {
 		if w := (zero[i] ^ like) >> (at % 64); w != 0 {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// MarshalText gives String.
+// MarshalText returns the form of String.
 func (v VolumeID) MarshalText() ([]byte, error) { return []byte(v.String()), nil }
 
 // UnmarshalText parses the 8-4-4-4-12 form.
@@ -14,7 +14,7 @@ func (v *VolumeID) UnmarshalText(b []byte) error {
 	return decodeHex(v[:], strings.ReplaceAll(string(b), "-", ""), "volume uuid")
 }
 
-// MarshalText gives String.
+// MarshalText returns the form of String.
 func (i Incarnation) MarshalText() ([]byte, error) { return []byte(i.String()), nil }
 
 // UnmarshalText parses 32 hex digits.
