@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// Payloads and replies live in pooled buffers of power-of-two sizes from 4 KiB to 32 MiB: in steady state nothing is
-// allocated for a request. What a request is charged for is the size of its buffer, not of its data.
+// Payloads and replies live in pooled buffers of power-of-two sizes from 4 KiB to 32 MiB: in steady state
+// nothing is allocated for a request. A request is charged for the size of its buffer, not of its data.
 const (
 	minClass = 12
 	maxClass = 25
@@ -21,12 +21,12 @@ type buffer struct {
 
 var bufferPools [maxClass + 1]sync.Pool
 
-// classOf gives the class of the smallest buffer that holds n bytes, 0 < n <= MaxPayloadDefault.
+// classOf returns the class of the smallest buffer that holds n bytes, 0 < n <= MaxPayloadDefault.
 func classOf(n int) int {
 	return max(minClass, bits.Len(uint(n-1)))
 }
 
-// classBytes is the size of the buffer that getBuffer(n) gives.
+// classBytes is the size of the buffer that getBuffer(n) returns.
 func classBytes(n int) int64 { return 1 << classOf(n) }
 
 func getBuffer(n int) *buffer {
@@ -37,7 +37,7 @@ func getBuffer(n int) *buffer {
 	return &buffer{b: make([]byte, 1<<class), class: class}
 }
 
-// put gives the buffer back; nobody may hold a piece of it any more.
+// put returns the buffer to its pool. No reference to it may remain.
 func (b *buffer) put() {
 	bufferPools[b.class].Put(b)
 }

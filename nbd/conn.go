@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Client is who is at the other end of a connection. Its fields do not change once Exports sees it.
+// Client identifies the other end of a connection. Its fields do not change once Exports sees it.
 type Client struct {
 	ID         uint64    // of the connection, unique in this server
 	Addr       string    // the peer's host without port, or "unix:uid=N"
@@ -25,9 +25,9 @@ type Client struct {
 	conn *conn
 }
 
-// Gone reports whether the peer has already closed the connection. It asks the kernel now, with one system call, and sees
-// the end even behind requests that were not read yet. A program that numbers writes asks before it numbers one: what a
-// departed client had sent must not run.
+// Gone reports whether the peer has closed the connection. It makes one system call, and detects the close
+// even behind unread requests. A program that numbers writes must check before numbering each, because a
+// departed client's writes must not run.
 func (c *Client) Gone() bool {
 	if c.conn == nil {
 		return false
@@ -123,7 +123,7 @@ func (c *conn) serve() {
 		c.flush()
 		// Everything that was begun is answered; only a server that must not wait any longer cuts this short.
 		if e := c.quota.idle(c.ctx); e == nil && c.client.TLS {
-			_ = c.out.conn.Close() // says goodbye inside TLS; the client may already be gone
+			_ = c.out.conn.Close() // sends TLS close_notify; the client may already be gone
 		}
 	}
 	err = c.ended(err)
@@ -134,7 +134,7 @@ func (c *conn) serve() {
 
 // finish waits until the disk has ended every request and closes it.
 func (c *conn) finish() {
-	c.pushBatch()                          // into a dead outbox: gives back its buffer
+	c.pushBatch()                          // the dead outbox releases its buffer
 	_ = c.quota.idle(context.Background()) // bounded by the disk: Done and ReadAt follow the end of ctx
 	close(c.work)
 	close(c.out.stop)
@@ -144,7 +144,7 @@ func (c *conn) finish() {
 	}
 }
 
-// logEnd logs how a connection ended: what an operator should look at as a warning, the rest as information.
+// logEnd logs the end of a connection, as a warning if it was abnormal.
 func (c *conn) logEnd(msg string, err error) {
 	level, limit := slog.LevelInfo, &c.server.comings
 	switch {
@@ -155,7 +155,7 @@ func (c *conn) logEnd(msg string, err error) {
 	default:
 		level, limit = slog.LevelWarn, &c.server.logLimit
 	}
-	if !c.log.Enabled(context.Background(), level) || !limit.allow() { // what is not written takes no room from what is
+	if !c.log.Enabled(context.Background(), level) || !limit.allow() { // a disabled line must not use up the limit
 		return
 	}
 	c.log.Log(context.Background(), level, msg, "reason", err, "export", c.info.Name, "requests", c.stats.requests.Load(),

@@ -1,8 +1,8 @@
 // Package nbd serves block devices over the Network Block Device protocol.
 //
-// It knows the protocol and nothing of what is behind it: a program implements Exports (which names a client sees and
-// opens) and Disk (reads, changes, flush), and gives both to a Server. It is built on the constants of go-nbd's
-// pkg/protocol; the protocol is doc/proto.md of NetworkBlockDevice/nbd.
+// It knows the protocol and nothing of what is behind it: a program implements Exports (which names a client
+// sees and opens) and Disk (reads, changes, flush), and passes both to a Server. It is built on the constants
+// of go-nbd's pkg/protocol; the protocol is doc/proto.md of NetworkBlockDevice/nbd.
 //
 // # What it promises
 //

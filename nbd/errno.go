@@ -8,7 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// OffsetError is an error of a Disk at a known offset of the export; structured replies tell it to the client.
+// OffsetError is an error of a Disk at a known offset of the export; structured replies report it to the
+// client.
 type OffsetError struct {
 	Off int64
 	Err error
@@ -17,7 +18,7 @@ type OffsetError struct {
 // Error is the text of the wrapped error: the offset is for the wire.
 func (e *OffsetError) Error() string { return e.Err.Error() }
 
-// Unwrap gives the error that happened there.
+// Unwrap returns the underlying error.
 func (e *OffsetError) Unwrap() error { return e.Err }
 
 // hangs reports whether an error must not be answered: see ErrHang.

@@ -56,7 +56,7 @@ func (c *conn) negotiate() error {
 	return nil
 }
 
-// patience begins the client's time anew, for its next option.
+// patience restarts the handshake timeout for the next option.
 func (c *conn) patience() error {
 	c.deadline = time.Now().Add(c.server.limits.HandshakeTimeout)
 	if err := c.in.conn.SetDeadline(c.deadline); err != nil {
@@ -152,7 +152,7 @@ func (c *conn) skipOption(opt, length uint32) error {
 	return c.answerOption(opt, proto.RepErrTooBig, "option too long")
 }
 
-// appendReply adds one reply of an option to what is sent with the final one:
+// appendReply buffers one option reply, to be sent with the final one:
 //
 //	 0               8        12       16       20
 //	+---------------+--------+--------+--------+
@@ -173,7 +173,7 @@ func (c *conn) appendReply(opt, typ uint32, data ...string) {
 	c.reply = b
 }
 
-// answerOption sends the final reply of an option, with what was appended before.
+// answerOption sends the final reply of an option, after the buffered ones.
 func (c *conn) answerOption(opt, typ uint32, text string) error {
 	c.appendReply(opt, typ, text)
 	if _, err := c.in.conn.Write(c.reply); err != nil {
@@ -182,7 +182,7 @@ func (c *conn) answerOption(opt, typ uint32, text string) error {
 	return nil
 }
 
-// ask calls the program. However long it takes, the client's own time for negotiation does not run meanwhile.
+// ask calls into the program and extends the handshake deadline by the time that it took.
 func (c *conn) ask(call func() error) error {
 	start := time.Now()
 	err := call()

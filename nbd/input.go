@@ -24,7 +24,7 @@ type input struct {
 	total   atomic.Uint64 // bytes read
 
 	look   func(fd uintptr) bool // poll's call of the kernel, made once: a closure would be made for each poll
-	looked int                   // what it got
+	looked int                   // its result
 }
 
 // buffered is how many bytes are there without a system call.
@@ -122,7 +122,7 @@ func (in *input) read(p []byte, mid bool) (int, error) {
 	return n, err
 }
 
-// cut says how a stream ended: in the middle of a message it is never a plain end.
+// cut turns io.EOF in the middle of a message into io.ErrUnexpectedEOF.
 func (in *input) cut(err error, mid bool) error {
 	if mid && errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

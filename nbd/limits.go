@@ -17,9 +17,10 @@ const (
 	maxOptionSkip = 1 << 20
 	// maxQueries bounds the metadata queries of one option; more are answered TOO_BIG.
 	maxQueries = 64
-	// maxListed bounds the exports one LIST tells; the rest is left out, and logged.
+	// maxListed bounds the exports in one LIST reply; the rest is left out, and logged.
 	maxListed = 4096
-	// maxExtents bounds the descriptors of one BLOCK_STATUS reply: 8 KiB. The specification allows 2^20; clients ask on.
+	// maxExtents bounds the descriptors of one BLOCK_STATUS reply: 8 KiB. The specification allows 2^20;
+	// clients ask again for the rest.
 	maxExtents = 1024
 
 	// inputBytes is the read buffer of a connection: many requests a system call.
@@ -43,8 +44,8 @@ const (
 	stallBytes = 64 << 10
 	// reapEvery is how often stalled and departed clients are looked for.
 	reapEvery = time.Second
-	// connReserve is what a connection may hold of buffers without asking the server's budget: nobody else's slowness
-	// can keep it from being served.
+	// connReserve is the buffer space that a connection may hold outside the server's budget, so that slow
+	// clients cannot starve it.
 	connReserve = 512 << 10
 	// unixSendBytes is the send buffer asked for on unix sockets: memory of the kernel, at most twice this a connection.
 	unixSendBytes = 2 << 20
@@ -54,8 +55,8 @@ const (
 	maxActivated = 64
 	// acceptRetryMax bounds the pause after a failed accept (out of file descriptors).
 	acceptRetryMax = time.Second
-	// logBurst and logEvery bound the log lines that clients can cause, comings and goings apart from refusals: logBurst at
-	// once, then one each logEvery. What was left out is counted in the next line.
+	// logBurst and logEvery limit the log lines that clients can cause, separately for connections and
+	// refusals: logBurst at once, then one per logEvery. The next line counts the suppressed ones.
 	logBurst = 20
 	logEvery = 10 * time.Second
 )
@@ -63,24 +64,24 @@ const (
 // Limits are the bounds an operator may set. Zero means the default.
 //
 // Memory: MaxBytes + MaxClients × (512 KiB + 64 KiB) + MaxHandshakes × 80 KiB of buffers, with the defaults
-// 256 + 144 + 10 = 410 MiB, and a disk's own buffers for what it was submitted. Clients that read no reply can make it
-// twice as much, not more: by the heads of small replies, and by two batches of 256 KiB each.
+// 256 + 144 + 10 = 410 MiB, and a disk's own buffers for submitted writes. Clients that read no reply can
+// make it twice as much, not more: by the heads of small replies, and by two batches of 256 KiB each.
 type Limits struct {
 	// MaxClients is how many connections may have an export open. One more is refused with a policy error. Default 256.
 	MaxClients int
-	// MaxHandshakes is how many connections may be negotiating. At one more the one that has been at it longest is cut
-	// off, so that silent connections cannot lock others out. Default 128.
+	// MaxHandshakes is how many connections may be negotiating. Beyond it the oldest is closed, so that
+	// silent connections cannot lock others out. Default 128.
 	MaxHandshakes int
 	// MaxOptions is how many options one connection may send. Default 16384: a client that lists all exports of a server
 	// asks two or three of each.
 	MaxOptions int
-	// HandshakeTimeout is how long the greeting and each option may take, TLS included, waits of Exports excluded: who
-	// lists a server with many exports, as nbdinfo does with 0.2 s for each, is at it for longer. Default 10 s.
+	// HandshakeTimeout bounds the greeting and each option, including TLS but not time spent in Exports. It
+	// applies per option because listing many exports takes long: nbdinfo needs 0.2 s for each. Default 10 s.
 	HandshakeTimeout time.Duration
 	// StallTimeout is how long a client may take for 64 KiB in the middle of a message or of reading replies. Default 60 s.
 	StallTimeout time.Duration
-	// KeepAlive is how long a TCP peer that has vanished without a word keeps its connection. Default 60 s. A virtual
-	// machine that is suspended for longer than this or StallTimeout finds its connection closed.
+	// KeepAlive is how long a TCP peer that has silently vanished keeps its connection. Default 60 s. A
+	// virtual machine that is suspended for longer than this or StallTimeout finds its connection closed.
 	KeepAlive time.Duration
 	// MaxRequests is how many requests one connection may have in flight; further ones are not read. Default 256.
 	MaxRequests int

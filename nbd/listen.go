@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// UnixSocket says how a unix socket is made.
+// UnixSocket configures a unix socket.
 type UnixSocket struct {
 	Path string
 	Mode fs.FileMode // permissions; 0 = 0600
@@ -25,8 +25,8 @@ func ListenUnix(u UnixSocket) (net.Listener, error) {
 	if err := clearStale(u.Path); err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", u.Path, err)
 	}
-	// Made for the owner alone, then opened as wanted: nobody gets in between. On Linux the mode of an unbound socket is
-	// that of the file which bind makes; a umask would hold for the whole process meanwhile.
+	// Create it owner-only and relax the mode afterwards, so that no one can connect in between. On Linux,
+	// bind uses the mode of the unbound socket; a umask would affect the whole process.
 	lc := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
 		return errors.Join(raw.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) }), err)
 	}}
@@ -51,7 +51,7 @@ func ListenUnix(u UnixSocket) (net.Listener, error) {
 	return ln, nil
 }
 
-// clearStale removes a socket on which nobody listens.
+// clearStale removes a socket that has no listener.
 func clearStale(path string) error {
 	st, err := os.Lstat(path)
 	switch {
@@ -62,7 +62,7 @@ func clearStale(path string) error {
 	case st.Mode()&fs.ModeSocket == 0:
 		return fmt.Errorf("exists and is not a socket; remove it if it is not needed: %w", fs.ErrExist)
 	}
-	conn, err := net.Dial("unix", path) // never waits: the kernel says at once whether somebody listens
+	conn, err := net.Dial("unix", path) // succeeds or fails at once
 	if err == nil {
 		_ = conn.Close()
 		return fmt.Errorf("another server answers there: %w", syscall.EADDRINUSE)
@@ -76,8 +76,9 @@ func clearStale(path string) error {
 // firstActivated is the first file descriptor that systemd passes on.
 const firstActivated = 3
 
-// ActivatedListeners gives the sockets that systemd passed to this process (socket activation, sd_listen_fds(3)); none if
-// it was started otherwise. Only the first call finds them: the environment is cleared so that children do not.
+// ActivatedListeners returns the sockets that systemd passed to this process (socket activation,
+// sd_listen_fds(3)); none if it was started otherwise. Only the first call finds them: the environment is
+// cleared so that children do not.
 func ActivatedListeners() ([]net.Listener, error) {
 	pid, fds := os.Getenv("LISTEN_PID"), os.Getenv("LISTEN_FDS")
 	for _, name := range []string{"LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {

@@ -10,23 +10,24 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// Comes from: a client that wants to know more of an export than its bytes. Does: agrees with it on metadata contexts,
-// base:allocation and those of the program, and describes ranges in them. Goes to: Disk.Extents and MetaReader.
+// Comes from: a client that queries an export's metadata. Does: negotiates metadata contexts, base:allocation
+// and those of the program, and describes ranges in them. Goes to: Disk.Extents and MetaReader.
 
-// MetaLister is what Exports may add: metadata contexts beside base:allocation.
+// MetaLister is an optional interface of Exports for metadata contexts other than base:allocation.
 type MetaLister interface {
-	// ListMeta gives the names of an export's own contexts, each with its namespace, as "qemu:dirty-bitmap:monday". It is
-	// asked only when a client looks for others than base:allocation. The export's Disk must be a MetaReader then.
+	// ListMeta returns the names of an export's own contexts, each with its namespace, as
+	// "qemu:dirty-bitmap:monday". It is asked only when a client looks for others than base:allocation. The
+	// export's Disk must be a MetaReader then.
 	ListMeta(ctx context.Context, c *Client, name string) ([]string, error)
 }
 
-// MetaReader is what a Disk may add: it describes itself in the contexts of MetaLister.
+// MetaReader is an optional interface of Disk that serves the contexts of MetaLister.
 type MetaReader interface {
 	// ReadMeta describes [off, off+n) in the named context from its beginning, with at most max marks; it may stop early.
 	ReadMeta(ctx context.Context, name string, off, n int64, max int) ([]Mark, error)
 }
 
-// Mark is a run of bytes with the same flags, following the previous one. What the flags mean is the context's.
+// Mark is a run of bytes with the same flags, following the previous one. The context defines the flags.
 type Mark struct {
 	Len   int64
 	Flags uint32
@@ -105,7 +106,7 @@ func (c *conn) optMetaContext(opt uint32, data []byte) error {
 	return c.answerOption(opt, proto.RepAck, "")
 }
 
-// contextsOf gives the contexts of the export that are asked for.
+// contextsOf returns the export's contexts that match the queries.
 func (c *conn) contextsOf(opt uint32, m *metaRequest) ([]string, error) {
 	if _, err := c.describe(m.name); err != nil {
 		return nil, err
@@ -124,7 +125,7 @@ func (c *conn) contextsOf(opt uint32, m *metaRequest) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !validName(name) || !m.wants(opt, name) }), nil
 }
 
-// statusBytes is what the longest description in one context takes.
+// statusBytes is the largest BLOCK_STATUS chunk.
 const statusBytes = proto.ChunkLen + 4 + 8*maxExtents
 
 // serveStatus answers BLOCK_STATUS: with a chunk for each context.
@@ -172,7 +173,7 @@ func (c *conn) marks(r *request, name string) ([]Mark, error) {
 	return marks, err
 }
 
-// appendStatus appends what a BLOCK_STATUS reply says in one context.
+// appendStatus appends the BLOCK_STATUS chunk for one context.
 //
 // The disk's answer is brought into the form that the specification asks for: no empty descriptor, neighbours of one kind
 // joined, the sum not beyond the request, at least one descriptor.

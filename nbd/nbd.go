@@ -5,31 +5,32 @@ import (
 	"errors"
 )
 
-// Exports decides what a client sees and opens. The program implements it; its methods are called concurrently, one call
-// at a time for each connection, and may wait as long as ctx lives (ctx ends when the client goes away).
+// Exports decides what a client sees and opens. The program implements it; its methods are called
+// concurrently, one call at a time for each connection, and may block until ctx ends (when the client goes
+// away).
 type Exports interface {
-	// List gives the names this client may see.
+	// List returns the names this client may see.
 	List(ctx context.Context, c *Client) ([]string, error)
 	// Describe answers INFO and the negotiation of metadata contexts. Nothing is opened.
 	Describe(ctx context.Context, c *Client, name string) (Info, error)
-	// Open answers GO and EXPORT_NAME. The Info is what the client is told; after it the connection uses the Disk
-	// until its Close. Errors: ErrUnknownExport, ErrNotPermitted, ErrTLSRequired, ErrHang; any other is logged and told
-	// to the client as an export that is not available.
+	// Open answers GO and EXPORT_NAME. The Info is sent to the client; after it the connection uses the Disk
+	// until its Close. Errors: ErrUnknownExport, ErrNotPermitted, ErrTLSRequired, ErrHang; any other is
+	// logged and reported to the client as an export that is not available.
 	Open(ctx context.Context, c *Client, name string) (Disk, Info, error)
 }
 
 // Info describes an export. The zero value of each size means its default.
 type Info struct {
-	Name        string // canonical name, told to clients that ask; "" = the name the client used
-	Description string // for people, told to clients that ask
+	Name        string // canonical name, sent to clients that ask; "" = the name the client used
+	Description string // human-readable; sent to clients that ask
 	Size        int64  // bytes
 
 	ReadOnly   bool // writes are refused with EPERM before they reach the disk
 	Rotational bool // a hint for the client's scheduler
 	MultiConn  bool // a flush on one connection covers the completed writes of all connections
 	FastZero   bool // OpZero with FastZero set is answered at once: done, or ENOTSUP with nothing changed
-	// AsksGone: the disk asks Client.Gone itself before a change takes effect. Else the server does before each Submit,
-	// which costs a system call for each change.
+	// AsksGone is set if the disk checks Client.Gone itself before a change takes effect. Otherwise the
+	// server checks before each Submit, at one system call per change.
 	AsksGone bool
 
 	MinBlock       uint32 // power of two; 0 = 1. Requests that are not aligned to it get EINVAL
@@ -44,17 +45,17 @@ type Info struct {
 // see Errno. ErrHang and the errors of a finished context are never answered: the connection is closed without a reply,
 // and the client sends the request again elsewhere.
 type Disk interface {
-	// ReadAt fills p. It waits as long as ctx lives.
+	// ReadAt fills p. It may block until ctx ends.
 	ReadAt(ctx context.Context, p []byte, off int64) error
-	// Alloc gives a buffer of n bytes for the payload of one write. It belongs to the disk again with Submit, so that
-	// the disk may keep room before it for its own header and never copy. It must not wait.
+	// Alloc returns a buffer of n bytes for the payload of one write. It belongs to the disk again with
+	// Submit, so that the disk may keep room before it for its own header and never copy. It must not wait.
 	Alloc(n int) []byte
-	// Free gives back a buffer of Alloc that is not submitted: the request was refused or the connection cut.
+	// Free releases a buffer from Alloc that is not submitted: the request was refused or the connection cut.
 	Free(p []byte)
-	// Submit starts a write, trim or zero and returns at once or after back-pressure. w.Done is called exactly once, from
-	// any goroutine, perhaps before Submit returns; after that the disk must not touch w. ctx is the connection's: when
-	// it ends nobody waits for the answer any more, and Submit must return and Done follow soon. While Submit waits the
-	// connection reads no further request.
+	// Submit starts a write, trim or zero and returns at once or after back-pressure. w.Done is called
+	// exactly once, from any goroutine, perhaps before Submit returns; after that the disk must not touch w.
+	// ctx is the connection's: when it ends the reply is no longer needed, so Submit must return and Done
+	// follow soon. While Submit waits the connection reads no further request.
 	Submit(ctx context.Context, w *Write)
 	// Flush returns when every write of this server's connections to the export (MultiConn), or of this connection,
 	// whose Done was called before Flush is on stable storage.
@@ -67,28 +68,30 @@ type Disk interface {
 	Close() error
 }
 
-// NowReader is what a Disk may add: reads that need not wait.
+// NowReader is an optional interface of Disk for non-blocking reads.
 type NowReader interface {
-	// ReadNow fills p if that is possible without waiting (page cache, lease held) and else reports false, leaving p
-	// undefined; the server then uses ReadAt. It runs in the goroutine that reads the connection: whatever time it takes,
-	// all requests behind it lose.
+	// ReadNow fills p if that is possible without waiting (page cache, lease held) and else reports false,
+	// leaving p undefined; the server then uses ReadAt. It runs in the goroutine that reads the connection,
+	// so it delays all later requests.
 	ReadNow(p []byte, off int64) (done bool, err error)
 }
 
-// Grower is what a Disk may add: an export that gets larger while clients use it.
+// Grower is an optional interface of Disk for an export that grows while in use.
 type Grower interface {
-	// SizeNow gives the export's present size. It is asked for a request beyond the size that the client was told, and may
-	// wait as long as ctx lives; the requests behind that one wait too. An error closes the connection without a reply.
+	// SizeNow returns the export's current size. It is called for a request beyond the size known to the
+	// connection, and may block until ctx ends, which delays later requests too. An error closes the
+	// connection without a reply.
 	SizeNow(ctx context.Context) (int64, error)
 }
 
-// Leaver is what a Disk may add: it hears of a client that detaches in order, and so does not come back.
+// Leaver is an optional interface of Disk that is notified when a client detaches cleanly, and so will not
+// reconnect.
 type Leaver interface {
-	// Leave is called before Close, of the request NBD_CMD_DISC. It must not wait.
+	// Leave is called on NBD_CMD_DISC, before Close. It must not block.
 	Leave()
 }
 
-// Op says what a Write does.
+// Op is the operation of a Write.
 type Op uint8
 
 // The operations of a Write; zero is none.
@@ -130,7 +133,7 @@ type Extent struct {
 	Zero bool // reads as zeroes
 }
 
-// What Exports and Disk may answer, and what ends a connection.
+// Errors that Exports and Disk may return, and errors that end a connection.
 var (
 	// ErrUnknownExport answers a name that this client cannot have.
 	ErrUnknownExport = errors.New("no such export")

@@ -10,7 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// optExportName opens an export for an old client. It cannot be told about an error: the connection ends.
+// optExportName opens an export for an old client. This option has no error reply, so an error closes the
+// connection.
 func (c *conn) optExportName(data []byte) error {
 	name := string(data)
 	if !validName(name) {
@@ -115,8 +116,8 @@ func (c *conn) optGo(opt uint32, data []byte) error {
 	return nil
 }
 
-// appendInfos adds the information items: EXPORT always, the others when asked for. Block sizes are told unasked where
-// they are not what every client may assume.
+// appendInfos adds the information items: EXPORT always, the others when asked for. Block sizes are also sent
+// unrequested if they differ from the defaults.
 func (c *conn) appendInfos(opt uint32, g *goRequest, s *session) {
 	item := func(info uint16, rest ...byte) {
 		c.appendReply(opt, proto.RepInfo, string(append(binary.BigEndian.AppendUint16(nil, info), rest...)))
@@ -175,7 +176,7 @@ func (c *conn) open(name string) error {
 	return nil
 }
 
-// unopen takes back an open that the client was not told of.
+// unopen undoes an open that was not confirmed to the client.
 func (c *conn) unopen() {
 	c.server.leave(c)
 	if c.disk == nil {
@@ -195,8 +196,8 @@ func (c *conn) settle(info *Info, name string) error {
 	return nil
 }
 
-// refuseOption answers an option that the program refused, or closes the connection if that is what it wants. What the
-// program says goes to the client only if it was said for the client.
+// refuseOption replies to an option that the program refused, or closes the connection for ErrHang and the
+// like. It reveals the error's text only if the error is meant for clients.
 func (c *conn) refuseOption(opt uint32, name string, err error) error {
 	if hangs(err) || errors.Is(err, ErrServerClosed) {
 		return err
@@ -231,7 +232,7 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[:n]), b[n:], true
 }
 
-// validName reports whether s is a string as the specification wants it.
+// validName reports whether s is a valid string by the specification.
 func validName(s string) bool {
 	return len(s) <= proto.StringMax && utf8.ValidString(s) && !strings.ContainsRune(s, 0)
 }

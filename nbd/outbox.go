@@ -17,13 +17,14 @@ import (
 //     token for an attempt that does not wait; everybody else wakes the connection's writer goroutine.
 //  3. What is written gives back its buffers and its part of the quota.
 //
-// The reader never waits for a client to read: what the socket does not take at once it hands to the writer with the token.
-// sendfile was considered and left out: a page that changes between reply and transmission would tear the read.
+// The reader never waits for a client to read: it hands any unsent rest to the writer, with the token.
+// sendfile was considered and left out: a page that changes between reply and transmission would tear the
+// read.
 type outbox struct {
 	conn  net.Conn
 	raw   syscall.RawConn // nil: not a plain socket (TLS, a pipe)
 	quota *quota
-	fail  func(error) // told when the socket fails
+	fail  func(error) // called when the socket fails
 
 	wake  chan struct{} // capacity 1: something for the writer goroutine
 	stop  chan struct{} // closed when the writer goroutine is to end
@@ -46,7 +47,7 @@ type outbox struct {
 	scratch []byte // gathers pieces for a connection without writev
 }
 
-// piece is a run of bytes to send and what is given back once they are sent.
+// piece is a run of bytes to send, with the buffer and quota to release afterwards.
 type piece struct {
 	b    []byte
 	buf  *buffer // nil: not the last piece of its buffer
@@ -111,7 +112,7 @@ func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 // smallMax is the most bytes that one small reply may take.
 const smallMax = 256
 
-// roomLocked gives a last piece that has room for one more small reply.
+// roomLocked returns a last piece that has room for one more small reply.
 func (o *outbox) roomLocked() *piece {
 	if o.tail {
 		if p := &o.queue[len(o.queue)-1]; cap(p.b)-len(p.b) >= smallMax {
@@ -131,7 +132,7 @@ func (o *outbox) signal() {
 	}
 }
 
-// kick wakes the writer if there is something to write and nobody does.
+// kick wakes the writer if replies are queued and the token is free.
 func (o *outbox) kick() {
 	o.mu.Lock()
 	idle := !o.writing && len(o.queue) > 0
@@ -213,7 +214,7 @@ func (o *outbox) run(wait bool) {
 	}
 }
 
-// write sends cur, or its beginning, and gives back what was sent. done is false when the socket is full.
+// write sends cur, or its beginning, and releases the sent pieces. done is false when the socket is full.
 func (o *outbox) write() (done bool, err error) {
 	n := 0
 	if o.raw != nil {
@@ -256,8 +257,8 @@ func (o *outbox) sysWrite(fd uintptr) bool {
 	}
 }
 
-// gather gives the beginning of cur as one slice: a large piece itself, or many small ones copied together, because each
-// Write of a TLS connection is at least one record and one system call.
+// gather returns the beginning of cur as one slice: a large piece itself, or many small ones copied together,
+// because each Write of a TLS connection is at least one record and one system call.
 func (o *outbox) gather() []byte {
 	if len(o.cur) == 1 || len(o.cur[0].b) >= smallRead {
 		return o.cur[0].b
@@ -272,7 +273,7 @@ func (o *outbox) gather() []byte {
 	return o.scratch
 }
 
-// sent gives back the pieces in the first n bytes of cur.
+// sent releases the pieces in the first n bytes of cur.
 func (o *outbox) sent(n int) {
 	i := 0
 	for i < len(o.cur) && n >= len(o.cur[i].b) {

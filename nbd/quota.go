@@ -9,9 +9,9 @@ import (
 
 // quota counts what the requests of one connection hold, from being read until their reply is written (or dropped).
 //
-// Only the reader of the connection acquires; anybody releases. What exceeds the connection's reserve is taken from the
-// server's budget, so that the sum over all connections is bounded and a connection with slow replies cannot starve one
-// whose requests are small.
+// Only the reader of the connection acquires; any goroutine releases. Usage beyond the connection's reserve
+// is taken from the server's budget, so that the sum over all connections is bounded and a connection with
+// slow replies cannot starve one whose requests are small.
 type quota struct {
 	maxReqs  int32
 	maxBytes int64
@@ -21,7 +21,7 @@ type quota struct {
 	reqs  atomic.Int32 // Invariant: 0 <= reqs <= maxReqs
 	bytes atomic.Int64 // Invariant: 0 <= bytes <= maxBytes
 
-	waiting atomic.Bool   // somebody waits on wake
+	waiting atomic.Bool   // a goroutine waits on wake
 	wake    chan struct{} // capacity 1
 }
 
@@ -44,7 +44,8 @@ func (q *quota) tryAcquire(n int64) bool {
 	}
 	sum := q.bytes.Add(n)
 	if need := beyond(sum) - beyond(sum-n); need > 0 && !q.budget.tryTake(q.share, need) {
-		// What was released meanwhile has paid back a part of need that was never taken: settle by the same sums.
+		// Concurrent releases may have repaid part of need, which was never taken. Correct the budget for
+		// that.
 		sum = q.bytes.Add(-n)
 		q.budget.give(q.share, beyond(sum+n)-beyond(sum)-need)
 		return false
@@ -70,7 +71,7 @@ func (q *quota) acquire(ctx context.Context, n int64) error {
 	return nil
 }
 
-// release gives back reqs requests that held n bytes.
+// release releases reqs requests that held n bytes.
 func (q *quota) release(reqs int32, n int64) {
 	if n > 0 {
 		sum := q.bytes.Add(-n)
@@ -107,9 +108,9 @@ func (q *quota) await(ctx context.Context, ready func() bool) error {
 	return nil
 }
 
-// budget is the server's bytes, given in the order they were asked for: a large request is not overtaken for ever. While
-// several exports are open one of them holds at most as much as it leaves to the others, or a single request: the requests
-// of one that hangs do not become everybody's.
+// budget is the server's buffer space. It is granted in FIFO order, so that large requests do not starve.
+// While several exports are open, each may hold at most as much as it leaves free, or a single request, so
+// that a hung export does not block the others.
 type budget struct {
 	mu      sync.Mutex
 	free    int64
@@ -117,7 +118,7 @@ type budget struct {
 	shares  map[string]*share // of the exports that are open, by name
 }
 
-// share is what an export's connections hold of the budget. Guarded by budget.mu.
+// share is the part of the budget that an export's connections hold. Guarded by budget.mu.
 type share struct {
 	used    int64
 	open    int  // connections
@@ -130,7 +131,7 @@ type budgetWaiter struct {
 	ready chan struct{} // closed when the bytes were taken for it
 }
 
-// open gives the share of an export to one more connection, until close.
+// open registers a connection until close, and returns its export's share.
 func (b *budget) open(export string) *share {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -153,7 +154,7 @@ func (b *budget) close(export string) {
 		return
 	}
 	delete(b.shares, export)
-	b.grantLocked() // who is left alone may have all
+	b.grantLocked() // a sole remaining export may use the whole budget
 }
 
 // beyondLocked reports whether n more bytes are too many for the share.
@@ -219,8 +220,8 @@ func (b *budget) give(s *share, n int64) {
 	b.grantLocked()
 }
 
-// grantLocked gives to the waiters in their order what is free. Only who has more than its share is passed by, and then
-// by other exports alone.
+// grantLocked grants free bytes to the waiters in order. A waiter is overtaken only if its export exceeds its
+// share, and only by other exports.
 func (b *budget) grantLocked() {
 	if len(b.waiters) == 0 {
 		return

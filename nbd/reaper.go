@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// sample is what the reaper last saw of a connection that is in the middle of something.
+// sample is the reaper's last snapshot of a busy connection.
 type sample struct {
 	since         time.Time // zero: nothing was under way
 	in, out, reqs uint64
 }
 
-// runReaper looks once a second for clients that are gone while nobody reads from them, and for those that stopped in the
-// middle of a message or do not take their replies. One goroutine for all: the hot path sets no timers. It ends when the
-// server closes and no connection is left.
+// runReaper looks once a second for clients that left while their reader was blocked elsewhere, and for those
+// that stopped in the middle of a message or do not take their replies. One goroutine for all: the hot path
+// sets no timers. It ends when the server closes and no connection is left.
 func (s *Server) runReaper() {
 	t := time.NewTicker(reapEvery)
 	defer t.Stop()
@@ -50,7 +50,7 @@ func (s *Server) reap(now time.Time) bool {
 	return false
 }
 
-// examine gives the reason why a connection must end, or nil.
+// examine returns the reason why a connection must end, or nil.
 func (s *Server) examine(c *conn, st *connState, now time.Time) error {
 	if !c.in.reading.Load() && c.client.Gone() {
 		return ErrPeerClosed // the reader waits for something else and would not see it

@@ -54,7 +54,7 @@ func (s *session) appendReadHead(b []byte, h *header) []byte {
 	return appendSimple(b, h.cookie, 0)
 }
 
-// readHeadLen is the length of that.
+// readHeadLen returns the number of bytes that appendReadHead appends.
 func (s *session) readHeadLen() int {
 	if s.structured {
 		return proto.ChunkLen + 8
@@ -75,7 +75,7 @@ func (s *session) appendError(b []byte, h *header, r refusal) []byte {
 	return append(b, why...)
 }
 
-// appendReadError appends the reply to a read that failed in the disk; a structured one says at which offset.
+// appendReadError appends the reply to a read that failed in the disk; a structured one includes the offset.
 func (s *session) appendReadError(b []byte, h *header, err error) []byte {
 	errno := Errno(err, false)
 	if !s.structured {
@@ -87,7 +87,8 @@ func (s *session) appendReadError(b []byte, h *header, err error) []byte {
 	return binary.BigEndian.AppendUint64(b, errorOffset(h, err))
 }
 
-// errorOffset is where in the request err happened, if the disk said so, else its beginning.
+// errorOffset returns the offset of err if the disk reported one within the request, or else the request's
+// start.
 func errorOffset(h *header, err error) uint64 {
 	var oe *OffsetError
 	if errors.As(err, &oe) && oe.Off >= 0 && uint64(oe.Off) >= h.off && uint64(oe.Off)-h.off < uint64(h.length) {

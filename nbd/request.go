@@ -46,10 +46,11 @@ func cmdName(cmd uint16) string {
 // refusal is why a request is answered without reaching the disk. The zero value is none.
 type refusal struct {
 	errno uint32
-	why   string // told to clients with structured replies, and logged
+	why   string // sent to clients with structured replies, and logged
 }
 
-// session is what negotiation settled. In transmission only the size changes, by the reader: see conn.grow.
+// session is the result of the negotiation. In transmission only the size changes, by the reader: see
+// conn.grow.
 type session struct {
 	info       Info
 	structured bool
@@ -170,7 +171,7 @@ func (i *Info) settle() bool {
 type request struct {
 	header
 	conn *conn
-	cost int64 // what it holds of the quota besides itself
+	cost int64 // bytes of quota that it holds
 	w    Write
 }
 
@@ -186,7 +187,7 @@ func newRequest(c *conn, h *header, cost int64) *request {
 	return r
 }
 
-// free gives the request back to the pool; its last user calls it.
+// free returns the request to the pool; its last user calls it.
 func (r *request) free() {
 	r.conn, r.w.Data = nil, nil
 	requests.Put(r)

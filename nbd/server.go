@@ -54,7 +54,7 @@ type Server struct {
 	clients    int        // conns that are opening or attached
 }
 
-// connState is what the server knows of a connection. Guarded by Server.mu.
+// connState is the server's state for a connection. Guarded by Server.mu.
 type connState struct {
 	waiting  *list.Element // in handshakes; nil when opening or attached
 	attached bool          // in transmission
@@ -113,7 +113,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("serve %s: %w", name, err)
 		}
-		// Out of file descriptors or memory: what is being served goes on, and frees some.
+		// Out of file descriptors or memory. Existing connections continue, and will free some.
 		pause = min(max(2*pause, 5*time.Millisecond), acceptRetryMax)
 		s.log.Error("accept failed, retrying", "listener", name, "err", err, "pause", pause)
 		select {
@@ -145,8 +145,8 @@ func (s *Server) start(ctx context.Context, sock net.Conn, listener string) {
 	go s.runConn(ctx, c) // counted in wg by register
 }
 
-// register makes a connection known. If too many are negotiating, the one that has been at it longest makes room: an
-// honest client is done within milliseconds.
+// register adds a connection. If too many are negotiating, it evicts the oldest, since a real client finishes
+// within milliseconds.
 func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	c := newConn(s, sock, listener)
 	c.out.init(sock, c.raw, &c.quota, c.abort)
@@ -266,7 +266,7 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// stop closes the listeners and the connections that are not in transmission, and gives the others.
+// stop closes the listeners and the connections that are not in transmission, and returns the others.
 func (s *Server) stop() []*conn {
 	s.mu.Lock()
 	s.closing = true
@@ -324,7 +324,7 @@ func (s *Server) removeListener(ln net.Listener) {
 	delete(s.listeners, ln)
 }
 
-// Stats gives a snapshot.
+// Stats returns a snapshot.
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	st := Stats{Handshakes: s.handshakes.Len(), Accepted: s.accepted.Load(), Refused: s.refused.Load()}

@@ -18,7 +18,7 @@ func writev(fd uintptr, iov []unix.Iovec) (int, syscall.Errno) {
 	return int(n), e
 }
 
-// rawConn gives the socket under conn, or nil if it has none (a pipe).
+// rawConn returns the socket under conn, or nil if it has none (a pipe).
 func rawConn(conn net.Conn) syscall.RawConn {
 	sc, ok := conn.(syscall.Conn)
 	if !ok {
@@ -62,7 +62,7 @@ func peerGone(raw syscall.RawConn) bool {
 	return p.gone
 }
 
-// peerAddr names the other end without its port: the host, or "unix:uid=N" by the kernel's word, or "".
+// peerAddr names the other end without its port: the host, or "unix:uid=N" from SO_PEERCRED, or "".
 func peerAddr(conn net.Conn, raw syscall.RawConn) string {
 	switch a := conn.RemoteAddr().(type) {
 	case *net.TCPAddr:
@@ -108,8 +108,8 @@ func tune(conn net.Conn, keepAlive time.Duration) {
 	}
 }
 
-// giveUp bounds how long the peer may owe an acknowledgement, of data or of an offered byte while it takes none: the
-// kernel sends no keep-alive meanwhile, and would go on for about a quarter of an hour.
+// giveUp bounds how long data or a zero-window probe may stay unacknowledged. The kernel sends no keep-alives
+// meanwhile, and would retry for about 15 minutes.
 func giveUp(t *net.TCPConn, after time.Duration) {
 	raw, err := t.SyscallConn()
 	if err != nil {
@@ -120,8 +120,9 @@ func giveUp(t *net.TCPConn, after time.Duration) {
 	})
 }
 
-// unpace takes congestion control that paces, such as BBR, from a connection within this host: there is no bottleneck to
-// find, and its timers and losses cost a third of what a large read takes (1 MiB, depth 4: 2.75 GB/s with BBR, 3.9 without).
+// unpace turns off pacing congestion control, such as BBR, on a connection within this host: there is no
+// bottleneck to find, and its timers and losses cost a third of what a large read takes (1 MiB, depth 4: 2.75
+// GB/s with BBR, 3.9 without).
 func unpace(t *net.TCPConn) {
 	local, remote := t.LocalAddr().(*net.TCPAddr), t.RemoteAddr().(*net.TCPAddr)
 	if !remote.IP.IsLoopback() && !remote.IP.Equal(local.IP) {
@@ -132,12 +133,12 @@ func unpace(t *net.TCPConn) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // every kernel has it, for every user
+		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // always available, even unprivileged
 	})
 }
 
-// ackNow acknowledges what has come so far. A client that sends an option's head and data apart, without TCP_NODELAY, as
-// QEMU and libnbd do, keeps the data back until then; the kernel would take 40 ms for it.
+// ackNow sends an immediate TCP ACK. QEMU and libnbd send an option's header and data separately without
+// TCP_NODELAY, so a delayed ACK would hold the data back for 40 ms.
 func ackNow(raw syscall.RawConn) {
 	if raw == nil {
 		return

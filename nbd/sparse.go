@@ -8,10 +8,10 @@ func (c *conn) answerWhole(h *header, buf *buffer, cost int64) {
 		piece{b: buf.b[:h.length], buf: buf, reqs: 1, cost: cost})
 }
 
-// answerSparse sends the data of a read with what reads as zeroes as holes, in runs of whole blocks of holeBlock.
+// answerSparse sends the data of a read, with runs of all-zero holeBlock blocks as holes.
 //
-// The data itself is looked at, not the disk's extents: a block that holds something shows it in its first bytes, so this
-// costs nothing where it saves nothing, and needs no second question to the disk about a range that may just be changing.
+// It inspects the data rather than the disk's extents. A non-zero block shows in its first bytes, so the
+// check is free where it saves nothing, and it avoids a second query about a range that may be changing.
 func (c *conn) answerSparse(h *header, buf *buffer, cost int64) {
 	data := buf.b[:h.length]
 	n, zero := sparseRun(data, h.off)
@@ -26,7 +26,8 @@ func (c *conn) answerSparse(h *header, buf *buffer, cost int64) {
 	}
 }
 
-// sparseRun gives the length of the first run of blocks of one kind in data, which lies at off, and its kind.
+// sparseRun returns the length of the first run of blocks of one kind in data, which lies at off, and its
+// kind.
 func sparseRun(data []byte, off uint64) (n int, zero bool) {
 	for n < len(data) {
 		end := min(len(data), n+holeBlock-int((off+uint64(n))%holeBlock))

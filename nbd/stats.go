@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// counters are what a connection has done. Written by its reader.
+// counters are a connection's statistics. Its reader writes them.
 type counters struct {
 	requests, reads, writes, readBytes, writeBytes atomic.Uint64
 }
@@ -71,7 +71,7 @@ func (l *logLimit) allow() bool {
 	return true
 }
 
-// skipped gives, once, how many lines were left out.
+// skipped returns and resets the number of suppressed lines.
 func (l *logLimit) skipped() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

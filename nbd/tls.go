@@ -9,24 +9,24 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// TLSMode says what becomes of a client without TLS.
+// TLSMode selects whether TLS is off, optional or required.
 type TLSMode int
 
 // The modes; the specification calls them NOTLS, SELECTIVETLS and FORCEDTLS.
 const (
 	TLSOff     TLSMode = iota // STARTTLS is refused
 	TLSAllow                  // the client chooses; Exports may ask for it with ErrTLSRequired
-	TLSRequire                // nothing is told before STARTTLS, not even which exports there are
+	TLSRequire                // nothing is revealed before STARTTLS, not even which exports there are
 )
 
-// tlsSetup is what one handshake uses from its beginning to its end.
+// tlsSetup is the TLS configuration that one handshake uses throughout.
 type tlsSetup struct {
 	conf     *tls.Config
 	verifies bool // client certificates are verified: their names are identities
 }
 
-// serverTLS checks and completes the configuration: TLS 1.2, which the specification wants from every server and which
-// nbd-client asks for alone, unless the program itself sets another minimum. It gives nil when TLS is off.
+// serverTLS validates the configuration and defaults MinVersion to TLS 1.2, which the specification requires
+// and which is all that nbd-client offers. It returns nil if TLS is off.
 func serverTLS(mode TLSMode, conf *tls.Config) (*tlsSetup, error) {
 	switch {
 	case mode == TLSOff:
@@ -54,9 +54,9 @@ func (s *Server) SetTLS(conf *tls.Config) error {
 	return nil
 }
 
-// verifyQuietly checks client certificates exactly as crypto/tls would, but does not tell clients which authorities count.
-// Told so, GnuTLS (of libnbd and qemu in Debian 12) compares the key types that TLS 1.3 allows wrongly and shows no
-// certificate at all if its key is RSA.
+// verifyQuietly verifies client certificates exactly as crypto/tls would, but without sending the list of
+// accepted CAs. Given that list, GnuTLS (libnbd and qemu in Debian 12) mismatches the TLS 1.3 key types and
+// presents no certificate if its key is RSA.
 func verifyQuietly(conf *tls.Config) {
 	pool := conf.ClientCAs
 	switch {
@@ -100,9 +100,9 @@ func verifyClient(certs []*x509.Certificate, pool *x509.CertPool, now func() tim
 
 // optStartTLS switches the connection to TLS.
 //
-// Nothing of before may have an effect after (the class of CVE-2021-3716, where options injected in plain text were
-// executed as if they had come under TLS): a byte behind the option ends the connection, what the client negotiated is
-// wiped, and the reader starts with an empty buffer on the TLS stream.
+// No plain-text state may carry over (the class of CVE-2021-3716, where options injected in plain text were
+// executed as if they had come under TLS): a byte behind the option ends the connection, what the client
+// negotiated is wiped, and the reader starts with an empty buffer on the TLS stream.
 func (c *conn) optStartTLS(data []byte) error {
 	setup := c.server.tls.Load()
 	switch {

@@ -104,8 +104,8 @@ func (c *conn) handle(h *header) error {
 	return nil
 }
 
-// grow learns the size that the export has now. A client that heard of a larger one elsewhere uses it on the connection
-// that it has: refusing that would be an I/O error in its file system.
+// grow refreshes the export's size. A client that learned of a resize elsewhere uses the new space on its
+// existing connection, and refusing that would cause an I/O error in its file system.
 func (c *conn) grow() error {
 	c.flush() // what we wait for may depend on the client getting these
 	size, err := c.grower.SizeNow(c.ctx)
@@ -128,7 +128,7 @@ func (c *conn) admit(cost int64) error {
 	return nil
 }
 
-// refuse answers a request that does not reach the disk; the connection lives on.
+// refuse answers a request that does not reach the disk; the connection stays open.
 func (c *conn) refuse(h *header, r refusal) error {
 	c.logRefused(h, r.errno, errors.New(r.why))
 	if h.cmd == proto.CmdWrite && h.length > 0 {
@@ -268,7 +268,7 @@ func (c *conn) change(h *header) error {
 	return nil
 }
 
-// submit gives a change to the disk. It may wait there, so nothing that is ready may stay behind.
+// submit passes a change to the disk. That may block, so it first sends the replies that are ready.
 func (c *conn) submit(r *request) {
 	if c.batch.buf != nil {
 		c.pushBatch()
@@ -296,8 +296,8 @@ func (r *request) done(err error) {
 	c.answer(r, err)
 }
 
-// dispatch gives a request to a worker. There are as many workers as there have been requests at once, so none waits
-// behind another.
+// dispatch passes a request to a worker. There are as many workers as there have been requests at once, so
+// none waits behind another.
 func (c *conn) dispatch(r *request) {
 	if n := c.pending.Add(1); n > c.workers && int(c.workers) < c.server.limits.MaxRequests {
 		c.workers++
@@ -314,7 +314,7 @@ func (c *conn) runWorker() {
 	}
 }
 
-// serveOne does what needs waiting and answers.
+// serveOne runs a request that may block, and replies.
 func (c *conn) serveOne(r *request) {
 	switch r.cmd {
 	case proto.CmdRead:

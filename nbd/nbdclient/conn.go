@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// Cmd is what a request asks for.
+// Cmd is a request's command.
 type Cmd uint16
 
 // The commands.
@@ -29,12 +29,12 @@ const (
 // MaxLen is the longest range of a Trim or Zero in bytes; a Read or Write may have 32 MiB.
 const MaxLen = math.MaxUint32
 
-// Request is one command and its answer. It belongs to the connection from Send until Recv gives it
-// back, or the connection is closed and Recv has returned.
+// Request is one command and its answer. It belongs to the connection from Send until Recv returns it, or the
+// connection is closed and Recv has returned.
 type Request struct {
 	Cmd      Cmd
 	Off, Len int64  // zero for a Flush
-	Data     []byte // Len bytes: what a Write writes, or where a Read puts what it reads
+	Data     []byte // Len bytes: the source of a Write or the destination of a Read
 	Err      error  // the answer: nil, or a *ReplyError
 
 	got int64 // bytes of a Read that came
@@ -43,10 +43,10 @@ type Request struct {
 // ReplyError is the error that a server answers a request with.
 type ReplyError struct {
 	Errno syscall.Errno
-	Text  string // the server's words, perhaps ""
+	Text  string // the server's message, or ""
 }
 
-// Error gives the server's words, if it has any, and the number's text.
+// Error returns the server's message, if any, and the errno's text.
 func (e *ReplyError) Error() string {
 	if e.Text == "" {
 		return e.Errno.Error()
@@ -54,7 +54,7 @@ func (e *ReplyError) Error() string {
 	return e.Text + " (" + e.Errno.Error() + ")"
 }
 
-// Unwrap gives the number.
+// Unwrap returns the errno.
 func (e *ReplyError) Unwrap() error { return e.Errno }
 
 // errnos are the numbers on the wire; a host may have others.
@@ -88,8 +88,8 @@ func newConn(h *Handshake, e Export) *Conn {
 	return &Conn{Export: e, raw: h.raw, in: h.in, out: bufio.NewWriterSize(h.conn, bufferBytes), structured: h.structured, pending: map[uint64]*Request{}}
 }
 
-// Close closes the connection at once. What is unanswered stays so: the server may have done it or not.
-func (c *Conn) Close() error { return c.raw.Close() } // TLS would wait to say goodbye
+// Close closes the connection at once. The server may or may not have executed unanswered requests.
+func (c *Conn) Close() error { return c.raw.Close() } // closing through TLS could block
 
 // Send sends a request, at the latest with the next Flush. After an error the connection is of no use.
 func (c *Conn) Send(r *Request) error {
@@ -117,7 +117,7 @@ func (c *Conn) Send(r *Request) error {
 	return nil
 }
 
-// Flush sends what Send has kept to send more at once.
+// Flush sends the requests that Send has buffered.
 func (c *Conn) Flush() error {
 	if err := c.out.Flush(); err != nil {
 		return fmt.Errorf("send requests: %w", err)
@@ -125,13 +125,12 @@ func (c *Conn) Flush() error {
 	return nil
 }
 
-// Disconnect tells the server that nothing follows. It is for a connection without unanswered requests.
+// Disconnect sends NBD_CMD_DISC. No request should be outstanding.
 func (c *Conn) Disconnect() error {
 	return errors.Join(c.Send(&Request{Cmd: Cmd(proto.CmdDisc)}), c.Flush())
 }
 
-// Recv waits for the next request that is answered, and gives it with its answer. After an error, also
-// that of a closed connection, nothing more comes.
+// Recv waits for the next reply and returns its request. Any error, including a closed connection, is final.
 func (c *Conn) Recv() (*Request, error) {
 	for {
 		var b [4]byte
@@ -154,7 +153,7 @@ func (c *Conn) Recv() (*Request, error) {
 	}
 }
 
-// find gives the request of a reply, and forgets it with the reply's last part.
+// find returns the request of a reply, and forgets it with the reply's last part.
 func (c *Conn) find(cookie uint64, last bool) (*Request, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

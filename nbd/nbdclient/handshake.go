@@ -1,12 +1,12 @@
-// Package nbdclient speaks NBD to a server, as package nbd does to a client.
+// Package nbdclient implements the client side of NBD.
 //
-// It knows one connection and starts no goroutine. Who uses it decides how long to wait, with the
-// deadlines of the net.Conn, and what to send again elsewhere when the connection ends:
+// It handles one connection and starts no goroutine. The caller sets timeouts, through the net.Conn's
+// deadlines, and decides what to resend elsewhere when the connection ends:
 //
 //	Greet → StartTLS → StructuredReplies → Info → Go → Send, Recv, …
 //
-// Each answer is checked before anything is allocated for it or taken from it. A server that breaks
-// the protocol gives an error, never data.
+// Each answer is checked before anything is allocated for it or taken from it. A server that breaks the
+// protocol causes an error, never data.
 package nbdclient
 
 import (
@@ -35,7 +35,7 @@ const (
 // ErrProtocol is wrapped by the errors of a server that breaks the protocol, or speaks another one.
 var ErrProtocol = errors.New("the server breaks the NBD protocol")
 
-// Refusal is a server's no to an option, in its own words.
+// Refusal is a server's error reply to an option.
 type Refusal struct {
 	Kind RefusalKind
 	Text string
@@ -52,14 +52,14 @@ const (
 	UnknownExport = RefusalKind(proto.RepErrUnknown)
 )
 
-// Error gives the number of the specification and the server's words.
+// Error returns the reply type and the server's message.
 func (e *Refusal) Error() string {
 	return fmt.Sprintf("refused (NBD error %d): %q", uint32(e.Kind)&^proto.RepErrBit, e.Text)
 }
 
-// Export is what a server tells of an export.
+// Export is a server's description of an export.
 type Export struct {
-	Name  string // what the server calls it; "" where it does not say
+	Name  string // the server's name for it, or ""
 	Size  int64  // bytes
 	Flags uint16 // transmission flags, as the kernel's driver takes them
 }
@@ -84,7 +84,7 @@ func Greet(conn net.Conn) (*Handshake, error) {
 	if binary.BigEndian.Uint64(b[:]) != proto.MagicInit || binary.BigEndian.Uint64(b[8:]) != proto.MagicOption {
 		return nil, fmt.Errorf("%w: not an NBD server (newstyle)", ErrProtocol)
 	}
-	// As offered; what the server does not offer it does not know.
+	// Set only the flags that the server offers.
 	flags := binary.BigEndian.Uint16(b[16:]) & (proto.FlagFixedNewstyle | proto.FlagNoZeroes)
 	if flags&proto.FlagFixedNewstyle == 0 {
 		return nil, fmt.Errorf("%w: it is older than the fixed newstyle negotiation", ErrProtocol)
@@ -100,7 +100,7 @@ func (h *Handshake) StartTLS(ctx context.Context, conf *tls.Config) error {
 	if err := h.option(proto.OptStartTLS, nil, nothing); err != nil {
 		return fmt.Errorf("start TLS: %w", err)
 	}
-	if n := h.in.Buffered(); n > 0 { // what somebody injected must not count as said under TLS
+	if n := h.in.Buffered(); n > 0 { // injected plain text must not pass as sent under TLS
 		return fmt.Errorf("start TLS: %w: %d bytes of plain text follow", ErrProtocol, n)
 	}
 	secure := tls.Client(h.raw, conf)
@@ -138,7 +138,7 @@ func (h *Handshake) Go(name string) (*Conn, error) {
 func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	data := binary.BigEndian.AppendUint32(nil, uint32(len(name)))
 	data = append(data, name...)
-	data = binary.BigEndian.AppendUint16(data, 1) // beside the export's information, that
+	data = binary.BigEndian.AppendUint16(data, 1) // one information request
 	data = binary.BigEndian.AppendUint16(data, proto.InfoName)
 	told := false
 	err = h.option(option, data, func(kind uint32, data []byte) error {
@@ -169,12 +169,12 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	return e, err
 }
 
-// nothing is what some options are answered with, beside yes or no.
+// nothing is the reply handler for options that allow only an ACK or an error.
 func nothing(kind uint32, data []byte) error {
 	return fmt.Errorf("%w: answer %d of %d bytes to an option that has none", ErrProtocol, kind, len(data))
 }
 
-// option sends an option and gives each of its answers but the last to take. A no is a *Refusal.
+// option sends an option and passes each reply but the last to take. It returns an error reply as a *Refusal.
 func (h *Handshake) option(option uint32, data []byte, take func(kind uint32, data []byte) error) error {
 	b := binary.BigEndian.AppendUint64(nil, proto.MagicOption)
 	b = binary.BigEndian.AppendUint32(b, option)

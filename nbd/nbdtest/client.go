@@ -11,8 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// Client is a small strict client: it sends exactly what it is told, sound or not, and refuses every answer that is not as
-// the specification says. One goroutine uses it, except that Send and Recv may run at the same time.
+// Client is a small strict client: it sends exactly the requests that it is given, valid or not, and refuses
+// every answer that violates the specification. One goroutine uses it, except that Send and Recv may run at
+// the same time.
 type Client struct {
 	Conn net.Conn
 	// HandshakeFlags are those of the server.
@@ -23,7 +24,7 @@ type Client struct {
 	ContextID uint32
 	// Contexts are the other metadata contexts that are selected, by their ids.
 	Contexts map[uint32]string
-	// Export is what the server said of the export in transmission.
+	// Export describes the open export.
 	Export Export
 
 	r       *bufio.Reader
@@ -31,12 +32,12 @@ type Client struct {
 	cookie  uint64
 }
 
-// Export is what INFO, GO and EXPORT_NAME tell.
+// Export is the result of INFO, GO and EXPORT_NAME.
 type Export struct {
 	Size                         uint64
 	Flags                        uint16
 	Name, Description            string
-	MinBlock, Preferred, Maximum uint32 // zero: not told
+	MinBlock, Preferred, Maximum uint32 // zero if not sent
 }
 
 // Has reports whether all transmission flags of f are set.
@@ -139,7 +140,7 @@ func (c *Client) Option(opt uint32, data []byte) ([]OptReply, error) {
 	}
 }
 
-// List gives the names the server tells.
+// List returns the server's export names.
 func (c *Client) List() ([]string, error) {
 	reps, err := c.Option(proto.OptList, nil)
 	var names []string
@@ -175,7 +176,7 @@ func (c *Client) StartTLS(conf *tls.Config) error {
 	return nil
 }
 
-// MetaContext sends LIST_META_CONTEXT or SET_META_CONTEXT and gives the names in the replies.
+// MetaContext sends LIST_META_CONTEXT or SET_META_CONTEXT and returns the names in the replies.
 func (c *Client) MetaContext(opt uint32, name string, queries ...string) ([]string, error) {
 	b := appendString(nil, name)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(queries)))

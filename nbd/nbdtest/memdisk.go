@@ -30,7 +30,7 @@ type MemDisk struct {
 	closed  atomic.Int32
 }
 
-// Call is what a disk was asked.
+// Call describes a call to a disk.
 type Call struct {
 	Op     string // "read", "write", "trim", "write zeroes", "flush", "cache", "extents"
 	Off, N int64
@@ -50,7 +50,7 @@ func NewMemDisk(info nbd.Info) *MemDisk {
 	return &MemDisk{described: info, pages: map[int64][]byte{}}
 }
 
-// SetFault sets, or with nil removes, what decides about calls that begin from now on.
+// SetFault sets the Fault for future calls; nil removes it.
 func (d *MemDisk) SetFault(f Fault) {
 	if f == nil {
 		d.inject.Store(nil)
@@ -215,7 +215,7 @@ func (d Instant) ReadNow(p []byte, off int64) (bool, error) {
 	return true, nil
 }
 
-// FailNth gives a Fault that fails the nth call (from 1) of an operation with err.
+// FailNth returns a Fault that fails the nth call (from 1) of an operation with err.
 func FailNth(op string, nth int64, err error) Fault {
 	var n atomic.Int64
 	return func(_ context.Context, c Call) error {
@@ -226,8 +226,8 @@ func FailNth(op string, nth int64, err error) Fault {
 	}
 }
 
-// Hold gives a Fault that holds every call of an operation until release is closed or the connection ends, and a channel
-// that tells of each call that arrived.
+// Hold returns a Fault that holds every call of an operation until release is closed or the connection ends,
+// and a channel that receives each held call.
 func Hold(op string, release <-chan struct{}) (fault Fault, arrived <-chan Call) {
 	ch := make(chan Call, 1024)
 	return func(ctx context.Context, c Call) error {

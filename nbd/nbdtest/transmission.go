@@ -52,7 +52,7 @@ func AppendRequest(b []byte, cookie uint64, r Request) []byte {
 	return append(b, r.Data...)
 }
 
-// Send sends requests in one write, without waiting for replies, and gives their cookies.
+// Send sends requests in one write, without waiting for replies, and returns their cookies.
 func (c *Client) Send(rs ...Request) ([]uint64, error) {
 	var b []byte
 	var cookies []uint64
@@ -301,7 +301,7 @@ func (rep *Reply) failed(typ uint16, p []byte) error {
 	return nil
 }
 
-// complete checks what can only be said of a whole reply.
+// complete runs the checks that need the whole reply.
 func (rep *Reply) complete() error {
 	req := rep.Request
 	switch {
