@@ -14,7 +14,7 @@ import (
 // does:       cuts them into groups, joins neighbours, writes each group under its stripes
 // goes to:    the file or device; the caller then counts them as applied
 
-// Change is what one record does to the image.
+// Change is one record's effect on the image.
 type Change struct {
 	Kind     record.Kind // KindWrite, KindZero or KindTrim
 	Off, Len int64       // bytes, within the volume
@@ -62,8 +62,8 @@ func (im *Image) Apply(changes []Change) error {
 	return nil
 }
 
-// writeBack has large writes begin their way to the disk. A disk with much to do makes it wait, so no reader waits
-// for it.
+// writeBack starts the writeback of large writes. It can block on a busy disk, so it runs outside the stripe
+// locks.
 func (im *Image) writeBack(group []Change) {
 	d, ok := im.disk.(*file)
 	for i := 0; ok && i < len(group); i++ {
@@ -84,7 +84,7 @@ func (im *Image) admit(c *Change) error {
 	return nil
 }
 
-// mend counts changes that were made again, and lets reads in when all were.
+// mend counts reapplied changes, and allows reads again once all torn ones are done.
 func (im *Image) mend(n int) {
 	if im.torn.left == 0 {
 		return
@@ -99,14 +99,14 @@ func (im *Image) mend(n int) {
 	}
 }
 
-// cheapZero reports whether long zeroes are not written but only noted.
+// cheapZero reports whether large ranges can be zeroed without writing them.
 func (im *Image) cheapZero() bool {
 	d, ok := im.disk.(*file)
 	return ok && d.punches && !(d.keeps.Load() && d.noZero)
 }
 
-// ForgetTorn lets reads in although changes that were torn by ErrNoSpace were not made
-// again: the image is about to be filled anew.
+// ForgetTorn allows reads again without reapplying the changes that ErrNoSpace tore. It is for an image that
+// is about to be overwritten.
 func (im *Image) ForgetTorn() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
@@ -187,9 +187,8 @@ type plan struct {
 	runs  []run
 }
 
-// runsOf gives the runs of a group. Changes that do not overlap may be written in
-// any order, as nobody looks before the last: then neighbours are joined wherever
-// they stand in the group. Else the order is kept, and only followers are joined.
+// runsOf returns the runs of a group. If no changes overlap, their order is invisible to readers, so it sorts
+// them and merges all neighbours. Otherwise it keeps the order and merges only consecutive changes.
 func (p *plan) runsOf(group []Change) []run {
 	p.inOrder(group)
 	byOffset := func(a, b *Change) int { return cmp.Compare(a.Off, b.Off) }
@@ -215,7 +214,7 @@ func (p *plan) inOrder(group []Change) {
 	}
 }
 
-// join makes runs of what follows each other in p.order.
+// join merges adjacent changes in p.order into runs.
 func (p *plan) join() []run {
 	runs := p.runs[:0]
 	for _, c := range p.order {
@@ -238,7 +237,7 @@ func (p *plan) join() []run {
 	return runs
 }
 
-// forget lets go of the group's data, and keeps the room.
+// forget drops the references to the group's data but keeps the slices' capacity.
 func (p *plan) forget() {
 	clear(p.order)
 	for i := range p.runs {

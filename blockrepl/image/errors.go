@@ -8,15 +8,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What callers branch on. All but ErrRange come within an [*Error].
+// Errors that callers test for. All but ErrRange come within an [*Error].
 var (
 	// ErrInUse: another process, or this one, has the image open.
 	ErrInUse = errors.New("image is in use")
 	// ErrNoSpace: the file system below is full. Reads are refused until the
 	// same changes were applied again and fitted.
 	ErrNoSpace = errors.New("no space for the image")
-	// ErrFailed: a write or an fsync failed. Final: open the image anew and apply
-	// everything after the last checkpoint.
+	// ErrFailed: a write or an fsync failed. Final: reopen the image and apply everything after the last
+	// checkpoint.
 	ErrFailed = errors.New("image failed")
 	// ErrClosed: Close was called.
 	ErrClosed = errors.New("image is closed")
@@ -26,7 +26,7 @@ var (
 	ErrRange = errors.New("extent outside of the volume")
 )
 
-// Error says what was done to which bytes of which file, and what came of it.
+// Error records a failed operation with its file and extent.
 type Error struct {
 	Op     string
 	Path   string
@@ -34,7 +34,7 @@ type Error struct {
 	Err    error
 }
 
-// Error gives "apply image /p, [0,512): why".
+// Error returns "apply image /p, [0,512): why".
 func (e *Error) Error() string {
 	if e.Extent.Len() == 0 {
 		return fmt.Sprintf("%s image %s: %v", e.Op, e.Path, e.Err)
@@ -42,10 +42,10 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s image %s, %s: %v", e.Op, e.Path, e.Extent, e.Err)
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is makes what the kernel calls a full file system ErrNoSpace.
+// Is matches ENOSPC and EDQUOT to ErrNoSpace.
 func (e *Error) Is(target error) bool {
 	return target == ErrNoSpace && isNoSpace(e.Err)
 }

@@ -23,7 +23,7 @@ type file struct {
 
 	keeps atomic.Bool // zero takes no block from the file
 
-	// What the kernel said it cannot do here is not asked again.
+	// Features that the kernel has rejected are not tried again.
 	punches  bool // asked once, when it is opened
 	noNowait atomic.Bool
 	noPunch  bool
@@ -46,8 +46,8 @@ func (d *file) readAt(p []byte, off int64) error {
 	return nil
 }
 
-// readNow asks with RWF_NOWAIT, which reads what is in the page cache. A raw
-// system call: as it does not wait, the scheduler need not be told.
+// readNow reads from the page cache with RWF_NOWAIT. It cannot block, so it uses a raw system call that
+// bypasses the scheduler.
 func (d *file) readNow(p []byte, off int64) (bool, error) {
 	if len(p) == 0 {
 		return true, nil
@@ -67,7 +67,7 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	case unix.EOPNOTSUPP, unix.ENOSYS, unix.EINVAL:
 		d.noNowait.Store(true)
 	}
-	// Any other error is told by the read that waits.
+	// The blocking read reports any other error.
 	return false, nil
 }
 
@@ -156,9 +156,8 @@ func (d *file) segment(off, end int64) (int64, bool, error) {
 	return min(max(hole, off+1), end), false, nil
 }
 
-// prepare zeroes what the volume left behind its end on a device when it shrank, or
-// what the device held before it grew: it is not the volume's. Nor is the end of a file
-// that is longer than its volume, which goes.
+// prepare clears the range that a volume grows into, which may hold stale or foreign data. It zeroes a
+// device, and truncates a file that is longer than its volume.
 func (d *file) prepare(size int64, progress func(done, total int64)) (wrote bool, err error) {
 	if !d.device {
 		var st unix.Stat_t
@@ -209,8 +208,8 @@ func (d *file) deviceHolds(size int64) error {
 	return nil
 }
 
-// holds makes a file longer for a moment: nothing else knows the file system's
-// largest file. If the host dies meanwhile it stays longer than its volume, as it may.
+// holds briefly extends the file, the only way to test the file system's size limit. A crash may leave it
+// longer than its volume, which is allowed.
 func (d *file) holds(size int64) (missing int64, err error) {
 	if d.device {
 		return 0, d.deviceHolds(size)
@@ -262,7 +261,7 @@ func (d *file) usage() (Usage, error) {
 
 func (d *file) close() error { return d.f.Close() }
 
-// ignoringEINTR calls again what a signal interrupted: the runtime sends itself some.
+// ignoringEINTR retries a call that a signal interrupted; the Go runtime sends signals to itself.
 func ignoringEINTR(call func() (int, error)) (int, error) {
 	for {
 		n, err := call()

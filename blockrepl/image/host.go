@@ -10,13 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: paths of a configuration. Does: tells what they stand for on this host,
-// without opening an image. Goes to: checks, and errors of an image that is in use.
+// Comes from: paths of a configuration. Does: resolves them on this host, without opening an image. Goes to:
+// checks, and errors of an image that is in use.
 
-// Identity is what a path stands for: two names of one file or device have the same.
+// Identity identifies a file or device. All its paths have the same Identity.
 type Identity struct {
 	device, inode uint64
-	path          string // of what is not there yet
+	path          string // used if the file does not exist yet
 }
 
 // IdentityOf follows links: symbolic and hard ones, and further nodes of a device.
@@ -29,7 +29,7 @@ func IdentityOf(path string) Identity {
 		}
 		return Identity{device: st.Dev, inode: st.Ino}
 	}
-	if to, linkErr := os.Readlink(path); errors.Is(err, unix.ENOENT) && linkErr == nil { // it is no loop of links, and ends
+	if to, linkErr := os.Readlink(path); errors.Is(err, unix.ENOENT) && linkErr == nil { // a link loop would not be ENOENT, so this terminates
 		if !filepath.IsAbs(to) {
 			to = filepath.Join(filepath.Dir(path), to)
 		}
@@ -41,9 +41,9 @@ func IdentityOf(path string) Identity {
 	return Identity{path: filepath.Clean(path)}
 }
 
-// CanHold is an error where a file of size bytes cannot be made at path, however much space
-// is free. It asks the file system, by a file without a name that is gone at once. Where
-// nobody can tell it is nil: devices have their size, and Open says what else is wrong.
+// CanHold returns an error if the file system at path does not support files of size bytes, regardless of
+// free space. It tests that with an unnamed temporary file. It returns nil for devices and if the test is
+// impossible; Open reports other problems.
 func CanHold(path string, size int64) error {
 	if st, err := os.Stat(path); err == nil && (!st.Mode().IsRegular() || st.Size() >= size) || errors.Is(MayCreate(path), fs.ErrNotExist) {
 		return nil
@@ -69,8 +69,8 @@ func CanHold(path string, size int64) error {
 	return fmt.Errorf("the file system of %s holds no file of %d GiB, only up to %d GiB: use another file system, or a block device", path, size>>30, least>>30)
 }
 
-// DirThere is fs.ErrNotExist where the directory is missing in which a file is to be made:
-// a disk that is not mounted may bring it.
+// DirThere returns fs.ErrNotExist if the directory for a new file is missing, which may mean an unmounted
+// disk.
 func DirThere(path string) error {
 	if err := MayCreate(path); err != nil {
 		return err

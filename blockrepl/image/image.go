@@ -10,14 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// File is what an image may be made of, besides files and devices by path. What
-// lies behind its end reads as zeroes. pebble's vfs.File satisfies it, so that one
-// simulated power cut takes journal and image together. If it also has a method
-// SyncData() error, that is called instead of Sync.
+// File is a custom backing store, instead of a file or device by path. Bytes beyond its end read as zeroes.
+// pebble's vfs.File satisfies it, so that one simulated power cut takes journal and image together. If it
+// also has a method SyncData() error, that is called instead of Sync.
 //
-// ReadAt, and Sync, may be called beside WriteAt. In a synctest bubble a File must
-// not wait for time or events: its callers hold locks, which synctest does not
-// count as waiting. Delays belong around the Image.
+// ReadAt, and Sync, may be called concurrently with WriteAt. In a synctest bubble a File must not wait for
+// time or events: its callers hold locks, which synctest does not count as waiting. Delays belong around the
+// Image.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
@@ -25,8 +24,8 @@ type File interface {
 	Close() error
 }
 
-// Image is an open image. Apply, Resize and ZeroAll are one caller's; everything
-// else may run at once with them and with itself.
+// Image is an open image. Apply, Resize and ZeroAll belong to one caller; all other methods are safe for
+// concurrent use.
 type Image struct {
 	path    string
 	disk    disk
@@ -61,8 +60,8 @@ type torn struct {
 	left  int    // changes to be applied again before reads are let in; 0: not torn
 }
 
-// disk is what lies below: a file, a device, or a File. Extents are within size.
-// Every method does all or gives an error.
+// disk is the backing store: a file, a device or a File. Extents are within its size. Every method either
+// completes or returns an error.
 type disk interface {
 	readAt(p []byte, off int64) error
 	// readNow is readAt without waiting for a device; false: it would have to.
@@ -71,12 +70,11 @@ type disk interface {
 	writev(bufs [][]byte, off int64) error
 	// zero makes the extent read as zeroes; with hole it may be deallocated.
 	zero(off, n int64, hole bool) error
-	// segment gives the run of data, or of known zeroes, that begins at off:
-	// its end, at most end, and whether it is a hole.
+	// segment returns the run of data, or of known zeroes, that begins at off: its end, at most end, and
+	// whether it is a hole.
 	segment(off, end int64) (to int64, hole bool, err error)
-	// prepare does for a resize what is long: it zeroes bytes behind the present size,
-	// which nobody reads, beside reads and syncs, in steps of which progress hears.
-	// wrote: a sync must come before resize.
+	// prepare does the slow part of a resize: it zeroes the bytes beyond the current size, concurrently with
+	// reads and syncs, and calls progress at each step. If wrote is true, a sync must precede resize.
 	prepare(size int64, progress func(done, total int64)) (wrote bool, err error)
 	resize(size int64) error
 	// holds is resize without doing it; and how many bytes the file system lacks to
@@ -85,7 +83,7 @@ type disk interface {
 	sync() error
 	usage() (Usage, error)
 	room() (Room, error)
-	// keepBlocks says whether zero leaves allocated whatever is, hole or not.
+	// keepBlocks sets whether zero keeps blocks allocated even if hole is set.
 	keepBlocks(keep bool)
 	close() error
 }
@@ -133,8 +131,8 @@ func (im *Image) Usage() (Usage, error) {
 	return u, nil
 }
 
-// Sync makes everything applied before the call durable. A failure is final: what
-// the kernel says after one is not believed.
+// Sync makes everything applied before the call durable. A failure is final, because a later fsync's success
+// proves nothing.
 func (im *Image) Sync() error {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
@@ -147,8 +145,7 @@ func (im *Image) Sync() error {
 	return nil
 }
 
-// DropCache lets what comes be read from the disk, where the kernel does not hold changes
-// that are not written out yet: a rotten sector hides below its page.
+// DropCache evicts clean pages so that later reads come from the disk. A cached page would hide a bad sector.
 func (im *Image) DropCache() {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
@@ -160,10 +157,10 @@ func (im *Image) DropCache() {
 	}
 }
 
-// Resize changes the volume's size. New bytes read as zeroes. ErrSize where a
-// device has not that many. It is durable with the next Sync; the zeroes of a device
-// are before the size is seen, and reads go on while they are written. progress, which
-// may be nil, hears how many of them are, in bytes; never where there is nothing to zero.
+// Resize changes the volume's size. New bytes read as zeroes. It returns ErrSize if a device is too small.
+// The change is durable with the next Sync. A device's new range is zeroed durably before the size changes,
+// while reads continue. progress, which may be nil, receives the bytes zeroed, and is not called if there are
+// none.
 func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	if size <= 0 || size > record.MaxSize || size%sector != 0 {
 		return im.wrap("resize", record.Extent{}, fmt.Errorf("%w: %d bytes: must be a multiple of %d, from %d to %d",
@@ -202,8 +199,8 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	return im.fail("resize", x, err)
 }
 
-// Holds is Resize without doing it: ErrSize where neither device nor file system can
-// have that many bytes. A sparse file may have more than fit: missing of them.
+// Holds is a dry run of Resize. It returns ErrSize if the device or file system cannot support the size.
+// missing is the free space that a sparse file would lack to be fully allocated.
 func (im *Image) Holds(size int64) (missing int64, err error) {
 	im.changing.Lock()
 	defer im.changing.Unlock()
@@ -219,7 +216,7 @@ func (im *Image) Holds(size int64) (missing int64, err error) {
 	return missing, nil
 }
 
-// Close waits for what runs, then closes. Later calls get ErrClosed. It does not sync.
+// Close waits for running calls, then closes. Later calls get ErrClosed. It does not sync.
 func (im *Image) Close() error {
 	im.changing.Lock()
 	defer im.changing.Unlock()
@@ -248,7 +245,7 @@ func (im *Image) fail(op string, x record.Extent, err error) error {
 	return err
 }
 
-// check gives ErrRange unless the n bytes at off are within the volume.
+// check returns ErrRange unless the n bytes at off are within the volume.
 func (im *Image) check(op string, off, n int64) error {
 	if size := im.size.Load(); off < 0 || n < 0 || off > size || n > size-off {
 		return im.wrap(op, record.Extent{Lo: off, Hi: off + n}, fmt.Errorf("%w of %d bytes", ErrRange, size))

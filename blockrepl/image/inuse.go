@@ -12,10 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockFile takes every lock by which others say that they have a file open: an
-// open-file-description lock on all of it, which QEMU's tools and other servers
-// of ours take, also within this process; flock, which scripts take; and it looks
-// whether a loop device sits on it, which takes none.
+// lockFile takes both common kinds of lock: an open-file-description lock on the whole file, as QEMU's tools
+// and blockrepl do (it also works within this process), and flock, as scripts do. It also checks for a loop
+// device, which takes no lock.
 func lockFile(f *os.File, path string) error {
 	fd := int(f.Fd())
 	whole := unix.Flock_t{Type: unix.F_WRLCK}
@@ -35,7 +34,7 @@ func lockFile(f *os.File, path string) error {
 	return nil
 }
 
-// loopOn gives the loop device that sits on the file, if any.
+// loopOn returns the loop device backed by the file, if any.
 func loopOn(path string) string {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -53,7 +52,7 @@ func loopOn(path string) string {
 	return ""
 }
 
-// fileHolder words who has the same file open, as far as /proc shows it to us.
+// fileHolder describes the process that has the same file open, as far as /proc shows.
 func fileHolder(f *os.File) string {
 	st, err := f.Stat()
 	if err != nil {
@@ -63,7 +62,7 @@ func fileHolder(f *os.File) string {
 	return processWith(func(st *syscall.Stat_t) bool { return st.Dev == want.Dev && st.Ino == want.Ino }, int(f.Fd()))
 }
 
-// deviceHolder words who has claimed the device: a mount, a device on top, a process.
+// deviceHolder describes the device's user: a mount, a stacked device or a process.
 func deviceHolder(path string) string {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {

@@ -22,9 +22,9 @@ const (
 	// took 80–150 µs after writes of 1 MiB, 21–40 µs after writes of 64 KiB.
 	writeMax = 64 << 10
 
-	// writeBackLeast is the size, in bytes, from which on a write begins its way to the disk at once. The
-	// next fsync of the image finds less to do then, and clients whose writes wait behind it get on. Smaller
-	// ones would meet the journal's fsyncs all the time.
+	// writeBackLeast is the smallest write, in bytes, whose writeback starts at once. That shortens the
+	// image's next fsync, and so the delay of client writes behind it. Smaller writes would constantly
+	// collide with the journal's fsyncs.
 	writeBackLeast = 256 << 10
 
 	// zeroByWriting is the length below which zeroes are written instead of asked
@@ -50,12 +50,12 @@ const (
 	// blockMax bounds a block of HashBlocks, in bytes.
 	blockMax = 32 << 20
 
-	// holdersMax bounds the search in /proc for who has an image open: processes
-	// looked at before it gives up. It runs only to word an error.
+	// holdersMax bounds the processes searched in /proc for an image's user. The search only improves an
+	// error message.
 	holdersMax = 20000
 
-	// cloneSpare is Room.Spare where a file may have been cloned, in bytes: what is
-	// numbered and on its way to the image.
+	// cloneSpare is Room.Spare where a file may have been cloned, in bytes. It covers the numbered records
+	// not yet applied.
 	cloneSpare = 64 << 20
 
 	// unknownSpare is Room.Spare where writes may take any amount, in bytes.

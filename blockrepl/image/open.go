@@ -14,33 +14,32 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Options say which image to open.
+// Options selects the image to open.
 type Options struct {
 	// Path of a regular file or block device; with OpenFile, only a name.
 	Path string
 	// Size of the volume in bytes, a multiple of 512. Zero takes that of the file
 	// or device.
 	Size int64
-	// Create makes the file, sparse, where nothing is at Path, or an empty file,
-	// as a crash of Create leaves it; where MayCreate has no objection.
+	// Create creates a sparse file if Path is missing or empty (as a crash during Create leaves it), provided
+	// that MayCreate allows it.
 	Create bool
 	// OnCreate, when set, is called before Create makes a file, or takes the empty one
 	// that is there; its error is Open's.
 	OnCreate func(empty bool) error
-	// Grow allows a file shorter than Size, after a crash between a resize and the
-	// next Sync; else that is ErrSize, as the missing end is somebody's data.
+	// Grow allows a file shorter than Size, after a crash between a resize and the next Sync; else that is
+	// ErrSize, as the missing end held data.
 	Grow bool
-	// OpenFile, when set, gives the File instead of opening Path. Size is
-	// required then, and locks and holes are its business.
+	// OpenFile, when set, provides the File instead of opening Path. Size is required then, and locks and
+	// holes are its business.
 	OpenFile func() (File, error)
 	// SyncDir, when set, makes the names in a directory durable for OpenFile, whose
 	// empty file is taken for a new one. Without it nothing is synced.
 	SyncDir func(dir string) error
 }
 
-// Open opens an image for this process alone. ErrInUse names who has it; ErrSize
-// where it is too small; fs.ErrNotExist without Create. Nothing is written before
-// all checks have passed.
+// Open opens an image for this process alone. ErrInUse names the current user; ErrSize where it is too small;
+// fs.ErrNotExist without Create. Nothing is written before all checks have passed.
 func Open(o Options) (*Image, error) {
 	im := &Image{path: o.Path}
 	if o.Size < 0 || o.Size > record.MaxSize || o.Size%sector != 0 || o.Size == 0 && (o.Create || o.OpenFile != nil) {
@@ -96,15 +95,14 @@ func (im *Image) openPath(o *Options) error {
 	return errors.New("is of another kind: must be a regular file or a block device")
 }
 
-// MayCreate says why no file may be made at path, nil when it may: what lies among the
-// devices is the host's memory, and gone with the next boot. The name is that of a
-// device that is not there. /dev/shm is another file system.
+// MayCreate returns an error if path is on the /dev file system, which is in memory and lost at the next
+// boot. Such a path names a missing device. /dev/shm is a separate file system and is allowed.
 func MayCreate(path string) error {
 	dir, err := filepath.Abs(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	if to, err := os.Readlink(path); err == nil { // to nothing: through a loop nothing is missing
+	if to, err := os.Readlink(path); err == nil { // a dangling link; a link loop is never reported as missing
 		if !filepath.IsAbs(to) {
 			to = filepath.Join(dir, to)
 		}
@@ -117,7 +115,7 @@ func MayCreate(path string) error {
 			break
 		}
 		if !errors.Is(err, fs.ErrNotExist) || dir == "/" {
-			return nil // whoever makes the file will say what is wrong
+			return nil // creating the file will report the problem
 		}
 		dir = filepath.Dir(dir)
 	}
@@ -146,7 +144,7 @@ func Fits(path string, size int64, grow bool) error {
 		return nil
 	}
 	if st.Mode()&fs.ModeDevice == 0 || st.Mode()&fs.ModeCharDevice != 0 {
-		return nil // Open says what it is; a FIFO's open would wait for a writer
+		return nil // Open reports the wrong type; opening a FIFO would block
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -200,7 +198,7 @@ func (o *Options) onCreate(empty bool) error {
 	return o.OnCreate(empty)
 }
 
-// useNew gives an empty file its size, durably, and uses it.
+// useNew durably sets an empty file's size and uses it.
 func (im *Image) useNew(f *os.File, o *Options) error {
 	if err := f.Truncate(o.Size); err != nil {
 		return fmt.Errorf("make it %d bytes long: %w", o.Size, err)
@@ -268,8 +266,8 @@ func (im *Image) openRegular(o *Options) (err error) {
 	return nil
 }
 
-// openDevice claims the device: O_EXCL fails while it is mounted, part of another
-// device, or claimed by somebody else.
+// openDevice claims the device: O_EXCL fails while it is mounted, part of another device, or claimed by
+// another process.
 func (im *Image) openDevice(o *Options) (err error) {
 	f, err := os.OpenFile(o.Path, os.O_RDWR|unix.O_EXCL, 0)
 	if errors.Is(err, unix.EBUSY) {
@@ -310,11 +308,10 @@ func (im *Image) use(d *file) {
 	im.size.Store(d.size)
 }
 
-// dropCache lets go of the pages that the kernel takes for clean. Those whose write-out
-// failed in the run before are such, and show what never reached the disk: a resync or a
-// scan for zeroes that believed them would leave it so (Rebello et al., "Can Applications
-// Recover from fsync Failures?", USENIX ATC 2020). Advice: where it is not taken there is
-// nothing else to do.
+// dropCache evicts the pages that the kernel considers clean. These include pages whose writeback failed in
+// the previous run, which hold data that never reached the disk; a resync or zero scan that trusted them
+// would not repair it (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020). The
+// call is only advice, and there is no fallback.
 func dropCache(fd int) {
 	_ = unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED)
 }

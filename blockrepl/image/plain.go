@@ -17,7 +17,8 @@ type plain struct {
 	end  int64 // the file's end as far as known; bytes from here are zero
 }
 
-// openPlain finds the file's end by looking: a File cannot say. It may lie behind the volume's, from before a crash.
+// openPlain finds the file's end by binary search, since File has no size method. After a crash it may lie
+// beyond the volume's end.
 func openPlain(f File, size int64) (*plain, error) {
 	var failed error
 	end := sort.Search(record.MaxSize, func(at int) bool {
@@ -82,7 +83,7 @@ func (d *plain) segment(_, end int64) (int64, bool, error) { return end, false, 
 
 func (d *plain) prepare(int64, func(done, total int64)) (bool, error) { return false, nil }
 
-// resize zeroes what a smaller volume leaves behind its end, and what a larger one finds there: there is no truncate.
+// resize zeroes the range between the old and the new size, since File has no truncate.
 func (d *plain) resize(size int64) error {
 	if err := d.zero(min(size, d.size), max(size-d.size, d.size-size), true); err != nil {
 		return err

@@ -21,8 +21,7 @@ func (im *Image) ReadAt(p []byte, off int64) error {
 	return nil
 }
 
-// ReadUnlessHole is ReadAt, but where the whole extent is a hole it says so and leaves
-// p as it is.
+// ReadUnlessHole is like ReadAt, but returns true and leaves p untouched if the whole extent is a hole.
 func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
 	return im.readPiece("read", p, off)
 }
@@ -49,14 +48,14 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 	return ok, nil
 }
 
-// ReadBefore is ReadAt for the caller of Apply, about what it is about to replace: also
-// while changes that found no room keep everybody else out.
+// ReadBefore is ReadAt for the caller of Apply, to read data that it is about to overwrite. It works even
+// while torn changes block other reads.
 func (im *Image) ReadBefore(p []byte, off int64) error {
 	return im.before(off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
 }
 
-// SegmentBefore gives the run of data, or the hole, that begins at off and ends at end or
-// earlier, likewise.
+// SegmentBefore returns the run of data or the hole that starts at off, up to end. Like ReadBefore, it
+// ignores torn changes.
 func (im *Image) SegmentBefore(off, end int64) (to int64, hole bool, err error) {
 	err = im.before(off, end-off, func() (err error) {
 		to, hole, err = im.disk.segment(off, end)
@@ -81,7 +80,7 @@ func (im *Image) before(off, n int64, look func() error) error {
 	return nil
 }
 
-// readable is asked under the stripes: before, Close could come between.
+// readable must be called under the stripes, or Close could intervene.
 func (im *Image) readable(op string, off, n int64) error {
 	if h := im.halt.Load(); h != nil {
 		return h.err

@@ -6,16 +6,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// comes from: stat and statfs of the image's file
-// does:       says what the image may still ask of its file system
-// goes to:    the space watch, which refuses clients before the disk is full
+// Comes from: stat and statfs of the image file. Does: computes how much more space the image may need. Goes
+// to: the space watch, which holds clients off before the disk is full.
 
-// Room is what an image may still take from its file system.
+// Room is the space that an image may still need from its file system.
 type Room struct {
-	// Left is what is not allocated yet, in bytes; 0 for a device. It follows the
-	// file: TRIM that punches makes it grow again.
+	// Left is the number of unallocated bytes; 0 for a device. It grows again when TRIM punches holes.
 	Left int64
-	// Spare is what writes to allocated blocks may take all the same, in bytes.
+	// Spare is the extra space that overwriting allocated blocks may need, in bytes.
 	Spare int64
 	// FileSystem is equal for images that take from the same one.
 	FileSystem uint64
@@ -23,8 +21,8 @@ type Room struct {
 	Total int64
 }
 
-// Room asks without waiting; false: something is being applied, or the image answers
-// no more.
+// Room returns the image's Room without blocking. It returns false during an apply or if the image has
+// halted.
 func (im *Image) Room() (Room, bool) {
 	if !im.locks.tryRLock(1) {
 		return Room{}, false
@@ -37,15 +35,14 @@ func (im *Image) Room() (Room, bool) {
 	return r, err == nil
 }
 
-// KeepBlocks says, until it says otherwise, whether zeroes and trims leave allocated
-// what is. It has no effect on a device.
+// KeepBlocks sets whether zeroes and trims keep blocks allocated. It has no effect on a device.
 func (im *Image) KeepBlocks(keep bool) { im.disk.keepBlocks(keep) }
 
 func (d *file) keepBlocks(keep bool) { d.keeps.Store(keep) }
 
 func (d *file) room() (Room, error) {
 	if d.device {
-		return Room{}, nil // what lies below a thin one is not known here
+		return Room{}, nil // the pool below a thin device is not visible here
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(d.fd, &st); err != nil {
@@ -79,11 +76,10 @@ func roomOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) Room {
 	}
 }
 
-// spareOf tells, by a file system's magic number, whether it overwrites in place. ext4
-// and tmpfs do, and ext4 keeps blocks of its own back for the extents of preallocated
-// space. xfs does unless the file was cloned (cp --reflink), which cannot be asked
-// cheaply: what is on its way to the image must fit. btrfs, zfs, f2fs and bcachefs
-// take new blocks for old ones; of all others nothing is known.
+// spareOf returns Room.Spare for a file system's magic number, which depends on whether it overwrites in
+// place. ext4 and tmpfs do, and ext4 keeps blocks of its own back for the extents of preallocated space. xfs
+// does unless the file was cloned (cp --reflink), which cannot be asked cheaply: what is on its way to the
+// image must fit. btrfs, zfs, f2fs and bcachefs take new blocks for old ones; of all others nothing is known.
 func spareOf(magic int64) int64 {
 	switch magic {
 	case unix.EXT4_SUPER_MAGIC, unix.TMPFS_MAGIC:

@@ -17,8 +17,8 @@ type Segment struct {
 	Zero bool // reads as zeroes
 }
 
-// Extents gives the runs from off on, n bytes or countMax segments, whichever
-// ends first: at least one for n > 0. Neighbours differ.
+// Extents returns the runs from off on, n bytes or countMax segments, whichever ends first: at least one for
+// n > 0. Neighbours differ.
 func (im *Image) Extents(off, n int64, countMax int) ([]Segment, error) {
 	s := stripesOf(off, n)
 	im.locks.rlock(s)
@@ -51,7 +51,7 @@ func (im *Image) IsHole(off, n int64) (bool, error) {
 	return hole && to == off+n, err
 }
 
-// Hash is the hash of a block, as HashBlocks gives it.
+// Hash hashes a block as HashBlocks does.
 func Hash(block []byte) uint64 {
 	return xxh3.Hash(block)
 }
@@ -99,8 +99,8 @@ func (im *Image) IsZero(off, n int64) (bool, error) {
 	return zero && err == nil, err
 }
 
-// scan gives the extent to see in pieces of len(buf), each read under its
-// stripes; of a piece that is a hole p may hold anything. It ends when see says false.
+// scan passes the extent to see in pieces of len(buf), each read under its stripes. For a hole, p's content
+// is undefined. It stops when see returns false.
 func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, hole bool) bool) error {
 	if err := im.check(op, off, n); err != nil {
 		return err
@@ -141,11 +141,9 @@ func (im *Image) readPiece(op string, p []byte, off int64) (hole bool, err error
 	return false, nil
 }
 
-// ZeroAll makes the whole image read as zeroes, durably: for a volume that is
-// created on what held something else. progress, which may be nil, hears how far
-// it came, in bytes. It stops with ctx's error between two steps. No one may
-// read or apply meanwhile and expect sense. Changes that were torn by ErrNoSpace
-// need not be applied again: nothing is left of them.
+// ZeroAll durably zeroes the whole image, for a volume created on used storage. progress, which may be nil,
+// receives the bytes done. It checks ctx between steps. Concurrent reads and applies have undefined results.
+// Changes torn by ErrNoSpace need not be reapplied.
 func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) error {
 	im.ForgetTorn()
 	size := im.Size()

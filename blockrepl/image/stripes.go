@@ -8,7 +8,7 @@ import (
 // stripeSet is a set of stripes, one bit each.
 type stripeSet uint64
 
-// stripesOf gives the stripes of n bytes at off; none for n = 0.
+// stripesOf returns the stripes of n bytes at off; none for n = 0.
 func stripesOf(off, n int64) stripeSet {
 	if n <= 0 {
 		return 0
@@ -21,8 +21,7 @@ func stripesOf(off, n int64) stripeSet {
 	return stripeSet(bits.RotateLeft64(1<<count-1, int(first%stripes)))
 }
 
-// stripeLocks are the locks of an image. All takers take ascending, so that no
-// two wait for each other.
+// stripeLocks are an image's locks. They are always taken in ascending order, to avoid deadlock.
 type stripeLocks [stripes]struct {
 	sync.RWMutex
 	_ [40]byte // a cache line each: readers of different stripes do not meet
