@@ -1,326 +1,180 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
+	"net"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// clusterWait bounds every wait for a cluster to reach a state.
-const clusterWait = 90 * time.Second
+// cluster is a set of blockrepl servers on loopback. The first one starts as the master.
+type cluster []*server
 
-// cluster is blockrepl with some servers on this host, as an operator would run it, only with all addresses on loopback.
-type cluster struct {
-	binary  string
-	logDir  string
-	servers []*server
-	relays  []*relay
-	apart   apart
-}
-
-// server is one blockrepl process, or the place for one.
 type server struct {
+	b                *bench
 	id               string
 	dir, config      string
-	nbd, peer, admin int // ports
-	relay            int // another port, by which a server far away reaches this one, or this one if it is far away; 0: none
-	far              bool
-	proc             *process
+	nbd, peer, admin string // ports
+	cpus             string // "": all
+	relay            string // if set, the delayed address for links to and from the far server
+	api              *client.Client
+	proc             *process // nil before the first start
 }
 
-// clusterOptions say what differs from the defaults.
+// clusterOptions override the defaults where they are not zero.
 type clusterOptions struct {
-	servers     int
-	sizeBytes   int64
-	volumes     int    // vol0, vol1, …
-	onDegraded  string // "suspend" or "continue"
-	keepBytes   int64
-	connections int
-	far         bool // the last server is farAway, and no member at first
+	sizeBytes, keepBytes int64
+	volumes              int // named vol0, vol1, …
+	onDegraded           string
+	far                  *server // is reached through relays, and is no member at first
 }
 
-// newCluster writes the configurations and starts nothing.
-func newCluster(binary, logDir, dir string, o clusterOptions) (*cluster, error) {
-	c := &cluster{binary: binary, logDir: logDir}
-	ports, err := freePorts(3 * o.servers)
-	if err != nil {
-		return nil, err
+// newCluster assigns directories and ports to n servers without starting them.
+func (b *bench) newCluster(n int) (c cluster) {
+	for p := range slices.Chunk(freePorts(3*n), 3) {
+		c = append(c, &server{b: b, id: string(rune('a' + len(c))), dir: subdir(b.dir), config: subdir(b.tmp) + "/blockrepl.toml",
+			nbd: p[0], peer: p[1], admin: p[2], api: client.New(client.Addr(loopback(p[2])))})
 	}
-	for i := range o.servers {
-		id := string(rune('a' + i))
-		c.servers = append(c.servers, &server{
-			id: id, dir: filepath.Join(dir, id), config: filepath.Join(dir, id+".toml"),
-			nbd: ports[3*i], peer: ports[3*i+1], admin: ports[3*i+2],
-		})
-	}
-	if o.far {
-		d := c.servers[len(c.servers)-1]
-		d.far, d.dir = true, filepath.Join(logDir, d.id) // on another file system than the others
-		for _, s := range c.servers {
-			r, err := newRelay(loopback(s.peer), farAway/2)
-			if err != nil {
-				c.stop()
-				return nil, err
-			}
-			c.relays = append(c.relays, r)
-			s.relay = r.port()
-		}
-	}
-	for _, s := range c.servers {
-		if err := os.WriteFile(s.config, []byte(c.toml(s, o)), 0o644); err != nil {
-			c.stop()
-			return nil, fmt.Errorf("write configuration of %s: %w", s.id, err)
-		}
-	}
-	return c, nil
+	return c
 }
 
-// toml is the configuration of one server.
-func (c *cluster) toml(s *server, o clusterOptions) string {
+// up configures and starts all servers, and waits until the members are healthy.
+func (c cluster) up(o clusterOptions) {
+	for _, s := range c {
+		check(os.WriteFile(s.config, []byte(c.toml(s, o)), 0o644))
+		s.start()
+	}
+	for _, s := range c {
+		if s != o.far {
+			s.await("healthy", healthy)
+		}
+	}
+}
+
+func (c cluster) toml(s *server, o clusterOptions) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\npprof = true\n",
 		s.id, s.dir, loopback(s.nbd), loopback(s.peer), loopback(s.admin))
-	if o.connections > 0 {
-		fmt.Fprintf(&b, "\n[limits]\nconnections = %d\nhandshakes = %d\n", o.connections, o.connections)
-	}
-	var ids []string
-	for _, m := range c.servers {
-		isFar, port := o.far && m == c.servers[len(c.servers)-1], m.peer
-		if o.far && m != s && (isFar || s == c.servers[len(c.servers)-1]) {
-			port = m.relay
+	var members []string
+	for _, m := range c {
+		addr := loopback(m.peer)
+		if (m == o.far) != (s == o.far) {
+			addr = m.relay
 		}
-		fmt.Fprintf(&b, "\n[[server]]\nid = %q\naddr = %q\n", m.id, loopback(port))
-		if !isFar {
-			ids = append(ids, fmt.Sprintf("%q", m.id))
+		fmt.Fprintf(&b, "[[server]]\nid = %q\naddr = %q\n", m.id, addr)
+		if m != o.far {
+			members = append(members, fmt.Sprintf("%q", m.id))
 		}
 	}
 	for i := range max(1, o.volumes) {
-		fmt.Fprintf(&b, "\n[[volume]]\nname = \"vol%d\"\nsize = \"%d\"\nservers = [%s]\non_degraded = %q\nkeep = \"%d\"\n",
-			i, o.sizeBytes, strings.Join(ids, ", "), o.onDegraded, o.keepBytes)
-		if o.far && s == c.servers[len(c.servers)-1] {
-			fmt.Fprintf(&b, "async = [%q]\n", s.id) // a server opens only what its file gives it
+		fmt.Fprintf(&b, "[[volume]]\nname = \"vol%d\"\nsize = \"%d\"\nservers = [%s]\non_degraded = %q\nkeep = \"%d\"\n",
+			i, cmp.Or(o.sizeBytes, s.b.sizeMiB<<20), strings.Join(members, ", "), cmp.Or(o.onDegraded, "suspend"), cmp.Or(o.keepBytes, 1<<30))
+		if s == o.far {
+			fmt.Fprintf(&b, "async = [%q]\n", s.id)
 		}
 	}
 	return b.String()
 }
 
-// start starts one server. It does not wait: the servers of a new volume wait for each other.
-func (c *cluster) start(s *server) (err error) {
-	cpus := c.apart.near
-	if s.far {
-		cpus = c.apart.away
+// remove stops the servers and deletes their data. SIGINT stops a master without a handover.
+func (c cluster) remove() {
+	var wg sync.WaitGroup
+	for _, s := range c {
+		wg.Go(func() {
+			if s.proc != nil {
+				s.proc.stop(os.Interrupt)
+			}
+			os.RemoveAll(s.dir)
+		})
 	}
-	command := on(cpus, c.binary, "serve", "--config", s.config)
-	s.proc, err = startProcess(s.id, c.logDir, command[0], command[1:]...)
-	return err
+	wg.Wait()
 }
 
-func (c *cluster) startAll() error {
-	for _, s := range c.servers {
-		if err := c.start(s); err != nil {
-			return err
-		}
+// settle waits until every server has applied all its records.
+func (c cluster) settle() {
+	for _, s := range c {
+		s.await("idle", func(v client.VolumeStatus) bool { return v.Applied == v.Last })
 	}
-	return nil
 }
 
-// up starts all and waits until they are healthy.
-func (c *cluster) up(ctx context.Context) error {
-	if err := c.startAll(); err != nil {
-		return err
-	}
-	return c.awaitHealthy(ctx)
-}
-
-// stop stops all that run, at once: one after the other, each would hand its volumes to the next.
-func (c *cluster) stop() {
-	var ending []*process
-	for _, s := range c.servers {
-		if s.proc != nil && s.proc.ended() == nil {
-			_ = s.proc.cmd.Process.Signal(os.Interrupt) // an error means that it has ended; SIGINT: no handover
-			ending = append(ending, s.proc)
-		}
-	}
-	stopAll(ending)
-	for _, r := range c.relays {
-		r.close()
-	}
-	c.relays = nil
+func (s *server) start() {
+	s.proc = s.b.spawn(s.id, on(s.cpus, s.b.binary, "serve", "--config", s.config)...)
 }
 
 func (s *server) uri() string { return "nbd://" + loopback(s.nbd) + "/vol0" }
 
-// adminClient never waits long: who asks, asks again.
-var adminClient = &http.Client{Timeout: 30 * time.Second}
-
-// status asks one server.
-func (s *server) status(ctx context.Context) (*client.Status, error) {
-	var st client.Status
-	return &st, s.ask(ctx, http.MethodGet, "/v1/status", nil, &st)
+func (s *server) volumes() []client.VolumeStatus {
+	ctx, cancel := context.WithTimeout(s.b.ctx, waitMax)
+	defer cancel()
+	list := must(s.api.Status(ctx)).Volumes
+	if len(list) == 0 {
+		check(errors.New("no volume is open"))
+	}
+	return list
 }
 
-// ask sends a request to the admin address and decodes the answer, or gives it as it is when out is a *[]byte.
-func (s *server) ask(ctx context.Context, method, path string, in, out any) error {
-	var body io.Reader
-	if in != nil {
-		text, err := json.Marshal(in)
-		if err != nil {
-			return fmt.Errorf("encode request for %s: %w", path, err)
-		}
-		body = bytes.NewReader(text)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+loopback(s.admin)+path, body)
-	if err != nil {
-		return fmt.Errorf("make request for %s: %w", path, err)
-	}
-	if in != nil {
-		req.Header.Set("Content-Type", "application/json")
-	}
-	resp, err := adminClient.Do(req)
-	if err != nil {
-		return fmt.Errorf("ask server %s: %w", s.id, err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
-	if err != nil {
-		return fmt.Errorf("read answer of server %s for %s: %w", s.id, path, err)
-	}
-	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("server %s answers %s to %s: %s", s.id, resp.Status, path, strings.TrimSpace(string(text)))
-	}
-	switch to := out.(type) {
-	case nil:
-		return nil
-	case *[]byte:
-		*to = text
-		return nil
-	}
-	if err := json.Unmarshal(text, out); err != nil {
-		return fmt.Errorf("decode answer of server %s for %s: %w", s.id, path, err)
-	}
-	return nil
+// command sends a command for vol0 through a method of client.Client.
+func command[Q, R any](b *bench, method func(context.Context, string, Q) (R, error), q Q) {
+	ctx, cancel := context.WithTimeout(b.ctx, waitMax)
+	defer cancel()
+	must(method(ctx, "vol0", q))
 }
 
-// await asks a server until all its volumes satisfy ok.
-func (s *server) await(ctx context.Context, what string, ok func(*client.VolumeStatus) bool) error {
-	deadline := time.Now().Add(clusterWait)
-	for {
-		st, err := s.status(ctx)
-		if err == nil && len(st.Volumes) > 0 && all(st.Volumes, ok) {
-			return nil
-		}
-		if err := s.proc.ended(); err != nil {
-			return err
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("server %s: not %s after %s: %w", s.id, what, clusterWait, errors.Join(err, describe(st)))
-		}
-		time.Sleep(pollEvery)
-	}
+// get fetches a page from the admin address. A profile takes as long as a load.
+func (s *server) get(path string) []byte {
+	ctx, cancel := context.WithTimeout(s.b.ctx, waitMax+time.Duration(s.b.seconds)*time.Second)
+	defer cancel()
+	body := must(s.api.Get(ctx, path))
+	defer body.Close()
+	return must(io.ReadAll(body))
 }
 
-func all(volumes []client.VolumeStatus, ok func(*client.VolumeStatus) bool) bool {
-	for i := range volumes {
-		if !ok(&volumes[i]) {
-			return false
+// await waits until all volumes of the server satisfy ok.
+func (s *server) await(what string, ok func(client.VolumeStatus) bool) {
+	s.b.retry(s.proc, func() {
+		for _, v := range s.volumes() {
+			if !ok(v) {
+				check(fmt.Errorf("not %s: %s is %s as %s: %s", what, v.Name, v.State, v.Role, v.Reason))
+			}
 		}
-	}
-	return true
+	})
 }
 
-// describe says how the first volume is doing, as an error.
-func describe(st *client.Status) error {
-	if st == nil || len(st.Volumes) == 0 {
-		return nil
-	}
-	v := &st.Volumes[0]
-	return fmt.Errorf("%s is %s as %s, %s; in sync %v; last %d, committed %d, applied %d",
-		v.Name, v.State, v.Role, v.Reason, v.InSync, v.Last, v.Committed, v.Applied)
+// awaitPeer waits until the server's view of another one satisfies ok.
+func (s *server) awaitPeer(other *server, what string, ok func(client.PeerStatus) bool) {
+	s.await(what+" "+other.id, func(v client.VolumeStatus) bool {
+		return slices.ContainsFunc(v.Peers, func(p client.PeerStatus) bool { return p.Server == other.id && ok(p) })
+	})
 }
 
-func healthy(v *client.VolumeStatus) bool { return v.State == client.StateHealthy }
+func healthy(v client.VolumeStatus) bool { return v.State == client.StateHealthy }
 
-func idle(v *client.VolumeStatus) bool { return v.Applied == v.Last }
+var (
+	readBlock  = nbdtest.Request{Cmd: 0, Length: 4096}
+	writeBlock = nbdtest.Request{Cmd: 1, Length: 4096, Data: make([]byte, 4096)}
+)
 
-// awaitHealthy waits for every server.
-func (c *cluster) awaitHealthy(ctx context.Context) error {
-	for _, s := range c.servers {
-		if err := s.await(ctx, "healthy", healthy); err != nil {
-			return err
+// probe reconnects until the server has answered one request. client.Open would add its back-off to
+// the measured time.
+func (s *server) probe(export string, r nbdtest.Request) {
+	s.b.retry(s.proc, func() {
+		conn := must(net.DialTimeout("tcp", loopback(s.nbd), time.Second))
+		defer conn.Close()
+		check(conn.SetDeadline(time.Now().Add(waitMax)))
+		c := must(nbdtest.NewClient(conn, nbdtest.FixedNewstyle))
+		check(c.Go(export))
+		if reply := must(c.Do(r)); reply.Errno != 0 {
+			check(fmt.Errorf("request to %s: errno %d", export, reply.Errno))
 		}
-	}
-	return nil
-}
-
-// settle waits until every server that runs has applied what it has.
-func (c *cluster) settle(ctx context.Context) error {
-	for _, s := range c.servers {
-		if s.proc == nil || s.proc.ended() != nil {
-			continue
-		}
-		if err := s.await(ctx, "idle", idle); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// master gives the server that is master of vol0.
-func (c *cluster) master(ctx context.Context) (*server, error) {
-	for _, s := range c.servers {
-		st, err := s.status(ctx)
-		if err == nil && len(st.Volumes) > 0 && st.Volumes[0].Role == "master" {
-			return s, nil
-		}
-	}
-	return nil, errors.New("no server is master of vol0")
-}
-
-func (c *cluster) procs() []*process {
-	var procs []*process
-	for _, s := range c.servers {
-		procs = append(procs, s.proc)
-	}
-	return procs
-}
-
-func (c *cluster) peerPorts() []int {
-	var ports []int
-	for _, s := range c.servers {
-		ports = append(ports, s.peer)
-	}
-	return ports
-}
-
-// benchKeep is how much the servers keep for one that is away: none is, so this bounds memory only.
-const benchKeep = 1 << 30
-
-// startBlockrepl gives the peer with n servers, attached at the master.
-func startBlockrepl(n int) func(b *bench, dir string) (*peer, error) {
-	return func(b *bench, dir string) (*peer, error) {
-		c, err := newCluster(b.binary, b.place.tmp, dir, clusterOptions{
-			servers: n, sizeBytes: b.o.sizeMiB << 20, onDegraded: "suspend", keepBytes: benchKeep})
-		if err != nil {
-			return nil, err
-		}
-		if err := c.up(b.ctx); err != nil {
-			c.stop()
-			return nil, err
-		}
-		return &peer{uri: c.servers[0].uri(), procs: c.procs(), peerPorts: c.peerPorts(), cluster: c,
-			settle: c.settle, stop: c.stop}, nil
-	}
+	})
 }

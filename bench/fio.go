@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -9,18 +8,18 @@ import (
 	"strconv"
 )
 
-// fioArgs is the command line of a job. Every connection of it starts its own process of fio.
+// fioArgs returns the command line of a job. fio forks one process per connection.
 func (b *bench) fioArgs(j job, p *peer, out string) []string {
 	args := []string{
-		"--name=" + j.name, "--output-format=json", "--output=" + out,
+		"fio", "--name=" + j.name, "--output-format=json", "--output=" + out,
 		"--rw=" + j.rw, "--bs=" + j.bs, "--rwmixread=70", "--norandommap=1", "--randrepeat=1",
-		"--time_based=1", fmt.Sprintf("--runtime=%dms", b.o.runtime().Milliseconds()),
+		"--time_based=1", fmt.Sprintf("--runtime=%.0fms", b.seconds*1000),
 		"--numjobs=" + strconv.Itoa(max(1, j.conns)), "--group_reporting=1",
 		"--percentile_list=50:99:99.9",
-		"--refill_buffers=1", // else a few buffers are written again and again, which no disk sees
+		"--refill_buffers=1", // otherwise fio keeps writing the same few buffers
 	}
 	if j.rw == "randrw" {
-		args = append(args, "--unified_rw_reporting=1") // of the others it would mix the fsyncs in
+		args = append(args, "--unified_rw_reporting=1") // in other jobs this would count the fsyncs
 	}
 	if j.rate > 0 {
 		args = append(args, "--rate_iops="+strconv.Itoa(j.rate))
@@ -29,7 +28,7 @@ func (b *bench) fioArgs(j job, p *peer, out string) []string {
 		args = append(args, "--buffer_compress_percentage=50")
 	}
 	if p.uri == "" {
-		args = append(args, "--ioengine=psync", "--filename="+p.file, "--iodepth=1", "--size="+fmt.Sprint(b.o.sizeMiB<<20))
+		args = append(args, "--ioengine=psync", "--filename="+p.file, "--iodepth=1", "--size="+fmt.Sprint(b.sizeMiB<<20))
 		if j.fsync {
 			args = append(args, "--sync=dsync") // pwrite and fdatasync in one call, so that the latency is that of both
 		}
@@ -42,18 +41,11 @@ func (b *bench) fioArgs(j job, p *peer, out string) []string {
 	return args
 }
 
-// runFio runs a job and fills in what the client saw.
-func (b *bench) runFio(ctx context.Context, j job, p *peer, s *Sample) error {
-	out := filepath.Join(b.place.tmp, "fio.json")
-	args := on(j.cpus, append([]string{"fio"}, b.fioArgs(j, p, out)...)...)
-	if err := command(ctx, args[0], args[1:]...); err != nil {
-		return err
-	}
-	text, err := os.ReadFile(out)
-	if err != nil {
-		return fmt.Errorf("read result of fio: %w", err)
-	}
-	return parseFio(text, s)
+// runFio runs a job and records the client's figures in s.
+func (b *bench) runFio(j job, p *peer, s *Sample) {
+	out := filepath.Join(b.tmp, "fio.json")
+	b.exec(on(j.cpus, b.fioArgs(j, p, out)...)...)
+	check(parseFio(must(os.ReadFile(out)), s))
 }
 
 // fioOutput is the part of fio's JSON that is used. One of read, write and mixed has requests.
@@ -87,9 +79,8 @@ type fioLatency struct {
 
 func (l *fioLatency) micros(p string) float64 { return l.Percentile[p] / 1e3 }
 
-// parseFio takes a sample from fio's JSON. With fsync, the latency of a request is that of the write and of the fsync
-// behind it: fio reports them apart, so their percentiles are added, which is exact at the median for like loads and a
-// little too much in the tail.
+// parseFio reads a sample from fio's JSON. fio reports writes and fsyncs separately, so their latency
+// percentiles are added. That is exact at the median for similar loads and slightly high in the tail.
 func parseFio(text []byte, s *Sample) error {
 	var out fioOutput
 	if err := json.Unmarshal(text, &out); err != nil {

@@ -1,23 +1,22 @@
-// Command bench measures blockrepl beside what else a user could choose, in one run on one machine, and writes down what
-// it found.
+// Command bench measures blockrepl beside other NBD servers, in one run on one machine.
+// docs/performance.md describes the method.
 //
-//	go run ./bench [-quick] [-stages] [-jobs REGEX] [-peers REGEX] [-rounds N] [-json FILE] [-out DIR]
-//	BENCH_DIR=/mnt/disk go run ./bench      on a given file system instead of memory
-//	go run ./bench -from FILE               tables and plot again from a JSON file
+//	go run ./bench [-quick] [-stages] [-jobs REGEX] [-peers REGEX] [-rounds N] [-out DIR]
+//	BENCH_DIR=/mnt/disk go run ./bench      use this file system instead of memory
+//	go run ./bench -from FILE               redo the tables and the plot from a JSON file
 //
-// It promises figures that can be compared: all peers are real processes behind loopback TCP, hold the same data on the
-// same file system, stand filled and idle while another is measured, and are asked in turn, job by job, in several rounds
-// whose order rotates. Every ratio is between medians of the same run. It does not promise absolute figures: those are
-// the machine's.
+// Only the figures of one run are comparable: absolute figures depend on the machine.
 //
-// The path of a figure: place.go (the file system) → peers.go, cluster.go (the servers) → jobs.go, fio.go, floor.go,
-// fs.go, away.go, far.go, scale.go (the loads) → measure.go (what a load cost) → result.go (the JSON) → targets.go, table.go,
-// svg.go, report.go (what people read).
+// The path of a figure: place.go (the file system) → peers.go, cluster.go (the servers) → jobs.go,
+// fio.go, floor.go, fs.go, away.go, pairs.go, scale.go (the loads) → measure.go (their cost) →
+// result.go (the JSON) → targets.go, table.go, svg.go, report.go (the report).
 //
-// One goroutine does it all; processes it starts are stopped before it ends, also on Ctrl-C.
+// A measurement is written like a test: check and must abort it at the first error, deferred calls
+// clean up, also after Ctrl-C, and bench.attempt records the error and continues with the next one.
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -26,158 +25,149 @@ import (
 	"path/filepath"
 	"regexp"
 	"syscall"
-	"time"
 )
 
-// options are the command line.
-type options struct {
-	quick       bool
-	jobs, peers *regexp.Regexp
-	rounds      int
-	seconds     float64 // one fio run
-	sizeMiB     int64   // of the volume
-	json, out   string
-	from        string
-	binary      string // of blockrepl; "" = build it
-	stages      bool   // note how long each stage of a write takes
-	profile     string // directory for CPU profiles; "" = none
+// bench is one run.
+type bench struct {
+	// The flags.
+	quick, stages              bool
+	jobs, peers                regexp.Regexp
+	rounds                     int
+	seconds                    float64
+	sizeMiB                    int64
+	out, from, binary, profile string
+
+	ctx     context.Context // canceled by Ctrl-C
+	dir     string          // for the servers' data
+	tmp     string          // for everything else
+	content string          // the file that is copied to every disk
+	res     *Result
 }
 
 func main() {
-	o, err := parseFlags(os.Args[1:])
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench:", err)
-		os.Exit(2)
-	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, o); err != nil {
+	b := &bench{ctx: ctx}
+	b.parseFlags()
+	if err := catch(b.run); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
 }
 
-func parseFlags(args []string) (*options, error) {
-	o := &options{}
-	fs := flag.NewFlagSet("bench", flag.ExitOnError)
-	fs.BoolVar(&o.quick, "quick", false, "the jobs of the target table only, short: about 3 minutes")
-	jobs := fs.String("jobs", "", "only jobs that match `REGEX`: "+jobNames())
-	peers := fs.String("peers", "", "only peers that match `REGEX`: "+peerNames())
-	fs.IntVar(&o.rounds, "rounds", 0, "rounds (default 3, quick 2)")
-	fs.Float64Var(&o.seconds, "seconds", 0, "seconds of one load (default 3, quick 1)")
-	fs.Int64Var(&o.sizeMiB, "size", 0, "MiB of the volume (default 512, quick 256)")
-	fs.StringVar(&o.json, "json", "", "write the samples to `FILE` (default OUT/results.json)")
-	fs.StringVar(&o.out, "out", "bench/out", "write results.json, RESULTS.md and results.svg into `DIR`")
-	fs.StringVar(&o.from, "from", "", "measure nothing, read the samples of `FILE`")
-	fs.StringVar(&o.binary, "binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
-	fs.BoolVar(&o.stages, "stages", false, "note how long each stage of a request takes in blockrepl, for one more table")
-	fs.StringVar(&o.profile, "profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
-	if err := fs.Parse(args); err != nil {
-		return nil, err
+func (b *bench) parseFlags() {
+	jobNames, peerNames := "", ""
+	for _, j := range jobs {
+		jobNames += " " + j.name
 	}
-	if fs.NArg() > 0 {
-		return nil, fmt.Errorf("%q: no arguments are wanted, see -help", fs.Arg(0))
+	for _, k := range kinds {
+		peerNames += " " + k.name
 	}
-	var err error
-	if o.jobs, err = regexp.Compile(*jobs); err != nil {
-		return nil, fmt.Errorf("-jobs: %w", err)
+	flag.BoolVar(&b.quick, "quick", false, "run only the main jobs, briefly: about 3 minutes")
+	flag.TextVar(&b.jobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away far past scale")
+	flag.TextVar(&b.peers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
+	flag.IntVar(&b.rounds, "rounds", 0, "rounds (default 3, quick 2)")
+	flag.Float64Var(&b.seconds, "seconds", 0, "seconds of one load (default 3, quick 1)")
+	flag.Int64Var(&b.sizeMiB, "size", 0, "MiB of the volume (default 512, quick 256)")
+	flag.StringVar(&b.out, "out", "bench/out", "write results.json, RESULTS.md and results.svg into `DIR`")
+	flag.StringVar(&b.from, "from", "", "read the samples of `FILE` instead of measuring")
+	flag.StringVar(&b.binary, "binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
+	flag.BoolVar(&b.stages, "stages", false, "also report how long each stage of a request takes in blockrepl")
+	flag.StringVar(&b.profile, "profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
+	flag.Parse()
+	if flag.NArg() > 0 {
+		fmt.Fprintf(os.Stderr, "bench: unexpected argument %q; see -help\n", flag.Arg(0))
+		os.Exit(2)
 	}
-	if o.peers, err = regexp.Compile(*peers); err != nil {
-		return nil, fmt.Errorf("-peers: %w", err)
+	if b.quick {
+		b.rounds, b.seconds, b.sizeMiB = cmp.Or(b.rounds, 2), cmp.Or(b.seconds, 1), cmp.Or(b.sizeMiB, 256)
 	}
-	o.fillIn()
-	return o, nil
+	b.rounds, b.seconds, b.sizeMiB = cmp.Or(b.rounds, 3), cmp.Or(b.seconds, 3), cmp.Or(b.sizeMiB, 512)
 }
 
-// fillIn sets what was not given.
-func (o *options) fillIn() {
-	rounds, seconds, size := 3, 3.0, int64(512)
-	if o.quick {
-		rounds, seconds, size = 2, 1.0, 256
+func (b *bench) run() {
+	check(os.MkdirAll(b.out, 0o755))
+	if b.from != "" {
+		readResult(b.from).report(b.out)
+		return
 	}
-	if o.rounds == 0 {
-		o.rounds = rounds
+	b.installTools()
+	b.res = b.newResult()
+	b.tmp = must(os.MkdirTemp("", "blockrepl-bench-"))
+	defer os.RemoveAll(b.tmp)
+	if b.binary == "" {
+		b.binary = filepath.Join(b.tmp, "blockrepl")
+		b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", b.binary, "github.com/blockrepl/blockrepl/cmd/blockrepl")
 	}
-	if o.seconds == 0 {
-		o.seconds = seconds
+	b.binary = must(filepath.Abs(b.binary))
+	b.makeContent()
+	err := catch(func() { b.withPlace(b.measureAll) })
+	if len(b.res.Samples)+len(b.res.Specials) > 0 { // partial results are worth keeping
+		b.res.write(filepath.Join(b.out, "results.json"))
+		b.res.report(b.out)
 	}
-	if o.sizeMiB == 0 {
-		o.sizeMiB = size
+	check(err)
+}
+
+func (b *bench) measureAll() {
+	if b.jobs.MatchString("floor") || b.peers.MatchString("floor") {
+		b.attempt("floor", b.floors)
 	}
-	if o.json == "" {
-		o.json = filepath.Join(o.out, "results.json")
+	b.runRounds()
+	for _, s := range []struct {
+		job, peer string
+		run       func()
+	}{
+		{"away", "blockrepl-3", b.away},
+		{"far", "blockrepl-3", b.far},
+		{"past", "blockrepl-1", func() { b.past(1) }},
+		{"past", "blockrepl-2", func() { b.past(2) }},
+		{"scale", "blockrepl-1", b.memoryUnderLoad},
+		{"scale", "blockrepl-1", b.manyVolumes},
+	} {
+		if b.jobs.MatchString(s.job) && b.peers.MatchString(s.peer) && (!b.quick || s.job == "away") {
+			b.attempt(s.job+" on "+s.peer, s.run)
+		}
 	}
 }
 
-// command is how the same is measured again: without what is of this machine.
-func (o *options) command() string {
-	words := "go run ./bench"
-	if o.quick {
-		words += " -quick"
-	}
-	for _, f := range []struct{ name, text string }{{"jobs", o.jobs.String()}, {"peers", o.peers.String()}} {
-		if f.text != "" {
-			words += fmt.Sprintf(" -%s '%s'", f.name, f.text)
-		}
-	}
-	return words + fmt.Sprintf(" -rounds %d -seconds %g -size %d", o.rounds, o.seconds, o.sizeMiB)
-}
-
-func (o *options) runtime() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
-
-func run(ctx context.Context, o *options) error {
-	if o.from != "" {
-		res, err := readResult(o.from)
-		if err != nil {
-			return err
-		}
-		return report(o, res)
-	}
-	if err := installTools(ctx); err != nil {
-		return err
-	}
-	if err := os.MkdirAll(o.out, 0o755); err != nil {
-		return fmt.Errorf("make output directory: %w", err)
-	}
-	res, err := measureAll(ctx, o)
-	if res != nil && len(res.Samples)+len(res.Specials) > 0 {
-		// What was measured before an error or Ctrl-C is worth keeping.
-		if werr := res.write(o.json); werr != nil {
-			return werr
-		}
-		if rerr := report(o, res); rerr != nil {
-			return rerr
-		}
-	}
-	return err
-}
-
-// measureAll makes the place, starts the peers and runs every load.
-func measureAll(ctx context.Context, o *options) (res *Result, err error) {
-	pl, err := newPlace(ctx, o)
+// attempt runs f and records a failure in the result, since a comparison with one figure missing is
+// better than none. After Ctrl-C it aborts its caller too.
+func (b *bench) attempt(what string, f func()) {
+	err := catch(f)
+	check(b.ctx.Err())
 	if err != nil {
-		return nil, err
+		b.res.Problems = append(b.res.Problems, what+": "+err.Error())
+		fmt.Fprintf(os.Stderr, "bench: %s: %v\n", what, err)
 	}
-	defer func() { err = firstError(err, pl.close()) }()
-	binary, err := blockreplBinary(ctx, o, pl)
-	if err != nil {
-		return nil, err
-	}
-	b := &bench{o: o, place: pl, binary: binary, res: newResult(ctx, o, pl)}
-	defer b.stopPeers()
-	for _, step := range []func(context.Context) error{b.runRounds, b.runTrees, b.runAway, b.runFar, b.runPast, b.runScale} {
-		if err := step(ctx); err != nil {
-			return b.res, err
-		}
-	}
-	return b.res, nil
 }
 
-func firstError(errs ...error) error {
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
+// abort is the panic value of check.
+type abort struct{ err error }
+
+// check unwinds to the nearest catch if err is not nil.
+func check(err error) {
+	if err != nil {
+		panic(abort{err})
 	}
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+// catch runs f and returns the error that aborted it. Other panics pass through.
+func catch(f func()) (err error) {
+	defer func() {
+		switch r := recover().(type) {
+		case nil:
+		case abort:
+			err = r.err
+		default:
+			panic(r)
+		}
+	}()
+	f()
 	return nil
 }

@@ -1,39 +1,30 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+	"syscall"
 )
 
-// peer is one running way to have a disk: processes, and the address of an NBD export or, for the floor, a file.
+// peer is one running contender: an NBD server or, for the floor, a plain file.
 type peer struct {
 	name      string
 	uri       string // "" for the floor
 	file      string // of the floor
 	dir       string
 	procs     []*process
-	peerPorts []int    // where servers of this peer accept each other
-	cluster   *cluster // of blockrepl, else nil
-
-	// settle waits until work that was acknowledged but put off is done; nil when nothing is ever put off.
-	settle func(ctx context.Context) error
-	stop   func()
+	peerPorts []string // on which its servers accept each other
+	cluster   cluster  // empty unless it is blockrepl
 }
 
-// peerKind is how one is started.
-type peerKind struct {
-	name  string
-	about string
-	start func(b *bench, dir string) (*peer, error)
-}
-
-// kinds are the peers in the order of the tables.
-var kinds = []peerKind{
+// kinds lists the peers in the order of the tables.
+var kinds = []struct {
+	name, about string
+	start       func(*bench, *peer)
+}{
 	{"floor", "pwrite and pread in a loop, no server at all", startFloor},
 	{"nbdkit", "nbdkit's file plugin, 1 copy, durable only after a flush", startNbdkit},
 	{"qemu-nbd", "qemu-nbd --cache=writeback, 1 copy, durable only after a flush", startQemuNBD},
@@ -43,175 +34,83 @@ var kinds = []peerKind{
 	{"blockrepl-3", "blockrepl, 3 servers, every write durable on all when acknowledged", startBlockrepl(3)},
 }
 
-func peerNames() string {
-	names := make([]string, 0, len(kinds))
-	for _, k := range kinds {
-		names = append(names, k.name)
+// remove stops the peer, even a half-started one, and deletes its data.
+func (p *peer) remove() {
+	p.cluster.remove()
+	for _, proc := range slices.Backward(p.procs) {
+		proc.stop(syscall.SIGTERM)
 	}
-	return strings.Join(names, " ")
+	os.RemoveAll(p.dir)
 }
 
-// startPeer makes the directory of a peer, starts it and fills its disk.
-func (b *bench) startPeer(ctx context.Context, k peerKind) (*peer, error) {
-	dir, err := b.place.subdir(k.name)
-	if err != nil {
-		return nil, err
-	}
-	p, err := k.start(b, dir)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("start %s: %w", k.name, err), os.RemoveAll(dir))
-	}
-	p.name, p.dir = k.name, dir
-	if err := b.fill(ctx, p); err != nil {
-		b.drop(p)
-		return nil, fmt.Errorf("fill %s: %w", k.name, err)
-	}
-	return p, nil
-}
+// journalWarmMiB is the amount after which a fresh journal reuses its files and memory. Until then
+// each fsync also allocates blocks, which a long-running server does not do.
+const journalWarmMiB = 384
 
-// drop stops a peer and removes its data.
-func (b *bench) drop(p *peer) {
-	p.stop()
-	if err := os.RemoveAll(p.dir); err != nil {
-		b.res.problem("remove the data of %s: %v", p.name, err)
-	}
-}
-
-// fill copies the common content into a peer's disk, so that no read finds a hole and every peer reads the same bytes.
-func (b *bench) fill(ctx context.Context, p *peer) error {
+// preload copies the common content to a peer, so that no read finds a hole, and warms its journal.
+func (b *bench) preload(p *peer) {
 	if p.uri == "" {
-		return command(ctx, "cp", "--sparse=never", b.content, p.file)
+		b.exec("cp", "--sparse=never", b.content, p.file)
+		return
 	}
-	if err := command(ctx, "nbdcopy", "--allocated", b.content, p.uri); err != nil {
-		return err
+	b.exec("nbdcopy", "--allocated", b.content, p.uri)
+	// Half of the content compresses away, and only small requests go into the journal's log.
+	for done := int64(0); p.cluster != nil && done < journalWarmMiB; done += max(1, b.sizeMiB/2) {
+		b.exec("nbdcopy", "--allocated", "--request-size=65536", b.content, p.uri)
 	}
-	for range b.warmings(p) {
-		if err := command(ctx, "nbdcopy", "--allocated", warmingRequests, b.content, p.uri); err != nil {
-			return err
-		}
-	}
-	if p.settle != nil {
-		return p.settle(ctx)
-	}
-	return nil
+	p.cluster.settle()
 }
 
-// journalWarmMiB is how much a fresh journal takes before it writes into files and memory that it has used before. Until
-// then every fsync also has to note new blocks, and the kernel has to find new pages; a server that has run for a while
-// does neither. Only requests that are small enough go into its log.
-const (
-	journalWarmMiB  = 384
-	warmingRequests = "--request-size=65536"
-)
+func startFloor(_ *bench, p *peer) { p.file = filepath.Join(p.dir, "disk.img") }
 
-// warmings is how often a blockrepl's disk is filled once more to warm its journal. Half of the content compresses away.
-func (b *bench) warmings(p *peer) int {
-	if p.cluster == nil {
-		return 0
-	}
-	half := max(1, b.o.sizeMiB/2)
-	return int((journalWarmMiB + half - 1) / half)
+// serve starts a process that serves a new image, points p.uri at it and returns its port.
+func (b *bench) serve(p *peer, role string, args func(port, file string) []string) string {
+	port, file := freePorts(1)[0], filepath.Join(p.dir, role+".img")
+	b.exec("truncate", "-s", fmt.Sprint(b.sizeMiB<<20), file)
+	proc := b.spawn(role, args(port, file)...)
+	p.procs, p.uri = append(p.procs, proc), "nbd://"+loopback(port)
+	b.retry(proc, func() { must(net.Dial("tcp", loopback(port))).Close() })
+	return port
 }
 
-// imageFile makes a sparse file of the volume's size.
-func (b *bench) imageFile(dir, name string) (string, error) {
-	path := filepath.Join(dir, name)
-	f, err := os.Create(path)
-	if err != nil {
-		return "", fmt.Errorf("make image: %w", err)
-	}
-	if err := errors.Join(f.Truncate(b.o.sizeMiB<<20), f.Close()); err != nil {
-		return "", fmt.Errorf("make image: %w", err)
-	}
-	return path, nil
-}
-
-func stopAll(procs []*process) {
-	for _, p := range slices.Backward(procs) {
-		p.stop()
-	}
-}
-
-func startFloor(b *bench, dir string) (*peer, error) {
-	file, err := b.imageFile(dir, "disk.img")
-	return &peer{file: file, stop: func() {}}, err
-}
-
-// startOne starts a server that is one process and serves one file at one port.
-func (b *bench) startOne(dir, role, image string, args func(port, file string) []string) (*process, int, error) {
-	file, err := b.imageFile(dir, image)
-	if err != nil {
-		return nil, 0, err
-	}
-	ports, err := freePorts(1)
-	if err != nil {
-		return nil, 0, err
-	}
-	argv := args(fmt.Sprint(ports[0]), file)
-	proc, err := startProcess(role, b.place.tmp, argv[0], argv[1:]...)
-	if err != nil {
-		return nil, 0, err
-	}
-	if err := proc.awaitListening(loopback(ports[0])); err != nil {
-		proc.stop()
-		return nil, 0, err
-	}
-	return proc, ports[0], nil
-}
-
-func single(proc *process, port int, err error) (*peer, error) {
-	if err != nil {
-		return nil, err
-	}
-	return &peer{uri: "nbd://" + loopback(port), procs: []*process{proc}, stop: proc.stop}, nil
-}
-
-func startNbdkit(b *bench, dir string) (*peer, error) {
-	return single(b.startOne(dir, "nbdkit", "disk.img", func(port, file string) []string {
+func startNbdkit(b *bench, p *peer) {
+	b.serve(p, "nbdkit", func(port, file string) []string {
 		return []string{"nbdkit", "--foreground", "--exit-with-parent", "-i", "127.0.0.1", "-p", port, "file", file}
-	}))
+	})
 }
 
 func qemuNBD(port, file string) []string {
-	// The probing connection of awaitListening must not end it: --persistent. As many clients as like: --shared.
 	return []string{"qemu-nbd", "--persistent", "--shared=0", "--format=raw", "--cache=writeback", "--discard=unmap",
 		"--bind=127.0.0.1", "--port=" + port, file}
 }
 
-func startQemuNBD(b *bench, dir string) (*peer, error) {
-	return single(b.startOne(dir, "qemu-nbd", "disk.img", qemuNBD))
-}
+func startQemuNBD(b *bench, p *peer) { b.serve(p, "qemu-nbd", qemuNBD) }
 
-// startQuorum makes what a home-made RAID-1 over NBD is with QEMU: writes go to all three, reads are compared.
-func startQuorum(b *bench, dir string) (p *peer, err error) {
-	p = &peer{}
-	p.stop = func() { stopAll(p.procs) }
-	defer func() {
-		if err != nil {
-			p.stop()
-		}
-	}()
+// startQuorum builds RAID-1 over NBD with QEMU: it writes to three copies and compares them on reads.
+func startQuorum(b *bench, p *peer) {
 	args := []string{"qemu-storage-daemon"}
-	for i := 1; i <= 2; i++ {
-		child, port, err := b.startOne(dir, fmt.Sprintf("child %d", i), fmt.Sprintf("child%d.img", i), qemuNBD)
-		if err != nil {
-			return p, err
-		}
-		p.procs = append(p.procs, child)
+	for _, child := range []string{"child1", "child2"} {
+		port := b.serve(p, child, qemuNBD)
 		p.peerPorts = append(p.peerPorts, port)
-		args = append(args, "--blockdev", fmt.Sprintf("driver=nbd,node-name=n%d,server.type=inet,server.host=127.0.0.1,server.port=%d", i, port))
+		args = append(args, "--blockdev", "driver=nbd,node-name="+child+",server.type=inet,server.host=127.0.0.1,server.port="+port)
 	}
-	daemon, port, err := b.startOne(dir, "daemon", "local.img", func(port, file string) []string {
+	b.serve(p, "daemon", func(port, file string) []string {
 		return append(args,
-			"--blockdev", "driver=file,node-name=n0,filename="+file,
-			"--blockdev", "driver=quorum,node-name=q,vote-threshold=2,children.0=n0,children.1=n1,children.2=n2",
+			"--blockdev", "driver=file,node-name=local,filename="+file,
+			"--blockdev", "driver=quorum,node-name=q,vote-threshold=2,children.0=local,children.1=child1,children.2=child2",
 			"--nbd-server", "addr.type=inet,addr.host=127.0.0.1,addr.port="+port+",max-connections=0",
 			"--export", "type=nbd,id=e,node-name=q,name=vol0,writable=on")
 	})
-	if err != nil {
-		return p, err
+	p.uri += "/vol0"
+}
+
+func startBlockrepl(servers int) func(*bench, *peer) {
+	return func(b *bench, p *peer) {
+		p.cluster = b.newCluster(servers)
+		p.cluster.up(clusterOptions{})
+		p.uri = p.cluster[0].uri()
+		for _, s := range p.cluster {
+			p.procs, p.peerPorts = append(p.procs, s.proc), append(p.peerPorts, s.peer)
+		}
 	}
-	p.procs = append(p.procs, daemon)
-	p.uri = "nbd://" + loopback(port) + "/vol0"
-	return p, nil
 }

@@ -1,21 +1,18 @@
 package main
 
 import (
-	"bufio"
-	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"math"
 	"os"
-	"os/exec"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
 
-// Result is the JSON file: all samples, and what is needed to judge them.
+// Result is the JSON file: all samples and the conditions of the run.
 type Result struct {
 	Version  int       `json:"version"` // of this shape: 1
 	When     time.Time `json:"when"`
@@ -30,7 +27,7 @@ type Result struct {
 	Problems []string  `json:"problems"` // loads that did not run, and why
 }
 
-// Machine is where it ran.
+// Machine describes the host of a run.
 type Machine struct {
 	CPU       string            `json:"cpu"`
 	Cores     int               `json:"cores"`
@@ -38,13 +35,6 @@ type Machine struct {
 	Kernel    string            `json:"kernel"`
 	Load      string            `json:"load"` // averages at the start: what else was running
 	Versions  map[string]string `json:"versions"`
-}
-
-// busy says whether others used the machine just before the run.
-func (m *Machine) busy() (load float64, busy bool) {
-	first, _, _ := strings.Cut(m.Load, " ")
-	load, err := strconv.ParseFloat(first, 64)
-	return load, err == nil && load > float64(m.Cores)/2
 }
 
 // Sample is one load on one peer in one round.
@@ -65,14 +55,13 @@ type Sample struct {
 	ClientCPU     float64            `json:"client_cpu_seconds"`
 	MemoryBytes   map[string]int64   `json:"memory_bytes"`
 	DiskBytes     int64              `json:"disk_bytes"`
-	PeerBytes     int64              `json:"peer_bytes"` // between servers, both directions
-	WriteCalls    int64              `json:"write_calls"`
-	ElapsedSecond float64            `json:"elapsed_seconds"`
+	PeerBytes     int64              `json:"peer_bytes"`                // between servers, both directions
+	ElapsedSecond float64            `json:"elapsed_seconds,omitempty"` // of the tree job
 	// StageMicros is the mean time of each stage in blockrepl, with -stages.
 	StageMicros map[string]float64 `json:"stage_us,omitempty"`
 }
 
-// cpu is what all servers of the peer used.
+// cpu returns the CPU seconds of all the peer's servers.
 func (s *Sample) cpu() float64 {
 	sum := 0.0
 	for _, c := range s.CPUSeconds {
@@ -81,7 +70,7 @@ func (s *Sample) cpu() float64 {
 	return sum
 }
 
-// memory is what the largest server of the peer held.
+// memory returns the resident size of the peer's largest server.
 func (s *Sample) memory() int64 {
 	most := int64(0)
 	for _, m := range s.MemoryBytes {
@@ -100,55 +89,54 @@ type Special struct {
 
 const resultVersion = 1
 
-func newResult(ctx context.Context, o *options, pl *place) *Result {
-	return &Result{
-		Version: resultVersion, When: time.Now().UTC().Truncate(time.Second),
-		Command: o.command(),
-		Machine: thisMachine(ctx), Place: pl.kind,
-		Rounds: o.rounds, Seconds: o.seconds, SizeMiB: o.sizeMiB,
+func (b *bench) newResult() *Result {
+	m := Machine{
+		CPU: procField("/proc/cpuinfo", "model name"), Cores: runtime.NumCPU(), MemoryGiB: number(procField("/proc/meminfo", "MemTotal"), 0) >> 20,
+		Kernel: readFile("/proc/sys/kernel/osrelease"), Load: readFile("/proc/loadavg"), Versions: map[string]string{"go": runtime.Version()},
 	}
+	for _, name := range []string{"fio", "nbdkit", "qemu-nbd", "nbdfuse"} {
+		m.Versions[name], _, _ = strings.Cut(b.exec(name, "--version"), "\n")
+	}
+	command := "go run ./bench"
+	flag.Visit(func(f *flag.Flag) {
+		if !slices.Contains([]string{"out", "binary", "profile"}, f.Name) { // paths of this machine
+			command += fmt.Sprintf(" -%s='%s'", f.Name, f.Value)
+		}
+	})
+	return &Result{Version: resultVersion, When: time.Now().UTC().Truncate(time.Second), Command: command, Machine: m,
+		Rounds: b.rounds, Seconds: b.seconds, SizeMiB: b.sizeMiB}
 }
 
-// special notes a figure and prints it, so that a person who waits sees it.
+// special records a figure and prints it as progress.
 func (r *Result) special(name string, value float64, unit, note string) {
 	r.Specials = append(r.Specials, Special{name, value, unit, note})
 	fmt.Fprintf(os.Stderr, "  %-34s %10.4g %s\n", name, value, unit)
 }
 
-// problem notes a load that did not run. A comparison with one bar missing is worth more than none.
-func (r *Result) problem(format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
-	r.Problems = append(r.Problems, text)
-	fmt.Fprintln(os.Stderr, "bench:", text)
+// specialValue returns a special figure, or NaN if it was not measured.
+func (r *Result) specialValue(name string) float64 {
+	if i := slices.IndexFunc(r.Specials, func(s Special) bool { return s.Name == name }); i >= 0 {
+		return r.Specials[i].Value
+	}
+	return math.NaN()
 }
 
-func (r *Result) write(path string) error {
-	text, err := json.MarshalIndent(r, "", " ")
-	if err != nil {
-		return fmt.Errorf("encode results: %w", err)
-	}
-	if err := os.WriteFile(path, append(text, '\n'), 0o644); err != nil {
-		return fmt.Errorf("write results: %w", err)
-	}
-	return nil
+func (r *Result) write(path string) {
+	check(os.WriteFile(path, append(must(json.MarshalIndent(r, "", " ")), '\n'), 0o644))
 }
 
-func readResult(path string) (*Result, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("read results: %w", err)
-	}
+func readResult(path string) *Result {
 	var r Result
-	if err := json.Unmarshal(text, &r); err != nil {
-		return nil, fmt.Errorf("read results of %s: %w", path, err)
+	if err := json.Unmarshal(must(os.ReadFile(path)), &r); err != nil {
+		check(fmt.Errorf("read %s: %w", path, err))
 	}
 	if r.Version != resultVersion {
-		return nil, fmt.Errorf("read results of %s: version %d, this program reads %d: measure again", path, r.Version, resultVersion)
+		check(fmt.Errorf("read %s: version %d, this program reads %d: measure again", path, r.Version, resultVersion))
 	}
-	return &r, nil
+	return &r
 }
 
-// stat is the median of some samples and how far they lie apart.
+// stat is the median and the range of some samples.
 type stat struct {
 	n                int
 	median, min, max float64
@@ -166,8 +154,8 @@ func newStat(values []float64) stat {
 	return stat{n: len(s), median: mid, min: s[0], max: s[len(s)-1]}
 }
 
-// medianWithin is where the median of what the values are drawn from lies with 95 % certainty, whatever
-// their distribution: between two of them, counted from both ends by the normal approximation of the sign test.
+// medianWithin returns a distribution-free 95 % confidence interval for the median, using the normal
+// approximation of the sign test.
 func medianWithin(values []float64) (low, high float64) {
 	s := slices.Sorted(slices.Values(values))
 	n := float64(len(s))
@@ -178,12 +166,12 @@ func medianWithin(values []float64) (low, high float64) {
 	return s[cut-1], s[len(s)-cut]
 }
 
-// over is the ratio of the medians, and the least and the most it can be with the samples at hand.
+// over returns the ratio of the medians and its extremes.
 func (s stat) over(b stat) stat {
 	return stat{n: min(s.n, b.n), median: s.median / b.median, min: s.min / b.max, max: s.max / b.min}
 }
 
-// spread is half the distance of the extremes, in parts of the median.
+// spread returns half the range, relative to the median.
 func (s stat) spread() float64 { return (s.max - s.min) / 2 / s.median }
 
 // of gathers one figure of all samples of a job on a peer.
@@ -195,16 +183,6 @@ func (r *Result) of(job, peer string, figure func(*Sample) float64) stat {
 		}
 	}
 	return newStat(values)
-}
-
-// specialValue gives a special figure by name.
-func (r *Result) specialValue(name string) (float64, bool) {
-	for _, s := range r.Specials {
-		if s.Name == name {
-			return s.Value, true
-		}
-	}
-	return 0, false
 }
 
 // The figures that tables and targets use.
@@ -221,45 +199,3 @@ func cpuPerRequest(s *Sample) float64 {
 	return s.cpu() * 1e6 / float64(s.Requests)
 }
 func cpuPerGiB(s *Sample) float64 { return s.cpu() / (float64(s.ClientBytes) / (1 << 30)) }
-
-func thisMachine(ctx context.Context) Machine {
-	m := Machine{Cores: runtime.NumCPU(), Versions: map[string]string{"go": runtime.Version()}}
-	m.CPU = procField("/proc/cpuinfo", "model name")
-	fmt.Sscanf(procField("/proc/meminfo", "MemTotal"), "%d", &m.MemoryGiB)
-	m.MemoryGiB >>= 20
-	m.Kernel = procLine("/proc/sys/kernel/osrelease")
-	m.Load = procLine("/proc/loadavg")
-	for name, args := range map[string][]string{
-		"fio": {"--version"}, "nbdkit": {"--version"}, "qemu-nbd": {"--version"}, "nbdfuse": {"--version"},
-	} {
-		if out, err := exec.CommandContext(ctx, name, args...).Output(); err == nil {
-			first, _, _ := strings.Cut(string(out), "\n")
-			m.Versions[name] = strings.TrimSpace(first)
-		}
-	}
-	return m
-}
-
-// procField finds "name : value" in a file of /proc; "" when there is none.
-func procField(path, name string) string {
-	f, err := os.Open(path)
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		if key, value, ok := strings.Cut(lines.Text(), ":"); ok && strings.TrimSpace(key) == name {
-			return strings.TrimSpace(value)
-		}
-	}
-	return ""
-}
-
-func procLine(path string) string {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(text))
-}

@@ -36,7 +36,7 @@ func TestRatioSpansWhatTheSamplesAllow(t *testing.T) {
 	}
 }
 
-// Nineteen of twenty runs of a bench must name a range that holds the truth, however the noise lies.
+// The interval must contain the true median in 95 % of the runs, even with skewed noise.
 func TestMedianLiesWhereItIsSaidTo(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -89,29 +89,11 @@ func TestFioFailureIsAnError(t *testing.T) {
 
 func TestProcessTimesBehindAStrangeName(t *testing.T) {
 	stat := "7 (a) R (b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20 0 9 0 100 1000000 300 18446744073709551615 1\n"
-	cpu, rss, err := parseStat([]byte(stat))
-	if err != nil {
-		t.Fatal(err)
+	if cpu := parseCPU(stat); cpu != 3 {
+		t.Errorf("got %g s, want 3", cpu)
 	}
-	if cpu != 3*time.Second || rss != 300*int64(os.Getpagesize()) {
-		t.Errorf("got %s and %d bytes, want 3 s and 300 pages", cpu, rss)
-	}
-	if _, _, err := parseStat([]byte("7 (x) S 1")); err == nil {
+	if catch(func() { parseCPU("7 (x) S 1") }) == nil {
 		t.Error("a short line: got no error")
-	}
-}
-
-func TestOwnUsageIsReadable(t *testing.T) {
-	u, err := readUsage(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
-	peak, err := peakMemory(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if u.rssBytes <= 0 || peak < u.rssBytes/2 {
-		t.Errorf("got %d bytes resident and %d at most", u.rssBytes, peak)
 	}
 }
 
@@ -123,16 +105,6 @@ func TestSocketBytesAreSummed(t *testing.T) {
 	}
 }
 
-func TestLoopbackCopyMovesAllBytes(t *testing.T) {
-	rate, err := copyTCP(t.Context(), 4<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if rate <= 0 {
-		t.Errorf("got %g bytes a second", rate)
-	}
-}
-
 func TestReportSaysWhatWasMeasuredAndWhatNot(t *testing.T) {
 	r := &Result{Version: resultVersion, Rounds: 1, Place: "a <disk>"}
 	r.Samples = append(r.Samples, []Sample{
@@ -141,21 +113,16 @@ func TestReportSaysWhatWasMeasuredAndWhatNot(t *testing.T) {
 			CPUSeconds: map[string]float64{"a": 1, "b": 2}, DiskBytes: 2 << 20},
 	}...)
 	r.Specials = append(r.Specials, Special{Name: "failover", Value: 0.7, Unit: "s"})
-	dir := t.TempDir()
-	if err := r.write(filepath.Join(dir, "r.json")); err != nil {
-		t.Fatal(err)
-	}
-	read, err := readResult(filepath.Join(dir, "r.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := read.markdown()
+	path := filepath.Join(t.TempDir(), "r.json")
+	r.write(path)
+	read := readResult(path)
+	got := strings.Join(strings.Fields(read.markdown()), " ")
 	for _, want := range []string{
 		"30,000 ×0.75",             // the speed table, with its ratio
-		"a 1.00, b 2.00",           // the processes apart
+		"| b | 2.00",               // the processes apart
 		"of nbdkit and qemu-nbd",   // a target
-		"0.75 |          met",      // one that is met
-		"0.70 |       missed",      // one that is not
+		"0.75 | met",               // one that is met
+		"0.70 | missed",            // one that is not
 		"not measured", "a <disk>", // what is missing; where
 		"| randwrite-4k-qd32 |", // the details
 	} {
@@ -171,7 +138,7 @@ func TestReportSaysWhatWasMeasuredAndWhatNot(t *testing.T) {
 	}
 }
 
-// Who acknowledges what is not durable is asked for a flush behind each write, and compared by that.
+// A peer that acknowledges before a write is durable is compared by its job with flushes.
 func TestDurableWritesAreComparedWithFlushes(t *testing.T) {
 	r := &Result{Samples: []Sample{
 		{Job: "randwrite-4k-qd1", Peer: "nbdkit", IOPS: 9000}, {Job: "fsync-4k-qd1", Peer: "nbdkit", IOPS: 1000},
@@ -189,7 +156,7 @@ func TestDurableWritesAreComparedWithFlushes(t *testing.T) {
 func TestStagesAreTheMeansOfWhatALoadAdded(t *testing.T) {
 	read := func(text string) stages {
 		all := stages{}
-		parseStages("a", []byte(text), all)
+		all.parse("a", text)
 		return all
 	}
 	before := read("blockrepl_volume_fsync_seconds_sum{of=\"journal\",volume=\"vol0\"} 1\nblockrepl_volume_fsync_seconds_count{of=\"journal\",volume=\"vol0\"} 10\n")
@@ -208,7 +175,7 @@ func TestResultsOfAnotherVersionAreRefused(t *testing.T) {
 	if err := os.WriteFile(path, []byte(`{"version":99}`), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := readResult(path); err == nil || !strings.Contains(err.Error(), "version 99") {
+	if err := catch(func() { readResult(path) }); err == nil || !strings.Contains(err.Error(), "version 99") {
 		t.Errorf("got %v, want an error that names version 99", err)
 	}
 }
@@ -250,8 +217,9 @@ func TestBusyMachineIsSaid(t *testing.T) {
 }
 
 func TestContentIsHalfCompressible(t *testing.T) {
-	buf := make([]byte, 1<<20)
-	fillHalf(rand.NewChaCha8([32]byte{1}), buf)
+	run := bench{tmp: t.TempDir(), sizeMiB: 1}
+	run.makeContent()
+	buf := must(os.ReadFile(run.content))
 	zero := 0
 	for _, b := range buf {
 		if b == 0 {
@@ -295,29 +263,6 @@ func TestBoundOfReadsIsAClientThatNeverWaits(t *testing.T) {
 	r.Samples[0].ClientCPU = 0
 	if got := bound(r); !math.IsNaN(got) {
 		t.Errorf("without the client's CPU: got %g", got)
-	}
-}
-
-func TestBareCopyIsWrittenRoundItsLog(t *testing.T) {
-	c := &bareCopy{data: make([]byte, bareLoad)}
-	path := filepath.Join(t.TempDir(), "log")
-	var err error
-	if c.log, err = os.Create(path); err != nil {
-		t.Fatal(err)
-	}
-	for _, k := range []int64{0, 1, boundLog / 4096, boundLog/4096 + 2} {
-		if err := c.append(k, 4096); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if st, err := c.log.Stat(); err != nil || st.Size() != 3*4096 {
-		t.Errorf("log of %v bytes, %v; want three blocks", st.Size(), err)
-	}
-	if err := c.remove(); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(path); !os.IsNotExist(err) {
-		t.Errorf("the log is still there: %v", err)
 	}
 }
 

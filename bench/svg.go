@@ -23,7 +23,7 @@ var colours = map[string]string{
 	"blockrepl-1": "#9ecae1", "blockrepl-2": "#4292c6", "blockrepl-3": "#08519c",
 }
 
-// svg draws one panel a job: a bar a peer with its median, a line from the least to the most sample.
+// svg draws a panel for each job, with a bar for each peer's median and a line for its range.
 func (r *Result) svg() string {
 	var b strings.Builder
 	y := 52
@@ -42,7 +42,7 @@ func (r *Result) svg() string {
 	return out.String()
 }
 
-// panel draws one load from y on and gives the y below it.
+// panel draws one load at y and returns the y below it.
 func (r *Result) panel(b *strings.Builder, j *comparison, y int) int {
 	f, unit, scale := mainFigure(j.job)
 	better := "more is better"

@@ -2,9 +2,11 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
-	"unicode/utf8"
+	"text/tabwriter"
 )
 
 // table is rows of cells; the first is the head. It is markdown, and aligned, so that it reads well as plain text too.
@@ -13,70 +15,69 @@ type table [][]string
 func (t *table) add(cells ...string) { *t = append(*t, cells) }
 
 func (t table) String() string {
-	var widths []int
-	for _, row := range t {
-		for i, cell := range row {
-			if i == len(widths) {
-				widths = append(widths, 3)
-			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
-		}
-	}
 	var b strings.Builder
-	for n, row := range t {
-		for i, cell := range row {
-			pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
-			if i == 0 {
-				fmt.Fprintf(&b, "| %s%s ", cell, pad)
-			} else {
-				fmt.Fprintf(&b, "| %s%s ", pad, cell)
-			}
+	w := tabwriter.NewWriter(&b, 0, 0, 1, ' ', 0)
+	for i, row := range t {
+		fmt.Fprintf(w, "| %s\t|\n", strings.Join(row, "\t| "))
+		if i == 0 {
+			fmt.Fprintf(w, "| ---\t|%s\n", strings.Repeat(" --:\t|", len(row)-1))
 		}
-		b.WriteString("|\n")
-		if n > 0 {
-			continue
-		}
-		for i, w := range widths {
-			if i == 0 {
-				fmt.Fprintf(&b, "|%s", strings.Repeat("-", w+2))
-			} else {
-				fmt.Fprintf(&b, "|%s:", strings.Repeat("-", w+1))
-			}
-		}
-		b.WriteString("|\n")
 	}
+	w.Flush()
 	return b.String()
 }
 
-// measuredPeers are the peers with samples, in the order of kinds.
-func (r *Result) measuredPeers() []string {
-	var names []string
+// measuredPeers returns the peers that have samples, in the order of kinds.
+func (r *Result) measuredPeers() (names []string) {
 	for _, k := range kinds {
-		for i := range r.Samples {
-			if r.Samples[i].Peer == k.name {
-				names = append(names, k.name)
-				break
-			}
+		if slices.ContainsFunc(r.Samples, func(s Sample) bool { return s.Peer == k.name }) {
+			names = append(names, k.name)
 		}
 	}
 	return names
 }
 
-// measuredJobs are the jobs with samples, in the order of jobs.
+// measuredJobs returns the jobs that have samples.
 func (r *Result) measuredJobs() []job {
-	var found []job
-	for _, j := range append(jobs[:len(jobs):len(jobs)], job{name: treeJob, about: "mkfs, unpack a tree, flush, through nbdfuse"}) {
-		for i := range r.Samples {
-			if r.Samples[i].Job == j.name {
-				found = append(found, j)
-				break
-			}
-		}
-	}
-	return found
+	return slices.DeleteFunc(slices.Clone(jobs), func(j job) bool {
+		return !slices.ContainsFunc(r.Samples, func(s Sample) bool { return s.Job == j.name })
+	})
 }
 
-// reference is the peer that ratios are about.
+// comparison is one load across all peers: a row of a table and a panel of the plot.
+type comparison struct {
+	job
+	flush job // if set, replaces job on peers whose writes need a flush to be durable
+}
+
+// of is the job whose samples count for a peer.
+func (c *comparison) of(peer string) string {
+	if c.flush.name != "" && !strings.HasPrefix(peer, "blockrepl") {
+		return c.flush.name
+	}
+	return c.name
+}
+
+// comparisons returns the measured rows: durable writes, with a flush where the peer needs one, and all loads
+// as they ran.
+func (r *Result) comparisons() (durable, plain []comparison) {
+	byName := map[string]job{}
+	for _, j := range r.measuredJobs() {
+		plain = append(plain, comparison{job: j})
+		byName[j.name] = j
+	}
+	for _, c := range [][2]string{{"randwrite-4k-qd1", "fsync-4k-qd1"}, {"randwrite-4k-qd32", "fsync-4k-qd32"}, {"seqwrite-1m-qd4", "fsync-1m-qd4"}} {
+		ours, theirs := byName[c[0]], byName[c[1]]
+		if ours.name == "" || theirs.name == "" {
+			continue
+		}
+		ours.about += ", durable"
+		durable = append(durable, comparison{ours, theirs})
+	}
+	return durable, plain
+}
+
+// reference is the denominator of the ratios.
 const reference = "nbdkit"
 
 // speedTable has a row a load: the median of each peer, its spread, and its ratio to the reference.
@@ -95,7 +96,7 @@ func (r *Result) speedTable(rows []comparison) table {
 	return t
 }
 
-// mainFigure is what a job is about.
+// mainFigure returns the figure by which a job is compared.
 func mainFigure(j job) (f func(*Sample) float64, unit string, scale float64) {
 	switch {
 	case j.name == treeJob:
@@ -121,7 +122,7 @@ func cell(s, base stat, scale float64) string {
 	return text
 }
 
-// compact writes a figure with three digits that matter.
+// compact formats a figure with at least three significant digits.
 func compact(v float64) string {
 	switch {
 	case v >= 1000:
@@ -141,7 +142,7 @@ func compact(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
-// detailTable has a row a job and a column a peer for any figure.
+// detailTable has a row for each job and a column for each peer.
 func (r *Result) detailTable(head string, format func(job, peer string) string) table {
 	peers := r.measuredPeers()
 	t := table{append([]string{head}, peers...)}
@@ -171,7 +172,6 @@ func (r *Result) medians(figures ...func(*Sample) float64) func(job, peer string
 	}
 }
 
-// targetTable has a row a target.
 func (r *Result) targetTable() table {
 	t := table{{"target", "rule", "measured", "", "bound"}}
 	for i := range targets {
@@ -181,11 +181,23 @@ func (r *Result) targetTable() table {
 	return t
 }
 
-// specialTable has a row a special figure.
 func (r *Result) specialTable() table {
 	t := table{{"what", "figure", "how"}}
 	for _, s := range r.Specials {
 		t.add(s.Name, compact(s.Value)+" "+s.Unit, s.Note)
+	}
+	return t
+}
+
+// breakdownTable has a row for each key of a map in the samples, with its median over the rounds.
+func (r *Result) breakdownTable(key, unit string, parts func(*Sample) map[string]float64) table {
+	t := table{{"job", "peer", key, unit}}
+	for _, first := range r.Samples {
+		if first.Round == 0 {
+			for _, name := range slices.Sorted(maps.Keys(parts(&first))) {
+				t.add(first.Job, first.Peer, name, r.medians(func(s *Sample) float64 { return parts(s)[name] })(first.Job, first.Peer))
+			}
+		}
 	}
 	return t
 }

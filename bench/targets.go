@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// target is one line of what the project has set itself.
+// target is one performance goal of the project.
 type target struct {
 	what  string
 	rule  string // as the project states it
 	goal  float64
 	least bool // the figure must be at least the goal, else at most
-	disk  bool // it is about a real disk: in memory an fsync costs nothing
+	disk  bool // needs a real disk, since an fsync in memory is nearly free
 	value func(r *Result) stat
-	bound func(r *Result) float64 // nil, or the most that anybody can have
+	bound func(r *Result) float64 // the best that any server could reach; may be nil
 }
 
 // ratio compares a figure of a job on two peers.
@@ -35,25 +35,19 @@ func figure(job string, f func(*Sample) float64, peer string) func(*Result) stat
 	return func(r *Result) stat { return r.of(job, peer, f) }
 }
 
-// special takes a special figure, in parts of the lowest of the named floors if there are any; they must all have been measured.
+// special returns a special figure, divided by the lowest of the named floors, if any. It is NaN unless all
+// were measured.
 func special(name string, floors ...string) func(*Result) stat {
 	return func(r *Result) stat {
-		value, ok := r.specialValue(name)
-		if !ok {
-			return newStat(nil)
-		}
-		if len(floors) == 0 {
-			return newStat([]float64{value})
-		}
-		floor := math.Inf(1)
-		for _, f := range floors {
-			v, ok := r.specialValue(f)
-			if !ok {
-				return newStat(nil)
+		value := r.specialValue(name)
+		if len(floors) > 0 {
+			lowest := math.Inf(1)
+			for _, f := range floors {
+				lowest = min(lowest, r.specialValue(f))
 			}
-			floor = min(floor, v)
+			value /= lowest
 		}
-		return newStat([]float64{value / floor})
+		return newStat([]float64{value})
 	}
 }
 
@@ -67,7 +61,7 @@ func tail(job string, f func(*Sample) float64, peer string) func(*Result) stat {
 	return func(r *Result) stat { return r.of(job, peer, f).over(r.of(job, peer, p50)) }
 }
 
-// perSlave is what goes over the wire for each copy that is not the client's.
+// perSlave returns the bytes sent to each slave per client byte.
 func perSlave(copies int) func(*Sample) float64 {
 	return func(s *Sample) float64 { return peerPerByte(s) / float64(copies-1) }
 }
@@ -102,7 +96,7 @@ var targets = []target{
 	{"memory of a server, 1 TiB volume, full load", "≤ 400 MiB", 400, false, false, special("1 TiB volume: peak memory"), nil},
 }
 
-// judge gives the figure and, in a word, how the target stands.
+// judge returns the measured figure and whether it meets the target.
 func (t *target) judge(r *Result) (figure, verdict string) {
 	if t.disk && !strings.HasPrefix(r.Place, givenPlace) {
 		return "–", "needs a disk"
@@ -141,4 +135,44 @@ func (s stat) show() string {
 		return compact(s.median)
 	}
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", s.median, s.min, s.max)
+}
+
+// withSyncs returns the share of its rate that nbdkit would keep if it added the floor's I/O to each request.
+// scale converts the floor to the unit of f.
+func withSyncs(job string, f func(*Sample) float64, floor string, scale float64) func(*Result) float64 {
+	return func(r *Result) float64 {
+		rate := r.specialValue(floor) * scale
+		return rate / (rate + r.of(job, reference, f).median)
+	}
+}
+
+// withClientOnly returns the rate of a client that never waits, relative to the best of theirs. It uses the
+// run in which the client spent the least CPU per request.
+func withClientOnly(job string, f func(*Sample) float64, theirs ...string) func(*Result) float64 {
+	return func(r *Result) float64 {
+		alone, best := math.NaN(), math.NaN()
+		for _, p := range r.measuredPeers() {
+			alone = fmax(alone, r.of(job, p, func(s *Sample) float64 { return f(s) / clientBusy(s) }).median)
+		}
+		for _, p := range theirs {
+			best = fmax(best, r.of(job, p, f).median)
+		}
+		return alone / best
+	}
+}
+
+// clientBusy is the part of its time that the client, one thread, was running.
+func clientBusy(s *Sample) float64 {
+	if s.ClientCPU == 0 || s.Requests == 0 {
+		return math.NaN()
+	}
+	return s.ClientCPU * s.IOPS / float64(s.Requests)
+}
+
+// fmax is max, but ignores NaN.
+func fmax(a, b float64) float64 {
+	if math.IsNaN(a) || b > a {
+		return b
+	}
+	return a
 }
