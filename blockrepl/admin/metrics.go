@@ -11,8 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// metrics gives a scrape what Status says, as numbers: one look at each volume a
-// scrape, nothing counted twice.
+// metrics is a collector that derives its values from one Status per scrape.
 type metrics struct{ d *Door }
 
 func metric(name, help string, labels ...string) *prometheus.Desc {
@@ -145,7 +144,7 @@ func (m metrics) volume(v *client.VolumeStatus, gauge func(*prometheus.Desc, flo
 	gauge(descDiffer, float64(differ), v.Name)
 	for _, p := range v.Peers {
 		gauge(descPeerUp, truth(p.State == "live"), v.Name, p.Server, p.State)
-		if v.Role != "master" || p.Role == client.RoleWitness { // nobody else knows, and a witness gets no records
+		if v.Role != "master" || p.Role == client.RoleWitness { // only the master knows the lag, and a witness gets no records
 			continue
 		}
 		gauge(descPeerLag, float64(p.LagRecords), v.Name, p.Server)
@@ -154,7 +153,7 @@ func (m metrics) volume(v *client.VolumeStatus, gauge func(*prometheus.Desc, flo
 	}
 }
 
-// waits gives how long writes waited for each server, as far as the volume's master knows.
+// waits exports how long writes waited for each server, as measured by the master.
 func waits(v *client.VolumeStatus, self string, gauge func(*prometheus.Desc, float64, ...string)) {
 	one := func(server string, w *client.WaitStatus) {
 		if w != nil {
@@ -176,7 +175,7 @@ func truth(b bool) float64 {
 	return 0
 }
 
-// archived gives how the archive of a volume is doing, if it has one.
+// archived exports the state of a volume's archive, if it has one.
 func archived(v *client.VolumeStatus, gauge func(*prometheus.Desc, float64, ...string), ch chan<- prometheus.Metric) {
 	a := v.Archive
 	if a == nil {

@@ -16,7 +16,7 @@ type EventLog struct {
 	Servers []ServerEvents `json:"servers"` // by server
 }
 
-// ServerEvents are those of one server.
+// ServerEvents holds the events of one server.
 type ServerEvents struct {
 	Server string        `json:"server"`
 	Error  string        `json:"error,omitempty"` // why it was not asked, or has not answered
@@ -24,11 +24,11 @@ type ServerEvents struct {
 	Events []StateChange `json:"events"`          // the oldest first
 }
 
-// EventQuery says which events are wanted.
+// EventQuery selects events.
 type EventQuery struct {
 	Volume string    // "": of all volumes, and of the servers
 	Since  time.Time // zero: all that are kept
-	// After gives for a server the ID after which its events are wanted, without regard to Since.
+	// After selects a server's events after the given ID. It overrides Since.
 	After map[string]int64
 }
 
@@ -47,7 +47,7 @@ func (q *EventQuery) Values() url.Values {
 	return v
 }
 
-// ParseEventQuery reads what Values gave.
+// ParseEventQuery is the inverse of Values.
 func ParseEventQuery(v url.Values) (q EventQuery, err error) {
 	q.Volume = v.Get("volume")
 	if text := v.Get("since"); text != "" {
@@ -69,31 +69,31 @@ func ParseEventQuery(v url.Values) (q EventQuery, err error) {
 	return q, nil
 }
 
-// EventLog asks for the events that all servers keep, or with c.Server that one. Several may tell the
-// same: an [EventReader] tells it once.
+// EventLog returns the logs of all servers, or only that of c.Server. Several may contain the same event; an
+// [EventReader] drops the duplicates.
 func (c *Client) EventLog(ctx context.Context, q EventQuery) (EventLog, error) {
 	return get[EventLog](ctx, c, "/v1/events/log?"+q.Values().Encode())
 }
 
-// EventReader reads the event logs of a cluster, each event once. It may go on after any error, and
-// after a restart of any server.
+// EventReader reads the event logs of a cluster and returns each event once. It remains usable after errors
+// and server restarts.
 type EventReader struct {
 	ask   func(context.Context, EventQuery) (EventLog, error)
 	query EventQuery
-	told  map[string]StateChange // by topic: the last event of it
+	seen  map[string]StateChange // the last event of each topic
 }
 
-// ReadEvents makes an EventReader. Nothing is asked yet.
+// ReadEvents returns an EventReader without sending a request.
 func (c *Client) ReadEvents(q EventQuery) *EventReader { return NewEventReader(c.EventLog, q) }
 
-// NewEventReader makes an EventReader for logs that come from elsewhere than a Client.
+// NewEventReader returns an EventReader that fetches the logs with ask.
 func NewEventReader(ask func(context.Context, EventQuery) (EventLog, error), q EventQuery) *EventReader {
 	q.After = map[string]int64{}
-	return &EventReader{ask: ask, query: q, told: map[string]StateChange{}}
+	return &EventReader{ask: ask, query: q, seen: map[string]StateChange{}}
 }
 
-// Next gives what is new since the last call, by time, and for each server that has not answered the
-// reason. It does not wait for events.
+// Next returns the events since the last call in time order, and the error of each server that did not
+// answer. It does not wait for events.
 func (r *EventReader) Next(ctx context.Context) (list []StateChange, silent map[string]string, err error) {
 	log, err := r.ask(ctx, r.query)
 	if err != nil {
@@ -111,11 +111,11 @@ func (r *EventReader) Next(ctx context.Context) (list []StateChange, silent map[
 	return r.once(list), silent, nil
 }
 
-// together: what no roster orders is the same when servers tell it within this time. Later it has
-// happened again, although nobody told its end, as when a server was killed.
+// together is the window in which equal facts without an Order count as one event. A later one is a
+// recurrence: the end of the first may be missing, for example because a server was killed.
 const together = time.Minute
 
-// once leaves out what was told before, by this server or another one.
+// once drops the events that any server has already reported.
 func (r *EventReader) once(list []StateChange) []StateChange {
 	slices.SortStableFunc(list, func(a, b StateChange) int {
 		return cmp.Or(cmp.Compare(a.Order, b.Order), cmp.Compare(second(a), second(b)), a.Time.Compare(b.Time))
@@ -125,18 +125,18 @@ func (r *EventReader) once(list []StateChange) []StateChange {
 		if !ok {
 			return false
 		}
-		last := r.told[topic]
-		if e.Order < last.Order { // somebody heard late
+		last := r.seen[topic]
+		if e.Order < last.Order { // from a server that learned of it late
 			return true
 		}
-		r.told[topic] = e
+		r.seen[topic] = e
 		return last.Fact == e.Fact && (e.Order != "" || e.Time.Sub(last.Time).Abs() < together)
 	})
 	slices.SortStableFunc(list, func(a, b StateChange) int { return a.Time.Compare(b.Time) })
 	return list
 }
 
-// second: of two that tell the same the one counts that did it, and knows why.
+// second sorts the acting server's report first, because it has the reason.
 func second(e StateChange) int {
 	if e.Heard {
 		return 1

@@ -5,39 +5,37 @@ import (
 	"time"
 )
 
-// StateChange is one event: what happened to a server or to one of its volumes.
+// StateChange is an event of a server or of one of its volumes.
 type StateChange struct {
 	Time   time.Time         `json:"time"`
 	Volume string            `json:"volume"` // "" for the server
 	Text   string            `json:"text"`   // for people
 	Warn   bool              `json:"warn,omitempty"`
 	Args   map[string]string `json:"args,omitempty"`
-	// Kind is what programs branch on; "" for details that no kind is for.
+	// Kind classifies the event for programs. It is empty for details.
 	Kind EventKind `json:"kind,omitempty"`
 
-	// Volumes are all to which the same happened at once, Volume before the others. Only what was gathered
-	// has them: see Gather.
+	// Volumes lists all volumes with the same event, Volume first. Only Gather sets it.
 	Volumes []string `json:"volumes,omitempty"`
 
-	// The rest is there in the event log only.
+	// The remaining fields are set only in the event log.
 
 	// Server is the one whose log has the event.
 	Server string `json:"server,omitempty"`
-	// ID ascends in the log of one server, also over its restarts.
+	// ID increases within one server's log, even across restarts.
 	ID int64 `json:"id,omitempty"`
-	// Heard: another server did it, and this one heard of it.
+	// Heard is set if another server acted and this one only learned of it.
 	Heard bool `json:"heard,omitempty"`
-	// Fact is TOPIC=VALUE, and equal where several servers tell the same. Order is the change
-	// of the volume's roster that made it so, as a text that sorts. Package client needs them
-	// to tell everything once.
+	// Fact is TOPIC=VALUE, and is equal when several servers report the same event. Order is a sortable id of
+	// the roster change that caused it. EventReader uses both to drop duplicates.
 	Fact  string `json:"fact,omitempty"`
 	Order string `json:"order,omitempty"`
 }
 
-// EventKind says what an event is about. Kinds are added, never renamed.
+// EventKind classifies events. Kinds are added, never renamed.
 type EventKind string
 
-// The kinds. Args has what is in parentheses.
+// The kinds, with the keys of Args in parentheses.
 const (
 	EventStarted    EventKind = "started"     // the server started (version)
 	EventStopped    EventKind = "stopped"     // it stopped in order
@@ -71,7 +69,7 @@ const (
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)
 	// EventBookmarkGone: the server could not keep a bookmark, or its time is over (bookmark, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
-	// EventArchiveGap: what was written for a while is not in the archive (reason).
+	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 )
 
@@ -83,8 +81,8 @@ var EventKinds = []EventKind{
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventRolledBack, EventBookmarkGone, EventArchiveGap,
 }
 
-// Events asks the server what it noted lately, the oldest first, details included. It forgets them
-// when it ends; [Client.EventLog] asks for what it keeps.
+// Events returns the server's recent notes, oldest first. They include details, but do not survive a restart;
+// see [Client.EventLog] for the persistent log.
 func (c *Client) Events(ctx context.Context) ([]StateChange, error) {
 	return get[[]StateChange](ctx, c, "/v1/events")
 }

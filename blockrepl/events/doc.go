@@ -1,12 +1,12 @@
-// Package events keeps what happened to a server and its volumes, for people and for programs that
-// watch: who became master and why, who was excluded and came back, which disk was full.
+// Package events records the events of a server and its volumes, such as a new master, an excluded server or
+// a full disk, for operators and monitoring programs.
 //
 //	story.go   a volume's state machine: the changes of its roster, and its notes → events
 //	notes.go   which note is which kind of event
 //	log.go     the newest events, in memory and in a file that outlives a restart
 //
-// Each server of a volume tells what it did and what it heard, since the one that did it may be gone
-// when people ask. Package client tells everything once.
+// A server logs both its own actions and those it learns of, because the acting server may be gone when the
+// log is read. Package client removes the duplicates.
 //
 // No volume waits for this: an event that cannot be written stays in memory.
 package events

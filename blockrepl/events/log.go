@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// keptMax bounds the events in memory, in bytes of their lines; the oldest go. The files hold more.
+	// keptMax bounds the encoded size of the events in memory; the oldest are dropped. The files hold more.
 	keptMax = 1 << 20
-	// argMax bounds one word of an event, in bytes; the rest is cut off.
+	// argMax bounds an event's text and each argument, in bytes; the rest is truncated.
 	argMax = 512
-	// topicsMax bounds what is counted apart to leave repetitions out: a few things of each volume.
+	// topicsMax bounds the topics that are rate-limited separately. Each volume has a few.
 	topicsMax = 1 << 14
-	// gather is how long events are gathered before they are written, again how long after an error.
+	// gather is the delay that batches writes; again is the delay after a failed write.
 	gather = 200 * time.Millisecond
 	again  = 10 * time.Second
-	// dueEvery is how often it is looked whether the newest of what was left out is due.
+	// dueEvery is the interval of checks for suppressed events that are due.
 	dueEvery = 10 * time.Second
 	// closeWait bounds how long a stop waits for the file.
 	closeWait = time.Second
 )
 
-// Options are what a Log is made from.
+// Options configure a Log.
 type Options struct {
 	Server record.ServerID
 	Data   string // the data directory
@@ -41,20 +41,20 @@ type Options struct {
 	Wall   func() time.Time
 	Clock  func() replica.Time
 	Logger *slog.Logger
-	Tell   func(client.StateChange) // hears of each event, in their order; nil: nobody. It must not wait, or call the Log
+	Tell   func(client.StateChange) // if set, receives each event in order; it must not block or call the Log
 }
 
 // Log is the event log of one server. Safe for concurrent use. One goroutine writes the file; it
 // begins with Open and ends with Close.
 type Log struct {
 	o     Options
-	file  *datadir.EventFile // the goroutine's own
+	file  *datadir.EventFile // owned by the goroutine
 	limit loglimit.Lines
-	wake  chan struct{} // has room for one
+	wake  chan struct{} // capacity 1
 	quit  chan struct{}
 	done  chan struct{}
 
-	mu      sync.Mutex // no disk is waited for under it
+	mu      sync.Mutex // never held during I/O
 	kept    []entry    // ascending by ID
 	bytes   int        // of their lines
 	last    int64      // the newest ID
@@ -68,7 +68,7 @@ type entry struct {
 	line []byte // nil: too long for the file
 }
 
-// Open reads what is kept. That some of it cannot be read is logged, and no error.
+// Open loads the stored events. Read errors are only logged.
 func Open(o Options) *Log {
 	l := &Log{o: o, limit: loglimit.Lines{Kinds: topicsMax}, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{})}
 	file, lines, err := datadir.OpenEventFile(o.Data, o.Files)
@@ -78,7 +78,7 @@ func Open(o Options) *Log {
 	l.file = file
 	for _, line := range lines {
 		var e client.StateChange
-		if json.Unmarshal(line, &e) == nil && e.ID > l.last { // else a failed write left it there twice
+		if json.Unmarshal(line, &e) == nil && e.ID > l.last { // a retried write can leave duplicates
 			l.keep(entry{e, line})
 		}
 	}
@@ -102,8 +102,8 @@ func (l *Log) Stopped() bool {
 	return true
 }
 
-// Add notes an event, which has its time, or happens now. It waits for nothing. Of what happens again
-// and again only the newest is kept, and how many were left out.
+// Add records an event without blocking. A zero Time means now. Of frequent repeats it keeps only the newest,
+// with a count of the suppressed ones.
 func (l *Log) Add(e client.StateChange) {
 	if e.Time.IsZero() {
 		e.Time = l.o.Wall()
@@ -120,7 +120,7 @@ func (l *Log) Add(e client.StateChange) {
 	})
 }
 
-// topic is what of events counts as the same.
+// topic returns the key by which an event is rate-limited.
 func topic(e *client.StateChange) string {
 	if topic, _, ok := strings.Cut(e.Fact, "="); ok {
 		return topic
@@ -138,7 +138,7 @@ func (l *Log) add(e client.StateChange) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.ID = max(l.last+1, e.Time.UnixMicro()) // so that what a crash took from the file is not taken for what came after
+	e.ID = max(l.last+1, e.Time.UnixMicro()) // avoids reusing the IDs of events lost in a crash
 	line, err := json.Marshal(&e)
 	if err != nil || len(line) > datadir.EventLineMax {
 		line = nil
@@ -165,7 +165,7 @@ func short(s string) string {
 	return s[:n] + "…"
 }
 
-// keep is called under mu, but at the start.
+// keep appends e and evicts old entries. The caller holds mu, except in Open.
 func (l *Log) keep(e entry) {
 	l.kept, l.last, l.bytes = append(l.kept, e), e.ID, l.bytes+len(e.line)
 	n := 0
@@ -173,12 +173,12 @@ func (l *Log) keep(e entry) {
 		l.bytes -= len(l.kept[n].line)
 	}
 	if n > 0 {
-		clear(l.kept[:n]) // the rest goes when the slice grows
+		clear(l.kept[:n]) // the slots are freed when the slice grows
 		l.kept = l.kept[n:]
 	}
 }
 
-// Read gives the events that are wanted, the oldest first, and the newest ID.
+// Read returns the matching events, oldest first, and the newest ID.
 func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64) {
 	after, since := q.After[l.o.Server.String()], q.Since
 	l.mu.Lock()
@@ -186,7 +186,7 @@ func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64)
 	if after > 0 {
 		since = time.Time{}
 	}
-	if after > l.last { // the log has lost its end, or all
+	if after > l.last { // the log was truncated or lost
 		after = l.opened
 	}
 	list = []client.StateChange{}
@@ -198,7 +198,7 @@ func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64)
 	return list, l.last
 }
 
-// run writes what comes, some at a time.
+// run writes new events in batches until Close.
 func (l *Log) run() {
 	due := time.NewTicker(dueEvery)
 	defer due.Stop()
@@ -224,7 +224,7 @@ func (l *Log) run() {
 			}
 			failed = pending
 		case <-l.quit:
-			_ = l.write() // told above, or too late for people
+			_ = l.write() // already logged, or too late to matter
 			_ = l.file.Close()
 			return
 		}
@@ -237,7 +237,7 @@ func (l *Log) sayLate(all bool) {
 	}
 }
 
-// write brings to the file what is not there yet.
+// write appends the unwritten events to the file.
 func (l *Log) write() error {
 	l.mu.Lock()
 	var lines [][]byte
@@ -258,7 +258,7 @@ func (l *Log) write() error {
 	return nil
 }
 
-// Close writes what is left. It waits for a disk that hangs no longer than closeWait.
+// Close writes the remaining events. It waits at most closeWait for a hung disk.
 func (l *Log) Close() {
 	l.mu.Lock()
 	ended := l.ended

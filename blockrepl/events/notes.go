@@ -8,15 +8,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// noted says what the log has of a note.
+// noted describes how a note is logged.
 type noted struct {
 	kind client.EventKind // "": a detail, for which there is no kind
-	// text is for people, with the note's arguments in braces; "": the change of the roster tells it,
-	// or nothing does.
+	// text is the message, with the note's arguments in braces. If it is empty, the note creates no event,
+	// although the roster change may.
 	text string
 }
 
-// notes are all notes by their texts. That of a peer's state stands under its beginning.
+// notes maps the text of each note to its event. Notes about a peer's state are keyed by their prefix.
 var notes = map[string]noted{
 	replica.NoteBegins:     {kind: client.EventMaster},
 	replica.NoteFollowing:  {kind: client.EventMaster},
@@ -87,7 +87,7 @@ var notes = map[string]noted{
 	replica.NoteStrayRecord:   {},
 }
 
-// key is what the table has of a note.
+// key returns the key of a text in notes.
 func key(text string) string {
 	if strings.HasPrefix(text, replica.NotePeerIs) {
 		return replica.NotePeerIs
@@ -95,10 +95,10 @@ func key(text string) string {
 	return text
 }
 
-// KindOf says what a note is about, "" when it is a detail.
+// KindOf returns the event kind of a note, or "" for a detail.
 func KindOf(n *replica.Note) client.EventKind { return notes[key(n.Text)].kind }
 
-// Args gives the arguments of a note as texts.
+// Args returns the arguments of a note as strings.
 func Args(n *replica.Note) map[string]string {
 	if len(n.Args) < 2 {
 		return nil
@@ -110,8 +110,8 @@ func Args(n *replica.Note) map[string]string {
 	return args
 }
 
-// filled puts arguments into a text.
-func filled(text string, args map[string]string) string {
+// expand substitutes the arguments into text.
+func expand(text string, args map[string]string) string {
 	for k, v := range args {
 		text = strings.ReplaceAll(text, "{"+k+"}", v)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Whoever adds a note decides which kind of event it is, or that it is none.
+// Every new note must be classified as an event kind or a detail.
 func TestEveryNoteHasAKindOrIsDeliberatelyNone(t *testing.T) {
 	found := map[string]bool{}
 	var sources strings.Builder
@@ -43,8 +43,8 @@ func TestEveryNoteHasAKindOrIsDeliberatelyNone(t *testing.T) {
 	}
 }
 
-// textsOfNotes finds the texts that a file gives to note and warn, or puts into a Note, also by way of a
-// constant or a variable of the same file.
+// textsOfNotes finds the texts that a file passes to note and warn or puts into a Note, directly or through
+// its constants and variables.
 func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *strings.Builder) {
 	source, err := os.ReadFile(path)
 	if err != nil {

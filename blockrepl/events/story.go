@@ -15,36 +15,36 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, what its state machine notes, stores, and has in force. Does: finds
-// what people would call an event. Goes to: Log.
+// Comes from: the volume's loop, with the notes and rosters of its state machine. Does: derives events from
+// them. Goes to: Log.
 //
-// A master tells of a roster when it is in force, and why it was changed; the others when they hear of
-// it. Each compares it with what it told last, so it may have missed some between.
+// A master reports a roster, with the reason for the change, once it is in force. Other servers report it
+// when they store it. Each compares it with the last one that it reported, and may have skipped some.
 
-// Story is one volume's events on one server. It is pure, and the loop's alone.
+// Story derives the events of one volume on one server. It does no I/O, and only the volume's loop uses it.
 type Story struct {
-	self  record.ServerID
-	told  wire.State
-	size  int64
-	takes string            // why this server takes over by itself
-	lost  map[string]string // server → why it was left out
+	self     record.ServerID
+	reported wire.State
+	size     int64
+	takeover string            // the reason for an automatic takeover
+	lost     map[string]string // the reason for each server's exclusion
 }
 
-// NewStory begins behind what a volume had saved.
+// NewStory returns a Story that reports changes after the saved state.
 func NewStory(self record.ServerID, saved *wire.State) *Story {
-	return &Story{self: self, told: *saved, lost: map[string]string{}}
+	return &Story{self: self, reported: *saved, lost: map[string]string{}}
 }
 
-// Noted gives the event of a note, if it has one of its own.
+// Noted returns the event for a note, if there is one.
 func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
 	args := Args(n)
 	switch n.Text {
 	case replica.NoteAsks:
 		if args["why"] != "promoting" {
-			s.takes = ""
+			s.takeover = ""
 		}
 	case replica.NoteTakesOver:
-		s.takes, _, _ = strings.Cut(args["reason"], ";")
+		s.takeover, _, _ = strings.Cut(args["reason"], ";")
 	case replica.NoteWithout, replica.NoteOnContinue:
 		for id := range strings.FieldsSeq(args["server"]) {
 			s.lost[id] = args["reason"]
@@ -54,9 +54,9 @@ func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
 	if about.text == "" {
 		return e, false
 	}
-	e = client.StateChange{Kind: about.kind, Text: filled(about.text, args), Warn: n.Warn, Args: args}
+	e = client.StateChange{Kind: about.kind, Text: expand(about.text, args), Warn: n.Warn, Args: args}
 	switch about.kind {
-	case client.EventSplit: // each server of a side tells it
+	case client.EventSplit: // reported by every server of a side
 		e.Fact = s.fact("split", "yes")
 	case client.EventSplitOver:
 		e.Fact = s.fact("split", "no")
@@ -66,10 +66,10 @@ func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
 	return e, true
 }
 
-// Leads gives what has changed by the state that this master has in force.
+// Leads returns the events for a state that this master has put in force.
 func (s *Story) Leads(st *wire.State) []client.StateChange { return s.changes(st, true, false) }
 
-// Heard gives what has changed by the state that this server has stored. A master's own is told by Leads.
+// Heard returns the events for a state that this server has stored. It leaves a master's own state to Leads.
 func (s *Story) Heard(h *saved.Hard) []client.StateChange {
 	if h.State.Master() == s.self {
 		return nil
@@ -77,9 +77,9 @@ func (s *Story) Heard(h *saved.Hard) []client.StateChange {
 	return s.changes(&h.State, len(h.History) == 1 && h.History[0].First.Seq == 1, true)
 }
 
-// changes compares st with what was told last. young: the volume may have just come into being.
+// changes compares st with the last reported state. young means that the volume may have just been created.
 func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateChange) {
-	old := &s.told
+	old := &s.reported
 	if st.IsZero() || st.Compare(&old.Roster) == 0 {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 			add(client.EventMember, false, "member "+m.ID.String(), roles[m.Role], joined(&m), "member", m.ID.String(), "role", roles[m.Role])
 		}
 	default:
-		if old.Master() != st.Master() { // else it started again, which is an event of its own
+		if old.Master() != st.Master() { // a restart of the master has its own event
 			text, reason, planned := "server "+master+" is the master", "", true
 			if !heard {
 				text, reason, planned = s.whyMaster(st)
@@ -117,26 +117,26 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 				"on_degraded", policy, "keep_bytes", keep)
 		}
 	}
-	s.told = *st
+	s.reported = *st
 	clear(s.lost)
-	s.takes = ""
+	s.takeover = ""
 	return list
 }
 
-// Sized gives the event of a size, if it is another one than before.
+// Sized returns an event if the size has changed.
 func (s *Story) Sized(size int64) (e client.StateChange, ok bool) {
 	old := s.size
-	if s.size = size; old == 0 || old == size || s.told.IsZero() {
+	if s.size = size; old == 0 || old == size || s.reported.IsZero() {
 		return e, false
 	}
 	n := strconv.FormatInt(size, 10)
 	return client.StateChange{Kind: client.EventResized, Text: "the volume has " + Size(size) + " now", Fact: s.fact("size", n),
-		Heard: s.told.Master() != s.self, Args: map[string]string{"size_bytes": n}}, true
+		Heard: s.reported.Master() != s.self, Args: map[string]string{"size_bytes": n}}, true
 }
 
 type adder = func(kind client.EventKind, warn bool, topic, value, text string, args ...string)
 
-// members tells who takes part anew, and who no longer.
+// members reports added and removed members and changed roles.
 func (s *Story) members(old, st *wire.State, add adder) {
 	for _, m := range st.Members {
 		if was, ok := old.Member(m.ID); !ok || was.Role != m.Role {
@@ -151,7 +151,7 @@ func (s *Story) members(old, st *wire.State, add adder) {
 	}
 }
 
-// inSync tells for whom writes wait anew, and for whom no longer.
+// inSync reports the servers that left or joined the in-sync set.
 func (s *Story) inSync(old, st *wire.State, heard bool, add adder) {
 	has := func(st *wire.State, id record.ServerID) bool {
 		return slices.ContainsFunc(st.InSync, func(m roster.Server) bool { return m.ID == id })
@@ -174,12 +174,12 @@ func (s *Story) inSync(old, st *wire.State, heard bool, add adder) {
 	}
 }
 
-// whyMaster says how this server came to lead, why, and whether that was planned.
+// whyMaster explains how and why this server became master, and whether that was planned.
 func (s *Story) whyMaster(st *wire.State) (text, reason string, planned bool) {
-	was, self := s.told.Master(), s.self.String()
+	was, self := s.reported.Master(), s.self.String()
 	switch {
-	case s.takes != "":
-		return "server " + self + " took over as the master", s.takes, false
+	case s.takeover != "":
+		return "server " + self + " took over as the master", s.takeover, false
 	case slices.ContainsFunc(st.InSync, func(m roster.Server) bool { return m.ID == was }):
 		return "server " + self + " is the master", "server " + was.String() + " handed over", true
 	}
@@ -203,16 +203,16 @@ func joined(m *roster.Member) string {
 	}[m.Role]
 }
 
-// orderOf is a text that sorts as rosters do.
+// orderOf returns a string that sorts in roster order.
 func orderOf(r *roster.Roster) string {
 	return fmt.Sprintf("%012d %s %06d", r.Epoch.Counter, r.Epoch.Server, r.Number)
 }
 
 func (s *Story) fact(topic, value string) string {
-	return s.told.UUID.String() + " " + topic + "=" + value
+	return s.reported.UUID.String() + " " + topic + "=" + value
 }
 
-// Size is a number of bytes for people.
+// Size formats a number of bytes for display.
 func Size(n int64) string {
 	units := []string{"bytes", "KiB", "MiB", "GiB", "TiB"}
 	size, unit := float64(n), 0

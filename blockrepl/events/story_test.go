@@ -89,8 +89,7 @@ func TestMasterTellsWhatChangedAndWhy(t *testing.T) {
 	}
 }
 
-// A roster of its own may never come into force: a server that lost its mastership would tell what
-// nobody else knows.
+// A master's own roster may never come into force, so storing it must not create an event.
 func TestRosterOfItsOwnIsToldWhenItIsInForceOnly(t *testing.T) {
 	s := NewStory(id("b"), state("1.b/4 abc/abc"))
 	if got := s.Heard(&saved.Hard{State: *state("1.b/5 abc/b")}); len(got) > 0 {

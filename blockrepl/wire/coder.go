@@ -11,20 +11,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// ErrCorrupt says that bytes are no valid frame, message, Hello or Verdict. The
-// link they came over must be closed: what follows cannot be found.
+// ErrCorrupt means that the input is not a valid frame, message, Hello or Verdict. The link must be closed,
+// since the next frame cannot be located.
 var ErrCorrupt = errors.New("frame is corrupt")
 
-// ErrTooLarge says that a message exceeds a bound of limits.go and was not encoded.
+// ErrTooLarge means that a message exceeds a bound of limits.go and was not encoded.
 var ErrTooLarge = errors.New("message is too large")
 
-// coder walks the fields of a message, in one direction: either it appends them
-// to b, or it takes them from b. Both directions run the same list of calls (see
-// fields.go), so that they cannot drift apart. After the first error it does
-// nothing more, and err says which field.
+// coder encodes or decodes the fields of a message. Both directions run the same calls (see fields.go), so
+// they cannot drift apart. After the first error all calls do nothing, and err names the field.
 type coder struct {
 	enc bool
-	b   []byte // encoding: what was appended; decoding: what is left
+	b   []byte // encoding: the output; decoding: the remaining input
 	off int    // decoding: bytes taken so far
 	err error
 
@@ -33,7 +31,7 @@ type coder struct {
 	// raws are the records' bytes, encoded: they follow b and are not copied.
 	raws [][]byte
 
-	// trace, for tests that annotate bytes, hears of every field while encoding.
+	// trace is called for each encoded field. Tests use it to annotate the bytes.
 	trace func(name string, b []byte)
 }
 
@@ -49,8 +47,7 @@ func (c *coder) fail(name, format string, args ...any) {
 	}
 }
 
-// room gives the n bytes of a field: to be filled when encoding, to be read when
-// decoding. Nil after an error.
+// room returns the n bytes of the next field to write or read, or nil after an error.
 func (c *coder) room(name string, n int) []byte {
 	if c.err != nil {
 		return nil
@@ -173,7 +170,7 @@ func (c *coder) seq(name string, v *record.Seq)              { c.u64(name, (*uin
 func (c *coder) volume(name string, v *record.VolumeID)      { c.fixed(name, v[:]) }
 func (c *coder) incarnation(n string, v *record.Incarnation) { c.fixed(n, v[:]) }
 
-// server is an id or none. Ids reach logs, paths and keys: what is no id is refused.
+// server codes an optional id. Invalid ids are rejected, because ids end up in logs, paths and keys.
 func (c *coder) server(name string, v *record.ServerID) {
 	c.fixed(name, v[:])
 	if c.err != nil || v.IsZero() {
@@ -216,7 +213,7 @@ func (c *coder) text(name string, v *string, lenMax int) {
 	}
 }
 
-// reason is a text for people; the sender cuts it to fit.
+// reason codes a human-readable text, truncated to fit.
 func (c *coder) reason(name string, v *string) {
 	if !c.enc {
 		c.text(name, v, MaxReason)
@@ -241,8 +238,8 @@ func (c *coder) blob(name string, v *[]byte) {
 	}
 }
 
-// part is a blob that, decoded, is a part of the frame. Only for messages that
-// own their frame's buffer (header.ownsBody).
+// part is like blob, but the decoded value aliases the frame. The message must own its frame's buffer
+// (header.ownsBody).
 func (c *coder) part(name string, v *[]byte) {
 	n := uint32(min(len(*v), MaxBody+1))
 	c.u32(name, &n)
@@ -261,8 +258,8 @@ func (c *coder) part(name string, v *[]byte) {
 	}
 }
 
-// list is a u32 count and the entries. size is the least that one takes in
-// bytes: no count is believed that what is left cannot hold.
+// list codes a u32 count and the entries. size is an entry's minimum size, used to reject a count that the
+// remaining input cannot hold.
 func list[T any](c *coder, name string, v *[]T, countMax, size int, entry func(*coder, *T)) {
 	n := uint32(min(len(*v), 1<<32-1))
 	c.u32(name, &n)
@@ -283,8 +280,7 @@ func list[T any](c *coder, name string, v *[]T, countMax, size int, entry func(*
 	}
 }
 
-// records is a u32 count, the end of the head, and the records one behind the
-// other up to the end of the body.
+// records codes a u32 count, which ends the head, and the records, which take up the rest of the body.
 func (c *coder) records(v *[]*record.Record, next func([]byte) (*record.Record, []byte, error)) {
 	n := uint32(min(len(*v), 1<<32-1))
 	c.u32("records", &n)

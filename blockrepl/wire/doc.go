@@ -1,19 +1,16 @@
-// Package wire is how blockrepl's servers speak with each other: the handshake,
-// the frames, and the messages in them. It promises that any bytes give a message
-// or an error, that nothing is allocated from a length that was not checked
-// against limits.go, that a flipped bit anywhere is found, and that records
-// travel as the very bytes that the journals hold. It does not order, time,
-// resend or encrypt: that is the link's and the state machine's.
+// Package wire implements the protocol between servers: the handshake, the frames and their messages. Any
+// input yields a message or an error, lengths are checked against limits.go before anything is allocated,
+// every flipped bit is detected, and records travel exactly as the journals store them. Ordering, timeouts,
+// retries and encryption are left to the link and the state machine.
 //
 // It has no goroutines, no clock and no sockets. A [Writer] and a [Reader] belong
 // to one goroutine each; everything else is pure.
 //
 // # Handshake
 //
-// All numbers of this package are little-endian. The side that opened the link
-// sends its Hello and waits; the other answers with its own; then each judges the
-// other's ([Check]) and sends a Verdict, in the same order. A side that refuses
-// says so and closes. Frames follow, in both directions. See [Dial] and [Accept].
+// All numbers are little-endian. The dialer sends its Hello and the other side replies with its own. Each
+// then checks the other's ([Check]) and sends a Verdict, in the same order. A side that refuses closes the
+// link after its Verdict; otherwise frames follow in both directions. See [Dial] and [Accept].
 //
 //	Hello                              Verdict
 //	 0  [8] "blockrep"                  0  [8] "brverdic"
@@ -27,8 +24,7 @@
 //	    text software
 //	12+n u32 CRC-32C of all before     12+n u32 CRC-32C of all before
 //
-// This layout is for all versions: later ones may add fields between the last and
-// the sum, which a reader that does not know them ignores.
+// All versions share this layout. Later ones may add fields before the sum, which older readers ignore.
 //
 // # Frame
 //
@@ -43,15 +39,13 @@
 //	28  u32  header sum       CRC-32C of bytes 0..27
 //	32  [n]  body
 //
-// The header has a sum of its own so that a wrong length is found before anyone
-// waits for it. h is n except for Append and Forward, whose records follow the
-// head one behind the other up to the end of the body: they carry their own sums
-// (package record), and a second pass over the payload would buy nothing.
+// The header has its own sum so that the reader never waits for a body of a corrupt length. h equals n except
+// in messages with records, which take up the rest of the body. Records carry their own sums (package
+// record), so the frame does not sum them again.
 //
 // # Body
 //
-// The fields of the message one behind the other, without padding. These are the
-// building blocks:
+// The body is the fields of the message in order, without padding. These are the building blocks:
 //
 //	u8 u16 u32 u64 i64
 //	flag     u8, 0 or 1

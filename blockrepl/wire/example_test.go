@@ -129,7 +129,7 @@ func (f *filler) records(name string, t Type) (rs []*record.Record) {
 	return rs
 }
 
-// drawn gives messages from rapid.
+// drawn generates random messages with rapid.
 func drawn(t *rapid.T) *filler {
 	return &filler{
 		u64:  func(name string) uint64 { return rapid.Uint64().Draw(t, name) },
@@ -138,7 +138,7 @@ func drawn(t *rapid.T) *filler {
 	}
 }
 
-// counted gives the same messages always, every field different from zero.
+// counted generates deterministic messages in which no field is zero.
 func counted() *filler {
 	n := uint64(0)
 	return &filler{

@@ -16,7 +16,7 @@ const frameMagic = 'B' | 'R'<<8 | 'F'<<16 | 1<<24
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Tag is what a frame names its volume by: XXH3-64 of the volume's name.
+// Tag returns the id of a volume in frames: the XXH3-64 of its name.
 func Tag(volume string) uint64 { return xxh3.HashString(volume) }
 
 // header is a frame's header, decoded.
@@ -41,8 +41,8 @@ func (h *header) put(b []byte) {
 	le.PutUint32(b[28:], crc32.Checksum(b[:28], castagnoli))
 }
 
-// parse decodes and checks b[:HeaderSize]. Its own sum is checked first, so that
-// nobody waits for, or allocates, a length that a flipped bit made up.
+// parse decodes and validates b[:HeaderSize]. It checks the header's sum first, so that a corrupt length is
+// never used.
 func (h *header) parse(b []byte) error {
 	le := binary.LittleEndian
 	if m := le.Uint32(b); m != frameMagic {

@@ -16,7 +16,7 @@ import (
 // protocol, and a folder of its own.
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
 
-// annotated gives m's frame as lines of hex with the field beside it.
+// annotated formats m's frame as hex, one named field per line.
 func annotated(t *testing.T, tag uint64, m Message) string {
 	t.Helper()
 	frame := stream2(t, tag, m)
@@ -53,7 +53,7 @@ func annotated(t *testing.T, tag uint64, m Message) string {
 	return out.String()
 }
 
-// plain gives the bytes of annotated text.
+// plain parses the output of annotated.
 func plain(t *testing.T, text string) (b []byte) {
 	t.Helper()
 	for l := range strings.Lines(text) {
@@ -69,7 +69,7 @@ func plain(t *testing.T, text string) (b []byte) {
 	return b
 }
 
-// golden is the file of a message: in the folder of the version that gave it its present form.
+// golden returns a message's file, in the folder of the last version that changed it.
 func golden(typ Type) string {
 	for v := Version; v >= OldestVersion; v-- {
 		file := filepath.Join("testdata", fmt.Sprint(v), typ.String()+".hex")

@@ -19,25 +19,25 @@ const (
 	OldestVersion = 3
 )
 
-// Nonce is drawn at each start of a server. Two processes never have the same,
-// even on copies of one data directory: equal means that a server reached itself.
+// Nonce is random for each start of a server, even with a copied data directory. Equal nonces mean that a
+// server has dialed itself.
 type Nonce [16]byte
 
-// Hello is what each side says of itself before anything else.
+// Hello is the first message of each side.
 type Hello struct {
 	VersionMin, VersionMax uint16 // the versions that it speaks
 	Server                 record.ServerID
 	Incarnation            record.Incarnation
 	Nonce                  Nonce
 	Cluster                string
-	Software               string // name and version, for people
+	Software               string // name and version, for display
 }
 
 // Verdict is each side's answer to the other's Hello.
 type Verdict struct {
 	Cause   Cause  // CauseNone: accepted
 	Version uint16 // when accepted: the version both will speak
-	Reason  string // when refused, for people
+	Reason  string // when refused, for the operator
 }
 
 // OK reports whether the Verdict accepts.
@@ -58,7 +58,7 @@ const (
 	CauseSelf        Cause = 7
 )
 
-// Why a server is refused. A RefusedError is one of them, at both sides.
+// The reasons for a refusal. A RefusedError wraps one of them on both sides.
 var (
 	ErrOtherCluster    = errors.New("server is of another cluster")
 	ErrSameID          = errors.New("two servers have the same id")
@@ -67,11 +67,11 @@ var (
 	ErrWrongServer     = errors.New("another server answers at this address")
 	ErrSelf            = errors.New("server reached itself")
 	ErrRefused         = errors.New("server was refused")
-	// ErrNoPeer says that what speaks at the other end is no blockrepl server.
+	// ErrNoPeer means that the other end is not a blockrepl server.
 	ErrNoPeer = errors.New("not a blockrepl server")
 )
 
-// err gives the sentinel that c stands for.
+// err returns the sentinel for c.
 func (c Cause) err() error {
 	switch c {
 	case CauseCluster:
@@ -90,8 +90,8 @@ func (c Cause) err() error {
 	return ErrRefused
 }
 
-// RefusedError says that one side refused the other, and why. errors.Is tells
-// the cause by the sentinels above, on both sides alike.
+// RefusedError reports that one side refused the other. On both sides, errors.Is matches it to one of the
+// sentinels above.
 type RefusedError struct {
 	Peer   record.ServerID // the other side, as it calls itself
 	ByPeer bool            // false: this side refused
@@ -99,7 +99,7 @@ type RefusedError struct {
 	Reason string
 }
 
-// Error names who refused whom, and the reason.
+// Error names the refusing side and the reason.
 func (e *RefusedError) Error() string {
 	if e.ByPeer {
 		return fmt.Sprintf("server %q refused this server: %s", e.Peer, e.Reason)
@@ -107,22 +107,22 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("server %q refused: %s", e.Peer, e.Reason)
 }
 
-// Unwrap gives the sentinel.
+// Unwrap returns the sentinel.
 func (e *RefusedError) Unwrap() error { return e.Cause.err() }
 
-// Side is one side of a handshake: what it says, and whom it expects.
+// Side is one side of a handshake: its Hello and the peers that it accepts.
 type Side struct {
 	Hello
 	// Known are the servers of the configuration.
 	Known []record.ServerID
 	// Expect is the server that was dialled; zero when accepting: any known one.
 	Expect record.ServerID
-	// Admit, when set, may refuse by a RefusedError what is fit to be a peer but not
-	// now. It is part of this side's verdict, so that the other side hears it.
+	// Admit, if set, can reject an otherwise valid peer with a RefusedError, which the peer receives in the
+	// verdict.
 	Admit func(theirs *Hello) error
 }
 
-// verdict is what this side says of theirs.
+// verdict applies Check and Admit to the peer's Hello.
 func (s *Side) verdict(theirs *Hello) (version uint16, err error) {
 	version, err = Check(s, theirs)
 	if err == nil && s.Admit != nil {
@@ -131,7 +131,7 @@ func (s *Side) verdict(theirs *Hello) (version uint16, err error) {
 	return version, err
 }
 
-// Check says which version to speak with theirs, or gives a RefusedError. It is pure.
+// Check returns the version to use with the peer, or a RefusedError. It is pure.
 func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 	refuse := func(c Cause, format string, args ...any) (uint16, error) {
 		return 0, &RefusedError{Peer: theirs.Server, Cause: c, Reason: fmt.Sprintf(format, args...)}
@@ -160,10 +160,9 @@ func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 	return version, nil
 }
 
-// Dial is the handshake of the side that opened the link: Hello, their Hello,
-// Verdict, their Verdict. The deadline is the caller's. It reads not one byte
-// beyond, so that a Reader may begin on rw. Errors: RefusedError from either
-// side, ErrNoPeer, ErrCorrupt, or rw's own.
+// Dial runs the dialer's handshake: Hello, their Hello, Verdict, their Verdict. The caller sets the deadline.
+// Dial never reads ahead, so a Reader can continue on rw. It returns a RefusedError from either side,
+// ErrNoPeer, ErrCorrupt, or rw's error.
 func Dial(rw io.ReadWriter, mine *Side) (theirs Hello, version uint16, err error) {
 	if err := writeHello(rw, &mine.Hello); err != nil {
 		return Hello{}, 0, err
@@ -181,8 +180,8 @@ func Dial(rw io.ReadWriter, mine *Side) (theirs Hello, version uint16, err error
 	return theirs, version, readVerdict(rw, &theirs, version)
 }
 
-// Accept is the handshake of the other side: their Hello, Hello, their Verdict,
-// Verdict. Who is no server is not answered.
+// Accept runs the listener's handshake: their Hello, Hello, their Verdict, Verdict. It sends nothing before a
+// valid Hello.
 func Accept(rw io.ReadWriter, mine *Side) (theirs Hello, version uint16, err error) {
 	if theirs, err = readHello(rw); err != nil {
 		return Hello{}, 0, err
@@ -190,8 +189,8 @@ func Accept(rw io.ReadWriter, mine *Side) (theirs Hello, version uint16, err err
 	if err := writeHello(rw, &mine.Hello); err != nil {
 		return theirs, 0, err
 	}
-	// The dialler says its Verdict before it hears ours; where both refuse, each
-	// reports its own reason, which is the one its operator can act on.
+	// The dialer sends its Verdict before it reads ours. If both refuse, each reports its own reason, which
+	// its operator can act on.
 	version, refusal := mine.verdict(&theirs)
 	byPeer := readVerdict(rw, &theirs, version)
 	if isRefusal(byPeer) && refusal == nil {
@@ -274,7 +273,7 @@ func writeVerdict(w io.Writer, version uint16, refusal error) error {
 	return nil
 }
 
-// readVerdict gives nil if the other side accepts and means the same version.
+// readVerdict returns nil if the peer accepts and chose the same version.
 func readVerdict(r io.Reader, peer *Hello, version uint16) error {
 	b, err := receiveGreeting(r, verdictMagic)
 	if err != nil {
@@ -310,8 +309,7 @@ func sendGreeting(w io.Writer, magic [8]byte, c *coder) error {
 	return err
 }
 
-// receiveGreeting gives the bytes between length and sum. Callers take the
-// fields they know; bytes behind them are of later versions and ignored.
+// receiveGreeting returns the bytes between length and sum. Callers ignore trailing fields of later versions.
 func receiveGreeting(r io.Reader, magic [8]byte) ([]byte, error) {
 	b := make([]byte, 12, 128)
 	if n, err := io.ReadFull(r, b); err != nil {

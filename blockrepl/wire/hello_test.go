@@ -14,7 +14,7 @@ import (
 
 var abc = []record.ServerID{record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("c")}
 
-// side gives server id's side of a good handshake.
+// side returns a valid Side for the server id.
 func side(id string) *Side {
 	return &Side{
 		Hello: Hello{
@@ -110,7 +110,7 @@ func TestBothSidesHearWhyOneIsRefused(t *testing.T) {
 	}
 }
 
-// talk is a link on which the other side has said in, whatever it hears.
+// talk is a link that replays fixed input and ignores writes.
 type talk struct {
 	in  io.Reader
 	out bytes.Buffer
@@ -119,7 +119,7 @@ type talk struct {
 func (l *talk) Read(p []byte) (int, error)  { return l.in.Read(p) }
 func (l *talk) Write(p []byte) (int, error) { return l.out.Write(p) }
 
-// said gives what b sends in a good handshake.
+// said returns the bytes that b sends in a successful handshake.
 func said(t *testing.T, b *Side) []byte {
 	t.Helper()
 	var out bytes.Buffer

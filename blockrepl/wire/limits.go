@@ -13,8 +13,8 @@ const (
 	// decoded stay below 4 MiB. A sender with more makes a second frame.
 	MaxRecords = 8192
 
-	// MaxServers bounds the lists of servers (InSync, Members, Memory). A volume
-	// has at most seven; the rest is room.
+	// MaxServers bounds the lists of servers (InSync, Members, Memory). A volume has at most seven; the rest
+	// is headroom.
 	MaxServers = 16
 
 	// MaxHistory bounds the epoch history; package replica keeps far less.
@@ -30,17 +30,16 @@ const (
 	// MaxName bounds a volume's, cluster's or program's name, in bytes.
 	MaxName = 255
 
-	// MaxReason bounds texts for people, in bytes. Longer ones are cut by the
-	// sender at a rune, not refused: a reason must never be lost to its length.
+	// MaxReason bounds human-readable texts, in bytes. The sender truncates longer ones at a rune boundary,
+	// so that a long reason is never lost.
 	MaxReason = 1024
 
-	// maxHello bounds the variable part of Hello and Verdict, in bytes, for all
-	// versions to come: it is read before anything is known of the other side.
+	// maxHello bounds the variable part of Hello and Verdict, in bytes. It can never change, because these
+	// are read before the peer's version is known.
 	maxHello = 4096
 
-	// readBuffer is the Reader's buffer, in bytes: some dozens of small frames a
-	// read. Of a body with records, passBuffer bytes or more that it does not hold are
-	// read straight into their place.
+	// readBuffer is the size of the Reader's buffer, enough for dozens of small frames. If passBuffer bytes
+	// or more of a body are still missing, they bypass it.
 	readBuffer = 64 << 10
 	passBuffer = 16 << 10
 

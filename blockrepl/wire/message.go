@@ -5,13 +5,13 @@ import (
 	"strconv"
 )
 
-// coded is what fields.go gives every Message.
+// coded is implemented for every Message in fields.go.
 type coded interface {
 	Message
 	fields(*coder)
 }
 
-// newMessage gives an empty message of type t, nil for an unknown type.
+// newMessage returns an empty message of type t, or nil if t is unknown.
 func newMessage(t Type) coded {
 	switch t {
 	case TypeGreeting:
@@ -84,7 +84,7 @@ func newMessage(t Type) coded {
 	return nil
 }
 
-// String gives the message's name.
+// String returns the message's name.
 func (t Type) String() string {
 	if m := newMessage(t); m != nil {
 		return fmt.Sprintf("%T", m)[len("*wire."):]
@@ -92,7 +92,7 @@ func (t Type) String() string {
 	return "type " + strconv.Itoa(int(t))
 }
 
-// TypeOf gives the type that tags m's frame.
+// TypeOf returns the frame type of m.
 func TypeOf(m Message) Type { return m.messageType() }
 
 // Encode appends m's body to dst, records included; a Writer does it without
@@ -109,10 +109,9 @@ func Encode(dst []byte, m Message) ([]byte, error) {
 	return c.b, nil
 }
 
-// Decode decodes the body of a frame of type t. It is total: any bytes give a
-// message or ErrCorrupt, and no more is allocated than a small multiple of
-// len(b). Records and the data of chunks are parts of b, which the caller must
-// not write to again.
+// Decode decodes the body of a frame of type t. Any input yields a message or ErrCorrupt, and allocates at
+// most a small multiple of len(b). Records and chunk data alias b, so the caller must not modify it
+// afterwards.
 func Decode(t Type, b []byte) (Message, error) {
 	m, _, err := decode(t, b)
 	return m, err
@@ -144,7 +143,7 @@ func (c *coder) encode(m Message) error {
 	return nil
 }
 
-// decode also gives the length of the head: the part before the records.
+// decode also returns the length of the head, the part before the records.
 func decode(t Type, b []byte) (Message, int, error) {
 	m := newMessage(t)
 	if m == nil {

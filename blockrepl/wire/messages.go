@@ -5,12 +5,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Message is one of the structs of this file, by pointer. Each travels in one
-// frame, tagged with the volume it speaks of.
+// Message is a pointer to one of the structs in this file. Each travels in one frame, tagged with its volume.
 type Message interface{ messageType() Type }
 
-// State is what the servers of a volume agree on: its roster, which changes, and what it was created
-// with, which does not. The zero value is: never heard of.
+// State is the agreed state of a volume: its roster and the properties fixed at creation. The zero value
+// means that the volume is unknown.
 type State struct {
 	roster.Roster
 	UUID   record.VolumeID
@@ -19,18 +18,17 @@ type State struct {
 	Shared bool
 }
 
-// EpochStart is one line of the epoch history (package replica says when old ones
-// go).
+// EpochStart is one entry of the epoch history. Package replica prunes old ones.
 type EpochStart struct {
 	Epoch record.Epoch
 	First record.Pos // of the epoch record
-	// Forced: people let its server lead alone. Loss: and accepted that committed writes may be
-	// missing.
+	// Forced means that the operator forced the server to lead alone; Loss, that the operator also accepted
+	// losing committed writes.
 	Forced, Loss bool
 }
 
-// Memory is what one server remembers of another: the highest durable position
-// that it acknowledged or announced, and in which epoch's stream.
+// Memory is one server's record of another: the highest durable position that the other acknowledged or
+// announced, and in which epoch.
 type Memory struct {
 	Server      record.ServerID
 	Incarnation record.Incarnation
@@ -38,8 +36,8 @@ type Memory struct {
 	Durable     record.Pos // of a witness: see Accepted
 }
 
-// Accepted is the number of the roster that a witness accepted last. It has no journal, so it stands at
-// number 0, and in place of the sum, which that has not, is this number.
+// Accepted returns the number of the last roster that a witness accepted. A witness has no journal, so its
+// position is 0 and the unused sum carries this number.
 func (m *Memory) Accepted() uint64 {
 	if m.Durable.Seq > 0 {
 		return 0
@@ -47,7 +45,7 @@ func (m *Memory) Accepted() uint64 {
 	return m.Durable.Sum
 }
 
-// Role is what a server is for a volume.
+// Role is a server's role for a volume.
 type Role uint8
 
 // The roles. Zero is invalid.
@@ -58,15 +56,15 @@ const (
 	RoleFailed    Role = 4 // its disk or journal failed; acknowledges nothing
 )
 
-// Greeting says what a server holds of a volume: first message on a link, and
-// again when something in it changed that the other side must know.
+// Greeting describes a server's copy of a volume. It is the first message on a link and is sent again after
+// relevant changes.
 type Greeting struct {
 	Name        string
 	UUID        record.VolumeID // zero: blank
 	Incarnation record.Incarnation
 	State       State
 	Promised    record.Epoch
-	Following   record.Epoch // whose stream the tail belongs to
+	Following   record.Epoch // the epoch that wrote the journal's tail
 	History     []EpochStart
 	Last        record.Pos
 	First       record.Seq // lowest number kept; Last+1 when none is
@@ -75,13 +73,12 @@ type Greeting struct {
 	Committed   record.Seq
 	Role        Role
 	Resyncing   bool
-	Forgot      bool // own marks say that it once held more
+	Forgot      bool // its marks show that it has lost records
 	SplitBrain  bool
 	Size        int64 // bytes, from the configuration; for creation
 	Memory      []Memory
 	Free        int64 // journal bytes that may still be reserved
-	// Servers are those of the configuration, the one that creates the volume first;
-	// for creation.
+	// Servers lists the configured servers, the volume's creator first. It is used for creation.
 	Servers []record.ServerID
 }
 
@@ -99,18 +96,17 @@ type Promise struct {
 	Greeting Greeting
 }
 
-// Join tells a slave of the epoch that it now follows and where its journal
-// must agree. The slave sets aside what it holds above Match.
+// Join makes a slave follow an epoch from the position where the journals agree. The slave quarantines its
+// records above Match.
 type Join struct {
 	Epoch   record.Epoch
 	State   State
 	History []EpochStart
-	Match   record.Pos // last common record; stream begins behind it
+	Match   record.Pos // last common record; the stream starts after it
 	Resync  bool       // drop the journal, begin after Match, copy the extents
-	Last    record.Seq // the line of rule 8: forwards of older links are numbered up to here or never
+	Last    record.Seq // rule M8: forwards from older links are numbered up to here or never
 	Commit  record.Seq
-	// Table is, with Resync, the attachment table and size at Match (package
-	// replica says how it is encoded).
+	// Table is set with Resync. It holds the attachments and the size at Match, encoded by package replica.
 	Table []byte
 }
 
@@ -120,11 +116,10 @@ type Joined struct {
 	OK     bool
 	Reason string
 	Last   record.Pos
-	Resync bool // asks to be resynced instead (its image may hold what was cut)
+	Resync bool // requests a resync, because its image may contain truncated records
 }
 
-// Append carries records, as encoded, one behind the other, or none: then it
-// carries only the commit number.
+// Append carries consecutive encoded records. Without records it only advances the commit number.
 type Append struct {
 	Epoch   record.Epoch
 	Commit  record.Seq
@@ -132,7 +127,7 @@ type Append struct {
 	Records []*record.Record
 }
 
-// Ack says what a slave holds. Cumulative.
+// Ack reports a slave's progress. It is cumulative.
 type Ack struct {
 	Epoch       record.Epoch
 	Incarnation record.Incarnation
@@ -143,8 +138,8 @@ type Ack struct {
 	Resyncing   bool
 }
 
-// Room is how many bytes, uncompressed, a server's image may still take for records
-// above At. Zero bytes: not known.
+// Room is the number of uncompressed bytes that a server's image can still accept from records above At. Zero
+// means unknown.
 type Room struct {
 	Bytes int64
 	At    record.Seq
@@ -156,8 +151,8 @@ type Request struct {
 	From, To record.Seq
 }
 
-// Heartbeat keeps links and leases. SentAt is the sender's boot-time clock, ns,
-// and comes back unchanged.
+// Heartbeat keeps links alive and renews leases. SentAt is the sender's boot-time clock in nanoseconds, which
+// the reply echoes.
 type Heartbeat struct {
 	Epoch  record.Epoch // zero: not from a master
 	SentAt int64
@@ -188,10 +183,8 @@ type ReadIndexOK struct {
 	Commit record.Seq
 }
 
-// Forward carries clients' writes from a slave to the master. The records have
-// origin, attachment, operation, extent and payload, but neither epoch nor
-// number yet. Index counts a link's forwards from 1 without gap; what is out of
-// turn ends the link.
+// Forward carries clients' writes from a slave to the master. The records have no epoch or number yet. Index
+// counts a link's forwards from 1; a gap or a repeat closes the link.
 type Forward struct {
 	Epoch   record.Epoch
 	Index   uint64
@@ -203,7 +196,7 @@ type Code uint8
 
 // The codes. Zero is invalid.
 const (
-	CodeOldGeneration Code = 1 // a newer attachment of this identity was heard: close without reply
+	CodeOldGeneration Code = 1 // this identity has a newer attachment: close without a reply
 	CodeHeld          Code = 2 // another identity holds the volume
 	CodeRange         Code = 4 // outside the volume
 )
@@ -217,17 +210,16 @@ type Refuse struct {
 	Reason     string
 }
 
-// Zeroes precedes a Forward: where its trims with these operations are, the sender's image
-// read as zeroes when it held everything through At. Where nothing was written there since,
-// they change nothing and need no record.
+// Zeroes precedes a Forward and lists the trims whose extents read as zeroes in the sender's image at number
+// At. If nothing was written there since, they need no record.
 type Zeroes struct {
 	Epoch      record.Epoch
 	At         record.Seq
 	Operations []uint64 // ascending
 }
 
-// Idle answers one forwarded operation that changes nothing: it is done, has its place
-// behind the number Behind, and gets none of its own.
+// Idle completes a forwarded operation that changes nothing. The operation gets no number and is ordered
+// after the number Behind.
 type Idle struct {
 	Epoch      record.Epoch
 	Attachment uint64
@@ -238,8 +230,8 @@ type Idle struct {
 // StateUpdate carries a roster to be accepted.
 type StateUpdate struct{ State State }
 
-// StateAck says that the roster with this epoch and number is accepted, durably. Before the answer to a
-// Query of another slave it says, too, that the sender hears this epoch's master.
+// StateAck confirms that the roster with this epoch and number is durably accepted. Sent before the reply to
+// another slave's Query, it also means that the sender is still in contact with this epoch's master.
 type StateAck struct {
 	Epoch  record.Epoch
 	Number uint64
@@ -258,8 +250,8 @@ type HandoverReady struct {
 	State  State
 }
 
-// TakeOver is the reverse: a master that stops asks an in-sync slave to be promoted. From a
-// slave that stops it asks the master to go on without it.
+// TakeOver is sent by a stopping server. From a master it asks an in-sync slave to take over; from a slave it
+// asks the master to continue without it.
 type TakeOver struct{ Epoch record.Epoch }
 
 // Query asks for a Greeting (promotion, status).
@@ -285,9 +277,8 @@ type Chunk struct {
 	Data   []byte
 }
 
-// ExtentData answers HashQuery with what differs, read when everything through
-// Applied, and nothing above, was in the master's image... for each byte at
-// least as new as the query.
+// ExtentData answers HashQuery with the extents that differ. Each byte is at least as new as the query, and
+// none is newer than record Applied.
 type ExtentData struct {
 	Epoch   record.Epoch
 	ID      uint64
@@ -297,7 +288,7 @@ type ExtentData struct {
 	Chunks  []Chunk
 }
 
-// room is at least what the message takes, in bytes.
+// room returns an upper bound of the encoded size in bytes.
 func (m *ExtentData) room() int {
 	n := 128
 	for i := range m.Chunks {
@@ -306,7 +297,7 @@ func (m *ExtentData) room() int {
 	return n
 }
 
-// Free gives back the memory of the data. Only who made the message, or sends it, may call it.
+// Free releases the data. Only the creator or the sender of the message may call it.
 func (m *ExtentData) Free() {
 	for i := range m.Chunks {
 		record.Free(m.Chunks[i].Data)
@@ -314,7 +305,7 @@ func (m *ExtentData) Free() {
 	}
 }
 
-// Fetch asks for one record that is damaged in the sender's journal, or was let go of.
+// Fetch requests a record that is damaged or trimmed in the sender's journal.
 type Fetch struct{ Seq record.Seq }
 
 // Fetched answers Fetch: the record, or none when it is not kept.
@@ -323,46 +314,45 @@ type Fetched struct {
 	Records []*record.Record // at most one
 }
 
-// SizeQuery asks whether the receiver's image could become so large.
+// SizeQuery asks whether the receiver's image can grow to Size.
 type SizeQuery struct {
 	ID   uint64
 	Size int64 // bytes
 }
 
-// SizeAnswer answers SizeQuery. It promises nothing: it is about a slip of the
-// operator's, not about what else may fill the disk until the size is numbered.
+// SizeAnswer answers SizeQuery. It catches an operator's mistake but reserves no space: the disk may still
+// fill up before the resize.
 type SizeAnswer struct {
 	ID     uint64
 	OK     bool
-	Force  bool // not OK, but the operator may know better
+	Force  bool // not OK, but the operator may override
 	Reason string
 }
 
-// Disk says how a server's disk is filled that has the least room for more records: the
-// journal's, or the volume's image's. For people; who keeps up is decided by Ack.
+// Disk describes the fuller of a server's two disks, the journal's and the image's. It is only displayed;
+// flow control uses Ack.
 type Disk struct {
 	Free int64  // bytes
-	Need int64  // bytes that must be free for clients' writes to be taken; 0: not known
-	Path string // of the directory, there
+	Need int64  // bytes that must be free to accept writes; 0: unknown
+	Path string // of the directory on that server
 }
 
 // Short reports whether less is free than is needed.
 func (m *Disk) Short() bool { return m.Free < m.Need }
 
-// Leaving says that a server stops taking part, and why, before it closes the link.
+// Leaving announces that a server stops taking part, before it closes the link.
 type Leaving struct {
 	Reason  string
 	Failed  bool // disk or journal failed
 	Restart bool // an orderly stop; it will be back
-	// Vow is the epoch under whose master this server stops, and has made durable
-	// that it will not be promoted before it follows that master again or a newer
-	// one, unless the operator says that it is dead: a lease without an end. Zero:
-	// no such vow.
+	// Vow, if not zero, grants the master of this epoch an unlimited lease. The sender has durably promised
+	// not to be promoted until it follows that master or a newer one, unless the operator declares the master
+	// dead.
 	Vow record.Epoch
 }
 
-// Ask passes a command of people on to the server that must act, in the words of its admin address. It
-// belongs to no volume: the frame's tag is 0.
+// Ask relays an admin request to the server that must handle it. It belongs to no volume, so the frame's tag
+// is 0.
 type Ask struct {
 	ID     uint64
 	Method string // of HTTP
@@ -370,14 +360,14 @@ type Ask struct {
 	Body   []byte // JSON
 }
 
-// Answer is that server's.
+// Answer is the reply to Ask.
 type Answer struct {
 	ID     uint64
 	Status uint16 // of HTTP
 	Body   []byte
 }
 
-// Clients says in a split brain who writes on the sender's side, so that the other one keeps those out.
+// Clients lists the writers on the sender's side of a split brain, so that the other side can reject them.
 type Clients struct {
 	Table []byte // as in Join
 }

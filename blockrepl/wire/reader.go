@@ -10,30 +10,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Frame is one message and the volume it speaks of.
+// Frame is a message and the tag of its volume.
 type Frame struct {
 	Tag     uint64
 	Message Message
 }
 
-// Reader reads frames from a link. It belongs to one goroutine. What it holds is
-// bounded by its buffer and one frame.
+// Reader reads frames from a link. It holds at most its buffer and one frame, and is not safe for concurrent
+// use.
 type Reader struct {
 	link io.Reader
 	r    *bufio.Reader // of link
 	err  error
 }
 
-// NewReader gives a Reader of r, through one large buffer.
+// NewReader returns a buffered Reader of r.
 func NewReader(r io.Reader) *Reader {
 	return &Reader{link: r, r: bufio.NewReaderSize(r, readBuffer)}
 }
 
-// Next reads one frame: sums verified, decoded. The message is the caller's:
-// records and chunk data lie in a buffer of their own frame, which lives as long
-// as they do. io.EOF at the end between two frames, io.ErrUnexpectedEOF within
-// one, ErrCorrupt for bytes that are no frame, else the link's own error. After
-// an error the stream is lost: Next gives it again, and the link must be closed.
+// Next reads, verifies and decodes one frame. The caller owns the message; its records and chunk data share a
+// buffer that is never reused. Next returns io.EOF between frames, io.ErrUnexpectedEOF within one, ErrCorrupt
+// for invalid bytes, or the link's error. Errors are sticky, and the link must be closed.
 func (r *Reader) Next() (Frame, error) {
 	if r.err != nil {
 		return Frame{}, r.err
@@ -65,9 +63,8 @@ func (r *Reader) next() (Frame, error) {
 		return Frame{}, fmt.Errorf("read frame header: %w", err)
 	}
 
-	// What decodes to copies is decoded where it lies in the buffer. What
-	// decodes to parts of the body gets a body of its own, exactly as large: a
-	// record that is kept must not keep a buffer of its neighbours.
+	// A message whose fields are copied is decoded in the read buffer. One that aliases its body gets an
+	// exact allocation, so that a retained record does not pin other frames.
 	if !h.ownsBody() && h.length <= r.r.Size() {
 		b, err = r.r.Peek(h.length)
 		if err == nil {
@@ -81,16 +78,15 @@ func (r *Reader) next() (Frame, error) {
 		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, len(b), h.length, unexpected(err))
 	}
 	body := record.Uncleared(h.length)
-	if n, err := r.fill(body); err != nil {
+	if n, err := r.readBody(body); err != nil {
 		return Frame{}, fmt.Errorf("read %s, %d of %d bytes: %w", h.typ, n, h.length, unexpected(err))
 	}
 	m, err := h.decode(body)
 	return Frame{h.tag, m}, err
 }
 
-// fill reads a body: what the buffer holds of it, and a long rest without the buffer, through
-// which it would be copied once more.
-func (r *Reader) fill(body []byte) (n int, err error) {
+// readBody drains the buffer into body. A long remainder bypasses the buffer, which saves a copy.
+func (r *Reader) readBody(body []byte) (n int, err error) {
 	n = min(len(body), r.r.Buffered())
 	if _, err := io.ReadFull(r.r, body[:n]); err != nil {
 		return 0, err
@@ -103,11 +99,10 @@ func (r *Reader) fill(body []byte) (n int, err error) {
 	return n + k, err
 }
 
-// ownsBody reports whether parts of the body live on in the message.
+// ownsBody reports whether the decoded message aliases the body.
 func (h *header) ownsBody() bool { return h.head < h.length || h.typ == TypeExtentData }
 
-// decode verifies the sum of the head and decodes the body. What lies behind the
-// head are records, which carry sums of their own: their bytes are passed once.
+// decode verifies the sum of the head and decodes the body. The records after the head carry their own sums.
 func (h *header) decode(body []byte) (Message, error) {
 	if got := crc32.Checksum(body[:h.head], castagnoli); got != h.sum {
 		return nil, fmt.Errorf("read %s of %d bytes: %w: sum is %08x, the header says %08x",

@@ -1,6 +1,6 @@
 package wire
 
-// Type tells a frame's message. Zero is invalid; numbers are never reused.
+// Type identifies a frame's message. Zero is invalid; numbers are never reused.
 type Type uint8
 
 // The message types.
@@ -74,7 +74,7 @@ func (*Ask) messageType() Type           { return TypeAsk }
 func (*Answer) messageType() Type        { return TypeAnswer }
 func (*Clients) messageType() Type       { return TypeClients }
 
-// Since is the first version of the protocol that has the message: an older server would take it for damage.
+// Since returns the first protocol version with this message. An older server would treat it as corruption.
 func (t Type) Since() uint16 {
 	if t >= TypeClients {
 		return 4

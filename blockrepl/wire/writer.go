@@ -16,8 +16,8 @@ import (
 //	bufs.WriteTo(conn)           or, where there is no writev: conn.Write(w.AppendTo(buf[:0]))
 //	w.Reset()
 type Writer struct {
-	// heads holds frame headers and fields, of several frames without records
-	// between them one behind the other. Invariant: heads[:done] is in bufs.
+	// heads holds the headers and fields of all frames, without their records. Invariant: heads[:done] is in
+	// bufs.
 	heads []byte
 	done  int
 	bufs  [][]byte
@@ -32,7 +32,7 @@ func (w *Writer) Add(tag uint64, m Message) error {
 	start := len(w.heads)
 	c := &w.c
 	if data, ok := m.(*ExtentData); ok {
-		w.grow(HeaderSize + data.room()) // not in steps of two, copied each time
+		w.grow(HeaderSize + data.room()) // avoids repeated doubling
 	}
 	*c = coder{enc: true, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
 	defer func() { clear(c.raws) }()
@@ -55,15 +55,14 @@ func (w *Writer) Add(tag uint64, m Message) error {
 	return nil
 }
 
-// grow makes room for n bytes in heads, in a buffer that was not cleared and is used again.
+// grow makes room for n more bytes in heads, using a pooled buffer.
 func (w *Writer) grow(n int) {
 	if n += len(w.heads); n > cap(w.heads) && n <= record.MaxPayload {
 		w.heads = append(record.Alloc(n)[:0], w.heads...)
 	}
 }
 
-// cut moves what is new in heads to bufs. A later growth of heads leaves these
-// bytes behind in the old array, where they stay as they are.
+// cut appends the new part of heads to bufs. If heads is reallocated later, that slice keeps the old array.
 func (w *Writer) cut() {
 	if n := len(w.heads); n > w.done {
 		w.bufs = append(w.bufs, w.heads[w.done:n:n])
@@ -74,8 +73,8 @@ func (w *Writer) cut() {
 // Len is the number of bytes collected since Reset.
 func (w *Writer) Len() int { return w.n }
 
-// Buffers gives all frames in order, valid until the next Add or Reset. The
-// caller may consume the list, as net.Buffers does, but must not write to the bytes.
+// Buffers returns all frames in order, valid until the next Add or Reset. The caller may consume the list, as
+// net.Buffers does, but must not modify the bytes.
 func (w *Writer) Buffers() [][]byte {
 	w.cut()
 	return w.bufs

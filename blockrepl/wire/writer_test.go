@@ -17,7 +17,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// stream gives the frames of ms, message i with tag i.
+// stream returns the frames of ms, message i with tag i.
 func stream(t testing.TB, ms ...Message) []byte {
 	t.Helper()
 	var w Writer
@@ -263,7 +263,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// sealed gives a record with n incompressible bytes.
+// sealed returns a record with n incompressible bytes.
 func sealed(n int) *record.Record {
 	p := record.Alloc(n)
 	rnd := rand.New(rand.NewPCG(1, uint64(n)))
@@ -344,8 +344,8 @@ func benchNext(b *testing.B, frame []byte) {
 	}
 }
 
-// A message goes to several servers at once, whose links write it beside each other: with the
-// race detector this fails when an encoder changes it.
+// Several links encode the same message concurrently. The race detector fails this test if an encoder
+// modifies it.
 func TestEncodersShareAMessage(t *testing.T) {
 	for _, typ := range allTypes() {
 		m := counted().message(typ)

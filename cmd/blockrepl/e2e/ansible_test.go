@@ -11,8 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// ansibleSSH is what Ansible takes for ssh: of its arguments the host and the command count, which
-// are the last.
+// ansibleSSH replaces ssh for Ansible. It uses only its last two arguments, the host and the command.
 const ansibleSSH = `while [ $# -gt 2 ]; do shift; done
 exec nsenter --target "$(cat "$HOSTS/$1/process")" --mount --net -- sh -c "$2"`
 

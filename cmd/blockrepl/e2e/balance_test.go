@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestMastersAreSpreadWhileClientsWrite: at the start one server leads all volumes. By a command it gives two
-// away, and by itself it gets one back after it was dead; a client that writes all the time sees no error.
+// One server starts as master of all volumes. The balance command moves two away, and after a crash a server
+// gets one back automatically. A client writes throughout without errors.
 func TestMastersAreSpreadWhileClientsWrite(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond,
 		top: func(*server) string { return "balance = \"auto\"\n" },

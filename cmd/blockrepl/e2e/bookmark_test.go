@@ -19,8 +19,8 @@ qemu-img rebase -u -F raw -b monday.img tuesday.qcow2
 qemu-img convert -O raw tuesday.qcow2 restored.img
 cat ranges`
 
-// TestBackupsAndClonesOfBookmarks: clients of others copy what changed and nothing else; a clone outlives the
-// server that leads it, and has its name when it is whole.
+// Third-party clients copy only the changed blocks. A clone survives the loss of its master and gets its name
+// once it is complete.
 func TestBackupsAndClonesOfBookmarks(t *testing.T) {
 	need(t, "nbdinfo", "nbdcopy", "qemu-img", "qemu-io", "awk", "cmp", "dd")
 	c := startCluster(t, setup{onDegraded: "majority", peerTimeout: 500 * time.Millisecond})

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// fill writes n requests of size bytes each at the offsets that at gives, 64 at once.
+// fill sends n writes of size bytes to the offsets that at returns, 64 at a time.
 func fill(t *testing.T, s *server, n, size int, at func(i int) int64, rng *rand.Rand) {
 	t.Helper()
 	c, err := dial(s, "client=filler&takeover")
@@ -87,8 +87,7 @@ func TestSlaveAwayForManyRecordsCatchesUpByThem(t *testing.T) {
 	c.finish()
 }
 
-// TestSlaveAwayBeyondKeepIsResyncedByDifferences: what travels is what differs,
-// while clients go on writing.
+// A resync sends only the differing blocks, while clients keep writing.
 func TestSlaveAwayBeyondKeepIsResyncedByDifferences(t *testing.T) {
 	rng := newRand(t)
 	c := startCluster(t, setup{size: "256MiB", keep: "64MiB", onDegraded: "continue"})
@@ -98,7 +97,7 @@ func TestSlaveAwayBeyondKeepIsResyncedByDifferences(t *testing.T) {
 	const same, changed, chunk = 128 << 20, 8 << 20, 256 << 10
 	fill(t, m, same/chunk, chunk, func(i int) int64 { return 64<<20 + int64(i)*chunk }, rng)
 	c.awaitHealthy()
-	// What is on its way to its image would differ as well.
+	// Unapplied records would count as differences too.
 	c.awaitVolume(away, soon, "its image holds all of it", func(v *client.VolumeStatus) bool { return v.Applied == v.Last })
 	away.kill()
 	c.awaitDropped(m, away.id)

@@ -11,15 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Each server with clocks of its own, as on machines of their own. All servers of one
-// host else read the same monotonic and boot-time clock, also across restarts, and a
-// server that kept such a time on its disk, or told one to another server, would pass
-// every test here and fail where it matters.
+// Each server gets its own clocks. Otherwise all would share the host's monotonic and boot-time clocks, even
+// across restarts, and no test would catch a server that stores such a time or sends it to a peer.
 //
-// A time namespace shifts both clocks for the processes in it, so most starts are in
-// a new one: the clocks of that server's next life are years ahead of its last one's,
-// or behind it, as after a reboot. What runs keeps its clocks; the kernel shifts none
-// below a process.
+// A time namespace shifts both clocks, so most starts use a new one: the clocks jump by years in either
+// direction, as after a reboot. The kernel cannot shift the clocks of a running process.
 //
 // The wall clock is not among them: CLOCK_REALTIME has no namespace, so to set it is to
 // set the whole machine's, under everything else that runs there; and the program is
@@ -30,11 +26,11 @@ import (
 
 const (
 	clockAhead = 80 * 365 * 24 * time.Hour // the kernel takes up to 146 years in all
-	clockSlept = 30 * 24 * time.Hour       // what a boot-time clock is ahead of a monotonic one
+	clockSlept = 30 * 24 * time.Hour       // the lead of the boot-time clock over the monotonic one
 )
 
-// newClocks reports whether this kernel lets a program start with other clocks. It may
-// without the namespace (CONFIG_TIME_NS), or enter it at fork only and not at exec.
+// newClocks reports whether a program can start with shifted clocks. The kernel may lack CONFIG_TIME_NS, or
+// enter the namespace only at fork and not at exec.
 func newClocks(t *testing.T) bool {
 	t.Helper()
 	need(t, "unshare")
@@ -52,7 +48,7 @@ func clockArgs(monotonic, boot int64) []string {
 	return []string{"--time", "--monotonic", fmt.Sprint(monotonic), "--boottime", fmt.Sprint(boot)}
 }
 
-// clock draws the clocks of a server's next life: what goes before its program.
+// clock returns a command prefix that starts a server with random clocks.
 func (x *chaos) clock() []string {
 	which, part, slept := x.rng.IntN(4), x.rng.Float64(), x.rng.Int64N(int64(clockSlept/time.Second))
 	if !x.clocks {
@@ -75,7 +71,7 @@ func (x *chaos) clock() []string {
 	return append([]string{"unshare"}, clockArgs(shift, shift+slept)...)
 }
 
-// prefix is what goes before a server's program at its next start.
+// prefix returns the command prefix for a server's next start.
 func (x *chaos) prefix(id string) []string { return append(x.n.prefix(id), x.clock()...) }
 
 func (x *chaos) start(s *server) {

@@ -29,7 +29,7 @@ type disk struct {
 	frozen bool
 }
 
-// newDisks gives each server one.
+// newDisks creates a disk for each server.
 func newDisks(t *testing.T, ids ...string) map[string]*disk {
 	t.Helper()
 	leftOut(t, "BLOCKREPL_NO_FUSE", exists("/dev/loop-control"), "loop devices")
@@ -79,8 +79,7 @@ func (d *disk) ioctl(request uint) error {
 	return unix.IoctlSetInt(int(f.Fd()), request, 0)
 }
 
-// freeze makes a server's disk hang: for so short that nobody notices, or until the
-// round ends.
+// freeze hangs a server's disk, either too briefly to be noticed or until the round ends.
 func (x *chaos) freeze(s *server) {
 	d := x.disks[s.id]
 	d.freeze(x.t)
@@ -112,9 +111,8 @@ func (x *chaos) fill(s *server) {
 	})
 }
 
-// replace takes a server's data away, while all are healthy, and does what an operator
-// does who gives it a new disk: whoever remembers it forgets what it had, and it is
-// filled from the others.
+// replace wipes one server of a healthy cluster and acts like an operator after a disk swap: the others
+// forget the server, and it is resynced.
 func (x *chaos) replace() {
 	c := x.c
 	x.awaitHealthy()

@@ -14,13 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// TestChaos does everything at once on real processes in network namespaces: kill
-// -9, SIGSTOP, networks cut in one direction or whole, disks that hang or are full,
-// data directories that vanish, clocks that jump from one life of a server to the
-// next, and an operator who promotes and forgets whenever the program lets him without
-// a flag. Clients write and read all the time, libnbd's among them; what they may see is
-// checked at each read. When all is over every server becomes healthy and holds the same,
-// also as nbdcopy and QEMU read it. Why no clock on the wall jumps here: chaos_clock_test.go.
+// TestChaos combines all faults on real processes in network namespaces: kill -9, SIGSTOP, one-way and full
+// partitions, hung and full disks, lost data directories, clock jumps between restarts, and an operator
+// running promote and forget without flags. Clients, including libnbd, write throughout, and every read is
+// checked. At the end all servers must be healthy and equal, also as read by nbdcopy and QEMU.
+// chaos_clock_test.go explains why wall clocks do not jump.
 func TestChaos(t *testing.T) {
 	rng := newRand(t)
 	servers := []string{"a", "b", "c"}[:2+min(1, rng.IntN(4))]
@@ -60,8 +58,8 @@ func TestChaos(t *testing.T) {
 	x.figures()
 }
 
-// over waits until all clients have gone on, stops them, and looks whether every server
-// holds what it may: through its export, by others' clients, and in its image.
+// over waits until all clients make progress, stops them, and checks each server's data through its export,
+// with third-party clients, and in its image.
 func (x *chaos) over() {
 	x.load.awaitWrites(x.c, 100, time.Minute)
 	if x.libnbd != nil {
@@ -117,7 +115,7 @@ func chaosTime(t *testing.T) time.Duration {
 // replaceEvery: after one round of so many a server's data directory is taken away.
 const replaceEvery = 8
 
-// chaos is who takes part, and what is broken now.
+// chaos holds the participants and the active faults.
 type chaos struct {
 	t         *testing.T
 	c         *cluster
@@ -133,7 +131,7 @@ type chaos struct {
 	done      map[string]int
 }
 
-// round breaks one to three things, lets an operator act, and mends them in any order.
+// round injects one to three faults, runs the operator, and repairs the faults in random order.
 func (x *chaos) round() {
 	for range 1 + x.rng.IntN(3) {
 		x.hurt()
@@ -159,9 +157,8 @@ func (x *chaos) healAll() {
 	x.mend = nil
 }
 
-// awaitHealthy waits until all are in sync, as an operator does who obeys the status: a server that
-// left again and again, or was forgotten, has to keep up for long before it is taken back by itself,
-// which it does not while this host is busy.
+// awaitHealthy follows the advice of status until all servers are in sync. A server that flapped or was
+// forgotten is readmitted automatically only after a long probation, which it may never pass on a busy host.
 func (x *chaos) awaitHealthy() {
 	x.t.Helper()
 	x.c.await(time.Minute, "all are healthy", func() (whole bool, how string) {
@@ -246,7 +243,7 @@ func (x *chaos) hurt() {
 }
 
 func (x *chaos) kill(s *server) {
-	x.disks[s.id].thaw(x.t) // what hangs in a write outlives every signal
+	x.disks[s.id].thaw(x.t) // a process that is stuck in a write ignores all signals
 	s.signal(syscall.SIGCONT)
 	s.kill()
 }
@@ -256,7 +253,7 @@ func (x *chaos) cut(to, from *server) {
 	x.mend = append(x.mend, func() { x.n.heal(to.id, from.id) })
 }
 
-// operate is an operator who uses no flag: whatever is allowed is safe.
+// operate runs a random command without flags, which must be either refused or safe.
 func (x *chaos) operate() {
 	s := x.c.servers[x.rng.IntN(len(x.c.servers))]
 	args, what := []string{"promote", volumeName}, "promote"

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// toolWait bounds one run of somebody else's program.
+// toolWait bounds one run of an external program.
 const toolWait = 2 * time.Minute
 
-// tool runs somebody else's program and fails the test when it fails.
+// tool runs an external program and fails the test if it fails.
 func tool(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	need(t, name)
@@ -40,8 +40,7 @@ func randomFile(t *testing.T, dir, name string, mib int) string {
 	return path
 }
 
-// TestClientsOfOthers runs the programs that people use with NBD servers at the
-// master and at a slave.
+// TestClientsOfOthers runs common NBD clients against the master and a slave.
 func TestClientsOfOthers(t *testing.T) {
 	need(t, "nbdinfo", "nbdcopy", "qemu-img", "qemu-io", "fio", "dd", "cmp")
 	c := startCluster(t, setup{size: "64MiB"})

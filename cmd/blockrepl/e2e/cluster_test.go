@@ -23,7 +23,7 @@ const volumeName = "vol0"
 type setup struct {
 	servers     []string
 	witness     string // one more server, which votes and holds no data
-	async       string // and one whose copy nobody waits for
+	async       string // one more server with an asynchronous copy
 	size        string
 	keep        string
 	onDegraded  string
@@ -31,8 +31,7 @@ type setup struct {
 	peerTimeout time.Duration
 	ioTimeout   time.Duration
 	defaults    bool // the servers' own times, in the place of these two
-	// top gives more lines for a server's configuration, before its tables; tables
-	// gives more tables.
+	// top returns extra top-level keys for a server's configuration, and tables extra tables.
 	top, tables func(s *server) string
 	// host and prefix place a server elsewhere than on loopback.
 	host   func(id string) string
@@ -51,8 +50,8 @@ type cluster struct {
 	servers []*server
 }
 
-// newCluster writes the configurations and starts nothing. What still runs at the
-// end of the test is killed; logs are printed when it failed.
+// newCluster writes the configurations but starts nothing. The test's cleanup kills the remaining servers and
+// prints their logs after a failure.
 func newCluster(t *testing.T, o setup) *cluster {
 	t.Helper()
 	if o.servers == nil {
@@ -143,7 +142,7 @@ func startCluster(t *testing.T, o setup) *cluster {
 	return c
 }
 
-// end kills what still runs.
+// end kills the remaining servers.
 func (c *cluster) end() {
 	for _, s := range c.servers {
 		if s.cmd != nil {
@@ -152,7 +151,7 @@ func (c *cluster) end() {
 		}
 	}
 	for _, s := range c.servers {
-		// Of a killed server the exit status says nothing; its log does.
+		// A killed server has no useful exit status, so check its log.
 		if text, err := os.ReadFile(s.log); err == nil && (bytes.Contains(text, []byte("DATA RACE")) || bytes.Contains(text, []byte("\npanic: "))) {
 			c.t.Errorf("server %s: a data race or a panic, see its log:\n%s", s.id, s.tail(200))
 		}
@@ -211,16 +210,15 @@ func (c *cluster) others(s *server) []*server {
 	return list
 }
 
-// await polls until ok says that it is so, and fails the test when it never does;
-// what names it and ok's text says how it stands.
+// await polls ok until it returns true. On a timeout it fails the test with what and the last text from ok.
 func (c *cluster) await(within time.Duration, what string, ok func() (bool, string)) {
 	c.t.Helper()
 	how := ""
 	c.awaitOr(within, what, func() (done bool) { done, how = ok(); return done }, func() string { return how })
 }
 
-// awaitOr is await with a text that is made only when the test fails: a server that hangs takes
-// statusWait to tell nothing.
+// awaitOr is like await, but builds the text only on failure, because querying a hung server takes
+// statusWait.
 func (c *cluster) awaitOr(within time.Duration, what string, ok func() bool, how func() string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), within)
@@ -244,8 +242,8 @@ func (c *cluster) awaitOr(within time.Duration, what string, ok func() bool, how
 	}
 }
 
-// awaitDoor waits until clients reach a server that was started just now. A write that
-// completes does not say so: it may have been durable there before the server ended.
+// awaitDoor waits until a restarted server accepts clients. A completed write does not prove that, since it
+// may have been durable there before the restart.
 func (c *cluster) awaitDoor(s *server) {
 	c.t.Helper()
 	c.await(soon, fmt.Sprintf("server %s takes clients", s.id), func() (bool, string) {
@@ -258,7 +256,7 @@ func (c *cluster) awaitDoor(s *server) {
 	})
 }
 
-// awaitVolume waits until a server's view of the volume is as ok says.
+// awaitVolume waits until a server's view of the volume satisfies ok.
 func (c *cluster) awaitVolume(s *server, within time.Duration, what string, ok func(*client.VolumeStatus) bool) *client.VolumeStatus {
 	c.t.Helper()
 	var last *client.VolumeStatus
@@ -283,8 +281,7 @@ func summary(v *client.VolumeStatus) string {
 	return s
 }
 
-// awaitHealthy waits until every server that runs says healthy. With all running
-// that means: all in sync.
+// awaitHealthy waits until every running server reports healthy. If all are running, all are then in sync.
 func (c *cluster) awaitHealthy() {
 	c.t.Helper()
 	c.awaitHealthyWithin(soon)
@@ -299,10 +296,8 @@ func (c *cluster) awaitHealthyWithin(within time.Duration) {
 	}
 }
 
-// awaitWhole waits until the master waits for all others. It is the last to ask before a
-// master is killed and another one promoted: with on_degraded = continue a slave that was
-// silent for peer_timeout, as on a busy machine, may have been left out since all were
-// healthy, and nobody else could let it in again.
+// awaitWhole waits until the master has all servers in sync. Call it right before killing a master: with
+// on_degraded = continue, a busy host may have got a slave excluded, and only the master can readmit it.
 func (c *cluster) awaitWhole(m *server) {
 	c.t.Helper()
 	c.awaitVolume(m, soon, "all are in sync", func(v *client.VolumeStatus) bool {
@@ -312,7 +307,7 @@ func (c *cluster) awaitWhole(m *server) {
 	})
 }
 
-// master waits for a server that serves as master, and gives it.
+// master waits for a serving master and returns it.
 func (c *cluster) master() *server {
 	c.t.Helper()
 	var m *server
@@ -349,8 +344,8 @@ func (c *cluster) slave() *server {
 	return nil
 }
 
-// promote makes s the master, plainly, or saying that the old master is dead when
-// the program asks for that. It gives the flags that were needed.
+// promote makes s the master, declaring the old one dead if the program requires that. It returns the flags
+// that it used.
 func (c *cluster) promote(s *server) []string {
 	c.t.Helper()
 	return c.promoteVolume(s, volumeName)

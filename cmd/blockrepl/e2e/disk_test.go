@@ -24,9 +24,8 @@ const (
 	diskVolume  = "disk1"
 )
 
-// TestProgramUsesAVolumeWhileItsMastersFail: with package client alone a program creates a volume,
-// writes, reads and removes it, and hears nothing of a master that hangs, is killed, or comes back with
-// old writes in its hands.
+// A program creates, writes, reads and removes a volume using only package client. It sees no error when a
+// master hangs, is killed, or returns with stale writes.
 func TestProgramUsesAVolumeWhileItsMastersFail(t *testing.T) {
 	c := startCluster(t, setup{size: "1MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -101,7 +100,7 @@ func TestProgramUsesAVolumeWhileItsMastersFail(t *testing.T) {
 		} else {
 			m.signal(syscall.SIGCONT)
 		}
-		more(200) // what it still held would show now
+		more(200) // its stale writes would show up now
 		c.await(soon, "all servers are in sync again", func() (bool, string) {
 			v, err := c.leads(diskVolume).volumeNamed(diskVolume)
 			return err == nil && v.State == client.StateHealthy, fmt.Sprint(v, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// eventsOf reads what `blockrepl events --json` or a hook has written.
+// eventsOf parses the output of `blockrepl events --json` or of a hook.
 func eventsOf(t *testing.T, text string) (list []client.StateChange) {
 	t.Helper()
 	for line := range strings.Lines(text) {
@@ -36,7 +36,7 @@ func readIfThere(path string) string {
 	return string(b)
 }
 
-// names are what tells events from each other, whichever server told them.
+// names returns keys that identify events regardless of the reporting server.
 func names(list []client.StateChange) (names []string) {
 	for _, e := range list {
 		if e.Fact != "" {
@@ -49,8 +49,8 @@ func names(list []client.StateChange) (names []string) {
 	return names
 }
 
-// TestEventsTellWhoReplacedADeadMaster: the one that takes over runs its hook, whoever is asked tells it
-// once, all servers may have been killed since, and whoever follows misses nothing.
+// The new master runs its hook. Every server reports the takeover once, even after all were killed, and
+// --follow misses nothing.
 func TestEventsTellWhoReplacedADeadMaster(t *testing.T) {
 	dir := t.TempDir()
 	hook := filepath.Join(dir, "hook")

@@ -23,14 +23,13 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// failover measures how long a program waits that writes and fsyncs files on a mounted ext4 when its master
-// fails. The servers have their default settings, and each a network namespace. It asserts no time: that is
-// for who reads the figures.
+// failover measures how long a master's failure stalls a program that writes and fsyncs files on ext4. The
+// servers use default settings, each in its own network namespace. Times are reported, not asserted.
 type failover struct {
 	t *testing.T
 	c *cluster
 	n *network
-	// look gives the state of the program, and begins a new count of its longest step if it is to.
+	// look returns the program's state. With begin it resets the longest step.
 	look func(begin bool) fsLoadState
 }
 
@@ -187,7 +186,7 @@ func TestFailoverPauses(t *testing.T) {
 // relay shows a volume that the Go client has open to programs that know one server only.
 type relay struct{ d *client.Disk }
 
-// serveRelay gives the volume's address.
+// serveRelay returns the volume's address.
 func serveRelay(t *testing.T, c *cluster) (uri string) {
 	t.Helper()
 	var addrs []client.Addr

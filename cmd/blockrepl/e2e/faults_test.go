@@ -55,7 +55,7 @@ func ballast(t *testing.T, dir string, leave int64) (path string) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	// In steps: ext4 keeps what a refused call had got, and needs blocks for itself.
+	// Allocate in steps: ext4 keeps the blocks of a failed call, and needs some for metadata.
 	n, step := int64(st.Bavail)*st.Bsize-leave, int64(16<<20)
 	for at := int64(0); n-at > 0 && step >= 4096; {
 		size := min(step, n-at)
@@ -87,7 +87,7 @@ func roomyCluster(t *testing.T, o setup) (c *cluster, disks map[string]string, h
 	return c, disks, h, l
 }
 
-// awaitFull waits until the status of a server says that there is no room on one.
+// awaitFull waits until a server reports that writes wait for disk space.
 func (c *cluster) awaitFull(at *server, id string) {
 	c.t.Helper()
 	c.awaitVolume(at, soon, "says what "+id+" lacks", func(v *client.VolumeStatus) bool {
@@ -105,13 +105,12 @@ func empty(t *testing.T, paths ...string) {
 	}
 }
 
-// TestWritesWaitWhileADiskIsFull fills the disk of a slave, then of the master: writes
-// wait, every server lives, and when there is room again writes go on by themselves.
+// TestWritesWaitWhileADiskIsFull fills the disk of a slave, then of the master. No server fails, and writes
+// resume once there is room.
 func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 	c, disks, h, l := roomyCluster(t, setup{})
 	for _, id := range []string{"b", "a"} {
-		// First below what is kept in reserve, but above what records that are numbered
-		// already may use; then to the last byte.
+		// First cut into the reserve but leave room for the numbered records, then take the last byte.
 		full := []string{ballast(t, disks[id], 32<<20)}
 		c.awaitFull(c.server("a"), id)
 		full = append(full, ballast(t, disks[id], 0))
@@ -129,17 +128,15 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 	c.ended(l)
 }
 
-// TestServerStartsOnAFullDisk kills the master on a disk that is filled to the last byte. It
-// starts in the room of its ballast, serves reads and says what it lacks; writes wait, and go
-// on by themselves when there is room.
+// TestServerStartsOnAFullDisk kills the master on a completely full disk. It restarts in the space of its
+// ballast, serves reads and reports the shortage. Writes resume once there is room.
 func TestServerStartsOnAFullDisk(t *testing.T) {
 	c, disks, h, l := roomyCluster(t, setup{})
 	a := c.server("a")
 	full := []string{ballast(t, disks["a"], 0)}
 	c.awaitFull(a, "a")
 	a.kill()
-	// What the journal has freed meanwhile, but not the room of its own ballast, where that is gone
-	// already: with that nobody promises a start.
+	// Take the space that the journal has freed since, except that of a deleted ballast, which a start needs.
 	var leave int64
 	if _, err := os.Stat(filepath.Join(disks["a"], "data", "journal", "BALLAST")); errors.Is(err, os.ErrNotExist) {
 		leave = 64 << 20

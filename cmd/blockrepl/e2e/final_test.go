@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What holds at the end of every run.
+// The checks at the end of every run.
 
 // finish waits until all servers have applied the same, stops them, and checks
 // that all images are equal, that all journals are equal as far as two servers
@@ -35,7 +35,7 @@ func (c *cluster) finish() {
 		stopped.Sub(quiet).Round(time.Millisecond), time.Since(stopped).Round(time.Millisecond))
 }
 
-// quiesce waits until nothing is under way on any server and gives the last number.
+// quiesce waits until all servers are idle and returns the last number.
 func (c *cluster) quiesce() uint64 {
 	c.t.Helper()
 	c.awaitHealthy()
@@ -82,8 +82,7 @@ func (c *cluster) imagesEqual() {
 	}
 }
 
-// differAt gives the first byte at which two files differ, -1 when they are equal. What
-// both have as a hole is not read.
+// differAt returns the first offset at which two files differ, or -1. It skips common holes.
 func differAt(a, b string) (int64, error) {
 	fa, sizea, err := openSized(a)
 	if err != nil {
@@ -122,8 +121,7 @@ func differAt(a, b string) (int64, error) {
 	}
 }
 
-// TestImagesAreComparedBehindHoles: what tells that two images are equal sees a byte between
-// holes, and takes zeroes for what a hole reads as.
+// The image comparison must find a byte between holes, and treat a hole as zeroes.
 func TestImagesAreComparedBehindHoles(t *testing.T) {
 	const size, at = 8 << 20, 5<<20 + 3
 	image := func(name string, off int64, p ...byte) string {
@@ -163,8 +161,7 @@ func openSized(path string) (*os.File, int64, error) {
 	return f, info.Size(), nil
 }
 
-// dataFrom is where a file's next data begins, or its end; off itself where the file
-// system does not tell.
+// dataFrom returns the offset of a file's next data, or its size. Without SEEK_DATA it returns off.
 func dataFrom(f *os.File, off, size int64) int64 {
 	next, err := unix.Seek(int(f.Fd()), off, unix.SEEK_DATA)
 	switch {
@@ -179,8 +176,8 @@ func dataFrom(f *os.File, off, size int64) int64 {
 // comparedMax bounds how many of the last records are compared one by one.
 const comparedMax = 20000
 
-// journalsGood verifies every journal and compares the records through last.
-// What is above it was numbered while the servers stopped one after the other.
+// journalsGood verifies every journal and compares the records through last. Later records were numbered
+// while the servers were stopping.
 func (c *cluster) journalsGood(last uint64) {
 	c.t.Helper()
 	var first *server

@@ -22,7 +22,7 @@ import (
 
 const (
 	fsFiles     = 24
-	fsPageBytes = 4096 // O_DIRECT wants whole ones
+	fsPageBytes = 4096 // O_DIRECT needs whole pages
 	fsPagesMax  = 16   // of one file
 	// fsPace leaves the processors some rest: pauses are to come from the servers.
 	fsPace = 40 * time.Millisecond
@@ -32,7 +32,7 @@ const (
 	fsRecovery = 90 * time.Second
 )
 
-// fsLoadState is what a load tells the test on the host.
+// fsLoadState is a load's report to the test on the host.
 type fsLoadState struct {
 	Dir     string
 	Steps   uint64        // completed, each a write with fsync and a read
@@ -57,7 +57,7 @@ type fsLoad struct {
 	began time.Time // of the step under way, zero when there is none
 }
 
-// fsFile is what a file holds: nothing before its first version.
+// fsFile describes a file's content. Version 0 is empty.
 type fsFile struct {
 	version uint64
 	pages   int

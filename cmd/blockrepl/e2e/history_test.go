@@ -10,9 +10,8 @@ import (
 
 const blockBytes = 4096
 
-// history knows what a read of each block may return. A block has one writer,
-// which numbers its writes; what is written names block and version, so every
-// read says which write it saw.
+// history tracks the versions that a read of each block may return. Each block has one writer, and the data
+// contains block and version, so a read identifies the write that it saw.
 //
 // The rule, from the promises: a read returns no version below the newest that
 // completed, or that another read returned, before it began; none that was not
@@ -41,7 +40,7 @@ func newHistory(rng *rand.Rand, blocks int) *history {
 // at is where a block begins in the volume, in bytes.
 func (h *history) at(block int) int64 { return h.base + int64(block)*blockBytes }
 
-// ask gives the next version of a block.
+// ask returns the next version of a block.
 func (h *history) ask(block int) uint64 {
 	b := &h.blocks[block]
 	b.mu.Lock()
@@ -80,8 +79,8 @@ func operation(version uint64) uint16 {
 
 const blockMagic = 0x626c6f636b74657a
 
-// content is what a version of a block has. Each sector names block and version,
-// so a mixture is seen; half of it compresses.
+// content returns the data of a block's version, half of it compressible. Each sector contains block and
+// version, which exposes torn writes.
 func (h *history) content(block int, version uint64) []byte {
 	p := make([]byte, blockBytes)
 	if version == 0 || operation(version) != cmdWrite {
@@ -99,8 +98,7 @@ func (h *history) content(block int, version uint64) []byte {
 	return p
 }
 
-// check says what is wrong with bytes that a read of the block returned; floor is
-// what h.floor said before it began.
+// check validates the result of a read. floor is the value of h.floor before the read began.
 func (h *history) check(block int, floor uint64, p []byte) error {
 	b := &h.blocks[block]
 	b.mu.Lock()

@@ -37,8 +37,8 @@ func (c *cluster) joins(id, pki string, by *server) *server {
 	return s
 }
 
-// TestServerJoinsARunningCluster: nobody edits the file of another server, and all know the new one after a
-// restart, too, also the one that was away when it came.
+// A join needs no edits on other servers. All know the new server after a restart, including one that was
+// down during the join.
 func TestServerJoinsARunningCluster(t *testing.T) {
 	pki := filepath.Join(t.TempDir(), "pki")
 	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
@@ -99,7 +99,7 @@ func TestServerJoinsARunningCluster(t *testing.T) {
 	victim.start()
 	c.awaitHealthy()
 
-	// d moves: its own file says so, and the others hear it.
+	// d changes its address in its own file, and the others learn it.
 	before := d.peers
 	d.peers = fmt.Sprintf("127.0.0.1:%d", freePort(t))
 	text, err := os.ReadFile(d.conf)

@@ -1,7 +1,7 @@
 package e2e
 
-// mountBookmarks looks at what both volumes held at a bookmark, as docs/bookmarks.md has it, while they are in use. A
-// file that was fsynced before is there, though only the file system's journal may have it yet: it needs a replay.
+// mountBookmarks mounts bookmarks of both volumes while they are in use, as in docs/bookmarks.md. A file
+// fsynced earlier must be there, which may require a replay of the file system's journal.
 func (r *rig) mountBookmarks() {
 	for _, v := range r.m.mounts {
 		r.m.run("echo old >%[1]s/text && sync -f %[1]s/text", v.dir)

@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// What this test binary does inside a machine, where init.sh starts it: it runs
-// commands for the test on the host, and keeps loads on file systems.
+// Inside a machine, init.sh starts this test binary as a guest, which runs commands and file system loads for
+// the test on the host.
 
 const (
-	// guestVariable tells the binary that it is in a machine.
+	// guestVariable is set inside a machine.
 	guestVariable = "BLOCKREPL_GUEST"
 	guestPort     = 80
 	// guestCommandMax bounds a command line.
@@ -54,7 +54,7 @@ func answer(w http.ResponseWriter, v any) {
 	}
 }
 
-// run has the shell do what the body says. What it leaves running needs an output of its own.
+// run executes the request body in a shell. Background processes must redirect their output.
 func (g *guest) run(w http.ResponseWriter, r *http.Request) {
 	line, err := io.ReadAll(http.MaxBytesReader(w, r.Body, guestCommandMax))
 	if err != nil {
@@ -99,7 +99,7 @@ func (g *guest) states(w http.ResponseWriter, _ *http.Request) {
 	answer(w, states)
 }
 
-// end stops the load on a directory and tells whether all its bytes are right.
+// end stops the load on a directory and verifies its files.
 func (g *guest) end(w http.ResponseWriter, r *http.Request) {
 	dir := r.FormValue("dir")
 	g.mu.Lock()

@@ -21,9 +21,8 @@ const (
 	machineCommandWait = 2 * time.Minute
 )
 
-// machine is a Linux kernel of its own, which runs as a program (User-mode Linux) on the servers' network. It sees
-// the files of this host, and what it writes is in its memory. This test binary runs there too (guest) and takes
-// its commands.
+// machine is a User-mode Linux kernel on the servers' network. It sees the host's files and keeps its own
+// writes in memory. This test binary runs inside as the guest and accepts commands.
 type machine struct {
 	t       *testing.T
 	c       *cluster // whose volumes it uses
@@ -32,7 +31,7 @@ type machine struct {
 	mounts  []*mount
 }
 
-// kernelDir finds the kernel that a test wants, "new" or "old".
+// kernelDir returns the directory of the "new" or the "old" kernel.
 func kernelDir(t *testing.T, kernel string) string {
 	t.Helper()
 	if os.Getenv("BLOCKREPL_KERNEL") == "old" {
@@ -164,7 +163,7 @@ func (m *machine) try(command string) (output string, err error) {
 	return r.Output, nil
 }
 
-// run is try for what must succeed.
+// run is like try, but fails the test on an error.
 func (m *machine) run(format string, args ...any) string {
 	m.t.Helper()
 	command := fmt.Sprintf(format, args...)

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// What a machine does with volumes: attach, mount, write and verify.
+// A machine attaches, mounts, writes and verifies volumes.
 
 // mount is a volume with a file system that a machine has mounted, and a load on that.
 type mount struct {
@@ -67,8 +67,7 @@ func (m *machine) startLoad(dir, kind string) {
 	}
 }
 
-// loads gives the state of each load, by directory; with mark their longest steps are
-// measured anew.
+// loads returns the state of each load by directory. With mark it resets their longest steps.
 func (m *machine) loads(mark bool) map[string]fsLoadState {
 	m.t.Helper()
 	var list []fsLoadState
@@ -93,7 +92,7 @@ func (m *machine) awaitSteps() {
 	m.c.await(fsRecovery, "all loads go on", func() (bool, string) {
 		how := ""
 		for dir, s := range m.loads(false) {
-			if s.Failed == "" && s.Steps < from[dir].Steps+fsSteps { // of one that failed, unharmed tells
+			if s.Failed == "" && s.Steps < from[dir].Steps+fsSteps { // unharmed reports failed loads
 				how += fmt.Sprintf("%s: %d steps of %d, waits since %v\n", dir, s.Steps-from[dir].Steps, fsSteps, s.Waits)
 			}
 		}
@@ -113,8 +112,8 @@ func (m *machine) endLoad(dir string) {
 	}
 }
 
-// kernelComplaint is what the kernel logs about a file system or device that was harmed.
-// Dead connections are no harm.
+// kernelComplaint matches kernel messages about a damaged file system or device, but not about dead
+// connections.
 var kernelComplaint = regexp.MustCompile(`(?i).*(I/O error|EXT4-fs (error|warning)|aborted|read-only|XFS \(.*(error|shut|corrupt)|blocked for more than|BUG:|WARNING:).*`)
 
 // unharmed looks at each load, which fails where it can't write, and at the kernel's log.

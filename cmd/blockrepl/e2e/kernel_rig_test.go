@@ -50,8 +50,8 @@ func startRig(t *testing.T, kernel string, o setup) *rig {
 	return r
 }
 
-// scenario runs one as a test of its own, and looks at what all promise. The first that harms a file system is
-// the last: the others would only say so again.
+// scenario runs a subtest and checks the common invariants. Once a file system is damaged the rest are
+// skipped, since they would fail for the same reason.
 func (r *rig) scenario(name string, run func()) {
 	whole := r.t
 	report := func(t *testing.T) {

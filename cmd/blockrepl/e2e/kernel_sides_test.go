@@ -7,9 +7,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// TestKernelClientStaysOnItsSide: a copy is cut off from the other one, from the witness and from the client, and
-// somebody promotes it, since he takes the other for dead. When the cable is back, the mounted file system never gets to
-// the side that lacks its writes: it goes on where it was, at the latest when people have chosen that side.
+// A copy is cut off from the other copy, the witness and the client, and is promoted by mistake. When the
+// network heals, the mounted file system must never reach the side that lacks its writes. It resumes on its
+// own side, at the latest when the operator chooses that side.
 func TestKernelClientStaysOnItsSide(t *testing.T) {
 	r := startRig(t, "new", setup{size: "64MiB", servers: []string{"a", "b"}, witness: "c", onDegraded: "majority"})
 	v := r.m.mount(volumeName, "ext4")

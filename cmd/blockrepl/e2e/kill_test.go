@@ -31,7 +31,7 @@ func TestNoCompletedWriteIsLostByKillingAnyServer(t *testing.T) {
 		s.start()
 		l.awaitWrites(c, 1, soon)
 		waits = append(waits, time.Since(began))
-		// What is under way completes; the set is whole again or about to be.
+		// Pending writes complete; all servers are in sync again or about to be.
 		if reader := c.servers[rng.IntN(len(c.servers))]; round%2 == 0 {
 			c.awaitDoor(reader)
 			if err := h.readAll(reader, ""); err != nil {
@@ -76,7 +76,7 @@ func TestNoCompletedWriteIsLostByKillAndPromotion(t *testing.T) {
 		s := c.servers[rng.IntN(len(c.servers))]
 		m := c.master()
 		wasMaster := m == s
-		c.awaitWhole(m) // promotion is safe only for who is in sync
+		c.awaitWhole(m) // only an in-sync server can be promoted safely
 		s.kill()
 		if wasMaster {
 			began := time.Now()

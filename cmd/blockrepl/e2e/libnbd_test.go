@@ -18,9 +18,8 @@ import (
 	"time"
 )
 
-// The clients that people use, in chaos: libnbd writes and reads beside the load of
-// nbdtest's client, which could be wrong in the way that the server is; nbdcopy and
-// QEMU read the whole device at the end.
+// Chaos also uses third-party clients, because nbdtest's client could share a mistake with the server. libnbd
+// writes and reads throughout; nbdcopy and QEMU read the whole device at the end.
 
 // othersClients reports whether they are installed. Where changes are checked
 // (CI=true) they must be.
@@ -57,9 +56,8 @@ func libnbdPython() string {
 	return ""
 }
 
-// libnbdClient has a range of the volume for itself, and does there what a careful
-// person does: attach at some server, look at everything, write, flush, read it back;
-// when the connection breaks or nothing is answered attach at another server.
+// libnbdClient owns a range of the volume. It attaches, checks the range, writes, flushes and reads back, and
+// switches servers when the connection breaks or stalls.
 type libnbdClient struct {
 	t       *testing.T
 	h       *history // of its range
@@ -74,7 +72,7 @@ type libnbdClient struct {
 	out *bufio.Reader
 	err *output
 
-	writes, flushes, reads, opens atomic.Uint64 // what completed
+	writes, flushes, reads, opens atomic.Uint64 // completed requests
 }
 
 // libnbdBlocks is the size of the client's range, libnbdBase where it begins.
@@ -247,8 +245,7 @@ func (n *libnbdClient) read(first, blocks int) *libnbdRequest {
 	return r
 }
 
-// took does a batch and takes what was answered into the history. up is false when the
-// connection broke.
+// took runs a batch and records the replies in the history. up is false if the connection broke.
 func (n *libnbdClient) took(batch []*libnbdRequest) (up bool, err error) {
 	if err := n.do(batch...); err != nil {
 		return false, err
@@ -314,8 +311,8 @@ func (n *libnbdClient) do(batch ...*libnbdRequest) error {
 	return nil
 }
 
-// wholeDevice reads all of every server's export by nbdcopy: there must be what the
-// histories say, zeroes where nobody wrote, and the same for QEMU through all servers.
+// wholeDevice reads every server's export with nbdcopy and QEMU. The data must match the histories and be
+// zero elsewhere.
 func (c *cluster) wholeDevice(histories ...*history) {
 	c.t.Helper()
 	c.quiesce()

@@ -32,7 +32,7 @@ type load struct {
 	home []*server // where clients go
 }
 
-// loadSetup is how many clients there are and what they do.
+// loadSetup configures the clients of a load.
 type loadSetup struct {
 	clients int
 	depth   int           // writes at once of each client
@@ -46,8 +46,8 @@ type loadSetup struct {
 	only string
 }
 
-// loadPause leaves servers that share a machine with their clients some of it. What is written
-// without a pause proves no more, and is compared at the end.
+// loadPause leaves some CPU to the servers. More writes would prove nothing more and slow down the final
+// comparison.
 const loadPause = 2 * time.Millisecond
 
 // startLoad begins the clients at the servers given.
@@ -112,7 +112,7 @@ func (l *load) ended() bool {
 	}
 }
 
-// awaitWrites waits until n more writes have completed, and gives how long that took.
+// awaitWrites waits for n more completed writes and returns the time taken.
 func (l *load) awaitWrites(c *cluster, n uint64, within time.Duration) time.Duration {
 	l.t.Helper()
 	began, from := time.Now(), l.writes.Load()
@@ -129,7 +129,7 @@ func (l *load) awaitWrites(c *cluster, n uint64, within time.Duration) time.Dura
 		return how
 	})
 	if l.t.Failed() {
-		l.t.FailNow() // a client said why
+		l.t.FailNow() // a client has logged the reason
 	}
 	return time.Since(began)
 }

@@ -95,7 +95,7 @@ func exists(paths ...string) bool {
 	return true
 }
 
-// newRand gives the generator of a random test and prints its seed.
+// newRand returns a random generator and logs its seed.
 func newRand(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())

@@ -9,9 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// TestMajorityReplacesServersWithoutACommand: with on_degraded = majority clients go on
-// although the master hangs, a slave dies, and the next master dies, and nobody is told to
-// do anything.
+// With on_degraded = majority, clients continue without an operator although the master hangs, a slave dies,
+// and the next master dies.
 func TestMajorityReplacesServersWithoutACommand(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond})
 	rng := newRand(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// leave takes a server out of what the end of the test compares; it runs on until then.
+// leave exempts a server from the final comparison. It keeps running until the test ends.
 func (c *cluster) leave(s *server) {
 	c.servers = c.others(s)
 	c.t.Cleanup(func() {
@@ -21,7 +21,7 @@ func (c *cluster) leave(s *server) {
 	})
 }
 
-// rewrite writes a server's configuration anew, as an operator would.
+// rewrite regenerates a server's configuration file.
 func (c *cluster) rewrite(s *server) {
 	c.t.Helper()
 	if err := os.WriteFile(s.conf, []byte(c.toml(s)), 0o644); err != nil {
@@ -55,7 +55,7 @@ func TestTwoCopiesAndAWitnessOutliveAnIsolatedOne(t *testing.T) {
 	c.goesOnWithoutEach(c.server("w"), upset{"is isolated", func(s *server) { n.unplug(s.id) }, func(s *server) { n.plug(s.id) }})
 }
 
-// upset is what happens to a server, and what ends it.
+// upset is a fault of a server and its repair.
 type upset struct {
 	what        string
 	begin, over func(*server)
@@ -123,7 +123,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	c.promote(b)
 	c.awaitVolume(b, soon, "leads", func(v *client.VolumeStatus) bool { return v.Role == "master" && v.State != client.StateSuspended })
 	wantExit(t, b.command("member", "remove", volumeName, "a", "--dry-run"), 0, "would")
-	a.kill() // it hears of it when it is back
+	a.kill() // it learns of its removal when it returns
 	wantExit(t, b.command("member", "remove", volumeName, "a"), 0, "is removed")
 	l.awaitWrites(c, 50, soon)
 	a.start()
@@ -149,7 +149,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	c.awaitHealthy()
 	c.awaitWhole(c.master())
 
-	// What they are stays with them, whatever the files say.
+	// The saved membership overrides the files after a restart.
 	for _, s := range c.servers {
 		s.stop(syscall.SIGTERM)
 		s.start()
@@ -177,7 +177,7 @@ func TestWitnessBecomesACopy(t *testing.T) {
 		p := peerOf(v, "far")
 		return p.State == "live" && !p.InSync && p.Role == client.RoleAsync
 	})
-	w.stop(syscall.SIGTERM) // what it knows of the volume it reads now
+	w.stop(syscall.SIGTERM) // forces it to load its saved state
 	w.start()
 	c.awaitVolume(m, soon, "the witness answers", func(v *client.VolumeStatus) bool { return v.Votes.Answer == 3 })
 	// Bugs: the first waited for its time-out, and the witness went on to name a size that was no longer so.

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// move gives a server other ports, by its own configuration and a reload. Nobody edits the files of the others.
+// move changes a server's ports in its own file only, and reloads it.
 func (c *cluster) move(s *server) {
 	c.t.Helper()
 	text, err := os.ReadFile(s.conf)
@@ -55,7 +55,7 @@ func TestServersMoveToOtherPortsUnderLoad(t *testing.T) {
 		t.Errorf("%d links were made anew", n)
 	}
 	c.awaitHealthy()
-	// What another server's file says is outdated. Each finds all others, whoever starts first.
+	// The files now have outdated addresses. The servers must find each other in any start order.
 	for _, s := range c.servers {
 		s.kill()
 		s.start()

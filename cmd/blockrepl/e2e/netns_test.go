@@ -73,7 +73,7 @@ func (n *network) unplug(id string) {
 // plug undoes unplug.
 func (n *network) plug(id string) { n.t.Helper(); tool(n.t, "ip", "link", "set", n.ports[id], "up") }
 
-// deafen makes to not hear from any more: one direction of one path.
+// deafen drops the packets of one direction between two servers.
 func (n *network) deafen(to, from string) { n.rule("-A", to, from) }
 
 // heal undoes deafen.

@@ -77,8 +77,7 @@ func TestResizeIsOneStepOnAllServers(t *testing.T) {
 	c.ended(l)
 }
 
-// TestStaleReadsNeedNoMaster: an export with stale=ok answers with its server's own
-// prefix although nobody else is there; an ordinary one waits.
+// With all other servers down, an export with stale=ok reads the local copy, while an ordinary one waits.
 func TestStaleReadsNeedNoMaster(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB"})
 	m, s := c.master(), c.slave()
@@ -124,8 +123,7 @@ func TestStaleReadsNeedNoMaster(t *testing.T) {
 	c.finish()
 }
 
-// TestInitKeepsAnImage creates a volume from what one server's image holds; the
-// others copy what differs.
+// TestInitKeepsAnImage creates a volume from one server's image. The others copy the differences.
 func TestInitKeepsAnImage(t *testing.T) {
 	c := newCluster(t, setup{size: "16MiB"})
 	image := randomFile(t, t.TempDir(), "image", 16)

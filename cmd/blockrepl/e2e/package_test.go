@@ -14,15 +14,15 @@ import (
 	"testing"
 )
 
-// packageRoot is a root directory of its own with a package database, a shell, and a systemctl
-// that notes what it is asked for. Nothing of this host's packages or services is touched.
+// packageRoot is a separate root directory with a package database, a shell, and a mock systemctl. The host's
+// packages and services are not touched.
 type packageRoot struct {
 	t   *testing.T
 	dir string
 	env []string
 }
 
-// packageTools are what the package's scripts call, besides what is noted.
+// packageTools are the programs that the package's scripts call, apart from the mocks.
 var packageTools = []string{"sh", "grep", "sed", "ls", "rm", "sleep"}
 
 func newPackageRoot(t *testing.T) *packageRoot {
@@ -90,7 +90,7 @@ func (r *packageRoot) copyTool(name string) {
 	}
 }
 
-// dpkg runs it on this root, and gives what it said and what systemctl was asked for.
+// dpkg runs dpkg on this root and returns its output and the calls to systemctl.
 func (r *packageRoot) dpkg(args ...string) (said, asked string) {
 	r.t.Helper()
 	_ = os.Remove(r.path("asked")) // the first time it is not there
@@ -229,7 +229,7 @@ func TestPackageKeepsDataWhateverHappensToIt(t *testing.T) {
 	}
 }
 
-// systemctlMock keeps in files what runs and what is enabled.
+// systemctlMock tracks the running and enabled units in files.
 const systemctlMock = `#!/bin/sh
 echo "$*" >>/asked
 has() { while read -r unit; do [ "$unit" != "$2" ] || return 0; done <"$1"; return 1; }

@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// wantExit checks a command's exit status, and that what it says as an error is
-// one line that names the program.
+// wantExit checks a command's exit status and output. An error must be one line that starts with the
+// program's name.
 func wantExit(t *testing.T, o outcome, code int, says ...string) {
 	t.Helper()
 	if o.code != code {
@@ -30,8 +30,8 @@ func wantExit(t *testing.T, o outcome, code int, says ...string) {
 	}
 }
 
-// awaitExit gives a command until it does what is wanted. While a server is paused, as on
-// a busy machine, the others rightly answer that it is silent: a survey asks for 250 ms.
+// awaitExit repeats a command until it has the expected result. A survey waits only 250 ms, so on a busy host
+// a server may be reported as silent.
 func (c *cluster) awaitExit(s *server, command string, code int, says ...string) {
 	c.t.Helper()
 	var o outcome
@@ -52,7 +52,7 @@ func alone(t *testing.T, c *cluster) *load {
 	return l
 }
 
-// ended stops the load and checks what is left of it, everywhere.
+// ended stops the load and verifies its data on every server.
 func (c *cluster) ended(l *load) {
 	c.t.Helper()
 	l.stop()
@@ -111,7 +111,7 @@ func TestPromotionAfterTheMasterDied(t *testing.T) {
 			began := time.Now()
 			m.kill()
 			wantExit(t, m.command("status"), 6, m.admin)
-			// Of a third server that is silent just now it says the same.
+			// The same warning may also name a third server that is briefly silent.
 			promoted := []string{next.id + " is master of", "warning: " + m.id, " must not be promoted"}
 			if onDegraded == "continue" {
 				c.awaitExit(next, "promote "+volumeName+" --dry-run", 3, "--old-master-dead")
@@ -135,9 +135,8 @@ func TestPromotionAfterTheMasterDied(t *testing.T) {
 	}
 }
 
-// TestForgetLetsWritesGoOnAndBarsTheForgotten: with suspend writes wait for a
-// slave that is away, until the operator gives it up; it can then not be
-// promoted before it is in sync again.
+// With suspend, writes wait for an absent slave until the operator forgets it. It then cannot be promoted
+// until it is back in sync.
 func TestForgetLetsWritesGoOnAndBarsTheForgotten(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
@@ -161,8 +160,8 @@ func TestForgetLetsWritesGoOnAndBarsTheForgotten(t *testing.T) {
 	c.ended(l)
 }
 
-// TestTailOfTheOldMasterIsSetAside: what only the old master had was completed to
-// nobody; it is quarantined there, listed, and in nobody's image.
+// Records that only the old master had were never acknowledged. It quarantines and lists them, and they reach
+// no image.
 func TestTailOfTheOldMasterIsSetAside(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB"})
 	m := c.master()
@@ -350,7 +349,7 @@ func TestStopHandsMastershipOver(t *testing.T) {
 	c.ended(l)
 }
 
-// TestAllServersStoppedAtOnceEndInTime: there is nobody to hand over to.
+// A stop must finish in time even if no server can take over.
 func TestAllServersStoppedAtOnceEndInTime(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
@@ -369,8 +368,7 @@ func TestAllServersStoppedAtOnceEndInTime(t *testing.T) {
 	c.ended(l)
 }
 
-// TestCommandsSayWhatIsWrong: exit status and one line for what an operator can
-// get wrong.
+// Each operator mistake yields an exit status and a one-line error.
 func TestCommandsSayWhatIsWrong(t *testing.T) {
 	c := startCluster(t, setup{size: "16MiB"})
 	m, s := c.master(), c.slave()

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// rotate gives every server keys of a new authority, in files; nobody is told.
+// rotate replaces every server's key files with those of a new authority, without a reload.
 func rotate(t *testing.T, c *cluster, pki string) {
 	t.Helper()
 	fresh := filepath.Join(t.TempDir(), "pki")
@@ -31,7 +31,7 @@ func rotate(t *testing.T, c *cluster, pki string) {
 	}
 }
 
-// reload sends SIGHUP and waits until the log says that it was taken.
+// reload sends SIGHUP and waits for the confirmation in the log.
 func (c *cluster) reload(s *server) {
 	c.t.Helper()
 	taken := func() int { return strings.Count(s.tail(1000), "configuration reloaded") }
@@ -40,8 +40,7 @@ func (c *cluster) reload(s *server) {
 	c.await(soon, "server "+s.id+" reloads", func() (bool, string) { return taken() > before, s.tail(5) })
 }
 
-// TestKeysOfPeersRotateWithoutARestart: a link that stands goes on, one that is made
-// anew uses the new keys, whoever dials.
+// Existing links stay up, and new ones use the new keys in both directions.
 func TestKeysOfPeersRotateWithoutARestart(t *testing.T) {
 	pki := t.TempDir()
 	// A server that is paused on a busy machine must not cost the link that is to last.

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestClusterIsSeenAndCommandedFromAWorkstation asks with certificates alone: every server shows the same
-// cluster, a dead one is a line of it, and who may only look changes nothing.
+// A workstation needs only a certificate. Every server shows the same cluster, including a dead server, and a
+// view certificate cannot change anything.
 func TestClusterIsSeenAndCommandedFromAWorkstation(t *testing.T) {
 	need(t, "nbdinfo")
 	c, pki := startTLSCluster(t)

@@ -11,8 +11,8 @@ import (
 // peer_timeout = 2s one that is waited for costs that; a busy machine alone costs some of this.
 const pauseMost = 500 * time.Millisecond
 
-// TestRollingRestartStopsNoWrite: one server after the other is stopped in order and started again,
-// the master last, as in an upgrade. Whoever writes through another one hardly notices.
+// The servers restart gracefully one by one, the master last, as in an upgrade. A client of another server
+// sees only short pauses.
 func TestRollingRestartStopsNoWrite(t *testing.T) {
 	for k, policy := range []string{"majority", "continue"} { // through the next master, and through a slave
 		t.Run(policy, func(t *testing.T) {
@@ -98,7 +98,7 @@ func startPausesAs(t *testing.T, s *server, query string) *pauses {
 // longest is how long the longest write took since it was asked last.
 func (p *pauses) longest() time.Duration { return <-p.took }
 
-// end stops the writes and gives their number.
+// end stops the writes and returns their count.
 func (p *pauses) end() int {
 	close(p.quit)
 	return <-p.n

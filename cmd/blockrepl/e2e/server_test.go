@@ -109,8 +109,7 @@ func (s *server) kill() {
 	s.cmd = nil
 }
 
-// stop asks the server to stop and checks that it does, in time and with status 0.
-// It gives how long that took.
+// stop signals the server, checks that it exits in time with status 0, and returns the time taken.
 func (s *server) stop(sig syscall.Signal) time.Duration {
 	s.t.Helper()
 	began := time.Now()
@@ -187,7 +186,7 @@ func (s *server) volumeNamed(name string) (*client.VolumeStatus, error) {
 	return nil, fmt.Errorf("status of %s: has no %s", s.id, name)
 }
 
-// outcome is what a command did.
+// outcome is the result of a command.
 type outcome struct {
 	code           int
 	stdout, stderr string
@@ -237,7 +236,7 @@ func (s *server) uri(query string) string {
 	return uri
 }
 
-// tail gives the end of the server's log.
+// tail returns the end of the server's log.
 func (s *server) tail(lines int) string {
 	text, err := os.ReadFile(s.log)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// setupWithin is what the page promises, from bare hosts to a mounted disk that fails over.
+// setupWithin is the documented time from bare hosts to a mounted disk that fails over.
 const setupWithin = 5 * time.Minute
 
 // bareHost is a network namespace with an /etc, a /run and a /var/lib of its own, in which
@@ -137,7 +137,7 @@ func (h *bareHost) status(t *testing.T, c *cluster) *client.VolumeStatus {
 	return v
 }
 
-// section gives the indented lines below a heading of a page.
+// section returns the indented lines below a heading of a page.
 func section(t *testing.T, page, heading string) []string {
 	t.Helper()
 	text, err := os.ReadFile(page)
@@ -156,8 +156,8 @@ func section(t *testing.T, page, heading string) []string {
 	return lines
 }
 
-// TestPageSetsUpThreeBareHosts types what the page says, and what the program says then, on three
-// hosts that have nothing, mounts the volume, kills its master, and finds the file at another one.
+// TestPageSetsUpThreeBareHosts runs the commands of the page, and those that they print, on three empty
+// hosts. It mounts the volume, kills the master, and reads the file from another server.
 func TestPageSetsUpThreeBareHosts(t *testing.T) {
 	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/fuse", "/dev/loop-control"), "root, /dev/fuse and /dev/loop-control")
 	need(t, "nbdfuse", "losetup", "mount", "fusermount3", "mkfs.ext4")

@@ -11,7 +11,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// register is the model of one block: a read gives what the last write left.
+// register models one block: a read returns the last write.
 var register = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		byBlock := map[int][]porcupine.Operation{}
@@ -47,7 +47,7 @@ type access struct {
 	value uint64
 }
 
-// recorder takes down who did what when, on one clock.
+// recorder logs the operations of all clients on one clock.
 type recorder struct {
 	mu    sync.Mutex
 	began time.Time

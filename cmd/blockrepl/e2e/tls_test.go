@@ -148,8 +148,7 @@ func TestTLSForClientsAndPeers(t *testing.T) {
 	c.finish()
 }
 
-// TestServerOfAnotherAuthorityIsNoPeer gives one server certificates that the
-// others do not trust: the volume does not come into being.
+// The volume is not created while one server has certificates that the others do not trust.
 func TestServerOfAnotherAuthorityIsNoPeer(t *testing.T) {
 	pki, other := filepath.Join(t.TempDir(), "pki"), filepath.Join(t.TempDir(), "pki")
 	for _, dir := range []string{pki, other} {

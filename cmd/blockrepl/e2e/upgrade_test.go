@@ -108,7 +108,7 @@ func TestDataOfReleasedVersionsOpensWhole(t *testing.T) {
 	}
 }
 
-// readsAs compares the whole volume, as a server gives it, with want.
+// readsAs reads the whole volume from a server and compares it with want.
 func readsAs(t *testing.T, s *server, want []byte) {
 	t.Helper()
 	conn, err := dial(s, "readonly")
@@ -127,8 +127,8 @@ func readsAs(t *testing.T, s *server, want []byte) {
 	}
 }
 
-// TestServersAreUpgradedTogether exchanges the program of all servers of a volume that is written to:
-// what docs/maintenance.md says of an upgrade from a version that speaks another protocol.
+// TestServersAreUpgradedTogether upgrades all servers under load, as docs/maintenance.md describes for
+// incompatible protocol versions.
 func TestServersAreUpgradedTogether(t *testing.T) {
 	old := releasedProgram(t)
 	c := newCluster(t, setup{onDegraded: "majority"})
@@ -141,7 +141,7 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 	l := startLoad(t, newHistory(rng, killBlocks), rng, loadSetup{clients: 1, depth: 8, reads: 2, only: "db", wait: 10 * time.Second}, c.servers...)
 	l.awaitWrites(c, 50, soon)
 
-	// One alone takes no part, and says why.
+	// A single upgraded server cannot join, and logs the reason.
 	first := c.slave()
 	first.stop(syscall.SIGTERM)
 	first.program = program
@@ -181,7 +181,7 @@ func releasedProgram(t *testing.T) string {
 	}
 	dir := t.TempDir()
 	tool(t, "sh", "-c", "git -C \"$(git rev-parse --show-toplevel)\" archive "+releasedCommit+" | tar -x -C "+dir)
-	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(dir, "released"), "./cmd/blockrepl") // not for each dir anew
+	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(dir, "released"), "./cmd/blockrepl") // cacheable across directories
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", releasedCommit, err, out)

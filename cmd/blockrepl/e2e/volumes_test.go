@@ -77,7 +77,7 @@ func TestVolumesComeAndGoUnderKills(t *testing.T) {
 		}
 		return len(left) == 0, strings.Join(left, "; ")
 	})
-	// What is in a journal belongs to a volume that is there, or can be restored.
+	// Every log in a journal must belong to a live or restorable volume.
 	for _, s := range c.servers {
 		var list client.VolumeList
 		if out := s.command("volume", "list", "--json"); json.Unmarshal([]byte(out.stdout), &list) != nil {
@@ -97,8 +97,8 @@ func TestVolumesComeAndGoUnderKills(t *testing.T) {
 	}
 }
 
-// entriesLeft names what a server's catalog has but for volumes that can be restored, and for the word that one
-// is gone, which is kept until all have heard it.
+// entriesLeft lists a server's catalog entries, except restorable volumes and tombstones, which stay until
+// all servers have acknowledged them.
 func entriesLeft(t *testing.T, s *server) (left []string) {
 	dir := filepath.Join(s.dir, "volumes")
 	files, err := os.ReadDir(dir)
@@ -115,8 +115,8 @@ func entriesLeft(t *testing.T, s *server) (left []string) {
 	return left
 }
 
-// volumeUser types commands until they are done, and asks another server after each refusal. What was cut off
-// may be done all the same.
+// volumeUser retries each command at another server until it succeeds. An interrupted command may still have
+// taken effect.
 type volumeUser struct {
 	c     *cluster
 	t     *testing.T
@@ -133,7 +133,7 @@ func (u *volumeUser) volume(want string, args ...string) {
 			return
 		}
 		ask := []*server{s}
-		if want == "" { // one that has just started may not have heard of it yet
+		if want == "" { // a server that has just started may not know of it yet
 			ask = u.c.servers
 		}
 		if !slices.ContainsFunc(ask, func(s *server) bool { return !u.sees(s, want, args[1]) }) {
