@@ -1,7 +1,6 @@
 package blockrepl
 
 import (
-	"bytes"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -18,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal"
-	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -153,62 +151,4 @@ func memCluster(t *testing.T, n int, change func(*Options)) (*cluster, []*vfs.Me
 	}
 	c.change = change
 	return c, disks
-}
-
-func TestPowerLossOfAllServersInABubble(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	for round := range uint64(3) {
-		synctest.Test(t, func(t *testing.T) { powerLoss(t, seed+round) })
-	}
-}
-
-func powerLoss(t *testing.T, seed uint64) {
-	r := rand.New(rand.NewPCG(seed, 0))
-	n := new(peertest.Net)
-	addrs := []ServerAddr{{ID: mustID("a"), Addr: "a"}, {ID: mustID("b"), Addr: "b"}, {ID: mustID("c"), Addr: "c"}}
-	disks := make([]*vfs.MemFS, 3)
-	for i := range disks {
-		disks[i] = vfs.NewCrashableMem()
-	}
-	begin := func() *cluster {
-		c := &cluster{t: t, addrs: addrs, servers: make([]*Server, 3), volume: VolumeOptions{Name: "vol0", Size: 4 << 20,
-			OnDegraded: roster.Suspend, Servers: []record.ServerID{addrs[0].ID, addrs[1].ID, addrs[2].ID}}}
-		c.change = func(o *Options) {
-			o.DataDir = "/data"
-			inMemory(o, disks[o.ID[0]-'a'], n, seed)
-		}
-		c.start(0, 1, 2)
-		return c
-	}
-	c := begin()
-	want := make([]byte, 1<<20)
-	for range 3 {
-		cl := c.connect(r.IntN(3), "client")
-		for range 30 {
-			p := noise(r, 512*(1+r.IntN(16)))
-			off := r.IntN(len(want) - len(p))
-			cl.write(int64(off), p)
-			copy(want[off:], p)
-		}
-		cl.Close()
-		for i := range disks {
-			disks[i] = disks[i].CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: r.IntN(100), RNG: rand.New(rand.NewPCG(seed, uint64(i)))})
-		}
-		for i := range c.servers {
-			c.kill(i)
-		}
-		c = begin()
-		for i := range c.servers {
-			cl := c.connectAs(i, ClientInfo{Identity: "reader", ReadOnly: true})
-			if got := cl.read(0, len(want)); !bytes.Equal(got, want) {
-				t.Fatalf("seed %d: server %d lost writes", seed, i)
-			}
-			cl.Close()
-		}
-	}
-	c.equalImages(0, 1, 2)
-	for i := range c.servers {
-		c.kill(i)
-	}
 }

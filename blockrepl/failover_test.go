@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/resync"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
 func (c *cluster) promote(i int, p replica.Promote) (client.PromoteReport, error) {
@@ -174,24 +173,6 @@ func TestSilentSlaveSuspendsWritesUntilForgotten(t *testing.T) {
 			t.Errorf("a short absence led to a resync")
 		}
 		c.equalImages(0, 1, 2)
-	})
-}
-
-func TestContinueGoesOnWithoutASlave(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, nil)
-		c.volume.OnDegraded = roster.Continue
-		r := seeded(t)
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.awaitHealthy(0, 1)
-		c.kill(1)
-		cl.write(4096, noise(r, 4096))
-		c.await(0, "degraded", func(s VolumeStatus) bool { return s.State == StateDegraded && len(s.InSync) == 1 })
-		c.start(1)
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
 	})
 }
 

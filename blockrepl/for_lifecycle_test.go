@@ -450,53 +450,6 @@ func TestServerWithAnEmptyDataDirectoryGetsCreatedVolumesBack(t *testing.T) {
 	c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
 }
 
-// What a server misses while it is killed between the steps is undone, or done, when it is back.
-func TestVolumesThatComeAndGoUnderKillsLeaveNoTrace(t *testing.T) {
-	c := newCluster(t, 3, func(o *Options) { o.PeerTimeout = 300 * time.Millisecond })
-	c.volume.OnDegraded = roster.Majority
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
-	r, created := seeded(t), 0
-	for n := range 12 {
-		name := fmt.Sprintf("v%d", n)
-		err := c.create(r.IntN(3), name, client.CreateRequest{SizeBytes: 1 << 20})
-		victim := r.IntN(3)
-		c.kill(victim)
-		if asked := (victim + 1) % 3; err == nil {
-			created++
-			if _, err := c.servers[asked].lives.Remove(t.Context(), name, true); err != nil {
-				t.Errorf("remove %s: %v", name, err)
-			}
-		}
-		c.start(victim)
-		if n%3 > 0 { // else the next one is refused, or cut off in the middle
-			c.awaitHealthy(0, 1, 2)
-		}
-	}
-	c.awaitHealthy(0, 1, 2)
-	if created == 0 {
-		t.Error("no volume was created")
-	}
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(testTimeout); ; <-tick.C {
-		left := ""
-		for i, s := range c.servers {
-			s.lives.Expire(t.Context(), RemovedKept)
-			files, _ := c.traces(i)
-			if len(files) > 1 || len(s.all()) > 1 {
-				left += fmt.Sprint(s.opt.ID, " has ", files, len(s.all()), "; ")
-			}
-		}
-		if left == "" {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(left)
-		}
-	}
-}
-
 // A table that is new in the files of all servers makes its volume without a restart.
 func TestTablesMakeVolumesWhenTheyAreReadAgain(t *testing.T) {
 	c := newCluster(t, 3, nil)

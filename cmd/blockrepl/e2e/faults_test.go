@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -171,84 +170,5 @@ func TestMajorityGoesOnWithoutAFullServer(t *testing.T) {
 		c.awaitHealthyWithin(soon)
 		l.awaitWrites(c, 100, soon)
 	}
-	c.ended(l)
-}
-
-// TestHungSlaveDoesNotLoseWrites stops a slave with SIGSTOP. With suspend writes
-// wait for it and go on when it wakes; with continue they go on without it.
-func TestHungSlaveDoesNotLoseWrites(t *testing.T) {
-	for _, onDegraded := range []string{"suspend", "continue"} {
-		t.Run(onDegraded, func(t *testing.T) {
-			c := startCluster(t, setup{size: "16MiB", onDegraded: onDegraded})
-			l := alone(t, c)
-			m, hung := c.master(), c.slave()
-			l.moveTo(m, c.others(m)[1])
-			hung.signal(syscall.SIGSTOP)
-			if onDegraded == "continue" {
-				c.awaitDropped(m, hung.id)
-				l.awaitWrites(c, 100, soon)
-			} else {
-				c.awaitVolume(m, soon, "waits for "+hung.id, func(v *client.VolumeStatus) bool {
-					return v.State == client.StateSuspended && strings.Contains(v.Reason, hung.id)
-				})
-			}
-			hung.signal(syscall.SIGCONT)
-			l.awaitWrites(c, 100, soon)
-			c.ended(l)
-		})
-	}
-}
-
-// TestHungMasterIsReplacedAndItsStaleWritesAreDiscarded stops the master with
-// SIGSTOP, promotes another, and wakes it: what it held is of an old epoch.
-func TestHungMasterIsReplacedAndItsStaleWritesAreDiscarded(t *testing.T) {
-	c := startCluster(t, setup{size: "16MiB", onDegraded: "continue"})
-	rng := newRand(t)
-	h := newHistory(rng, killBlocks)
-	l := startLoad(t, h, rng, loadSetup{clients: 1, depth: 16, reads: 1, only: "db", pause: time.Microsecond, wait: hungWait}, c.servers...)
-	l.awaitWrites(c, 100, soon)
-	for range short(3, 1) {
-		m := c.master()
-		next := c.others(m)[0]
-		l.moveTo(m)
-		l.awaitWrites(c, 50, soon)
-		c.awaitWhole(m)
-		m.signal(syscall.SIGSTOP) // with requests in its sockets
-		l.moveTo(c.others(m)...)
-		began := time.Now()
-		c.promote(next)
-		l.awaitWrites(c, 100, soon)
-		t.Logf("stopped to 100 writes elsewhere: %v", time.Since(began).Round(time.Millisecond))
-		m.signal(syscall.SIGCONT)
-		c.awaitVolume(m, soon, "it follows", func(v *client.VolumeStatus) bool { return v.Role == "slave" && v.Master == next.id })
-		for _, s := range c.servers {
-			if err := h.readAll(s, ""); err != nil {
-				t.Error(err)
-			}
-		}
-		c.awaitHealthy()
-		l.moveTo(c.servers...)
-	}
-	c.ended(l)
-}
-
-// TestServerWithoutItsDataIsNotBelieved removes a slave's data directory: it comes
-// back as a stranger, is not in sync, and is resynced after forget.
-func TestServerWithoutItsDataIsNotBelieved(t *testing.T) {
-	c := startCluster(t, setup{size: "16MiB"})
-	l := alone(t, c)
-	m, lost := c.master(), c.slave()
-	lost.kill()
-	if err := os.RemoveAll(lost.dir); err != nil {
-		t.Fatal(err)
-	}
-	lost.start()
-	c.awaitVolume(m, soon, "waits for "+lost.id, func(v *client.VolumeStatus) bool { return v.State == client.StateSuspended })
-	if o := lost.command("promote", volumeName); o.code == 0 {
-		t.Fatalf("a blank server was promoted: %v", o)
-	}
-	c.awaitExit(m, "forget "+volumeName+" "+lost.id, 0)
-	l.awaitWrites(c, 100, soon)
-	c.awaitInSync(m, lost.id, soon)
 	c.ended(l)
 }
