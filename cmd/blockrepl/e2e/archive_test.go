@@ -37,6 +37,7 @@ func (s *s3) kill() {
 // TestVolumeComesBackFromS3: the store is killed while clients write, and starts again; then the volume is restored
 // under another name, as it was, by a server that another one passes the command on to.
 func TestVolumeComesBackFromS3(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("versitygw"); err != nil {
 		lacks(t, "versitygw in the PATH; `make s3` builds it")
 	}

@@ -10,6 +10,7 @@ import (
 // One server starts as master of all volumes. The balance command moves two away, and after a crash a server
 // gets one back automatically. A client writes throughout without errors.
 func TestMastersAreSpreadWhileClientsWrite(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond,
 		top: func(*server) string { return "balance = \"auto\"\n" },
 		tables: func(*server) string {

@@ -22,6 +22,7 @@ cat ranges`
 // Third-party clients copy only the changed blocks. A clone survives the loss of its master and gets its name
 // once it is complete.
 func TestBackupsAndClonesOfBookmarks(t *testing.T) {
+	t.Parallel()
 	need(t, "nbdinfo", "nbdcopy", "qemu-img", "qemu-io", "awk", "cmp", "dd")
 	c := startCluster(t, setup{onDegraded: "majority", peerTimeout: 500 * time.Millisecond})
 	dir := t.TempDir()

@@ -30,6 +30,9 @@
 // It runs this test binary, too: that takes commands from the test on the host, and keeps a load on each mounted
 // file system.
 //
+// Tests that mostly wait call t.Parallel. A test must not do so if it measures pauses, compiles, moves
+// much data, or creates a network: all networks of a process share one subnet.
+//
 // With -short each test does less; all together take about a minute.
 //
 // Goroutines: each load starts one a client and its stop waits for them; each

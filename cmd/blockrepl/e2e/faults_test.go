@@ -107,6 +107,7 @@ func empty(t *testing.T, paths ...string) {
 // TestWritesWaitWhileADiskIsFull fills the disk of a slave, then of the master. No server fails, and writes
 // resume once there is room.
 func TestWritesWaitWhileADiskIsFull(t *testing.T) {
+	t.Parallel()
 	c, disks, h, l := roomyCluster(t, setup{})
 	for _, id := range []string{"b", "a"} {
 		// First cut into the reserve but leave room for the numbered records, then take the last byte.
@@ -130,6 +131,7 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 // TestServerStartsOnAFullDisk kills the master on a completely full disk. It restarts in the space of its
 // ballast, serves reads and reports the shortage. Writes resume once there is room.
 func TestServerStartsOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	c, disks, h, l := roomyCluster(t, setup{})
 	a := c.server("a")
 	full := []string{ballast(t, disks["a"], 0)}

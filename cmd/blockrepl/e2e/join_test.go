@@ -40,6 +40,7 @@ func (c *cluster) joins(id, pki string, by *server) *server {
 // A join needs no edits on other servers. All know the new server after a restart, including one that was
 // down during the join.
 func TestServerJoinsARunningCluster(t *testing.T) {
+	t.Parallel()
 	pki := filepath.Join(t.TempDir(), "pki")
 	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
 	c := newCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string {

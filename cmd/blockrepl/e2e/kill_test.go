@@ -16,6 +16,7 @@ const killBlocks = 512
 // moment of the load, again and again, starts it again and reads everything back.
 // Writes wait meanwhile (suspend).
 func TestNoCompletedWriteIsLostByKillingAnyServer(t *testing.T) {
+	t.Parallel()
 	rng := newRand(t)
 	c := startCluster(t, setup{size: "16MiB", shared: true, peerTimeout: 500 * time.Millisecond})
 	h := newHistory(rng, killBlocks)
@@ -116,6 +117,7 @@ func TestNoCompletedWriteIsLostByKillAndPromotion(t *testing.T) {
 // TestAllServersKilledAtOnceLoseNothing is the power cut of a whole room, as far as
 // kill -9 goes: everything acknowledged is there when they come back.
 func TestAllServersKilledAtOnceLoseNothing(t *testing.T) {
+	t.Parallel()
 	rng := newRand(t)
 	c := startCluster(t, setup{size: "16MiB", shared: true, peerTimeout: 500 * time.Millisecond})
 	h := newHistory(rng, killBlocks)

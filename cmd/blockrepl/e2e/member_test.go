@@ -32,6 +32,7 @@ func (c *cluster) rewrite(s *server) {
 // TestTwoCopiesAndAWitnessFailOver: whichever of the three is killed or hangs, clients go on
 // without a command.
 func TestTwoCopiesAndAWitnessFailOver(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{servers: []string{"a", "b"}, witness: "w", size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond})
 	w := c.server("w")
 	if _, err := os.Stat(w.image()); err == nil {
@@ -91,6 +92,7 @@ func (c *cluster) goesOnWithoutEach(w *server, upsets ...upset) {
 // TestServersOfAVolumeChangeUnderLoad: a fourth server is added that the others learn of by a
 // reload, the first one removed, and a dead one replaced, while clients write.
 func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, setup{servers: []string{"a", "b", "c", "d"}, size: "16MiB", onDegraded: "majority"})
 	d := c.server("d")
 	all := c.servers
@@ -164,6 +166,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 
 // TestWitnessBecomesACopy, without a restart, and an asynchronous copy is never waited for.
 func TestWitnessBecomesACopy(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{servers: []string{"a", "b"}, witness: "w", async: "far", size: "16MiB", onDegraded: "majority"})
 	w, far := c.server("w"), c.server("far")
 	rng := newRand(t)

@@ -28,6 +28,7 @@ func (c *cluster) move(s *server) {
 // TestServersMoveToOtherPortsUnderLoad: all addresses change, one server after the other, and no client, link or
 // restart notices.
 func TestServersMoveToOtherPortsUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", shared: true})
 	var writing []*pauses
 	for _, s := range c.servers {

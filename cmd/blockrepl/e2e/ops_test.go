@@ -20,6 +20,7 @@ import (
 // the server's back: verify finds them at a fixed number, while clients write, and
 // --repair copies the master's.
 func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
+	t.Parallel()
 	rng := newRand(t)
 	c := startCluster(t, setup{size: "64MiB", onDegraded: "continue"})
 	m, s := c.master(), c.slave()
@@ -50,6 +51,7 @@ func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 
 // TestResizeIsOneStepOnAllServers makes the volume larger under load.
 func TestResizeIsOneStepOnAllServers(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
 	s := c.slave()
@@ -79,6 +81,7 @@ func TestResizeIsOneStepOnAllServers(t *testing.T) {
 
 // With all other servers down, an export with stale=ok reads the local copy, while an ordinary one waits.
 func TestStaleReadsNeedNoMaster(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m, s := c.master(), c.slave()
 	block := []byte(strings.Repeat("seen", 128))
@@ -125,6 +128,7 @@ func TestStaleReadsNeedNoMaster(t *testing.T) {
 
 // TestInitKeepsAnImage creates a volume from one server's image. The others copy the differences.
 func TestInitKeepsAnImage(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, setup{size: "16MiB"})
 	image := randomFile(t, t.TempDir(), "image", 16)
 	a := c.server("a")

@@ -73,6 +73,7 @@ func (c *cluster) ended(l *load) {
 // TestSwitchoverLosesNothingAndAnswersNoError moves mastership around while a
 // client writes. A dry run before each changes nothing.
 func TestSwitchoverLosesNothingAndAnswersNoError(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
 	var gaps []time.Duration
@@ -101,6 +102,7 @@ func TestSwitchoverLosesNothingAndAnswersNoError(t *testing.T) {
 // TestPromotionAfterTheMasterDied: with suspend two of three can know that nothing
 // is missing; with continue the operator must say that the old master is dead.
 func TestPromotionAfterTheMasterDied(t *testing.T) {
+	t.Parallel()
 	for _, onDegraded := range []string{"suspend", "continue"} {
 		t.Run(onDegraded, func(t *testing.T) {
 			c := startCluster(t, setup{size: "16MiB", onDegraded: onDegraded})
@@ -138,6 +140,7 @@ func TestPromotionAfterTheMasterDied(t *testing.T) {
 // With suspend, writes wait for an absent slave until the operator forgets it. It then cannot be promoted
 // until it is back in sync.
 func TestForgetLetsWritesGoOnAndBarsTheForgotten(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
 	m := c.master()
@@ -163,6 +166,7 @@ func TestForgetLetsWritesGoOnAndBarsTheForgotten(t *testing.T) {
 // Records that only the old master had were never acknowledged. It quarantines and lists them, and they reach
 // no image.
 func TestTailOfTheOldMasterIsSetAside(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m := c.master()
 	next, third := c.others(m)[0], c.others(m)[1]
@@ -214,6 +218,7 @@ func TestTailOfTheOldMasterIsSetAside(t *testing.T) {
 // TestSplitBrainIsNamedAndResolved makes the one mistake that continue allows: the
 // master went on alone, and another is promoted without its writes.
 func TestSplitBrainIsNamedAndResolved(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "continue"})
 	m := c.master()
 	next, third := c.others(m)[0], c.others(m)[1]
@@ -370,6 +375,7 @@ func TestAllServersStoppedAtOnceEndInTime(t *testing.T) {
 
 // Each operator mistake yields an exit status and a one-line error.
 func TestCommandsSayWhatIsWrong(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m, s := c.master(), c.slave()
 	c.awaitExit(m, "status", 0, "healthy")

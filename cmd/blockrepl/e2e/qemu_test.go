@@ -85,6 +85,7 @@ func (q *qemuClient) outlives(fault, end func()) {
 }
 
 func TestQEMUOutlivesAServerThatIsKilled(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m := c.master()
 	host, port, _ := strings.Cut(m.nbd, ":")

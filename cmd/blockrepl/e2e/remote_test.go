@@ -9,6 +9,7 @@ import (
 // A workstation needs only a certificate. Every server shows the same cluster, including a dead server, and a
 // view certificate cannot change anything.
 func TestClusterIsSeenAndCommandedFromAWorkstation(t *testing.T) {
+	t.Parallel()
 	need(t, "nbdinfo")
 	c, pki := startTLSCluster(t)
 	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--admin", "eve", "--view", "wall"), 0, "admin-eve", "view-wall")

@@ -88,6 +88,7 @@ func dialTLS(t *testing.T, s *server, dir, query string) *nbdClient {
 
 // TestTLSForClientsAndPeers uses the certificates of `blockrepl cert` both ways.
 func TestTLSForClientsAndPeers(t *testing.T) {
+	t.Parallel()
 	need(t, "nbdinfo", "nbdcopy", "qemu-io", "nbd-client", "cmp")
 	c, pki := startTLSCluster(t)
 	m, s := c.master(), c.slave()
@@ -150,6 +151,7 @@ func TestTLSForClientsAndPeers(t *testing.T) {
 
 // The volume is not created while one server has certificates that the others do not trust.
 func TestServerOfAnotherAuthorityIsNoPeer(t *testing.T) {
+	t.Parallel()
 	pki, other := filepath.Join(t.TempDir(), "pki"), filepath.Join(t.TempDir(), "pki")
 	for _, dir := range []string{pki, other} {
 		wantExit(t, cli(t, "cert", "--dir", dir, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
@@ -178,6 +180,7 @@ func TestServerOfAnotherAuthorityIsNoPeer(t *testing.T) {
 // read-only, or takes it over when it asks to, and then the first is cut off
 // without an error reply.
 func TestOneIdentityWrites(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m, s := c.master(), c.slave()
 	block := func(text string) []byte { return []byte(strings.Repeat(text, 128)) }
