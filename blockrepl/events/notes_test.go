@@ -17,7 +17,7 @@ import (
 func TestEveryNoteHasAKindOrIsDeliberatelyNone(t *testing.T) {
 	found := map[string]bool{}
 	var sources strings.Builder
-	for _, dir := range []string{"../replica", ".."} {
+	for _, dir := range []string{"../replica", "../refill", ".."} {
 		paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)
