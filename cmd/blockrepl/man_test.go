@@ -3,16 +3,19 @@ package main
 import (
 	"bytes"
 	"os/exec"
-	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
 func TestEachCommandHasAManualPage(t *testing.T) {
 	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
-	pages := manPages(app)
+	pages, err := manPages(app)
+	if err != nil {
+		t.Fatal(err)
+	}
 	walk(app.Commands, []string{"blockrepl"}, func(words []string, c *cli.Command) {
 		name := strings.Join(words, "-")
 		page, ok := pages[name]
@@ -34,32 +37,39 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 	if len(pages) < 20 {
 		t.Errorf("%d pages, want one a command", len(pages))
 	}
-	plain := regexp.MustCompile(`(?m)(^'|^\.[^A-Za-z]|[^\\]-|[^\\]\\[^-&e(f]).*$`)
-	for name, page := range pages {
-		_, body, _ := strings.Cut(page, "\n") // whose first line has the date
-		if m := plain.FindString(body); m != "" {
-			t.Errorf("%s: the formatter takes this for its own: %q", name, m)
-		}
-	}
 }
 
-// The manual shows what the help does, as it can be copied into a shell.
-func TestManualPageIsSetAsWritten(t *testing.T) {
+// Neither Markdown nor roff may alter the help text, because readers copy it into a shell.
+func TestManualPagesRenderTheHelpVerbatim(t *testing.T) {
 	if _, err := exec.LookPath("groff"); err != nil {
 		t.Skip("needs groff")
 	}
-	page := manPages(newApp(&bytes.Buffer{}, &bytes.Buffer{}))["blockrepl-cert"]
-	cmd := exec.CommandContext(t.Context(), "groff", "-man", "-K", "utf8", "-T", "utf8", "-ww", "-P-cbou")
-	cmd.Stdin = strings.NewReader(page)
-	var errs bytes.Buffer
-	cmd.Stderr = &errs
-	out, err := cmd.Output()
-	if err != nil || errs.Len() > 0 {
-		t.Fatalf("groff: %v: %s", err, errs.String())
+	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
+	pages, err := manPages(app)
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, want := range []string{"nbdinfo 'nbds://host-a/vol0?tls-certificates=pki/client-db1'", "--valid TIME", "ca/ca-cert.pem, ca/ca-key.pem          the authority"} {
-		if !strings.Contains(string(out), want) {
-			t.Errorf("the page lacks %q:\n%s", want, out)
+	walk(app.VisibleCommands(), []string{"blockrepl"}, func(words []string, c *cli.Command) {
+		cmd := exec.CommandContext(t.Context(), "groff", "-man", "-K", "utf8", "-T", "utf8", "-ww", "-P-cbou")
+		cmd.Stdin = strings.NewReader(pages[strings.Join(words, "-")])
+		var errs bytes.Buffer
+		cmd.Stderr = &errs
+		out, err := cmd.Output()
+		if err != nil || errs.Len() > 0 {
+			t.Fatalf("%v: groff: %v: %s", words, err, &errs)
 		}
-	}
+		lines := strings.Split(c.UsageText+"\n"+c.Description, "\n")
+		for _, o := range term.OptionTexts(c.Flags) {
+			lines = append(lines, strings.Join(o.Names, ", ")+" "+o.Value+" "+o.Usage)
+		}
+		page := squeeze(string(out))
+		for _, line := range lines {
+			if want := strings.TrimSuffix(squeeze(line), ":"); !strings.Contains(page, want) {
+				t.Errorf("%v: the page lacks %q", words, want)
+			}
+		}
+		if aligned := "ca/ca-key.pem   "; c.Name == "cert" && !bytes.Contains(out, []byte(aligned)) {
+			t.Errorf("%v: the page lacks %q", words, aligned)
+		}
+	})
 }
