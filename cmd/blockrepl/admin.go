@@ -21,7 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// adminFlags are the options of every command that asks a running server.
+// adminFlags returns the flags shared by all commands that contact a running server.
 func adminFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "admin", Aliases: []string{"a"}, EnvVars: config.Env("ADMIN"),
@@ -41,10 +41,10 @@ func jsonFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "json", Usage: "print JSON for machines; its shape is stable"}
 }
 
-// mayStill is said of a command whose answer was not awaited.
+// mayStill is the hint for a command that was sent but not answered.
 const mayStill = "it may still be carried out: look at the status and the server's log"
 
-// noAnswer is the failure of a server that cannot be reached, or was too slow.
+// noAnswer converts a connection error or timeout into a failure with a hint.
 func noAnswer(e *client.NoAnswerError) *term.Failure {
 	switch {
 	case errors.Is(e.Err, context.DeadlineExceeded) && e.Command:
@@ -64,7 +64,7 @@ func noAnswer(e *client.NoAnswerError) *term.Failure {
 	return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, "is `blockrepl serve` running there? name another with --admin")}
 }
 
-// refusal makes the server's refusal this program's.
+// refusal converts a server's error into a failure with the matching exit status.
 func refusal(e *client.CommandError) *term.Failure {
 	f := &term.Failure{Code: term.ExitError, Err: errors.New(e.Text), Next: e.Next}
 	switch e.Code {
@@ -78,8 +78,8 @@ func refusal(e *client.CommandError) *term.Failure {
 	return f
 }
 
-// command has ask, a command of client.Client, carried out for a volume, and prints the report
-// as JSON or by show. Ctrl-C ends the asking.
+// command calls ask, a method of client.Client, for a volume and prints the report as JSON or with show.
+// Ctrl-C cancels the request.
 func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) (err error) {
 	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
@@ -95,7 +95,7 @@ func command[Request, Report any](c *cli.Context, ask func(context.Context, stri
 	return nil
 }
 
-// withTimeout gives a command that may work for long another default.
+// withTimeout changes the default of --timeout for a long-running command.
 func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
 	for _, f := range flags {
 		if t, ok := f.(*term.DurationFlag); ok && t.Name == "timeout" {
@@ -105,8 +105,7 @@ func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
 	return flags
 }
 
-// asFailure finds the failure in err, or makes one: of what a server answered, or with exit
-// code 1.
+// asFailure is like term.AsFailure, but also translates the errors of package client.
 func asFailure(err error) *term.Failure {
 	if f, ok := errors.AsType[*term.Failure](err); ok {
 		return f
@@ -120,7 +119,8 @@ func asFailure(err error) *term.Failure {
 	return &term.Failure{Code: term.ExitError, Err: err}
 }
 
-// noVolume says that who, a server or a cluster, lacks the volume, and which ones it has.
+// noVolume returns the error for a volume that subject, a server or cluster, lacks. It lists the existing
+// names.
 func noVolume(subject, volume string, names []string) error {
 	const shown = 12
 	slices.SortFunc(names, client.ByNumber)
@@ -135,17 +135,14 @@ func noVolume(subject, volume string, names []string) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has no volume %q%s", subject, volume, term.DidYouMean(volume, names)), Next: next}
 }
 
-// Comes from: the options of a command, the environment, the configuration. Does: finds the server that is to
-// be asked. Goes to: the command.
-
-// target is the server that commands of this host ask: at Admin, or by certificate at Host.
+// target is the server that a command contacts: locally at Admin, or with a certificate at Host.
 type target struct {
 	Admin        client.Addr `toml:"admin"`
 	Host         string      `toml:"host"`
 	Certificates string      `toml:"certificates"`
 }
 
-// newAdmin makes the client of the server that a command is for.
+// newAdmin returns a client for the command's target server.
 func newAdmin(c *cli.Context) (*client.Client, error) {
 	w, err := targetOf(c)
 	if err != nil {
@@ -160,7 +157,7 @@ func newAdmin(c *cli.Context) (*client.Client, error) {
 	return a, nil
 }
 
-// targetOf looks at options first, then at the environment, then into the configuration.
+// targetOf resolves the target from flags, then the environment, then the configuration file.
 func targetOf(c *cli.Context) (w target, err error) {
 	w = target{client.Addr(c.String("admin")), c.String("host"), c.String("certificates")}
 	typed := func(option, value string) bool {
@@ -188,7 +185,6 @@ func targetOf(c *cli.Context) (w target, err error) {
 	return w, nil
 }
 
-// client makes the client.
 func (w *target) client() (*client.Client, error) {
 	if w.Host == "" {
 		if err := w.Admin.Check(); err != nil {
@@ -216,7 +212,7 @@ func (w *target) client() (*client.Client, error) {
 	return a, nil
 }
 
-// plainHost takes a host without a port. An IPv6 address may stand in brackets, and has none afterwards.
+// plainHost validates a host without a port, and strips the brackets from an IPv6 address.
 func plainHost(text string) (string, error) {
 	host := strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")
 	if host == "" || client.Addr(net.JoinHostPort(host, client.PeersPort)).Check() != nil || strings.ContainsAny(host, "\"\\") {
@@ -225,9 +221,9 @@ func plainHost(text string) (string, error) {
 	return host, nil
 }
 
-// configuredTarget reads nothing else of the configuration: another mistake in it must not stop the operator
-// from asking for the status. But a file that was named and cannot be read must not turn a command to
-// another server.
+// configuredTarget decodes only the keys it needs, so that an unrelated mistake in the file does not block
+// `status`. An explicitly named file must be readable, because falling back to the default could send the
+// command to the wrong server.
 func configuredTarget(path string) (w target, err error) {
 	named := path != ""
 	text, err := config.ReadText(cmp.Or(path, config.DefaultFile))

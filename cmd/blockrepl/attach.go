@@ -95,15 +95,14 @@ func runAttach(c *cli.Context) error {
 	return attach.Run(ctx, o)
 }
 
-// toUse says how to attach a volume.
+// toUse returns a hint on how to attach a volume.
 func toUse(c *cli.Context, volume string, ids ...string) string {
 	return "to use it, on a client: " + attachHere(c, volume, ids...)
 }
 
-// attachHere is the command that attaches a volume, to be typed on a client: at a device that is free here, since this
-// host may be one. The configuration of this host names the
-// servers, as `blockrepl setup` and `join` write it: each takes clients at the same port. Only those of ids are
-// named, if there are any.
+// attachHere returns the attach command to run on a client. It picks a device that is free on this host,
+// which may be that client. The servers come from the local configuration and are assumed to share one NBD
+// port, as setup and join arrange. A non-empty ids restricts the servers.
 func attachHere(c *cli.Context, volume string, ids ...string) string {
 	var at struct {
 		NBD    []client.Addr   `toml:"nbd"`
@@ -114,7 +113,7 @@ func attachHere(c *cli.Context, volume string, ids ...string) string {
 		if _, err := toml.Decode(text, &at); err == nil && len(at.NBD) > 0 {
 			host, port, err := net.SplitHostPort(string(at.NBD[0]))
 			if err != nil || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
-				at.Server = nil // no client of another host reaches it
+				at.Server = nil // unreachable from other hosts
 			}
 			for _, s := range at.Server {
 				if host, _, err := net.SplitHostPort(string(s.Addr)); err == nil && s.Addr.Reachable() && (len(ids) == 0 || slices.Contains(ids, s.ID)) {

@@ -49,7 +49,7 @@ EXIT STATUS:
 // balanceReport is what --json prints.
 type balanceReport struct {
 	Moves []doneMove     `json:"moves"`
-	Leads map[string]int `json:"leads"` // by server: the volumes that it leads now, after a dry run those that it would
+	Leads map[string]int `json:"leads"` // volumes led by each server after the moves
 }
 
 type doneMove struct {
@@ -63,7 +63,7 @@ func spreadMasters(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	a.Passed = nil // each move says where it goes
+	a.Passed = nil // each move already prints its destination
 	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
 	bounded := func(do func(context.Context) error) error {
@@ -108,7 +108,7 @@ func spreadMasters(c *cli.Context) error {
 	return err
 }
 
-// showLeads says who leads how many volumes, and why some stay where they are.
+// showLeads prints how many volumes each server leads, and why some were not moved.
 func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun bool) {
 	for _, s := range st.Servers {
 		if !s.Answers {

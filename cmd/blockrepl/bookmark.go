@@ -138,9 +138,9 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 	t.Flush()
 }
 
-// momentHere has a time of day mean that of this host, also where the server's host is in another zone.
+// momentHere resolves a time of day in this host's time zone, which may differ from the server's.
 func momentHere(at string) string {
-	if strings.HasPrefix(at, "-") { // so long before now
+	if strings.HasPrefix(at, "-") { // relative to now
 		return at
 	}
 	if m, err := client.ParseMoment(at, time.Now()); err == nil && m.Seq == 0 {
@@ -149,7 +149,7 @@ func momentHere(at string) string {
 	return at
 }
 
-// historyText says how far back one can go on a server.
+// historyText describes how far back a server's history reaches.
 func historyText(h *client.HistoryStatus) string {
 	stamp := func(t time.Time) string { return t.Local().Format(time.DateTime) }
 	switch {
@@ -163,7 +163,7 @@ func historyText(h *client.HistoryStatus) string {
 	return fmt.Sprintf("back to any moment since %s, to automatic bookmarks since %s", stamp(h.ExactSince), stamp(h.Since))
 }
 
-// printHistory has a line for each reach, with the servers that have it.
+// printHistory prints one line for each group of servers with the same history.
 func printHistory(w io.Writer, list *client.BookmarkList) {
 	on := map[string][]string{}
 	for _, server := range slices.Sorted(maps.Keys(list.History)) {

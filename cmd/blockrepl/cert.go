@@ -81,7 +81,7 @@ func runCert(c *cli.Context) error {
 	}
 	dir := c.String("dir")
 	var missing, there []cert.Request
-	for _, r := range requests { // all before any: nothing is half done
+	for _, r := range requests { // check all before writing any
 		path := filepath.Join(dir, r.Dir)
 		_, err := os.Lstat(path)
 		switch {
@@ -120,7 +120,7 @@ func runCert(c *cli.Context) error {
 	return nil
 }
 
-// certRequests reads what to make from --server, --client and --config.
+// certRequests builds the requests from the flags and --config.
 func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err error) {
 	cluster = c.String("cluster")
 	servers, typed := c.StringSlice("server"), len(c.StringSlice("server"))
@@ -151,7 +151,7 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		if _, err := record.ParseServerID(id); err != nil {
 			return "", nil, term.Usagef("cert: --server %q: %w", s, err)
 		}
-		r := cert.Request{Dir: "server-" + id, Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1"}, Listed: i >= typed} // peers look for the id
+		r := cert.Request{Dir: "server-" + id, Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1"}, Listed: i >= typed} // peers verify the id
 		for _, h := range strings.Split(hosts, ",") {
 			if h == "" {
 				continue

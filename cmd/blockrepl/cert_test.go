@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// makePKI makes certificates by the command itself and gives their directory.
+// makePKI runs `blockrepl cert` and returns its output directory.
 func makePKI(t *testing.T, cluster string, more ...string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")
@@ -57,7 +57,7 @@ func TestCertificatesThatEndSoonAreNamed(t *testing.T) {
 	}
 }
 
-// The metrics count the days to the end of what ends first, be it the CA's certificate.
+// The metrics report the earliest expiry, even if it is the CA's.
 func TestDoorsNameTheCertificateThatEndsFirst(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct{ name, valid string }{{"long", "9000h"}, {"short", "90h"}} { // a CA's are twice as long

@@ -116,7 +116,7 @@ func check(c *cli.Context) error {
 	return nil
 }
 
-// elsewhere says when the server does not hold all volumes of its file.
+// elsewhere returns a message suffix if the server holds only some of the file's volumes.
 func elsewhere(cfg *config.Config) string {
 	if own := len(cfg.LocalVolumes()); own < len(cfg.Volumes) {
 		return fmt.Sprintf(", %d of them here", own)

@@ -40,7 +40,7 @@ func TestCheckRefusesAnImageWhoseDirectoryIsMissing(t *testing.T) {
 func TestOutdatedServersInTheFileTakeNoCopyOutOfService(t *testing.T) {
 	data, _ := cmdtest.TwoVolumes(t)
 	dir := t.TempDir()
-	b, err := net.Listen("tcp", "127.0.0.1:0") // which never says a word
+	b, err := net.Listen("tcp", "127.0.0.1:0") // never responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,8 +74,7 @@ func TestOutdatedServersInTheFileTakeNoCopyOutOfService(t *testing.T) {
 	}
 }
 
-// checkOf runs check on data, a directory of twoVolumes, with what configures vol1 beside
-// it.
+// checkOf runs check on a directory from cmdtest.TwoVolumes, with the given settings for vol1.
 func checkOf(t *testing.T, data, vol1 string, want ...string) {
 	t.Helper()
 	code, out, errs := runHere(t, "check", "--cluster", "lab", "--id", "a", "--data", data,
@@ -97,7 +96,7 @@ func checkOf(t *testing.T, data, vol1 string, want ...string) {
 	}
 }
 
-// An image that is smaller than its volume was good for check, and its volume failed.
+// check used to accept an image smaller than its volume, which then failed.
 func TestCheckSeesAnImageThatIsTooSmall(t *testing.T) {
 	data, _ := cmdtest.TwoVolumes(t)
 	image := filepath.Join(data, "images", "vol1.img")
@@ -115,10 +114,10 @@ func TestCheckSeesAnImageThatIsTooSmall(t *testing.T) {
 	if err := os.Truncate(image, 0); err != nil {
 		t.Fatal(err)
 	}
-	checkOf(t, data, "size=1MiB") // it is made anew, and resynced
+	checkOf(t, data, "size=1MiB") // an empty image is recreated and resynced
 }
 
-// An image that had content is not made anew where it is missing; check said nothing.
+// The server does not recreate a missing image that had content, and check did not report it.
 func TestCheckSeesAnImageThatIsMissing(t *testing.T) {
 	checkpointed := func(s *blockrepl.Server) error { return s.Stop(t.Context(), false) }
 	data, _ := cmdtest.TwoVolumesWith(t, checkpointed)
@@ -132,10 +131,10 @@ func TestCheckSeesAnImageThatIsMissing(t *testing.T) {
 	if err := os.WriteFile(image, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	checkOf(t, data, "size=1MiB") // it is made anew, and resynced
+	checkOf(t, data, "size=1MiB") // an empty image is recreated and resynced
 }
 
-// Damage that keeps a volume away was good for check, and so for a boot.
+// check used to miss damage that keeps a volume offline.
 func TestCheckSeesDamageOfWhatTheJournalKeeps(t *testing.T) {
 	data, uuid := cmdtest.TwoVolumes(t)
 	cmdtest.CorruptKey(t, data, uuid, 'l', "")
@@ -147,7 +146,7 @@ func TestCheckSeesDamageOfWhatTheJournalKeeps(t *testing.T) {
 	checkOf(t, data, "size=1MiB", "a volume whose name is damaged, "+uuid, "the sum of \"hard\" does not match", "starts without this volume")
 }
 
-// The data directory of another server was good for check, and refused by serve.
+// check used to accept another server's data directory, which serve rejects.
 func TestCheckSeesADataDirectoryOfAnotherServer(t *testing.T) {
 	data, _ := cmdtest.TwoVolumes(t)
 	checkOf(t, data, "size=1MiB")

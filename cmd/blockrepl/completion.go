@@ -49,11 +49,10 @@ func completion(c *cli.Context) error {
 	return err
 }
 
-// completionWait bounds what a TAB waits for a server.
+// completionWait bounds how long tab completion waits for a server.
 const completionWait = 500 * time.Millisecond
 
-// ofVolume lets the shell complete a command's first argument, a volume's name, as the
-// server says it.
+// ofVolume makes the shell complete the command's first argument with the server's volume names.
 func ofVolume(command *cli.Command) *cli.Command {
 	options := cli.DefaultCompleteWithFlags(command)
 	command.BashComplete = func(c *cli.Context) {
@@ -63,7 +62,7 @@ func ofVolume(command *cli.Command) *cli.Command {
 		}
 		a, err := newAdmin(c)
 		if err != nil {
-			return // the command itself will say it
+			return // running the command will report the error
 		}
 		ctx, cancel := context.WithTimeout(c.Context, completionWait)
 		defer cancel()
@@ -78,8 +77,8 @@ func ofVolume(command *cli.Command) *cli.Command {
 	return command
 }
 
-// The scripts ask the program itself, so they never fall behind it. The words
-// are passed as an array: nothing of what was typed is evaluated.
+// The scripts query the program, so they never go out of date. They pass the words as an array, so typed text
+// is never evaluated.
 const bashCompletion = `# bash completion for blockrepl
 _blockrepl() {
 	local cur=${COMP_WORDS[COMP_CWORD]} words=("${COMP_WORDS[@]:1:COMP_CWORD-1}")
@@ -101,7 +100,7 @@ _blockrepl() {
 if [[ ${funcstack[1]} == _blockrepl ]]; then _blockrepl "$@"; else compdef _blockrepl blockrepl; fi
 `
 
-// fishCompletion lists commands and options: fish wants them declared.
+// fishCompletion declares all commands and flags statically, as fish expects.
 func fishCompletion(commands []*cli.Command) string {
 	var b strings.Builder
 	b.WriteString("# fish completion for blockrepl\n")

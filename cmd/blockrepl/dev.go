@@ -51,7 +51,7 @@ EXIT STATUS:
 	}
 }
 
-// devOnDegraded differs from the default of a configuration, which must hold for two servers, too.
+// devOnDegraded differs from the configuration's default, which must also work with two servers.
 const devOnDegraded = "majority"
 
 // Bounds of dev.
@@ -72,7 +72,7 @@ type devServer struct {
 	done   chan struct{}
 	err    error
 	logged string              // path of its log
-	volume client.VolumeStatus // as healthy saw it
+	volume client.VolumeStatus // the last status that healthy fetched
 }
 
 func dev(c *cli.Context) error {
@@ -94,8 +94,7 @@ func dev(c *cli.Context) error {
 	}
 	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
-	// A child is told when the thread that started it ends (Pdeathsig), so this
-	// goroutine must keep its thread.
+	// Pdeathsig fires when the thread that started the child exits, so this goroutine must keep its thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var servers []*devServer
@@ -131,7 +130,7 @@ func logsTo(c *cli.Context) io.Writer {
 	return io.Discard
 }
 
-// devDir gives the directory and what removes it when it was temporary.
+// devDir returns the directory, and a function that removes it if it is temporary.
 func devDir(name string, w io.Writer) (dir string, cleanup func(), err error) {
 	if name == "" {
 		dir, err = os.MkdirTemp("", "blockrepl-dev-")
@@ -165,11 +164,11 @@ func devConfigs(dir string, size config.Size, onDegraded string) ([]*config.Conf
 		}
 		cfg.Volumes = []config.Volume{{Name: "vol0", Size: size, Servers: devIDs, OnDegraded: onDegraded}}
 		cfg.Complete()
-		if problems := cfg.Check(); len(problems) > 0 { // of what was typed: nobody has seen a file yet
+		if problems := cfg.Check(); len(problems) > 0 { // Path is still unset, so errors do not blame a file
 			return nil, &term.Failure{Code: term.ExitUsage, Err: cfg.JoinErrors(problems)}
 		}
 		cfg.Path = filepath.Join(dir, id+".toml")
-		if err := config.CheckDataFree(cfg.Data); err != nil { // its servers would be taken for ours, and stopped
+		if err := config.CheckDataFree(cfg.Data); err != nil { // we would mistake its servers for ours and stop them
 			return nil, fmt.Errorf("dev: %s is in use: its servers are running, started by another `blockrepl dev` or by hand", dir)
 		}
 		if err := os.WriteFile(cfg.Path, []byte(devTOML(cfg)), 0o644); err != nil {
@@ -217,7 +216,7 @@ func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer,
 	if err := s.cmd.Start(); err != nil {
 		return nil, errors.Join(fmt.Errorf("dev: start server %s: %w", cfg.ID, err), file.Close())
 	}
-	go func() { // ends when the child has; stopAll waits for it
+	go func() { // exits with the child; stopAll waits for it
 		s.err = s.cmd.Wait()
 		file.Close()
 		close(s.done)
@@ -226,7 +225,7 @@ func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer,
 	return s, nil
 }
 
-// withoutOwnEnv drops BLOCKREPL_ variables: a child's file says it all.
+// withoutOwnEnv drops the BLOCKREPL_ variables, which would override a child's file.
 func withoutOwnEnv(environ []string) []string {
 	var out []string
 	for _, e := range environ {
@@ -279,13 +278,12 @@ func lastLine(path string) string {
 	return lines[len(lines)-1]
 }
 
-// watchServers says when a server ends, which is what dev is for, and returns when
-// interrupted. Without a server it stays, too: all killed at once is a power cut, and what
-// they kept is to be there when they are started again.
+// watchServers reports server exits until ctx is cancelled. It keeps running after the last exit, because
+// killing all servers simulates a power cut and their data must survive for the restart.
 func watchServers(ctx context.Context, w io.Writer, servers []*devServer) {
 	ended := make(chan *devServer, len(servers))
 	for _, s := range servers {
-		go func() { // ends with its server, which stopAll ends
+		go func() { // exits with its server, at the latest in stopAll
 			<-s.done
 			ended <- s
 		}()

@@ -15,9 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// devPorts finds the lowest base, 10809 or hundreds above, at which all ports of
-// all servers are free. A port may be taken between this and its use: then that
-// server says so.
+// devPorts returns the lowest base port, from 10809 in steps of 100, at which all servers' ports are free. If
+// a port is taken before a server binds it, that server reports the error.
 func devPorts() (base int, err error) {
 	for move := range devPortMoves {
 		base = 10809 + 100*move
@@ -41,8 +40,8 @@ func allFree(base int) bool {
 	return true
 }
 
-// typedName is what to type to run this program again: its name when the shell
-// finds this very program by it, else its path.
+// typedName returns the command that runs this executable: its name if PATH resolves to it, otherwise its
+// path.
 func typedName() string {
 	const name = "blockrepl"
 	self, err := os.Executable()
@@ -66,7 +65,7 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(sa, sb)
 }
 
-// showDev prints the commands in the order in which people try them.
+// showDev prints the servers and the commands to try next.
 func showDev(w io.Writer, dir string, servers []*devServer) {
 	t := term.NewTable(w)
 	t.Row("SERVER", "PID", "NBD", "ADMIN", "LOG")
@@ -74,7 +73,7 @@ func showDev(w io.Writer, dir string, servers []*devServer) {
 		t.Row(s.cfg.ID, fmt.Sprint(s.cmd.Process.Pid), "nbd://"+string(s.cfg.NBD[0])+"/vol0", string(s.cfg.Admin), s.logged)
 	}
 	t.Flush()
-	// In a directory that was there before the last master leads again, whoever that was.
+	// In a reused directory the previous master leads again, and it need not be a.
 	i := max(0, slices.IndexFunc(servers, func(s *devServer) bool { return s.cfg.ID == s.volume.Master }))
 	a, b, c := servers[i], servers[(i+1)%len(servers)], servers[(i+2)%len(servers)]
 	program, at, device := typedName(), a.cfg.NBD[0], cmp.Or(attach.FreeDevice(), "DEVICE")

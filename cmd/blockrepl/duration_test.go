@@ -55,7 +55,7 @@ func TestDurationOfAnOptionWinsOverTheEnvironments(t *testing.T) {
 	}
 }
 
-// As people write them; time.Duration's own text is "24h0m0s".
+// time.Duration would print "24h0m0s".
 func TestDurationsOmitZeroUnits(t *testing.T) {
 	for d, want := range map[time.Duration]string{0: "0s", 10 * time.Second: "10s", 10 * time.Minute: "10m", time.Hour: "1h", 100 * time.Hour: "100h",
 		time.Hour + 30*time.Second: "1h0m30s", 90 * time.Minute: "1h30m", 500 * time.Millisecond: "500ms", 43800 * time.Hour: "43800h"} {

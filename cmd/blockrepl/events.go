@@ -47,12 +47,12 @@ EXIT STATUS:
 }
 
 const (
-	// followEvery is how often --follow asks.
+	// followEvery is the poll interval of --follow.
 	followEvery = time.Second
-	// followShown is how many of the past events it begins with.
+	// followShown is the number of past events that --follow starts with.
 	followShown = 10
-	// followHeld is how many times in a row it may find more before it prints them: those of many volumes
-	// come together.
+	// followHeld bounds how many consecutive non-empty polls are buffered so that events of many volumes can
+	// be merged.
 	followHeld = 5
 )
 
@@ -82,7 +82,7 @@ func events(c *cli.Context) error {
 		return list, err
 	}
 	list, err := next()
-	if err == nil && len(list) == 0 && c.Args().Present() { // a removed volume has some
+	if err == nil && len(list) == 0 && c.Args().Present() { // only now check that it exists: a removed volume still has events
 		_, err = askStatus(ctx, c, a)
 	}
 	if err != nil {
@@ -100,7 +100,7 @@ func events(c *cli.Context) error {
 	}
 	tick := time.NewTicker(followEvery)
 	defer tick.Stop()
-	away := false // what is asked has not answered, which was said
+	away := false // the last poll failed, and the error was printed
 	var held []client.StateChange
 	for turns := 0; ; turns++ {
 		select {
@@ -124,14 +124,14 @@ func events(c *cli.Context) error {
 	}
 }
 
-// eventPrinter prints events for people in columns that only get wider, or for machines.
+// eventPrinter prints events as JSON, or in columns that only ever widen.
 type eventPrinter struct {
 	c              *cli.Context
 	server, volume int
-	reported       map[string]string // why servers do not answer
+	reported       map[string]string // the last printed error of each unreachable server
 }
 
-// gathered makes one event for people of what happened to many volumes. Programs get each.
+// gathered merges events that affected many volumes, except in JSON output.
 func (p *eventPrinter) gathered(list []client.StateChange) []client.StateChange {
 	if p.c.Bool("json") {
 		return list
@@ -172,7 +172,7 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 	return err
 }
 
-// silent says which servers' events are missing, once for each reason.
+// silent reports the servers whose events are missing, once per reason.
 func (p *eventPrinter) silent(now map[string]string) {
 	for _, server := range slices.Sorted(maps.Keys(now)) {
 		if p.reported[server] != now[server] {
@@ -182,7 +182,7 @@ func (p *eventPrinter) silent(now map[string]string) {
 	p.reported = now
 }
 
-// parseSince reads a time that has passed, or a time of day or date; "" gives zero.
+// parseSince parses a duration before now, a time of day or a date. It returns the zero time for "".
 func parseSince(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil

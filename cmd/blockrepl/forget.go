@@ -59,13 +59,13 @@ func forget(c *cli.Context) error {
 	}
 	return command(c, a.Forget, c.Args().First(), request, &r, func(w io.Writer) {
 		if request.Undo {
-			fmt.Fprintf(w, "%s is taken back as soon as it has everything; in sync now: %s\n", request.Server, cmp.Or(strings.Join(r.InSync, " "), "not told, see status"))
+			fmt.Fprintf(w, "%s is taken back as soon as it has everything; in sync now: %s\n", request.Server, cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
 			return
 		}
 		if r.Waits != "" {
 			fmt.Fprintf(w, "%s is excluded, but writes are still blocked: %s\n", request.Server, r.Waits)
 		} else {
-			fmt.Fprintf(w, "%s goes on without %s; in sync: %s\n", c.Args().First(), request.Server, cmp.Or(strings.Join(r.InSync, " "), "not told, see status"))
+			fmt.Fprintf(w, "%s goes on without %s; in sync: %s\n", c.Args().First(), request.Server, cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
 		}
 		if r.Warning != "" {
 			fmt.Fprintf(w, "warning: %s\n", r.Warning)

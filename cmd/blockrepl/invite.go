@@ -20,8 +20,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: an operator where the CA is. Does: makes the certificate of a new server, and has a running one
-// keep it for that. Goes to: the line that is typed on the new host (join.go).
+// Comes from: an operator on the host with the CA. Does: issues a new server's certificate and deposits it
+// with a running server. Goes to: the command to run on the new host (join.go).
 
 func inviteCommand() *cli.Command {
 	return &cli.Command{
@@ -113,7 +113,7 @@ func invite(c *cli.Context) error {
 	return nil
 }
 
-// keysFor makes the certificate of a new server with the CA in dir. Nothing of it stays there.
+// keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.
 func keysFor(dir, cluster, id string, addr client.Addr) (ca *cert.Authority, keys []byte, err error) {
 	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
 	switch {
@@ -128,7 +128,7 @@ func keysFor(dir, cluster, id string, addr client.Addr) (ca *cert.Authority, key
 	if err != nil {
 		return nil, nil, fmt.Errorf("invite: %w", err)
 	}
-	defer os.RemoveAll(temp) // what stays is for root alone
+	defer os.RemoveAll(temp) // if this fails, only the owner can read the leftovers
 	host, _, err := net.SplitHostPort(string(addr))
 	if err != nil {
 		return nil, nil, term.Usagef("invite: %w", err)

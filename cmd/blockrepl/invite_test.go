@@ -27,7 +27,7 @@ func authorityOf(t *testing.T, pki string) *x509.Certificate {
 	return cert
 }
 
-// A server that is not of the cluster never hears the secret, even if it shows the certificate of the right CA.
+// The secret is never sent to a server outside the cluster, even if it presents the right CA's certificate.
 func TestTokenIsShownToItsClusterOnly(t *testing.T) {
 	ours, foreign := makePKI(t, "lab", "--server", "a=h", "--client", "db1"), makePKI(t, "lab", "--server", "a=h")
 	authority := authorityOf(t, ours)

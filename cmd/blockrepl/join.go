@@ -72,7 +72,7 @@ func join(c *cli.Context) error {
 		return term.Usagef("join: --dir: %w", err)
 	}
 	configFile := filepath.Join(p.Dir, "blockrepl.toml")
-	// What can go wrong here does so before the token is used.
+	// Check local preconditions before spending the token.
 	if err := errors.Join(absent(configFile), absent(filepath.Join(p.Dir, "pki"))); err != nil {
 		return err
 	}
@@ -96,14 +96,14 @@ func join(c *cli.Context) error {
 		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
 	}
 	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
-	host, _, _ := net.SplitHostPort(string(addr)) // remoteAddr made it
+	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
 	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
 	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl member add VOLUME %[1]s\n", r.Server)
 	return nil
 }
 
-// joined is the configuration of a server that joins, with what the others have alike.
+// joined renders the joining server's configuration, including the cluster-wide settings.
 func (p *plan) joined(r *client.JoinReport) (text string, shared config.Shared, err error) {
 	host, _, err := net.SplitHostPort(string(r.Addr))
 	if err == nil {
@@ -112,7 +112,7 @@ func (p *plan) joined(r *client.JoinReport) (text string, shared config.Shared, 
 	if err != nil {
 		return "", shared, err
 	}
-	if shared.Mode == "" { // clients of the others use no TLS, and can do so here
+	if shared.Mode == "" { // the other servers accept clients without TLS, so this one must too
 		shared.Mode, shared.CA = "allow", config.SharedCA
 	}
 	p.Cluster = r.Cluster
@@ -127,7 +127,7 @@ func (p *plan) joined(r *client.JoinReport) (text string, shared config.Shared, 
 	return text, shared, err
 }
 
-// missingFiles are the files that these tables name, and that are not on this host.
+// missingFiles returns the files named in s that this host lacks.
 func missingFiles(s *config.Shared) (files []string) {
 	if s.CA != config.SharedCA {
 		files = append(files, s.CA)
@@ -144,7 +144,7 @@ func missingFiles(s *config.Shared) (files []string) {
 	return slices.DeleteFunc(files, func(path string) bool { return path == "" || exists(path) })
 }
 
-// archiveDir is that of the archive, "" where it is none.
+// archiveDir returns the directory of a file:// archive, or "".
 func archiveDir(s *config.Shared) string {
 	if s.Archive == nil {
 		return ""
@@ -165,7 +165,8 @@ func needsEnvCredentials(s *config.Shared) bool {
 	return err == nil && u.Scheme == "s3" && u.Query().Get("credentials") == ""
 }
 
-// printPrerequisites says what to do before the server is started, where host is one of the others.
+// printPrerequisites prints the steps required before the server can start. host is an existing server to
+// copy from.
 func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool) {
 	files, directory := missingFiles(s), archiveDir(s)
 	mount := directory != "" && !exists(directory)
@@ -198,10 +199,10 @@ func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool
 	}
 }
 
-// plainWord is what a shell takes as it is.
+// plainWord matches words that need no shell quoting.
 var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// shellWord is a word for a shell.
+// shellWord quotes word for a shell if necessary.
 func shellWord(word string) string {
 	if plainWord.MatchString(word) {
 		return word

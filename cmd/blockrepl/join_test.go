@@ -23,7 +23,7 @@ func TestJoinedServerIsConfiguredLikeTheOthers(t *testing.T) {
 	const archive = "[archive]\nurl = \"s3://backups/lab?credentials=/nowhere/archive.credentials\"\nkey = \"/nowhere/its key\"\nkeep = \"720h\"\n"
 	for _, tt := range []struct {
 		name, tables string
-		lacks        []string // the lines that the operator reads; none: nothing is said
+		lacks        []string // expected output lines; nil means no output
 	}{
 		{"nothing in common", "", nil},
 		{"permissions", "balance = \"auto\"\n[nbd_tls]\nmode = \"require\"\ncert = \"c\"\nkey = \"k\"\nca = \"" + ca + "\"\n[[nbd_tls.client]]\nname = \"db1\"\nvolumes = [\"vol0\"]\n[[nbd_tls.client]]\nname = \"eve\"\naccess = \"read-only\"\n", nil},

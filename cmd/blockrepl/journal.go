@@ -170,8 +170,8 @@ func journalShow(c *cli.Context) error {
 	return s.records(c.Context, q, p.print)
 }
 
-// newRecordQuery reads VOLUME [FROM [TO]] and the options. Without FROM it wants
-// the last records of the log, or all of a quarantine.
+// newRecordQuery parses VOLUME [FROM [TO]] and the flags. Without FROM it selects the last records of the
+// log, or a whole quarantine.
 func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64) (recordQuery, error) {
 	q := recordQuery{volume: args[0], quarantine: c.String("quarantine"), data: c.Bool("data")}
 	var n [2]uint64
@@ -191,7 +191,7 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	info, err := s.info(c.Context, q.volume)
 	if q.quarantine != "" {
 		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
-			return q, nil // what was set aside of a damaged log may be whole
+			return q, nil // a damaged log's quarantines may be intact
 		}
 		if err == nil {
 			err = checkQuarantined(&info, &q)
@@ -212,7 +212,7 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	return q, nil
 }
 
-// checkQuarantined refuses a name or numbers that are in no quarantine of the volume.
+// checkQuarantined returns an error unless the quarantine exists and overlaps the requested range.
 func checkQuarantined(info *client.JournalInfo, q *recordQuery) error {
 	var names []string
 	for _, have := range info.Quarantines {
@@ -277,7 +277,7 @@ func journalDrop(c *cli.Context) error {
 	})
 }
 
-// dumpOutput opens what --output names; finish makes it durable.
+// dumpOutput opens the --output destination. finish syncs and closes a file.
 func dumpOutput(c *cli.Context) (w io.Writer, finish func() error, err error) {
 	path := c.String("output")
 	if path != "-" {
@@ -300,7 +300,7 @@ func dumpOutput(c *cli.Context) (w io.Writer, finish func() error, err error) {
 type recordPrinter struct {
 	w     io.Writer
 	json  bool
-	begun bool // the head of the columns is printed
+	begun bool // the header has been printed
 }
 
 const recordColumns = "%9s  %-7s %-7s %14s %9s  %-5s %9s  %-24s  %-8s  %-20s  %-8s  %-16s  %-16s"
@@ -329,7 +329,7 @@ func (p *recordPrinter) line(cells ...any) error {
 	return err
 }
 
-// printInfos prints what journals hold, a line a volume.
+// printInfos prints one line per volume.
 func printInfos(w io.Writer, asJSON bool, list []client.JournalInfo) error {
 	if asJSON {
 		return term.PrintJSON(w, list)
@@ -344,7 +344,7 @@ func printInfos(w io.Writer, asJSON bool, list []client.JournalInfo) error {
 			t.Row(v.Volume, v.UUID, fmt.Sprint(v.First), fmt.Sprint(v.Last), fmt.Sprint(v.Bytes))
 		}
 		for _, q := range v.Quarantines {
-			of := "" // not known where the first of them is damaged
+			of := "" // unknown if the first record is damaged
 			if q.Epoch != "" {
 				of = " of epoch " + q.Epoch
 			}
@@ -365,7 +365,7 @@ func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {
 	}
 	kept := fmt.Sprintf("records %d to %d, %d whole, %s", r.First, r.Last, r.Records, term.HumanBytes(r.Bytes))
 	switch {
-	case r.First == 0 && r.Damaged > 0: // of a log there is the first number, from 1
+	case r.First == 0 && r.Damaged > 0: // a readable log starts at 1 or later
 		kept = "records are not known"
 	case r.First > r.Last:
 		kept = fmt.Sprintf("no records are kept; the next one is %d", r.First)

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Damage of one volume's log kept all of a stopped server's journal from being looked at.
+// Damage to one volume's log used to make a stopped server's whole journal unreadable.
 func TestJournalOfAStoppedServerShowsWhatIsWhole(t *testing.T) {
 	data, uuid := cmdtest.TwoVolumes(t)
 	cmdtest.CorruptKey(t, data, uuid, 'l', "")

@@ -21,8 +21,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: the command line. Does: forgets a retired volume on a stopped server. Goes
-// to: its journal, the only thing that a command writes to without a server.
+// Comes from: the command line. Does: removes a retired volume from a stopped server. Goes to: its journal;
+// no other command writes to it offline.
 
 func journalRemoveCommand() *cli.Command {
 	return &cli.Command{
@@ -52,10 +52,10 @@ EXIT STATUS:
 	}
 }
 
-// removeReport says what was removed, or would be.
+// removeReport describes the log that was removed, or would be in a dry run.
 type removeReport struct {
 	client.JournalInfo
-	Image   string `json:"image"` // at its default place, "" where none is there
+	Image   string `json:"image"` // the image at the default path; "" if there is none
 	Removed bool   `json:"removed"`
 }
 
@@ -95,7 +95,7 @@ func (r *removeReport) print(w io.Writer) error {
 	switch {
 	case r.Damage != "":
 		what = "damaged records"
-	case r.First > r.Last: // after a stop in order
+	case r.First > r.Last: // after a clean shutdown
 		what = "its saved state; no records were kept"
 	}
 	if n := len(r.Quarantines); n > 0 {
@@ -112,8 +112,8 @@ func (r *removeReport) print(w io.Writer) error {
 	return err
 }
 
-// stoppedLog finds the volume by name or uuid and describes its log, also a damaged one as
-// long as its name is known: it might be a volume's that the configuration has.
+// stoppedLog finds a volume's log by name or uuid and describes it. A damaged log is accepted only if its
+// name is readable, since it might otherwise belong to a configured volume.
 func stoppedLog(data, volume string, info *client.JournalInfo) (*datadir.NamedLog, error) {
 	s, err := openStopped(data)
 	if errors.Is(err, journal.ErrLocked) {
@@ -138,7 +138,7 @@ func stoppedLog(data, volume string, info *client.JournalInfo) (*datadir.NamedLo
 	return log, err
 }
 
-// dropLog removes the log for ever. Invariant: the journal is there, stoppedLog has seen it.
+// dropLog permanently removes the log. The caller has verified with stoppedLog that the journal exists.
 func dropLog(data string, log *datadir.NamedLog) (err error) {
 	dir := datadir.JournalDir(data)
 	if err := checkOwner(dir); err != nil {
@@ -155,8 +155,8 @@ func dropLog(data string, log *datadir.NamedLog) (err error) {
 	return nil
 }
 
-// checkOwner refuses to write as anybody but the server's user: it could not open what
-// root leaves there.
+// checkOwner requires the current user to own dir, because the server could not open files that root creates
+// there.
 func checkOwner(dir string) error {
 	st, err := os.Stat(dir)
 	if err != nil {
@@ -173,8 +173,8 @@ func checkOwner(dir string) error {
 	return term.Usagef("journal remove: %s belongs to %s, who could not open what you write there. Type: runuser -u %s -- blockrepl journal remove …", dir, name, name)
 }
 
-// refuseConfigured refuses while the configuration of data's server has the volume.
-// Like configuredAdmin it reads no more of the file than it needs.
+// refuseConfigured returns an error if the server's configuration still lists the volume. Like
+// configuredTarget, it decodes only the keys it needs.
 func refuseConfigured(path, data, volume string) error {
 	named := path != ""
 	if !named {
@@ -208,7 +208,8 @@ func refuseConfigured(path, data, volume string) error {
 	return nil
 }
 
-// refuseActive refuses a volume that was created by command and not removed: no file names it.
+// refuseActive returns an error for a volume that was created by command and not removed. No file lists such
+// a volume.
 func refuseActive(data string, log *datadir.NamedLog) error {
 	list, _, err := datadir.OpenCatalog(data, datadir.OSFiles{}).Load()
 	if err != nil {

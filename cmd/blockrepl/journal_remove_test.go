@@ -59,7 +59,7 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 	}
 }
 
-// What is damaged is retired, too, as long as it is known whose it is.
+// A damaged log can be removed as long as its name is readable.
 func TestJournalRemoveOfADamagedVolume(t *testing.T) {
 	data, uuid := cmdtest.TwoVolumes(t)
 	cmdtest.CorruptKey(t, data, uuid, 'l', "")

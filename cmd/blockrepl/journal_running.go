@@ -11,8 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// runningJournal is asked through its server's admin address. Each question may
-// take timeout.
+// runningJournal reads a journal through its server's admin address. timeout applies to each request.
 type runningJournal struct {
 	server  *client.Client
 	timeout time.Duration
@@ -20,7 +19,7 @@ type runningJournal struct {
 
 func (r *runningJournal) close() {}
 
-// call asks one question, and adds the other way to ask where nobody answers.
+// call runs one request. If the server is unreachable, the error suggests reading the data directory instead.
 func (r *runningJournal) call(ctx context.Context, question func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -90,7 +89,7 @@ func (r *runningJournal) verify(ctx context.Context, volume string, f func(*clie
 	return nil
 }
 
-// records asks for a page at a time: the server bounds an answer.
+// records fetches page by page, because the server limits the size of a response.
 func (r *runningJournal) records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error {
 	for {
 		last := uint64(0)
@@ -123,7 +122,7 @@ func (r *runningJournal) dump(ctx context.Context, q recordQuery, w io.Writer) e
 	})
 }
 
-// request is the query as a running server takes it.
+// request converts q for the admin API.
 func (q *recordQuery) request() client.JournalQuery {
 	return client.JournalQuery{From: q.from, To: q.to, Data: q.data, Quarantine: q.quarantine}
 }

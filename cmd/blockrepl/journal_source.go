@@ -19,11 +19,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recordQuery says which records are wanted.
+// recordQuery selects records.
 type recordQuery struct {
 	volume     string // name; for a stopped server also the uuid
 	quarantine string // "" = the log
-	from, to   uint64 // closed; 0, 0 = all of a quarantine
+	from, to   uint64 // inclusive; 0, 0 selects a whole quarantine
 	data       bool
 }
 
@@ -32,15 +32,14 @@ type journalSource interface {
 	infos(ctx context.Context) ([]client.JournalInfo, error)
 	info(ctx context.Context, volume string) (client.JournalInfo, error)
 	records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error
-	// dump writes the wanted records as they are stored.
+	// dump writes the selected records in their stored encoding.
 	dump(ctx context.Context, q recordQuery, w io.Writer) error
 	verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error
 	close()
 }
 
-// openJournal opens what the command names, and gives the other arguments: a
-// directory is a stopped server's, without one the running server is asked, as by
-// every other command.
+// openJournal opens a stopped server's journal if the first argument is a data directory, and otherwise
+// contacts the running server. It returns the remaining arguments.
 func openJournal(c *cli.Context, least, most int, names string) (journalSource, []string, error) {
 	if !namesData(c.Args().First()) {
 		if err := term.CheckArgs(c, least, most, term.OrNone(names)+", after DATA for a stopped server"); err != nil {
@@ -59,7 +58,7 @@ func openJournal(c *cli.Context, least, most int, names string) (journalSource, 
 	return s, c.Args().Slice()[1:], err
 }
 
-// namesData tells a data directory from a volume's name, which has no slash.
+// namesData reports whether arg is a data directory rather than a volume name, which cannot contain a slash.
 func namesData(arg string) bool {
 	if arg == "" {
 		return false
@@ -68,7 +67,7 @@ func namesData(arg string) bool {
 	return err == nil || strings.Contains(arg, "/") || strings.HasPrefix(arg, ".")
 }
 
-// stoppedJournal is read from its files, by this process alone.
+// stoppedJournal reads the journal's files directly, holding their lock.
 type stoppedJournal struct {
 	data    string
 	journal *journal.Journal
@@ -94,10 +93,10 @@ func openStopped(data string) (*stoppedJournal, error) {
 // close releases the lock. Nothing was written, so nothing can be lost.
 func (s *stoppedJournal) close() { _ = s.journal.Close() }
 
-// logs gives the volumes in the order of their names.
+// logs returns the volumes' logs sorted by name.
 func (s *stoppedJournal) logs() ([]datadir.NamedLog, error) {
 	logs, err := datadir.NamedLogs(s.journal)
-	if err != nil { // also where only some may be missing: a list that looks whole must be
+	if err != nil { // a partial list would look complete
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	if _, err := datadir.OpenCatalog(s.data, datadir.OSFiles{}).TellApart(logs); err != nil {
@@ -169,7 +168,7 @@ func (s *stoppedJournal) records(ctx context.Context, q recordQuery, f func(*cli
 	})
 }
 
-// raw calls f for the wanted records.
+// raw calls f for each selected record.
 func (s *stoppedJournal) raw(ctx context.Context, q recordQuery, f func(*record.Record) error) error {
 	named, err := s.log(q.volume)
 	if err != nil {

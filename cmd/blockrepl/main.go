@@ -22,10 +22,10 @@ var (
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		signal.Ignore(syscall.SIGHUP) // a reload; serve listens for it before it reads its configuration
+		signal.Ignore(syscall.SIGHUP) // a reload must not kill the process before daemon.Run installs its handler
 		coarsenTimers()
 	}
-	signal.Ignore(syscall.SIGXFSZ) // a file that may not grow is an error, and no crash
+	signal.Ignore(syscall.SIGXFSZ) // exceeding the file size limit should be an error, not a crash
 	os.Exit(run(context.Background(), os.Args, os.Stdout, os.Stderr))
 }
 
@@ -38,7 +38,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return report(stderr, app.RunContext(ctx, term.Permute(app, args)))
 }
 
-// newApp puts the commands together. Order is the order of the help.
+// newApp assembles the commands in the order that the help lists them.
 func newApp(stdout, stderr io.Writer) *cli.App {
 	app := &cli.App{
 		Name:      "blockrepl",
@@ -84,7 +84,7 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 	return app
 }
 
-// prepare gives a command and its subcommands what all have in common.
+// prepare applies the common settings to a command and its subcommands.
 func prepare(c *cli.Command) {
 	c.OnUsageError = usageError
 	c.HideHelpCommand = true
@@ -115,7 +115,7 @@ func commandNames(app *cli.App) []string {
 	return names
 }
 
-// report prints err as one line and gives the exit status.
+// report prints err and returns the exit status.
 func report(w io.Writer, err error) int {
 	if err == nil {
 		return term.ExitOK

@@ -159,7 +159,7 @@ EXIT STATUS:
 	}
 }
 
-// roster gives the servers of the volume that was asked for. The asked server may take no part in it.
+// roster returns the members of the requested volume. The responding server need not be one of them.
 func (s *statusView) roster() []client.MemberStatus {
 	if v := s.ClusterVolume(s.volume); v != nil {
 		return v.Roster
@@ -182,7 +182,7 @@ func printMembers(w io.Writer, list []client.MemberStatus) {
 	t.Flush()
 }
 
-// roleOf is what a server does for a volume that exists, "" for a stranger.
+// roleOf returns a server's current role in the volume, or "" if it is not a member.
 func roleOf(v *client.VolumeStatus, id string) string {
 	for _, m := range v.Roster {
 		if m.Server == id {

@@ -9,11 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: commands that give a name to something new. Does: refuses what cannot be one, and what
-// would be taken for a word of the command line. Goes to: the command. A volume that has such a name
-// keeps it: see isVolume.
+// Comes from: commands that name something new. Does: rejects invalid names, and names that would be parsed
+// as a subcommand. Goes to: the command. Existing volumes keep such names; see isVolume.
 
-// reservedWords stand in a command where a name can stand, too.
+// reservedWords are subcommands that appear where a name could.
 var reservedWords = []string{"list", "remove"}
 
 func checkNewVolume(name string) error {
@@ -30,7 +29,7 @@ func checkWord(name string) error {
 	return nil
 }
 
-// checkNewServer refuses also what looks like an option.
+// checkNewServer rejects reserved words and ids that look like a flag.
 func checkNewServer(id string) error {
 	if strings.HasPrefix(id, "-") {
 		return fmt.Errorf("server id %q: begin it with a letter or digit, since commands take it for an option", id)

@@ -14,12 +14,12 @@ import (
 
 const (
 	progressEvery = time.Second
-	progressWait  = 5 * time.Second // for one answer; late ones are of no use
+	progressWait  = 5 * time.Second // timeout of one poll
 	eraseLine     = "\r\x1b[K"
 )
 
-// showProgress prints on a terminal how far the volume's verify or init is, on one
-// line of stderr, until the given function is called, which may be called again.
+// showProgress shows the progress of the volume's long-running operation on one line of stderr, if that is a
+// terminal, until stop is called. stop is idempotent.
 func showProgress(c *cli.Context, a *client.Client, volume string) (stop func()) {
 	w := c.App.ErrWriter
 	if !term.IsTerminal(w) {
@@ -52,7 +52,7 @@ func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume st
 	defer cancel()
 	s, err := a.Status(ctx)
 	if err != nil {
-		return // the command itself will say what is wrong
+		return // the command itself reports errors
 	}
 	if v := s.Volume(volume); v != nil && v.Work != nil {
 		fmt.Fprint(w, eraseLine+workText(v.Work))

@@ -86,7 +86,8 @@ func promote(c *cli.Context) error {
 	return &term.Failure{Code: code, Err: fmt.Errorf("promote %s on %s: %s", volume, r.Candidate, r.Reason), Next: retryHint(c, &r)}
 }
 
-// retryHint gives the command that would be carried out, at the same server.
+// retryHint returns the command with the flags that the server requires, and the condition under which it is
+// safe.
 func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	if r.Needs == "" {
 		return ""
@@ -120,7 +121,7 @@ func showPromote(w io.Writer, r *client.PromoteReport, dryRun bool) {
 		fmt.Fprintf(w, "could be missing on %s: %s\n", r.Candidate, text)
 	}
 	switch {
-	case !r.Allowed: // the error line says it
+	case !r.Allowed: // the caller reports the refusal
 	case r.Already:
 		fmt.Fprintf(w, "%s is master of %s already, epoch %s\n", r.Candidate, r.Volume, r.Epoch)
 	case dryRun && r.Graceful:
@@ -132,8 +133,8 @@ func showPromote(w io.Writer, r *client.PromoteReport, dryRun bool) {
 	}
 }
 
-// showInSync says with whom a new mastership goes on, and who must not be promoted now:
-// nobody else tells the operator at this moment.
+// showInSync prints the new in-sync set and the servers that must not be promoted. The operator gets no other
+// warning at this point.
 func showInSync(w io.Writer, inSync []string, warning string) {
 	if len(inSync) > 0 {
 		fmt.Fprintf(w, "in sync: %s\n", strings.Join(inSync, " "))
@@ -143,7 +144,7 @@ func showInSync(w io.Writer, inSync []string, warning string) {
 	}
 }
 
-// missingText says what clients could lose by the promotion, "" when nothing.
+// missingText describes the writes that the promotion could lose, or returns "".
 func missingText(r *client.PromoteReport) string {
 	var parts []string
 	if r.MissingSeconds > 0 {

@@ -20,8 +20,8 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// reloadable is a server process with TLS for clients, volumes vol0 and vol1, and a
-// configuration file that tests write anew.
+// reloadable is a server process with client TLS, volumes vol0 and vol1, and a configuration file that tests
+// rewrite.
 type reloadable struct {
 	*cmdtest.Child
 	t                *testing.T
@@ -50,7 +50,7 @@ func (s *reloadable) start() {
 	}
 }
 
-// install copies the server's keys to where the configuration says.
+// install copies the server's keys to the configured location.
 func (s *reloadable) install(pki string) {
 	s.t.Helper()
 	if err := os.CopyFS(filepath.Join(s.dir, "fresh"), os.DirFS(filepath.Join(pki, "server-a"))); err != nil {
@@ -84,7 +84,7 @@ func (s *reloadable) signal(sig os.Signal) {
 	}
 }
 
-// reload returns when the server has told systemd that it is done.
+// reload sends SIGHUP and waits until the server reports completion to systemd.
 func (s *reloadable) reload() {
 	s.t.Helper()
 	s.signal(syscall.SIGHUP)
@@ -101,7 +101,7 @@ func (s *reloadable) wantReload() {
 	}
 }
 
-// end stops the server and gives its log.
+// end stops the server and returns its log.
 func (s *reloadable) end() string {
 	s.t.Helper()
 	if code := s.Stop(s.t, syscall.SIGTERM); code != 0 {
@@ -172,8 +172,8 @@ func (s *reloadable) mustOpen(pki, name, export string) *nbdtest.Client {
 	return c
 }
 
-// canWrite and canRead report whether a request was answered with success. An answer
-// that is an error is none that a cut connection may give.
+// canWrite and canRead report whether a request succeeded. An error reply fails the test, because a revoked
+// connection must close without one.
 func canWrite(t *testing.T, c *nbdtest.Client) bool {
 	t.Helper()
 	rep, err := c.Do(nbdtest.Request{Cmd: 1, Off: 4096, Data: make([]byte, 4096)})
@@ -280,7 +280,7 @@ func TestReloadOfSomethingWrongChangesNothingAndSaysWhy(t *testing.T) {
 			t.Fatalf("%s: the attachment was cut", tt.name)
 		}
 		if _, err := s.open(pki, "db1", "vol1?readonly"); err != nil {
-			t.Errorf("%s: who was permitted is not any more: %v", tt.name, err)
+			t.Errorf("%s: a permitted client is rejected: %v", tt.name, err)
 		}
 		if _, err := s.open(renewed, "db1", "vol1?readonly"); err == nil {
 			t.Errorf("%s: the new keys took effect", tt.name)
@@ -304,8 +304,7 @@ func TestReloadOfSomethingWrongChangesNothingAndSaysWhy(t *testing.T) {
 	}
 }
 
-// A server that goes on beside an image that is not there took no new certificate and no
-// new permission: each reload was refused for that image.
+// A missing image used to block every reload, and with it new certificates and permissions.
 func TestReloadIsNotRefusedForAnImageThatWasMissingBefore(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2")
 	const missing = "[[volume]]\nname = \"vol2\"\nsize = \"1MiB\"\nimage = \"/dev/blockrepl/missing\"\n"
@@ -360,14 +359,14 @@ func TestReloadDisconnectsOnlyRevokedClients(t *testing.T) {
 	if c := s.mustOpen(pki, "db2", "vol1"); !c.Export.Has(readOnly) || !canRead(t, c) {
 		t.Error("writer that may only read: is not offered the volume read-only")
 	}
-	// And back: who gets more keeps its connection.
+	// A client that gains permissions keeps its connection.
 	s.configure("", client("db1", "")+client("reader", "")+client("backup", ""))
 	s.reload()
 	if c := s.mustOpen(pki, "db1", "vol0"); !canWrite(t, c) {
 		t.Error("permitted again: does not write")
 	}
 	if !canRead(t, reader) || !canRead(t, backup) {
-		t.Error("who may do more now was cut")
+		t.Error("a client that gained permissions was disconnected")
 	}
 	log := s.end()
 	for _, v := range []struct {
@@ -377,7 +376,7 @@ func TestReloadDisconnectsOnlyRevokedClients(t *testing.T) {
 		wantLog(t, log, fmt.Sprintf(`msg="client lost its permission; its connection is closed" name=%s addr="unix:uid=%d" volume=%s writes=%t`,
 			v.name, os.Getuid(), v.volume, v.writes))
 	}
-	// The last reload took away from db2, which had come again, what it had.
+	// The last reload also revoked db2's new connection.
 	if n := strings.Count(log, "lost its permission; its"); n != 4 {
 		t.Errorf("%d connections were closed, want 4: %s", n, log)
 	}
@@ -470,7 +469,7 @@ func TestReloadNamesWhatIsNotInForce(t *testing.T) {
 	}
 }
 
-// previews runs check --reload, which is to say each of want in a line.
+// previews runs check --reload and expects a note for each of want.
 func previews(t *testing.T, conf string, want ...string) {
 	t.Helper()
 	code, out, errs := runHere(t, "check", "--reload", "--config", conf)
@@ -482,8 +481,7 @@ func previews(t *testing.T, conf string, want ...string) {
 	}
 }
 
-// awaitReader returns when the server has opened the pipe; what it then reads is
-// given by the function, which may never be called.
+// awaitReader waits until the server opens the FIFO, and returns a function that supplies its content.
 func awaitReader(t *testing.T, path string) (give func(text string)) {
 	t.Helper()
 	opened := make(chan *os.File, 1)
@@ -546,12 +544,11 @@ func TestSignalsBeforeServingAndStopsDuringAReload(t *testing.T) {
 	wantLog(t, s.Log.String(), "msg=serving", "configuration reloaded", "msg=stopping", "a reload was still reading its files")
 }
 
-// A command and the file go together: what a command has removed or renamed needs no restart once the file says
-// the same.
+// A volume removed or renamed by command needs no restart once the file agrees.
 func TestReloadFollowsWhatCommandsDidToVolumes(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
 	s := startReloadable(t, pki, "")
-	s.mustOpen(pki, "db1", "vol0") // when they have come into being
+	s.mustOpen(pki, "db1", "vol0") // waits until the volume is created
 	s.mustOpen(pki, "db1", "vol1")
 	for _, args := range [][]string{{"volume", "rename", "vol0", "db"}, {"volume", "remove", "vol1", "--yes", "--force"}} {
 		if code, _, errs := runHere(t, append(args, "--admin", s.admin)...); code != 0 {
@@ -574,7 +571,7 @@ func TestReloadFollowsWhatCommandsDidToVolumes(t *testing.T) {
 	}
 }
 
-// A cluster is busy while its addresses change: what is connected stays, and at no time does nobody answer.
+// Changing addresses keeps existing connections and never leaves the server unreachable.
 func TestReloadMovesAddresses(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
 	s := startReloadable(t, pki, "")
@@ -609,7 +606,7 @@ func TestReloadMovesAddresses(t *testing.T) {
 	}
 	change(`/nbd"]`, `/nbd2"]`, `/admin"`, `/admin2"`)
 	if answers("nbd") || answers("admin") || !answers("nbd2") || !answers("admin2") {
-		t.Error("the server does not listen where it is told to")
+		t.Error("the server does not listen at the new addresses")
 	}
 	change(`/nbd"]`, `/nbd2", "unix:`+s.dir+`/nbd"]`)
 	if !answers("nbd") || !answers("nbd2") || !answers("admin") || answers("admin2") {

@@ -21,7 +21,7 @@ diverged records aside and follow it; "blockrepl journal list" shows these quara
 
 Stop the clients first: unmount and detach. SERVER refuses while clients are attached on a side
 that is given up, since what they wrote there would vanish below their file systems; --force
-does it all the same. Then compare both sides: run "blockrepl status" and "blockrepl journal
+overrides this. Then compare both sides: run "blockrepl status" and "blockrepl journal
 list" on each.
 
 SERVER refuses, too, while so many others of its side are away that they may have gone on

@@ -112,7 +112,7 @@ func wouldChange(r *client.RollbackReport) string {
 	return text
 }
 
-// confirm has a person type a volume's name, where there is one.
+// confirm asks the user to type the volume's name. It fails without a terminal.
 func confirm(c *cli.Context, volume, what, unchanged string) error {
 	if !term.IsTerminal(os.Stdin) {
 		return term.Usagef("%s: nobody can be asked here; add --yes", what)

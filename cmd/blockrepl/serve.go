@@ -67,8 +67,8 @@ func serve(c *cli.Context) error {
 	})
 }
 
-// serveFailure gives err the exit status of serve: exitConfig where only another
-// configuration helps, exitError where the same one may do by the next start.
+// serveFailure maps usage errors to serve's exit statuses: ExitConfig if the configuration must change,
+// ExitError if a restart may succeed.
 func serveFailure(err error) error {
 	f, ok := errors.AsType[*term.Failure](err)
 	if !ok || f.Code != term.ExitUsage {

@@ -77,7 +77,7 @@ func TestServeReportsReadinessServesAndStops(t *testing.T) {
 	if got := next(); got != "STOPPING=1" {
 		t.Errorf("message %q, want STOPPING=1", got)
 	}
-	// A checkpoint trims what nobody needs; what a kill leaves is more to look at.
+	// A clean shutdown trims the journal, so kill the server to leave records to inspect.
 	s = cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, serving...)
 	if got := next(); got != "READY=1" {
 		t.Fatalf("second start: message %q; log: %s", got, s.Log.String())
@@ -122,7 +122,7 @@ func stoppedJournalIsReadable(t *testing.T, data string) {
 	}
 }
 
-// writeBlock writes 4 KiB at 4096 through the door.
+// writeBlock writes 4 KiB at 4096 through the NBD socket.
 func writeBlock(t *testing.T, door string, b byte) {
 	t.Helper()
 	writeBlockOf(t, door, "", b)
@@ -207,7 +207,7 @@ func TestServeSaysWhatIsWrongBeforeItTouchesAnything(t *testing.T) {
 		{term.ExitConfig, []string{"--id", "a"}},
 		{term.ExitConfig, []string{"--no-such-option"}},
 		{term.ExitConfig, []string{"too", "many"}},
-		// These may come: systemd is to try again.
+		// These may be transient, so systemd should retry.
 		{term.ExitError, []string{"--cluster", "lab", "--id", "a", "--nbd-tls", "require", "--nbd-tls-certificates", "/nonexistent"}},
 		{term.ExitError, []string{"--config", "/nonexistent/blockrepl.toml"}},
 		{term.ExitError, []string{"--cluster", "lab", "--id", "a", "--data", "/proc/nonexistent"}},
@@ -222,8 +222,8 @@ func TestServeSaysWhatIsWrongBeforeItTouchesAnything(t *testing.T) {
 	}
 }
 
-// runUntil runs the program in this process until it succeeds and says what is wanted. Servers
-// that a busy host kept from running for peer_timeout miss each other for a moment after it.
+// runUntil repeats a command in this process until it succeeds and prints want. On a busy host, servers that
+// stalled for peer_timeout lose each other briefly.
 func runUntil(t *testing.T, want string, args ...string) {
 	t.Helper()
 	tick := time.NewTicker(50 * time.Millisecond)

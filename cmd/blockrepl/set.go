@@ -64,7 +64,7 @@ func set(c *cli.Context) error {
 	}
 	var r client.SetReport
 	return command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
-		var now []string // all, unless the server was too slow to tell
+		var now []string // a slow server may omit some
 		if r.OnDegraded != "" {
 			now = append(now, "on_degraded "+r.OnDegraded)
 		}

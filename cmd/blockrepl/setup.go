@@ -57,7 +57,7 @@ EXIT STATUS:
 	}
 }
 
-// plan is the cluster that is to be.
+// plan describes the cluster to set up.
 type plan struct {
 	Cluster, Volume, Size string
 	Dir                   string // of the configuration, on each host
@@ -67,7 +67,8 @@ type plan struct {
 
 type planHost struct{ ID, Host string }
 
-func (h planHost) at(port string) string { return net.JoinHostPort(h.Host, port) }
+// At returns the host's address with a port. It is exported for the template.
+func (h planHost) At(port string) string { return net.JoinHostPort(h.Host, port) }
 
 // certs is where the CA and the keys of all servers are, on the first host.
 func (p *plan) certs() string { return filepath.Join(p.Dir, "certs") }
@@ -100,16 +101,16 @@ func setup(c *cli.Context) error {
 		return term.Usagef("setup: %w", err)
 	}
 	for i, text := range addresses {
-		host, _ := plainHost(text) // which was checked
+		host, _ := plainHost(text) // validated above
 		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), host})
 	}
 	return p.write(c.App.Writer)
 }
 
-// setupServersMax is the most servers of a cluster.
+// setupServersMax is the maximum size of a cluster.
 const setupServersMax = 7
 
-// checkSetupHosts looks at the addresses of all servers, of which the first must be this host's.
+// checkSetupHosts validates the servers' addresses. The first must belong to this host.
 func checkSetupHosts(text string) error {
 	hosts := strings.Fields(text)
 	if len(hosts) == 0 || len(hosts) > setupServersMax {
@@ -148,10 +149,10 @@ func checkSetupSize(text string) error {
 	return err
 }
 
-// underSystemd is what sd_booted(3) looks at.
+// underSystemd makes the same check as sd_booted(3).
 func underSystemd() bool { return exists("/run/systemd/system") }
 
-// startCommand is what starts this host's server, now and, where somebody sees to it, at each boot.
+// startCommand returns the command that starts the server and, under systemd, enables it at boot.
 func startCommand(config string) string {
 	if underSystemd() {
 		return "systemctl enable --now blockrepl"
@@ -159,7 +160,7 @@ func startCommand(config string) string {
 	return "blockrepl serve --config " + config
 }
 
-// printNextSteps ends a setup with the commands to type next.
+// printNextSteps prints a summary and the commands to run next.
 func (p *plan) printNextSteps(w io.Writer, configFile string) {
 	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, volume %s with %s\n", configFile, p.Cluster, p.Volume, p.Size)
 	if cfg := config.Default(); cfg.ReadFile(configFile) == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// planOf is a cluster of three whose addresses are nobody's.
+// planOf returns a plan for the given hosts.
 func planOf(dir string, hosts ...string) *plan {
 	p := &plan{Cluster: "lab", Volume: "vol0", Size: "1GiB", Dir: dir}
 	for i, h := range hosts {

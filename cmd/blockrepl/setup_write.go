@@ -26,10 +26,10 @@ import (
 // setupValid is how long the certificates of a setup are valid; the CA's twice as long.
 const setupValid = 5 * 365 * 24 * time.Hour
 
-// setupUser runs the server of the unit.
+// setupUser is the user that the systemd unit runs the server as.
 const setupUser = "blockrepl"
 
-// setupConfig is the configuration of .Self. Comments behind values are aligned afterwards.
+// setupConfig renders the configuration of .Self. Trailing comments are aligned afterwards.
 var setupConfig = template.Must(template.New("").Parse(`# Server {{.Self.ID}}, as "blockrepl setup" wrote it. The other servers' files differ in id and
 # addresses. After a change: systemctl reload blockrepl, whose log names what needs a restart.
 # all-keys.toml among the examples has every key.
@@ -79,19 +79,16 @@ ca   = {{printf "%q" .Shared.CA}}
 {{.}}
 {{end}}`))
 
-// behindValue is a comment on the line of a value.
+// behindValue matches a line with a trailing comment.
 var behindValue = regexp.MustCompile(`(?m)^([^#\n]+) # (.*)$`)
 
-// alignComments puts the comments behind values below each other.
+// alignComments aligns trailing comments in one column.
 func alignComments(text string) string {
 	return behindValue.ReplaceAllStringFunc(text, func(line string) string {
 		m := behindValue.FindStringSubmatch(line)
 		return fmt.Sprintf("%-43s # %s", m[1], m[2])
 	})
 }
-
-// At is an address of the host, for the template.
-func (h planHost) At(port string) string { return h.at(port) }
 
 // bundle is the file that sets another host up: its configuration, then its keys as PEM blocks.
 func (p *plan) bundle(h planHost) string {
@@ -105,17 +102,17 @@ type serverPlan struct {
 	Servers             []config.Server
 	PeerTimeout         string // "": the default
 	OnDegraded, Meaning string
-	Shared              config.Shared // what the other servers have, too
+	Shared              config.Shared // cluster-wide settings
 }
 
-// config is a host's configuration, checked.
+// config renders and validates a host's configuration.
 func (p *plan) config(self planHost) (string, error) {
 	s := serverPlan{plan: p, Self: self, OnDegraded: "suspend", Meaning: "writes wait", Shared: config.Shared{Mode: "allow", CA: config.SharedCA}}
 	if len(p.Hosts) > 2 {
 		s.OnDegraded, s.Meaning = "majority", "the others go on"
 	}
 	for _, h := range p.Hosts {
-		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.at(client.PeersPort))})
+		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort))})
 	}
 	return s.text()
 }
@@ -142,10 +139,10 @@ func checkedConfig(text string) (*config.Config, error) {
 	return cfg, nil
 }
 
-// write writes the files of all servers: the first one's in their places.
+// write installs this host's files and writes a bundle for every other host.
 func (p *plan) write(w io.Writer) error {
 	texts := make([]string, len(p.Hosts))
-	for i, h := range p.Hosts { // all before anything is written
+	for i, h := range p.Hosts { // validate all before writing any
 		var err error
 		if texts[i], err = p.config(h); err != nil {
 			return err
@@ -157,7 +154,7 @@ func (p *plan) write(w io.Writer) error {
 			return err
 		}
 	}
-	if err := makeReadable(p.Dir); err != nil { // before what is below it is made for root alone
+	if err := makeReadable(p.Dir); err != nil { // first, or creating the CA would make it private
 		return fmt.Errorf("setup: %w", err)
 	}
 	ca, err := cert.OpenOrCreateCA(filepath.Join(p.certs(), "ca"), p.Cluster, 2*setupValid)
@@ -186,7 +183,7 @@ func (p *plan) write(w io.Writer) error {
 	return nil
 }
 
-// setupFiles are a server's, in the order in which a bundle has them.
+// setupFiles lists a server's key files in bundle order.
 var setupFiles = []string{"ca-cert.pem", "server-cert.pem", "server-key.pem"}
 
 func readAll(dir string) (all []byte, err error) {
@@ -200,7 +197,7 @@ func readAll(dir string) (all []byte, err error) {
 	return all, nil
 }
 
-// absent refuses to overwrite.
+// absent returns an error if path exists.
 func absent(path string) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return term.Usagef("%s exists, so this host is set up already, and nothing is overwritten; move it away to start over", path)
@@ -208,11 +205,11 @@ func absent(path string) error {
 	return nil
 }
 
-// install puts a configuration and its keys, as PEM blocks, below dir: the configuration last,
-// so that it is there with all that it names.
+// install writes a configuration and its PEM keys below dir. The configuration comes last, so that it never
+// names missing files.
 func install(dir, config string, keys []byte) error {
 	blocks := map[string]*pem.Block{}
-	for _, name := range setupFiles { // all before anything is written
+	for _, name := range setupFiles { // validate all before writing any
 		if blocks[name], keys = pem.Decode(keys); blocks[name] == nil {
 			return term.Usagef("setup: %s is missing among the keys", name)
 		}
@@ -251,14 +248,14 @@ func makeReadable(dir string) error {
 	return errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755))
 }
 
-// serverIDs are those of the user that the unit runs the server as; -1, which changes nothing,
-// where there is no systemd or somebody else than root sets up.
+// serverIDs returns the ids of the unit's user. Without systemd or root it returns -1, which leaves ownership
+// unchanged.
 func serverIDs() (uid, gid int, err error) {
 	if os.Getuid() != 0 || !underSystemd() {
 		return -1, -1, nil
 	}
 	u, err := user.Lookup(setupUser)
-	if err != nil { // after `make install`; a package has made it
+	if err != nil { // packages create the user, but `make install` does not
 		out, runErr := exec.Command("systemd-sysusers", "blockrepl.conf").CombinedOutput()
 		if u, err = user.Lookup(setupUser); err != nil {
 			return 0, 0, fmt.Errorf("there is no user %s for the server, and systemd-sysusers did not make it: %w: %s", setupUser, errors.Join(runErr, err), bytes.TrimSpace(out))
@@ -272,7 +269,7 @@ func serverIDs() (uid, gid int, err error) {
 	return uid, gid, err
 }
 
-// setupFrom sets this host up by the file that the first one made for it.
+// setupFrom installs a bundle that setup wrote on the first host.
 func setupFrom(w io.Writer, path string) error {
 	piped := path == "-"
 	if piped {
@@ -302,7 +299,7 @@ func setupFrom(w io.Writer, path string) error {
 		return err
 	}
 	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
-	if !piped { // else the first host has said how to start it
+	if !piped { // otherwise the first host already printed the command
 		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(configFile))
 	}
 	return nil

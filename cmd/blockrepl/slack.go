@@ -8,31 +8,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// timerSlack is by how much the kernel may let this process sleep longer than it
-// asked, so that wake-ups come together. Go's monitor thread sleeps 20 µs and wakes
-// for nothing, again and again, while system calls such as fsync are under way. With
-// the usual 50 µs that was the largest single cost of a busy server: with 1 ms, three
-// servers on two cores take 75 µs of CPU instead of 118 for a 4 KiB write at depth
-// 32, 330 instead of 560 at depth 1, and latency falls by a third, since the wake-ups
-// were in the way of the work. Nothing here is timed more finely than a millisecond.
+// timerSlack is how long the kernel may delay this process's timers to coalesce wake-ups. Go's sysmon thread
+// wakes every 20 µs during system calls such as fsync, and with the default slack of 50 µs that was a busy
+// server's largest single cost. With 1 ms, three servers on two cores use 75 µs of CPU instead of 118 per 4
+// KiB write at depth 32, and 330 instead of 560 at depth 1, and latency falls by a third. No timer here needs
+// sub-millisecond precision.
 const timerSlack = 1_000_000 // ns
 
-// slackTried is set in the environment of the second start, in case a kernel takes
-// the slack and does not keep it: there is no third.
+// slackTried is set in the environment of the re-executed process. It prevents an exec loop if the kernel
+// does not preserve the slack.
 const slackTried = "BLOCKREPL_SLACK_TRIED"
 
-// coarsenTimers sets the timer slack and starts the program again in its place, with
-// the same process id, arguments and files: the threads that the runtime has started
-// before main keep the slack they were born with, and nobody but a privileged process
-// may change it. Under systemd the unit's TimerSlackNSec has done it already.
+// coarsenTimers sets the timer slack and re-executes the program, because the threads that the runtime
+// started before main keep their initial slack, and changing another thread's requires privileges. Under
+// systemd, the unit's TimerSlackNSec makes this unnecessary.
 //
-// Any failure leaves everything as it is: the slack is for speed only.
+// Errors are ignored, since the slack is only an optimization.
 func coarsenTimers() {
 	tried := os.Getenv(slackTried) != ""
 	if err := os.Unsetenv(slackTried); err != nil || tried {
 		return
 	}
-	runtime.LockOSThread() // the slack is the thread's, and exec keeps the caller's
+	runtime.LockOSThread() // slack is per thread, and exec keeps the caller's
 	defer runtime.UnlockOSThread()
 	if slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err != nil || slack >= timerSlack {
 		return
@@ -42,7 +39,7 @@ func coarsenTimers() {
 	}
 	env := append(os.Environ(), slackTried+"=1")
 	if self, err := os.Executable(); err == nil {
-		_ = syscall.Exec(self, os.Args, env) // by its name, which ps and top show
+		_ = syscall.Exec(self, os.Args, env) // keeps the name that ps and top show
 	}
-	_ = syscall.Exec("/proc/self/exe", os.Args, env) // replaced or removed meanwhile
+	_ = syscall.Exec("/proc/self/exe", os.Args, env) // the executable was replaced or removed
 }

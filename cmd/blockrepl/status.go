@@ -70,17 +70,17 @@ func status(c *cli.Context) error {
 	return s.exit()
 }
 
-// statusView is an answer: the cluster's, or what one server sees.
+// statusView is a status response, for the cluster or for one server.
 type statusView struct {
 	client.ClusterStatus
-	volume string // the one that was asked for; "": all
+	volume string // the requested volume; "" for all
 }
 
-// isCluster reports whether it shows the cluster. A named server, and one of an older version, show
-// what they see.
+// isCluster reports whether s covers the cluster. With --server, or from an older version, it covers one
+// server.
 func (s *statusView) isCluster() bool { return s.Servers != nil }
 
-// askStatus asks once and keeps the named volume only, when one is named.
+// askStatus fetches the status, restricted to the volume argument if there is one.
 func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusView, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -123,7 +123,7 @@ func (s *statusView) narrow() error {
 	return nil
 }
 
-// json is what is printed for machines: without the cluster, where only a server was asked.
+// json returns the value for --json, without the cluster fields if s covers one server.
 func (s *statusView) json() any {
 	if s.isCluster() {
 		return &s.ClusterStatus
@@ -143,7 +143,7 @@ func (s *statusView) print(w io.Writer, asJSON bool) error {
 	return nil
 }
 
-// exit makes the worst volume the exit status.
+// exit returns the exit status for the worst volume state.
 func (s *statusView) exit() error {
 	var states []client.VolumeState
 	for i := range s.ClusterVolumes {

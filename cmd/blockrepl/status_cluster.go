@@ -13,10 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: the answer to a status. Does: writes it for people, what needs them first, and what
-// many volumes have in common once. Goes to: standard output, or a live screen.
+// Comes from: a status response. Does: formats it with problems first, and groups volumes that share a
+// problem. Goes to: standard output or the live screen.
 
-// page is what the text is written for.
+// page holds the rendering settings.
 type page struct {
 	width  int // of the terminal; 0: lines are not broken
 	colour bool
@@ -30,7 +30,7 @@ func (p *page) paint(text, colour string) string {
 	return term.Paint(text, colour)
 }
 
-// note breaks a text into lines behind a mark, which stands before the first.
+// note wraps text, prefixing the first line with mark and indenting the others to match.
 func (p *page) note(mark, text, colour string) (lines []string) {
 	for i, part := range term.Wrap(text, p.width-len(mark)) {
 		if i > 0 {
@@ -41,7 +41,7 @@ func (p *page) note(mark, text, colour string) (lines []string) {
 	return lines
 }
 
-// lines is the whole text.
+// lines renders the whole status.
 func (s *statusView) lines(p *page) []string {
 	switch {
 	case !s.isCluster():
@@ -62,7 +62,7 @@ func serverLines(st *client.Status, p *page) []string {
 	return lines
 }
 
-// head tells how the cluster is doing, and each server.
+// head renders the summary and the table of servers.
 func (s *statusView) head(p *page) []string {
 	list := slices.Clone(s.Servers)
 	slices.SortStableFunc(list, func(a, b client.ServerStatus) int {
@@ -86,7 +86,7 @@ func (s *statusView) head(p *page) []string {
 	return lines
 }
 
-// serverBadness is less for what needs people more.
+// serverBadness is a sort key that puts the worst state first.
 func serverBadness(v *client.ServerStatus) int { return slices.Index(worstFirst, serverColour(v)) }
 
 // badness is the same for volumes.
@@ -102,7 +102,7 @@ func serverRow(v *client.ServerStatus) []string {
 		return []string{v.Server, "no answer", "", "", ""}
 	}
 	state := "up"
-	if v.UpSeconds > 0 { // an older version does not tell
+	if v.UpSeconds > 0 { // older versions do not report it
 		state += " " + term.Uptime(v.UpSeconds)
 	}
 	return []string{v.Server, state, v.Version, freeText(v), fmt.Sprintf("%d of %d", v.Leads, v.Volumes)}
@@ -118,7 +118,7 @@ func serverColour(v *client.ServerStatus) string {
 	return term.Green
 }
 
-// summary is the first line: enough for who has no time.
+// summary returns the one-line overview.
 func (s *statusView) summary() string {
 	var away, ill int
 	for i := range s.Servers {
@@ -157,7 +157,7 @@ func freeText(v *client.ServerStatus) string {
 	return term.HumanBytes(v.FreeBytes)
 }
 
-// volumes has a row for each volume. Those with the same trouble stand together, above the reason.
+// volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
 func (s *statusView) volumes(p *page) (lines []string) {
 	if len(s.ClusterVolumes) == 0 {
 		return []string{"to make a volume: blockrepl volume create NAME SIZE"}
@@ -183,10 +183,10 @@ func (s *statusView) volumes(p *page) (lines []string) {
 	return lines
 }
 
-// notesMax bounds how many lines of one kind stand below a group of volumes.
+// notesMax bounds the extra notes below a group of volumes.
 const notesMax = 5
 
-// notes is what there is to say of volumes with the same trouble.
+// notes renders a group's reason, advice and extra notes.
 func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	lines = append(lines, p.note("  ! ", g.Reason, volumeColour(g.Volumes[0].State))...)
 	lines = append(lines, p.note("    next: ", g.Next, term.Bold)...)
@@ -204,7 +204,7 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	return lines
 }
 
-// extras are what is under way, and what was set aside.
+// extras describes running resyncs and quarantines.
 func extras(v *client.ClusterVolume) (texts []string) {
 	for _, r := range v.Resyncs {
 		texts = append(texts, fmt.Sprintf("%s: resync of %s from %s: %s of %s compared, %s left", v.Name, r.Server, r.Source, term.HumanBytes(r.DoneBytes),
@@ -236,7 +236,7 @@ func (p *page) row(v *client.ClusterVolume) []string {
 	return []string{v.Name, string(v.State), master, inSync, writes, reads, bytes, slowest}
 }
 
-// rateTexts says what clients of a volume do in a second: "-" where that is not known yet.
+// rateTexts formats a volume's rates per second, or "-" until they are known.
 func (p *page) rateTexts(volume string) (writes, reads, bytes string) {
 	r, known := p.rates[volume]
 	if !known {
@@ -264,10 +264,10 @@ func clientsText(v *client.ClusterVolume) string {
 	return "-"
 }
 
-// detail is all that the master knows of the one volume.
+// detail renders the master's full view of the requested volume.
 func (s *statusView) detail(p *page) []string {
 	v := &s.ClusterVolumes[0]
-	if v.Detail == nil { // the server that had the word has just gone
+	if v.Detail == nil { // the authoritative server just became unreachable
 		return slices.Concat(s.head(p), s.volumes(p))
 	}
 	st := client.Status{Cluster: s.Cluster, Server: v.Server, Version: s.Version, Volumes: []client.VolumeStatus{*v.Detail}}
@@ -277,7 +277,7 @@ func (s *statusView) detail(p *page) []string {
 		}
 	}
 	d := &st.Volumes[0]
-	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // what other servers say is in them, too
+	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
 	d.Resync, d.Quarantines = nil, nil
 	lines := serverLines(&st, p)
 	for _, text := range extras(v) {

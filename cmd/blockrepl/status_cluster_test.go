@@ -73,7 +73,7 @@ func TestTroubleComesFirstAndOnce(t *testing.T) {
 	}
 }
 
-// Without TLS servers do not ask each other, and run all the same.
+// Without TLS, servers do not query each other, but they are still running.
 func TestServerThatMustNotBeAskedIsNotAway(t *testing.T) {
 	s := &statusView{ClusterStatus: *clusterOf(1, false)}
 	s.Servers[1] = client.ServerStatus{Server: "b", Linked: true, Reason: "server b takes no command over a link without TLS", Next: "configure [peer_tls]"}

@@ -9,9 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// What one server knows: of all its volumes, or of one.
+// This file renders a single server's view of its volumes.
 
-// renderStatus prints s for people.
+// renderStatus prints s as a table.
 func renderStatus(w io.Writer, s *client.Status, colour bool) {
 	fmt.Fprintf(w, "cluster %s, server %s, blockrepl %s\n", s.Cluster, s.Server, s.Version)
 	if len(s.Volumes) == 0 {
@@ -70,7 +70,7 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	line("next: ", v.Next, term.Bold)
 }
 
-// roleText names the master, or the last one that is known, beside a slave.
+// roleText returns the server's role and, for a slave or witness, the last known master.
 func roleText(v *client.VolumeStatus, self string) string {
 	if roleOf(v, self) == client.RoleWitness {
 		return "witness of " + v.Master
@@ -106,8 +106,7 @@ func inSyncText(v *client.VolumeStatus) string {
 	return text
 }
 
-// votesText says whether a change of the master or of who is in sync would be accepted, once a server is
-// missing for that.
+// votesText shows whether enough voters respond to change the roster. It returns "" if all do.
 func votesText(v *client.VoteStatus) string {
 	if v.Answer >= v.Of {
 		return ""
@@ -127,18 +126,18 @@ func peerSync(p *client.PeerStatus) string {
 
 func since(ms int64) string { return term.HumanDuration(time.Duration(ms) * time.Millisecond) }
 
-// lagText says what the master knows; a slave does not know.
+// lagText describes a peer's lag, which only the master knows.
 func lagText(v *client.VolumeStatus, p *client.PeerStatus) string {
 	switch {
 	case v.Role != "master" || p.Role == client.RoleWitness:
 		return ""
-	case p.State == "resync": // the records that it has say nothing about its image
+	case p.State == "resync": // its record count does not reflect its image
 		return "gets the image"
-	case p.LagRecords == 0 && (p.State == "down" || p.State == "probe"): // and may have lost it since
+	case p.LagRecords == 0 && (p.State == "down" || p.State == "probe"): // it may have lost data since
 		return "had everything"
 	case p.LagRecords == 0:
 		return "has everything"
-	case p.Durable == 0: // a new master was not told yet what it has
+	case p.Durable == 0: // the peer has not yet reported to this master
 		return "behind at most " + term.Count(p.LagRecords, "record")
 	}
 	text := fmt.Sprintf("behind %s, %s", term.Count(p.LagRecords, "record"), term.HumanBytes(p.LagBytes))
@@ -148,7 +147,7 @@ func lagText(v *client.VolumeStatus, p *client.PeerStatus) string {
 	return text
 }
 
-// waitText says how long writes waited for a server, "" when that is not known.
+// waitText describes how long writes waited for a server, or returns "" if that is unknown.
 func waitText(w *client.WaitStatus) string {
 	if w == nil {
 		return ""

@@ -183,8 +183,8 @@ func TestPromoteReportNamesWhatCouldBeLost(t *testing.T) {
 	}
 }
 
-// Bug: a promotion leaves out who does not answer, and did not say it. Bug: it was guessed
-// from a second request, with --json and by resolve not said at all.
+// Bug: promote did not report the unresponsive servers that it excluded. Later it guessed them from a second
+// request, and still omitted them with --json and in resolve.
 func TestPromotionsReportExcludedServers(t *testing.T) {
 	report := client.PromoteReport{Volume: "vol0", Candidate: "b", Allowed: true, Epoch: "4.b", Servers: []client.PromoteServer{
 		{Server: "a", InSync: true}, {Server: "b", Answers: true, InSync: true}, {Server: "c", Answers: true, InSync: true}},
@@ -212,7 +212,7 @@ func TestPromotionsReportExcludedServers(t *testing.T) {
 	}
 }
 
-// Bug: who asked again, or a script that wants b to be master, was told of an error.
+// Bug: promoting the current master failed, which broke retries and scripts.
 func TestPromoteOfTheMasterIsDone(t *testing.T) {
 	done := client.PromoteReport{Volume: "vol0", Candidate: "b", Already: true, Allowed: true, Epoch: "4.b", InSync: []string{"b", "c"}, Warning: "a must not"}
 	waits := client.PromoteReport{Volume: "vol0", Candidate: "b", Reason: "the volume is suspended"}
@@ -244,7 +244,7 @@ func TestPromoteOfTheMasterIsDone(t *testing.T) {
 // Bug: Ctrl-C ended a command without a word, and the server carried it out later.
 func TestAnInterruptedCommandSaysThatItMayGoOn(t *testing.T) {
 	addr := adminServer(t, func(_ http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body) // else the server does not look whether the asker has gone
+		io.Copy(io.Discard, r.Body) // net/http detects a disconnect only after the body is read
 		syscall.Kill(os.Getpid(), syscall.SIGINT)
 		<-r.Context().Done()
 	})
@@ -254,8 +254,7 @@ func TestAnInterruptedCommandSaysThatItMayGoOn(t *testing.T) {
 	}
 }
 
-// A server that is down, with another disk even, and one whose image was being copied
-// were said to have everything.
+// Peers that were down or resyncing used to be shown as "has everything".
 func TestLagIsOfWhatAPeerHasNow(t *testing.T) {
 	v := &client.VolumeStatus{Role: "master"}
 	for state, want := range map[string]string{"live": "has everything", "catch-up": "has everything", "down": "had everything", "probe": "had everything", "resync": "gets the image"} {
@@ -304,7 +303,7 @@ func TestAdminAddressComesFromTheConfigurationWhenNotGiven(t *testing.T) {
 	if code, out, errs := runHere(t, "status", "--config", path); code != 0 || !strings.Contains(out, "cluster lab") {
 		t.Errorf("exit %d, %q, %q", code, out, errs)
 	}
-	// Bug: what could not be read was passed over, and another server was asked.
+	// Bug: an unreadable file was ignored, and the command went to another server.
 	for _, text := range []string{"admin = \"" + addr, ""} {
 		broken := filepath.Join(t.TempDir(), "b.toml")
 		if text != "" {

@@ -14,11 +14,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: one answer after the other. Does: keeps what has changed, and fits all into the
-// terminal. Goes to: the screen; where there is none, one block of lines after the other.
+// Comes from: successive status responses. Does: tracks changes and fits the view to the terminal. Goes to:
+// the live screen or, without a terminal, one block of lines per response.
 
-// watchStatus shows the status until interrupted. A server that stops answering is told and asked
-// again: the watch is for looking at exactly such moments.
+// watchStatus shows the status until interrupted. If the server stops responding, it shows the error and
+// keeps polling, because outages are when the view matters most.
 func watchStatus(c *cli.Context, a *client.Client) error {
 	interval := c.Duration("interval")
 	if interval < 100*time.Millisecond {
@@ -60,18 +60,18 @@ func watchStatus(c *cli.Context, a *client.Client) error {
 // changesKept bounds the changes that a live view remembers; it shows those that fit.
 const changesKept = 100
 
-// watch is what a live view knows.
+// watch is the state of the live view.
 type watch struct {
 	c       *cli.Context
 	screen  *term.Screen // nil: lines are printed
 	now     *statusView  // the last answer; nil: none yet
 	at      time.Time
 	rates   map[string]client.Rate
-	err     error    // why there was none since
+	err     error    // the error of the latest poll
 	changes []string // with their times, the newest first
 }
 
-// update has an answer shown, or the error in its place.
+// update records and displays the result of a poll.
 func (w *watch) update(s *statusView, err error, at time.Time) error {
 	if w.err = err; err == nil {
 		var before *client.ClusterStatus
@@ -108,11 +108,11 @@ func (w *watch) print(at time.Time) error {
 			return err
 		}
 	}
-	w.changes = nil // they are told once
+	w.changes = nil // print each change once
 	return nil
 }
 
-// draw fills the screen.
+// draw redraws the screen.
 func (w *watch) draw() {
 	if w.screen == nil {
 		return
@@ -135,7 +135,7 @@ func (w *watch) draw() {
 	w.screen.Draw(fit(lines, w.changes, height), width)
 }
 
-// changesMin is how many changes are shown also where not all lines fit.
+// changesMin is the number of changes shown even if other lines must be cut.
 const changesMin = 3
 
 // fit puts the newest changes below the lines, and cuts both to a height.
@@ -152,10 +152,8 @@ func fit(lines, changes []string, height int) []string {
 	return slices.Concat(lines, changes)
 }
 
-// Comes from: two answers of a live status, one after the other. Does: finds out what has
-// changed. Goes to: the live view.
-
-// changesOf says what is different now, a line each. What has happened to several volumes is one line.
+// changesOf returns a line for each difference between two responses. A change that affects several volumes
+// is one line.
 func changesOf(before, now *client.ClusterStatus) []string {
 	if before == nil {
 		return nil
@@ -185,7 +183,7 @@ func changesOf(before, now *client.ClusterStatus) []string {
 	return c.lines()
 }
 
-// changes collects the names to which each thing has happened.
+// changes groups names by the change that affected them.
 type changes struct {
 	order []string
 	names map[string][]string

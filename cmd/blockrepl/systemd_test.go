@@ -255,9 +255,9 @@ func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
 		}
 	}
 
-	// A stop holds, whoever comes.
+	// A connecting client must not restart a stopped server.
 	s.do("stop", "blockrepl.service")
-	s.awaitUnit("blockrepl.socket", "ActiveState=inactive") // soon after it; who comes meanwhile starts nothing
+	s.awaitUnit("blockrepl.socket", "ActiveState=inactive") // follows shortly; clients in between start nothing
 	if err := s.dial(); err == nil {
 		t.Error("a client is let in after a stop")
 	}
@@ -269,7 +269,7 @@ func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
 	s.do("kill", "--kill-who=main", "--signal=SIGQUIT", "blockrepl.service")
 	s.await("NRestarts=1", "SubState=running")
 
-	// What comes later is tried again, what is wrong is not.
+	// Transient errors are retried; configuration errors are not.
 	s.configure("[nbd_socket]\nowner = \"nobody-of-this-name\"")
 	_, _ = s.ctl("restart", "blockrepl.service") // which fails
 	s.await("SubState=auto-restart", "ExecMainStatus=1")

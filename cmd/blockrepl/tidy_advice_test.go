@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// Typed as it stood there, one of these killed a mounted file system.
+// Following one of these hints literally destroyed a mounted file system.
 func TestNoTextDetachesADeviceThatMayBeInUse(t *testing.T) {
 	forced := regexp.MustCompile(`(nbd-client|qemu-nbd) +(-d|--disconnect)\b|umount +(-l|-f|--lazy|--force)\b|dmsetup +remove|wipefs`)
 	looked := 0
@@ -45,7 +45,7 @@ func TestNoTextDetachesADeviceThatMayBeInUse(t *testing.T) {
 	}
 }
 
-// Whoever types what a text names loses nothing, unless the same text says when that is right.
+// A message that suggests a destructive command must state when it is safe.
 func TestEachTextThatNamesADestructiveCommandSaysWhen(t *testing.T) {
 	gives := regexp.MustCompile(`add --(accept-loss|force)|with --repair|: blockrepl (journal|bookmark) remove`)
 	when := regexp.MustCompile(`\b(if|give up)\b`)
@@ -60,7 +60,7 @@ func TestEachTextThatNamesADestructiveCommandSaysWhen(t *testing.T) {
 		}
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n := n.(type) {
-			case *ast.KeyValueExpr: // help says at length what a command does
+			case *ast.KeyValueExpr: // help texts explain this at length
 				key, ok := n.Key.(*ast.Ident)
 				return !ok || key.Name != "Description" && key.Name != "UsageText" && key.Name != "Usage"
 			case *ast.BasicLit:

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// What asks a running server shows how another program would: with package client alone. Set
-// checks its policy by the words of package roster, which holds no server either.
+// Commands reach a running server through package client alone, as another program would. The other allowed
+// imports parse arguments and format output.
 func TestTidyCommandsAskByTheClientAlone(t *testing.T) {
 	allowed := []string{"blockrepl/client", "blockrepl/roster", "cmd/blockrepl/config", "cmd/blockrepl/term"}
 	for _, name := range []string{"admin", "status", "status_server", "status_cluster", "status_watch", "events", "balance", "promote", "forget", "resolve", "resize", "set", "member", "init", "verify", "progress", "journal_running"} {

@@ -126,8 +126,7 @@ func (n *names) checkPlaces(t *testing.T, line string) {
 	}
 }
 
-// Files, tests and functions that ARCHITECTURE.md names exist: it is read by
-// people who look for them.
+// Every file, test and function that ARCHITECTURE.md names must exist.
 func TestTidyArchitectureNamesWhatExists(t *testing.T) {
 	n := sourceNames(t)
 	for _, key := range append(config.Keys(nil), "suspend", "continue", "majority") {
@@ -189,8 +188,8 @@ var (
 	metricLabel = regexp.MustCompile(`\b(state|what)=~?\\?"([a-z|_-]+)\\?"`)
 )
 
-// Each metric, and each value of a label, that the dashboard and the alerts use is
-// one that a server gives; and the manual has those that a server gives, and no others.
+// The dashboard and alerts use only metrics and label values that a server exports, and the manual documents
+// exactly the exported metrics.
 func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	dir := t.TempDir()
 	notify, next := cmdtest.NotifySocket(t)
@@ -245,7 +244,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		pages += readDoc(t, doc)
 	}
 	ours := regexp.MustCompile(`(?m)^blockrepl_[a-z_]+`).FindAllString(given, -1)
-	for i := range ours { // a histogram is three to a scrape, and one to people
+	for i := range ours { // the manual lists a histogram's three series as one
 		ours[i] = regexp.MustCompile(`_seconds_(bucket|sum|count)$`).ReplaceAllString(ours[i], "_seconds")
 	}
 	slices.Sort(ours)

@@ -14,8 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// manual names the pages for users: what they say of commands, metrics, keys and messages
-// is checked.
+// manual returns the user-facing pages, whose commands, metrics, keys and messages are checked.
 func manual(t *testing.T) []string {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(repository, "docs/*.md"))
@@ -69,7 +68,7 @@ func TestTidyLinksOfPagesLeadSomewhere(t *testing.T) {
 	}
 }
 
-// The configuration that people copy is whole.
+// The manual's example configuration must be valid.
 func TestTidyConfigurationInTheManualIsGood(t *testing.T) {
 	_, text, found := strings.Cut(readDoc(t, "docs/setup.md"), "\n       cluster = ")
 	if !found {
@@ -116,8 +115,8 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	}
 }
 
-// Who looks for the reason that a status gives finds it in the page: the first column of its
-// tables quotes words of the program.
+// The reasons in the first column of the page's tables must occur in the source, so that operators can search
+// for them.
 func TestTidyOperationQuotesReasonsThatServersGive(t *testing.T) {
 	var source strings.Builder
 	err := filepath.WalkDir(filepath.Join(repository, "blockrepl"), func(path string, d fs.DirEntry, err error) error {

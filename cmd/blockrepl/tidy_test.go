@@ -168,8 +168,8 @@ var forbidden = []*regexp.Regexp{
 	regexp.MustCompile(`not impl` + `emented`),
 }
 
-// matchedText is an error matched as text. Tests may look at messages: they are
-// for people and must say what they promise to say.
+// matchedText is an error matched as text. Tests may do that, to check the
+// wording of messages.
 var matchedText = regexp.MustCompile(`strings\.(Contains|HasPrefix|HasSuffix)\(err\.Er` + `ror\(\)`)
 
 func TestTidyFiles(t *testing.T) {
@@ -256,7 +256,7 @@ func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
 	}
 }
 
-// codeLines gives the indented lines and what stands in back quotes.
+// codeLines returns the indented lines and the back-quoted commands.
 func codeLines(text string) []string {
 	var lines []string
 	for _, line := range strings.Split(text, "\n") {

@@ -12,7 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Without the Makefile, as by `go install`, the Go toolchain's record names the commit.
+// Builds without the Makefile, such as `go install`, take the commit from the Go build info.
 func init() {
 	if info, ok := debug.ReadBuildInfo(); ok && commit == "" {
 		version, commit, date = builtFrom(info, version)
@@ -22,7 +22,7 @@ func init() {
 // pseudoVersion ends with the time and the first digits of a commit that has no tag.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{4})(\d\d)(\d\d)\d{6}-([0-9a-f]{12})(\+dirty)?$`)
 
-// builtFrom reads what the program was built from; unknown is its version when no tag names it.
+// builtFrom extracts version, commit and date from the build info. An untagged build has the version unknown.
 func builtFrom(info *debug.BuildInfo, unknown string) (version, commit, date string) {
 	for _, s := range info.Settings {
 		switch s.Key {

@@ -80,7 +80,7 @@ EXIT STATUS:
 			if c.Bool("json") {
 				return term.PrintJSON(c.App.Writer, list)
 			}
-			if all, err := a.ClusterStatus(ctx, ""); err == nil { // else the list must do
+			if all, err := a.ClusterStatus(ctx, ""); err == nil { // on error, print the list alone
 				printTroubles(c.App.Writer, all.Servers)
 			}
 			printVolumes(c.App.Writer, &list)
@@ -89,7 +89,7 @@ EXIT STATUS:
 	}
 }
 
-// printTroubles names the servers that are in trouble, since that may be why volumes are.
+// printTroubles lists servers with problems, which may explain those of the volumes.
 func printTroubles(w io.Writer, servers []client.ServerStatus) {
 	p := page{width: term.Width(w), colour: term.UseColour(w)}
 	for i := range servers {

@@ -40,7 +40,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
 			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory)"},
-			&cli.BoolFlag{Name: "force", Usage: "although a file system lacks space for all of it"},
+			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has too little free space for its full size"},
 		),
 		Action: volumeCreate,
 	}
@@ -87,7 +87,7 @@ func volumeCreate(c *cli.Context) error {
 	})
 }
 
-// splitIDs reads a list as a,b,c.
+// splitIDs splits a list such as "a,b,c".
 func splitIDs(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
 }

@@ -71,7 +71,7 @@ func volumeRemove(c *cli.Context) error {
 	})
 }
 
-// confirmRemoval has a person type the name, where there is one.
+// confirmRemoval asks the user to type the volume's name, unless --yes is set.
 func confirmRemoval(c *cli.Context, name string) error {
 	if c.Bool("yes") {
 		return nil

@@ -10,6 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
+// MaxServers is the number of servers that the attach command accepts.
+const MaxServers = 16
+
 // Options configures Run. Most fields correspond to a flag of `blockrepl attach`, and errors name that flag.
 type Options struct {
 	Device  string // "/dev/nbd0" or "nbd0"
@@ -53,12 +56,12 @@ func Run(ctx context.Context, o Options) error {
 
 // Bounds of the options.
 const (
-	timeoutMin = 100 * time.Millisecond // the kernel is busy with looking else
+	timeoutMin = 100 * time.Millisecond // shorter timeouts keep the kernel busy polling
 	timeoutMax = 24 * time.Hour
-	silenceMax = 2 * time.Minute // the kernel counts up to 127 questions, one a second
+	silenceMax = 2 * time.Minute // the kernel allows at most 127 keepalive probes, sent one per second
 )
 
-// check looks at the arguments and options, and takes the device from its name.
+// check validates the options, applies defaults and parses the device name.
 func (a *attachment) check() (err error) {
 	for _, addr := range a.Servers {
 		if err := addr.Check(); err != nil {
@@ -80,7 +83,7 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: --client %q: want 1 to %d printable characters", a.Client, client.ClientMax)
 	}
 	if m, err := client.ParseMoment(a.At, time.Now()); err == nil {
-		a.At = m.String() // that of now, also when it connects again
+		a.At = m.String() // pin a relative time, so that reconnects see the same moment
 	}
 	switch {
 	case a.Writable && a.At == "":
@@ -94,7 +97,7 @@ func (a *attachment) check() (err error) {
 	for _, o := range []struct {
 		name  string
 		value time.Duration
-		most  time.Duration // 0: none
+		most  time.Duration // 0: unbounded
 	}{{"silence", a.Silence, silenceMax}, {"give-up", a.GiveUp, 0}} {
 		switch t := o.value; {
 		case t >= time.Second && t%time.Second == 0 && (o.most == 0 || t <= o.most):
@@ -107,7 +110,7 @@ func (a *attachment) check() (err error) {
 	return nil
 }
 
-// exportName is what a new connection asks the server for.
+// exportName returns the export name to request on a new connection.
 func (a *attachment) exportName() string {
 	if a.At != "" {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At}.String()

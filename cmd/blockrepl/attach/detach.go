@@ -30,7 +30,7 @@ func Detach(name string, out io.Writer) error {
 	return a.detachForeign()
 }
 
-// detachForeign detaches a device that any program has attached.
+// detachForeign detaches a device regardless of which program attached it.
 func (a *attachment) detachForeign() error {
 	mark, _ := a.device.backend()
 	a.foreignMark = &mark
@@ -52,19 +52,19 @@ func (a *attachment) detachForeign() error {
 	return f
 }
 
-// Bounds of detaching.
+// Timing of a detach.
 const (
-	detachWait  = 2 * time.Second // for who only looks at the device, as udev does after a umount
+	detachWait  = 2 * time.Second // outlasts brief opens, such as udev's after an unmount
 	detachAgain = 100 * time.Millisecond
 )
 
-// inUseError says who uses a device that is to be detached.
+// inUseError lists the users that prevent a detach.
 type inUseError struct{ users []string }
 
-// Error names them.
+// Error implements error.
 func (e *inUseError) Error() string { return "is in use (" + usersText(e.users) + ")" }
 
-// detach disconnects the device at the end, if nobody uses it.
+// detach disconnects the device on exit unless it is in use.
 func (a *attachment) detach() error {
 	err := a.detachUnused()
 	if err == nil {
@@ -79,8 +79,8 @@ func (a *attachment) detach() error {
 		Next: "when that is over, type: blockrepl detach " + a.device.path}
 }
 
-// detachUnused has the kernel disconnect the device unless somebody uses it (inUseError). When in doubt it stays: a
-// mounted file system that loses its device is lost, one too many devices is a command more.
+// detachUnused disconnects the device, or returns an inUseError. In doubt it leaves the device attached:
+// detaching under a mounted file system destroys it, while a leftover device costs one more command.
 func (a *attachment) detachUnused() error {
 	for began := time.Now(); ; {
 		names, lasting := a.device.users()
@@ -98,9 +98,8 @@ func (a *attachment) detachUnused() error {
 	}
 }
 
-// release has the kernel disconnect the device if nobody has it open. Only the kernel knows
-// that for sure, and in one step with the disconnecting: it does so at the last close, and this
-// program opens and closes.
+// release disconnects the device if no process has it open. Only the kernel can check and disconnect
+// atomically, so release opens the device, sets disconnect-on-close, and closes it.
 func (a *attachment) release() (gone bool, err error) {
 	type result struct {
 		file *os.File
@@ -122,14 +121,14 @@ func (a *attachment) release() (gone bool, err error) {
 	}
 	err = a.kernel.disconnectOnClose(a.device.index, a.backend(), true)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return errors.Is(err, unix.EINVAL) && a.checkOwned() != nil, err // another program was faster
+		return errors.Is(err, unix.EINVAL) && a.checkOwned() != nil, err // another program detached it first
 	}
 	if a.checkOwned() != nil {
 		return true, nil
 	}
 	err = a.kernel.disconnectOnClose(a.device.index, a.backend(), false)
 	if errors.Is(err, unix.EINVAL) && a.checkOwned() != nil {
-		return true, nil // its last user has closed it meanwhile
+		return true, nil // the last user closed it in the meantime
 	}
 	return false, err
 }

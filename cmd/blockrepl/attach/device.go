@@ -16,7 +16,7 @@ import (
 // sectorBytes is the unit in which the kernel counts a device's size.
 const sectorBytes = 512
 
-// nbdDevice is a device as the kernel shows it to everyone.
+// nbdDevice reads a device's state from sysfs and procfs.
 type nbdDevice struct {
 	path  string // /dev/nbd0
 	index int
@@ -24,7 +24,7 @@ type nbdDevice struct {
 	proc  string // /proc
 }
 
-// parseDevice reads the name of a device: /dev/nbd0, or nbd0 alone.
+// parseDevice accepts "/dev/nbd0" and "nbd0".
 func parseDevice(name string) (nbdDevice, error) {
 	number, ok := strings.CutPrefix(filepath.Base(name), "nbd")
 	index, err := strconv.Atoi(number)
@@ -37,25 +37,25 @@ func parseDevice(name string) (nbdDevice, error) {
 	return nbdDevice{path: name, index: index, sys: "/sys/block", proc: "/proc"}, nil
 }
 
-// file is one of the kernel's about the device.
+// file returns the path of a sysfs attribute of the device.
 func (d nbdDevice) file(name string) string {
 	return filepath.Join(d.sys, fmt.Sprintf("nbd%d", d.index), name)
 }
 
-// attached reports whether the device is attached, or was when somebody opened it who uses
-// it still.
+// attached reports whether the device is attached, or was detached but is still held open.
 func (d nbdDevice) attached() bool {
 	_, err := os.Stat(d.file("pid"))
 	return err == nil
 }
 
-// backend reads the mark of an attached device; false where there is none, as before Linux 5.14.
+// backend returns the mark (backend identifier) of an attached device, or false if it has none, as before
+// Linux 5.14.
 func (d nbdDevice) backend() (string, bool) {
 	text, err := os.ReadFile(d.file("backend"))
 	return strings.TrimSpace(string(text)), err == nil
 }
 
-// size is the device's, in bytes; 0 when it is not attached.
+// size returns the size in bytes, or 0 if the device is not attached.
 func (d nbdDevice) size() int64 {
 	text, err := os.ReadFile(d.file("size"))
 	if err != nil {
@@ -68,7 +68,7 @@ func (d nbdDevice) size() int64 {
 	return sectors * sectorBytes
 }
 
-// number is the device's, as major:minor.
+// number returns the device number as major:minor.
 func (d nbdDevice) number() string {
 	text, err := os.ReadFile(d.file("dev"))
 	if err != nil {
@@ -77,7 +77,7 @@ func (d nbdDevice) number() string {
 	return strings.TrimSpace(string(text))
 }
 
-// readOne reads a block past all caches, and so waits for the server's answer.
+// readOne reads one block with O_DIRECT, so it blocks until the server replies.
 func (d nbdDevice) readOne() error {
 	f, err := os.OpenFile(d.path, os.O_RDONLY|unix.O_DIRECT, 0)
 	if err != nil {
@@ -93,14 +93,14 @@ func (d nbdDevice) readOne() error {
 	return err
 }
 
-// Bounds of flows.
+// Timing of progressing.
 const (
 	progressWait = time.Second
 	progressPoll = 2 * time.Millisecond
 )
 
-// progressing reports whether the requests under way get answered: none is left, or as many as
-// there were have been. The server answers writes in order.
+// progressing reports whether in-flight requests complete: within progressWait either none remain, or as many
+// have completed as were in flight. The server replies to writes in order.
 func (d nbdDevice) progressing() bool {
 	before, open := d.requests()
 	for end := time.Now().Add(progressWait); time.Now().Before(end); time.Sleep(progressPoll) {
@@ -111,7 +111,7 @@ func (d nbdDevice) progressing() bool {
 	return false
 }
 
-// requests counts the device's requests: answered since it exists, and under way.
+// requests returns the numbers of completed and in-flight requests.
 func (d nbdDevice) requests() (done, open int64) {
 	text, err := os.ReadFile(d.file("stat"))
 	if err != nil {
@@ -133,7 +133,7 @@ func (d nbdDevice) requests() (done, open int64) {
 	return done, open
 }
 
-// openChecked opens the device, and makes sure that its node is of the device that is meant.
+// openChecked opens the device node and verifies its device number against sysfs.
 func (d nbdDevice) openChecked() (*os.File, error) {
 	f, err := os.Open(d.path)
 	if err != nil {
@@ -149,5 +149,5 @@ func (d nbdDevice) openChecked() (*os.File, error) {
 	return f, nil
 }
 
-// deviceNumber writes a number as the kernel does.
+// deviceNumber formats n as major:minor.
 func deviceNumber(n uint64) string { return fmt.Sprintf("%d:%d", unix.Major(n), unix.Minor(n)) }

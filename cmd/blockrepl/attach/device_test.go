@@ -61,7 +61,7 @@ func TestProgramsThatHaveADeviceOpenAreNamed(t *testing.T) {
 		t.Errorf("used %q, lasting %v, want %q", names, lasting, want)
 	}
 	if got := usersText([]string{"1", "2", "3", "4", "5", "6"}); got != "1, 2, 3, 4, and 2 more" {
-		t.Errorf("many users are told as %q", got)
+		t.Errorf("many users are listed as %q", got)
 	}
 }
 
@@ -90,8 +90,7 @@ func TestDeviceWhoseRequestsHangIsNotGrown(t *testing.T) {
 	}
 }
 
-// In a network namespace Linux 6.1 said that there is no driver, and 6.12 never tells of a dead
-// connection.
+// In a network namespace, Linux 6.1 hides the driver and 6.12 never reports a dead connection.
 func TestAttachFindsTheHostsNetwork(t *testing.T) {
 	k := newFakeKernel(t)
 	look := func() (*os.File, error) { return hostNetwork(filepath.Join(k.dir, "proc")) }
@@ -125,7 +124,7 @@ func TestAttachFindsTheHostsNetwork(t *testing.T) {
 	}
 }
 
-// TCP_USER_TIMEOUT cut off a server that was only busy, each 6 to 9 s, after 80 MB each.
+// TCP_USER_TIMEOUT disconnected a merely busy server every 6 to 9 s, after 80 MB each time.
 func TestOnlyQuestionsOfTheKernelEndAnIdleConnection(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

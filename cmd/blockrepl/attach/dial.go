@@ -21,9 +21,9 @@ type nbdConn struct {
 	socket *os.File
 }
 
-// dialNBD connects and negotiates up to the transmission phase; from there on the kernel speaks.
-// Structured replies are not asked for: the kernel knows simple ones only. Where the server refuses to
-// describe the export called first, none is opened; "": there is nothing to ask before.
+// dialNBD connects and negotiates up to the transmission phase, where the kernel takes over. It does not
+// request structured replies, which the kernel does not support. If first is not empty, it queries that
+// export beforehand and fails if the server rejects it.
 func dialNBD(ctx context.Context, server client.Addr, first, export string, silence time.Duration) (*nbdConn, error) {
 	conn := &nbdConn{server: server}
 	err := greetNBD(ctx, server, func(c net.Conn, h *nbdclient.Handshake) error {
@@ -46,7 +46,7 @@ func dialNBD(ctx context.Context, server client.Addr, first, export string, sile
 	return conn, nil
 }
 
-// askNBD gives what a server says of an export, which it does not open.
+// askNBD queries an export without opening it.
 func askNBD(ctx context.Context, server client.Addr, export string) (info nbdclient.Export, err error) {
 	err = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) (err error) {
 		info, err = h.Info(export)
@@ -55,7 +55,7 @@ func askNBD(ctx context.Context, server client.Addr, export string) (info nbdcli
 	return info, err
 }
 
-// greetNBD connects, uses the connection and closes it; all within ctx.
+// greetNBD connects, calls use and closes the connection, all within ctx.
 func greetNBD(ctx context.Context, server client.Addr, use func(net.Conn, *nbdclient.Handshake) error) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, server.Network(), server.Target())
 	if err != nil {
@@ -76,7 +76,7 @@ func greetNBD(ctx context.Context, server client.Addr, use func(net.Conn, *nbdcl
 	return refusedNBD(err)
 }
 
-// refusedNBD is a server's refusal as an operator meets it.
+// refusedNBD translates a server's refusal into an error that the operator can act on.
 func refusedNBD(err error) error {
 	var no *nbdclient.Refusal
 	if !errors.As(err, &no) {
@@ -101,10 +101,9 @@ func hungUp(socket *os.File) bool {
 	return err == nil && n > 0
 }
 
-// kernelSocket gives a descriptor of its own for the kernel, blocking. Questions of the
-// kernel's end a connection that is idle when its host is silent. Where requests are under way
-// the device's timeout does. No TCP_USER_TIMEOUT: it also cuts off a server that lives, answers
-// each question, and takes no more data for a moment.
+// kernelSocket returns a blocking duplicate of c's descriptor for the kernel. TCP keepalive closes an idle
+// connection to a silent host; the device's timeout covers in-flight requests. TCP_USER_TIMEOUT is not set,
+// because it also drops a live server whose receive window is briefly closed.
 func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return nil, err

@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// freeDevicesMax bounds the search for a free device: the kernel makes so many at most.
+// freeDevicesMax bounds the search for a free device.
 const freeDevicesMax = 1 << 10
 
 // FreeDevice returns the first NBD device on this host that is neither in use nor reserved, or "" if there is none.
 func FreeDevice() string { return freeDevice("/") }
 
-// freeDevice names a device that a volume can be attached to on this host; "" when all are taken. Below root, the
-// host's, are its files. Without the module none is taken, and Linux makes the next one when it is asked for.
+// freeDevice implements FreeDevice for the file tree at root. If the module is not loaded, no device is
+// attached; Linux creates devices on demand.
 func freeDevice(root string) string {
 	promised := reservedDevices(root)
 	for i := range freeDevicesMax {
@@ -23,17 +23,17 @@ func freeDevice(root string) string {
 		if d.attached() || slices.ContainsFunc(promised, d.isPart) {
 			continue
 		}
-		if users, _ := d.users(); len(users) == 0 { // it may have been detached below somebody
+		if users, _ := d.users(); len(users) == 0 { // a detached device may still have users
 			return d.path
 		}
 	}
 	return ""
 }
 
-// reservedDevices are those that files of this host speak of. Who waits for a server, or starts later, mounts what
-// is attached there then.
+// reservedDevices returns the devices named in this host's configuration files. A unit that is waiting or
+// starts later would mount any volume attached there.
 func reservedDevices(root string) (paths []string) {
-	units, _ := filepath.Glob(filepath.Join(root, "etc/blockrepl/attach-nbd*")) // the pattern is sound
+	units, _ := filepath.Glob(filepath.Join(root, "etc/blockrepl/attach-nbd*")) // the pattern is valid
 	for _, u := range units {
 		paths = append(paths, "/dev/"+strings.TrimPrefix(filepath.Base(u), "attach-"))
 	}
@@ -54,7 +54,7 @@ func reservedDevices(root string) (paths []string) {
 	return paths
 }
 
-// freeDeviceHint has people take a free device in place of another one.
+// freeDeviceHint suggests a free device in place of a busy one.
 func freeDeviceHint() string {
 	if free := FreeDevice(); free != "" {
 		return "name a free device in its place, " + free

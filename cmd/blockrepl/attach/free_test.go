@@ -18,11 +18,11 @@ func TestFreeDeviceIsNobodysElse(t *testing.T) {
 		{"/dev/nbd0", nil}, // no module yet
 		{"/dev/nbd0", map[string]string{"sys/block/nbd0/dev": "43:0", "sys/block/nbd1/pid": "7"}},
 		{"/dev/nbd2", map[string]string{"sys/block/nbd0/pid": "7", "sys/block/nbd1/pid": "7", "sys/block/nbd2/dev": "43:64"}},
-		// Detached below somebody.
+		// Detached while in use.
 		{"/dev/nbd1", map[string]string{"sys/block/nbd0/dev": "43:0", "proc/7/mountinfo": "36 35 43:0 / /srv rw - ext4 /dev/nbd0 rw\n"}},
 		{"/dev/nbd1", map[string]string{"proc/swaps": "Filename Type Size\n/dev/nbd0 partition 8 0 -2\n"}},
 		{"/dev/nbd1", map[string]string{"sys/block/nbd0/holders/dm-3": ""}},
-		// Somebody waits for a server, or comes at the next start.
+		// Reserved by a unit that is waiting or starts at the next boot.
 		{"/dev/nbd1", map[string]string{"etc/blockrepl/attach-nbd0": "VOLUME=vol0"}},
 		{"/dev/nbd2", map[string]string{"etc/fstab": "# /dev/nbd2 /old\n/dev/nbd0p1 /srv ext4 _netdev 0 0\n", "etc/crypttab": "crypt0 /dev/nbd1 none luks\n"}},
 		{"/dev/nbd1", map[string]string{"etc/nbdtab": "nbd0 10.0.0.1 vol0\n"}},

@@ -34,7 +34,7 @@ type fakeKernel struct {
 	socket  *os.File // the connection; nil: dead
 	mark    string
 	size    uint64
-	openers int           // besides who asks
+	openers int           // excluding the code under test
 	atClose bool          // disconnect at the last close
 	sockets int           // taken so far
 	timeout time.Duration // of the device; 0: no connection ends by it
@@ -69,7 +69,7 @@ func (k *fakeKernel) device() nbdDevice {
 	return nbdDevice{path: filepath.Join(k.dir, "dev/nbd0"), sys: filepath.Join(k.dir, "sys"), proc: filepath.Join(k.dir, "proc")}
 }
 
-// open is what a program speaks with; its listening ends with ctx.
+// open returns a netlink client of k. Its event stream ends with ctx.
 func (k *fakeKernel) open(ctx context.Context) *nbdKernel {
 	k.t.Helper()
 	family := genetlink.Family{ID: 27, Version: 1, Name: nbdFamily, Groups: []genetlink.MulticastGroup{{ID: 5, Name: nbdGroup}}}
@@ -215,14 +215,14 @@ func (k *fakeKernel) disconnect() {
 	}
 }
 
-// others is what other programs do to the device.
+// others changes the device's state as another program would.
 func (k *fakeKernel) others(do func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	do()
 }
 
-// die ends the connection, and says so.
+// die closes the connection and announces a dead link.
 func (k *fakeKernel) die() {
 	k.others(k.drop)
 	e := netlink.NewAttributeEncoder()
@@ -280,7 +280,7 @@ type program struct {
 	done chan error
 }
 
-// attach starts one for the client db1.
+// attach starts a program for the client db1.
 func (k *fakeKernel) attach(patient bool, servers ...client.Addr) *program {
 	k.t.Helper()
 	return k.attachAs(func(*attachment) {}, patient, servers...)
@@ -307,7 +307,7 @@ func (k *fakeKernel) attachAs(change func(*attachment), patient bool, servers ..
 	return p
 }
 
-// awaitLine waits for a line with these words.
+// awaitLine waits for an output line that contains words.
 func (p *program) awaitLine(words string) {
 	p.t.Helper()
 	var received []string
@@ -324,7 +324,7 @@ func (p *program) awaitLine(words string) {
 	}
 }
 
-// wait waits for its end: the exit code, and what it says then.
+// wait waits for the program to exit and returns its status and error text.
 func (p *program) wait() (code int, text string) {
 	p.t.Helper()
 	if err := <-p.done; err != nil {

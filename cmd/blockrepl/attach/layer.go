@@ -16,27 +16,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: attach --at --writable. Does: serves the volume as it was over a socket of this program's own,
-// and keeps what is written in a file without a name, which is gone with the program. Goes to: the kernel, as
-// any other server's connection.
+// Comes from: attach --at --writable. Does: serves a past state of the volume on a private socket, and stores
+// writes in an unlinked file that disappears with the process. Goes to: the kernel, like a connection to any
+// server.
 
 const (
-	// layerBlock is the unit in which what was written replaces what is below, in bytes.
+	// layerBlock is the copy-on-write granularity in bytes.
 	layerBlock = 4096
-	// DefaultChangesDir is where the file is, unless another place is named: /tmp is often memory.
+	// DefaultChangesDir is the default for Options.ChangesDir. It is not /tmp, which is often in memory.
 	DefaultChangesDir = "/var/tmp"
 )
 
-// layer is a disk over one that never changes. What is written takes as much of a file system as the disk has
-// at most, and a bit of memory for each block: 32 MiB for a TiB.
+// layer is a copy-on-write overlay on an immutable disk. Its file grows to at most the size of the disk, and
+// its bitmap takes 32 MiB of memory per TiB.
 type layer struct {
 	below func(context.Context) io.ReaderAt
 	file  *os.File
 	size  int64
 
-	change  sync.Mutex // held through each change: a block that is written in part is filled up first
+	change  sync.Mutex // serializes writes, because a partly written block is copied up first
 	mu      sync.Mutex // guards written; no I/O under it
-	written []uint64   // a bit for each block that the file has
+	written []uint64   // bitmap of the blocks in file
 }
 
 func newLayer(below func(context.Context) io.ReaderAt, size int64, dir string) (*layer, error) {
@@ -51,7 +51,7 @@ func newLayer(below func(context.Context) io.ReaderAt, size int64, dir string) (
 	return l, nil
 }
 
-// nextRun gives how many bytes from off on, at most n, are all in the file, or all not.
+// nextRun returns the length, at most n, of the run at off that is either all written or all unwritten.
 func (l *layer) nextRun(off, n int64) (run int64, written bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +63,7 @@ func (l *layer) nextRun(off, n int64) (run int64, written bool) {
 	return min(block*layerBlock-off, n), written
 }
 
-// markWritten takes the blocks of a range for written.
+// markWritten sets the bits of all blocks that overlap the range.
 func (l *layer) markWritten(off, n int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,7 +102,7 @@ func (l *layer) Free([]byte) {}
 
 // Submit implements nbd.Disk.
 func (l *layer) Submit(ctx context.Context, w *nbd.Write) {
-	go func() { w.Done(l.apply(ctx, w)) }() // ends with Done
+	go func() { w.Done(l.apply(ctx, w)) }() // exits after calling Done
 }
 
 func (l *layer) apply(ctx context.Context, w *nbd.Write) error {
@@ -128,7 +128,7 @@ func (l *layer) apply(ctx context.Context, w *nbd.Write) error {
 	return err
 }
 
-// copyUp brings a block into the file that will be written in part.
+// copyUp copies a block into the file before it is partly overwritten.
 func (l *layer) copyUp(ctx context.Context, off int64) error {
 	p := make([]byte, min(layerBlock, l.size-off))
 	if _, written := l.nextRun(off, 1); written {
@@ -158,7 +158,7 @@ func (l *layer) zero(off, end int64) error {
 	return nil
 }
 
-// Flush implements nbd.Disk. Nothing of it outlives a crash.
+// Flush implements nbd.Disk. It does nothing, because the layer does not survive a crash.
 func (l *layer) Flush(context.Context) error { return nil }
 
 // Cache implements nbd.Disk.
@@ -172,7 +172,7 @@ func (l *layer) Extents(_ context.Context, _, n int64, _ int) ([]nbd.Extent, err
 // Close implements nbd.Disk: the file stays for the next connection.
 func (l *layer) Close() error { return nil }
 
-// List implements nbd.Exports. Only this program knows the way here, so the names do not matter.
+// List implements nbd.Exports. The socket is private, so export names are ignored.
 func (l *layer) List(context.Context, *nbd.Client) ([]string, error) { return nil, nil }
 
 // Describe implements nbd.Exports.
@@ -186,7 +186,7 @@ func (l *layer) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Disk,
 	return l, info, err
 }
 
-// runLayered attaches the device to a layer, which is the only server that it knows then.
+// runLayered serves a layer and attaches the device with that layer as its only server.
 func (a *attachment) runLayered(ctx context.Context) error {
 	open := client.Opener{Client: a.Client, At: a.At}
 	wait, cancel := ctx, context.CancelFunc(func() {})
@@ -224,9 +224,9 @@ func (a *attachment) runLayered(ctx context.Context) error {
 		return fmt.Errorf("attach: %w", err)
 	}
 	served := make(chan struct{})
-	go func() { // ends with Close
+	go func() { // exits when the server is closed
 		defer close(served)
-		_ = server.Serve(context.Background(), ln) // after the end of ctx the device may still be in use
+		_ = server.Serve(context.Background(), ln) // the device may stay in use after ctx is cancelled
 	}()
 	defer func() {
 		_ = server.Close()
@@ -236,7 +236,8 @@ func (a *attachment) runLayered(ctx context.Context) error {
 	return a.run(ctx)
 }
 
-// leave detaches at the end. A layer is gone with this program, so it waits until nobody uses the device.
+// leave detaches the device on exit. A layer disappears with the process, so with a layer it waits until the
+// device is unused.
 func (a *attachment) leave() error {
 	for {
 		err := a.detach()

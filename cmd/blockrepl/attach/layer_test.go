@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// What is written at random shows, everything else is as below, and that is never written.
+// Random writes are visible, other blocks read through, and the lower disk is never modified.
 func TestLayerIsTheDiskBelowWithWhatWasWritten(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)

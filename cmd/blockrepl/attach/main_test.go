@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	}})
 }
 
-// testServer is a server, and clients of the name db1 that attach to it.
+// testServer is a server process with one volume, vol0.
 type testServer struct {
 	t      *testing.T
 	addr   client.Addr
@@ -53,7 +53,7 @@ func (r *testServer) admin() *client.Client {
 	return client.New(client.Addr("unix:" + filepath.Join(filepath.Dir(r.addr.Target()), "admin.sock")))
 }
 
-// resizeTo makes the volume of a token rig larger.
+// resizeTo grows vol0.
 func (r *testServer) resizeTo(size int64) {
 	r.t.Helper()
 	if _, err := r.admin().Resize(r.t.Context(), "vol0", client.ResizeRequest{SizeBytes: size}); err != nil {

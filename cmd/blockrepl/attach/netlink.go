@@ -33,33 +33,32 @@ const (
 	nbdAttrDeadTimeout = 8
 	nbdAttrBackend     = 10
 
-	// nbdDisconnectOnClose is the client flag by which the last one that closes the
-	// device disconnects it.
+	// nbdDisconnectOnClose is the client flag that disconnects the device on its last close.
 	nbdDisconnectOnClose = 1 << 1
 
-	// deadLinkQueue bounds events that nobody took: one more says nothing new.
+	// deadLinkQueue bounds pending link-death events; a second one would add no information.
 	deadLinkQueue = 1
 )
 
-// nbdKernel speaks with the driver. Calls are for one goroutine at a time.
+// nbdKernel is a netlink client of the driver. It is not safe for concurrent use.
 type nbdKernel struct {
 	conn   *genetlink.Conn
 	family genetlink.Family
-	// listen gives another connection, which hears the group.
+	// listen opens another connection, subscribed to the multicast group.
 	listen func(group uint32) (*genetlink.Conn, error)
-	host   *os.File // the host's network namespace, where that is another one; else nil
+	host   *os.File // the host's network namespace; nil if this process is in it
 }
 
-// deviceConfig is what connect tells the kernel.
+// deviceConfig holds the parameters of connect and reconfigure.
 type deviceConfig struct {
 	index                int
 	sizeBytes            int64
 	flags                uint16 // as the server sent them
 	backend              string
-	timeout, deadTimeout time.Duration // whole seconds; timeout 0: as it is, which is none after connect
+	timeout, deadTimeout time.Duration // whole seconds; timeout 0 keeps the current one, and a new device has none
 }
 
-// openNBDKernel finds the driver.
+// openNBDKernel connects to the driver in the host's network namespace.
 func openNBDKernel() (*nbdKernel, error) {
 	host, err := hostNetwork("/proc")
 	if err != nil {
@@ -90,10 +89,10 @@ func openNBDKernel() (*nbdKernel, error) {
 	return k, nil
 }
 
-// hostNetwork gives the host's network namespace, nil when this program is in it. In any
-// other one kernels up to 6.1 hide the driver, and newer ones never announce a dead link.
+// hostNetwork opens the host's network namespace, or returns nil if this process is in it. In other
+// namespaces, kernels up to 6.1 hide the driver, and newer ones never announce a dead link.
 func hostNetwork(proc string) (*os.File, error) {
-	// Each namespace shows the first of these, the host's alone shows the second.
+	// Every namespace has the first file; only the host's has the second.
 	_, any := os.Stat(filepath.Join(proc, "sys/net/core/somaxconn"))
 	_, hosts := os.Stat(filepath.Join(proc, "sys/net/core/netdev_budget"))
 	if any != nil || hosts == nil {
@@ -123,7 +122,7 @@ func closeFile(f *os.File) error {
 	return f.Close()
 }
 
-// newNBDKernel asks for the family; its absence means that there is no driver.
+// newNBDKernel looks up the netlink family, which is missing if the driver is not loaded.
 func newNBDKernel(conn *genetlink.Conn, listen func(uint32) (*genetlink.Conn, error)) (*nbdKernel, error) {
 	family, err := conn.GetFamily(nbdFamily)
 	if err != nil {
@@ -136,7 +135,7 @@ func newNBDKernel(conn *genetlink.Conn, listen func(uint32) (*genetlink.Conn, er
 func (k *nbdKernel) close() { _ = errors.Join(k.conn.Close(), closeFile(k.host)) }
 
 func (k *nbdKernel) connect(c deviceConfig, socket *os.File) error {
-	// Not acknowledged: it has an answer of its own, which would leave that for the next call.
+	// Do not request an ack: connect has its own reply, so the next call would read the ack.
 	return k.call(nbdConnect, 0, c.index, func(e *netlink.AttributeEncoder) {
 		e.Uint64(nbdAttrSize, uint64(c.sizeBytes))
 		// 512 always: a file system made on 512-byte sectors must stay mountable.
@@ -148,8 +147,9 @@ func (k *nbdKernel) connect(c deviceConfig, socket *os.File) error {
 	})
 }
 
-// reconfigure puts the socket in the place of a dead one; false: none is dead, and the
-// kernel dropped it. Without a timeout nobody can tell: call it when one is dead. The size is left out on purpose: see resize.
+// reconfigure replaces a dead socket. It returns false if none was dead and the kernel dropped the new one.
+// That is undetectable without a timeout, so the caller must then know that the old socket is dead. The size
+// is omitted on purpose; see resize.
 func (k *nbdKernel) reconfigure(c deviceConfig, socket *os.File) (taken bool, err error) {
 	err = k.change(c.index, c.backend, func(e *netlink.AttributeEncoder) {
 		encodeTimes(e, c)
@@ -158,8 +158,8 @@ func (k *nbdKernel) reconfigure(c deviceConfig, socket *os.File) (taken bool, er
 	return err == nil && (c.timeout == 0 || kernelHas(socket)), err
 }
 
-// kernelHas reports whether the driver uses the socket: only then it gave it the device's
-// timeout. Its answer is the same when it does not.
+// kernelHas reports whether the driver adopted the socket. The netlink reply is the same either way, but the
+// driver sets the device's timeout on sockets that it adopts.
 func kernelHas(socket *os.File) bool {
 	raw, err := socket.SyscallConn()
 	if err != nil {
@@ -170,18 +170,18 @@ func kernelHas(socket *os.File) bool {
 	return err == nil && limit.Nano() != 0
 }
 
-// resize gives the device another size. Since Linux 6.9 that waits until the requests under
-// way are answered, and no socket is taken meanwhile: call it only while they are.
+// resize changes the device's size. Since Linux 6.9 this waits for in-flight requests and blocks reconnects
+// meanwhile, so call it only while requests are completing.
 func (k *nbdKernel) resize(index int, backend string, size int64) error {
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrSize, uint64(size)) })
 }
 
-// clearTimeout has the kernel leave no server that is slow. That sets the queue's time-out, too.
+// clearTimeout stops the kernel from closing connections to slow servers. It also resets the queue's timeout.
 func (k *nbdKernel) clearTimeout(index int, backend string) error {
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrTimeout, 0) })
 }
 
-// disconnectOnClose sets or clears that the last one that closes the device disconnects it.
+// disconnectOnClose sets or clears the flag that disconnects the device on its last close.
 func (k *nbdKernel) disconnectOnClose(index int, backend string, on bool) error {
 	flags := uint64(0)
 	if on {
@@ -190,8 +190,8 @@ func (k *nbdKernel) disconnectOnClose(index int, backend string, on bool) error 
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrClientFlags, flags) })
 }
 
-// has reports whether the device is attached with this mark: a change of nothing is refused
-// where it is not.
+// has reports whether the device is attached with this mark. It sends an empty reconfigure, which the kernel
+// rejects otherwise.
 func (k *nbdKernel) has(index int, backend string) bool {
 	return !errors.Is(k.change(index, backend, func(*netlink.AttributeEncoder) {}), unix.EINVAL)
 }
@@ -216,8 +216,8 @@ func (k *nbdKernel) call(command uint8, flags netlink.HeaderFlags, index int, wh
 	return bareErrno(err)
 }
 
-// bareErrno is the kernel's own error, where it is one: what the library puts before it says
-// nothing to an operator.
+// bareErrno unwraps err to its errno, if any, because the netlink library's prefix means nothing to an
+// operator.
 func bareErrno(err error) error {
 	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		return errno
@@ -243,8 +243,8 @@ func encodeSocket(e *netlink.AttributeEncoder, socket *os.File) {
 	})
 }
 
-// deadLinks gives a value whenever a connection of the device dies. Its goroutine
-// and connection end with ctx; the channel is closed then or when the kernel fails.
+// deadLinks returns a channel that signals each time a connection of the device dies. Its goroutine closes
+// the channel and exits when ctx is cancelled or netlink fails.
 func (k *nbdKernel) deadLinks(ctx context.Context, index int) (<-chan struct{}, error) {
 	group := uint32(0)
 	for _, g := range k.family.Groups {
@@ -267,8 +267,7 @@ func (k *nbdKernel) deadLinks(ctx context.Context, index int) (<-chan struct{}, 
 			if err != nil && !errors.Is(err, unix.ENOBUFS) {
 				return
 			}
-			// Lost messages (ENOBUFS) may have been a death: a needless
-			// reconnect is dropped by the kernel.
+			// Treat lost messages (ENOBUFS) as a dead link; the kernel ignores a needless reconnect.
 			if err == nil && !announcesDeath(messages, index) {
 				continue
 			}

@@ -15,52 +15,52 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Bounds of attach.
+// Limits and intervals.
 const (
 	dialWait     = 5 * time.Second       // connect and negotiate with one server
 	retryMin     = 50 * time.Millisecond // pause after a round over all servers, doubled each round
-	retryMax     = 2 * time.Second       // so a server that is back is found at most this late
-	checkEvery   = time.Second           // looks whether the device is still this program's
-	busyWait     = 2 * time.Second       // for who has a device open that is not attached, as udev in a moment
+	retryMax     = 2 * time.Second       // upper bound of that pause
+	checkEvery   = time.Second           // interval between checks that this process still owns the device
+	busyWait     = 2 * time.Second       // outlasts brief opens of an unattached device, such as udev's
 	busyPoll     = 500 * time.Millisecond
-	waitLogEvery = time.Minute // why it waits, when the reason changes again and again
-	MaxServers   = 16
+	waitLogEvery = time.Minute // rate limit for logging changed wait reasons
 )
 
 // attachment is one device kept attached.
 //
-// Invariant: token grows with every connection, also over restarts of this
-// program: by the clock, and where that went back by what the servers know.
+// Invariant: token increases with every connection, even across restarts. It follows the clock, or the
+// servers' newest token if the clock went backwards.
 type attachment struct {
 	Options
 
 	device      nbdDevice
-	export      string  // what a server called that
-	foreignMark *string // the device's mark, when another program attached it; nil: it is this one's
+	export      string  // the export name that the server resolved At to
+	foreignMark *string // the device's mark if another program attached it, else nil
 	kernel      *nbdKernel
 	token       uint64
-	admitted    bool // a server has let this program in
-	ours        bool // the device is attached, by this program or one before it
-	next        int  // index in servers to try first
-	// The kernel's connection; nil and "": one from before this program.
+	admitted    bool // a server has accepted this process at least once
+	ours        bool // the device was attached by this process or its predecessor
+	next        int  // index in Servers to try first
+	// The kernel's current connection. Both are zero if an earlier process made it.
 	socket  *os.File
 	server  client.Addr
 	lookout client.Lookout
-	// The kernel leaves no server by itself (attach_silence.go). Invariant: then socket is not nil.
+	// resendOnly means that the kernel's timer never closes the connection (silence.go). Invariant: it
+	// implies socket != nil.
 	resendOnly      bool
-	resendOnlyRetry time.Time // when that is tried next
-	hungUpChecks    int       // looks since which it has ended without a word of the kernel
-	size            int64     // bytes that a volume must have
+	resendOnlyRetry time.Time // when to retry switchToResendOnly
+	hungUpChecks    int       // consecutive checks that found the socket closed without a kernel event
+	size            int64     // minimum size of the volume, in bytes
 	waitReason      string
-	waitLogged      time.Time // when that was said
+	waitLogged      time.Time // when waitReason was logged
 }
 
-// errDetached ends the program: the device is attached no more, or not by it.
+// errDetached means that the device is no longer attached, or now belongs to another program.
 var errDetached = errors.New("was detached by another program")
 
 // run connects, watches and reconnects until ctx ends.
 func (a *attachment) run(ctx context.Context) error {
-	// Listening before connecting: no death is missed.
+	// Subscribe before connecting, so that no dead link is missed.
 	dead, err := a.kernel.deadLinks(ctx, a.device.index)
 	if err != nil {
 		return err
@@ -73,8 +73,7 @@ func (a *attachment) run(ctx context.Context) error {
 			return nil // stopped before anything was attached
 		}
 	}
-	// Mounts that are ordered after the unit wait for this. An error means that
-	// nobody listens any more.
+	// Mounts ordered after the unit wait for this. An error only means that systemd is not listening.
 	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
 	larger := a.followSize(ctx)
 	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume, Servers: a.Servers}
@@ -89,7 +88,7 @@ func (a *attachment) run(ctx context.Context) error {
 			return a.leave()
 		case _, ok := <-dead:
 			if ctx.Err() != nil {
-				continue // to the end
+				continue // let the ctx.Done case exit
 			}
 			if !ok {
 				return errors.New("attach: the kernel's messages ended")
@@ -119,8 +118,8 @@ func (a *attachment) run(ctx context.Context) error {
 	}
 }
 
-// start attaches the device, or takes care of one that is. A device that somebody has open
-// without being attached gets free in a moment, or when its user lets it go.
+// start attaches the device, or adopts it from an earlier process. If an unattached device is held open, it
+// retries until the holder closes it: briefly, or indefinitely with Wait.
 func (a *attachment) start(ctx context.Context) error {
 	for began := time.Now(); ; {
 		conn, err := a.begin(ctx)
@@ -142,7 +141,7 @@ func (a *attachment) start(ctx context.Context) error {
 		if a.Wait {
 			a.logWait(strings.TrimPrefix(err.Error(), "attach "+a.device.path+": "))
 		}
-		// The kernel logs each command that it refuses, so its files are looked at.
+		// Poll sysfs, because the kernel logs every command that it rejects.
 		for busy := true; busy; busy = a.device.attached() {
 			if err := pause(ctx, busyPoll); err != nil {
 				return err
@@ -151,14 +150,14 @@ func (a *attachment) start(ctx context.Context) error {
 	}
 }
 
-// begin connects to a server and gives the kernel the connection.
+// begin connects to a server and passes the connection to the kernel.
 func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	mark, _ := a.device.backend()
 	again := mark == a.backend() && a.kernel.has(a.device.index, mark)
 	if again {
 		a.size = a.device.size()
 	} else if a.device.attached() {
-		return nil, a.kernelFailure(unix.EBUSY) // before a server is troubled
+		return nil, a.kernelFailure(unix.EBUSY) // fail before contacting a server
 	}
 	conn, err := a.dialAny(ctx, !again && !a.Wait)
 	if err != nil {
@@ -179,7 +178,7 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	return conn, nil
 }
 
-// keep remembers the connection that the kernel has, and closes what it has not.
+// keep records conn as current if the kernel adopted it, and closes it otherwise.
 func (a *attachment) keep(conn *nbdConn, taken bool) {
 	if !taken {
 		conn.socket.Close()
@@ -191,8 +190,9 @@ func (a *attachment) keep(conn *nbdConn, taken bool) {
 	a.socket, a.server, a.hungUpChecks = conn.socket, conn.server, 0
 }
 
-// endedQuietly reports whether the connection has ended, and the kernel did not say so within a
-// look: then another program disconnected it by ioctl, as busybox does, and left the device.
+// endedQuietly reports whether the connection has been closed for a full check interval without a kernel
+// event. That happens when another program, such as busybox, disconnects by ioctl and leaves the device
+// configured.
 func (a *attachment) endedQuietly() bool {
 	if a.socket == nil || !hungUp(a.socket) {
 		a.hungUpChecks = 0
@@ -202,7 +202,7 @@ func (a *attachment) endedQuietly() bool {
 	return a.hungUpChecks > 1
 }
 
-// deviceSize is what the device has; before Linux shows it, what it was given.
+// deviceSize returns the size from sysfs, or the negotiated size until sysfs is updated.
 func (a *attachment) deviceSize(conn *nbdConn) int64 {
 	if size := a.device.size(); size > 0 {
 		return size
@@ -245,8 +245,8 @@ func to(server client.Addr) string {
 	return " to " + string(server)
 }
 
-// checkOwned makes sure that the device is attached, and by this program's mark. The kernel says
-// nothing when another program detaches it.
+// checkOwned returns errDetached unless the device is attached with our mark. It must be polled, because the
+// kernel sends no event when another program detaches the device.
 func (a *attachment) checkOwned() error {
 	mark, marked := a.device.backend()
 	if !a.device.attached() || marked && mark != a.backend() || !a.kernel.has(a.device.index, a.backend()) {
@@ -255,8 +255,9 @@ func (a *attachment) checkOwned() error {
 	return nil
 }
 
-// exitDetached ends the program after another one detached the device: on purpose, so it is not
-// attached again, unless somebody goes on using it, whose requests fail now.
+// exitDetached returns the result of run after another program detached the device. The detach is assumed to
+// be deliberate, so it is an error only if the device was reattached or still has users, whose requests now
+// fail.
 func (a *attachment) exitDetached() error {
 	mark, marked := a.device.backend()
 	names, lasting := a.device.users()
@@ -275,7 +276,7 @@ func (a *attachment) exitDetached() error {
 	return nil
 }
 
-// logWait tells a reason to wait, when it is a new one.
+// logWait logs the reason for waiting when it changes, at most once per waitLogEvery.
 func (a *attachment) logWait(why string) {
 	if why == a.waitReason || a.waitReason != "" && time.Since(a.waitLogged) < waitLogEvery {
 		return
@@ -284,14 +285,14 @@ func (a *attachment) logWait(why string) {
 	a.logf("%s waits: %s", a.device.path, why)
 }
 
-// logf prints a line, which `systemctl status` shows, too.
+// logf prints a line and publishes it for `systemctl status`.
 func (a *attachment) logf(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	fmt.Fprintln(a.Out, line)
 	_, _ = systemd.SdNotify(false, "STATUS="+strings.ReplaceAll(line, "\n", "; "))
 }
 
-// pause waits for d, or less when ctx ends: then with its error.
+// pause sleeps for d, or returns ctx's error if it is cancelled first.
 func pause(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -303,20 +304,20 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// backend is the mark that the kernel keeps with the device: only a command
-// with the same one may change it.
+// backend returns the mark that the kernel stores with the device. The kernel rejects changes that carry
+// another mark.
 func (a *attachment) backend() string {
 	if a.foreignMark != nil {
 		return *a.foreignMark
 	}
 	mark := "blockrepl:" + a.source() + ":" + a.Client
-	if a.Writable { // no later program can go on with it
+	if a.Writable { // a later process must not adopt a layer
 		mark += ":" + strconv.Itoa(os.Getpid())
 	}
 	return mark
 }
 
-// source is attached.
+// source names the attached volume and, if any, its bookmark or time.
 func (a *attachment) source() string {
 	if a.At == "" {
 		return a.Volume

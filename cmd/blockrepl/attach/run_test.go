@@ -90,8 +90,8 @@ func TestAttachStaysWhenItCannotKnowWhoUsesTheDevice(t *testing.T) {
 	}
 }
 
-// The first one that opens a device has the kernel read from it. That was the program itself when
-// it was stopped: where no server answered any more it hung, and could not be killed.
+// The first open of a device makes the kernel read from it. When that open happened on exit with no server
+// left, the process hung and could not be killed.
 func TestAttachOpensItsDeviceWhileAServerAnswers(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
@@ -124,7 +124,7 @@ func TestAttachMovesToAnotherServerWhenAConnectionDies(t *testing.T) {
 	if err := k.write(0); err != nil {
 		t.Error(err)
 	}
-	k.others(k.drop) // by ioctl: the kernel says nothing, and the device stays
+	k.others(k.drop) // as by ioctl: no event, and the device stays
 	p.awaitLine("connection to " + string(b.addr) + " died")
 	p.awaitLine("continues at " + string(a.addr))
 }
@@ -148,7 +148,7 @@ func TestAttachLeavesAServerThatHangs(t *testing.T) {
 	}
 }
 
-// Only --timeout after its server died is a request sent again, but a slow server must have longer.
+// Requests are resent only after --timeout, so it must be short without disconnecting slow servers.
 func TestKernelSendsAgainSoonAndLeavesNoSlowServer(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
@@ -218,7 +218,7 @@ func TestAttachNoticesThatAnotherProgramDetachedTheDevice(t *testing.T) {
 		k.disconnect()
 		k.bound = true
 		k.put("sys/nbd0/pid", "1")
-		k.put("sys/nbd0/backend", "\n") // nbd-client gives no mark
+		k.put("sys/nbd0/backend", "\n") // nbd-client sets no mark
 	})
 	if code, text := p.wait(); code != term.ExitError || !strings.Contains(text, "attached to something else") {
 		t.Errorf("taken by another program: exit %d, %q", code, text)

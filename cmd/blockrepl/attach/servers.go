@@ -10,9 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// dialAny tries the servers in turn, from the one after the last that worked,
-// until one serves the volume. With once it gives up after the first round: then
-// the operator is there to read why.
+// dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume.
+// With once it fails after the first round, so that an interactive user sees the reasons.
 func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	warned := false
 	for wait := retryMin; ; wait = min(2*wait, retryMax) {
@@ -55,7 +54,7 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	}
 }
 
-// refusedOnce is why no server serves the volume, for an operator who is there.
+// refusedOnce adds an exit status and a hint to the errors of a failed first round.
 func refusedOnce(err error, refused bool) error {
 	f := &term.Failure{Code: term.ExitError, Err: err}
 	if refused {
@@ -75,8 +74,8 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	defer cancel()
 	last := ""
 	if a.admitted {
-		// A newer token than our last is another program's, and a still newer one would only take the
-		// volume back from it.
+		// Probe with our previous token first. If it is outdated, another process has taken over, and a fresh
+		// token would steal the volume back.
 		last = a.exportName()
 	}
 	a.nextToken()

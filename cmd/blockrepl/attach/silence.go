@@ -10,24 +10,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A request that was under way when its server died is sent again by the kernel's timer for it, and by
-// nothing else. The kernel has two ways to use that timer, which begins with the request:
+// Only the kernel's per-request timer resends a request that was in flight when its server died. The timer
+// starts with the request and has two modes:
 //
 //	NBD_ATTR_TIMEOUT set   ends the connection, also that of a server that is slow, and sends again
 //	NBD_ATTR_TIMEOUT 0     sends again if the connection was replaced since, else logs a line and waits
 //
-// With the second one it can be short. Then it is this program that leaves a server which hangs.
+// The second, resend-only mode allows a short timeout, but this process must then abandon hung servers
+// itself.
 
 const (
 	silencePoll = 250 * time.Millisecond
-	// cutAfter is the least time-out of the first way: a slow server has that long for a request.
+	// cutAfter is the minimum timeout in the first mode, and so the time that a slow server has for a
+	// request.
 	cutAfter        = 10 * time.Second
-	resendOnlyEvery = 10 * time.Second // tries to change to the second
+	resendOnlyEvery = 10 * time.Second // interval between attempts to switch to resend-only mode
 )
 
-// setResend has the kernel look at each request after this time, and so on. Some kernels wait here for
-// all requests under way. With an error nothing has changed: /sys may be read-only. Before the change
-// comes what undoes it.
+// setResend sets the period of the request timer. Some kernels block here until in-flight requests complete.
+// before may reset the period, so it runs ahead of the write, and only once sysfs has proved writable.
 func (d nbdDevice) setResend(after time.Duration, before func() error) error {
 	f, err := os.OpenFile(d.file("queue/io_timeout"), os.O_WRONLY, 0)
 	if err != nil {
@@ -39,8 +40,8 @@ func (d nbdDevice) setResend(after time.Duration, before func() error) error {
 	return errors.Join(err, f.Close())
 }
 
-// switchToResendOnly changes an attached device to the second way, once its connection is this program's: it was taken
-// over from a program before this one. It does so while requests get answered.
+// switchToResendOnly puts an adopted device into resend-only mode once this process owns its connection. It
+// does so only while requests are completing.
 func (a *attachment) switchToResendOnly(now time.Time) {
 	if a.resendOnly || a.socket == nil || now.Before(a.resendOnlyRetry) {
 		return
@@ -54,11 +55,11 @@ func (a *attachment) switchToResendOnly(now time.Time) {
 	}) == nil
 }
 
-// leaveSilent ends the connection when its server answers nothing and another one serves the volume. The
-// kernel announces that as any other dead link, and reconnect goes on.
+// leaveSilent shuts the connection down if its server is unresponsive and another one serves the volume. The
+// kernel reports a dead link, which triggers reconnect.
 func (a *attachment) leaveSilent(now time.Time) {
 	if a.socket == nil {
-		return // from before this program: the kernel's own time-out ends it
+		return // an earlier process made the connection; the kernel's timeout closes it
 	}
 	done, open := a.device.requests()
 	if a.lookout.Token = a.token; a.At != "" || a.ReadOnly {
@@ -73,14 +74,14 @@ func (a *attachment) leaveSilent(now time.Time) {
 	case unacknowledged(a.socket, a.Silence):
 		a.logf("%s serves %s, but the connection of %s to it is dead; reconnecting", a.server, a.Volume, a.device.path)
 	default:
-		return // it is slow
+		return // the server is only slow
 	}
 	a.next = max(0, slices.Index(a.Servers, next))
-	_ = unix.Shutdown(int(a.socket.Fd()), unix.SHUT_RDWR) // it may have ended just now
+	_ = unix.Shutdown(int(a.socket.Fd()), unix.SHUT_RDWR) // it may already be closed
 }
 
-// unacknowledged reports whether the host at the other end has not confirmed what was sent to it for so long. One
-// that lives confirms also what its program does not take.
+// unacknowledged reports whether sent data has had no TCP ack for the given time. A live host acknowledges
+// data even if its process is not reading.
 func unacknowledged(socket *os.File, silence time.Duration) bool {
 	info, err := unix.GetsockoptTCPInfo(int(socket.Fd()), unix.IPPROTO_TCP, unix.TCP_INFO)
 	return err == nil && info.Unacked > 0 && time.Duration(info.Last_ack_recv)*time.Millisecond >= silence

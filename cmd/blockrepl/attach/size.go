@@ -11,33 +11,33 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// A standing connection never says that the volume was enlarged, so the servers are asked now
-// and then, with the first words of a negotiation. They serve the new size on that connection.
+// NBD cannot announce a resize on an open connection, so the servers are polled with NBD_OPT_INFO. They serve
+// the new size on the existing connection.
 
-// Bounds of following the size.
+// Timing of the size poll.
 const (
-	sizeAskEvery   = 5 * time.Second // one server a time
+	sizeAskEvery   = 5 * time.Second // one server per poll
 	sizeAskWait    = 2 * time.Second // for one server's answer
 	sizeTaken      = time.Second     // after an offer
 	sizeOfferLasts = 500 * time.Millisecond
-	sizeOlderEvery = time.Minute // while a server of an older version is there
+	sizeOlderEvery = time.Minute // while a server runs an older version
 )
 
-// sizeOffer is what the servers serve on the connection that stands.
+// sizeOffer announces that the volume is larger than the device.
 type sizeOffer struct {
 	size  int64       // bytes
-	older client.Addr // a server that refuses what the volume has grown by, "" when none does
+	older client.Addr // a server that rejects requests beyond the old size; "" if none
 }
 
-// followSize tells when the volume is larger than the device. Its goroutine ends with ctx,
-// or as soon as the device answers then.
+// followSize sends an offer whenever the volume is larger than the device. Its goroutine exits once ctx is
+// cancelled and any pending device read has returned.
 func (a *attachment) followSize(ctx context.Context) <-chan sizeOffer {
 	larger := make(chan sizeOffer)
 	go func() {
 		opened := int64(0)
 		for turn, wait := 0, time.Duration(0); pause(ctx, wait) == nil; turn++ {
-			// The first one that opens a device of a new size has the kernel look for partitions.
-			// That must not be detach: when no server answers it would hang there for good.
+			// The first open after a size change triggers a partition scan. Do it here, because in detach it
+			// would hang forever if no server responded.
 			if size := a.device.size(); size != opened && a.device.readOne() == nil {
 				opened = size
 			}
@@ -50,9 +50,9 @@ func (a *attachment) followSize(ctx context.Context) <-chan sizeOffer {
 			if offer.older != "" {
 				wait = sizeOlderEvery
 			} else if a.device.readOne() != nil {
-				continue // it waited for a connection; one that answers is needed for what comes now
+				continue // growing needs a working connection
 			}
-			// Nobody takes it while the connection is made anew: then it is not true any more.
+			// The main loop does not receive during a reconnect, after which the offer would be stale.
 			stale := time.NewTimer(sizeOfferLasts)
 			select {
 			case larger <- offer:
@@ -65,9 +65,8 @@ func (a *attachment) followSize(ctx context.Context) <-chan sizeOffer {
 	return larger
 }
 
-// askSize asks one server, another one each turn, for the volume's size. Where that is larger
-// than the device's it asks all whether they serve it: which one the kernel is connected to may
-// be known to a program before this one only.
+// askSize queries one server, chosen round-robin, for the volume's size. If the volume has grown, it checks
+// that every server supports growing, because the server of an adopted connection is unknown.
 func (a *attachment) askSize(ctx context.Context, turn int) (offer sizeOffer, larger bool) {
 	info, err := a.ask(ctx, a.Servers[turn%len(a.Servers)], "")
 	have := a.device.size()
@@ -90,9 +89,8 @@ func (a *attachment) ask(ctx context.Context, server client.Addr, options string
 	return askNBD(ctx, server, client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At}.String()+options)
 }
 
-// grow gives the device the size that is offered, while its requests get answered: since Linux
-// 6.9 that waits for those under way, and the kernel takes no new connection meanwhile. Where it
-// cannot be done now another offer follows.
+// grow resizes the device, but only while its requests are completing (see nbdKernel.resize). Otherwise it
+// leaves the job to a later offer.
 func (a *attachment) grow(offer sizeOffer) {
 	had := a.device.size()
 	switch {

@@ -9,16 +9,15 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// nextToken gives a connection a token above all of this program's, and, while the
-// clock is right, of those before it.
+// nextToken picks a token above all that this process has used and, if the clock is right, above those of
+// earlier processes.
 func (a *attachment) nextToken() {
 	a.token = client.NextToken(a.token, time.Now())
 }
 
-// raiseToken takes a token above the one that a server knows. Only a program that was
-// just started may: by that it is the newest client of its name. One that merely
-// reconnects was replaced, and what its kernel sends again must not pass the writes of the
-// one that replaced it.
+// raiseToken jumps above the newest token that a server reported. Only a freshly started process may do so,
+// as the newest client of its name. A reconnecting process has been replaced, and its resent requests must
+// not overtake its successor's writes.
 func (a *attachment) raiseToken(err error) bool {
 	var old *client.OldTokenError
 	if a.admitted || !errors.As(err, &old) {
@@ -34,12 +33,12 @@ func (a *attachment) raiseToken(err error) bool {
 	return true
 }
 
-// errReplaced ends a program that was let in before: one of its name attached later, and has written, or the volume
-// went back to an earlier state below it.
+// errReplaced means that, after this process was admitted, a newer client of the same name wrote to the
+// volume or the volume was rolled back.
 var errReplaced = errors.New("another client of this name attached the volume later, or it was rolled back")
 
-// exitReplaced ends the program in favour of the newer one: to reconnect would take the volume back from
-// it, and it would do the same, again and again.
+// exitReplaced yields to the newer client. If both reconnected, they would steal the volume from each other
+// forever.
 func (a *attachment) exitReplaced(why error) error {
 	f := &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("attach: %s lost %s: %w", a.device.path, a.Volume, why)}
 	if err := a.detach(); err != nil {
@@ -49,10 +48,10 @@ func (a *attachment) exitReplaced(why error) error {
 	return f
 }
 
-// supersededHint says what an operator can do about a token that cannot be raised.
+// supersededHint returns the advice for a token that cannot be raised.
 func (a *attachment) supersededHint() string {
 	const other = "attach with another --client and --takeover"
-	if a.device.attached() { // and a umount would wait, too
+	if a.device.attached() { // umount would block too
 		return fmt.Sprintf("requests to %s wait for good: restart this host, then %s", a.device.path, other)
 	}
 	return "end the use of " + a.Volume + " by that client, then " + other

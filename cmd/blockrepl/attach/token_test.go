@@ -13,12 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// program is a freshly started attach; what it says goes to out.
+// program returns a fresh attachment for the client db1 that logs to out.
 func (r *testServer) program(out io.Writer) *attachment {
 	return &attachment{device: nbdDevice{path: "/dev/nbd0"}, Options: Options{Volume: "vol0", Servers: []client.Addr{r.addr}, Client: "db1", Out: out}}
 }
 
-// ahead writes over a connection of a clock that is so far ahead.
+// ahead writes with a token from a clock that is d ahead.
 func (r *testServer) ahead(d time.Duration) {
 	r.t.Helper()
 	a := r.program(io.Discard)
@@ -33,7 +33,7 @@ func (r *testServer) ahead(d time.Duration) {
 	}
 }
 
-// Its connections were let in, and closed at the first write, for a year.
+// Connections used to be accepted and then closed at their first write, for a year.
 func TestAttachGoesOnAfterItsClockWasAYearAhead(t *testing.T) {
 	r := startServer(t)
 	r.ahead(365 * 24 * time.Hour)
@@ -89,7 +89,7 @@ func TestAttachEndsWhenANewerOneOfItsNameWrites(t *testing.T) {
 	}
 }
 
-// lineWaiter gives what is printed, a line at a time.
+// lineWaiter delivers output line by line.
 type lineWaiter struct{ lines chan string }
 
 func (w *lineWaiter) Write(b []byte) (int, error) {

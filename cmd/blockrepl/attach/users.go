@@ -11,13 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxUsersNamed bounds how many users of a device an operator is told.
+// maxUsersNamed bounds the users listed in a message.
 const maxUsersNamed = 4
 
-// users names who uses the device, as "it is mounted on /srv": mounts in any mount
-// namespace, swap, devices on top of it, programs that have it open. lasting: one of these
-// will not end in a moment, as a program does that only looks at what is on the device.
-// It sees what this program may see; the kernel alone knows all (see release).
+// users describes the users of the device, such as "mounted on /srv": mounts in any namespace, swap, stacked
+// devices, and processes that have it open. lasting is false if there are only processes, which may just be
+// probing. The list is limited by our privileges; only the kernel knows all users (see release).
 func (d nbdDevice) users() (names []string, lasting bool) {
 	numbers := d.numbers()
 	names = append(names, d.mounts(numbers)...)
@@ -27,7 +26,7 @@ func (d nbdDevice) users() (names []string, lasting bool) {
 	return append(names, d.programs(numbers)...), lasting
 }
 
-// usersText is that in a few words.
+// usersText joins the names for a message.
 func usersText(names []string) string {
 	if len(names) == 0 {
 		return "by something that this program cannot name"
@@ -38,10 +37,10 @@ func usersText(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// numbers are those of the device and its partitions.
+// numbers returns the device numbers of the device and its partitions.
 func (d nbdDevice) numbers() map[string]bool {
 	found := map[string]bool{}
-	files, _ := filepath.Glob(d.file("nbd*/dev")) // the pattern is sound
+	files, _ := filepath.Glob(d.file("nbd*/dev")) // the pattern is valid
 	for _, f := range append(files, d.file("dev")) {
 		if text, err := os.ReadFile(f); err == nil {
 			found[strings.TrimSpace(string(text))] = true
@@ -76,7 +75,7 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 			if len(fields) < 5 || dash < 0 || dash+2 >= len(fields) {
 				continue
 			}
-			if !numbers[fields[2]] && !d.isPart(fields[dash+2]) { // btrfs has a number of its own
+			if !numbers[fields[2]] && !d.isPart(fields[dash+2]) { // btrfs reports an anonymous device number
 				continue
 			}
 			if name := "mounted on " + fields[4]; !slices.Contains(names, name) {
@@ -100,8 +99,8 @@ func (d nbdDevice) swaps() (names []string) {
 	return names
 }
 
-// holders finds devices on top: device mapper, md, bcache by the kernel's word, and loop
-// devices, which only name their file.
+// holders finds stacked devices: device mapper, md and bcache through holders/, and loop devices through
+// their backing file.
 func (d nbdDevice) holders() (names []string) {
 	whole, _ := filepath.Glob(d.file("holders/*"))
 	parts, _ := filepath.Glob(d.file("nbd*/holders/*"))
@@ -117,7 +116,7 @@ func (d nbdDevice) holders() (names []string) {
 	return names
 }
 
-// programs finds who has the device open, by any name.
+// programs finds the processes that have the device open under any path.
 func (d nbdDevice) programs(numbers map[string]bool) (names []string) {
 	for _, process := range d.processes() {
 		if filepath.Base(process) == strconv.Itoa(os.Getpid()) {
@@ -129,7 +128,7 @@ func (d nbdDevice) programs(numbers map[string]bool) (names []string) {
 		}
 		for _, f := range files {
 			var st unix.Statx_t
-			// Without a question to a file server that may hang.
+			// AT_STATX_DONT_SYNC avoids blocking on a hung file server.
 			err := unix.Statx(unix.AT_FDCWD, filepath.Join(process, "fd", f.Name()), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
 			if err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK || !numbers[fmt.Sprintf("%d:%d", st.Rdev_major, st.Rdev_minor)] {
 				continue

@@ -27,16 +27,16 @@ const backdate = time.Hour
 type Authority struct {
 	Cert    *x509.Certificate
 	key     *ecdsa.PrivateKey
-	Created bool // by this call
+	Created bool // newly created rather than loaded
 }
 
-// IdentityURI is what a certificate says about its holder. Peers accept only
-// servers of their own cluster by it.
+// IdentityURI returns the URI that identifies a certificate's holder. Peers use it to accept only servers of
+// their cluster.
 func IdentityURI(cluster, role, name string) *url.URL {
 	return client.Holder{Cluster: cluster, Role: role, Name: name}.URL()
 }
 
-// OpenOrCreateCA reads the authority in dir, or makes one there.
+// OpenOrCreateCA loads the authority in dir, creating it if there is none.
 func OpenOrCreateCA(dir, cluster string, valid time.Duration) (*Authority, error) {
 	certPath, keyPath := filepath.Join(dir, "ca-cert.pem"), filepath.Join(dir, "ca-key.pem")
 	ca, err := OpenCA(certPath, keyPath)
@@ -75,6 +75,7 @@ func OpenOrCreateCA(dir, cluster string, valid time.Duration) (*Authority, error
 	return &Authority{Cert: parsed, key: key, Created: true}, nil
 }
 
+// OpenCA loads an authority and verifies that its key matches its certificate.
 func OpenCA(certPath, keyPath string) (*Authority, error) {
 	certDER, err := readPEM(certPath, "CERTIFICATE")
 	if err != nil {
@@ -105,22 +106,20 @@ func newTemplate(name string, valid time.Duration) *x509.Certificate {
 		Subject:   pkix.Name{CommonName: name},
 		NotBefore: now.Add(-backdate),
 		NotAfter:  now.Add(valid),
-	} // the zero serial number lets CreateCertificate draw one
+	} // without a serial number, CreateCertificate picks a random one
 }
 
-// Issue makes dir with the certificate, its key and the CA's certificate. The
-// directory appears whole or not at all.
+// Issue atomically creates dir with a new certificate, its key and the CA's certificate.
 func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return fmt.Errorf("make key of %s %s: %w", r.Role, r.Name, err)
 	}
 	template := newTemplate(r.Name, valid)
-	// No key of ours enciphers another, but QEMU before 7.2.22 refuses a certificate that
-	// does not permit it.
+	// Key encipherment is never used, but QEMU before 7.2.22 rejects certificates that do not permit it.
 	template.KeyUsage = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
 	template.URIs = []*url.URL{IdentityURI(cluster, r.Role, r.Name)}
-	// A server is a client too, towards its peers.
+	// Servers also act as TLS clients when they dial peers.
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	if r.Role == client.HolderServer {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
@@ -164,7 +163,7 @@ func writeKey(path string, key *ecdsa.PrivateKey) error {
 	return WritePEM(path, "PRIVATE KEY", der, 0o600)
 }
 
-// WritePEM writes a file that must not be there yet.
+// WritePEM writes one PEM block to a new file and syncs it. It fails if the file exists.
 func WritePEM(path, kind string, der []byte, mode os.FileMode) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
@@ -186,18 +185,17 @@ func readPEM(path, kind string) ([]byte, error) {
 	return block.Bytes, nil
 }
 
-// A Request is one leaf certificate that shall be made.
+// Request describes a leaf certificate to issue.
 type Request struct {
 	Dir   string // below --dir
-	Role  string // what the holder is, as client.HolderAdmin
+	Role  string // such as client.HolderAdmin
 	Name  string // server id or client name: the certificate's common name
 	Hosts []string
-	// Listed: --config names it, as one that shall be there. What is asked for by an option
-	// must not be there yet.
+	// Listed marks a request from --config, which may already exist. One from a flag must not.
 	Listed bool
 }
 
-// filePrefix is how the names of its files begin: whoever is no server is a client to TLS.
+// filePrefix returns the prefix of the file names. Every holder but a server is a TLS client.
 func (r *Request) filePrefix() string {
 	if r.Role == client.HolderServer {
 		return client.HolderServer
@@ -205,7 +203,7 @@ func (r *Request) filePrefix() string {
 	return client.HolderClient
 }
 
-// ServerRequest asks for the certificate of a server that others reach at host.
+// ServerRequest returns the request for a server that is reached at host.
 func ServerRequest(id, host string) Request {
 	return Request{Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1", host}}
 }

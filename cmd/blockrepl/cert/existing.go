@@ -9,18 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: servers that a configuration names and that have certificates already. Does:
-// looks whether these are of use beside new ones. Goes to: cert, which keeps them.
+// Comes from: configured servers that already have certificates. Does: checks that these will work with newly
+// issued ones. Goes to: the cert command, which keeps them.
 
-// Existing is a server's certificate that stays as it is.
+// Existing is a server certificate that is kept instead of reissued.
 type Existing struct {
 	Path  string // its directory
 	Cert  *x509.Certificate
-	hosts []string // that clients use
+	hosts []string // the names that clients connect to
 }
 
-// CheckExisting refuses those that the others would not accept: made by another CA, or for
-// another server.
+// CheckExisting loads the requested certificates from dir. It fails if peers would reject one because another
+// CA signed it or it names another server.
 func CheckExisting(dir, cluster string, there []Request) (kept []Existing, err error) {
 	if len(there) == 0 {
 		return nil, nil
@@ -51,7 +51,8 @@ func CheckExisting(dir, cluster string, there []Request) (kept []Existing, err e
 	return kept, nil
 }
 
-// HostWarning names the hosts under which clients will not accept it, as after a move.
+// HostWarning returns a message suffix naming the hosts that the certificate does not cover, as after an
+// address change, or "".
 func (k *Existing) HostWarning() string {
 	var hosts []string
 	for _, h := range k.hosts {

@@ -9,25 +9,26 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Rotating lends one tls.Config for good, behind which certificate and
-// authorities can be exchanged: each handshake takes those of its moment, and what
-// is established does not notice.
+// Rotating provides a long-lived tls.Config whose certificate and CAs can be replaced. Each handshake uses
+// the current ones; established connections are unaffected.
 type Rotating struct {
-	cur atomic.Pointer[tls.Config] // of peerTLS
+	cur atomic.Pointer[tls.Config] // from PeerTLS
 }
 
+// NewRotating starts with cfg, which must come from PeerTLS.
 func NewRotating(cfg *tls.Config) *Rotating {
 	r := new(Rotating)
 	r.cur.Store(cfg)
 	return r
 }
 
+// Set makes future handshakes use cfg. It is safe for concurrent use.
 func (r *Rotating) Set(cfg *tls.Config) { r.cur.Store(cfg) }
 
 // Roots returns the CAs that are currently trusted.
 func (r *Rotating) Roots() *x509.CertPool { return r.cur.Load().RootCAs }
 
-// Config is for both ends of a link; clones of it rotate too.
+// Config returns the configuration for both ends of a link. Its clones follow Set too.
 func (r *Rotating) Config() *tls.Config {
 	cfg := r.cur.Load().Clone()
 	cfg.Certificates = nil
@@ -50,8 +51,8 @@ func (r *Rotating) Config() *tls.Config {
 	return cfg
 }
 
-// commandTLS is peerTLS for connections that bring commands. Of whoever has a certificate of the CA the door
-// behind it says what he may do (remote.go).
+// commandTLS adapts the peer configuration for admin connections. It accepts any certificate from the CA;
+// daemon/remote.go authorizes the requests.
 func commandTLS(peers *tls.Config) *tls.Config {
 	cfg := peers.Clone()
 	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.AdminProtocol}, true
@@ -59,8 +60,8 @@ func commandTLS(peers *tls.Config) *tls.Config {
 	return cfg
 }
 
-// joinTLS is peerTLS for a server that is about to join: it has no certificate, and knows the CA by its
-// fingerprint alone, so that the CA's certificate is shown, too. An invitation says what it may do.
+// joinTLS adapts the peer configuration for a joining server, which has no certificate and is authorized by
+// its invitation. That server knows only the CA's fingerprint, so the chain includes the CA.
 func joinTLS(peers *tls.Config) (*tls.Config, error) {
 	cfg := peers.Clone()
 	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.JoinProtocol}, true

@@ -13,18 +13,19 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// ServerFiles are the names below a directory that `blockrepl cert` made.
+// ServerFiles returns the paths of a server's files in a directory that `blockrepl cert` created.
 func ServerFiles(dir string) (cert, key, ca string) {
 	return filepath.Join(dir, "server-cert.pem"), filepath.Join(dir, "server-key.pem"), filepath.Join(dir, "ca-cert.pem")
 }
 
-// NBDTLS makes the configuration for NBD clients, nil when TLS is off.
+// NBDTLS returns the server configuration for NBD clients. If caFile is set, clients need a certificate from
+// that CA.
 func NBDTLS(certFile, keyFile, caFile string) (*tls.Config, error) {
 	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("nbd_tls: %w", err)
 	}
-	// Not all clients know TLS 1.3: nbd-client does not offer it unless it is told to.
+	// Allow TLS 1.2, because nbd-client does not offer 1.3 by default.
 	cfg := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
 	if caFile != "" {
 		if cfg.ClientCAs, err = LoadRoots(caFile); err != nil {
@@ -41,10 +42,9 @@ func NBDTLS(certFile, keyFile, caFile string) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// PeerTLS makes the configuration for both ends of links between servers, nil
-// when there is none. Both ends must show a certificate of the CA that names a
-// server of this cluster: hosts may move and clients have certificates of the
-// same CA, so neither host names nor the CA alone are asked.
+// PeerTLS returns the configuration for both ends of a peer link. Each end must present a certificate from
+// the CA that names a server of this cluster. Host names are not checked, because hosts move, and the CA
+// alone is not enough, because it also signs clients.
 func PeerTLS(certFile, keyFile, caFile, cluster string) (*tls.Config, error) {
 	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
@@ -70,8 +70,7 @@ func PeerTLS(certFile, keyFile, caFile, cluster string) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// VerifyPeer checks the chain, at the given time, and gives the id of the server that it
-// names.
+// VerifyPeer verifies the chain at the given time and returns the id of the server that it names.
 func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, cluster string, now time.Time) (id string, err error) {
 	if err := verifyChain(chain, roots, now); err != nil {
 		return "", err
@@ -86,7 +85,7 @@ func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, cluster string,
 	return "", fmt.Errorf("certificate %q does not belong to a server of cluster %s", leaf.Subject.CommonName, cluster)
 }
 
-// verifyChain checks the chain, whoever it belongs to.
+// verifyChain verifies the chain without checking the holder.
 func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) error {
 	if len(chain) == 0 {
 		return errors.New("the peer shows no certificate")
@@ -102,6 +101,7 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time)
 	return nil
 }
 
+// LoadRoots reads a PEM file of CA certificates.
 func LoadRoots(path string) (*x509.CertPool, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -114,6 +114,7 @@ func LoadRoots(path string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
+// ParseChain parses a non-empty chain of DER certificates.
 func ParseChain(ders [][]byte) ([]*x509.Certificate, error) {
 	var chain []*x509.Certificate
 	for _, der := range ders {
@@ -129,7 +130,7 @@ func ParseChain(ders [][]byte) ([]*x509.Certificate, error) {
 	return chain, nil
 }
 
-// MidValidity is a time at which the certificate is valid.
+// MidValidity returns the midpoint of c's validity period, for verification that ignores expiry.
 func MidValidity(c *x509.Certificate) time.Time {
 	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 2)
 }

@@ -42,7 +42,7 @@ func TestPeersAcceptOnlyServersOfTheirCluster(t *testing.T) {
 	}
 }
 
-// Wall time decides nothing, but whether a certificate is valid.
+// Certificate validity is the only decision that depends on the wall clock.
 func TestClockThatIsWrongRefusesPeersCertificates(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	pki := cmdtest.PKI(t, "lab", "server-a", "server-b")

@@ -9,14 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// RemoteAddr adds the port at which servers listen for each other, where none is named.
+// RemoteAddr parses host or host:port. The port defaults to the peer port.
 func RemoteAddr(host string) (client.Addr, error) {
 	addr := client.Addr(host)
 	if _, _, err := net.SplitHostPort(host); err != nil && addr.Network() == "tcp" {
 		addr = client.Addr(net.JoinHostPort(strings.Trim(host, "[]"), client.PeersPort))
 	}
 	if err := addr.Check(); err != nil {
-		return "", cmp.Or(client.Addr(host).Check(), err) // which was typed
+		return "", cmp.Or(client.Addr(host).Check(), err) // prefer an error that quotes the original input
 	}
 	if !addr.Reachable() {
 		return "", fmt.Errorf("address %q: want a host, such as 10.0.0.1", host)

@@ -10,17 +10,16 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: the [archive] table. Does: says what is wrong with it. Goes to: the replication, which sends the
-// volumes' records there.
+// Comes from: the [archive] table. Does: validates it. Goes to: package blockrepl, which uploads the records.
 
-// Archive is where the records of all volumes go outside the cluster.
+// Archive configures the archive that receives all volumes' records outside the cluster.
 type Archive struct {
-	URL       string        `toml:"url"`        // "": nowhere
+	URL       string        `toml:"url"`        // "" disables archiving
 	Key       string        `toml:"key"`        // a file; "": nothing is encrypted
-	Every     term.Duration `toml:"every"`      // records are sent so often
-	Bases     term.Duration `toml:"bases"`      // and the content
+	Every     term.Duration `toml:"every"`      // interval between uploads of records
+	Bases     term.Duration `toml:"bases"`      // interval between uploads of the full content
 	Keep      term.Duration `toml:"keep"`       // older moments are deleted; 0: none are
-	KeepBases int           `toml:"keep_bases"` // so many bases stay, however old
+	KeepBases int           `toml:"keep_bases"` // number of bases kept regardless of age
 }
 
 func defaultArchive() Archive {
@@ -52,23 +51,24 @@ func (c *Config) checkArchive(p *problems) {
 	}
 }
 
-// findArchiveKey looks whether the key can be read.
+// findArchiveKey checks that the key is readable.
 func findArchiveKey(s *checker, p *problems) {
 	_, err := archive.ReadKey(s.Archive.Key)
 	p.add(err)
 }
 
-// findArchiveSecrets looks whether the file with credentials is usable. Those of the environment may be the server's only.
+// findArchiveSecrets checks the credentials file. Credentials in the environment are not checked, since only
+// the server may have them.
 func findArchiveSecrets(s *checker, p *problems) {
 	if s.Archive.URL != "" {
 		p.add(archive.FindSecrets(s.Archive.URL))
 	}
 }
 
-// archiveTryMax bounds how long a store may take to prove itself.
+// archiveTryMax bounds Probe.
 const archiveTryMax = time.Minute
 
-// Probe uses the archive as the server will.
+// Probe stores, reads and deletes an object with the server's settings, and returns a note on the result.
 func (a *Archive) Probe(ctx context.Context) (note string, err error) {
 	o, err := a.Options()
 	if err != nil {
@@ -85,7 +85,7 @@ func (a *Archive) Probe(ctx context.Context) (note string, err error) {
 	return fmt.Sprintf("the archive %s takes objects, gives them back and deletes them", o.Store), nil
 }
 
-// Options gives nil without an archive. What cannot be opened was refused before.
+// Options opens the store and reads the key. It returns nil if no archive is configured.
 func (a *Archive) Options() (*blockrepl.ArchiveOptions, error) {
 	if a.URL == "" {
 		return nil, nil

@@ -7,11 +7,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 )
 
-// Comes from: the volumes that were created or removed by command, as the data directory keeps
-// them. Does: compares them with the file, which need not name them. Goes to: check, a reload.
+// Comes from: the data directory's catalog of volumes created or removed by command. Does: compares it with
+// the file, which need not list them. Goes to: check and reload.
 
-// Catalog gives what the data directory keeps, nothing where nobody can read it: other rules
-// say that.
+// Catalog returns the data directory's volume catalog. It is empty if unreadable, which other rules report.
 func (c *Config) Catalog() (list []datadir.Entry, damaged []error) {
 	list, byID, err := datadir.OpenCatalog(c.Data, datadir.OSFiles{}).Load()
 	if err != nil {
@@ -23,7 +22,7 @@ func (c *Config) Catalog() (list []datadir.Entry, damaged []error) {
 	return list, damaged
 }
 
-// findPermissions finds volumes that clients may use and that are not there.
+// findPermissions reports permissions for volumes that do not exist.
 func findPermissions(s *checker, p *problems) {
 	list, _ := s.Catalog()
 	for _, client := range s.NBDTLS.Clients {
@@ -41,7 +40,7 @@ func findPermissions(s *checker, p *problems) {
 	}
 }
 
-// renamedTo gives the present name of the volume that had a name before, "" when none had it.
+// renamedTo returns the current name of the volume formerly called old, or "".
 func renamedTo(list []datadir.Entry, old string) string {
 	if slices.ContainsFunc(list, func(e datadir.Entry) bool { return !e.IsRemoved() && e.Name == old }) {
 		return ""
@@ -54,8 +53,8 @@ func renamedTo(list []datadir.Entry, old string) string {
 	return ""
 }
 
-// removedTables names the tables of volumes that were removed or renamed by command: the server
-// passes them over.
+// removedTables returns a note for each table that is ignored because a command removed or renamed its
+// volume.
 func (c *Config) removedTables() (lines []string) {
 	list, _ := c.Catalog()
 	for _, v := range c.Volumes {
@@ -66,7 +65,7 @@ func (c *Config) removedTables() (lines []string) {
 	return lines
 }
 
-// IgnoredTable says of a table why it makes no volume, "" when it does, or names one that there is.
+// IgnoredTable explains why the server ignores a [[volume]] table, or returns "" if the table applies.
 func IgnoredTable(list []datadir.Entry, table string) string {
 	switch e := datadir.TableOf(list, table); {
 	case e == nil || !e.IsRemoved() && e.Name == table:
@@ -79,7 +78,7 @@ func IgnoredTable(list []datadir.Entry, table string) string {
 	return fmt.Sprintf("volume %q was removed by command: take its [[volume]] table out of this file", table)
 }
 
-// declaredVolumes gives the volumes that this server takes part in by their tables.
+// declaredVolumes returns the local volumes whose tables are not ignored.
 func (c *Config) declaredVolumes() []Volume {
 	list, _ := c.Catalog()
 	return slices.DeleteFunc(c.LocalVolumes(), func(v Volume) bool { return IgnoredTable(list, v.Name) != "" })

@@ -19,18 +19,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: config_load.go, completed. Does: everything that can be said
-// without touching disk, network or another server. Goes to: textRules.
+// Comes from: load.go. Does: the checks that need no disk, network or other server. Goes to: textRules.
 
 // Bounds of a configuration.
 const (
-	maxSize      = Size(64) << 40       // bytes; what is tested
+	maxSize      = Size(64) << 40       // bytes; the largest size tested
 	sector       = 512                  // bytes; the kernel's NBD client counts in these
 	minSize      = Size(1 << 20)        // bytes; below it no file system fits
 	MinKeep      = Size(64 << 20)       // bytes; two of the largest records
 	minIOTimeout = 2 * time.Millisecond // io_timeout below this closes every connection
 )
 
+// Values of Permission.Access.
 const (
 	AccessReadWrite = "read-write"
 	AccessReadOnly  = "read-only"
@@ -200,7 +200,7 @@ func (c *Config) checkVolumes(p *problems) {
 			p.addf("volume %q: image %q: want an absolute path", v.Name, v.Image)
 		}
 		if !slices.Contains(v.copies(), c.ID) {
-			continue // another host's
+			continue // the image is on another host
 		}
 		image := filepath.Clean(v.Image)
 		if other, ok := images[image]; ok {
@@ -210,6 +210,7 @@ func (c *Config) checkVolumes(p *problems) {
 	}
 }
 
+// CheckSizes validates Size and Keep.
 func (v *Volume) CheckSizes() error {
 	if v.Size == 0 {
 		return fmt.Errorf("volume %q: size is missing", v.Name)
@@ -223,7 +224,7 @@ func (v *Volume) CheckSizes() error {
 	return nil
 }
 
-// CheckVolume says why no volume can have this size.
+// CheckVolume returns an error if s is not a valid volume size.
 func (s Size) CheckVolume() error {
 	switch {
 	case s < minSize || s > maxSize:
@@ -275,21 +276,22 @@ func (c *Config) checkRest(p *problems) {
 	}
 }
 
-// checkOptions asks the replication itself, so that nothing is good here that it refuses.
-// It names the first mistake only, and wants good ids: what was found before comes first.
+// checkOptions runs package blockrepl's validation, so that check never accepts a configuration that the
+// server rejects. That validation requires valid ids and stops at the first error, so it runs only if nothing
+// else was found.
 func (c *Config) checkOptions(p *problems) {
 	if len(*p) > 0 {
 		return
 	}
 	var peers *tls.Config
 	if c.PeerTLS.Cert != "" {
-		peers = new(tls.Config) // there will be one
+		peers = new(tls.Config) // placeholder for the real one
 	}
 	o := c.ServerOptions(peers, nil)
 	p.add(o.Check())
 }
 
-// FileMode reads the octal mode of unix sockets.
+// FileMode parses the octal Mode.
 func (s Socket) FileMode() (os.FileMode, error) {
 	n, err := strconv.ParseUint(s.Mode, 8, 32)
 	if err != nil || n > 0o777 {
@@ -298,6 +300,7 @@ func (s Socket) FileMode() (os.FileMode, error) {
 	return os.FileMode(n), nil
 }
 
+// ParseLogLevel parses a value of log_level.
 func ParseLogLevel(name string) (slog.Level, error) {
 	var level slog.Level
 	switch name {

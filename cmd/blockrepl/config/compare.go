@@ -9,9 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: check with several files, one for each server of a cluster; each is good by itself. Does: says
-// where they differ in what would keep the servers apart, or a volume from being created. Goes to: the operator.
+// Comes from: check with one valid file per server. Does: finds differences that would prevent servers from
+// connecting or a volume from being created. Goes to: the operator.
 
+// Compare returns the conflicts between the configurations of one cluster's servers.
 func Compare(configs []*Config) []error {
 	var p problems
 	compareAddresses(&p, configs)
@@ -20,7 +21,8 @@ func Compare(configs []*Config) []error {
 	return p
 }
 
-// compareAddresses compares where each server is said to be. Its own file counts, where it is there.
+// compareAddresses checks that the files agree on each server's address. A server's own file, if given, is
+// authoritative.
 func compareAddresses(p *problems, configs []*Config) {
 	at := map[string]*Config{}
 	var ids []string
@@ -51,7 +53,7 @@ func compareAddresses(p *problems, configs []*Config) {
 	}
 }
 
-// sameAddr takes two spellings of an address for one. Whether two names are of one host is not looked up.
+// sameAddr compares addresses after normalizing them. It does not resolve names.
 func sameAddr(a, b client.Addr) bool {
 	plain := func(a client.Addr) string {
 		host, port, _ := net.SplitHostPort(string(a))
@@ -83,7 +85,7 @@ func compareSettings(p *problems, configs []*Config) {
 	}
 }
 
-// compareVolumes compares each volume with what the first file says that has it.
+// compareVolumes compares each volume with the first file that lists it.
 func compareVolumes(p *problems, configs []*Config) {
 	first := map[string]*Config{}
 	for _, c := range configs {

@@ -10,8 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Config is a server's configuration: the TOML file, with flags and environment
-// over it. defaultConfig gives what is not set.
+// Config is a server's configuration: the defaults, overridden by the TOML file, the environment and flags.
 type Config struct {
 	Cluster  string        `toml:"cluster"`
 	ID       string        `toml:"id"`
@@ -24,7 +23,7 @@ type Config struct {
 	LogLevel string        `toml:"log_level"`
 	Insecure bool          `toml:"insecure"`
 	Pprof    bool          `toml:"pprof"`
-	// Host and Certificates are for the commands that are typed on this host, and not for its server.
+	// Host and Certificates configure the commands run on this host, not the server.
 	Host         string `toml:"host"`
 	Certificates string `toml:"certificates"`
 
@@ -41,9 +40,9 @@ type Config struct {
 	Servers   []Server `toml:"server"`
 	Volumes   []Volume `toml:"volume"`
 
-	Path string // the file it came from, "" when from flags alone
-	// Held are volumes that have this server, whether or not their servers in the file do; nil:
-	// not known.
+	Path string // the source file; "" if there is none
+	// Held marks the volumes of which this server is a member, even if the file omits it. It is nil until
+	// MarkHeld is called.
 	Held map[string]bool
 }
 
@@ -53,23 +52,23 @@ type Server struct {
 	Addr client.Addr `toml:"addr"` // its peers address, as the others reach it
 }
 
-// Volume is one volume. What the volume has at its creation is its own
-// afterwards: size is then changed by `blockrepl resize`, on_degraded and keep by
-// `blockrepl set`, its servers by `blockrepl member`; shared stays.
+// Volume configures one volume. Most settings apply only at creation. Afterwards `blockrepl resize` changes
+// size, `blockrepl set` changes on_degraded and keep, `blockrepl member` changes the servers, and shared is
+// fixed.
 type Volume struct {
 	Name       string   `toml:"name"`
 	Size       Size     `toml:"size"`
 	Servers    []string `toml:"servers"`
 	Witnesses  []string `toml:"witnesses"` // vote and hold no data
-	Async      []string `toml:"async"`     // copies that nobody waits for
+	Async      []string `toml:"async"`     // copies that writes do not wait for
 	OnDegraded string   `toml:"on_degraded"`
 	Keep       Size     `toml:"keep"`
-	History    History  `toml:"history"` // until `blockrepl set` says so
+	History    History  `toml:"history"` // initial value; `blockrepl set` changes it
 	Shared     bool     `toml:"shared"`
 	Image      string   `toml:"image"`
 }
 
-// NBDTLS is TLS towards NBD clients.
+// NBDTLS configures TLS for NBD clients.
 type NBDTLS struct {
 	Mode    string       `toml:"mode"` // off, allow, require
 	Cert    string       `toml:"cert"`
@@ -78,41 +77,41 @@ type NBDTLS struct {
 	Clients []Permission `toml:"client"`
 }
 
-// Permission says what the certificate of one name may do. With none in
-// the configuration every verified client may do everything.
+// Permission grants access to the client with a given certificate name. If none is configured, every verified
+// client has full access.
 type Permission struct {
 	Name    string   `toml:"name"`
 	Volumes []string `toml:"volumes"` // empty = all
 	Access  string   `toml:"access"`  // read-write, read-only
 }
 
-// PeerTLS is mutual TLS between servers.
+// PeerTLS configures mutual TLS between servers.
 type PeerTLS struct {
 	Cert string `toml:"cert"`
 	Key  string `toml:"key"`
 	CA   string `toml:"ca"`
 }
 
-// Socket is how the unix sockets of nbd look to others.
+// Socket sets the mode and owner of the NBD unix sockets.
 type Socket struct {
 	Mode  string `toml:"mode"`  // octal, as "0660"
 	Owner string `toml:"owner"` // "user", "user:group" or ":group"; "" = the server's own
 }
 
-// Limits bounds what clients can take.
+// Limits bounds the resources that clients can use.
 type Limits struct {
-	Connections int `toml:"connections"` // of NBD, in all
-	Handshakes  int `toml:"handshakes"`  // of NBD, before an export is open
+	Connections int `toml:"connections"` // total NBD connections
+	Handshakes  int `toml:"handshakes"`  // NBD connections that are still negotiating
 }
 
-// Hook is a program that runs at events.
+// Hook configures a program to run on events.
 type Hook struct {
 	Command Command       `toml:"command"` // empty: none
 	Events  []string      `toml:"events"`  // kinds; empty: all
 	Timeout term.Duration `toml:"timeout"`
 }
 
-// Default is what holds without a word in file, flags or environment.
+// Default returns the default configuration.
 func Default() *Config {
 	return &Config{
 		Data:        "/var/lib/blockrepl",
@@ -136,8 +135,8 @@ const (
 	DefaultKeep       = Size(4 << 30)
 )
 
-// Complete fills in what depends on other keys: a lone server needs no list,
-// a volume without servers is on all.
+// Complete applies the defaults that depend on other keys: a single server needs no server list, and a volume
+// without one is placed on all servers.
 func (c *Config) Complete() {
 	if len(c.NBD) == 0 {
 		c.NBD = []client.Addr{"127.0.0.1:10809"}
@@ -156,7 +155,7 @@ func (c *Config) Complete() {
 	}
 	for i := range c.Volumes {
 		v := &c.Volumes[i]
-		if len(v.Servers) == 0 { // all that are not named otherwise
+		if len(v.Servers) == 0 { // default: every server without another role
 			for _, s := range c.Servers {
 				if !slices.Contains(v.all(), s.ID) {
 					v.Servers = append(v.Servers, s.ID)
@@ -177,12 +176,13 @@ func (c *Config) Complete() {
 	}
 }
 
-// all are the servers that take part in the volume.
+// all returns the volume's members.
 func (v *Volume) all() []string { return slices.Concat(v.Servers, v.Witnesses, v.Async) }
 
-// copies are those that hold its data.
+// copies returns the members that hold data.
 func (v *Volume) copies() []string { return slices.Concat(v.Servers, v.Async) }
 
+// Server returns the server with the given id, or nil.
 func (c *Config) Server(id string) *Server {
 	for i := range c.Servers {
 		if c.Servers[i].ID == id {
@@ -201,7 +201,7 @@ func (c *Config) volume(name string) *Volume {
 	return nil
 }
 
-// Source is where the configuration came from, for messages.
+// Source names the configuration's origin for messages.
 func (c *Config) Source() string {
 	if c.Path == "" {
 		return "configuration"
@@ -209,8 +209,8 @@ func (c *Config) Source() string {
 	return c.Path
 }
 
-// LocalVolumes gives the volumes that this server takes part in: one file may serve a cluster in
-// which not every server has every volume.
+// LocalVolumes returns the volumes of which this server is a member. A file shared by the cluster may list
+// others too.
 func (c *Config) LocalVolumes() []Volume {
 	var own []Volume
 	for _, v := range c.Volumes {
@@ -221,13 +221,13 @@ func (c *Config) LocalVolumes() []Volume {
 	return own
 }
 
-// The values of balance in the configuration.
+// Values of Config.Balance.
 const (
 	balanceOff  = "off"
 	BalanceAuto = "auto"
 )
 
-// role is what the configuration has a server do for the volume.
+// role returns a server's configured role in the volume.
 func (v *Volume) role(id string) string {
 	for _, s := range v.Witnesses {
 		if s == id {
@@ -242,7 +242,7 @@ func (v *Volume) role(id string) string {
 	return client.RoleCopy
 }
 
-// ImagePath is where the volume's bytes are.
+// ImagePath returns the path of the volume's image, given the data directory.
 func (v *Volume) ImagePath(data string) string {
 	if v.Image == "" {
 		return filepath.Join(data, "images", v.Name+".img")

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// expirySoon is how long before its end a certificate is worth a word: time to
-// renew it in working hours, also over holidays.
+// expirySoon is how far ahead expiry warnings start: enough to renew during working hours, even over
+// holidays.
 const expirySoon = 30 * 24 * time.Hour
 
-// ExpiryWarnings says which certificates of the configuration end soon, or have ended. A
-// file that cannot be read was told by checkHost.
+// ExpiryWarnings returns a line for each certificate that has expired or will soon. It skips unreadable
+// files, which CheckHost reports.
 func (c *Config) ExpiryWarnings(now time.Time) []string {
 	var out []string
 	seen := map[string]bool{"": true}
@@ -32,7 +32,7 @@ func (c *Config) ExpiryWarnings(now time.Time) []string {
 	return out
 }
 
-// certificatesIn gives those of a file, none when it cannot be read.
+// certificatesIn returns the certificates in a file, or none if it is unreadable.
 func certificatesIn(path string) (certs []*x509.Certificate) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -46,7 +46,7 @@ func certificatesIn(path string) (certs []*x509.Certificate) {
 	return certs
 }
 
-// CertificateEnds says when the first certificate of each door ends, that of its CA included.
+// CertificateEnds returns the earliest expiry, including the CA's, for "peers" and "nbd".
 func (c *Config) CertificateEnds() map[string]time.Time {
 	ends := map[string]time.Time{}
 	doors := map[string][]string{"peers": {c.PeerTLS.Cert, c.PeerTLS.CA}}

@@ -11,17 +11,19 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// EnvPrefix starts the names of the program's environment variables.
 const EnvPrefix = "BLOCKREPL_"
 
+// Env returns a flag's EnvVars for a variable name without its prefix.
 func Env(name string) []string { return []string{EnvPrefix + name} }
 
-// FileFlag is --config, for every command that may read the file.
+// FileFlag returns the --config flag.
 func FileFlag() cli.Flag {
 	return &cli.StringFlag{Name: "config", Aliases: []string{"c"}, EnvVars: Env("CONFIG"), Usage: "read `FILE` (TOML)"}
 }
 
-// Flags are the options that say the same as the file, and win over it.
-// Several values in an environment variable are parted by semicolons.
+// Flags returns --config and the flags that override the file. In environment variables, semicolons separate
+// multiple values.
 func Flags() []cli.Flag {
 	return []cli.Flag{
 		FileFlag(),
@@ -46,7 +48,7 @@ func Flags() []cli.Flag {
 	}
 }
 
-// override lays the flags that are set over the file's values.
+// override applies the flags that are set.
 func (c *Config) override(ctx *cli.Context) error {
 	for name, field := range map[string]*string{
 		"cluster": &c.Cluster, "id": &c.ID, "data": &c.Data, "log": &c.Log, "log-level": &c.LogLevel,
@@ -106,8 +108,7 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 	return nil
 }
 
-// values gives what an option was set to, without what is empty: an environment
-// variable that is set to nothing is as one that is not set.
+// values returns a flag's non-empty values, so that an empty environment variable counts as unset.
 func values(ctx *cli.Context, name string) []string {
 	var list []string
 	for _, s := range ctx.StringSlice(name) {
@@ -162,9 +163,8 @@ func parseVolumeFlag(s string) (Volume, error) {
 	return v, nil
 }
 
-// Bounds of the timeouts. Below the lower one heartbeats, four to a timeout,
-// drown in scheduling noise; above the upper one a dead server is not noticed
-// while people watch.
+// Bounds of the timeouts. Below the minimum, heartbeats (four per timeout) drown in scheduling noise. Above
+// the maximum, a dead server goes unnoticed for longer than an operator would wait.
 const (
 	minPeerTimeout = 100 * time.Millisecond
 	maxPeerTimeout = 10 * time.Minute

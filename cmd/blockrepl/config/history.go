@@ -10,10 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// History is for how long one can go back to any moment of a volume, written "24h" or "7d"; 0 is "off".
+// History is how long a volume's past states are retained, written "24h" or "7d". Zero is "off".
 type History time.Duration
 
-// ParseHistory reads String's form.
+// ParseHistory parses the format of History.String.
 func ParseHistory(text string) (History, error) {
 	if text == "off" {
 		return 0, nil
@@ -34,7 +34,7 @@ func (h *History) UnmarshalText(b []byte) (err error) {
 // MarshalText writes what UnmarshalText reads.
 func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
-// String gives "24h" and "7d".
+// String returns "off", or a form such as "24h" or "7d".
 func (h History) String() string {
 	const day = History(24 * time.Hour)
 	switch {
@@ -46,9 +46,10 @@ func (h History) String() string {
 	return term.Duration(h).String()
 }
 
+// HistoryOf converts seconds to a History.
 func HistoryOf(seconds int64) History { return History(time.Duration(seconds) * time.Second) }
 
-// ParseDays reads a duration that may be in days; "" gives 0.
+// ParseDays parses a duration such as "12h" or "7d". It returns 0 for "".
 func ParseDays(text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil

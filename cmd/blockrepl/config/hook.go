@@ -14,10 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the [hook] table. Does: says what is wrong with it. Goes to: package hook, which runs
-// the program.
+// Comes from: the [hook] table. Does: validates it. Goes to: package hook, which runs the program.
 
-// maxHookTimeout bounds how long one may run: the next event waits for it.
+// maxHookTimeout bounds one run, which delays the next event.
 const maxHookTimeout = 10 * time.Minute
 
 // Command is a program's path, or a list of the path and its arguments. No shell reads it.
@@ -47,6 +46,7 @@ func (c *Command) UnmarshalTOML(v any) error {
 	return fmt.Errorf("command: %w", errCommand)
 }
 
+// Options converts h for package hook.
 func (h *Hook) Options() hook.Options {
 	o := hook.Options{Command: h.Command, Timeout: time.Duration(h.Timeout)}
 	for _, kind := range h.Events {
@@ -77,8 +77,8 @@ func (c *Config) checkHook(p *problems) {
 	}
 }
 
-// findHook looks whether the program can be run, and whether others could put another one in its place:
-// it runs as the server's user, who may write to disks.
+// findHook checks that the program is executable and not world-writable, because it runs as the server's
+// user, with write access to disks.
 func findHook(s *checker, p *problems) {
 	if len(s.Hook.Command) == 0 {
 		return

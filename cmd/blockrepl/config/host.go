@@ -15,13 +15,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: hostRules. Does: looks at data directory, keys and users of this host,
-// without changing anything. Goes to: whoever asks the rules.
+// Comes from: hostRules. Does: inspects this host's data directory, keys and users, read-only. Goes to:
+// check, startup and reload.
 
 func findDataDir(s *checker, p *problems) { p.add(checkWritableDir("data", s.Data)) }
 
-// findDataFiles finds what another user left in the data directory, as a server that was
-// once run by root does. The first one stands for all.
+// findDataFiles reports the first file in the data directory that this user cannot write, as left by a server
+// once run as root.
 func findDataFiles(s *checker, p *problems) {
 	if !s.dataUsable() {
 		return
@@ -53,7 +53,7 @@ func findDataIdentity(s *checker, p *problems) {
 	if checkWritableDir("data", s.Data) != nil {
 		return
 	}
-	if id, err := record.ParseServerID(s.ID); err == nil { // else it is told already
+	if id, err := record.ParseServerID(s.ID); err == nil { // checkIdentity reports an invalid id
 		p.add(datadir.CheckIdentity(s.Data, s.Cluster, id))
 	}
 }
@@ -70,8 +70,7 @@ func findSocketOwner(s *checker, p *problems) {
 	p.add(err)
 }
 
-// checkWritableDir asks for the nearest directory above path that exists: the
-// rest is made at the first start.
+// checkWritableDir checks path or its nearest existing ancestor; the first start creates the rest.
 func checkWritableDir(what, path string) error {
 	for dir := path; ; dir = filepath.Dir(dir) {
 		st, err := os.Stat(dir)
@@ -90,12 +89,11 @@ func checkWritableDir(what, path string) error {
 	}
 }
 
-// CheckDataFree asks whether a server runs on the data directory, by the lock that
-// it holds.
+// CheckDataFree returns an error if a running server holds the data directory's lock.
 func CheckDataFree(data string) error {
 	f, err := os.Open(datadir.LockFile(data))
 	if err != nil {
-		return nil // not made yet; checkWritableDir has said what else is wrong
+		return nil // not created yet; checkWritableDir reports other errors
 	}
 	defer f.Close()
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
@@ -104,7 +102,7 @@ func CheckDataFree(data string) error {
 	return nil
 }
 
-// OwnerIDs looks up "user", "user:group" or ":group"; -1 = leave as it is.
+// OwnerIDs resolves Owner. An id of -1 means unchanged.
 func (s *Socket) OwnerIDs() (uid, gid int, err error) {
 	uid, gid = -1, -1
 	name, group, _ := strings.Cut(s.Owner, ":")

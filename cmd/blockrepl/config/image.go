@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: hostRules. Does: looks at the images' files and devices, as the server will
-// when it opens them. Goes to: whoever asks the rules.
+// Comes from: hostRules. Does: checks image files and devices as the server will when it opens them. Goes to:
+// check and reload.
 
-// images gives the volumes whose images are to be looked at: all when no server runs.
+// images returns the volumes whose images need checking: all of them if no server is running.
 func (s *checker) images() []Volume {
 	if s.holds == nil && !s.dataUsable() {
-		return nil // whoever has the data has the images too
+		return nil // the process that holds the data directory also holds the images
 	}
 	var list []Volume
 	for _, v := range s.declaredVolumes() {
@@ -33,14 +33,14 @@ func findImages(s *checker, p *problems) {
 		own := v.Image != ""
 		v.Image = v.ImagePath(s.Data)
 		_, err := os.Stat(v.Image)
-		if err == nil || own && filepath.Dir(v.Image) != filepath.Join(s.Data, "images") { // else it is made with the data directory
+		if err == nil || own && filepath.Dir(v.Image) != filepath.Join(s.Data, "images") { // otherwise it is created with the data directory
 			p.add(checkImage(v))
 		}
 	}
 }
 
-// findSharedImages finds one file or device under two names, as a symbolic link has, a hard
-// link, or a second device node.
+// findSharedImages reports volumes that share an image through a symlink, a hard link or a second device
+// node.
 func findSharedImages(s *checker, p *problems) {
 	seen := map[image.Identity]Volume{}
 	for _, v := range s.declaredVolumes() {
@@ -58,7 +58,7 @@ func findSharedImages(s *checker, p *problems) {
 	}
 }
 
-// findLongImages finds images that their file systems cannot hold, however much is free.
+// findLongImages reports images that exceed their file system's maximum file size.
 func findLongImages(s *checker, p *problems) {
 	for _, v := range s.images() {
 		if err := image.CanHold(v.ImagePath(s.Data), int64(v.Size)); err != nil {
@@ -67,8 +67,7 @@ func findLongImages(s *checker, p *problems) {
 	}
 }
 
-// checkImage looks at a volume's own image file or device. One that is not
-// there is made, when it is to be a file.
+// checkImage checks a volume's image. A missing file is accepted if the server can create it.
 func checkImage(v Volume) error {
 	st, err := os.Stat(v.Image)
 	switch {
@@ -88,10 +87,10 @@ func checkImage(v Volume) error {
 	return fmt.Errorf("volume %q: image %s is neither a file nor a block device", v.Name, v.Image)
 }
 
-// checkImageFree asks whether another process holds the image, the way the
-// server will: a lock on a file, an exclusive open of a device.
+// checkImageFree checks that no other process holds the image, as the server does: by locking a file, or
+// opening a device exclusively.
 func checkImageFree(v Volume, st fs.FileInfo) error {
-	flags := os.O_RDWR // nothing is written; a device that is read-only, or another user's, says so
+	flags := os.O_RDWR // nothing is written, but the open fails on a read-only or inaccessible device
 	if !st.Mode().IsRegular() {
 		flags |= unix.O_EXCL // on a block device without O_CREAT: fails when mounted or held
 	}

@@ -18,18 +18,16 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: file, then flags and environment. Does: decode, override,
-// complete. Goes to: config_check.go.
+// Comes from: the file, the environment and flags. Does: decodes, overrides, completes. Goes to: check.go.
 
 // DefaultFile is the configuration that commands consult when --config is not given.
 const DefaultFile = "/etc/blockrepl/blockrepl.toml"
 
-// MaxBytes bounds the file: the largest sensible one, seven servers and
-// hundreds of volumes, has some ten KiB. A larger one is refused.
+// MaxBytes bounds the file's size. Seven servers with hundreds of volumes need only tens of KiB.
 const MaxBytes = 1 << 20
 
-// Load reads the file of --config (none: flags and environment alone),
-// lays flags over it, completes and checks it. The error lists all that is wrong.
+// Load reads the --config file, if any, applies the environment and flags, and validates the result. The
+// error lists every problem.
 func Load(c *cli.Context) (*Config, error) {
 	if err := checkEnvTypos(os.Environ(), c.Command.Flags); err != nil {
 		return nil, err
@@ -57,9 +55,9 @@ func Load(c *cli.Context) (*Config, error) {
 	return cfg, nil
 }
 
-// checkEnvTypos refuses a variable that is a slip away from one of the flags': passed over,
-// BLOCKREPL_NBDTLS=require would serve without TLS. Others may be anybody's; Kubernetes
-// sets BLOCKREPL_PORT and the like for a service of that name.
+// checkEnvTypos rejects variables that nearly match a flag's: ignoring BLOCKREPL_NBDTLS=require would serve
+// without TLS. Other unknown names are allowed, because Kubernetes sets BLOCKREPL_PORT and the like for a
+// service of that name.
 func checkEnvTypos(environ []string, flags []cli.Flag) error {
 	known := map[string]bool{}
 	for _, f := range flags {
@@ -84,7 +82,7 @@ func checkEnvTypos(environ []string, flags []cli.Flag) error {
 	return nil
 }
 
-// JoinErrors joins problems, a line each, with the file's name before each.
+// JoinErrors joins problems, one per line, each prefixed with the file name.
 func (c *Config) JoinErrors(problems []error) error {
 	located := make([]error, len(problems))
 	for i, p := range problems {
@@ -93,6 +91,7 @@ func (c *Config) JoinErrors(problems []error) error {
 	return errors.Join(located...)
 }
 
+// ReadFile decodes the file at path into c.
 func (c *Config) ReadFile(path string) error {
 	text, err := ReadText(path)
 	if err != nil {
@@ -106,20 +105,21 @@ func (c *Config) ReadFile(path string) error {
 	return c.Parse(text)
 }
 
+// ReadText returns the content of a file of at most MaxBytes.
 func ReadText(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, MaxBytes+1)) // a device has no size to ask for
+	text, err := io.ReadAll(io.LimitReader(f, MaxBytes+1)) // Stat would not bound a device
 	if err == nil && len(text) > MaxBytes {
 		err = fmt.Errorf("%s: larger than %d bytes: this is not a configuration", path, MaxBytes)
 	}
 	return string(text), err
 }
 
-// Parse decodes TOML over c. Unknown keys are refused, with line and nearest key.
+// Parse decodes TOML into c. It rejects unknown keys, reporting the line and the closest valid key.
 func (c *Config) Parse(text string) error {
 	where := c.Source()
 	meta, err := toml.Decode(text, c)
@@ -137,7 +137,7 @@ func (c *Config) Parse(text string) error {
 		return term.Usagef("%s:%d: %s", where, perr.Position.Line, message)
 	}
 	if err != nil {
-		// A value of another type than the key's is told in the library's words, and only there.
+		// The library reports type mismatches only as text.
 		if m := otherType.FindStringSubmatch(err.Error()); m != nil && m[3] == "slice" {
 			return term.Usagef("%s:%s: key %q: want a list, as [\"…\"]", where, m[1], m[2])
 		} else if m != nil {
@@ -197,8 +197,8 @@ var (
 	keyLine   = regexp.MustCompile(`^\s*([A-Za-z0-9_."'-]+)\s*=`)
 )
 
-// lineOf finds the line of a key, from 1; the decoder does not tell. A key in
-// an inline table is found by its name alone; 0 when it is not found at all.
+// lineOf returns a key's 1-based line, which the decoder does not report, or 0 if it is not found. Keys in
+// inline tables are matched by name alone.
 func lineOf(text string, key toml.Key) int {
 	table, byName := "", 0
 	last := key[len(key)-1]
@@ -221,9 +221,9 @@ func lineOf(text string, key toml.Key) int {
 	return byName
 }
 
-// SetupHint is what to do on a bare host. "" on one that has a server, or had: there setup is no way out.
+// SetupHint suggests setup or join on an unconfigured host. It returns "" if the host has or had a server.
 func SetupHint() string {
-	for _, name := range []string{"CONFIG", "CLUSTER", "ID"} { // a container's
+	for _, name := range []string{"CONFIG", "CLUSTER", "ID"} { // containers are configured through the environment
 		if os.Getenv(EnvPrefix+name) != "" {
 			return ""
 		}

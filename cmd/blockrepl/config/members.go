@@ -10,12 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: what a volume has as its servers. Does: compares it with the file, which counts
-// at the volume's creation only and is outdated by each `blockrepl member`. Goes to: check,
-// the start and a reload, which say what to correct.
+// Comes from: a volume's current members. Does: compares them with the file, which applies only at creation
+// and is outdated by `blockrepl member`. Goes to: check, startup and reload, which print the correction.
 
-// MarkHeld notes the volumes that this server takes part in, although the file may leave it
-// out of their servers.
+// MarkHeld records in c.Held the volumes of which this server is actually a member.
 func (c *Config) MarkHeld(takesPart func(volume string) bool) {
 	c.Held = map[string]bool{}
 	for _, v := range c.Volumes {
@@ -23,9 +21,10 @@ func (c *Config) MarkHeld(takesPart func(volume string) bool) {
 	}
 }
 
-// savedMembers compares the file with what a stopped server's journal keeps, a line a volume.
+// savedMembers compares the file with a stopped server's journal, and returns a line for each volume whose
+// members differ.
 func (s *checker) savedMembers() (lines []string) {
-	logs, _ := s.saved() // findSaved tells the error
+	logs, _ := s.saved() // findSaved reports the error
 	s.MarkHeld(func(volume string) bool {
 		state := blockrepl.SavedState(logs, volume)
 		return state != nil && slices.ContainsFunc(admin.Members(state), func(m client.MemberStatus) bool { return m.Server == s.ID })
@@ -40,8 +39,8 @@ func (s *checker) savedMembers() (lines []string) {
 	return lines
 }
 
-// MembersWarning says how to correct the volume's table in the file of server id, "" where it is
-// right, or cannot name a server that joined by command.
+// MembersWarning explains how to correct the volume's table in server id's file. It returns "" if the table
+// matches members, or if a member joined by command and is unknown to the file.
 func (v *Volume) MembersWarning(id string, file *Config, members []client.MemberStatus) string {
 	roles := map[string]string{}
 	for _, m := range members {
@@ -63,7 +62,7 @@ func (v *Volume) MembersWarning(id string, file *Config, members []client.Member
 	return fmt.Sprintf("volume %q has other servers than this file names, and keeps them until `blockrepl member` changes them; correct the file: %s", v.Name, membersTOML(members))
 }
 
-// membersTOML is what a volume's table has to say.
+// membersTOML formats members as the keys of a [[volume]] table.
 func membersTOML(members []client.MemberStatus) string {
 	var keys []string
 	for _, key := range []struct{ name, role string }{{"servers", client.RoleCopy}, {"witnesses", client.RoleWitness}, {"async", client.RoleAsync}} {

@@ -11,7 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// ServerOptions translates a checked configuration for the replication.
+// ServerOptions converts a validated configuration for package blockrepl. The caller sets Version and
+// Archive.
 func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Options {
 	o := blockrepl.Options{
 		Cluster:     c.Cluster,
@@ -39,6 +40,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 	return o
 }
 
+// ServerAddrs converts validated servers for package blockrepl.
 func ServerAddrs(list []Server) (addrs []blockrepl.ServerAddr) {
 	for _, s := range list {
 		addrs = append(addrs, blockrepl.ServerAddr{ID: record.MustServerID(s.ID), Addr: string(s.Addr)})

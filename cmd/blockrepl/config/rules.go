@@ -6,31 +6,30 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a configuration that could be read. Does: lists what may be wrong with it,
-// each kind once. Goes to: check and a reload, which refuse a configuration for any of it,
-// and serve, which does what the rule says.
+// Comes from: a parsed configuration. Does: lists every validation rule once. Goes to: check and reload,
+// which reject any violation, and serve, which acts on the rule's severity.
 
 // A rule finds one kind of mistake.
 type rule struct {
 	name     string
 	severity severity
-	// reload: it holds for a server that runs, too. What the others look at is its own.
+	// reload marks rules that also apply to a running server. The others inspect resources that it holds.
 	reload bool
 	find   func(*checker, *problems)
 }
 
-// severity is what serve does about a mistake.
+// severity determines how serve reacts to a violation.
 type severity int
 
 const (
-	// fatal: only another configuration helps. serve ends with exitConfig.
+	// fatal: the configuration must change. serve exits with ExitConfig.
 	fatal severity = iota + 1
-	// transient: the host may be right by the next start. serve ends with exitError.
+	// transient: the host may be ready by the next start. serve exits with ExitError.
 	transient
-	// volumeOnly: one volume takes no part until its image can be opened, which is tried again
-	// and again; the server opens it by the same rules, and tells it then.
+	// volumeOnly: one volume stays offline. The server applies the same checks when it opens the image, logs
+	// the error and retries.
 	volumeOnly
-	// warning: the server starts and logs it.
+	// warning: the server logs it and starts.
 	warning
 )
 
@@ -47,7 +46,7 @@ var textRules = []rule{
 	{"what the replication takes", fatal, true, inText((*Config).checkOptions)},
 }
 
-// hostRules look at this host, and change nothing.
+// hostRules inspect this host without changing it.
 var hostRules = []rule{
 	{"data directory", transient, true, findDataDir},
 	{"data directory's files", transient, false, findDataFiles},
@@ -72,22 +71,22 @@ func inText(check func(*Config, *problems)) func(*checker, *problems) {
 	return func(s *checker, p *problems) { check(s.Config, p) }
 }
 
-// checker is a configuration on its host, as the rules see it.
+// checker holds the configuration and the host state that rules share.
 type checker struct {
 	*Config
-	// holds says, at a reload, which images the running server has open or would have:
-	// what was wrong with them at its start, or is by now, is not for a reload to refuse.
+	// holds is set during a reload, and reports whether an image already belongs to the running server.
+	// Problems with such an image must not block the reload.
 	holds func(image string) bool
 
-	journal *journal.Journal // of a stopped server, once it was looked into
+	journal *journal.Journal // a stopped server's journal, opened on first use
 	logs    []datadir.NamedLog
-	created map[record.VolumeID]bool // those of logs that are no table's, removed ones too
+	created map[record.VolumeID]bool // the logs of volumes created by command, including removed ones
 	logsErr error
 	loaded  bool
 }
 
-// dataUsable says whether the data directory can be looked into: else findDataDir has told
-// what is wrong, and findDataInUse who has it.
+// dataUsable reports whether the data directory can be inspected. If not, findDataDir or findDataInUse
+// reports why.
 func (s *checker) dataUsable() bool {
 	return checkWritableDir("data", s.Data) == nil && CheckDataFree(s.Data) == nil
 }
@@ -98,7 +97,7 @@ func (s *checker) close() {
 	}
 }
 
-// find gives what the rules find that want says yes to.
+// find runs the rules selected by want.
 func (s *checker) find(rules []rule, want func(*rule) bool) []error {
 	var p problems
 	for i := range rules {
@@ -109,23 +108,22 @@ func (s *checker) find(rules []rule, want func(*rule) bool) []error {
 	return p
 }
 
-// Check gives everything that is wrong with the text, in the order of the file; empty when
-// the configuration can be used on some host.
+// Check returns all problems that do not depend on the host, in file order.
 func (c *Config) Check() []error {
 	return (&checker{Config: c}).find(textRules, func(*rule) bool { return true })
 }
 
-// CheckHost gives everything on this host that would stop a server with c, or one of
-// its volumes; and what is outdated in c, and harms nothing.
+// CheckHost returns the problems on this host that would stop the server or one of its volumes, and notes on
+// harmless outdated settings.
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
-	outdated = append(s.savedMembers(), c.removedTables()...) // first: it finds volumes of this server
+	outdated = append(s.savedMembers(), c.removedTables()...) // first, because it sets Held
 	return s.find(hostRules, func(*rule) bool { return true }), outdated
 }
 
-// CheckStart gives what keeps a server with c from starting now, and what it has to tell.
-// What is wrong with a volume is told when that is opened.
+// CheckStart returns the problems that prevent startup and those that are only logged. Volume problems are
+// reported when the volume is opened.
 func (c *Config) CheckStart() (stops, warnings []error) {
 	s := &checker{Config: c}
 	defer s.close()
@@ -133,7 +131,7 @@ func (c *Config) CheckStart() (stops, warnings []error) {
 	return s.find(hostRules, does(transient)), s.find(hostRules, does(warning))
 }
 
-// CheckReload is checkHost for a server that runs.
+// CheckReload is CheckHost for a running server. It skips the images for which holds returns true.
 func (c *Config) CheckReload(holds func(image string) bool) []error {
 	s := &checker{Config: c, holds: holds}
 	return s.find(hostRules, func(r *rule) bool { return r.reload })

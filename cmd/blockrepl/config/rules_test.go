@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// broken is a configuration that breaks one rule, and what check says of it.
+// broken is a configuration that violates one rule, with the expected message.
 type broken struct {
 	data string // "": one that is not there yet
 	top  string // keys before the tables
@@ -31,8 +31,7 @@ func oneVolume(name string, keys ...string) string {
 	return fmt.Sprintf("[[volume]]\nname = %q\nsize = \"1MiB\"\n%s\n", name, strings.Join(keys, "\n"))
 }
 
-// breakers has a configuration for each rule. What can be broken only by code of ours, or
-// only as another user, has a test of its own.
+// breakers has a violating configuration for each rule, except those in brokenElsewhere.
 var breakers = map[string]func(t *testing.T) broken{
 	"identity": func(*testing.T) broken {
 		return broken{top: `id = "b c"`, more: "[[server]]\nid = \"b\"\naddr = \"127.0.0.1:1\"", want: "only a-z, 0-9 and - are allowed"}
@@ -52,7 +51,7 @@ var breakers = map[string]func(t *testing.T) broken{
 	"archive's credentials": func(*testing.T) broken {
 		return broken{more: "[archive]\nurl = \"s3://b/lab?credentials=/nonexistent/c\"", want: "credentials of the archive: open /nonexistent/c: no such file"}
 	},
-	// Bug: 1024 were good here, and 1000 there.
+	// Bug: check allowed 1024 volumes, but the server only 1000.
 	"volumes": func(*testing.T) broken {
 		var b strings.Builder
 		for i := range datadir.VolumesMax + 1 {
@@ -166,7 +165,7 @@ func TestCheckRefusesWhatBreaksARule(t *testing.T) {
 	}
 }
 
-// certs makes certificates for server id that end after valid; it gives their directory.
+// certs issues a certificate for server id that expires after valid, and returns the directory.
 func certs(t *testing.T, id string, valid time.Duration) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -202,8 +201,7 @@ func smallFileSystem(t *testing.T) string {
 	return dir
 }
 
-// The replication has bounds of its own; what it refused was good for check, and systemd
-// started the server for ever.
+// check used to accept options that package blockrepl rejects, so systemd restarted the server forever.
 func TestWhatTheReplicationRefusesIsNoGoodConfiguration(t *testing.T) {
 	cfg, err := parsed(t, goodConfig)
 	if err != nil {
@@ -248,6 +246,6 @@ func TestFilesOfAnotherUserInTheDataDirectoryAreNamed(t *testing.T) {
 	}
 	var p problems
 	if findDataFiles(&checker{Config: &Config{Data: data}}, &p); len(p) > 0 {
-		t.Errorf("their owner is told: %v", p)
+		t.Errorf("problems for their owner: %v", p)
 	}
 }

@@ -13,11 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: hostRules. Does: looks into the journal of a stopped server, which may take as
-// long as a start does. Goes to: check. serve has no use for it: there each volume says the
-// same of itself.
+// Comes from: hostRules. Does: inspects a stopped server's journal, which can take as long as a start. Goes
+// to: check only; in serve each volume reports the same problems itself.
 
-// saved gives what the journal has of volumes, nothing while a server has it open.
+// saved returns the journal's volume logs, or nothing while a server has it open.
 func (s *checker) saved() ([]datadir.NamedLog, error) {
 	if s.loaded || !s.dataUsable() {
 		return s.logs, s.logsErr
@@ -26,18 +25,18 @@ func (s *checker) saved() ([]datadir.NamedLog, error) {
 	s.journal, s.logsErr = journal.OpenReadOnly(journal.Options{Dir: datadir.JournalDir(s.Data)})
 	if s.logsErr == nil {
 		s.logs, s.logsErr = datadir.NamedLogs(s.journal)
-		s.created, _ = datadir.OpenCatalog(s.Data, datadir.OSFiles{}).TellApart(s.logs) // findSaved tells damage
+		s.created, _ = datadir.OpenCatalog(s.Data, datadir.OSFiles{}).TellApart(s.logs) // findSaved reports damage
 	} else {
 		s.journal = nil
 	}
-	if errors.Is(s.logsErr, fs.ErrNotExist) { // which the first start will make
+	if errors.Is(s.logsErr, fs.ErrNotExist) { // the first start creates it
 		s.logsErr = nil
 	}
 	return s.logs, s.logsErr
 }
 
-// findSaved finds what keeps volumes that are there already from taking part: damage of
-// what the journal keeps of them, and images that are missing or smaller than they are.
+// findSaved reports problems that would keep existing volumes offline: damaged saved state, and missing or
+// undersized images.
 func findSaved(s *checker, p *problems) {
 	if !s.dataUsable() {
 		return
@@ -52,16 +51,16 @@ func findSaved(s *checker, p *problems) {
 	*p = append(*p, damaged...)
 }
 
-// findRenamed finds volumes that were given another name in the file.
+// findRenamed reports volumes that were renamed by editing the file.
 func findRenamed(s *checker, p *problems) {
 	list, err := s.saved()
 	if err != nil {
-		return // findSaved tells it
+		return // findSaved reports it
 	}
 	logs := map[string]*journal.Log{}
 	for _, n := range list {
 		if s.created[n.Log.Volume()] {
-			continue // no file has to name it
+			continue // created by command, so the file need not list it
 		}
 		if n.Name == n.Log.Volume().String() {
 			return // a damaged name: it may be any volume's
@@ -91,7 +90,7 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		want := datadir.Image{}
 		i := slices.IndexFunc(logs, func(n datadir.NamedLog) bool { return n.Name == v.Name })
 		if i < 0 && nameless {
-			continue // it may be that one, and of any size
+			continue // the nameless log may be this volume's, so its size is unknown
 		}
 		if i >= 0 {
 			err := logs[i].Err
@@ -108,22 +107,22 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		path := v.ImagePath(c.Data)
 		if i := slices.IndexFunc(created, func(e datadir.Entry) bool { return e.Name == v.Name && !e.IsRemoved() }); i >= 0 {
 			if at := created[i].Path(c.Data); v.Image == "" || blockrepl.ImageThere(at) == nil {
-				path = at // that of a renamed volume stays where it was
+				path = at // a renamed volume keeps its image path
 			}
 		}
 		err := image.Fits(path, cmp.Or(want.Size, int64(v.Size)), want.Grow)
 		if err == nil && want.Size != 0 {
 			err = blockrepl.ImageThere(path)
 		}
-		if errors.Is(err, image.ErrSize) || errors.Is(err, fs.ErrNotExist) { // checkImage tells all others
+		if errors.Is(err, image.ErrSize) || errors.Is(err, fs.ErrNotExist) { // checkImage reports other errors
 			p.add(fmt.Errorf("volume %q: image %s: %w", v.Name, path, err))
 		}
 	}
 	return p
 }
 
-// DamagedLogHint is what becomes of a log that is damaged as a whole. Without the volume's
-// name nothing can be noted in it, and its server takes no volume without a log for new.
+// DamagedLogHint explains how a server treats a log that is damaged as a whole. If the name is lost too, the
+// server cannot record anything in the log, and stops treating volumes without a log as new.
 func DamagedLogHint(nameless bool) string {
 	if nameless {
 		return "the server starts without this volume: put the data directory back; or, if other servers in sync have all its volumes, start with an empty one, which they fill"

@@ -10,23 +10,23 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// Comes from: the configuration of the server that invites another one. Does: picks what holds for the whole
-// cluster, and finds the files that it names and a new host lacks. Goes to: the new server's configuration, and
-// the operator, who copies them: secrets do not travel unasked.
+// Comes from: the inviting server's configuration. Does: extracts the cluster-wide settings. Goes to: the new
+// server's configuration. The files that they name may hold secrets, so the operator copies those.
 
-// Shared is what a new server takes over as it is.
+// Shared holds the settings that a joining server inherits.
 type Shared struct {
 	Balance string       `toml:"balance,omitempty"`
 	Mode    string       `toml:"nbd_tls_mode,omitempty"`
-	CA      string       `toml:"nbd_tls_ca,omitempty"` // sharedCA: that of the servers; "": no client needs a certificate
+	CA      string       `toml:"nbd_tls_ca,omitempty"` // a path or SharedCA; "": no client needs a certificate
 	Clients []Permission `toml:"client,omitempty"`
 	Hook    *Hook        `toml:"hook,omitempty"`
 	Archive *Archive     `toml:"archive,omitempty"`
 }
 
+// SharedCA is the value of Shared.CA when clients and peers use the same CA.
 const SharedCA = "peer_tls"
 
-// Shared is the part of c that holds for every server, in TOML.
+// Shared returns the cluster-wide part of c as TOML.
 func (c *Config) Shared() (string, error) {
 	s := Shared{}
 	if c.Balance != balanceOff {
@@ -48,7 +48,7 @@ func (c *Config) Shared() (string, error) {
 	return tomlOf(s)
 }
 
-// unset are lines of keys that are left as they are.
+// unset matches lines with an empty value.
 var unset = regexp.MustCompile(`(?m)^\w+ = (""|\[\])\n`)
 
 func tomlOf(v any) (string, error) {
@@ -61,7 +61,7 @@ func tomlOf(v any) (string, error) {
 	return unset.ReplaceAllString(b.String(), ""), nil
 }
 
-// ParseShared reads it on the new host. A newer server may say more, which this version does not know.
+// ParseShared parses the result of Config.Shared. It ignores unknown keys, which a newer server may send.
 func ParseShared(text string) (s Shared, err error) {
 	if _, err = toml.Decode(text, &s); err != nil {
 		return s, fmt.Errorf("the configuration that the cluster has in common: %w", err)
@@ -69,7 +69,7 @@ func ParseShared(text string) (s Shared, err error) {
 	return s, nil
 }
 
-// Tables are the last lines of the new server's configuration.
+// Tables returns the TOML tables to append to the new server's configuration.
 func (s *Shared) Tables() (string, error) {
 	type nbdTLS struct {
 		Clients []Permission `toml:"client,omitempty"`
@@ -79,5 +79,5 @@ func (s *Shared) Tables() (string, error) {
 		Hook    *Hook    `toml:"hook,omitempty"`
 		Archive *Archive `toml:"archive,omitempty"`
 	}{&nbdTLS{s.Clients}, s.Hook, s.Archive})
-	return strings.TrimSpace(strings.Replace(text, "[nbd_tls]\n", "", 1)), err // its other keys are there
+	return strings.TrimSpace(strings.Replace(text, "[nbd_tls]\n", "", 1)), err // the template already opens this table
 }

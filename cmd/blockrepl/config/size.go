@@ -12,7 +12,7 @@ import (
 // Size is a number of bytes, written "1GiB" in the configuration.
 type Size int64
 
-// sizeUnits are the units, the longest names first. Capitals do not matter.
+// sizeUnits lists the units, longest names first. They are case-insensitive.
 var sizeUnits = []struct {
 	name  string
 	bytes int64
@@ -26,9 +26,9 @@ var sizeUnits = []struct {
 // sizeNumber is the number before the unit; its digits are bounded.
 var sizeNumber = regexp.MustCompile(`^[0-9]{0,19}(\.[0-9]{1,19})?$`)
 
-// ParseSize reads a number with a unit, such as 100GiB, 100g or 1.5TB: K, M, G and T, as KiB to TiB,
-// count by 1024, and kB to TB by 1000. What is 1 MiB or more is rounded up to whole sectors, since 0.1T and
-// 100MB are none. A number without a unit is one of bytes, and exact.
+// ParseSize parses a size such as 100GiB, 100g or 1.5TB. K to T and KiB to TiB are powers of 1024; kB to TB
+// are powers of 1000. Sizes of 1 MiB or more are rounded up to whole sectors, which 0.1T and 100MB are not. A
+// number without a unit is an exact byte count.
 func ParseSize(s string) (Size, error) {
 	number, unit := strings.TrimSpace(s), int64(0)
 	for _, u := range sizeUnits {
@@ -37,7 +37,7 @@ func ParseSize(s string) (Size, error) {
 			break
 		}
 	}
-	if strings.HasPrefix(number, "+") { // as lvextend takes it
+	if strings.HasPrefix(number, "+") { // lvextend's syntax
 		return 0, fmt.Errorf("size %q: type the whole size, not what is to be added", s)
 	}
 	whole, fraction, _ := strings.Cut(number, ".")
@@ -46,7 +46,7 @@ func ParseSize(s string) (Size, error) {
 		return 0, fmt.Errorf("size %q: use a number with a unit, such as \"100GiB\" or \"1.5T\"", s)
 	}
 	parts := new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(len(fraction))), nil)
-	n.Mul(n, big.NewInt(max(unit, 1))).Add(n, parts).Sub(n, big.NewInt(1)).Quo(n, parts) // up to whole bytes
+	n.Mul(n, big.NewInt(max(unit, 1))).Add(n, parts).Sub(n, big.NewInt(1)).Quo(n, parts) // round up to whole bytes
 	if !n.IsInt64() || n.Int64() > math.MaxInt64-sector {
 		return 0, fmt.Errorf("size %q is too large: at most %s", s, maxSize)
 	}
@@ -57,7 +57,7 @@ func ParseSize(s string) (Size, error) {
 	return size, nil
 }
 
-// Sectors is how many hold so many bytes.
+// Sectors returns s in 512-byte sectors, rounded up.
 func (s Size) Sectors() Size { return (s + sector - 1) / sector }
 
 // UnmarshalTOML takes "1GiB" or a number of bytes.
@@ -74,7 +74,7 @@ func (s *Size) UnmarshalTOML(v any) error {
 	return err
 }
 
-// String gives the shortest exact form: "1GiB", "1000B".
+// String returns the shortest exact form: "1GiB", "1000B".
 func (s Size) String() string {
 	for _, u := range sizeUnits[:4] {
 		if s != 0 && int64(s)%u.bytes == 0 {

@@ -12,26 +12,25 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: a configuration that is good. Does: compares what its images and journal may
-// come to with what their file systems have. Goes to: check and the start of serve, which
-// say it and go on: images are sparse, and file systems grow.
+// Comes from: a valid configuration. Does: compares the space that images and journal may need with the free
+// space. Goes to: check and startup, which only warn, because images are sparse and file systems can grow.
 
-// fsUsage is what is asked of one file system, and what it has.
+// fsUsage is the needed and the free space of one file system.
 type fsUsage struct {
 	space.Needs
-	path string // the first one there
+	path string // the first configured path on it
 	free int64  // bytes
 	keep int64  // bytes of records that may be kept for servers that are away
 }
 
-// SpaceWarnings gives a line for each file system that is too small for what is configured.
+// SpaceWarnings returns a line for each file system that is too small for the configuration.
 func (c *Config) SpaceWarnings() []string {
 	var rooms []*fsUsage
 	byID := map[uint64]*fsUsage{}
 	at := func(path string) *fsUsage {
 		fs, err := space.Below(path)
 		if err != nil {
-			return &fsUsage{} // checkHost says what is wrong with the path
+			return &fsUsage{} // CheckHost reports the bad path
 		}
 		if byID[fs.ID] == nil {
 			byID[fs.ID] = &fsUsage{path: path, free: fs.Free, Needs: space.Needs{Total: fs.Total}}
@@ -61,7 +60,7 @@ func (c *Config) SpaceWarnings() []string {
 	return lines
 }
 
-// shortfall says what is needed and what follows while it is not there, "" when it is.
+// shortfall describes the space needed and the effect of lacking it, or returns "" if there is enough.
 func (r *fsUsage) shortfall() string {
 	full := r.Full() + r.Left
 	switch {

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/space"
 )
 
-// Bug: a disk of 1 GiB was told to keep 400 MiB free, and the records that may be kept for
-// a server that is away were not counted at all.
+// Bug: a 1 GiB disk was required to keep 400 MiB free, and records retained for an absent server were not
+// counted.
 func TestSmallFileSystemIsNamedWithWhatItNeeds(t *testing.T) {
 	const mib = 1 << 20
 	const gib = 1 << 30

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
-// Comes from: hostRules. Does: looks whether what this server shows is taken by others: a
-// good file may be the certificate of another one. Goes to: whoever asks the rules.
+// Comes from: hostRules. Does: checks that peers and clients will accept this server's certificate; a valid
+// file may belong to another server. Goes to: check, startup and reload.
 
 // Load reads the key files. It returns nil if TLS is off.
 func (c *NBDTLS) Load() (*tls.Config, error) {
@@ -30,8 +30,7 @@ func (c *PeerTLS) Load(cluster string) (*tls.Config, error) {
 	return cert.PeerTLS(c.Cert, c.Key, c.CA, cluster)
 }
 
-// findPeerIdentity finds a certificate with which no link to another server comes about.
-// Its time is findExpired's.
+// findPeerIdentity reports a certificate that peers would reject. findExpired checks its validity period.
 func findPeerIdentity(s *checker, p *problems) {
 	c := &s.PeerTLS
 	if c.Cert == "" {
@@ -39,7 +38,7 @@ func findPeerIdentity(s *checker, p *problems) {
 	}
 	pair, err := c.Load(s.Cluster)
 	if err != nil {
-		return // findKeyFiles tells it
+		return // findKeyFiles reports it
 	}
 	chain, err := cert.ParseChain(pair.Certificates[0].Certificate)
 	if err != nil {
@@ -50,12 +49,12 @@ func findPeerIdentity(s *checker, p *problems) {
 		cert.IdentityURI(s.Cluster, client.HolderServer, s.ID), s.ID, c.CA)
 	leaf := chain[0]
 	id, err := cert.VerifyPeer(chain, pair.RootCAs, s.Cluster, time.Now())
-	if expiredCert(err) != nil { // nothing else was looked at
+	if expiredCert(err) != nil { // expiry masks all other errors
 		id, err = cert.VerifyPeer(chain, pair.RootCAs, s.Cluster, cert.MidValidity(leaf))
 	}
 	switch {
 	case expiredCert(err) != nil:
-	case otherCA(err) && s.holds != nil: // servers may have two CAs, and each the other's; a start has told it
+	case otherCA(err) && s.holds != nil: // expected during a CA rotation, so it must not block a reload; startup logs it
 	case err != nil:
 		p.addf("peer_tls: cert %s: %w; %s", c.Cert, err, advice)
 	case id != s.ID:
@@ -70,7 +69,7 @@ func otherCA(err error) bool {
 	return is
 }
 
-// expiredCert gives the certificate that is not valid yet, or no more, when err is about one.
+// expiredCert returns the expired or not yet valid certificate that caused err, or nil.
 func expiredCert(err error) *x509.Certificate {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return invalid.Cert
@@ -78,11 +77,11 @@ func expiredCert(err error) *x509.Certificate {
 	return nil
 }
 
-// findExpired finds certificates of this server that are not valid now. serve starts all
-// the same: the clock may be wrong, and a reload brings new ones.
+// findExpired reports certificates that are not currently valid. serve still starts, because the clock may be
+// wrong and a reload can install new ones.
 func findExpired(s *checker, p *problems) {
 	now := time.Now()
-	if peers, err := s.PeerTLS.Load(s.Cluster); err == nil && peers != nil { // else findKeyFiles tells it
+	if peers, err := s.PeerTLS.Load(s.Cluster); err == nil && peers != nil { // findKeyFiles reports errors
 		if chain, err := cert.ParseChain(peers.Certificates[0].Certificate); err == nil {
 			_, err = cert.VerifyPeer(chain, peers.RootCAs, s.Cluster, now)
 			if c := expiredCert(err); c != nil && c.Equal(chain[0]) {
@@ -102,7 +101,7 @@ func findExpired(s *checker, p *problems) {
 	}
 }
 
-// checkValidity says that the certificate in the file at path is not valid now, nil when it is.
+// checkValidity returns an error if c, read from path, is not valid at now.
 func checkValidity(c *x509.Certificate, path, subject string, now time.Time) error {
 	const form = "2006-01-02 15:04 MST"
 	switch {

@@ -17,29 +17,29 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// balanceCalm is for how long all must have been well before masters are moved, as a multiple of
-// peer_timeout: half a minute by default.
+// balanceCalm is how long the cluster must be healthy before masters move, in multiples of peer_timeout: 30
+// seconds by default.
 const balanceCalm = 15
 
-// newKeeper makes what spreads masters by itself.
+// newKeeper returns the automatic balancer.
 func newKeeper(cfg *config.Config, server *blockrepl.Server, door *admin.Door, log *slog.Logger) *balance.Keeper {
 	k := balance.New(cfg.ID, balanceCluster{server, door}, balanceCalm*time.Duration(cfg.PeerTimeout), log)
 	k.Set(cfg.Balance == config.BalanceAuto)
 	return k
 }
 
-// balanceCluster is the cluster as package balance wants it.
+// balanceCluster adapts a server to balance.Cluster.
 type balanceCluster struct {
 	*blockrepl.Server
 	door *admin.Door
 }
 
-// Survey is part of balance.Cluster.
+// Survey implements balance.Cluster.
 func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
 	return b.door.Survey(ctx, "")
 }
 
-// Promote is part of balance.Cluster.
+// Promote implements balance.Cluster.
 func (b balanceCluster) Promote(ctx context.Context, server, volume string, q client.PromoteRequest) (r client.PromoteReport, err error) {
 	id, err := record.ParseServerID(server)
 	if err != nil {

@@ -26,11 +26,11 @@ import (
 	"github.com/lmittmann/tint"
 )
 
-// How the 10 seconds of a stop are spent.
+// The budget for the 10 seconds of a shutdown.
 const (
 	stopWait  = 8500 * time.Millisecond // handover, apply, checkpoint
-	drainWait = 3 * time.Second         // at the same time: requests under way; then connections close without a reply
-	adminWait = time.Second             // behind both: for who still asks for the status, and the hook
+	drainWait = 3 * time.Second         // concurrently: in-flight requests; then connections close without a reply
+	adminWait = time.Second             // after both: pending admin requests and the hook
 )
 
 // Options configures Run.
@@ -51,11 +51,11 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	stops, warnings := cfg.CheckStart()
-	if len(stops) > 0 { // another start may find it right
+	if len(stops) > 0 { // a restart may succeed
 		return &term.Failure{Code: term.ExitError, Err: cfg.JoinErrors(stops)}
 	}
 	level := new(slog.LevelVar)
-	if l, err := config.ParseLogLevel(cfg.LogLevel); err == nil { // loadConfig has checked it
+	if l, err := config.ParseLogLevel(cfg.LogLevel); err == nil { // validated by Load
 		level.Set(l)
 	}
 	d := &process{cfg: cfg, log: newLogger(o.Log, cfg, level), version: o.Version, handover: o.Handover, hups: hups}
@@ -66,18 +66,16 @@ func Run(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	signals := make(chan os.Signal, 2) // a second one ends the wait of the first
+	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	return d.run(ctx, signals)
 }
 
-// process is a running server: the replication, the doors before it, and
-// what ends them.
+// process is a running server with its NBD and HTTP front ends.
 //
-// Order of a stop: no NBD request is read any more, and mastership is handed over,
-// while those under way are answered; then the replication ends; admin is last, so
-// that the operator can look to the end.
+// Shutdown order: stop reading NBD requests, and hand over mastership while in-flight requests complete; stop
+// replication; close the admin server last, so that the operator can watch until the end.
 type process struct {
 	cfg      *config.Config
 	log      *slog.Logger
@@ -91,8 +89,8 @@ type process struct {
 	remote *remoteListener // nil without TLS between servers
 	nbd    *nbd.Server
 	hook   *hook.Runner
-	http   map[string]*http.Server // by door: admin, metrics, and remote with TLS between servers
-	wg     sync.WaitGroup          // one a listener
+	http   map[string]*http.Server // by service: admin, metrics and, with peer TLS, remote
+	wg     sync.WaitGroup          // one per listener
 	failed chan error              // the first listener that failed; capacity 1
 }
 
@@ -113,7 +111,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		options.Guest = d.remote.take
 	}
 	d.hook = hook.New(d.log)
-	defer d.endHook(0) // where stop has not
+	defer d.endHook(0) // for the paths that do not reach stop
 	d.hook.Set(d.cfg.Hook.Options())
 	options.OnEvent, d.reloads.hook = d.hook.Tell, d.hook
 	if d.server, err = blockrepl.NewServer(options); err != nil {
@@ -155,7 +153,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	return err
 }
 
-// startServing begins to serve clients and commands.
+// startServing starts the NBD and HTTP servers.
 func (d *process) startServing(ctx context.Context, open *listeners) (err error) {
 	if d.nbd, err = newNBDServer(d.cfg, d.server, d.reloads, d.log); err != nil {
 		return err
@@ -182,7 +180,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	return nil
 }
 
-// serve takes connections from ln, until it is closed. When it fails otherwise the server ends.
+// serve accepts connections from ln until it is closed. Any other error stops the server.
 func (d *process) serve(ctx context.Context, ln listener) {
 	d.warnOpen(ln)
 	d.wg.Go(func() {
@@ -195,24 +193,24 @@ func (d *process) serve(ctx context.Context, ln listener) {
 		default:
 			err = d.http[ln.service].Serve(ln.Listener)
 		}
-		if errors.Is(err, http.ErrServerClosed) || errors.Is(err, nbd.ErrServerClosed) || errors.Is(err, net.ErrClosed) { // by a stop or a reload
+		if errors.Is(err, http.ErrServerClosed) || errors.Is(err, nbd.ErrServerClosed) || errors.Is(err, net.ErrClosed) { // closed by shutdown or a reload
 			return
 		}
 		select {
 		case d.failed <- err:
-		default: // another one came first
+		default: // an earlier failure is pending
 		}
 	})
 }
 
-// warnOpen says when anyone on the network may write.
+// warnOpen logs a warning if anyone on the network can write through ln.
 func (d *process) warnOpen(ln listener) {
 	if at := ln.Addr(); ln.service == "nbd" && d.cfg.NBDTLS.Mode != "require" && at.Network() == "tcp" && !client.Addr(at.String()).Local() {
 		d.log.Warn("anyone who reaches this address can read and write: set [nbd_tls] mode = \"require\", or restrict access to the network", "nbd", at.String())
 	}
 }
 
-// stop ends everything in order and waits.
+// stop shuts down in order and waits.
 func (d *process) stop(handover bool) error {
 	began := time.Now()
 	drained := make(chan struct{})
@@ -247,14 +245,14 @@ func (d *process) stop(handover bool) error {
 	return nil
 }
 
-// endHook lets the operator's program run for what has just happened, and kills it after wait.
+// endHook waits for the hook to handle pending events, and kills it after wait.
 func (d *process) endHook(wait time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	d.hook.Close(ctx)
 }
 
-// notify tells systemd, when it listens. Its absence is normal.
+// notify sends state to systemd. It does nothing outside systemd.
 func (d *process) notify(state string) {
 	if _, err := systemd.SdNotify(false, state); err != nil {
 		d.log.Warn("systemd was not notified", "state", state, "err", err)
@@ -268,7 +266,7 @@ func addresses(ls []listener) (out []string) {
 	return out
 }
 
-// newNBDServer puts the door for clients before the replication.
+// newNBDServer returns an NBD server that exports the server's volumes.
 func newNBDServer(cfg *config.Config, server *blockrepl.Server, r *reloader, log *slog.Logger) (*nbd.Server, error) {
 	e := &exports{server: server, admission: r.admission, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}
 	mode := map[string]nbd.TLSMode{"off": nbd.TLSOff, "allow": nbd.TLSAllow, "require": nbd.TLSRequire}[cfg.NBDTLS.Mode]
@@ -278,8 +276,7 @@ func newNBDServer(cfg *config.Config, server *blockrepl.Server, r *reloader, log
 	})
 }
 
-// newLogger makes the server's log: JSON, or text that is coloured on a terminal.
-// The level may change while it is written.
+// newLogger returns a JSON or text logger; text is coloured on a terminal. level may change at run time.
 func newLogger(w io.Writer, cfg *config.Config, level slog.Leveler) *slog.Logger {
 	if cfg.Log == "json" {
 		return slog.New(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))

@@ -9,9 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// disk is a volume's connection in the words of package nbd: the one place where
-// the two front doors meet. FUA asks for nothing more than every write has: it
-// completes when it is durable on every in-sync server.
+// disk adapts a volume connection to nbd.Disk. FUA needs no handling, because every write is durable on all
+// in-sync servers before it completes.
 type disk struct {
 	conn      *blockrepl.Conn
 	admission *admission
@@ -48,8 +47,7 @@ func (d *disk) Alloc(n int) []byte { return d.conn.Alloc(n) }
 // Free implements nbd.Disk.
 func (d *disk) Free(p []byte) { d.conn.Free(p) }
 
-// write carries one change from one door to the other. Pooled: nothing is
-// allocated for a request in steady state.
+// write carries an NBD write to the volume. It is pooled, so that requests do not allocate in steady state.
 type write struct {
 	blockrepl.Write
 	done func(error) // of the NBD request
@@ -62,11 +60,11 @@ func newWrite() *write {
 		return w
 	}
 	w := new(write)
-	w.Write.Done = w.finish // bound once, it lives as long as w
+	w.Write.Done = w.finish // bound once, to avoid an allocation per request
 	return w
 }
 
-// finish answers the request. Nobody touches w afterwards, so it may be reused.
+// finish returns w to the pool and completes the request.
 func (w *write) finish(err error) {
 	done := w.done
 	w.done, w.Data = nil, nil
@@ -85,9 +83,9 @@ func (d *disk) Submit(ctx context.Context, r *nbd.Write) {
 // allows it. Shorter ones are cheaper to write, and a file of many holes slow to read.
 const holeMin = 64 << 10
 
-// opKind is what becomes of a request. Zeroes that need not keep their space become a
-// hole, as a trim does: an allocated extent of zeroes counts as data once it was read. A
-// trim is to free space on every server, so it is done whatever is here.
+// opKind maps an NBD request to an operation. Zeroes that need not stay allocated become a hole, because an
+// allocated extent of zeroes is reported as data once it has been read. A trim is always carried out, since
+// it must free space on every server.
 func opKind(r *nbd.Write) blockrepl.OpKind {
 	switch {
 	case r.Op == nbd.OpTrim:

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: an NBD client's negotiation. Does: reads the export's name, finds
-// volume, identity and permission, connects. Goes to: disk.go.
+// Comes from: an NBD client's negotiation. Does: parses the export name, resolves volume, identity and
+// permission, and connects. Goes to: disk.go.
 
 // exports shows the server's volumes to NBD clients.
 type exports struct {
@@ -23,7 +23,7 @@ type exports struct {
 
 var _ nbd.Exports = (*exports)(nil)
 
-// List gives the volumes that the client may open.
+// List returns the volumes that the client may open.
 func (e *exports) List(_ context.Context, c *nbd.Client) ([]string, error) {
 	var names []string
 	for _, v := range e.server.Volumes() {
@@ -34,8 +34,8 @@ func (e *exports) List(_ context.Context, c *nbd.Client) ([]string, error) {
 	return names, nil
 }
 
-// Describe says what Open would give now, but does not wait: on a server that is behind
-// it may be the size of before a resize.
+// Describe returns the same information as Open without waiting, so a lagging server may report the size from
+// before a resize.
 func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
 	want, v, err := e.find(c, name)
 	if err != nil {
@@ -51,7 +51,7 @@ func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd
 	return e.info(v, v.Size(), readOnly, want.Stale), nil
 }
 
-// Open connects the client. It waits until the volume has come into being.
+// Open connects the client. It waits until the volume has been created.
 func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
 	want, v, err := e.find(c, name)
 	if err != nil {
@@ -71,7 +71,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Dis
 	return d, e.info(v, conn.Size(), conn.ReadOnly(), want.Stale), nil
 }
 
-// clientInfo is the client in the words of the replication.
+// clientInfo converts an NBD client for package blockrepl.
 func clientInfo(c *nbd.Client, want *exportName) blockrepl.ClientInfo {
 	return blockrepl.ClientInfo{
 		Addr:     c.Addr,
@@ -87,8 +87,7 @@ func clientInfo(c *nbd.Client, want *exportName) blockrepl.ClientInfo {
 	}
 }
 
-// find reads the name and decides whether this client may have it. A volume that
-// it may not see does not exist for it.
+// find parses the export name and checks the client's permission. A forbidden volume is reported as unknown.
 func (e *exports) find(c *nbd.Client, name string) (exportName, *blockrepl.Volume, error) {
 	want, err := parseExportName(name)
 	if err != nil {
@@ -116,17 +115,16 @@ func (e *exports) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nb
 		Description: "blockrepl volume " + v.Name() + ", " + e.about,
 		Size:        size,
 		ReadOnly:    readOnly,
-		// A write completes when it is durable, so any connection's flush, to
-		// any server, covers all, and any connection reads it. One with stale=ok
-		// may read what was there before.
+		// Completed writes are durable and visible on every connection to any server, so one flush covers
+		// all. Only a stale=ok connection may read older data.
 		MultiConn: !stale,
-		// A zero is a record without payload; what is left is this server's image.
+		// A zero is a record without payload, so its speed depends only on the local image.
 		FastZero: v.FastZero(),
-		AsksGone: true, // for all changes that are to be numbered together
+		AsksGone: true, // the volume checks liveness once per batch
 	}
 }
 
-// clientError translates the replication's errors into what the door knows.
+// clientError translates errors of package blockrepl into those of package nbd.
 func clientError(err error) error {
 	if errors.Is(err, blockrepl.ErrAborted) || errors.Is(err, blockrepl.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
@@ -138,8 +136,7 @@ func clientError(err error) error {
 	return err
 }
 
-// permissions say what each certificate's name may open; nil lets everyone do
-// everything.
+// permissions maps certificate names to their access. A nil map allows everything.
 type permissions map[string]config.Permission
 
 func newPermissions(list []config.Permission) permissions {
@@ -170,7 +167,7 @@ func (p permissions) access(tlsName, volume string) (writes, ok bool) {
 	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0
 }
 
-// oldTokenRefusal is what the server tells the client, and logs.
+// oldTokenRefusal formats the refusal that the server logs and sends to the client.
 func oldTokenRefusal(old *blockrepl.OldTokenError) error {
 	return fmt.Errorf(client.OldTokenText+", with which client %q has written already", old.Token, old.Newest, old.Identity)
 }

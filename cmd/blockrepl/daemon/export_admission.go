@@ -7,25 +7,25 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: the configuration's permissions, and each export that is opened or
-// closed. Does: knows who has what open, so that permissions can change meanwhile.
-// Goes to: export.go, which asks it; reload.go, which changes it.
+// Comes from: the configured permissions, and every open and close of an export. Does: tracks open exports,
+// so that permissions can be revoked at run time. Goes to: export.go, which queries it, and reload.go, which
+// updates it.
 
-// errRevoked closes the connection of a client that may no longer do what it does.
+// errRevoked is the reason for closing a connection that is no longer permitted.
 var errRevoked = errors.New("the client lost its permission")
 
-// admission is who may open what, and who has.
+// admission holds the current permissions and the open sessions.
 type admission struct {
-	mu    sync.Mutex // guards what follows; nothing is called under it
+	mu    sync.Mutex // guards the fields below; no callbacks under it
 	rules permissions
-	// Invariant: rules allow everything that is in visits. Bounded by limits.connections.
+	// Invariant: rules allow every session. Bounded by limits.connections.
 	sessions map[nbd.Disk]session
 }
 
 // session is one open export of one connection.
 type session struct {
 	client *nbd.Client
-	volume string // by the name that the client asked for, which the rules name
+	volume string // the name that the client requested, which the rules refer to
 	writes bool
 }
 
@@ -33,15 +33,15 @@ func newAdmission(rules permissions) *admission {
 	return &admission{rules: rules, sessions: map[nbd.Disk]session{}}
 }
 
-// access is permissions.access, of now.
+// access checks the current rules.
 func (a *admission) access(tlsName, volume string) (writes, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.rules.access(tlsName, volume)
 }
 
-// enter notes a visit until leave; false when it is no longer allowed, since the
-// rules have changed between access and here.
+// enter registers a session until leave. It returns false if a reload revoked the permission after the call
+// to access.
 func (a *admission) enter(d nbd.Disk, v session) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -58,8 +58,7 @@ func (a *admission) leave(d nbd.Disk) {
 	delete(a.sessions, d)
 }
 
-// change sets other rules and gives the visits that they do not allow: those are
-// the caller's to end.
+// change replaces the rules and returns the sessions that they forbid. The caller must close those.
 func (a *admission) change(rules permissions) []session {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -74,7 +73,7 @@ func (a *admission) change(rules permissions) []session {
 	return revoked
 }
 
-// allow reports whether the visit may go on as it is.
+// allow reports whether the session is permitted.
 func (p permissions) allow(v session) bool {
 	writes, ok := p.access(v.client.TLSName, v.volume)
 	return ok && (writes || !v.writes)

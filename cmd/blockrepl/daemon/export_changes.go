@@ -9,10 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: an NBD client that copies only what changed since a bookmark. Does: shows each bookmark as the
-// metadata context that QEMU has for such bitmaps, which backup programs know. Goes to: blockrepl.Changes.
+// Comes from: an NBD client that makes an incremental copy. Does: exposes each bookmark as a QEMU
+// dirty-bitmap metadata context, which backup tools understand. Goes to: blockrepl.Changes.
 
-// dirtyBitmap begins the name of such a context. Its one flag says that a range was written.
+// dirtyBitmap is the prefix of the context names. Their only flag marks a written range.
 const dirtyBitmap = "qemu:dirty-bitmap:"
 
 var (
@@ -30,7 +30,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 	list, _ := v.AllBookmarks(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
-		if !b.Automatic { // there may be hundreds, and they go by themselves
+		if !b.Automatic { // automatic bookmarks are numerous and short-lived
 			names = append(names, dirtyBitmap+b.Name)
 		}
 	}
@@ -39,7 +39,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 
 // ReadMeta implements nbd.MetaReader.
 func (d *disk) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
-	if _, err := d.conn.SizeNow(ctx); err != nil { // it waits until all is here that a read would see
+	if _, err := d.conn.SizeNow(ctx); err != nil { // waits until this server has applied all that a read would see
 		return nil, clientError(err)
 	}
 	return d.dirty.marks(ctx, name, off, n, limit)
@@ -50,7 +50,7 @@ func (d *pastDisk) ReadMeta(ctx context.Context, name string, off, n int64, limi
 	return d.dirty.marks(ctx, name, off, n, limit)
 }
 
-// dirty knows what of a connection's export changed since bookmarks.
+// dirty caches, per connection, the changes since each bookmark.
 type dirty struct {
 	volume *blockrepl.Volume
 	at     string // the bookmark that is exported; "": the present
@@ -73,7 +73,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err != nil {
-		delete(d.since, name) // another server may know it
+		delete(d.since, name) // a retry may find another server that has it
 		return nil, clientError(err)
 	}
 	if d.since == nil {

@@ -11,12 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// exportName is what an NBD client asked for. An empty name is the only volume. What is
-// no option of client.ExportName is refused, so that a slip never turns into a silent
-// default; but for one:
+// exportName is a parsed export name. An empty volume selects the server's only one. Unknown options are
+// rejected, so that a typo never falls back to a default. There is one option beyond those of
+// client.ExportName:
 //
-//	grows       changes nothing. A server that knows it serves what the volume has
-//	            grown by on connections that stand: attach asks so (attach_size.go)
+//	grows       has no effect. attach uses it to detect servers that serve a
+//	            resized volume on existing connections (attach/size.go)
 type exportName client.ExportName
 
 func parseExportName(s string) (exportName, error) {
@@ -79,7 +79,7 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	return err
 }
 
-// switchOption takes "takeover", "takeover=1" and "takeover=0".
+// switchOption parses a boolean option: "takeover", "takeover=1" or "takeover=0".
 func switchOption(key, value string, hasValue bool) (bool, error) {
 	switch {
 	case !hasValue || value == "1":
@@ -90,8 +90,8 @@ func switchOption(key, value string, hasValue bool) (bool, error) {
 	return false, fmt.Errorf("%s=%q: want %s alone", key, value, key)
 }
 
-// identity is who the client is: the verified certificate's name, else client=,
-// else the address it comes from (design: attachments).
+// identity returns the client's identity: the verified certificate name, else the client= option, else its
+// address.
 func (n *exportName) identity(tlsName, addr string) string {
 	switch {
 	case tlsName != "":

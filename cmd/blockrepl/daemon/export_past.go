@@ -15,7 +15,7 @@ import (
 // Comes from: export.go, for a client that asked for VOLUME?at=…. Does: serves what the volume held
 // then, read-only. Goes to: blockrepl.LookBack.
 
-// pastDisk is a volume as it was, for one connection.
+// pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {
 	*blockrepl.LookBack
 	admission *admission
@@ -63,7 +63,7 @@ func (d *pastDisk) Close() error {
 func (e *exports) openPast(ctx context.Context, c *nbd.Client, want *exportName, v *blockrepl.Volume) (nbd.Disk, nbd.Info, error) {
 	back, err := v.LookBack(ctx, want.At)
 	if err != nil {
-		return nil, nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // the client is told why
+		return nil, nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // this error's text is sent to the client
 	}
 	d := &pastDisk{LookBack: back, admission: e.admission, dirty: dirty{volume: v, at: back.Name}}
 	if !e.admission.enter(d, session{client: c, volume: want.Volume}) {
@@ -73,7 +73,7 @@ func (e *exports) openPast(ctx context.Context, c *nbd.Client, want *exportName,
 	return d, e.pastInfo(v, &back.Bookmark), nil
 }
 
-// describePast says what openPast would give.
+// describePast returns the same information as openPast without opening the export.
 func (e *exports) describePast(ctx context.Context, want *exportName, v *blockrepl.Volume) (nbd.Info, error) {
 	b, _, err := v.FindMoment(ctx, want.At)
 	if err != nil {

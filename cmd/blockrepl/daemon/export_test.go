@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// INFO said of a held volume that it can be written, and GO offered it read-only.
+// NBD_OPT_INFO reported a held volume as writable, while NBD_OPT_GO opened it read-only.
 func TestDescriptionOfAHeldVolumeIsThatOfItsOpening(t *testing.T) {
 	cfg := config.Default()
 	cfg.Cluster, cfg.ID, cfg.Data = "lab", "a", t.TempDir()

@@ -8,26 +8,23 @@ import (
 	"time"
 )
 
-// A busy server lives on 110 to 240 MiB of Go memory: recent records, journal batches,
-// requests, and the journal's memtables, 64 MiB each and mostly two, which are Go's in a
-// build without cgo. The runtime lets garbage double that, and more after a moment with
-// many large requests. So it is given a soft limit: from heapFloor on it collects more
-// often. A floor of 208 MiB costs a sixth of the rate of small writes.
+// A busy server has 110 to 240 MiB of live Go memory: recent records, journal batches, requests, and usually
+// two 64 MiB memtables, which are on the Go heap without cgo. By default garbage doubles that, or more after
+// a burst of large requests, so a soft limit makes the collector run more often above heapFloor. A floor of
+// 208 MiB costs a sixth of the small-write throughput.
 const (
 	heapFloor = 320 << 20 // bytes
 	heapEvery = time.Second
 )
 
-// heapLimit is the limit for so many bytes of live heap and of goroutines' stacks. Above the
-// floor it leaves room for garbage: with less the collector would be at work all the time.
-// Stacks count against the limit, too, and each volume has some: with 1,000 volumes they take
-// 40 MiB, and the collector took half of the CPU while all of them started.
+// heapLimit returns the memory limit for the given live heap and goroutine stacks. It leaves headroom for
+// garbage, or the collector would run constantly. Stacks count against the limit too: 1,000 volumes have 40
+// MiB of them, and ignoring that cost half the CPU during startup.
 func heapLimit(live, stacks uint64) int64 {
 	return max(heapFloor, int64(live+live/8+24<<20)) + int64(stacks)
 }
 
-// boundHeap keeps the limit until stop is called. With GOMEMLIMIT in the environment
-// the operator has said what it shall be.
+// boundHeap adjusts the limit until stop is called. It does nothing if the operator set GOMEMLIMIT.
 func boundHeap() (stop func()) {
 	if os.Getenv("GOMEMLIMIT") != "" || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 		return func() {}
@@ -40,7 +37,7 @@ func boundHeap() (stop func()) {
 		used := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		for set := int64(0); ; {
 			metrics.Read(used)
-			// The runtime stops the world for a new limit.
+			// Round the limit, because every change stops the world.
 			if limit := heapLimit(used[0].Value.Uint64(), used[1].Value.Uint64()) &^ (8<<20 - 1); limit != set {
 				debug.SetMemoryLimit(limit)
 				set = limit

@@ -20,32 +20,31 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `blockrepl invite`, and later the new server that takes the invitation up. Does: keeps the new
-// server's certificate until then, and gives it out once. Goes to: the new server, and the cluster, which
-// learns of it.
+// Comes from: `blockrepl invite`, then `blockrepl join`. Does: stores the new server's certificate and hands
+// it out once. Goes to: the new server, and the cluster's server list.
 
 const (
-	// invitationsMax bounds the invitations that are kept, used ones included; at one more the oldest goes.
+	// invitationsMax bounds the stored invitations, including used ones. The oldest is evicted.
 	invitationsMax = 32
 	// inviteMin and inviteMax bound how long one is valid.
 	inviteMin, inviteMax = time.Minute, 7 * 24 * time.Hour
 )
 
-// invitations are those of one server.
+// invitations holds the invitations that this server issued.
 type invitations struct {
 	mu   sync.Mutex
 	list []*invitation // the oldest first
-	path string        // where they are kept; "": nowhere
+	path string        // backing file; "" keeps them in memory only
 	log  *slog.Logger
 }
 
 type invitation struct {
-	client.InviteRequest // without Keys once it was taken up, or has expired
+	client.InviteRequest // Keys is cleared on redemption or expiry
 	ends                 time.Time
 	used                 time.Time // zero: not yet
 }
 
-// add keeps a new one. It ends an earlier one for the same server.
+// add stores an invitation, replacing any earlier one for the same server.
 func (i *invitations) add(q client.InviteRequest, now time.Time) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -59,10 +58,10 @@ func (i *invitations) add(q client.InviteRequest, now time.Time) error {
 	return i.saveLocked()
 }
 
-// errNotInvited says that no invitation belongs to a token.
+// errNotInvited means that no invitation matches the token.
 var errNotInvited = errors.New("this server knows no invitation with that token")
 
-// redeem has use work with the invitation of a token. Unless use fails it is over then.
+// redeem calls use with the invitation that matches secret, and marks it used if use succeeds.
 func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.InviteRequest) error) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -88,13 +87,13 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 		return err
 	}
 	found.used, found.Keys = now, ""
-	if err := i.saveLocked(); err != nil { // the new server has joined all the same
+	if err := i.saveLocked(); err != nil { // the join has already succeeded
 		i.log.Warn("an invitation was taken up, but its keys are still on the disk", "peer", found.Server, "err", err)
 	}
 	return nil
 }
 
-// InviteAgain is the way out of every refusal of a token.
+// InviteAgain is the advice that accompanies every rejected token.
 const InviteAgain = "type `blockrepl invite` again, for a new one"
 
 // invite serves POST /v1/invite.
@@ -117,7 +116,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 	reply(w, client.InviteReport{Addr: cfg.Server(cfg.ID).Addr})
 }
 
-// checkInvite finds all that would keep the new server from its place now, not when it has come.
+// checkInvite runs the checks of a join in advance, so that the operator sees problems when inviting.
 func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	cfg := r.cfg.Load()
 	id, err := record.ParseServerID(q.Server)
@@ -152,12 +151,12 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	return r.server.CheckJoin(id, q.Addr)
 }
 
-// NoPeerTLSError is why nobody can be invited where servers speak plain TCP.
+// NoPeerTLSError explains that server id cannot invite others without peer TLS.
 func NoPeerTLSError(id string) error {
 	return fmt.Errorf("server %s has no [peer_tls], without which a new server could not prove that it is the invited one: make certificates with `blockrepl cert`, configure them on every server, and restart them", id)
 }
 
-// join serves POST client.JoinPath, for everybody.
+// join serves POST client.JoinPath. The caller needs a token but no certificate.
 func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	var q client.JoinRequest
 	if err := json.NewDecoder(req.Body).Decode(&q); err != nil {
@@ -168,7 +167,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	out := client.JoinReport{Cluster: cfg.Cluster, PeerTimeoutMS: time.Duration(cfg.PeerTimeout).Milliseconds()}
 	shared, err := cfg.Shared()
 	if err != nil {
-		r.log.Warn("a new server is not told what the cluster's configurations have in common", "err", err)
+		r.log.Warn("cannot send the cluster-wide settings to the new server", "err", err)
 	}
 	out.Shared = shared
 	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
@@ -197,5 +196,5 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 
 func reply(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // an error means that the asker has gone
+	_ = json.NewEncoder(w).Encode(v) // fails only if the client disconnected
 }

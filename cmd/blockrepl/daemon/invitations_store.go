@@ -13,10 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: invitations that are made, taken up or expire. Does: keeps them over a restart, in a file that only
-// the server's user can read: it has the keys of servers to come. Goes to: the next start.
+// Comes from: invitations that are issued, redeemed or expire. Does: persists them in a file that only the
+// server's user can read, because it contains private keys. Goes to: the next start.
 
-// storedInvitation is one in DATA/invitations.
+// storedInvitation is an entry of DATA/invitations.
 type storedInvitation struct {
 	client.InviteRequest
 	Ends time.Time `json:"ends"`
@@ -26,7 +26,7 @@ type storedInvitation struct {
 // invitationsBytesMax bounds the file: each invitation has two certificates and a key.
 const invitationsBytesMax = invitationsMax << 15
 
-// open goes on with what the last run kept. Without the file, or with a damaged one, there are no invitations.
+// open loads the stored invitations. A missing or damaged file yields none.
 func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -60,7 +60,7 @@ func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 	}
 }
 
-// scheduleExpiryLocked takes the keys of an invitation from the disk when it ends. The caller holds mu.
+// scheduleExpiryLocked arranges for v's keys to be removed from disk when it expires.
 func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
 	if v.Keys == "" || i.path == "" {
 		return
@@ -68,7 +68,7 @@ func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
 	time.AfterFunc(max(0, v.ends.Sub(now)), func() {
 		i.mu.Lock()
 		defer i.mu.Unlock()
-		if v.Keys == "" { // it was taken up
+		if v.Keys == "" { // already redeemed
 			return
 		}
 		v.Keys = ""
@@ -78,7 +78,7 @@ func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
 	})
 }
 
-// saveLocked writes all, at once. The caller holds mu.
+// saveLocked atomically rewrites the file.
 func (i *invitations) saveLocked() error {
 	if i.path == "" {
 		return nil

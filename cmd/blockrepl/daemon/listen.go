@@ -23,16 +23,14 @@ type listener struct {
 	addr    client.Addr // as configured; "" where systemd passed the socket
 }
 
-// listeners are the open addresses of a server. That for other servers is the replication's own, and not among
-// them.
+// listeners holds a server's open addresses, except the peer address, which package blockrepl owns.
 type listeners struct {
 	mu   sync.Mutex
 	list []listener
 }
 
-// openListeners opens all addresses, or none. Sockets that systemd passed by
-// FileDescriptorName "admin" and "metrics" take that address's place; all others,
-// whatever their name, take the place of nbd.
+// openListeners opens all addresses or none. Sockets from systemd with FileDescriptorName "admin" or
+// "metrics" replace that address; all others replace nbd.
 func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) {
 	l := &listeners{}
 	passed, err := activation.ListenersWithNames()
@@ -48,7 +46,7 @@ func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) 
 			service := name
 			if name != "admin" && name != "metrics" {
 				service = "nbd"
-			} else if len(l.of(name)) > 0 { // never a door for clients, what was meant for the operator
+			} else if len(l.of(name)) > 0 { // never serve NBD on a socket meant for the operator
 				l.close()
 				return nil, fmt.Errorf("take sockets from systemd: two are named %q, but there can be only one", name)
 			}
@@ -64,13 +62,13 @@ func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) 
 	return l, nil
 }
 
-// passed reports whether systemd opens the addresses of a door, whatever the configuration says.
+// passed reports whether systemd provides the service's sockets, overriding the configuration.
 func (l *listeners) passed(service string) bool {
 	of := l.of(service)
 	return len(of) > 0 && of[0].addr == ""
 }
 
-// of are the listeners of a door.
+// of returns a service's listeners.
 func (l *listeners) of(service string) (of []listener) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,7 +80,7 @@ func (l *listeners) of(service string) (of []listener) {
 	return of
 }
 
-// configured are the addresses of a door.
+// configured returns a service's configured addresses.
 func configured(c *config.Config, service string) (list []client.Addr) {
 	switch service {
 	case "nbd":
@@ -96,7 +94,7 @@ func configured(c *config.Config, service string) (list []client.Addr) {
 	return []client.Addr{c.Metrics}
 }
 
-// services are what the addresses of the configuration lead to, beside the one for other servers.
+// services lists the services that this package listens for.
 var services = []string{"nbd", "admin", "metrics"}
 
 // open opens the addresses of cfg that are not open yet: all, or none.
@@ -113,7 +111,7 @@ func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listen
 		}
 		socket := &cfg.NBDSocket
 		if service != "nbd" {
-			socket = &config.Socket{Mode: "0600"} // commands through a unix socket are for its owner alone
+			socket = &config.Socket{Mode: "0600"} // only the owner may send commands over a unix socket
 		}
 		was := l.of(service)
 		for _, addr := range configured(cfg, service) {
@@ -130,7 +128,8 @@ func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listen
 	return more, nil
 }
 
-// replace adds more, and closes what cfg does not name any more. Connections that came through it go on.
+// replace adds more and closes the listeners that cfg no longer names. Established connections are
+// unaffected.
 func (l *listeners) replace(cfg *config.Config, more []listener) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -146,7 +145,7 @@ func (l *listeners) replace(cfg *config.Config, more []listener) {
 	closeAll(gone)
 }
 
-// close closes what is open. Closing twice is harmless.
+// close closes all listeners. It is idempotent.
 func (l *listeners) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -159,13 +158,14 @@ func closeAll(list []listener) {
 	}
 }
 
-// listen opens addr. Of the same door were open so far: they may be in its way, and close soon.
-func listen(ctx context.Context, service string, addr client.Addr, socket *config.Socket, were ...listener) (net.Listener, error) {
+// listen opens addr. previous holds the service's current listeners, which may occupy the same port until the
+// reload closes them.
+func listen(ctx context.Context, service string, addr client.Addr, socket *config.Socket, previous ...listener) (net.Listener, error) {
 	if addr.Network() == "unix" {
 		return listenUnix(service, addr, socket)
 	}
 	ln, err := peer.ListenTCP(ctx, addr.Target())
-	for _, old := range were {
+	for _, old := range previous {
 		if errors.Is(err, syscall.EADDRINUSE) {
 			ln, err = peer.ListenBeside(ctx, addr.Target(), old.Listener)
 		}
@@ -179,8 +179,8 @@ func listen(ctx context.Context, service string, addr client.Addr, socket *confi
 	return ln, nil
 }
 
-// listenUnix makes the socket with its mode and owner. It replaces one that
-// nobody listens on any more, and nothing else.
+// listenUnix creates the socket with its mode and owner. It replaces an existing file only if that is a stale
+// socket.
 func listenUnix(what string, addr client.Addr, socket *config.Socket) (net.Listener, error) {
 	u := nbd.UnixSocket{Path: addr.Target()}
 	var err error

@@ -25,17 +25,16 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
 
-// Comes from: SIGHUP. Does: reads the configuration again and checks it whole, then
-// exchanges what can change while the server runs. Goes to: the doors for clients and
-// peers, permissions, the log; what cannot change is named (reload_diff.go).
+// Comes from: SIGHUP. Does: rereads and validates the whole configuration, then applies the settings that can
+// change at run time. Goes to: listeners, TLS, permissions and the log; reload_diff.go reports the rest.
 
-// reloader holds what of the configuration is in force, and exchanges it.
+// reloader holds the active configuration and replaces it on SIGHUP.
 //
-// One goroutine, of start: it carries out one reload after the other. It ends with
-// its context, and never changes anything after that.
+// One goroutine, launched by start, runs reloads sequentially. It changes nothing after its context is
+// cancelled.
 type reloader struct {
 	load   func() (*config.Config, error) // the same file, flags and environment, checked
-	notify func(state string)             // tells systemd
+	notify func(state string)             // notifies systemd
 	log    *slog.Logger
 	level  *slog.LevelVar
 
@@ -48,17 +47,17 @@ type reloader struct {
 	hook   *hook.Runner
 	keeper *balance.Keeper
 	open   *listeners
-	serve  func(listener) // takes connections from one that was opened
+	serve  func(listener) // starts accepting on a new listener
 
 	invited invitations
-	cfg     atomic.Pointer[config.Config] // what cannot change is as at the start; only the goroutine changes it
+	cfg     atomic.Pointer[config.Config] // settings that need a restart keep their initial values; only the goroutine writes it
 	keys    *keys
-	ends    atomic.Pointer[map[string]time.Time] // of the certificates in force, by door
+	ends    atomic.Pointer[map[string]time.Time] // expiry of the active certificates, by service
 	done    chan struct{}                        // closed when the goroutine has ended
 }
 
-// keys are the TLS configurations of both doors, nil where there is none. They are
-// read once, so that what is checked is what is used.
+// keys holds the TLS configurations for clients and peers; nil means no TLS. They are loaded once, so that
+// the validated keys are the ones used.
 type keys struct {
 	clients, peers *tls.Config
 }
@@ -73,7 +72,7 @@ func loadKeys(cfg *config.Config, cluster string) (*keys, error) {
 	return &keys{clients, peers}, err
 }
 
-// newReloader takes cfg as what is in force.
+// newReloader returns a reloader with cfg active.
 func newReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, load func() (*config.Config, error), notify func(string)) (*reloader, error) {
 	k, err := loadKeys(cfg, cfg.Cluster)
 	if err != nil {
@@ -90,14 +89,14 @@ func newReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, loa
 	return r, nil
 }
 
-// use takes cfg as what is in force, its certificates included.
+// use publishes cfg and its certificates' expiry times.
 func (r *reloader) use(cfg *config.Config) {
 	ends := cfg.CertificateEnds()
 	r.ends.Store(&ends)
 	r.cfg.Store(cfg)
 }
 
-// peerTLS is what links between servers use, nil for plain TCP.
+// peerTLS returns the configuration for peer links, or nil for plain TCP.
 func (r *reloader) peerTLS() *tls.Config {
 	if r.peers == nil {
 		return nil
@@ -105,8 +104,7 @@ func (r *reloader) peerTLS() *tls.Config {
 	return r.peers.Config()
 }
 
-// start carries out each signal of hups, until ctx ends. What comes during a reload
-// waits in hups, which has room for one.
+// start reloads on each signal until ctx is cancelled. hups buffers one signal that arrives during a reload.
 func (r *reloader) start(ctx context.Context, hups <-chan os.Signal) {
 	go func() { // ends with ctx; wait waits for it
 		defer close(r.done)
@@ -121,11 +119,11 @@ func (r *reloader) start(ctx context.Context, hups <-chan os.Signal) {
 	}()
 }
 
-// reloadStopWait bounds how long a stop waits for a reload that reads a file which
-// does not come, as of a network that is away: the process ends all the same.
+// reloadStopWait bounds how long shutdown waits for a reload that is blocked reading a file, as on a dead
+// network mount.
 const reloadStopWait = 500 * time.Millisecond
 
-// wait returns when the goroutine has ended, after its context has.
+// wait waits up to reloadStopWait for the goroutine to exit. Cancel its context first.
 func (r *reloader) wait() {
 	t := time.NewTimer(reloadStopWait)
 	defer t.Stop()
@@ -141,7 +139,7 @@ func (r *reloader) reload(ctx context.Context) {
 	r.notify(systemd.SdNotifyReloading + "\n" + systemd.SdNotifyMonotonicUsec())
 	next, err := r.read(ctx)
 	if ctx.Err() != nil {
-		return // the server stops; systemd has been told
+		return // shutting down; systemd was already notified
 	}
 	if err == nil {
 		err = r.apply(ctx, next)
@@ -156,7 +154,7 @@ func (r *reloader) reload(ctx context.Context) {
 	r.notify(systemd.SdNotifyReady)
 }
 
-// candidate is a configuration that is right, and all that it takes to use it.
+// candidate is a validated configuration, ready to apply.
 type candidate struct {
 	*config.Config
 	keys  *keys
@@ -184,8 +182,8 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	return next, nil
 }
 
-// holds reports whether the image is one that this server has open, or would have: what
-// was wrong with it at the start, or is by now, is not for a reload to refuse.
+// holds reports whether image belongs to a volume of the active configuration. Problems with such an image
+// must not block a reload.
 func (r *reloader) holds(image string) bool {
 	st, statErr := os.Stat(image)
 	for _, v := range r.cfg.Load().LocalVolumes() {
@@ -200,16 +198,16 @@ func (r *reloader) holds(image string) bool {
 	return false
 }
 
-// apply exchanges what can change, and says what has and what has not. When it
-// fails nothing has changed.
+// apply activates the settings that can change, and logs which did and which did not. On error nothing has
+// changed.
 func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	now := *r.cfg.Load()
 	changed, err := r.move(ctx, &now, next.Config) // first: an address may be in use
 	if err != nil {
 		return err
 	}
-	// A mode is the door's own. What belongs to another one must not count under
-	// this one: without certificates nobody would have a name to be permitted by.
+	// The TLS mode is fixed at startup, and settings written for another mode must not apply: without
+	// certificates, no client would match a permission.
 	if next.NBDTLS.Mode == now.NBDTLS.Mode {
 		if err := r.nbd.SetTLS(next.keys.clients); err != nil {
 			return err
@@ -238,14 +236,14 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		now.LogLevel = next.LogLevel
 	}
 	r.use(&now)
-	r.level.Set(min(next.level, r.level.Level())) // so that these lines are seen whichever way it goes
+	r.level.Set(min(next.level, r.level.Level())) // log the result at the more verbose of the two levels
 	next.left.warn(r.log)
 	r.log.Info("configuration reloaded", "file", next.Source(), "changed", changed)
 	r.level.Set(next.level)
 	return nil
 }
 
-// changeVolumes makes the volumes of tables that are new, and names them.
+// changeVolumes creates the volumes of new tables and returns their keys.
 func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 	o := next.ServerOptions(nil, r.log)
 	ctx, cancel := context.WithTimeout(context.Background(), volumeStatusWait)
@@ -266,8 +264,8 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 	return changed
 }
 
-// changeClients sets the permissions, sends those away who lost theirs, and names
-// what is new towards clients.
+// changeClients applies the new permissions, disconnects clients that lost theirs, and returns the nbd_tls
+// keys that changed.
 func (r *reloader) changeClients(next *candidate) (changed []string) {
 	changed = changedKeys("nbd_tls", r.keys.clients, next.keys.clients)
 	rules := newPermissions(next.NBDTLS.Clients)
@@ -282,7 +280,7 @@ func (r *reloader) changeClients(next *candidate) (changed []string) {
 	return append(changed, "nbd_tls.client")
 }
 
-// changedKeys names what differs between two configurations of one door.
+// changedKeys returns the keys of table that differ between two TLS configurations.
 func changedKeys(table string, was, is *tls.Config) (changed []string) {
 	if is == nil {
 		return nil
@@ -296,8 +294,7 @@ func changedKeys(table string, was, is *tls.Config) (changed []string) {
 	return changed
 }
 
-// sameCertificate and sameAuthorities compare what two configurations of nbdTLS,
-// or two of peerTLS, hold: files are written anew under their old names.
+// sameCertificate and sameAuthorities compare contents, because renewed files keep their paths.
 func sameCertificate(a, b *tls.Config) bool {
 	return slices.EqualFunc(a.Certificates[0].Certificate, b.Certificates[0].Certificate, bytes.Equal)
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// Comes from: a reload. Does: opens the new addresses of this server, and takes in those of the others. Goes to:
-// the doors, which serve both the old and the new ones for a moment, and the replication, which tells the others.
+// Comes from: a reload. Does: opens this server's new addresses and adopts those of its peers. Goes to: the
+// listeners, which briefly serve both old and new addresses, and package blockrepl, which informs the peers.
 
-// fixedAddresses names what running keeps of the addresses in next until a restart.
+// fixedAddresses returns the address keys whose change needs a restart.
 func fixedAddresses(running, next *config.Config) (keys []string) {
 	if running.NBDTLS.Mode != next.NBDTLS.Mode && !slices.Equal(running.NBD, next.NBD) {
 		keys = append(keys, "nbd")
@@ -27,8 +27,9 @@ func fixedAddresses(running, next *config.Config) (keys []string) {
 	return keys
 }
 
-// fixedPeers reports whether the addresses of servers stay as they are. What next opens to a network that it has
-// TLS for must not be open without. And whether anybody needs a server that next lacks is not for a reload to say.
+// fixedPeers reports whether peer addresses must stay unchanged. That is so if next turns TLS on or off,
+// since an address meant for TLS must not open without it, or if next drops a server, which a volume may
+// still need.
 func fixedPeers(running, next *config.Config) bool {
 	return (running.PeerTLS.Cert == "") != (next.PeerTLS.Cert == "") ||
 		slices.ContainsFunc(running.Servers, func(s config.Server) bool { return next.Server(s.ID) == nil })
@@ -38,7 +39,7 @@ func sameServers(a, b *config.Config) bool {
 	return len(a.Servers) == len(b.Servers) && len(newServers(a, b)) == 0
 }
 
-// newServers gives the servers that next has besides those of running, or at another address.
+// newServers returns the servers that next adds or moves.
 func newServers(running, next *config.Config) (list []config.Server) {
 	for _, s := range next.Servers {
 		if !slices.Contains(running.Servers, s) {
@@ -48,12 +49,12 @@ func newServers(running, next *config.Config) (list []config.Server) {
 	return list
 }
 
-// move puts the addresses of next in force, notes them in now, and names what has changed. Connections that stand
-// go on. After an error nothing has changed.
+// move activates the addresses of next, records them in now, and returns the changed keys. Established
+// connections are unaffected. On error nothing has changed.
 func (r *reloader) move(ctx context.Context, now, next *config.Config) (changed []string, err error) {
-	changed = []string{} // not null for who reads the JSON
+	changed = []string{} // logged as [] rather than null
 	want := *next
-	if now.NBDTLS.Mode != next.NBDTLS.Mode { // else a network could be open without the TLS that next has for it
+	if now.NBDTLS.Mode != next.NBDTLS.Mode { // do not open an address without the TLS that next intends for it
 		want.NBD = now.NBD
 	}
 	for _, service := range services {
@@ -86,7 +87,7 @@ func (r *reloader) move(ctx context.Context, now, next *config.Config) (changed 
 	return changed, nil
 }
 
-// movePeers does that for the addresses of servers.
+// movePeers is move for the peer addresses.
 func (r *reloader) movePeers(ctx context.Context, now, next *config.Config) (changed []string, err error) {
 	if next.Peers != now.Peers {
 		if err := r.server.Listen(ctx, string(next.Peers)); err != nil {

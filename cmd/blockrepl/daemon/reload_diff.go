@@ -14,17 +14,17 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// unapplied is what a configuration asks for and a running server does not do.
+// unapplied lists the settings in a file that the running server does not follow.
 type unapplied struct {
-	restart []string // keys that are read at the start only
-	command []string // what a volume has of its own, with the command that changes it
-	created []string // likewise, and nothing changes it
-	members []string // sentences on volumes that have other servers than the file
+	restart []string // keys that are read only at startup
+	command []string // volume settings, each with the command that changes it
+	created []string // volume settings that cannot be changed to the file's value
+	members []string // messages about volumes whose members differ from the file
 
-	file *config.Config // that was read
+	file *config.Config // the newly read configuration
 }
 
-// warn names all of it in one line, and one for each volume that has other servers.
+// warn logs one summary line, plus one for each volume whose members differ.
 func (l *unapplied) warn(log *slog.Logger) {
 	var args []any
 	if len(l.restart) > 0 {
@@ -44,10 +44,10 @@ func (l *unapplied) warn(log *slog.Logger) {
 	}
 }
 
-// volumeStatusWait bounds how long volumes may take to say what they have.
+// volumeStatusWait bounds the wait for the volumes' status.
 const volumeStatusWait = 2 * time.Second
 
-// lines says all of it to people, a line each.
+// lines formats the differences for check --reload.
 func (l *unapplied) lines() (lines []string) {
 	if len(l.restart) > 0 {
 		lines = append(lines, "a reload does not change this; restart the server: "+strings.Join(l.restart, ", "))
@@ -61,11 +61,10 @@ func (l *unapplied) lines() (lines []string) {
 	return append(lines, l.members...)
 }
 
-// volumeState gives how a volume is doing; nil when the server has none of that name.
+// volumeState returns a volume's status, or nil if the server has no such volume.
 type volumeState func(ctx context.Context, name string) *client.VolumeStatus
 
-// findUnapplied compares a configuration with what is in force: running, and what
-// the volumes have of their own.
+// findUnapplied compares next with the running configuration and the volumes' current settings.
 func findUnapplied(ctx context.Context, running, next *config.Config, has volumeState) unapplied {
 	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
 	defer cancel()
@@ -82,16 +81,16 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	catalog, _ := next.Catalog()
 	for _, v := range will {
 		if text := config.IgnoredTable(catalog, v.Name); text != "" {
-			if has(ctx, v.Name) != nil { // else the reload says that it makes none
+			if has(ctx, v.Name) != nil { // otherwise changeVolumes logs it
 				l.members = append(l.members, text)
 			}
 			continue
 		}
 		if i := indexOf(was, v.Name); i >= 0 {
 			l.volume(running.ID, running.Data, was[i], v, created(has(ctx, v.Name)))
-		} else if st := created(has(ctx, v.Name)); st != nil { // a command made it
+		} else if st := created(has(ctx, v.Name)); st != nil { // created by command
 			l.volume(running.ID, running.Data, v, v, st)
-		} // else the reload makes it
+		} // otherwise the reload creates it
 	}
 	for _, v := range was {
 		if indexOf(will, v.Name) < 0 && has(ctx, v.Name) != nil {
@@ -101,11 +100,11 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	return l
 }
 
-// comparedElsewhere are the keys that are compared by hand, or change at once.
+// comparedElsewhere lists the keys that have their own comparison or take effect immediately.
 var comparedElsewhere = []string{"nbd", "admin", "metrics", "peers", "insecure", "nbd_tls", "peer_tls", "server", "volume", "log_level", "host",
 	"certificates", "hook", "balance"}
 
-// differing gives the keys of two tables whose values differ.
+// differing returns the keys whose values differ between two tables.
 func differing(prefix string, a, b reflect.Value) (keys []string) {
 	for i := range a.NumField() {
 		key := a.Type().Field(i).Tag.Get("toml")
@@ -124,19 +123,18 @@ func indexOf(list []config.Volume, name string) int {
 	return slices.IndexFunc(list, func(v config.Volume) bool { return v.Name == name })
 }
 
-// ownState asks the volumes of this process.
+// ownState returns a volumeState for this process's volumes.
 func ownState(door *admin.Door) volumeState {
 	return func(ctx context.Context, name string) *client.VolumeStatus {
 		st, ok := door.Volume(ctx, name)
-		if !ok || st.Name != name { // it is an old name of a volume
+		if !ok || st.Name != name { // name is a former name of the volume
 			return nil
 		}
 		return &st
 	}
 }
 
-// created gives what a volume has since its creation, whatever was configured; nil when it has not been
-// created, or does not answer.
+// created returns st, or nil if the volume has not been created or did not respond.
 func created(st *client.VolumeStatus) *client.VolumeStatus {
 	if st == nil || len(st.Members) == 0 || st.Last == 0 {
 		return nil
@@ -144,10 +142,10 @@ func created(st *client.VolumeStatus) *client.VolumeStatus {
 	return st
 }
 
-// volume compares one that both configurations have.
+// volume compares a volume that is in both configurations.
 func (l *unapplied) volume(self, data string, was, next config.Volume, has *client.VolumeStatus) {
 	key := func(name string) string { return "volume." + next.Name + "." + name }
-	if has == nil { // at its creation it takes the word of the configuration that was read at the start
+	if has == nil { // not created yet; creation will use the configuration from startup
 		l.restart = append(l.restart, differing("volume."+next.Name+".", reflect.ValueOf(was), reflect.ValueOf(next))...)
 		return
 	}
@@ -163,7 +161,7 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	if next.OnDegraded != has.OnDegraded {
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s on_degraded=%s", key("on_degraded"), next.Name, next.OnDegraded))
 	}
-	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // 100MB was exact once
+	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // earlier versions did not round 100MB to sectors
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s keep=%s", key("keep"), next.Name, next.Keep))
 	}
 	if next.History != 0 && (has.History == nil || config.HistoryOf(has.History.WantedSeconds) != next.History) {

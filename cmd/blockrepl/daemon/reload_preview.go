@@ -13,13 +13,13 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// Comes from: check --reload. Does: asks the running server for the configuration that is in
-// force, and compares. Goes to: the lines that say what a reload does not change.
+// Comes from: check --reload. Does: fetches the running server's configuration and compares it with the file.
+// Goes to: notes on the settings that a reload would not apply.
 
 const configPath = "/v1/config"
 
-// handler serves the configuration in force, as TOML, beside what next serves. It has no
-// secrets: keys are named by their files.
+// handler adds the configuration, invite and join endpoints to next. The configuration contains no secrets,
+// only the paths of key files.
 func (r *reloader) handler(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", next)
@@ -34,7 +34,7 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 	return mux
 }
 
-// PreviewReload gives a line for each thing that a reload with c would leave as it is.
+// PreviewReload returns a line for each setting in c that a reload of the running server would not apply.
 func PreviewReload(ctx context.Context, c *config.Config) []string {
 	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
 	defer cancel()
@@ -68,8 +68,8 @@ func PreviewReload(ctx context.Context, c *config.Config) []string {
 	return left.lines()
 }
 
-// RunningConfig reads the configuration in force. Keys that this version does not know are passed
-// over, those that the server does not know have their defaults.
+// RunningConfig fetches a server's active configuration. Keys unknown to this version are ignored, and keys
+// unknown to the server keep their defaults.
 func RunningConfig(ctx context.Context, a *client.Client) (*config.Config, error) {
 	body, err := a.Get(ctx, configPath)
 	if err != nil {

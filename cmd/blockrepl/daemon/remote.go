@@ -18,34 +18,34 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: the address for other servers, where TLS has found an admin's protocol and a certificate of the
-// CA. Does: looks what the holder of the certificate may do. Goes to: the handler of the admin address.
+// Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:
+// authorizes each request by the certificate's role. Goes to: the admin handler.
 
-// remoteMax bounds the connections from other hosts that bring commands; one more is closed.
+// remoteMax bounds remote admin connections. Excess ones are closed.
 const remoteMax = 64
 
-// remoteListener is the listener of these connections.
+// remoteListener is a net.Listener for the admin connections that the peer listener hands over.
 type remoteListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
-	open   atomic.Int32 // with those in conns
+	open   atomic.Int32 // includes those queued in conns
 }
 
 func newRemoteListener() *remoteListener {
 	return &remoteListener{conns: make(chan net.Conn, remoteMax), closed: make(chan struct{})}
 }
 
-// remoteConn is a connection with the holder of its certificate. Package http would pass a bare *tls.Conn to
-// whoever speaks the protocol that TLS agreed on, and to nobody else.
+// remoteConn is a connection and its certificate's holder. It also hides the *tls.Conn, which net/http would
+// pass only to a handler registered for the negotiated protocol.
 type remoteConn struct {
 	net.Conn
 	holder client.Holder
 }
 
-type remoteKey struct{} // of a request's context: a client.Holder
+type remoteKey struct{} // context key for a client.Holder
 
-// take is blockrepl.Options.Guest. It never waits.
+// take implements blockrepl.Options.Guest. It never blocks.
 func (d *remoteListener) take(conn net.Conn) {
 	var holder client.Holder
 	if t, ok := conn.(*tls.Conn); ok && len(t.ConnectionState().PeerCertificates) > 0 {
@@ -53,13 +53,13 @@ func (d *remoteListener) take(conn net.Conn) {
 	}
 	if d.open.Add(1) > remoteMax {
 		d.open.Add(-1)
-		_ = conn.Close() // its end is all that there is to say
+		_ = conn.Close()
 		return
 	}
-	d.conns <- remoteConn{conn, holder} // there is room for all that count
+	d.conns <- remoteConn{conn, holder} // cannot block: the capacity is remoteMax
 }
 
-// Accept is part of net.Listener. What comes after Close ends with the process.
+// Accept implements net.Listener. Connections queued after Close stay open until the process exits.
 func (d *remoteListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-d.conns:
@@ -69,16 +69,16 @@ func (d *remoteListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close is part of net.Listener.
+// Close implements net.Listener.
 func (d *remoteListener) Close() error {
 	d.once.Do(func() { close(d.closed) })
 	return nil
 }
 
-// Addr is part of net.Listener.
+// Addr implements net.Listener.
 func (d *remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 
-// server serves the door's connections.
+// server returns the HTTP server for d's connections.
 func (d *remoteListener) server(cluster string, next http.Handler, log *slog.Logger) *http.Server {
 	s := admin.NewServer(byRole(cluster, next, log))
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
@@ -92,14 +92,14 @@ func (d *remoteListener) server(cluster string, next http.Handler, log *slog.Log
 	return s
 }
 
-// byRole lets a request pass that the holder of its certificate may make.
+// byRole rejects requests that the certificate's role does not permit.
 func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == client.JoinPath { // which wants an invitation, and no certificate
+		if r.URL.Path == client.JoinPath { // authenticated by token instead
 			next.ServeHTTP(w, r)
 			return
 		}
-		holder, _ := r.Context().Value(remoteKey{}).(client.Holder) // else a stranger
+		holder, _ := r.Context().Value(remoteKey{}).(client.Holder) // the zero Holder has no rights
 		if why, way := authorize(cluster, holder, r); why != "" {
 			log.Warn("command from another host refused", "addr", r.RemoteAddr, "role", holder.Role, "name", holder.Name, "command", r.URL.Path, "err", why)
 			admin.Refuse(w, why, way)
@@ -112,7 +112,7 @@ func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
 	})
 }
 
-// authorize says why who may not make the request, and what to do; "" when he may.
+// authorize returns the reason for rejecting the request and advice, or empty strings if holder may make it.
 func authorize(cluster string, holder client.Holder, r *http.Request) (why, way string) {
 	const makeAdmin = "use an admin's, which `blockrepl cert --admin NAME` makes"
 	switch {
@@ -130,14 +130,13 @@ func authorize(cluster string, holder client.Holder, r *http.Request) (why, way 
 	return "", ""
 }
 
-// views are what who may only look is shown, below /v1/ and, of a volume, below its name.
+// The paths that a viewer may read, below /v1/ and below /v1/volumes/NAME/.
 var (
 	views       = []string{"status", "report", "events", "events/log", "volumes", "config"}
 	volumeViews = []string{"journal", "journal/info", "journal/verify"}
 )
 
-// viewable reports whether a request is for one of the views. The records of a journal are, but not what clients
-// have written in them.
+// viewable reports whether a viewer may read u. Viewers see journal records but not their payloads.
 func viewable(u *url.URL) bool {
 	path, ok := strings.CutPrefix(u.Path, "/v1/")
 	if !ok {

@@ -7,9 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Permute puts a command's options before its arguments, so that
-// `blockrepl promote vol0 --dry-run` means what it says: the flag package stops
-// at the first argument. What follows "--" stays where it is.
+// Permute moves a command's flags before its arguments, because package flag stops at the first argument and
+// would miss the flag in `blockrepl promote vol0 --dry-run`. Words after "--" remain arguments.
 func Permute(app *cli.App, args []string) []string {
 	if len(args) < 2 {
 		return args
@@ -20,7 +19,7 @@ func Permute(app *cli.App, args []string) []string {
 	for len(rest) > 0 && !strings.HasPrefix(rest[0], "-") {
 		c := FindCommand(commands, rest[0])
 		if c == nil && len(commands) > 0 {
-			return append(out, rest[0]) // the name alone is refused, also before --help
+			return append(out, rest[0]) // keep only the unknown name, so that it is rejected even with --help
 		}
 		if c == nil {
 			break
@@ -45,12 +44,12 @@ func Permute(app *cli.App, args []string) []string {
 			continue
 		}
 		if len(rest) == 0 {
-			return append(out, options...) // refused; with what follows it, that would be its value
+			return append(out, options...) // the value is missing; an appended argument would be mistaken for it
 		}
 		options, rest = append(options, rest[0]), rest[1:]
 	}
 	out = append(out, options...)
-	// The shell completion's word must stay last.
+	// The completion flag must stay last.
 	if n := len(options); n > 0 && options[n-1] == "--generate-bash-completion" {
 		out = append(out[:len(out)-1], arguments...)
 		return append(out, "--generate-bash-completion")
@@ -61,7 +60,7 @@ func Permute(app *cli.App, args []string) []string {
 	return append(out, arguments...)
 }
 
-// expandAliases takes what most programs understand: --version, help, help COMMAND.
+// expandAliases rewrites the conventional forms --version, help and help COMMAND.
 func expandAliases(words []string) []string {
 	switch words[0] {
 	case "--version":
@@ -72,6 +71,7 @@ func expandAliases(words []string) []string {
 	return words
 }
 
+// FindCommand returns the command with the given name or alias, or nil.
 func FindCommand(commands []*cli.Command, name string) *cli.Command {
 	for _, c := range commands {
 		if c.HasName(name) {
@@ -98,7 +98,8 @@ func takesValue(flags []cli.Flag, word string) bool {
 	return false
 }
 
-// CheckArgs checks the number of arguments; names is how they are called in USAGE.
+// CheckArgs returns a usage error unless the command has least to most arguments. names describes them in the
+// message.
 func CheckArgs(c *cli.Context, least, most int, names string) error {
 	name := strings.TrimPrefix(c.Command.HelpName, "blockrepl ")
 	switch n := c.NArg(); {

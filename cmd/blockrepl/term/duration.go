@@ -16,8 +16,8 @@ type Duration time.Duration
 
 var errDuration = errors.New(`use a number with ms, s, m or h, such as "2s", "500ms" or "1m"`)
 
-// ParseDuration reads time.ParseDuration's form: a number without a unit is refused,
-// since nobody could know whether seconds were meant.
+// ParseDuration parses the format of time.ParseDuration. A number without a unit is ambiguous and is
+// rejected.
 func ParseDuration(s string) (Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil {
@@ -26,7 +26,7 @@ func ParseDuration(s string) (Duration, error) {
 	return Duration(d), nil
 }
 
-// UnmarshalText reads ParseDuration's form; the decoder gives a number as its text.
+// UnmarshalText implements encoding.TextUnmarshaler. The TOML decoder also passes numbers as text.
 func (d *Duration) UnmarshalText(b []byte) (err error) {
 	*d, err = ParseDuration(string(b))
 	return err
@@ -35,7 +35,7 @@ func (d *Duration) UnmarshalText(b []byte) (err error) {
 // MarshalText writes what UnmarshalText reads.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// String gives "2s", "10m" and "24h": without the zeroes of time.Duration's text.
+// String omits trailing zero units: "10m" instead of "10m0s".
 func (d Duration) String() string {
 	text := time.Duration(d).String()
 	if strings.HasSuffix(text, "m0s") {
@@ -47,8 +47,7 @@ func (d Duration) String() string {
 	return text
 }
 
-// DurationFlag is the option of a command whose errors say what is accepted, by
-// ParseDuration; the library's is "parse error".
+// DurationFlag is a cli.DurationFlag whose errors describe the accepted format instead of "parse error".
 type DurationFlag struct{ cli.DurationFlag }
 
 // Apply adds the option to set, with the environment's value over the default.
@@ -73,10 +72,10 @@ func (f *DurationFlag) Apply(set *flag.FlagSet) error {
 // durationValue is the library's value with our error.
 type durationValue struct{ flag.Value }
 
-// Set takes ParseDuration's form.
+// Set implements flag.Value.
 func (v durationValue) Set(s string) error {
 	if v.Value.Set(s) != nil {
-		return errDuration // the option and what it was set to are told before it
+		return errDuration // package flag adds the flag's name and value
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// The exit codes. They are listed in doc.go and in every help text.
+// The exit statuses. The program's doc.go and every help text list them.
 const (
 	ExitOK          = 0
 	ExitError       = 1
@@ -15,21 +15,21 @@ const (
 	ExitUnhealthy   = 4
 	ExitSplitBrain  = 5
 	ExitUnreachable = 6
-	// ExitConfig is serve's for exitUsage. A Go program that crashes ends with 2, and
-	// systemd must start that one again; 78 is EX_CONFIG of sysexits.h.
+	// ExitConfig replaces ExitUsage for serve, because a Go panic also exits with 2 and systemd must restart
+	// after that. 78 is EX_CONFIG in sysexits.h.
 	ExitConfig = 78
 )
 
-// Failure is an error with its exit code and the way out.
+// Failure is an error with an exit status and a suggested next step.
 type Failure struct {
 	Code int
 	Err  error
-	Next string // what the operator can do, "" when the error says it
-	// Transient: nothing in the configuration has to change for this to go away. Of exitUsage.
+	Next string // advice for the operator; may be empty
+	// Transient marks an ExitUsage failure that can clear without a configuration change.
 	Transient bool
 }
 
-// Error gives the error and the way out in one line.
+// Error returns the error followed by the advice.
 func (f *Failure) Error() string {
 	if f.Next == "" {
 		return f.Err.Error()
@@ -37,10 +37,10 @@ func (f *Failure) Error() string {
 	return f.Err.Error() + "; " + f.Next
 }
 
-// Unwrap gives the error alone.
+// Unwrap returns Err.
 func (f *Failure) Unwrap() error { return f.Err }
 
-// Lines is what is printed: one line an error, also for a list of them.
+// Lines returns one line per joined error, with the advice appended to the last.
 func (f *Failure) Lines() []string {
 	lines := strings.Split(strings.TrimRight(f.Err.Error(), "\n"), "\n")
 	if f.Next != "" {
@@ -49,15 +49,15 @@ func (f *Failure) Lines() []string {
 	return lines
 }
 
-// Usagef is a failure of usage or configuration: nothing was touched.
+// Usagef returns a Failure with ExitUsage, which promises that nothing was changed.
 func Usagef(format string, args ...any) error {
 	return &Failure{Code: ExitUsage, Err: fmt.Errorf(format, args...)}
 }
 
-// QuietExit ends with a code and without a message: all was said already.
+// QuietExit is an error that sets the exit status without printing a message.
 type QuietExit int
 
-// Error gives the code.
+// Error implements error.
 func (q QuietExit) Error() string { return fmt.Sprintf("exit status %d", int(q)) }
 
 // AsFailure returns the Failure in err's chain, or wraps err in one with ExitError.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// HumanBytes gives a rounded form for people: "1.5 MiB".
+// HumanBytes rounds n for display: "1.5 MiB".
 func HumanBytes(n int64) string {
 	for i, name := range []string{"TiB", "GiB", "MiB", "KiB"} {
 		if unit := int64(1) << (40 - 10*i); n >= unit {
@@ -20,7 +20,7 @@ func HumanBytes(n int64) string {
 	return strconv.FormatInt(n, 10) + " B"
 }
 
-// Count gives "1 record", "2 records".
+// Count formats n with a noun: "1 record", "2 records".
 func Count(n uint64, what string) string {
 	if n == 1 {
 		return "1 " + what
@@ -28,7 +28,7 @@ func Count(n uint64, what string) string {
 	return strconv.FormatUint(n, 10) + " " + what + "s"
 }
 
-// HumanDuration gives a rounded form for people: "1.5s", "3m20s", "2h10m", "3d 2h".
+// HumanDuration rounds d for display: "1.5s", "3m20s", "2h10m", "3d 2h".
 func HumanDuration(d time.Duration) string {
 	for _, unit := range []struct{ below, step time.Duration }{
 		{time.Second, time.Millisecond}, {time.Minute, 100 * time.Millisecond}, {time.Hour, time.Second}, {24 * time.Hour, time.Minute},
@@ -40,7 +40,7 @@ func HumanDuration(d time.Duration) string {
 	return Uptime(int64(d.Round(time.Hour).Seconds()))
 }
 
-// Uptime gives two units: "3d 2h", "12m 5s".
+// Uptime formats seconds with the two largest units: "3d 2h", "12m 5s".
 func Uptime(seconds int64) string {
 	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
 	switch {
@@ -54,8 +54,8 @@ func Uptime(seconds int64) string {
 	return fmt.Sprintf("%ds", seconds)
 }
 
-// Retention is for how long something is still kept that was promised in whole hours or days, so that it
-// is 7 days also when some minutes of them are over.
+// Retention formats a remaining retention time. It rounds coarsely, so that "7 days" still reads the same a
+// few minutes later.
 func Retention(seconds int64) string {
 	const day = 24 * time.Hour
 	d := time.Duration(seconds) * time.Second
@@ -70,6 +70,7 @@ func Retention(seconds int64) string {
 	return Duration(d).String()
 }
 
+// OrNone returns names, or "none" if it is empty.
 func OrNone(names string) string {
 	if names == "" {
 		return "none"
@@ -77,6 +78,7 @@ func OrNone(names string) string {
 	return names
 }
 
+// PrintJSON prints v as indented JSON.
 func PrintJSON(w io.Writer, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -86,6 +88,7 @@ func PrintJSON(w io.Writer, v any) error {
 	return err
 }
 
+// PrintJSONLine prints v as one line of JSON.
 func PrintJSONLine(w io.Writer, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {

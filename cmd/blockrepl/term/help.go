@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// AppHelp is the template of the program's help.
 const AppHelp = `{{.Name}} - {{.Usage}}
 
 USAGE:
@@ -27,6 +28,7 @@ EXIT STATUS:
    4 a volume is not healthy, 5 split brain, 6 the server does not answer
 `
 
+// CommandHelp is the template of a command's help.
 const CommandHelp = `{{.HelpName}} - {{.Usage}}
 
 USAGE:
@@ -41,8 +43,8 @@ OPTIONS:
 {{options .VisibleFlags}}{{end}}
 `
 
-// ShowHelp prints the help that the words ask for, and reports whether they do. Neither the rest of the
-// line nor the environment is looked at: help is read most when something is wrong there.
+// ShowHelp prints help if words request it, and reports whether they did. It does not validate other
+// arguments or the environment, because users need help most when those are wrong.
 func ShowHelp(w io.Writer, app *cli.App, words []string) bool {
 	path, wanted := helpOf(app, words)
 	switch {
@@ -62,8 +64,8 @@ func ShowHelp(w io.Writer, app *cli.App, words []string) bool {
 	return true
 }
 
-// helpOf finds --help at any place before a "--", and "help" where a command could stand; and the
-// command that is meant, below those that it belongs to. An unknown command gets no help: it is refused.
+// helpOf detects --help anywhere before "--", or "help" in place of a command, and returns the path to the
+// command in question. For an unknown command it returns false, so that the command is rejected.
 func helpOf(app *cli.App, words []string) (path []*cli.Command, wanted bool) {
 	if len(words) > 0 && words[len(words)-1] == "--generate-bash-completion" {
 		return nil, false
@@ -91,7 +93,7 @@ func helpOf(app *cli.App, words []string) (path []*cli.Command, wanted bool) {
 	return path, wanted
 }
 
-// Indent moves each line but empty ones by the three columns of the help.
+// Indent indents non-empty lines by the help's margin of three columns.
 func Indent(text string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
@@ -102,7 +104,7 @@ func Indent(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// It belongs to the library, not to one app.
+// The printer is a global of the library and cannot be set per app.
 func init() { cli.HelpPrinterCustom = printHelp }
 
 // printHelp renders the two templates above. The library's own printer pads
@@ -117,7 +119,7 @@ func printHelp(w io.Writer, text string, data any, _ map[string]any) {
 // optionColumn is where an option's description begins.
 const optionColumn = 24
 
-// optionsHelp lists options, a description beside a short one and below a long one.
+// optionsHelp lists options, with the description next to a short one and below a long one.
 func optionsHelp(flags []cli.Flag) string {
 	var b strings.Builder
 	for _, o := range OptionTexts(flags) {
@@ -135,20 +137,21 @@ func optionsHelp(flags []cli.Flag) string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// optionText is an option as help and manual describe it.
-type optionText struct {
+// OptionText describes an option for help and manual pages.
+type OptionText struct {
 	Names []string // with their dashes
-	Value string   // what its value is called, "" for none
-	Usage string   // with default and variable
+	Value string   // the placeholder for its value; "" if it takes none
+	Usage string   // includes the default and the environment variable
 }
 
-func OptionTexts(flags []cli.Flag) (list []optionText) {
+// OptionTexts describes the flags, in order.
+func OptionTexts(flags []cli.Flag) (list []OptionText) {
 	for _, f := range flags {
 		d, ok := f.(cli.DocGenerationFlag)
 		if !ok {
 			continue
 		}
-		o := optionText{}
+		o := OptionText{}
 		o.Value, o.Usage = flagValue(d.GetUsage())
 		for _, n := range f.Names() {
 			o.Names = append(o.Names, strings.Repeat("-", min(len(n), 2))+n)
@@ -169,8 +172,7 @@ func OptionTexts(flags []cli.Flag) (list []optionText) {
 	return list
 }
 
-// flagValue takes the name of an option's value out of its usage, where it
-// stands in back quotes.
+// flagValue extracts the back-quoted placeholder from an option's usage.
 func flagValue(usage string) (value, text string) {
 	before, rest, ok := strings.Cut(usage, "`")
 	value, after, closed := strings.Cut(rest, "`")

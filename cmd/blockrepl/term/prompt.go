@@ -7,17 +7,19 @@ import (
 	"strings"
 )
 
-// Prompt asks a person, again until an answer is good.
+// Prompt asks the user questions.
 type Prompt struct {
 	in  *bufio.Scanner
 	out io.Writer
-	Err error // the first, as when the terminal is closed; then nothing is asked any more
+	Err error // the first read error; once it is set, Ask returns ""
 }
 
+// NewPrompt returns a Prompt that writes questions to out and reads answers from in.
 func NewPrompt(in io.Reader, out io.Writer) *Prompt {
 	return &Prompt{in: bufio.NewScanner(in), out: out}
 }
 
+// Ask repeats the question until check accepts the answer or the input ends.
 func (q *Prompt) Ask(question string, check func(string) error) string {
 	for q.Err == nil {
 		fmt.Fprint(q.out, question+" ")

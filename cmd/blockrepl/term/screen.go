@@ -10,9 +10,9 @@ import (
 	xterm "golang.org/x/term"
 )
 
-// What a terminal needs: lines that fit, and a picture that is exchanged without a flicker.
+// This file fits lines to the terminal and redraws the screen without flicker.
 
-// Size gives the terminal's size, zeroes when w is none.
+// Size returns the terminal's size, or zeroes if w is not a terminal.
 func Size(w io.Writer) (width, height int) {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -25,13 +25,13 @@ func Size(w io.Writer) (width, height int) {
 	return width, height
 }
 
-// Width is the width at which lines are broken for w; 0: they are not, since a program reads them.
+// Width returns the width at which to wrap lines for w, or 0 (no wrapping) if w is not a terminal.
 func Width(w io.Writer) int {
 	width, _ := Size(w)
 	return width
 }
 
-// wrapMin is the least width at which breaking lines makes them easier to read.
+// wrapMin is the narrowest width at which wrapping helps readability.
 const wrapMin = 30
 
 // Wrap breaks a text between words. A word that is too long stays whole: it may be a command to copy.
@@ -59,7 +59,7 @@ func Wrap(text string, width int) (lines []string) {
 	return append(lines, line)
 }
 
-// Fold breaks a line that stands under others: what is left of it is indented further.
+// Fold wraps an indented line and indents the continuation lines further.
 func Fold(line string, width int) (lines []string) {
 	if visible(line) <= width {
 		return []string{line}
@@ -124,27 +124,28 @@ func visible(line string) (n int) {
 	}
 }
 
-// Screen is a picture on a terminal, beside what stood there before.
+// Screen is a live view in the terminal's alternate buffer.
 type Screen struct {
 	w    io.Writer
 	last []string
 }
 
-// ECMA-48 and xterm control sequences. Terminals pass over those that they do not know.
+// ECMA-48 and xterm control sequences. Terminals ignore those they do not support.
 const (
-	screenOpen  = "\x1b[?1049h\x1b[?25l" // another buffer, no cursor
+	screenOpen  = "\x1b[?1049h\x1b[?25l" // alternate buffer, hide the cursor
 	screenClose = "\x1b[?25h\x1b[?1049l"
-	frameBegin  = "\x1b[?2026h\x1b[H" // nothing is shown until the end; from the top left corner
-	frameEnd    = "\x1b[J\x1b[?2026l" // nothing is left below
-	lineEnd     = "\x1b[K"            // nor behind a line
+	frameBegin  = "\x1b[?2026h\x1b[H" // begin a synchronized update, cursor home
+	frameEnd    = "\x1b[J\x1b[?2026l" // erase below, end the update
+	lineEnd     = "\x1b[K"            // erase to the end of the line
 )
 
+// OpenScreen switches w to the alternate buffer until Close.
 func OpenScreen(w io.Writer) *Screen {
 	fmt.Fprint(w, screenOpen)
 	return &Screen{w: w}
 }
 
-// Draw takes the place of what is shown, in one write.
+// Draw replaces the screen's content in a single write.
 func (s *Screen) Draw(lines []string, width int) {
 	s.last = lines
 	var b strings.Builder
@@ -159,7 +160,7 @@ func (s *Screen) Draw(lines []string, width int) {
 	fmt.Fprint(s.w, b.String())
 }
 
-// Close gives the terminal back, and leaves the last picture on it.
+// Close restores the terminal and prints the last frame.
 func (s *Screen) Close() {
 	fmt.Fprint(s.w, screenClose)
 	for _, line := range s.last {

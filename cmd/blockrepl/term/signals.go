@@ -7,8 +7,7 @@ import (
 	"syscall"
 )
 
-// Interruptible gives a context that ends at SIGINT or SIGTERM. A second signal
-// ends the process, as if nobody listened.
+// Interruptible returns a context that SIGINT or SIGTERM cancels. A second signal kills the process.
 func Interruptible(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(parent, os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 )
 
-// DidYouMean gives ` (did you mean "x"?)` for the nearest of names, or "".
+// DidYouMean returns ` (did you mean "x"?)` for the closest of names, or "".
 func DidYouMean(word string, names []string) string {
 	if near := nearest(word, names); near != "" {
 		return fmt.Sprintf(" (did you mean %q?)", near)
@@ -12,8 +12,7 @@ func DidYouMean(word string, names []string) string {
 	return ""
 }
 
-// nearest gives the name with the smallest edit distance to word, "" when none
-// is near enough to be a slip of the finger.
+// nearest returns the name closest to word by edit distance, or "" if none is close enough to be a typo.
 func nearest(word string, names []string) string {
 	best, bestDistance := "", max(2, len(word)/2)+1
 	for _, name := range names {

@@ -10,8 +10,7 @@ import (
 	xterm "golang.org/x/term"
 )
 
-// Table aligns columns. Cells are plain; paint colours a cell without counting
-// the colour's bytes, which text/tabwriter does.
+// Table aligns columns. Unlike text/tabwriter, it excludes colour codes from the widths.
 type Table struct {
 	w    io.Writer
 	rows [][]cell
@@ -19,8 +18,10 @@ type Table struct {
 
 type cell struct{ text, colour string }
 
+// NewTable returns a table that Flush prints to w.
 func NewTable(w io.Writer) *Table { return &Table{w: w} }
 
+// Row adds a row.
 func (t *Table) Row(texts ...string) {
 	cells := make([]cell, len(texts))
 	for i, text := range texts {
@@ -29,7 +30,7 @@ func (t *Table) Row(texts ...string) {
 	t.rows = append(t.rows, cells)
 }
 
-// Line adds a line that is no part of the columns.
+// Line adds a line that does not affect the columns.
 func (t *Table) Line(text string) { t.rows = append(t.rows, []cell{{text: text}}) }
 
 // A row of one cell is a line.
@@ -47,7 +48,7 @@ func (t *Table) Flush() {
 	}
 }
 
-// Lines gives the rows and forgets them: two spaces between columns, none at the end of a line.
+// Lines renders the rows, with two spaces between columns and none trailing, and resets the table.
 func (t *Table) Lines() []string {
 	var widths []int
 	for _, r := range t.rows {
@@ -92,6 +93,7 @@ const (
 	Dim    = "2"
 )
 
+// Paint wraps text in the escape codes of a colour; "" leaves it plain.
 func Paint(text, colour string) string {
 	if colour == "" || text == "" {
 		return text
@@ -99,13 +101,13 @@ func Paint(text, colour string) string {
 	return "\x1b[" + colour + "m" + text + "\x1b[0m"
 }
 
+// IsTerminal reports whether w is a terminal.
 func IsTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	return ok && xterm.IsTerminal(int(f.Fd()))
 }
 
-// UseColour reports whether w is a terminal whose owner did not refuse
-// colours (NO_COLOR, see no-color.org).
+// UseColour reports whether w is a colour terminal and NO_COLOR (no-color.org) is unset.
 func UseColour(w io.Writer) bool {
 	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(w)
 }

@@ -15,14 +15,13 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// TwoVolumes gives the data directory of a stopped server with vol0 and vol1, and the
-// uuid of vol0.
+// TwoVolumes returns the data directory of a stopped server with vol0 and vol1, and the uuid of vol0.
 func TwoVolumes(t *testing.T) (data, uuid string) {
 	t.Helper()
 	return TwoVolumesWith(t, (*blockrepl.Server).Close)
 }
 
-// TwoVolumesWith is twoVolumes with another end of the server.
+// TwoVolumesWith is like TwoVolumes, but stops the server with end.
 func TwoVolumesWith(t *testing.T, end func(*blockrepl.Server) error) (data, uuid string) {
 	t.Helper()
 	id := record.MustServerID("a")
@@ -39,7 +38,7 @@ func TwoVolumesWith(t *testing.T, end func(*blockrepl.Server) error) (data, uuid
 		t.Fatal(err)
 	}
 	defer s.Close()
-	for _, v := range s.Volumes() { // which exists then
+	for _, v := range s.Volumes() { // Connect waits until the volume is created
 		c, err := v.Connect(t.Context(), blockrepl.ClientInfo{Identity: "test", Addr: "test", Abort: func(error) {}})
 		if err != nil {
 			t.Fatal(err)
@@ -54,7 +53,7 @@ func TwoVolumesWith(t *testing.T, end func(*blockrepl.Server) error) (data, uuid
 	return o.DataDir, uuid
 }
 
-// CorruptKey flips a bit in a value of vol0: of the log's state, or of its small state.
+// CorruptKey flips a bit in a volume's log state (prefix 'l') or in its named metadata (prefix 'm').
 func CorruptKey(t *testing.T, data, uuid string, prefix byte, name string) {
 	t.Helper()
 	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}})
@@ -100,7 +99,7 @@ func TruncateTable(t *testing.T, data, uuid string) {
 	}
 }
 
-// quiet is a pebble.Logger that says nothing.
+// quiet is a pebble.Logger that discards messages.
 type quiet struct{}
 
 func (quiet) Infof(string, ...any) {}
@@ -111,6 +110,7 @@ func (quiet) Fatalf(f string, args ...any) {
 	panic(f)
 }
 
+// ReadFile returns a file's content or fails the test.
 func ReadFile(t *testing.T, path string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(path)

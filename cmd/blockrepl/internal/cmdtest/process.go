@@ -23,10 +23,11 @@ type Child struct {
 	out, Log bytes.Buffer
 }
 
-// Start runs the command; words before "blockrepl" may wrap it.
+// Start starts a process with env in place of any inherited BLOCKREPL_ variables, and kills it when the test
+// ends.
 func Start(t *testing.T, env []string, words ...string) *Child {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), Timeout) // t's ends before Cleanup, which may stop it in order
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout) // t.Context is cancelled before cleanups can stop the process gracefully
 	c := &Child{Cmd: exec.CommandContext(ctx, words[0], words[1:]...)}
 	inherited := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "BLOCKREPL_") })
 	c.Env = append(inherited, env...)
@@ -41,7 +42,7 @@ func Start(t *testing.T, env []string, words ...string) *Child {
 	return c
 }
 
-// Stop sends a signal and gives the exit status.
+// Stop sends a signal and returns the exit status.
 func (c *Child) Stop(t *testing.T, s os.Signal) int {
 	t.Helper()
 	if err := c.Process.Signal(s); err != nil {
@@ -54,7 +55,7 @@ func (c *Child) Stop(t *testing.T, s os.Signal) int {
 	return c.ProcessState.ExitCode()
 }
 
-// NotifySocket is what systemd gives a service to report to.
+// NotifySocket creates a socket for NOTIFY_SOCKET. next waits for the next message.
 func NotifySocket(t *testing.T) (path string, next func() string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "notify")

@@ -31,6 +31,7 @@ func PKI(t *testing.T, cluster string, holders ...string) string {
 	return dir
 }
 
+// PeerTLS loads a holder's certificate from a PKI directory as a peer configuration.
 func PeerTLS(t *testing.T, dir, role, name, cluster string) *tls.Config {
 	t.Helper()
 	at := filepath.Join(dir, role+"-"+name)
@@ -41,8 +42,8 @@ func PeerTLS(t *testing.T, dir, role, name, cluster string) *tls.Config {
 	return cfg
 }
 
-// Handshake gives what each end says; a byte is exchanged, because a TLS 1.3
-// client learns of a refusal only then.
+// Handshake returns the handshake error of each end. It exchanges a byte, because a TLS 1.3 client sees a
+// rejection only on its first read.
 func Handshake(t *testing.T, server, client *tls.Config) (serverErr, clientErr error) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

@@ -15,15 +15,15 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// findRestarted finds the servers that were started again by hand, as showDev says
-// how to: processes that serve one of dev's configurations and are not its children.
+// findRestarted finds the servers that the user restarted manually, as showDev suggests. They use one of
+// dev's configurations but are not its children.
 func findRestarted(configs []*config.Config) []*os.Process {
 	var found []*os.Process
-	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is good
+	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		args := bytes.Split(text, []byte{0})
 		if len(args) < 2 || string(args[1]) != "serve" {
@@ -31,7 +31,7 @@ func findRestarted(configs []*config.Config) []*os.Process {
 		}
 		dir, err := os.Readlink(filepath.Join(filepath.Dir(path), "cwd"))
 		if err != nil || !servesOneOf(dir, args, configs) {
-			continue // or it is somebody else's
+			continue // not one of ours
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		if err != nil {
@@ -54,7 +54,7 @@ func servesOneOf(dir string, args [][]byte, configs []*config.Config) bool {
 	})
 }
 
-// stopRestarted stops them and waits: their data goes away with dev.
+// stopRestarted stops manually restarted servers and waits for them, because dev may delete their data.
 func stopRestarted(w io.Writer, configs []*config.Config) {
 	for deadline, asked := time.Now().Add(devStopWait), false; ; time.Sleep(devPoll) {
 		left := findRestarted(configs)
