@@ -32,7 +32,7 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
 		&cli.StringFlag{Name: "server", Usage: "have server `ID` answer, whichever is asked"},
 		config.FileFlag(),
-		&term.DurationFlag{cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		jsonFlag(),
 	}, more...)
 }

@@ -64,7 +64,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "client", Usage: "a client's `NAME` (repeat)"},
 			&cli.StringSliceFlag{Name: "admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
 			&cli.StringSliceFlag{Name: "view", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
-			&term.DurationFlag{cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 		},
 		Action: runCert,

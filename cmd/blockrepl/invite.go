@@ -51,7 +51,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
-			&term.DurationFlag{cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 		),
 		Action: invite,
 	}

@@ -49,7 +49,7 @@ EXIT STATUS:
    3 refused, as when TOKEN was used or has expired   6 the server does not answer`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
-			&term.DurationFlag{cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		},
 		Action: join,
 	}

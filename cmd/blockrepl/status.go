@@ -43,7 +43,7 @@ EXIT STATUS:
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
-			&term.DurationFlag{cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
 		),
 		Action: status,
 	}
