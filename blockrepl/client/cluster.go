@@ -29,6 +29,10 @@ type ServerStatus struct {
 	Volumes   int          `json:"volumes"`    // that it takes part in
 	Leads     int          `json:"leads"`      // of which it is the master
 	Links     []LinkStatus `json:"links"`
+	// Place and Tags come from the server's configuration, and guide the placement of volumes.
+	Place    map[string]string `json:"place,omitempty"`
+	Tags     []string          `json:"tags,omitempty"`
+	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
 }
 
 // LinkStatus is a server's link to another one.

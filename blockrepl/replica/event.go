@@ -179,6 +179,18 @@ type SetOptions struct {
 	ID         uint64            // answered by a Result
 	OnDegraded roster.OnDegraded // 0: unchanged
 	Keep       int64             // bytes; 0: unchanged
+	// The fields of roster.Placement; nil leaves one unchanged.
+	HealAfter   *time.Duration
+	Tags, Apart *string
+}
+
+// Move starts replacing a member or, if Start is zero, cancels the replacement in progress.
+type Move struct {
+	ID    uint64 // answered by a Result
+	Start roster.Move
+	// Epoch and Number identify the roster on which the decision was based.
+	Epoch  record.Epoch
+	Number uint64
 }
 
 // Member: the operator makes Server a copy, a witness or an asynchronous copy, or removes it if Role is 0.
@@ -239,6 +251,7 @@ func (ev Resize) take(r *Replica)         { r.resize(ev) }
 func (ev Bookmark) take(r *Replica)       { r.bookmark(ev) }
 func (ev SetOptions) take(r *Replica)     { r.setOptions(ev) }
 func (ev Member) take(r *Replica)         { r.member(ev) }
+func (ev Move) take(r *Replica)           { r.move(ev) }
 func (ev InitStart) take(r *Replica)      { r.initStart(ev) }
 func (ev Init) take(r *Replica)           { r.initialize(ev) }
 func (InitEnd) take(r *Replica)           { r.initEnd() }

@@ -27,13 +27,18 @@ const hungParts = 5
 
 // canAccept counts the voters of a roster that are likely to accept it, and how many must.
 func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
+	return r.master.lead.Enough(ro, r.responsive())
+}
+
+// responsive returns the servers that are likely to accept a roster, including this one.
+func (r *Replica) responsive() []roster.Server {
 	list := []roster.Server{r.me()}
 	for _, p := range r.peers {
 		if p.session != 0 && p.greeting != nil && p.state != health.Down && !p.probation.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 {
 			list = append(list, p.server())
 		}
 	}
-	return r.master.lead.Enough(ro, list)
+	return list
 }
 
 // retireIncarnations records which voters came back with a new incarnation, since the old one can never vote
@@ -187,7 +192,7 @@ func (r *Replica) updateVotes() {
 	}
 	for _, p := range r.peers {
 		m, ok := r.hard.State.Member(p.id)
-		if !ok || p.greeting == nil || p.state == health.Down {
+		if !ok || p.greeting == nil || p.state == health.Down || r.incoming(p) {
 			continue
 		}
 		switch {

@@ -66,6 +66,7 @@ type handover struct {
 func (r *Replica) advanceMaster() {
 	r.commitMore()
 	r.readmit()
+	r.advanceMove()
 	if !r.master.serving && r.commit >= r.master.start && r.applied >= r.master.start {
 		r.master.serving = true
 		r.redo.pending = false

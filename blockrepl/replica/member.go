@@ -26,7 +26,7 @@ func (r *Replica) member(ev Member) {
 	case was.Role == 0 && ev.Role == 0:
 		r.refuse(ev.ID, health.Because(health.WhyNotMemberOf, append([]record.ServerID{ev.Server}, st.MemberIDs()...)...))
 		return
-	case was.Role == ev.Role:
+	case was.Role == ev.Role && next.Move == st.Move:
 		r.result(Result{ID: ev.ID, Why: append([]health.Reason{{Why: health.WhyUnchanged}}, done...)})
 		return
 	case was.Role == 0 && unfit.Why != "":
@@ -35,8 +35,8 @@ func (r *Replica) member(ev Member) {
 	case len(next.Members) > MembersMax:
 		r.refuse(ev.ID, health.Reason{Why: health.WhyMembersMax, Seq: MembersMax})
 		return
-	case next.OnDegraded == roster.Majority && record.Seq(next.Count(roster.Copy, roster.Witness)) < 3:
-		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(next.Count(roster.Copy, roster.Witness))})
+	case next.OnDegraded == roster.Majority && next.Lasting() < 3:
+		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(next.Lasting())})
 		return
 	}
 	for _, ro := range []roster.Roster{r.hard.State.Drop(ev.Server, false), next} { // the old and the new majority must both be available

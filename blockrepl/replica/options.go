@@ -22,13 +22,15 @@ func (r *Replica) setOptions(ev SetOptions) {
 	case !r.master.lead.Settled():
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
-	case ev.OnDegraded == roster.Majority && record.Seq(r.hard.State.Roster.Count(roster.Copy, roster.Witness)) < 3:
-		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(r.hard.State.Roster.Count(roster.Copy, roster.Witness))})
+	case ev.OnDegraded == roster.Majority && r.hard.State.Lasting() < 3:
+		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(r.hard.State.Lasting())})
 		return
 	}
 	next := r.hard.State.Roster
 	next.OnDegraded, next.Keep = cmp.Or(ev.OnDegraded, next.OnDegraded), cmp.Or(ev.Keep, next.Keep)
-	if next.Options == r.hard.State.Options {
+	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
+	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
+	if next.Options == r.hard.State.Options && next.Placement == r.hard.State.Placement {
 		r.result(Result{ID: ev.ID})
 		return
 	}

@@ -98,6 +98,7 @@ type link struct {
 	granted      time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
 	// needsCopy: it is in sync but has lost data, and will be resynced once it is excluded.
 	needsCopy bool
+	failed    bool // it reported that its journal or image has failed
 }
 
 // peer returns the peer with this ID, or nil.
@@ -322,7 +323,7 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 		p.probation.Forgive()
 	}
 	r.setState(p, health.Down, reason)
-	if m.Failed {
+	if p.failed = m.Failed; m.Failed {
 		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
 	}
 	if m.Restart && r.role() == wire.RoleMaster {

@@ -83,9 +83,14 @@ func (r *Replica) readmit() {
 		if inSync(&r.hard.State, p.id) || p.probation.At == probation.Behind || !p.probation.Passed(r.seen(p)) || r.oldVote(p) {
 			continue
 		}
+		next, ok := r.admission(p)
+		if !ok {
+			p.probation.At = probation.Behind // writes must not wait for it meanwhile
+			continue
+		}
 		p.probation.At = probation.Awaited
 		if r.hasCommitted(p.server()) {
-			r.takeBack(p)
+			r.takeBack(p, next)
 			return
 		}
 	}
@@ -113,9 +118,9 @@ func (r *Replica) oldVote(p *peer) bool {
 	return ok && m.Votes && m.Server != p.server()
 }
 
-// takeBack proposes the roster with p in sync, and voting.
-func (r *Replica) takeBack(p *peer) {
-	if r.propose(r.hard.State.Admit(p.server()), 0) == nil {
+// takeBack proposes the roster that admits p or, in a move, makes way for it.
+func (r *Replica) takeBack(p *peer, next roster.Roster) {
+	if r.propose(next, 0) == nil && next.HasInSync(p.id) {
 		p.probation.Taken(time.Duration(r.now)) // it may leave before that is in force
 		r.note(NoteAdmits, "peer", p.id.String(), "seq", uint64(p.durable), "incarnation", p.incarnation.String())
 	}

@@ -64,6 +64,7 @@ type PeerView struct {
 	LagBytes   int64
 	Disk       wire.Disk  // as last announced on the current link; Need is 0 if unknown
 	Waits      pace.Waits // its acknowledgement latency while in sync
+	Failed     bool       // its server runs, but its journal or image has failed
 }
 
 // Commit returns the commit number, for the frames that carry it.
@@ -144,7 +145,7 @@ func (r *Replica) View(now Time) View {
 	v.Votes, v.Needed = f.Votes(&v.Config.Roster)
 	for _, p := range r.peers {
 		w := PeerView{Server: p.id, Role: p.role, State: p.state, Reason: p.reason, For: r.now.Sub(p.since),
-			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Disk: p.disk}
+			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Disk: p.disk, Failed: p.failed && p.state == health.Down}
 		if r.role() == wire.RoleMaster {
 			w.Durable, w.Applied = r.reachedBy(p), p.applied
 			if w.InSync {

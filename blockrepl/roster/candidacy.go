@@ -86,6 +86,7 @@ func Force(e record.Epoch, self Server, own Roster, id uint64) Roster {
 	r := own
 	r.Epoch, r.Number = e, 1
 	r.Members, r.InSync = nil, []Server{self}
+	r.Move = Move{} // the member that was to leave may hold writes that self lacks
 	for _, m := range own.Members {
 		if m.ID == self.ID {
 			m = Member{self, Copy, true}

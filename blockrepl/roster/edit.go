@@ -34,7 +34,9 @@ func (r Roster) Admit(s Server) Roster {
 }
 
 // Appoint sets a server's role, or removes the server if role is 0. A new copy starts out of sync.
+// A move that involves the server ends where it stands.
 func (r Roster) Appoint(id record.ServerID, role Role) Roster {
+	r.Healing = r.release(id)
 	if role != Copy {
 		r = r.Drop(id, false)
 	}

@@ -128,6 +128,7 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	}
 	r.Number++
 	r.Members, r.InSync, r.Options = slices.Clone(next.Members), slices.Clone(next.InSync), next.Options
+	r.Healing = next.Healing
 	if !slices.Contains(r.InSync, l.self) {
 		return Roster{}, ErrMaster
 	}

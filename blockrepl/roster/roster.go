@@ -20,6 +20,7 @@
 //	candidacy.go  the candidate: collect promises, then Begin       R2, R3, R4, R10
 //	leader.go     the master: Propose rosters, compute the commit   R4, R5, R6, R7
 //	edit.go       the changes that a master can propose
+//	move.go       replacing a member, step by step
 //
 // The code cites each rule where it enforces it, and the tests break each rule once. Rules M1 to M11 are in
 // ARCHITECTURE.md.
@@ -99,6 +100,7 @@ type Roster struct {
 	// or accepting data loss.
 	Overruled record.Epoch
 	Options
+	Healing `json:"Healing,omitzero"`
 }
 
 // Options are the operator's settings for the volume.

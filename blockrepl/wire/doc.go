@@ -61,7 +61,10 @@
 //	life     server, uuid incarnation                               (24 bytes)
 //	state    epoch, u64 number, list(life, enum role, flag votes) members,
 //	         list(life) in-sync, list(u64 id, life, epoch, u64 number) forks, epoch overruled,
-//	         enum on-degraded, size keep, uuid volume, text name, size, flag shared
+//	         enum on-degraded, size keep, uuid volume, text name, size,
+//	         u8 (1: shared; 2, since version 4: healing follows)
+//	healing  i64 heal-after, text tags, text apart, server from, server to, enum cause,
+//	         list(server) evicted
 //	start    epoch, pos first, flag forced, flag loss               (34 bytes)
 //	memory   server, uuid incarnation, epoch, pos durable           (56 bytes);
 //	         a witness is at number 0, with the number of its roster in place of the sum

@@ -26,6 +26,8 @@ type filler struct {
 	u64  func(name string) uint64
 	text func(name string) string
 	n    func(name string, max int) int // of a list, or one of max choices
+	// version3 leaves the fields zero that version 4 added.
+	version3 bool
 }
 
 func (f *filler) message(t Type) Message {
@@ -51,6 +53,13 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 	case *roster.Role:
 		*p = roster.Role(f.n(name, int(roster.Async)+1))
 		return
+	case *roster.Cause:
+		*p = roster.Cause(f.n(name, int(roster.Balance)+1))
+		return
+	case *roster.Healing:
+		if f.version3 {
+			return
+		}
 	case *Role:
 		*p = Role(f.n(name, int(RoleFailed)+1))
 		return

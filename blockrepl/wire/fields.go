@@ -37,7 +37,38 @@ func (s *State) fields(c *coder) {
 	c.volume("uuid", &s.UUID)
 	c.text("name", &s.Name, MaxName)
 	c.size("size", &s.Size)
-	c.flag("shared", &s.Shared)
+	var bits uint8
+	if s.Shared {
+		bits |= stateShared
+	}
+	if !s.Healing.IsZero() && !c.version3 {
+		bits |= stateHealing
+	}
+	if c.enum("shared", &bits, stateShared|stateHealing); !c.enc {
+		s.Shared = bits&stateShared != 0
+	}
+	if bits&stateHealing != 0 {
+		healing(c, &s.Healing)
+	}
+}
+
+// The bits of the byte that is the flag "shared" in version 3.
+const (
+	stateShared  = 1
+	stateHealing = 2 // a roster.Healing follows
+)
+
+func healing(c *coder, h *roster.Healing) {
+	c.size("heal after", (*int64)(&h.HealAfter))
+	c.text("tags", &h.Tags, MaxReason)
+	c.text("apart", &h.Apart, MaxName)
+	c.server("move from", &h.Move.From)
+	c.server("move to", &h.Move.To)
+	c.enum("move cause", (*uint8)(&h.Move.Cause), uint8(roster.Balance))
+	list(c, "evicted", &h.Evicted, roster.EvictedMax, 8, func(c *coder, id *record.ServerID) { c.server("server", id) })
+	if h.IsZero() {
+		c.fail("healing", "is announced but empty")
+	}
 }
 
 func (h *EpochStart) fields(c *coder) {

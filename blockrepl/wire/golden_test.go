@@ -145,3 +145,28 @@ func docWord(field string) string {
 	}
 	return strings.ToLower(b.String())
 }
+
+// Version 3 lacks the roster's healing options. Its frames still decode, and its peers receive exactly those bytes.
+func TestVersion3FramesOmitHealing(t *testing.T) {
+	for _, typ := range []Type{TypeGreeting, TypePrepare, TypePromise, TypeJoin, TypeStateUpdate, TypeHandoverReady} {
+		text, err := os.ReadFile(filepath.Join("testdata", "3", typ.String()+".hex"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		fill, want := counted(), plain(t, string(text))
+		fill.version3 = true
+		m := fill.message(typ)
+		if f, err := NewReader(bytes.NewReader(want)).Next(); err != nil || !reflect.DeepEqual(f.Message, m) {
+			t.Errorf("%s decodes as %+v, %v\nwant %+v", typ, f, err, m)
+		}
+		holder := reflect.ValueOf(m).Elem()
+		if typ == TypePromise {
+			holder = holder.FieldByName("Greeting")
+		}
+		holder.FieldByName("State").Addr().Interface().(*State).Tags = "ssd"
+		w := Writer{Version: 3}
+		if err := w.Add(Tag("vol0"), m); err != nil || !bytes.Equal(w.AppendTo(nil), want) {
+			t.Errorf("%s is encoded as %x, %v\nwant %x", typ, w.AppendTo(nil), err, want)
+		}
+	}
+}
