@@ -32,7 +32,7 @@ func TestSlaveGreetsWhileManyRecordsAreNotDurable(t *testing.T) {
 	// c is about to be admitted; its disk hangs before.
 	s.frozen = true
 	var last *Op
-	for range 70 { // 70 batches of the 512 that the shell lets wait for the disk
+	for range 70 { // 70 of the 512 batches that the shell queues for the disk
 		var ops []*Op
 		for range 1000 {
 			last = &Op{Conn: conn, Rec: record.NewWrite(0, []byte("y"))}
@@ -54,8 +54,8 @@ func TestSlaveGreetsWhileManyRecordsAreNotDurable(t *testing.T) {
 	c.run()
 }
 
-// A slave that is not in sync and whose disk hangs while it is about to be admitted
-// was waited for, without an end and without a command that lets go of it.
+// Regression: writes waited forever for a slave whose disk hung just before its admission, and no command
+// released them.
 func TestSlaveThatHangsWhileItIsAdmittedIsNotWaitedFor(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -71,7 +71,7 @@ func TestSlaveThatHangsWhileItIsAdmittedIsNotWaitedFor(t *testing.T) {
 	for range 10 {
 		a.mustComplete(a.write(conn, 0, "x"))
 	}
-	// Its Joined is durable; then nothing is any more.
+	// Its disk hangs right after Joined is durable.
 	c.mangle = func(to record.ServerID, m wire.Message) []wire.Message {
 		if _, ok := m.(*wire.Joined); ok {
 			s.frozen = true
@@ -89,10 +89,9 @@ func TestSlaveThatHangsWhileItIsAdmittedIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// A master that had gone on without a slave, as on_degraded = continue allows, took it back
-// by an acknowledgement from before, which the network had kept: meanwhile the slave may
-// have promised another epoch, and what this one commits may be lost without a word.
-func TestSlaveIsNotTakenBackByWhatItSaidBefore(t *testing.T) {
+// Regression: under on_degraded = continue a master readmitted a slave on a delayed, old acknowledgement. The
+// slave may have promised another epoch since, so commits could be lost silently.
+func TestStaleAckDoesNotReadmitASlave(t *testing.T) {
 	c := newCluster(t, 2, roster.Continue)
 	c.start("a", "b")
 	c.pass(time.Second)

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A master that has just begun has not heard the server of the holder yet, which says
-// nothing of that: another client took the volume within milliseconds of a restart.
+// Regression: a new master treated the holder's server as away before any contact, so another client took the
+// volume within milliseconds of a restart.
 func TestServerNotHeardYetIsNotAway(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, cc := c.node("a"), c.node("c")

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A server that waited for the hung master to say whether it may take over had promised
-// another one meanwhile, followed it, and took the mastership from it a moment later.
+// Regression: while its survey waited for the hung master, a server promised and followed another candidate,
+// and then deposed it.
 func TestOneServerTakesOverFromAHungMaster(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, b := c.node("a"), c.node("b")

@@ -12,8 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// line is servers with perfect disks and links and as little else as possible, so
-// that what is measured is Step.
+// line is a minimal cluster with perfect disks and links, so that the benchmark measures only Step.
 type line struct {
 	b       *testing.B
 	now     Time
@@ -95,7 +94,7 @@ func (l *line) index(id record.ServerID) int {
 	return 0
 }
 
-// carryOut is what a shell does, in its order.
+// carryOut executes effects in the shell's order.
 func (l *line) carryOut(i int, s *lineServer) {
 	e := &s.eff
 	for k := range e.Stores {
@@ -125,8 +124,8 @@ func (l *line) carryOut(i int, s *lineServer) {
 	e.Reset()
 }
 
-// BenchmarkStep is what the decisions about one 4 KiB write cost on all servers
-// together, written at the master in batches as clients at that depth make them.
+// BenchmarkStep measures the state machine's cost per 4 KiB write, summed over all servers. Writes reach the
+// master in batches of the queue depth.
 func BenchmarkStep(b *testing.B) {
 	for _, servers := range []int{1, 3} {
 		for _, depth := range []int{1, 32} {
@@ -155,7 +154,7 @@ func BenchmarkStep(b *testing.B) {
 					l.post(0, Submit{batch})
 					l.run()
 					wrote += depth
-					if wrote%(4096/depth*depth) < depth { // the checkpoint, which lets records go
+					if wrote%(4096/depth*depth) < depth { // a checkpoint allows trimming
 						for i, s := range l.servers {
 							l.post(i, ImageSynced{Seq: s.r.applied})
 							l.post(i, Tick{})

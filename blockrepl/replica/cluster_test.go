@@ -22,11 +22,11 @@ type cluster struct {
 	nodes   []*node
 	queue   []func() // effects under way
 	session uint64
-	// mangle gives what arrives instead of a message; nil: the message.
+	// mangle, if set, returns the messages to deliver in place of m.
 	mangle func(to record.ServerID, m wire.Message) []wire.Message
-	// show is told what each step wants done; nil: nobody looks.
+	// show, if set, receives the effects of each step.
 	show func(n *node, e *Effects)
-	// again makes a link anew that a server has closed; nil: at once.
+	// again reconnects a link that a server closed. If nil, that happens at once.
 	again func(a, b *node)
 	// mendFor is how long others are asked for a damaged record; at least half a second.
 	mendFor time.Duration
@@ -53,15 +53,15 @@ type node struct {
 	orders   []ResyncOrder // that were not carried out, with
 	slowCopy bool
 	frozen   bool // journal writes are not durable yet
-	still    bool // the image takes nothing; what it should hold is
+	still    bool // the image is stalled short of target
 	target   record.Seq
 	waiting  []uint64
 	forgot   string
 	unlike   string
 	aside    []*record.Record
 	cursors  map[uint64]record.Seq // of the senders, by session
-	bad      []record.Seq          // records of log that cannot be read, and that nobody else has
-	lent     bool                  // another server has them after all, for who asks
+	bad      []record.Seq          // unreadable records that no peer has
+	lent     bool                  // a peer can supply them after all
 	asking   record.Seq            // the others are asked for it, to be sent; 0: none
 	askedAt  Time
 	unread   []record.Seq // at the start
@@ -169,7 +169,7 @@ func (c *cluster) unlink(a, b *node) {
 	}
 }
 
-// kill ends a process: what was not durable is gone.
+// kill ends a process and discards all data that was not durable.
 func (c *cluster) kill(id string) {
 	n := c.node(id)
 	n.up = false
@@ -193,7 +193,7 @@ func (c *cluster) run() {
 	}
 }
 
-// pass lets d go by in small steps.
+// pass advances time by d in small steps.
 func (c *cluster) pass(d time.Duration) {
 	for end := c.now.Add(d); c.now < end; {
 		c.now = c.now.Add(10 * time.Millisecond)
@@ -221,8 +221,8 @@ func (c *cluster) tick() {
 	c.run()
 }
 
-// advisesNoFlag checks that status names no flag that asserts what nobody can see at this
-// server: whoever obeyed it, cut off with a master, made a second one.
+// advisesNoFlag checks that status never advises an assertion flag. An operator cut off with one master would
+// follow it and create a second.
 func (n *node) advisesNoFlag() {
 	next := n.r.View(n.c.now).Next
 	for _, a := range next {
@@ -389,7 +389,7 @@ func (n *node) look(l Lookup) Looked {
 		return Looked{Seq: seq}
 	}
 	if slices.Contains(n.bad, seq) && slices.Contains(n.bad, seq+1) {
-		return Looked{Seq: seq} // nor does the next one tell
+		return Looked{Seq: seq} // the next record is damaged too
 	}
 	return Looked{seq, n.log[seq-n.base.Seq-1].Pos(), true}
 }
@@ -429,7 +429,7 @@ func copyForward(t *testing.T, f *wire.Forward) *wire.Forward {
 	return &c
 }
 
-// stream sends what the journal holds by the time it is carried out.
+// stream sends the records that the journal holds when it runs.
 func (n *node) stream(s Stream) {
 	n.later(func() {
 		a := &wire.Append{Epoch: s.Epoch, Commit: n.r.Commit(), Floor: n.r.Floor()}
@@ -464,7 +464,7 @@ func (n *node) open(identity string, token uint64) uint64 {
 	return connID
 }
 
-// write submits one write and gives its handle.
+// write submits one write and returns its Op.
 func (n *node) write(conn uint64, off int64, text string) *Op {
 	op := &Op{Conn: conn, Rec: record.NewWrite(off, []byte(text))}
 	n.step(Submit{[]*Op{op}})
@@ -501,7 +501,7 @@ func (n *node) want(s health.Condition) {
 
 var commandID uint64 = 1000
 
-// command gives one command and returns its result, or nil while it waits.
+// command issues a command and returns its result, or nil if it is pending.
 func (n *node) command(make func(id uint64) Event) *Result {
 	commandID++
 	id := commandID
@@ -520,7 +520,7 @@ func (n *node) command(make func(id uint64) Event) *Result {
 
 func draftWrite(off int64, text string) *record.Record { return record.NewWrite(off, []byte(text)) }
 
-// without gives the successor of st that lacks id in sync.
+// without returns the successor of st that excludes id.
 func without(st wire.State, id record.ServerID) wire.State {
 	st.Number++
 	st.InSync = slices.DeleteFunc(slices.Clone(st.InSync), func(s roster.Server) bool { return s.ID == id })

@@ -74,9 +74,8 @@ func TestLostDoubledAndReorderedRecordsEndEqual(t *testing.T) {
 	}
 }
 
-// A master that goes on, since it has not heard of a promise to another, gets no record
-// of its epoch into the journal of who gave it. No schedule of the simulator shows what
-// that would lose: it needs the candidate, too, to commit.
+// A server that has promised a newer epoch rejects records from a master unaware of that. The simulator never
+// shows a loss from this, because the old master also needs the candidate to commit.
 func TestNothingOfAnOlderEpochIsTakenAfterAPromise(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -87,7 +86,7 @@ func TestNothingOfAnOlderEpochIsTakenAfterAPromise(t *testing.T) {
 	c.unlink(a, b)
 	c.mangle = func(to record.ServerID, m wire.Message) []wire.Message {
 		if _, hello := m.(*wire.Greeting); hello && to == a.id {
-			return nil // of which a would hear of the promise
+			return nil // it would reveal the promise to a
 		}
 		return []wire.Message{m}
 	}

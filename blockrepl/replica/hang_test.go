@@ -70,8 +70,8 @@ func TestStatusOfAnEpochThatWaitsForADiskNamesIt(t *testing.T) {
 	}
 }
 
-// A master that answered and did not hand over may still be reading under a lease: it is
-// waited for, whatever the operator says.
+// A responsive master that did not hand over may still serve reads, so its lease must expire whatever the
+// operator asserts.
 func TestReadsOfAMasterThatDidNotHandOverHaveEnded(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
@@ -115,9 +115,8 @@ func TestReadsOfAMasterThatDidNotHandOverHaveEnded(t *testing.T) {
 	}
 }
 
-// A candidate whose own promise is not durable yet does not tell of it. The old master, back
-// again, asked it to join, was refused, greeted as before, and asked again: as fast as the link
-// could carry it, for as long as the disk hung.
+// Regression: a candidate hides its promise until it is durable. While its disk hung, the old master sent
+// Join, got a refusal and an unchanged greeting, and retried in a tight loop.
 func TestCandidateWhoseDiskHangsIsNotAskedToJoinWithoutPause(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
@@ -141,9 +140,8 @@ func TestCandidateWhoseDiskHangsIsNotAskedToJoinWithoutPause(t *testing.T) {
 	}
 }
 
-// On some paths large packets are lost: no record passes the link, nor what is behind it. Each time
-// the slave gave the link up and began anew the master counted from there: it called itself healthy
-// while a write waited, and with "majority" it waited for good.
+// Regression: on a path that drops large packets, the link stalls at the first record. Each reconnect reset
+// the master's timer, so it reported healthy while a write blocked, and "majority" never excluded the slave.
 func TestLinkThatLetsNoRecordThroughIsNamedOrLeft(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c := three(t, policy)

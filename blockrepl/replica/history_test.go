@@ -34,7 +34,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 		t.Errorf("%d lines are kept, want 3 to 5", n)
 	}
 
-	// Not while one is away: nobody knows where its past may part.
+	// No pruning while a member is away: its journal may diverge anywhere.
 	c.kill("c")
 	if res := a.command(func(id uint64) Event { return Forget{ID: id, Server: c.node("c").id} }); res == nil || res.Err != nil {
 		t.Fatalf("forget: %+v", res)
@@ -44,7 +44,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 		t.Errorf("%d lines are kept although a member was away for 10 masterships", n)
 	}
 
-	// Histories of different lengths: b still has what a has let go, and leads.
+	// Histories of different lengths: b leads with entries that a has pruned.
 	c.start("c")
 	c.pass(2 * time.Second)
 	for _, n := range c.nodes {
@@ -64,7 +64,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 	}
 }
 
-// What comes back with an epoch that all lines are younger than is an old copy.
+// A server whose epoch predates the whole history is an old copy.
 func TestOldCopyFromBeforeAllLinesIsNoSplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Continue)
 	for _, n := range c.nodes {
@@ -103,8 +103,8 @@ func TestOldCopyFromBeforeAllLinesIsNoSplitBrain(t *testing.T) {
 	}
 }
 
-// Nor is it one where the copy has higher numbers than the others, which a promotion gave up with
-// leave: the line that tells of that leave is gone, too.
+// That also holds if the copy has higher numbers that a promotion abandoned, and the entry that recorded the
+// loss is pruned.
 func TestOldCopyFromBeforeALossIsNoSplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {

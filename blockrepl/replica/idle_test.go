@@ -38,7 +38,7 @@ func TestTrimOfAHoleNeedsNoRecord(t *testing.T) {
 	}
 }
 
-// What a slave sees is of a moment ago: the master may have numbered a write since.
+// A slave's view is stale: the master may have numbered a write since.
 func TestTrimOnASlaveIsNumberedUnlessTheMasterAgrees(t *testing.T) {
 	for _, tc := range []struct {
 		name string

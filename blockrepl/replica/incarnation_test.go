@@ -7,9 +7,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// Bug: a server that no longer knew what it had promised told at once that it was another one now. The master
-// counted the old one out. A power cut took the new life back, and the old one voted again.
-func TestNewLifeIsToldWhenItIsDurable(t *testing.T) {
+// Regression: a server announced a new incarnation before storing it, and the master wrote off the old one.
+// After a power cut the old incarnation voted again.
+func TestNewIncarnationIsAnnouncedOnlyWhenDurable(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	c.pass(time.Second)

@@ -36,9 +36,8 @@ func (n *node) mustInit() {
 	}
 }
 
-// The operator's init fills this server's image while the volume comes into being by an
-// init on another one: the resync wrote to the same image at the same time, and what
-// the init wrote last stayed in an image that is called in sync.
+// Regression: init was writing this image while another server created the volume. The resync ran
+// concurrently, and init's last writes survived in an in-sync image.
 func TestResyncWaitsForTheEndOfAnInit(t *testing.T) {
 	c := begunInit(t)
 	a, b := c.node("a"), c.node("b")
@@ -119,7 +118,7 @@ func TestVolumeIsNotCreatedWithAServerWhoseInitHasBegun(t *testing.T) {
 	}
 }
 
-// A crash ends what fills the image; that its content is nobody's is durable.
+// A crash ends the init, but the image stays marked as having unknown content.
 func TestResyncBeginsAfterACrashInTheMiddleOfAnInit(t *testing.T) {
 	c := begunInit(t)
 	b := c.node("b")
@@ -134,8 +133,7 @@ func TestResyncBeginsAfterACrashInTheMiddleOfAnInit(t *testing.T) {
 	}
 }
 
-// Whoever was asked to join the volume of another server creates none of its own, also
-// when that one has no link any more.
+// A server that has received a Join creates no volume of its own, even after that link is gone.
 func TestInitThatHeardOfTheVolumeIsRefusedWithoutALink(t *testing.T) {
 	c := begunInit(t)
 	a, b := c.node("a"), c.node("b")

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// catchUp lets the image take what it should hold.
+// catchUp applies all released records to the image.
 func (n *node) catchUp() {
 	n.still = false
 	n.image = n.target
@@ -61,8 +61,8 @@ func TestAnswersWaitForALargeWriteToReachTheImage(t *testing.T) {
 	}
 }
 
-// What compresses well was counted as it lies in the journal: reads waited for any
-// number of bytes on their way to the image.
+// Regression: the apply lag was counted in compressed bytes, so reads could wait for an unbounded amount of
+// data.
 func TestAnswersWaitForWhatCompressesWellToReachTheImage(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a := c.node("a")
@@ -80,8 +80,8 @@ func TestAnswersWaitForWhatCompressesWellToReachTheImage(t *testing.T) {
 	a.mustComplete(op)
 }
 
-// What was numbered was held against an image's room as it lies in the journal: of what
-// compresses well far more was numbered than the image could take.
+// Regression: image space was charged in compressed bytes, so far more was numbered than the image could
+// hold.
 func TestWritesWaitForAnImageThatTheyMightFill(t *testing.T) {
 	for _, who := range []string{"a", "b"} {
 		c := three(t, roster.Suspend)
@@ -151,7 +151,7 @@ func TestForwardIsNumberedAsFarAsTheImagesHaveRoom(t *testing.T) {
 	}
 }
 
-// A client that comes while nobody leads is offered Size at once where it stands.
+// A client that connects while there is no master gets Size at once if it is known to be current.
 func TestSizeStandsOnlyWhereEveryResizeIsApplied(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")

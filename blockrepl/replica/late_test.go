@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A slave learned that it had lost records only after it had joined: a greeting
-// came late. Its master never heard of it, and went on to call it in sync.
+// Regression: a late greeting revealed a slave's data loss after it had joined. Its master never found out
+// and kept it in sync.
 func TestSlaveThatLearnsLateThatItForgotIsResynced(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -40,8 +40,7 @@ func TestSlaveThatLearnsLateThatItForgotIsResynced(t *testing.T) {
 	}
 }
 
-// What a later mastership of another server began without is no loss of this one's
-// journal.
+// Records that another master began without do not count as lost by this journal.
 func TestRecordsThatAnotherMasterGaveUpAreNotForgotten(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -93,9 +92,8 @@ func TestResyncBeginsAnewWhereWhatItCopiedWasGivenUp(t *testing.T) {
 	}
 }
 
-// A server in sync lost the end of its journal when all had lost power, and the
-// master had let those records go. The epoch waited for its resync, which waited for
-// the epoch, and nobody was told to forget it.
+// Regression: an in-sync server lost its tail in a blackout, and the master had trimmed those records. The
+// epoch and the resync waited for each other, and status did not advise forget.
 func TestStatusPointsToForgetWhereTrimmedRecordsAreMissed(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
@@ -164,8 +162,8 @@ func TestResyncBeginsAnewWhereMoreThanItsEndWasApplied(t *testing.T) {
 	}
 }
 
-// A slave forwards from the moment it follows, before its Joined is durable. What came
-// before the master served was dropped when it began to, and never asked for again.
+// Regression: a slave forwards before its Joined is durable. Forwards that arrived before the master served
+// were dropped and never resent.
 func TestForwardBeforeJoinedIsNumberedWhenTheMasterServes(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -233,7 +231,7 @@ func TestJoinIsAnsweredAlthoughTheJournalGrewMeanwhile(t *testing.T) {
 	if res := b.command(func(n uint64) Event { return Promote{ID: n, OldMasterDead: true} }); res == nil || res.Err != nil {
 		t.Fatalf("promote b: %+v", res)
 	}
-	// a does not know; what it numbers is not committed, and goes to c.
+	// a is unaware. Its new records reach c but are not committed.
 	submit := func(n int) {
 		var ops []*Op
 		for range n {

@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// With another disk under the image's name a server is not believed; status says to put
-// the right one back, which did not help: it was not believed for good.
+// Regression: a server started with the wrong image stayed distrusted even after the right one was restored,
+// as status advised.
 func TestRightImagePutBackIsBelievedAgain(t *testing.T) {
 	c := newCluster(t, 1, roster.Suspend)
 	c.start("a")
@@ -66,10 +66,9 @@ func TestLossIsNotedBesideAnotherImage(t *testing.T) {
 	}
 }
 
-// A slave had applied what its master committed when it had gone on without another server,
-// and was killed before it had that durably. The other server was promoted by the word that
-// the old master is dead, which it was not. The slave's journal was cut to the new line, and
-// its image, which held what was cut, was taken for the state there.
+// Regression: a slave applied records committed without an excluded server, and was killed before its
+// checkpoint. The excluded server was then promoted with a false --old-master-dead. The slave cut its journal
+// to match but kept its image, which still held the cut records.
 func TestImageOfASlaveMayHoldWhatAWronglyPromotedServerLacks(t *testing.T) {
 	c := newCluster(t, 4, roster.Continue)
 	c.start("a", "b", "c", "d")

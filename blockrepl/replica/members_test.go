@@ -68,7 +68,7 @@ func TestSlaveThatLacksManyBytesIsNotWaitedFor(t *testing.T) {
 func TestSlaveSeesThatAnOldMasterIsBack(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b, third := c.node("a"), c.node("b"), c.node("c")
-	c.mangle = func(to record.ServerID, m wire.Message) []wire.Message { // c hears nothing of a
+	c.mangle = func(to record.ServerID, m wire.Message) []wire.Message { // c receives nothing from a
 		if _, beat := m.(*wire.Heartbeat); beat && to == third.id {
 			return nil
 		}

@@ -27,9 +27,9 @@ const pairsParts = 8
 // elsewhere is advice for states that no two of these troubles lead to. The scripts and the simulators have them.
 var elsewhere = []health.Do{health.DoResolve, health.DoStartAll, health.DoConfigure, health.DoWait, health.DoStop, health.DoGiveUp}
 
-// An operator who does, word for word, what status says, in each state that one or two troubles lead to: each
-// way out of each advice is taken once.
-func TestWhoeverObeysLosesNothing(t *testing.T) {
+// An operator follows status advice literally, in every state that one or two faults lead to. Each
+// alternative is tried once.
+func TestFollowingAdviceLosesNothing(t *testing.T) {
 	t.Log("seed", *seed)
 	dice := rand.New(rand.NewPCG(*seed, 0))
 	seen, advised := map[string]bool{}, map[health.Do]bool{}
@@ -40,7 +40,7 @@ func TestWhoeverObeysLosesNothing(t *testing.T) {
 				continue
 			}
 			w := newWorld(t, layout)
-			if w.befall(list); !w.readable() {
+			if w.injectFaults(list); !w.readable() {
 				continue
 			}
 			for i, n := range w.nodes {
@@ -59,7 +59,7 @@ func TestWhoeverObeysLosesNothing(t *testing.T) {
 				for k := range waysOf(v.Next) {
 					ways++
 					again := newWorld(t, layout)
-					again.befall(list)
+					again.injectFaults(list)
 					again.follow(again.nodes[i], k)
 				}
 			}
@@ -81,7 +81,7 @@ func TestWhoeverObeysLosesNothing(t *testing.T) {
 	}
 }
 
-// stateOf is what status says but for numbers and times.
+// stateOf returns the status without numbers and times.
 func stateOf(v *View) string {
 	text := string(v.State)
 	for _, r := range v.Reasons {
@@ -118,8 +118,8 @@ func waysOf(next []health.Advice) (ways [][]health.Advice) {
 	return ways
 }
 
-// follow takes one way out, and then what status says further, until the volume serves. In the end all that can
-// be repaired is.
+// follow takes one alternative and then follows further advice until the volume serves. Finally it repairs
+// everything repairable.
 func (w *world) follow(n *node, way int) {
 	w.narrate("and at %v", n.id)
 	for off, seq := range w.acked {
@@ -151,7 +151,7 @@ func (w *world) follow(n *node, way int) {
 	}
 }
 
-// goOn does what status says, now at one server and then at another, until a write is answered.
+// goOn follows the advice of each server in turn until a write completes.
 func (w *world) goOn() bool {
 	for i := range 4 * len(w.nodes) {
 		if w.write() {
@@ -275,7 +275,7 @@ func (w *world) act(n *node, a *health.Advice) {
 	}
 }
 
-// look goes on with what status says at another server. It must not send people round in a circle.
+// look continues with another server's advice, which must not lead in a circle.
 func (w *world) look(n *node, a *health.Advice) {
 	if w.looking = append(w.looking, n); len(a.At) > 0 {
 		defer func() { w.looking = nil }()
@@ -293,7 +293,7 @@ func (w *world) look(n *node, a *health.Advice) {
 	}
 }
 
-// promote is the command, and again with the flag that its answer names, where what that asserts is true.
+// promote issues the command, and repeats it with the requested flag if its assertion is true.
 func (w *world) promote(n *node, a *health.Advice) {
 	if w.barred[n.id] && !n.r.hard.State.HasInSync(n.id) && !a.Loss {
 		w.narrate("not at %v, as the answer to forget said", n.id)

@@ -13,15 +13,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Only a promotion that no majority knew of told whom it left out, while the others
-// barred just as much who had not answered.
+// Regression: only forced promotions named the servers they excluded, although elections exclude silent
+// servers too.
 func TestPromotionNamesWhomItLeavesOut(t *testing.T) {
 	for _, tc := range []struct {
-		what string
-		kill []string
-		ask  Promote
-		set  string
-		told string
+		what    string
+		kill    []string
+		ask     Promote
+		set     string
+		reasons string
 	}{
 		{"switchover", nil, Promote{}, "a b c", ""},
 		{"switchover beside a dead slave", []string{"c"}, Promote{}, "a b", "barred c"},
@@ -38,14 +38,14 @@ func TestPromotionNamesWhomItLeavesOut(t *testing.T) {
 		if res == nil || res.Err != nil {
 			t.Fatalf("%s: %+v", tc.what, res)
 		}
-		if got := roster.Names(res.Report.InSync); got != tc.set || facts(res.Why) != tc.told {
-			t.Errorf("%s: in sync %q, told %q; want %q, %q", tc.what, got, facts(res.Why), tc.set, tc.told)
+		if got := roster.Names(res.Report.InSync); got != tc.set || facts(res.Why) != tc.reasons {
+			t.Errorf("%s: in sync %q, reasons %q; want %q, %q", tc.what, got, facts(res.Why), tc.set, tc.reasons)
 		}
 	}
 }
 
-// A script that promotes the server that is the master already, as one does that asks
-// again since it heard no answer, was told of an error.
+// Regression: promoting the current master returned an error, which broke scripts that retry after a lost
+// reply.
 func TestPromoteOfTheMasterIsDoneAlready(t *testing.T) {
 	for _, tc := range []struct {
 		what  string
@@ -113,8 +113,7 @@ func TestPromoteOfTheMasterIsDoneAlready(t *testing.T) {
 	}
 }
 
-// A server that found out that it is not to be believed while the old master handed over
-// became the master all the same, and applied and served nothing.
+// Regression: a server that discovered its data loss during a handover still became master, and never served.
 func TestPromotionEndsWhenItsServerIsNotBelievedAnyMore(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, s := c.node("a"), c.node("c")

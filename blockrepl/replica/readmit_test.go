@@ -118,7 +118,7 @@ func TestServerThatStopsInOrderKnowsThatItLeft(t *testing.T) {
 	}
 }
 
-// A server of an older release only says good-bye. It is left out at once, not after its silence.
+// A server of an older release sends only Leaving. It is excluded at once, without waiting for the timeout.
 func TestServerThatSaysGoodByeIsLeftOutAtOnce(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, s := c.node("a"), c.node("c")
@@ -128,15 +128,15 @@ func TestServerThatSaysGoodByeIsLeftOutAtOnce(t *testing.T) {
 	a.mustComplete(a.write(conn, 0, "x"))
 }
 
-// Clients that write as fast as the disks take it keep a slave some way behind. It is taken back
-// all the same, or the volume would have one copy less for as long as they write.
+// Clients that saturate the disks keep a slave slightly behind. It must still be readmitted, or the volume
+// would be a copy short for as long as they write.
 func TestServerThatGetsNoNearerIsTakenBack(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, s := c.node("a"), c.node("c")
 	conn := a.open("db1", 0)
 	c.kill("c")
 	c.pass(3 * time.Second)
-	var late []func() // what c says is heard a second later
+	var late []func() // c's messages arrive a second late
 	c.mangle = func(to record.ServerID, m wire.Message) []wire.Message {
 		var by record.Incarnation
 		switch m := m.(type) {

@@ -70,8 +70,8 @@ func (c *cluster) hide(id string) {
 	c.run()
 }
 
-// promoteBehind promotes b behind the back of a, which is hidden and whose lease is
-// granted, and has it complete a write: a must not read any more by then.
+// promoteBehind promotes b while the isolated a holds a lease, and completes a write on b. By then a must
+// have stopped serving reads.
 func (c *cluster) promoteBehind(b, a *node) {
 	c.t.Helper()
 	if c.now >= a.r.Lease() {
@@ -136,7 +136,7 @@ func TestRestartWaitsForTheLeasesOfTheRunBefore(t *testing.T) {
 	c.promoteBehind(b, a)
 }
 
-// What was granted for longer is waited for until it has run out, and not after.
+// A longer lease from an earlier run is honored until it expires, and no longer.
 func TestLongLeasesAreForgottenOnceTheyRanOut(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
@@ -165,8 +165,8 @@ func TestLongLeasesAreForgottenOnceTheyRanOut(t *testing.T) {
 	}
 }
 
-// Beside slaves with a much shorter peer_timeout reads on the master would wait for
-// each heartbeat.
+// With slaves that have a much shorter peer_timeout, the master must send heartbeats faster or its reads
+// would stall.
 func TestMasterKeepsShorterLeasesAlive(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	a := c.node("a")
@@ -194,8 +194,8 @@ func TestMasterKeepsShorterLeasesAlive(t *testing.T) {
 	}
 }
 
-// Leases are short, since whoever takes over waits for their end. Where the answer to a heartbeat was
-// lost a read asks for a new one, and waits for no tick.
+// Leases are short, because a takeover waits for them. If a heartbeat reply is lost, a read requests a new
+// lease without waiting for a tick.
 func TestReadWithoutALeaseAsksForOne(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a := c.node("a")
@@ -217,13 +217,12 @@ func TestReadWithoutALeaseAsksForOne(t *testing.T) {
 	}
 }
 
-// A server that restarted while it was behind heard a commit number that the next
-// mastership, by an accepted loss, never reached: readers with stale=ok waited until
-// so many new writes had come.
+// Regression: a restarted server waited for a commit number that the next master abandoned by accepting loss.
+// Reads with stale=ok blocked until new writes reached that number.
 func TestRedoEndsWhereTheNextMastershipsNumbersDo(t *testing.T) {
 	c := three(t, roster.Suspend)
 	b, s := c.node("b"), c.node("c")
-	// As after a restart: of what the master says is committed the journal has nothing yet.
+	// As after a restart, the journal is far behind the master's commit number.
 	s.r.redo = redo{pending: true, journalEnd: s.r.last.Seq, to: s.r.last.Seq + 1000}
 	if s.r.StaleReadable() {
 		t.Fatal("the image is taken for the state after a number before the redo ends")

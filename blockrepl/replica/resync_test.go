@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// copying gives a master a and a slave b whose resync is under way.
+// copying returns a master a and a slave b in the middle of a resync.
 func copying(t *testing.T) (c *cluster, a, b *node) {
 	c = newCluster(t, 2, roster.Suspend)
 	c.start("a")
@@ -24,9 +24,8 @@ func copying(t *testing.T) (c *cluster, a, b *node) {
 	return c, a, b
 }
 
-// A slave that said nothing for a while when its resync began was Down to its master,
-// which then took it for one that only catches up, and counted it as in sync with an
-// image of which nothing was copied.
+// Regression: a slave that was silent at the start of its resync was marked Down, then mistaken for catching
+// up, and admitted with nothing copied.
 func TestSlaveThatIsSilentWhenItsResyncBeginsIsNotInSync(t *testing.T) {
 	c, a, b := copying(t)
 	silent := false
@@ -63,7 +62,7 @@ func TestSlaveThatIsSilentWhenItsResyncBeginsIsNotInSync(t *testing.T) {
 
 // A slave called its resync ended before that was durable. After a crash it would have
 // been in sync and not promotable.
-func TestEndOfAResyncIsSaidWhenItIsDurable(t *testing.T) {
+func TestEndOfAResyncIsAnnouncedOnlyWhenDurable(t *testing.T) {
 	c, a, b := copying(t)
 	c.start("b")
 	c.pass(time.Second)

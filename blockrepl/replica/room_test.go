@@ -40,8 +40,8 @@ func TestChangeThatWaitedForRoomIsDroppedWithItsGeneration(t *testing.T) {
 	}
 }
 
-// A client whose connection was closed asks again over another one. The first copy, which waits
-// for room at the master, must not come after what the client wrote since.
+// A client resends over a new connection. The first copy, still waiting for space on the master, must not be
+// ordered after the client's later writes.
 func TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes(t *testing.T) {
 	large := make([]byte, 64<<10)
 	for i := range large {

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// host is what happens to one server's configuration, data directory, disks and process:
+// host runs the commands that affect one server's configuration, data directory, disks and process:
 //
 //	witness c, spare d        c holds no data; d is none of the volume's servers yet: for all
 //	servers b a b             b's own configuration names these, in this order
@@ -67,7 +67,7 @@ func (s *script) host(n *node, what string, args []string) bool {
 	return true
 }
 
-// configure changes what a server that is not started yet reads in its configuration.
+// configure edits the configuration of a server before it starts.
 func (s *script) configure(n *node, what string, args []string) bool {
 	switch what {
 	case "spare":
@@ -112,7 +112,7 @@ func (s *script) configure(n *node, what string, args []string) bool {
 	return true
 }
 
-// damage changes what a server finds in its data directory when it starts.
+// damage edits the data directory of a stopped server.
 func (s *script) damage(n *node, what string, args []string) bool {
 	switch what {
 	case "doubt":
@@ -150,13 +150,13 @@ func (s *script) damage(n *node, what string, args []string) bool {
 	return true
 }
 
-// replace gives a server that is down an empty data directory.
+// replace empties the data directory of a stopped server.
 func (n *node) replace() {
 	n.log, n.base, n.hard, n.table, n.memory = nil, record.Pos{}, saved.Hard{}, writers.Table{}, nil
 	n.cfg.Incarnation[15]++
 }
 
-// putBack gives a server that is down the data directory that older has.
+// putBack restores a stopped server's data directory from older.
 func (n *node) putBack(older *node) {
 	n.log, n.base, n.hard, n.table, n.memory = older.log, older.base, older.hard, older.table, older.memory
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What scripts show: effects in words, in the order of effect.go.
+// Script output: effects as text, in the order of effect.go.
 
-// show tells what one step of n wants done.
+// show prints the effects of one step.
 func (s *script) show(n *node, e *Effects) {
 	if !s.outcomes {
 		s.means(n, e)
@@ -66,7 +66,7 @@ func (s *script) show(n *node, e *Effects) {
 	}
 }
 
-// means tells what servers do among themselves.
+// means prints the internal effects, which clients and operators do not see.
 func (s *script) means(n *node, e *Effects) {
 	for i := range e.Stores {
 		s.store(n, &e.Stores[i])
@@ -88,7 +88,7 @@ func (s *script) means(n *node, e *Effects) {
 	}
 }
 
-// store tells what a batch makes durable, as far as it is of interest.
+// store prints the interesting parts of a batch.
 func (s *script) store(n *node, st *saved.Store) {
 	if st.Cut != nil {
 		s.say("%v sets aside what is above %d", n.id, st.Cut.Seq)
@@ -160,7 +160,7 @@ func (s *script) result(n *node, res *Result) {
 
 func typeName(m wire.Message) string { return strings.TrimPrefix(fmt.Sprintf("%T", m), "*wire.") }
 
-// message puts a message into words; "" for what only keeps links alive.
+// message formats a message, or returns "" for keep-alive traffic.
 func message(m wire.Message) string {
 	yes := func(ok bool, why string) string {
 		if ok {
@@ -309,7 +309,7 @@ func roleName(r wire.Role) string {
 	return map[wire.Role]string{wire.RoleSlave: "slave", wire.RoleCandidate: "candidate", wire.RoleMaster: "master", wire.RoleFailed: "failed"}[r]
 }
 
-// peers shows what a server says of its links.
+// peers prints a server's view of its peers.
 func (s *script) peers(n *node) {
 	for _, p := range n.r.View(s.c.now).Peers {
 		text := fmt.Sprintf("%v calls %v %v", n.id, p.Server, p.State)
@@ -320,7 +320,7 @@ func (s *script) peers(n *node) {
 	}
 }
 
-// journal shows a journal's durable records, and what was set aside.
+// journal prints a journal's durable and quarantined records.
 func (s *script) journal(n *node) {
 	list := func(recs []*record.Record) string {
 		var out []string

@@ -20,9 +20,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The scripts in testdata step a cluster and show what each command brings about,
-// in words: one script for each rule of mastership. A script is blocks of commands,
-// "----", and what the servers did:
+// The scripts in testdata drive a cluster and record the outcome of each command. Every rule of mastership
+// has one. A script consists of blocks of commands, "----", and the expected output:
 //
 //	cluster N [POLICY]        N servers a, b, …; first
 //	healthy N [POLICY]        N servers in sync, and client db connected to a: c1. What they do
@@ -51,13 +50,13 @@ import (
 //	forge a b ack EPOCH N [bad-sum] [other-incarnation]   as a, to b
 //	forge a b beat EPOCH LAST COMMIT
 //	trim c1 t1                likewise a trim
-//	status                    of all, for people
+//	status                    the status of every server
 //	journal a, roster a, peers a   its records; who is in sync by it; its links
 //	and what happens to its host (script_host_test.go)
 //
-// "quietly COMMAND" shows nothing. Heartbeats and greetings are never shown.
-// go test ./blockrepl/replica -run TestScripts -rewrite writes what happened into
-// the scripts: read the difference before it is committed.
+// "quietly COMMAND" prints nothing, and heartbeats and greetings are never printed. go test
+// ./blockrepl/replica -run TestScripts -rewrite updates the expected output; review the diff before
+// committing it.
 var rewrite = flag.Bool("rewrite", false, "write what happens into the scripts")
 
 func TestScripts(t *testing.T) {
@@ -109,7 +108,7 @@ type script struct {
 	c     *cluster
 	shown strings.Builder
 	quiet bool
-	// outcomes: what servers do among themselves is not shown.
+	// outcomes hides internal effects.
 	outcomes bool
 	conns    map[string]scriptConn
 	ops      map[*Op]string
@@ -131,7 +130,7 @@ type drop struct {
 	what, to string // "any": each
 }
 
-// sumsAndIDs are header sums and incarnations: what they are tells nobody anything.
+// sumsAndIDs matches header sums and incarnations, whose values mean nothing to a reader.
 var sumsAndIDs = regexp.MustCompile(`\b([0-9a-f]{32}|[0-9a-f]{16})\b`)
 
 func (s *script) say(format string, args ...any) {
@@ -270,7 +269,7 @@ func (s *script) number(word string) int64 {
 	return n
 }
 
-// ask gives an operator's command.
+// ask issues an operator's command.
 func (s *script) ask(n *node, what string, args []string, has func(string) bool) {
 	s.ids++
 	id := 1<<20 + s.ids
@@ -358,7 +357,7 @@ func (s *script) unstick(nodes ...*node) {
 	}
 }
 
-// fsync makes durable what waits for it.
+// fsync completes the pending stores.
 func (s *script) fsync(n *node) {
 	waiting := n.waiting
 	n.waiting = nil

@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// A slave went on naming a split brain that others had seen resolved: the server on
-// the other side had joined their epoch, and greeted nobody since.
+// Regression: a slave kept reporting a resolved split brain, because the server from the other side joined
+// without greeting it again.
 func TestSlaveForgetsASplitBrainByAChangeOfTheSet(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -26,8 +26,8 @@ func TestSlaveForgetsASplitBrainByAChangeOfTheSet(t *testing.T) {
 	s.want(health.Healthy)
 }
 
-// At the first contact of the two sides what the other one held in its own past counted as had of
-// ours: those records went from the journal before anybody had chosen a side.
+// Regression: at first contact the other side's position counted as an acknowledgement, so our records were
+// trimmed before the operator chose a side.
 func TestSidesKeepTheirRecordsUntilOneIsChosen(t *testing.T) {
 	c := newCluster(t, 2, roster.Continue)
 	c.start("a", "b")
@@ -47,7 +47,7 @@ func TestSidesKeepTheirRecordsUntilOneIsChosen(t *testing.T) {
 	}
 	a.step(ImageSynced{Seq: a.r.applied})
 	c.run()
-	c.kill("a") // in a new epoch it knows of b what it remembers
+	c.kill("a") // in its next epoch it relies on its memory of b
 	c.startApart([]string{"a"}, "b")
 	c.pass(5 * time.Second)
 	c.link(a, b)

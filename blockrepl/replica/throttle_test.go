@@ -11,11 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// slowLink carries one record to b in each of so much time, and what b answers behind it.
+// slowLink delivers one record to b per interval, and b's replies after it.
 type slowLink struct {
 	each  time.Duration
 	free  Time       // it is free again then
-	sent  record.Seq // what it has carried
+	sent  record.Seq // the last record delivered
 	under []late
 	heard record.Pos
 }
@@ -53,9 +53,9 @@ func (l *slowLink) deliver(a, b *node) {
 	a.c.run()
 }
 
-// outran is a master whose clients write 2000 records a second, beside a server that was away
-// for far more than liveLag records and takes 500 a second.
-type outran struct {
+// overload is a master whose clients write 2000 records a second, with a peer that is far more than liveLag
+// behind and stores 500 a second.
+type overload struct {
 	a, b  *node
 	link  slowLink
 	conn  uint64
@@ -63,11 +63,11 @@ type outran struct {
 	wrote record.Seq // in the last second
 }
 
-func newOutran(t *testing.T) *outran {
+func newOverload(t *testing.T) *overload {
 	c := newCluster(t, 2, roster.Continue)
 	c.start("a", "b")
 	c.pass(time.Second)
-	w := &outran{a: c.node("a"), b: c.node("b"), link: slowLink{each: 2 * time.Millisecond}}
+	w := &overload{a: c.node("a"), b: c.node("b"), link: slowLink{each: 2 * time.Millisecond}}
 	w.conn = w.a.open("db1", 0)
 	c.kill("b")
 	c.pass(3 * time.Second)
@@ -80,10 +80,10 @@ func newOutran(t *testing.T) *outran {
 	return w
 }
 
-func (w *outran) done(op *Op) bool { ok, _ := w.a.completed(op); return ok }
+func (w *overload) done(op *Op) bool { ok, _ := w.a.completed(op); return ok }
 
-// pass lets a second go by in which clients write as much as they may.
-func (w *outran) pass() {
+// pass runs for a second, with clients writing as fast as allowed.
+func (w *overload) pass() {
 	first := w.a.r.last.Seq
 	for range 100 {
 		w.under = slices.DeleteFunc(w.under, w.done)
@@ -100,8 +100,8 @@ func (w *outran) pass() {
 
 // Clients wrote faster than a server took records that had been away for long: it was behind for
 // as long as they wrote.
-func TestServerThatClientsOutrunComesBack(t *testing.T) {
-	w := newOutran(t)
+func TestThrottleLetsASlowServerCatchUp(t *testing.T) {
+	w := newOverload(t)
 	slowed := 0
 	for s := 0; !inSync(&w.a.r.hard.State, w.b.id); s++ {
 		if s > 300 {
@@ -111,7 +111,7 @@ func TestServerThatClientsOutrunComesBack(t *testing.T) {
 		if w.wrote < 1000 {
 			slowed++
 		}
-		if w.wrote < 250 && !w.a.r.waited(w.b.id) { // half of what b takes
+		if w.wrote < 250 && !w.a.r.waited(w.b.id) { // half of b's rate
 			t.Errorf("clients wrote %d records in second %d", w.wrote, s)
 		}
 	}
@@ -122,9 +122,9 @@ func TestServerThatClientsOutrunComesBack(t *testing.T) {
 	}
 }
 
-// Nobody is slowed for a server that an operator forgot.
-func TestOperatorEndsThatClientsAreSlowedDown(t *testing.T) {
-	w := newOutran(t)
+// Clients are not throttled for a server that the operator excluded.
+func TestForgetEndsThrottling(t *testing.T) {
+	w := newOverload(t)
 	for s := 0; w.a.r.master.throttle.Rate == 0; s++ {
 		if s > 60 {
 			t.Fatal("clients are not slowed down")

@@ -24,13 +24,13 @@ type world struct {
 	copied map[*node]*node      // data directories, as they were before they were lost
 	gone   map[*node]bool       // off for good
 	barred map[record.ServerID]bool
-	spent  bool // people were told that writes would be lost, and accepted it
+	spent  bool // the operator accepted an announced loss
 	over   bool // the volume was given up
 	story  []string
 
 	looking []*node                 // at whose status, one after the other
 	tried   map[record.ServerID]int // ways out that status names there
-	closed  [][2]*node              // links that are made anew with the next look at the clock
+	closed  [][2]*node              // links to reconnect on the next tick
 }
 
 // layouts are clusters, each with a policy.
@@ -127,7 +127,7 @@ func (w *world) numberOf(off int64) (seq record.Seq) {
 	return seq
 }
 
-// lacks gives a completed write that n does not hold; 0: it has all.
+// lacks returns a completed write that n does not hold, or 0.
 func (w *world) lacks(n *node) int64 {
 	for off, seq := range w.acked {
 		if seq > n.base.Seq && n.find(off) == 0 {
@@ -165,7 +165,7 @@ func (w *world) narrate(format string, args ...any) {
 	w.story = append(w.story, fmt.Sprintf(format, args...))
 }
 
-// String tells how it came, and what status says now.
+// String describes the steps so far and the current status.
 func (w *world) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %s", w.layout, strings.Join(w.story, ", "))
@@ -180,7 +180,7 @@ func (w *world) String() string {
 	return b.String()
 }
 
-// repair ends what troubles a server, which runs then and has all links.
+// repair clears a server's faults and leaves it running and connected.
 func (w *world) repair(n *node) {
 	if w.gone[n] {
 		return
@@ -207,7 +207,7 @@ func (w *world) repair(n *node) {
 	w.run()
 }
 
-// connect mends the network of a server.
+// connect restores a server's links.
 func (w *world) connect(n *node) {
 	for _, m := range w.nodes {
 		if m != n && m.up && n.up && n.links[m.id] == 0 {
@@ -216,7 +216,7 @@ func (w *world) connect(n *node) {
 	}
 }
 
-// troubles are what happens to a server.
+// troubles are the faults that can hit a server.
 var troubles = []struct {
 	name string
 	of   func(w *world, n *node)
@@ -320,8 +320,8 @@ func (w *world) drag(n *node) {
 	}
 }
 
-// befall lets troubles come, one after the other.
-func (w *world) befall(list []misfortune) {
+// injectFaults applies the faults in order.
+func (w *world) injectFaults(list []misfortune) {
 	for _, m := range list {
 		n := w.nodes[m.server]
 		if !n.up {

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A promise that a server gave before the others' configurations were known to differ
-// does not let the volume come into being by another one's list.
+// A promise made before a configuration mismatch was known must not allow creating the volume with another
+// server's member list.
 func TestPromiseForAnotherListOfServersIsRefused(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("b")

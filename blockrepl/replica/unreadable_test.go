@@ -40,7 +40,7 @@ func TestTableHasWhatTheStartCouldNotRead(t *testing.T) {
 	c.kill("b")
 	c.kill("a")
 	c.start("a")
-	a.bad = nil // as b gives them
+	a.bad = nil // repaired from b
 	c.start("b")
 	c.pass(3 * time.Second)
 	a.want(health.Healthy)
@@ -94,8 +94,8 @@ func TestPastThatNothingTellsIsResynced(t *testing.T) {
 	b.want(health.Healthy)
 }
 
-// The status of a master whose own image lacked what was damaged blamed the slave, and
-// asked to forget it: perhaps the last one that had the record.
+// Regression: a master whose own image lacked a damaged record blamed the slave and advised excluding it,
+// although it might hold the last copy.
 func TestOwnDamageIsNotTheSlaves(t *testing.T) {
 	c, a, b := damagedPast(t, false)
 	said := peerReasons(c, a)
@@ -157,7 +157,7 @@ func TestOwnDamageAboveTheImageIsTheOldMastersEnd(t *testing.T) {
 	}
 }
 
-// peerReasons collects what n says of its peers.
+// peerReasons collects the reasons that n reports for its peers.
 func peerReasons(c *cluster, n *node) *[]string {
 	var said []string
 	c.show = func(from *node, _ *Effects) {
@@ -170,14 +170,14 @@ func peerReasons(c *cluster, n *node) *[]string {
 	return &said
 }
 
-// A server whose image could never hold a damaged record was promoted with --accept-loss,
-// while another one had everything: it led, never served, and no status said why.
+// Regression: --accept-loss promoted a server that could not apply a damaged record, while a peer had
+// everything. It never served, and status did not explain why.
 func TestServerThatCannotApplyItsJournalIsNotPromoted(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	b.still = true
 	a.mustComplete(a.write(a.open("db1", 0), 0, "x"))
-	c.mangle = func(record.ServerID, wire.Message) []wire.Message { return nil } // nobody resyncs it
+	c.mangle = func(record.ServerID, wire.Message) []wire.Message { return nil } // prevents its resync
 	b.step(Unreadable{Seq: b.r.applied + 1, Apply: true})
 	c.run()
 	c.kill("a")
@@ -197,9 +197,8 @@ func TestServerThatCannotApplyItsJournalIsNotPromoted(t *testing.T) {
 	}
 }
 
-// The master's last record was on no other server, and rotted. While the others were asked for it,
-// status said to go on without the only other copy. Then the volume could go on nowhere: the master
-// could never apply the record.
+// Regression: the only copy of the master's last record rotted. During the repair attempt status advised
+// excluding the only other copy, which left a master that could never apply the record.
 func TestNoCopyIsForgottenWhileTheOthersAreAskedForARecord(t *testing.T) {
 	c, a, b := rottenEnd(t, roster.Suspend, 20*time.Second)
 	c.pass(10 * time.Second)
@@ -223,8 +222,8 @@ func TestNoCopyIsForgottenWhileTheOthersAreAskedForARecord(t *testing.T) {
 	b.mustComplete(b.write(b.open("db1", 0), 0, "w3"))
 }
 
-// Where a majority decides, a master keeps a copy in sync that stores nothing, since nobody can send it a damaged
-// record: this master could never apply that either. It ends its part, and the copy leads.
+// Under the majority policy a master must not exclude a copy that is stalled on a record the master can
+// neither send nor apply. The master fails instead, and the copy takes over.
 func TestMasterGivesWayWhereNobodyCanSendItsRecord(t *testing.T) {
 	c, a, b := rottenEnd(t, roster.Majority, time.Second)
 	c.pass(30 * time.Second)
@@ -241,8 +240,8 @@ func TestMasterGivesWayWhereNobodyCanSendItsRecord(t *testing.T) {
 	b.mustComplete(b.write(b.open("db1", 0), 0, "w3"))
 }
 
-// rottenEnd has two copies and a witness, and a damaged record at the end of the master's journal, which
-// no other server has. They are asked for it for mend.
+// rottenEnd returns two copies and a witness. The master's last record is damaged and exists nowhere else,
+// and the repair attempt lasts for mend.
 func rottenEnd(t *testing.T, policy roster.OnDegraded, mend time.Duration) (c *cluster, a, b *node) {
 	c = newCluster(t, 3, policy)
 	for _, n := range c.nodes { // c is a witness

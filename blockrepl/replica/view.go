@@ -23,7 +23,7 @@ type View struct {
 	Reasons []health.Reason // why; none when it is healthy
 	Next    []health.Advice // advice for the operator, if any
 	Blank   bool
-	Config  wire.State // the volume's state
+	Config  wire.State // in force on a master, otherwise as accepted
 	Epoch   record.Epoch
 	Size    int64
 	Holder  string

@@ -52,8 +52,8 @@ func cutOffFromForced(t *testing.T, policy roster.OnDegraded, noted bool) (c *cl
 	return c, a, b
 }
 
-// The old master still went by the policy before, by which only people promote, when the other
-// one had noted the new one already.
+// Regression: the old master still assumed the previous policy, with manual promotion only, after its peer
+// had accepted the new one.
 func TestForgetOfAReplacedSuccessorWantsForceWhileThePolicyChanges(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c, a, b := cutOffFromForced(t, policy, false)
@@ -86,9 +86,9 @@ func TestRestartWithoutAReplacedSuccessorAsksAMajority(t *testing.T) {
 	}
 }
 
-// A data directory that was put back from a copy has forgotten what it promised and noted, too.
-// Where the copy was older than the epoch, or than the volume, it made a majority with a server
-// that lacked completed writes: who of the others remembered its numbers was away.
+// Regression: a restored data directory also forgets promises and rosters. A copy older than the epoch or the
+// volume formed a majority with a server that lacked completed writes, while the peers that remembered it
+// were away.
 func TestServerFromAnOlderCopyMakesNoMajority(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		for _, blank := range []bool{true, false} {

@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// judge lets every master commit what it can, and compares that with what was committed before.
+// judge advances every master's commit number and checks it against earlier commits.
 func (p *play) judge() {
 	for _, m := range p.epochs {
 		if m.lead == nil || m.over {
@@ -55,8 +55,7 @@ func (p *play) judge() {
 	}
 }
 
-// judgeSides looks at what a force leaves of the promise: on each side of a fork a newer master
-// has what an older one committed.
+// judgeSides checks that, on each side of a fork, a newer master holds every commit of an older one.
 func (p *play) judgeSides() {
 	for i, newer := range p.epochs {
 		if newer.lead == nil {
@@ -73,8 +72,8 @@ func (p *play) judgeSides() {
 	}
 }
 
-// judgeFork is called when s goes over to another side of a fork. It may drop there what its own
-// side committed only if it is not in sync on that side: those who are have it.
+// judgeFork checks a server that changes sides. It may drop its side's commits only if it is out of sync
+// there, since the in-sync servers keep them.
 func (p *play) judgeFork(s *server, own *Roster, log []record.Epoch) {
 	inSync, done := false, 0 // by its own side
 	for _, m := range p.epochs {
@@ -93,8 +92,8 @@ func (p *play) judgeFork(s *server, own *Roster, log []record.Epoch) {
 	}
 }
 
-// judgeLeft is called likewise: its own side may need s for its majority. Had that committed what the
-// other one lacks, its clients would find themselves there without their writes.
+// judgeLeft checks the side that s leaves, which may need its vote. If that side has commits that the other
+// lacks, its clients would end up on the other side without their writes.
 func (p *play) judgeLeft(s *server, own *Roster, to *mastership) {
 	for _, m := range p.epochs {
 		if m.lead == nil || !slices.Equal(m.rosters[0].Forks, own.Forks) || common(m.log, to.log) >= m.done {

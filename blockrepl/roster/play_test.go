@@ -9,10 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A play is a small cluster whose servers do, in a random order, whatever the rules let them do.
-// Whatever was sent once may arrive late, twice or never. After each step the promises of the
-// package are looked at. What the package leaves to its caller, the play does: journals and their
-// comparison, the epoch's record, leases.
+// A play is a small cluster whose servers take any step the rules allow, in random order. Messages may arrive
+// late, twice or never. The package's guarantees are checked after each step. The play also models the
+// caller's duties: journals and their comparison, the epoch record, and leases.
 
 // bounds is a cluster, and how often the rarer things happen to it.
 type bounds struct {
@@ -47,18 +46,18 @@ type server struct {
 
 // mastership is an epoch from its candidacy on.
 type mastership struct {
-	epoch   record.Epoch
-	at      *server
-	cand    *Candidacy
-	told    []answer // promises under way to the candidate
-	lead    *Leader  // nil before it begins
-	over    bool
-	rosters []Roster // all that were proposed: each may arrive anywhere, any time
-	log     []record.Epoch
-	base    int // the number of the epoch's record
-	acked   map[Server]int
-	done    int // committed
-	leases  map[Server]bool
+	epoch    record.Epoch
+	at       *server
+	cand     *Candidacy
+	promises []answer // promises under way to the candidate
+	lead     *Leader  // nil before it begins
+	over     bool
+	rosters  []Roster // all that were proposed: each may arrive anywhere, any time
+	log      []record.Epoch
+	base     int // the number of the epoch's record
+	acked    map[Server]int
+	done     int // committed
+	leases   map[Server]bool
 }
 
 type answer struct {
@@ -67,8 +66,8 @@ type answer struct {
 }
 
 type play struct {
-	bounds       // what is left of them
-	force   bool // people may force a server
+	bounds       // the remaining budget
+	force   bool // the operator may force a server to lead
 	dice    *rand.Rand
 	servers []*server
 	epochs  []*mastership          // ascending
@@ -112,7 +111,7 @@ func (p *play) say(format string, args ...any) {
 
 func (p *play) String() string { return strings.Join(append(p.steps, "broken: "+p.fault), "\n") }
 
-// run plays some steps, and gives the promise that was broken, or "".
+// run plays some steps and returns the broken guarantee, or "".
 func (p *play) run(steps int) string {
 	for range steps {
 		s, m := p.servers[p.dice.IntN(len(p.servers))], p.epochs[p.dice.IntN(len(p.epochs))]
@@ -132,7 +131,7 @@ func (p *play) run(steps int) string {
 		case n < 92:
 			p.change(m)
 		case n < 94:
-			p.befall(s, m)
+			p.injectFault(s, m)
 		case n < 96:
 			p.miss(s, m)
 		default:
@@ -162,7 +161,7 @@ func (p *play) leased(s *server) bool {
 	return slices.ContainsFunc(p.epochs, func(m *mastership) bool { return m.leases[s.Server] })
 }
 
-// endOlder ends the masterships of s that are older than what it promised.
+// endOlder ends the masterships of s that predate its promise.
 func (p *play) endOlder(s *server) {
 	for _, m := range p.epochs {
 		m.over = m.over || m.at == s && m.epoch.Less(s.reg.Promised)
@@ -187,19 +186,19 @@ func (p *play) add(m *mastership) {
 	slices.SortFunc(p.epochs, func(a, b *mastership) int { return a.epoch.Compare(b.epoch) })
 }
 
-// answer lets s promise, or an earlier promise arrive.
+// answer makes s promise, or delivers an earlier promise.
 func (p *play) answer(s *server, m *mastership) {
 	if m.cand == nil || m.lead != nil || m.over {
 		return
 	}
-	if len(m.told) > 0 && p.dice.IntN(2) == 0 {
-		a := m.told[p.dice.IntN(len(m.told))]
+	if len(m.promises) > 0 && p.dice.IntN(2) == 0 {
+		a := m.promises[p.dice.IntN(len(m.promises))]
 		m.cand.Add(a.by, a.accepted)
 		p.say("%v hears the promise of %v %x", m.epoch, a.by.ID, a.by.Incarnation[0])
 		return
 	}
 	if !s.lost && p.promise(s, m.epoch) {
-		m.told = append(m.told, answer{s.Server, s.reg.Accepted})
+		m.promises = append(m.promises, answer{s.Server, s.reg.Accepted})
 		p.say("%v promises %v", s.ID, m.epoch)
 	}
 }
@@ -249,7 +248,7 @@ func (p *play) accept(s *server, m *mastership) {
 	}
 }
 
-// take gives s the record that it needs next. Where its journal has another one it cuts its tail.
+// take delivers the next record to s, which cuts its tail if that conflicts.
 func (p *play) take(s *server, m *mastership) {
 	if s.lost || s.role != Copy || m.lead == nil || !s.reg.Takes(m.epoch) {
 		return
@@ -329,8 +328,8 @@ func (p *play) change(m *mastership) {
 	p.say("%v proposes .%d: voters %v, in sync %v", m.epoch, next.Number, next.Voters(), next.InSync)
 }
 
-// befall is what nobody decides: a crash, a lost disk, people.
-func (p *play) befall(s *server, m *mastership) {
+// injectFault causes a crash, a lost disk or a forced promotion.
+func (p *play) injectFault(s *server, m *mastership) {
 	switch {
 	case p.crashes > 0 && !m.over:
 		p.crashes--
@@ -350,17 +349,17 @@ func (p *play) befall(s *server, m *mastership) {
 		e := record.Epoch{Counter: s.reg.Promised.Counter + 1, Server: s.ID}
 		own := s.reg.Accepted
 		if !slices.Contains(own.InSync, s.Server) || p.leased(s) || !p.promise(s, e) {
-			return // people would accept a loss
+			return // this would need --accept-loss
 		}
 		p.forces--
-		p.say("people let %v lead alone, %v", s.ID, e)
+		p.say("the operator forces %v to lead alone, %v", s.ID, e)
 		f := &mastership{epoch: e, at: s}
 		p.add(f)
 		p.lead(f, Force(e, s.Server, own, p.dice.Uint64()), s)
 	}
 }
 
-// miss lets a master learn that the life of a server has ended.
+// miss informs a master that an incarnation has ended.
 func (p *play) miss(s *server, m *mastership) {
 	switch {
 	case !s.lost || m.over:
@@ -370,7 +369,7 @@ func (p *play) miss(s *server, m *mastership) {
 	}
 }
 
-// lease lets s promise its master not to promise another epoch, or ends that.
+// lease grants or expires the lease of s to its master.
 func (p *play) lease(s *server, m *mastership) {
 	switch {
 	case !p.leases || m.lead == nil:

@@ -35,8 +35,8 @@ func TestNothingCommittedIsLostInAnyOrderOfSteps(t *testing.T) {
 	}
 }
 
-// A server that did not know that c is out would follow c, once people force it, and cut what
-// was committed without it. Random schedules hardly ever come there.
+// A server unaware of c's exclusion would follow a forced c and cut the records committed without it. Random
+// schedules rarely reach this case.
 func TestChangeIsInForceWhenAllInSyncHaveAcceptedIt(t *testing.T) {
 	var s []Server
 	first := Roster{Epoch: record.Epoch{Counter: 1, Server: record.MustServerID("a")}, Number: 1}
@@ -66,8 +66,8 @@ func TestChangeIsInForceWhenAllInSyncHaveAcceptedIt(t *testing.T) {
 	}
 }
 
-// A server was removed while people had others go on alone. The members agreed on that and forgot the older
-// forks, and when the server was added again it took their side for another one: a split brain by the rules.
+// Regression: a server was removed, and the others forked and pruned their older forks. When it was added
+// again, it reported a false split brain.
 func TestServerThatWasRemovedBeforeAForkFollows(t *testing.T) {
 	a, b := Server{record.MustServerID("a"), record.Incarnation{1}}, Server{record.MustServerID("b"), record.Incarnation{1}}
 	epoch := func(n uint64, s Server) record.Epoch { return record.Epoch{Counter: n, Server: s.ID} }
@@ -89,8 +89,9 @@ func TestServerThatWasRemovedBeforeAForkFollows(t *testing.T) {
 	}
 }
 
-// Whoever comes back as another server is waited for no more. If people then put its data directory back, it votes again.
-func TestLifeThatGoesOnAfterAllIsAskedAgain(t *testing.T) {
+// The master stops waiting for a replaced incarnation. If the operator restores its data directory, it votes
+// again.
+func TestRestoredIncarnationVotesAgain(t *testing.T) {
 	a, b := Server{ID: record.MustServerID("a")}, Server{ID: record.MustServerID("b")}
 	l := Lead(a, Roster{Number: 1, Members: []Member{{a, Copy, true}, {b, Copy, true}}, InSync: []Server{a}})
 	l.Accepted(a, 1)

@@ -7,15 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 )
 
-// Both simulators' operators obey what a status advises, as data: they do what a person does who
-// reads the sentence that package explain makes of it.
+// The operators of both simulators follow status advice as data, just as a person would follow the sentence
+// that package explain renders from it.
 
-// Commands are those of an advice that change something.
+// Commands returns the advised commands that change something.
 func Commands(next []health.Advice) []health.Advice {
 	return slices.DeleteFunc(slices.Clone(next), func(a health.Advice) bool { return !a.Command() })
 }
 
-// Here are the commands that are to be given at the server whose status it is.
+// Here returns the advised commands that run on the advising server.
 func Here(next []health.Advice) []health.Advice {
 	return slices.DeleteFunc(Commands(next), func(a health.Advice) bool { return len(a.At) > 0 || a.Highest })
 }
@@ -25,7 +25,7 @@ func Advises(next []health.Advice, do ...health.Do) bool {
 	return slices.ContainsFunc(next, func(a health.Advice) bool { return slices.Contains(do, a.Do) })
 }
 
-// Restarts reports whether it says to restart the server whose status it is.
+// Restarts reports whether v advises restarting its own server.
 func Restarts(v *replica.View) bool {
 	return slices.ContainsFunc(v.Next, func(a health.Advice) bool {
 		switch a.Do {
@@ -38,5 +38,5 @@ func Restarts(v *replica.View) bool {
 	})
 }
 
-// Serves reports whether clients go on: what is advised then nobody has to do.
+// Serves reports whether the volume serves clients, in which case any advice is optional.
 func Serves(v *replica.View) bool { return v.State == health.Healthy || v.State == health.Degraded }

@@ -11,13 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: net.go, with a frame that is about to leave. Does: turns some of
-// them into the very bytes that would be on the wire and back, so that nothing is
-// shared between two servers and nothing is said that a frame cannot carry; flips
-// bits of others, which the receiver must find. Goes to: the receiver.
+// Comes from: net.go, with an outgoing frame. Does: encodes and decodes some frames, to prove that servers
+// share no memory and every message fits the wire format, and flips bits in others, which the receiver must
+// detect. Goes to: the receiver.
 
-// damaged is what is left of a frame whose bytes were changed on the way: it ends
-// the link.
+// damaged stands for a frame corrupted in transit. It closes the link.
 type damaged struct {
 	wire.Message
 	err error
@@ -27,11 +25,11 @@ type damaged struct {
 // three of a frame's bits (Hamming distance 4 beyond any length that is allowed).
 const flipsMax = 3
 
-// readers are as large as a link's, so that wire.NewReader takes them as they are: to
-// make one for each frame was a third of all that schedules allocate.
+// readers are as large as a link's, so that wire.NewReader reuses them. A new one per frame would be a third
+// of all allocations.
 var readers = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 256<<10) }}
 
-// carry gives what arrives of msg: mostly msg itself.
+// carry returns msg as it arrives, usually unchanged.
 func (s *Sim) carry(n *node, msg wire.Message) wire.Message {
 	r, p := s.dice.bits, &s.prof
 	flip := chance(r, p.corrupt) && !s.calm
@@ -52,7 +50,7 @@ func (s *Sim) carry(n *node, msg wire.Message) wire.Message {
 			s.frame[bit/8] ^= 1 << (bit % 8)
 		}
 	}
-	// Behind a frame whose length was changed there would be the next one.
+	// A corrupted length makes the reader run into the next frame.
 	in := readers.Get().(*bufio.Reader)
 	in.Reset(io.MultiReader(bytes.NewReader(s.frame), s.noise()))
 	f, err := wire.NewReader(in).Next()
@@ -70,7 +68,7 @@ func (s *Sim) carry(n *node, msg wire.Message) wire.Message {
 	return f.Message
 }
 
-// noise is what a reader that waits for too many bytes finds.
+// noise returns the bytes that follow a frame.
 func (s *Sim) noise() io.Reader {
 	return io.LimitReader(zeroes{}, 64)
 }
@@ -84,7 +82,7 @@ func (zeroes) Read(p []byte) (int, error) {
 
 // broken ends a link over which a damaged frame came.
 func (s *Sim) broken(n *node, l *link, from record.ServerID, d damaged) {
-	s.tell(n.i, "a damaged frame from %v ends the link: %v", from, d.err)
+	s.logf(n.i, "a damaged frame from %v ends the link: %v", from, d.err)
 	s.closeSession(n, l.session)
 	n.post(replica.LinkDown{Peer: from, Session: l.session, Reason: d.err.Error()})
 }

@@ -13,25 +13,25 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The calm: no fault strikes any more, and the operator does what status says until every
-// server is healthy, or was not in the stated time.
+// The calm is a schedule's last phase. Faults stop, and the operator follows status advice until every server
+// is healthy or the liveness deadline passes.
 
-// act looks at status in the calm and does what it has been saying for a while.
+// act checks status during the calm and follows advice that has been stable for a while.
 func (o *operator) act(s *Sim) {
 	s.at(int64(operatorLook), event{what: evOperator})
-	for _, n := range s.nodes { // whoever can be repaired is not to be forgotten
+	for _, n := range s.nodes { // try a repair before any exclusion
 		if n.up && n.rep.View(n.now()).State == health.FailedHere {
-			if n.failed++; n.wanting() && n.failed > 2 && o.instead(s, n) {
+			if n.failed++; n.needsRecord() && n.failed > 2 && o.instead(s, n) {
 				return // restarting it does not help
 			}
 			if s.prof.policy == roster.Majority && n.failed > 4 && s.hopeless(n) {
-				// It took over by itself, and only then met the record. Status names
-				// --accept-loss; here the copy of the disk turns up.
-				s.tell(n.i, "its records are found on a copy of the disk")
+				// It took over automatically and only then hit the damaged record. Status advises
+				// --accept-loss; the model finds a backup of the disk instead.
+				s.logf(n.i, "its records are found on a copy of the disk")
 				n.journal.rot = nil
 			}
 			if n.failed > 2 && n.failed%2 == 0 {
-				continue // nor does it always; others need something, too
+				continue // give the other servers a turn
 			}
 			s.crash(n, false)
 			s.at(0, event{what: evStart, n: n.i})
@@ -41,32 +41,32 @@ func (o *operator) act(s *Sim) {
 	if o.restore(s) {
 		return
 	}
-	for i := range s.nodes { // beginning behind whoever was obeyed last: each gets its turn
+	for i := range s.nodes { // round robin
 		n := s.nodes[(o.turn+i)%len(s.nodes)]
 		if !n.up {
 			continue
 		}
 		v := n.rep.View(n.now())
-		d := &o.said[n.i]
+		d := &o.advised[n.i]
 		if o.takeBack(s, n, &v) {
 			return
 		}
 		if _, next := explain.View(&v, nil); next == "" || Serves(&v) || next != d.next {
-			*d = said{next: next}
+			*d = advised{next: next}
 			continue
 		}
 		if d.looks++; d.looks < 3 {
 			continue
 		}
-		*d = said{}
+		*d = advised{}
 		o.turn = int(n.i) + 1
 		o.obey(s, n, &v)
 		return // one thing at a time
 	}
 }
 
-// takeBack ends the trial of a server that status says can be taken back at once: always where it
-// was forgotten as a slow one, which in the model's haste it may be for ever; else now and then.
+// takeBack follows advice to cut a probation short: sometimes, or always if the server was excluded as slow,
+// since with the model's short timeouts it may never pass.
 func (o *operator) takeBack(s *Sim, n *node, v *replica.View) bool {
 	if !Advises(v.Next, health.DoTakeBack) {
 		return false
@@ -79,15 +79,15 @@ func (o *operator) takeBack(s *Sim, n *node, v *replica.View) bool {
 	server := Commands(v.Next)[0].Servers[0]
 	s.marks.note(ntUndone)
 	n.stopped.lefts[index(server)] = 0
-	s.tell(n.i, "forget %v --undo", server)
+	s.logf(n.i, "forget %v --undo", server)
 	n.post(replica.Forget{ID: o.next, Server: server, Undo: true})
 	return true
 }
 
-// obey does what status says is next.
+// obey follows the advice in v.
 func (o *operator) obey(s *Sim, n *node, v *replica.View) {
 	why, next := explain.View(v, nil)
-	s.tell(n.i, "status: %v, %s; next: %s", v.State, why, next)
+	s.logf(n.i, "status: %v, %s; next: %s", v.State, why, next)
 	o.next++
 	list := Commands(v.Next)
 	stop := Advises(v.Next, health.DoStop)
@@ -100,7 +100,7 @@ func (o *operator) obey(s *Sim, n *node, v *replica.View) {
 	}
 	if m != nil && (len(list) == 0 || m.ailed%3 == 0 || stop || s.dice.oper.IntN(2) == 0) {
 		s.marks.note(ntRepaired)
-		s.tell(m.i, "is repaired")
+		s.logf(m.i, "is repaired")
 		s.crash(m, false)
 		s.at(0, event{what: evStart, n: m.i})
 		return
@@ -130,9 +130,8 @@ func (o *operator) obey(s *Sim, n *node, v *replica.View) {
 			return
 		}
 		o.promote, o.node = o.next, n
-		// Where those who knew that n is in sync have lost their data, and no server is
-		// left that is known to be, there is only to accept a loss; the oracle knows
-		// that there is none.
+		// If all servers that knew n to be in sync have lost their data, only --accept-loss remains, although
+		// the oracle knows that nothing is lost.
 		o.tried[n.i]++
 		dead := s.noMaster() && !s.deciding()
 		n.post(replica.Promote{ID: o.next, OldMasterDead: dead && s.complete(n), AcceptLoss: dead && s.complete(n) && !s.better(n) && o.tried[n.i] > 2})
@@ -146,9 +145,9 @@ func (o *operator) obey(s *Sim, n *node, v *replica.View) {
 	}
 }
 
-// insist gives a forget again with the flag that its refusal names, unless another server leads: in the
-// calm all can be seen, and nobody but the operator promotes anybody.
-func (o *operator) insist(s *Sim, n *node, r *replica.Result) {
+// retryForced repeats a refused forget with --force, unless another server leads. In the calm the operator
+// sees all servers, and only the operator promotes.
+func (o *operator) retryForced(s *Sim, n *node, r *replica.Result) {
 	if !s.calm || o.asked.ID != r.ID || !errors.Is(r.Err, replica.ErrNeedsFlag) || s.deciding() || s.leads(n) {
 		return
 	}
@@ -157,8 +156,8 @@ func (o *operator) insist(s *Sim, n *node, r *replica.Result) {
 	n.post(o.asked)
 }
 
-// where is the server at which an advice of n's status is obeyed, nil when none of those it names
-// is up. Of several each gets its turn.
+// where returns the server on which to follow n's advice, or nil if none is up. Several candidates take
+// turns.
 func (s *Sim) where(n *node, a *health.Advice, turn int) *node {
 	if a.Highest {
 		last := record.Seq(0)
@@ -183,7 +182,7 @@ func (s *Sim) where(n *node, a *health.Advice, turn int) *node {
 	return nil
 }
 
-// ailing is the server that a status asks to be repaired, nil when there is none.
+// ailing returns the server that v advises repairing, or nil.
 func (s *Sim) ailing(v *replica.View) *node {
 	for _, a := range v.Next {
 		id := v.Self
@@ -207,7 +206,7 @@ func (o *operator) instead(s *Sim, n *node) bool {
 		return false
 	}
 	for _, m := range s.nodes {
-		if m == n || !m.up || m.broken() || !s.complete(m) || m.wanting() || s.better(m) || !s.member(m) && s.takesOver(n) {
+		if m == n || !m.up || m.broken() || !s.complete(m) || m.needsRecord() || s.better(m) || !s.member(m) && s.takesOver(n) {
 			continue
 		}
 		s.crash(n, false)
@@ -217,29 +216,29 @@ func (o *operator) instead(s *Sim, n *node) bool {
 		if s.prof.careless {
 			o.wildly(o.barring(s, m, "calm"))
 		}
-		s.tell(m.i, "promote instead of %v", n.id)
+		s.logf(m.i, "promote instead of %v", n.id)
 		m.post(replica.Promote{ID: o.next, OldMasterDead: !s.deciding(), AcceptLoss: !s.member(m)})
 		return true
 	}
 	return false
 }
 
-// takesOver reports whether a server that knows itself in sync leads once n is stopped: who promotes one
-// out of sync at that moment makes two masters.
+// takesOver reports whether an in-sync server will take over once n stops. Promoting an out-of-sync one then
+// would create two masters.
 func (s *Sim) takesOver(n *node) bool {
 	return s.prof.policy == roster.Majority && slices.ContainsFunc(s.nodes, func(m *node) bool {
 		return m != n && m.up && inState(&m.journal.durable.hard.State, m.id)
 	})
 }
 
-// deciding reports whether servers may still get on by themselves: until then nothing is
-// asserted behind their backs.
+// deciding reports whether the servers may still recover automatically. The operator forces nothing until
+// then.
 func (s *Sim) deciding() bool {
 	return s.prof.policy == roster.Majority && s.now < s.calmAt+int64(decidingMost)
 }
 
-// unharmed reports whether nothing happened in this schedule that may leave a majority
-// without anyone who has everything, or a disk that has to be repaired.
+// unharmed reports whether this schedule has no fault that could leave a majority without a complete copy or
+// require a disk repair.
 func (s *Sim) unharmed() bool {
 	for _, f := range []fault{fReplace, fRot, fHungDisk, fSickDisk, fStop, fSet, fTwo} {
 		if s.prof.weight[f] > 0 {
@@ -249,21 +248,21 @@ func (s *Sim) unharmed() bool {
 	return s.prof.sick == 0 && s.prof.swap == 0 && s.prof.differ == 0 && !s.prof.init
 }
 
-// noMaster reports whether the server that the newest state names master is none.
+// noMaster reports whether the master of the newest state no longer leads.
 func (s *Sim) noMaster() bool {
 	st, _ := s.newest()
 	m := s.nodes[index(st.Master())]
 	return !m.up || m.rep.View(m.now()).Role != wire.RoleMaster
 }
 
-// leads reports whether another server than n calls itself the master, though its disk may hang.
+// leads reports whether a server other than n acts as master, even with a hung disk.
 func (s *Sim) leads(n *node) bool {
 	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.up && m.rep.View(m.now()).Role == wire.RoleMaster })
 }
 
 // better reports whether n is not in sync and another server is, with everything.
 func (s *Sim) better(n *node) bool {
-	return !s.member(n) && slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.wanting() })
+	return !s.member(n) && slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.needsRecord() })
 }
 
 // complete reports whether n holds everything that was committed.
@@ -283,7 +282,7 @@ func (s *Sim) complete(n *node) bool {
 	return rec != nil && top.holds(last, rec.Sum) || n.journal.durable.last == top.end()
 }
 
-// healthy reports whether every server is, and has everything.
+// healthy reports whether every server is healthy and has applied everything.
 func (s *Sim) healthy() bool {
 	l := s.truth.shown(s.nodes[0])
 	for _, n := range s.nodes {
@@ -317,28 +316,28 @@ func (s *Sim) done() bool {
 		if s.wellAt == 0 {
 			s.wellAt = s.now
 		}
-		// What clients gave up is answered still: frames of it are under way.
+		// Frames for requests that clients abandoned may still be in flight.
 		return s.now > s.wellAt+int64(restMost) || !slices.ContainsFunc(s.nodes, func(n *node) bool { return s.left(n) != "" })
 	}
 	if s.now > s.calmAt+int64(s.calmMost()) {
 		for _, n := range s.nodes {
 			if !n.up {
-				s.tell(n.i, "is down")
+				s.logf(n.i, "is down")
 				continue
 			}
 			v := n.rep.View(n.now())
 			why, next := explain.View(&v, nil)
-			s.tell(n.i, "%v: %s; next: %s", v.State, why, next)
-			s.tell(n.i, "role %v, epoch %v, state %v", v.Role, v.Epoch, v.Config)
-			s.tell(n.i, "last %v, committed %v, applied %v, durable %v", v.Last, v.Committed, v.Applied, v.Durable)
+			s.logf(n.i, "%v: %s; next: %s", v.State, why, next)
+			s.logf(n.i, "role %v, epoch %v, state %v", v.Role, v.Epoch, v.Config)
+			s.logf(n.i, "last %v, committed %v, applied %v, durable %v", v.Last, v.Committed, v.Applied, v.Durable)
 			for _, p := range v.Peers {
-				s.tell(n.i, "  peer %v is %v, %s", p.Server, p.State, p.Reason)
+				s.logf(n.i, "  peer %v is %v, %s", p.Server, p.State, p.Reason)
 			}
 		}
 		for _, c := range s.clients {
-			s.tell(-1, "client %d: %d pending, connected %v", c.i, len(c.pending), c.conn != nil)
+			s.logf(-1, "client %d: %d pending, connected %v", c.i, len(c.pending), c.conn != nil)
 			for _, q := range c.pending {
-				s.tell(-1, "  request %d: %v, in %d copies, sent first at %v", q.id, q.kind, q.copies, time.Duration(q.inv))
+				s.logf(-1, "  request %d: %v, in %d copies, sent first at %v", q.id, q.kind, q.copies, time.Duration(q.inv))
 			}
 		}
 		s.fail("liveness", "not healthy %v after the last fault", s.calmMost())
@@ -346,7 +345,7 @@ func (s *Sim) done() bool {
 	return false
 }
 
-// calmMost is the stated time of liveness of this schedule.
+// calmMost returns this schedule's liveness deadline.
 func (s *Sim) calmMost() time.Duration {
 	if s.prof.careless {
 		return carelessMax
@@ -356,12 +355,12 @@ func (s *Sim) calmMost() time.Duration {
 		most += decidingMost
 	}
 	if s.prof.weight[fHungDisk] > 0 {
-		most += calmForServer // one that has nothing to write shows it only when it joins
+		most += calmForServer // an idle server's hung disk shows only when it joins
 	}
 	return most
 }
 
-// final is what must be true at the end.
+// final checks the invariants at the end of a schedule.
 func (s *Sim) final() {
 	for _, n := range s.nodes {
 		if n.witness() {

@@ -23,13 +23,12 @@ const (
 	failuresMax = 20
 	// restlessEvery: one schedule of so many is a restless one, by its seed.
 	restlessEvery = 5
-	// progressEvery is how often a campaign with -failures says how far it is.
+	// progressEvery is how often a campaign with -failures reports progress.
 	progressEvery = 5 * time.Minute
 )
 
-// TestSchedules plays fresh seeds. A failing one is printed, with what is left of
-// it when it is shortened; with -failures it is written down before anything else
-// is done, and the campaign goes on.
+// TestSchedules plays fresh seeds and prints any that fails, with its minimized form. With -failures it first
+// saves the seed, and then continues.
 func TestSchedules(t *testing.T) {
 	c := &campaign{t: t, began: time.Now(), marks: &Marks{}, first: *fromFlag}
 	if c.first == 0 {
@@ -37,7 +36,7 @@ func TestSchedules(t *testing.T) {
 	}
 	t.Logf("first seed %d", c.first)
 	c.note("# campaign from seed %d", c.first)
-	said := c.began
+	advised := c.began
 	for ; *schedules > 0 && c.played < *schedules || *schedules == 0 && time.Since(c.began) < *lengthFlag; c.played++ {
 		opt := options()
 		opt.Restless = opt.Restless || (c.first+uint64(c.played))%restlessEvery == 0
@@ -56,8 +55,8 @@ func TestSchedules(t *testing.T) {
 				break
 			}
 		}
-		if time.Since(said) > progressEvery {
-			said = time.Now()
+		if time.Since(advised) > progressEvery {
+			advised = time.Now()
 			c.note("# so far %v", c)
 		}
 	}
@@ -65,7 +64,7 @@ func TestSchedules(t *testing.T) {
 	t.Logf("%v\n%v", c, c.marks)
 }
 
-// campaign counts what TestSchedules played.
+// campaign holds the totals of TestSchedules.
 type campaign struct {
 	t      *testing.T
 	began  time.Time
@@ -96,7 +95,7 @@ func (c *campaign) judge(s *Sim) *Failure {
 	return s.failure
 }
 
-// fail notes a failing seed: first that it failed, then what can be found out.
+// fail records a failing seed before it analyzes it.
 func (c *campaign) fail(f *Failure, opt Options) {
 	c.failed++
 	c.note("FAIL %v", f)
@@ -123,9 +122,8 @@ func (c *campaign) note(format string, args ...any) {
 	}
 }
 
-// report is all that is known of a failing seed that was played with opt: the
-// broken rule, what happened last, how to replay it, and what is left of it when
-// it is shortened.
+// report describes a failure: the broken rule, the last events, the replay command and the minimized
+// schedule.
 func report(f *Failure, opt Options) string {
 	replay := func(opt Options) string {
 		line := fmt.Sprintf("go test ./blockrepl/sim -run TestSeed -v -seed %d", f.Seed)
@@ -154,8 +152,8 @@ func report(f *Failure, opt Options) string {
 	return out + "\nshortened: " + replay(short) + "\n" + g.Error()
 }
 
-// shorten looks which faults a failing seed needs, and for how long: what it
-// returns breaks the same rule. nil: nothing can be left out.
+// shorten minimizes the faults and duration that break the same rule. The Failure is nil if nothing can be
+// removed.
 func shorten(f *Failure, opt Options) (Options, *Failure) {
 	var found *Failure
 	try := func(o Options) bool {

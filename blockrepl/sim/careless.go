@@ -10,14 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A careless operator gives the flags that assert something without looking whether
-// it is so, promotes whom a warning named, and resolves a split brain on any side.
-// That loses writes. What it must not do is lose more than was said: at most what
-// the forced mastership's own server does not hold; of what others hold that answer
-// it, exactly the numbers that the report names as missing; and on the kept side of
-// a split brain nothing.
+// A careless operator passes assertion flags without checking, promotes servers despite warnings, and
+// resolves a split brain on any side. That loses writes, but must lose no more than announced: only records
+// that the forced master lacks; of those that responding peers hold, only the range in the report; and
+// nothing on the kept side of a split brain.
 
-// careless gives the command of fault f at n.
+// careless issues the command of fault f on n.
 func (o *operator) careless(s *Sim, f fault, n *node) {
 	if f == fWildLoss || f == fWildDead {
 		o.another(s)
@@ -41,22 +39,21 @@ func (o *operator) careless(s *Sim, f fault, n *node) {
 	}
 }
 
-// acceptLoss is the command.
+// acceptLoss issues promote --accept-loss.
 func (o *operator) acceptLoss(s *Sim, n *node) {
-	s.tell(n.i, "promote --accept-loss")
+	s.logf(n.i, "promote --accept-loss")
 	n.post(replica.Promote{ID: o.next, AcceptLoss: true, OldMasterDead: s.dice.oper.IntN(2) == 0})
 }
 
-// lie is the command that asserts a death.
+// lie issues promote --old-master-dead without checking.
 func (o *operator) lie(s *Sim, n *node) {
 	s.hit(fWildDead, n)
 	o.wildly(o.barring(s, n, "old-master-dead"))
-	s.tell(n.i, "promote --old-master-dead, without a look")
+	s.logf(n.i, "promote --old-master-dead, without a look")
 	n.post(replica.Promote{ID: o.next, OldMasterDead: true})
 }
 
-// leave lets n lack what will be committed, sometimes: it is cut off, the others forget
-// it, and a while later it is promoted all the same, by fault f.
+// leave sometimes makes n miss commits: it is isolated and excluded, and fault f later promotes it anyway.
 func (o *operator) leave(s *Sim, f fault, n *node) bool {
 	r := s.dice.oper
 	st, _ := s.newest()
@@ -68,13 +65,13 @@ func (o *operator) leave(s *Sim, f fault, n *node) bool {
 		return false
 	}
 	s.inflict(fIsolate, n)
-	s.tell(m.i, "forget %v, which is cut off", n.id)
+	s.logf(m.i, "forget %v, which is cut off", n.id)
 	m.post(replica.Forget{ID: o.next, Server: n.id})
 	s.at(int64(peerTimeout)+exp(r, peerTimeout), event{what: evLeft, n: n.i, run: n.run, a: uint64(f)})
 	return true
 }
 
-// left is the promotion of who was left behind.
+// left promotes the server that leave isolated.
 func (o *operator) left(s *Sim, f fault, n *node) {
 	if s.calm || n.broken() {
 		return
@@ -90,8 +87,8 @@ func (o *operator) left(s *Sim, f fault, n *node) {
 	o.acceptLoss(s, n)
 }
 
-// behind is mostly a server that lacks what was committed, where there is one, for by
-// it something is lost; else n.
+// behind prefers a server that lacks committed records, since promoting it loses data. Otherwise it returns
+// n.
 func (s *Sim) behind(n *node) *node {
 	r := s.dice.oper
 	from := r.IntN(len(s.nodes))
@@ -104,8 +101,8 @@ func (s *Sim) behind(n *node) *node {
 	return n
 }
 
-// keep resolves a split brain in favour of n's side, also where others of it may have gone on
-// without n when that loss is accepted.
+// keep resolves a split brain in favour of n's side. With loss it does so even if that side may have excluded
+// n.
 func (o *operator) keep(s *Sim, n *node, loss bool) {
 	if n.rep.View(n.now()).State == health.SplitBrain {
 		s.marks.note(ntSplit)
@@ -115,12 +112,12 @@ func (o *operator) keep(s *Sim, n *node, loss bool) {
 		o.wildly("resolve with a loss")
 	}
 	n.out = !inState(&n.journal.os.hard.State, n.id)
-	s.tell(n.i, "resolve --keep %v, accept loss %v", n.id, loss)
+	s.logf(n.i, "resolve --keep %v, accept loss %v", n.id, loss)
 	n.post(replica.Resolve{ID: o.next, AcceptLoss: loss})
 }
 
-// another notes that a promotion is ordered without a look at others under way. What is
-// asserted of the old master says nothing of a new one: it may lose what that commits.
+// another records that a promotion ignores others in progress. An assertion about the old master does not
+// cover a new one, whose commits may be lost.
 func (o *operator) another(s *Sim) {
 	o.rash = s.now + 6*int64(peerTimeout)
 	if o.promote != 0 && o.dead != nil {
@@ -128,12 +125,12 @@ func (o *operator) another(s *Sim) {
 	}
 }
 
-// wildly notes that the command to come is one whose losses are the operator's.
+// wildly blames the operator for any loss caused by the next command.
 func (o *operator) wildly(why string) {
 	o.wild[o.next] = why
 }
 
-// barring is why, unless a warning names n.
+// barring returns "barred" if a warning names n, and why otherwise.
 func (o *operator) barring(s *Sim, n *node, why string) string {
 	if n.warned && !o.clear(s, n) {
 		return "barred"
@@ -167,7 +164,7 @@ func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 	case why == "resolve":
 		s.marks.note(ntResolved)
 		s.truth.wild[rep.Epoch] = why
-		// One that takes itself for in sync may be out, as its master warned.
+		// A server that believes itself in sync may have been excluded, as its master warned.
 		if n.out || !n.warned && s.prof.suspends() {
 			s.keeps(n)
 		}
@@ -178,14 +175,15 @@ func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 	s.announced(n, rep, why)
 }
 
-// inherits notes that n begins epoch e on the state of a mastership whose losses are the
-// operator's, though that committed nothing: e goes on where it left the others out.
+// inherits extends the blame for a careless epoch that committed nothing to epoch e, if n builds e on its
+// roster.
 func (s *Sim) inherits(n *node, e record.Epoch) {
 	t := &s.truth
 	for _, m := range s.nodes {
 		h := &m.journal.os.hard
 		base := h.State.Epoch
-		// Where n has its first record that will be found; a history may name one that never came.
+		// If n holds that epoch's first record, givenUp finds it. A history may also name an epoch whose
+		// record never arrived.
 		begun := slices.ContainsFunc(n.journal.os.hard.History, func(b wire.EpochStart) bool {
 			return b.Epoch == base && b.First.Seq <= n.journal.os.last.Seq
 		})
@@ -195,7 +193,7 @@ func (s *Sim) inherits(n *node, e record.Epoch) {
 	}
 }
 
-// before are the epochs that n's history names before the one it has just begun.
+// before returns n's epoch history without the epoch it has just begun.
 func (n *node) before() []wire.EpochStart {
 	h := n.journal.os.hard.History
 	return h[:max(0, len(h)-1)]
@@ -211,11 +209,11 @@ func (s *Sim) keeps(n *node) {
 	}
 }
 
-// common is the number through which n's journal is of line l.
+// common returns the last number at which n's journal agrees with l.
 func (s *Sim) common(n *node, l *line) record.Seq {
 	for q := min(l.last(), n.rep.View(n.now()).Last); q > 0; q-- {
 		rec := n.find(q)
-		if rec == nil { // trimmed, which it is where it is committed
+		if rec == nil { // trimmed, and therefore committed
 			return q
 		}
 		if l.holds(q, rec.Sum) {
@@ -225,17 +223,16 @@ func (s *Sim) common(n *node, l *line) record.Seq {
 	return 0
 }
 
-// announced checks that what a promotion loses is what its report says, as far as
-// anyone who answered holds it.
+// announced checks that a promotion's report lists every lost record that a responding server holds.
 func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	lost := false
 	if why == "barred" {
 		s.marks.note(ntBarred)
 		if rep.Needs == "" {
-			return // what that loses was said by the warning
+			return // the warning announced this loss
 		}
 	}
-	var before, loss record.Epoch // the last of its past, and the last over a loss
+	var before, loss record.Epoch // n's previous epoch, and its last epoch that accepted a loss
 	for _, h := range n.before() {
 		if before = h.Epoch; h.Loss {
 			loss = h.Epoch
@@ -246,10 +243,10 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 			continue // given up when that began, if at all
 		}
 		if rep.Needs == "" && l.epoch != before {
-			continue // its own side elected it: another one is not lost by that
+			continue // an election within one side loses nothing on another
 		}
 		if l.epoch.Counter >= rep.Epoch.Counter {
-			continue // it began since: who had heard of it when n asked would have made its epoch a higher one
+			continue // this line began after the survey, or n would have chosen a higher epoch
 		}
 		for q := s.common(n, l) + 1; q <= l.last(); q++ {
 			if l.recs[q-1].Epoch.Less(loss) {
@@ -281,8 +278,7 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	}
 }
 
-// reconcile does in the calm what status says after careless acts: what it says,
-// with the flags that the answers ask for, since nobody else will do it.
+// reconcile follows status advice in the calm after careless commands, adding flags as they become necessary.
 func (o *operator) reconcile(s *Sim, n *node, do health.Do) {
 	switch do {
 	case health.DoPromote:
@@ -295,7 +291,7 @@ func (o *operator) reconcile(s *Sim, n *node, do health.Do) {
 		if barred || tried > 1 {
 			o.wildly(o.barring(s, n, "calm"))
 		}
-		s.tell(n.i, "promote, time %d", tried)
+		s.logf(n.i, "promote, time %d", tried)
 		n.post(replica.Promote{ID: o.next, OldMasterDead: tried > 1, AcceptLoss: tried > 2})
 	case health.DoResolve:
 		split := slices.Clone(s.nodes)

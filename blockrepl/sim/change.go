@@ -7,13 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// server is a node in its present life.
+// server returns the node's current incarnation.
 func (n *node) server() roster.Server {
 	return roster.Server{ID: n.id, Incarnation: n.journal.os.hard.Incarnation(n.incarnation)}
 }
 
-// changing checks a roster when its master takes it for in force: all that are in sync have accepted it
-// durably, with a whole image, and a majority of the voters.
+// changing checks a roster that its master considers in force: a majority of the voters and every in-sync
+// server must have stored it, the latter with a complete image.
 func (s *Sim) changing(n *node) {
 	st, ok := n.rep.InForce()
 	if !ok || st.Compare(&n.roster.Roster) == 0 {
@@ -30,7 +30,7 @@ func (s *Sim) changing(n *node) {
 		if was, ok := st.Member(m.id); ok && m.damaged {
 			accepted = append(accepted, was.Server) // before it lost that
 		} else if d.State.Compare(&st.Roster) >= 0 {
-			accepted = append(accepted, m.server(), was.Server) // perhaps in the life before: that votes no more
+			accepted = append(accepted, m.server(), was.Server) // possibly in an earlier incarnation, which no longer votes
 		} else if inState(st, m.id) {
 			s.fail("a roster is accepted first", "%v puts roster %d of %v into force; %v, which is in sync, has not accepted it", n.id, st.Number, st.Epoch, m.id)
 			return
@@ -40,14 +40,14 @@ func (s *Sim) changing(n *node) {
 			return
 		}
 	}
-	living := slices.DeleteFunc(st.Voters(), func(v roster.Server) bool { return s.nodes[index(v.ID)].server() != v })
-	all := !slices.ContainsFunc(living, func(v roster.Server) bool { return !slices.Contains(accepted, v) })
+	remaining := slices.DeleteFunc(st.Voters(), func(v roster.Server) bool { return s.nodes[index(v.ID)].server() != v })
+	all := !slices.ContainsFunc(remaining, func(v roster.Server) bool { return !slices.Contains(accepted, v) })
 	if have, need := st.Majority(accepted); have < need && !all {
 		s.fail("a roster is accepted first", "%v puts roster %d of %v into force; %d voters have accepted it, %d must", n.id, st.Number, st.Epoch, have, need)
 	}
 }
 
-// accepted reports whether a roster may be in force, as far as disks tell.
+// accepted reports whether a roster may be in force, judging by the disks.
 func (s *Sim) accepted(st *wire.State) bool {
 	var list []roster.Server
 	for _, n := range s.nodes {

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// reqKind is what a client asks for.
+// reqKind is the type of a client request.
 type reqKind uint8
 
 const (
@@ -40,11 +40,11 @@ type request struct {
 	failed bool // answered with an error
 
 	seq    record.Seq   // lowest number that a copy got on the first line, 0: none
-	behind record.Seq   // a trim that got none: the number that it had its place behind
+	behind record.Seq   // for a no-op trim: the number it was ordered after
 	line   *line        // on which it was done
 	floors []record.Seq // reads: for each line, every write answered before has a number up to here
 	before []int64      // reads: for each sector, when the newest write answered before began
-	value  []uint64     // reads: what was seen
+	value  []uint64     // reads: the result
 	mixed  int
 }
 
@@ -62,15 +62,14 @@ type conn struct {
 	gone   bool // the server knows that it is closed
 }
 
-// client writes and reads, a few requests at a time, through one server; it moves
-// to another one when it is sent away or waits too long, with a newer token, and
-// sends again what was not answered.
+// client reads and writes through one server, a few requests at a time. After a disconnect or timeout it
+// moves to another server with a newer token and resends its unanswered requests.
 type client struct {
 	s        *Sim
 	i        int8
 	identity string
 	takeover bool
-	bare     bool // without a token: nobody can tell its connections apart
+	bare     bool // it has no token, so its connections are indistinguishable
 	conn     *conn
 	token    uint64
 	pending  []*request
@@ -85,7 +84,7 @@ func (s *Sim) addClient(i int) {
 	s.at(s.dice.client.Int64N(int64(peerTimeout)), event{what: evClient, n: c.i})
 }
 
-// act is one moment of a client's life.
+// act performs the client's next action.
 func (c *client) act() {
 	s, r := c.s, c.s.dice.client
 	if s.calm && s.now > s.calmAt+int64(s.prof.wind) && len(c.pending) == 0 {
@@ -105,11 +104,11 @@ func (c *client) act() {
 	}
 }
 
-// connect looks for a server and sends again what was not answered.
+// connect picks a server and resends the unanswered requests.
 func (c *client) connect() {
 	s := c.s
 	n := s.nodes[s.dice.client.IntN(len(s.nodes))]
-	if !n.up || s.calm && n.broken() || !n.bears() {
+	if !n.up || s.calm && n.broken() || !n.hasImage() {
 		return
 	}
 	if c.takeover && s.calm && s.now > s.calmAt+int64(s.prof.wind) {
@@ -133,7 +132,7 @@ func (c *client) connect() {
 	k := &conn{id: uint64(len(s.conns)), client: c.i, node: n.i, run: n.run, token: c.token}
 	s.conns = append(s.conns, k)
 	c.conn = k
-	s.tell(n.i, "client %d connects: connection %d, token %d, %d to send again", c.i, k.id, k.token, len(c.pending))
+	s.logf(n.i, "client %d connects: connection %d, token %d, %d to send again", c.i, k.id, k.token, len(c.pending))
 	n.after(s.latency(), event{what: evConn, a: k.id})
 	slices.SortFunc(c.pending, func(a, b *request) int { return int(a.id) - int(b.id) })
 	for _, q := range c.pending {
@@ -148,12 +147,12 @@ func (c *client) leave(why string) {
 		return
 	}
 	c.conn, k.closed = nil, true
-	s.tell(k.node, "client %d leaves connection %d: %s, %d unanswered", c.i, k.id, why, len(c.pending))
+	s.logf(k.node, "client %d leaves connection %d: %s, %d unanswered", c.i, k.id, why, len(c.pending))
 	s.at(exp(s.dice.client, s.prof.fin), event{what: evGone, n: k.node, run: k.run, a: k.id})
 	s.hit(fMove, s.nodes[k.node])
 }
 
-// request makes a new one.
+// request issues a new request.
 func (c *client) request() {
 	s, r := c.s, c.s.dice.client
 	q := &request{id: uint64(len(s.reqs)), client: c.i, inv: s.now, res: math.MaxInt64}
@@ -197,7 +196,7 @@ func (s *Sim) connArrives(ev *event) {
 	n.post(replica.Open{Conn: k.id, Identity: c.identity, Token: k.token, Takeover: c.takeover})
 }
 
-// opArrives is a request at its server.
+// opArrives delivers a request to its server.
 func (s *Sim) opArrives(ev *event) {
 	k, q, n := s.conns[ev.b], s.reqs[ev.a], s.nodes[ev.n]
 	if k.gone {
@@ -227,7 +226,7 @@ type arrival struct {
 	mixed  int
 }
 
-// arrive looks at the image as the shell does, in the connection's own time.
+// arrive checks the image for zeroes, as the shell does in the connection's goroutine.
 func (n *node) arrive(q *request, k *conn) arrival {
 	a := arrival{q: q, k: k, mixed: n.mixed}
 	zero := !slices.ContainsFunc(n.image.val[q.lo:q.lo+q.n], func(v uint64) bool { return v != 0 })
@@ -237,8 +236,7 @@ func (n *node) arrive(q *request, k *conn) arrival {
 	return a
 }
 
-// admit hands operations to the state machine, but for those whose connections
-// the server knows to be closed.
+// admit submits operations to the state machine, except those of connections known to be closed.
 func (n *node) admit(now replica.Time, ops []arrival) {
 	if len(ops) == 0 {
 		return
@@ -309,7 +307,7 @@ func (n *node) complete(done *replica.Completion) {
 	}
 	if done.Err != nil {
 		bad = 1
-		s.tell(n.i, "request %d is refused: %v", q.id, done.Err)
+		s.logf(n.i, "request %d is refused: %v", q.id, done.Err)
 	}
 	s.at(s.latency(), event{what: evReply, n: n.i, p: k.client, a: q.id, b: k.id<<1 | bad})
 }
@@ -337,7 +335,7 @@ func (n *node) abort(id uint64) {
 	n.s.at(n.s.latency(), event{what: evLost, a: id})
 }
 
-// connGone tells the server that a connection is closed.
+// connGone notifies the server of a closed connection.
 func (s *Sim) connGone(ev *event) {
 	k, n := s.conns[ev.a], s.nodes[ev.n]
 	if k.gone {
@@ -350,7 +348,7 @@ func (s *Sim) connGone(ev *event) {
 	}
 }
 
-// connLost tells the client.
+// connLost notifies the client of a closed connection.
 func (s *Sim) connLost(ev *event) {
 	k := s.conns[ev.a]
 	k.closed = true
@@ -368,7 +366,7 @@ func (s *Sim) dropConns(n *node) {
 	}
 }
 
-// read looks at once where the shell does, else waits for a round.
+// read takes the shell's fast path if it can, and otherwise waits for a round.
 func (n *node) read(q *request) {
 	q.mixed = n.mixed
 	if q.kind == reqStale {
@@ -396,7 +394,7 @@ func (n *node) connOf(q *request) uint64 {
 	return 0
 }
 
-// grant gives a round its turn; each read looks when its goroutine comes to it.
+// grant releases a round's reads, each after a scheduling delay.
 func (n *node) grant(round uint64) {
 	for _, id := range n.rounds[round] {
 		n.after(n.s.dice.client.Int64N(int64(300*time.Microsecond)), event{what: evLook, a: id, b: uint64(n.mixed)})
@@ -429,7 +427,7 @@ func (n *node) see(q *request) {
 	if c.conn == nil || c.conn.node != n.i || c.conn.run != n.run {
 		return
 	}
-	if n.app.torn { // it waits, and begins anew
+	if n.app.torn { // retry later
 		if k := n.connOf(q); k != 0 {
 			n.after(int64(peerTimeout/8), event{what: evOp, a: q.id, b: k})
 		}

@@ -9,15 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a start, in some schedules, with a configuration that is not that of the
-// other servers: it names another one as the volume's creator, or one server less. Does:
-// lets one server at a time have such a one until its next start; in the calm none has.
-// Goes to: the state machine's Config, which counts while a server is blank.
+// Comes from: a start, in some schedules. Does: misconfigures one server at a time until its next start, with
+// a different creator or a missing member, but never in the calm. Goes to: the state machine's Config, which
+// matters while a server is blank.
 //
-// A list of one server is none of these: it would make a volume of its own; nor is a list
-// that lacks one where the operator creates the volume: it would be without that one.
+// The member list never shrinks to one server, which would create its own volume. Nor does it shrink in
+// schedules with init, which would create the volume without the missing member.
 
-// config is the replica's.
+// config returns the replica's configuration.
 func (n *node) config() replica.Config {
 	p := &n.s.prof
 	var uuid record.VolumeID
@@ -39,8 +38,7 @@ func (n *node) config() replica.Config {
 	}
 }
 
-// drawTimeout gives the next run its peer_timeout, which the operator may be changing
-// server by server.
+// drawTimeout picks the next run's peer_timeout, as if the operator were changing it server by server.
 func (n *node) drawTimeout() {
 	was := n.timeout
 	n.timeout = peerTimeout
@@ -75,7 +73,7 @@ func (s *Sim) misconfigure(n *node, c *replica.Config) {
 	}
 	s.odd = n
 	s.marks.note(ntDiffer)
-	s.tell(n.i, "is configured with %v, which %v creates", c.Create.MemberIDs(), c.First)
+	s.logf(n.i, "is configured with %v, which %v creates", c.Create.MemberIDs(), c.First)
 }
 
 // configure makes the configurations equal.

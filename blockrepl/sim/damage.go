@@ -6,12 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Comes from: faults.go. Does: takes from a server what it had acknowledged, where the
-// promises say that nothing is lost by it: another one has everything, and somebody is
-// left who can find it out. Goes to: a start on what is left.
+// Comes from: faults.go. Does: destroys acknowledged data on one server, in cases that the product must
+// survive: another server has everything, and some server can detect the loss. Goes to: a restart on the
+// remains.
 
-// loseData takes from a server what it has acknowledged, as long as another
-// server of the in-sync set still has everything.
+// loseData destroys acknowledged data on n, provided that another in-sync server has everything.
 func (s *Sim) loseData(f fault, n *node) {
 	r := s.dice.fault
 	if n.spared > s.now || s.truth.last() == 0 {
@@ -29,27 +28,25 @@ func (s *Sim) loseData(f fault, n *node) {
 	hurt := func(m *node) bool { return m.damaged }
 	blackout := f == fLoseTail && r.IntN(2) == 0 && !slices.ContainsFunc(s.nodes, hurt) && !slices.ContainsFunc(s.nodes, (*node).noting)
 	if blackout {
-		// All lose power, and one disk what it had called durable. Whoever could
-		// remember it has forgotten; the longest journal end is taken all the same,
-		// as long as nobody forces its server out of the set first.
+		// All servers lose power, and one disk loses fsynced records. No peer remembers them, but the longest
+		// tail is still adopted unless its server is excluded by force first.
 		s.quiet = s.now + 6*int64(peerTimeout)
 		for _, m := range s.nodes {
 			m.spared = s.quiet
 		}
 	} else if f != fReplace {
-		// What is remembered of n is durable a moment later only: someone who knows
-		// stays up until then. Without that nobody could find it out.
+		// The peers' memory of n becomes durable a little later. One of them must stay up until then, or the
+		// loss is undetectable.
 		m := s.witness(n)
 		if m == nil {
 			return
 		}
 		if f == fOldCopy && !inState(&n.copyOf.journal.durable.hard.State, m.id) {
-			return // the copy may begin without asking m; nobody could know
+			return // the copy could lead without asking m, undetectably
 		}
 		m.spared = s.now + 3*int64(peerTimeout)
 		if n.markFile.durable.Seq < s.truth.last() || f == fOldCopy {
-			// Its own marks do not tell, so it is found out by others only if they
-			// are there to speak: nothing else goes wrong meanwhile.
+			// Its own marks do not reveal the loss, so its peers must stay reachable: hold back other faults.
 			if !s.sound(n) {
 				return
 			}
@@ -61,16 +58,16 @@ func (s *Sim) loseData(f fault, n *node) {
 	n.damaged = true
 	switch f {
 	case fReplace:
-		s.tell(n.i, "data directory is replaced")
+		s.logf(n.i, "data directory is replaced")
 		n.newData()
 		n.copyOf = nil
 	case fOldCopy:
-		s.tell(n.i, "data directory is restored from a copy that ends at %v", n.copyOf.journal.durable.last)
+		s.logf(n.i, "data directory is restored from a copy that ends at %v", n.copyOf.journal.durable.last)
 		n.restore(n.copyOf)
 		n.copyOf = nil
 	case fLoseTail:
 		from := n.journal.loseTail(1 + r.IntN(10))
-		s.tell(n.i, "journal loses its tail from %v on", from)
+		s.logf(n.i, "journal loses its tail from %v on", from)
 	}
 	for _, m := range s.nodes {
 		if blackout {
@@ -81,18 +78,17 @@ func (s *Sim) loseData(f fault, n *node) {
 	s.at(exp(r, peerTimeout), event{what: evStart, n: n.i})
 }
 
-// noting reports whether n is writing a state down: who is in sync would be another
-// question after a power cut.
+// noting reports whether n is storing a roster, so that a power cut could change the in-sync set.
 func (n *node) noting() bool {
 	os, durable := &n.journal.os.hard, &n.journal.durable.hard
 	return os.State.Epoch != durable.State.Epoch || os.State.Number != durable.State.Number
 }
 
-// unnoticed reports whether n's disk lost what it had called durable, and nobody may
-// have noticed: were n promoted without those who could tell, nobody ever would.
+// unnoticed reports whether n has lost fsynced data, possibly undetected. Promoting it without its peers
+// would hide the loss for good.
 func (s *Sim) unnoticed(n *node) bool { return n.damaged && !s.complete(n) }
 
-// sound reports whether all but n run and everyone hears everyone.
+// sound reports whether all servers but n are running and fully connected.
 func (s *Sim) sound(n *node) bool {
 	for _, m := range s.nodes {
 		if m != n && (!m.up || m.paused || m.unwell()) {
@@ -107,8 +103,8 @@ func (s *Sim) sound(n *node) bool {
 	return s.oper.promote == 0 && s.now >= s.oper.until
 }
 
-// witness is another member that runs and knows of everything that is committed. One that is paused may have
-// yet to hear of an acknowledgement, and can tell nobody of it.
+// witness returns another running member that knows of every commit. A paused one does not qualify: it may
+// have missed an acknowledgement, and cannot report it.
 func (s *Sim) witness(n *node) *node {
 	for _, m := range s.nodes {
 		if m != n && s.member(m) && m.up && !m.paused && !m.unwell() && m.rep.Commit() >= s.truth.last() {
@@ -140,8 +136,8 @@ func (n *node) restore(b *backup) {
 	n.aside = nil // it may be that disk, as it was later
 }
 
-// newest is the newest roster that is in force as far as disks tell, and a newer one that
-// somebody has accepted.
+// newest returns the newest roster in force, judging by the disks, and any newer one that a server has
+// accepted.
 func (s *Sim) newest() (st, proposed *wire.State) {
 	for _, n := range s.nodes {
 		for _, c := range []*wire.State{&n.journal.os.hard.State, &n.journal.durable.hard.State} {
@@ -181,12 +177,12 @@ func (s *Sim) member(n *node) bool {
 	return in(st) && (proposed == nil || in(proposed)) && !n.damaged
 }
 
-// spare reports whether another server holds all that n has acknowledged, and knows
-// that it does: where only n's disk said that it admitted m, nobody is left to tell.
+// spare reports whether another server holds everything n acknowledged and knows itself in sync. An admission
+// stored only on n's disk would be lost with it.
 func (s *Sim) spare(n *node) bool {
 	for _, m := range s.nodes {
 		if m != n && s.member(m) && m.up && !m.unwell() && inState(&m.journal.durable.hard.State, m.id) && s.complete(m) {
-			return !s.wanted(n)
+			return !s.othersNeedRecord(n)
 		}
 	}
 	return false

@@ -9,34 +9,31 @@
 //
 // # Shape
 //
-//	Sim      the heap of events, the dice, the ring of what happened last (sim.go)
-//	node     one server: the state machine and a model of the shell around it (node.go)
-//	journal  stores that become durable later, and what a crash leaves (journal.go)
-//	image    page cache, fsync, torn sectors (image.go)
-//	frames   some as the bytes that they are on the wire, some of those with flipped
-//	         bits (bits.go)
-//	link     sessions in order until cut; some frames may be lost, doubled or
-//	         overtaken (net.go), the sender's cursors (stream.go)
-//	copying  the extents of a resync (resync.go)
-//	client   writes, reads, moves to another server and sends again (client.go)
-//	profile  what a seed decides about a whole schedule (profile.go)
-//	faults   what goes wrong, each by its name (faults.go); servers that lose what they
-//	         had acknowledged (damage.go)
-//	rot      records of a journal that cannot be read any more (rot.go)
-//	flap     links that come and go, or let no record through; for whom writes may stop (flap.go)
-//	sick     images whose fsyncs, writes or reads fail, or that are full (sick.go)
-//	swap     servers that start on another image than their journal speaks of (swap.go)
-//	config   servers whose configuration differs from the others (config.go)
-//	status   says nothing is wrong only when nothing is (status.go)
-//	operator promotes, forgets, stops, by the rules that its commands name (operator.go)
-//	calm     does what status says when the faults are over, until all is well (calm.go)
-//	init     volumes that are created by command, from what an image holds (init.go)
-//	careless an operator who heeds no warning, and what may be lost by it (careless.go)
-//	line     one order of committed records; a second one forks off where the operator
-//	         gave something up (line.go)
-//	change   the in-sync set changes only when enough servers have noted it (change.go)
-//	oracle   what must be true at every moment, and at the end (oracle.go); that memory is
-//	         bounded (held.go)
+//	Sim       the event heap, the random streams and the recent trace (sim.go)
+//	node      one server: the state machine and a model of its shell (node.go)
+//	journal   delayed durability, and the effect of a crash (journal.go)
+//	image     page cache, fsync, torn sectors (image.go)
+//	frames    real encoding of some frames, and bit flips (bits.go)
+//	link      ordered sessions in which some frames may be lost, duplicated or
+//	          reordered (net.go); the sender's cursors (stream.go)
+//	copying   the extents of a resync (resync.go)
+//	client    writes, reads, fails over and resends (client.go)
+//	profile   the parameters that a seed picks for a schedule (profile.go)
+//	faults    the named faults (faults.go); loss of acknowledged data (damage.go)
+//	rot       unreadable journal records (rot.go)
+//	flap      flapping and stalled links, and how long they may block writes (flap.go)
+//	sick      images that fail or are full (sick.go)
+//	swap      servers that start with the wrong image (swap.go)
+//	config    mismatched configurations (config.go)
+//	status    checks that "healthy" is true (status.go)
+//	operator  promotes, excludes and stops servers, as the commands allow (operator.go)
+//	calm      follows status advice after the faults, until all is healthy (calm.go)
+//	init      volumes created by command from an image's content (init.go)
+//	careless  an operator who ignores warnings, and the loss allowed then (careless.go)
+//	line      one order of committed records; an accepted loss forks another (line.go)
+//	change    checks that enough servers accepted each roster in force (change.go)
+//	oracle    the invariants, during a run and at its end (oracle.go); bounded
+//	          memory (held.go)
 //
 // # Running
 //
@@ -52,16 +49,14 @@
 //	go test ./blockrepl/sim -run TestTrace -v -schedules 3000 -compare /tmp/sums [-from SEED]
 //	go test ./blockrepl/sim -run TestTrace -seed N [-restless]     where two versions part
 //
-// In one schedule of five the operator is careless. What is lost then must be what
-// was said: beyond what the forced server itself holds, the report's numbers name
-// all that anyone who answered holds; a kept side of a split brain loses nothing;
-// committed records that are given up are set aside; and when the faults stop, doing
-// what status says makes every server healthy again.
+// In one schedule of five the operator is careless. Any loss must then have been announced: the report lists
+// every record that a responding server holds and the forced one lacks, the kept side of a split brain loses
+// nothing, and abandoned commits are quarantined. Once the faults stop, following status advice must make
+// every server healthy.
 //
 // # Values
 //
-// A sector of the model volume is eight bytes, and its value is the number of the
-// request that wrote it, so that a read tells which write it saw. A request's
-// number also stands in the record's time field, which the state machine carries
-// and never looks at: so the oracle knows zeroes and trims, too.
+// A sector of the model volume is eight bytes and holds the ID of the request that wrote it, so a read
+// reveals which write it saw. The ID is also stored in the record's time field, which the state machine
+// passes through, so the oracle can identify zeroes and trims too.
 package sim

@@ -16,13 +16,13 @@ const (
 	fPower                   // the machine loses power
 	fPause                   // the process stops for a while and does not know it
 	fCut                     // a link is cut
-	fIsolate                 // a server hears nobody and nobody hears it
-	fOneWay                  // one server does not hear another
+	fIsolate                 // a server is isolated in both directions
+	fOneWay                  // traffic between two servers is blocked in one direction
 	fSlowDisk                // fsyncs take long
 	fSickDisk                // a journal fsync fails
 	fReplace                 // the data directory is replaced by an empty one
 	fOldCopy                 // the data directory is an older copy of itself
-	fLoseTail                // the journal loses its last records without a word
+	fLoseTail                // the journal silently loses its last records
 	fNoSpace                 // the journal's room ends for a while
 	fPromote                 // promote, as it is allowed without a flag
 	fOldDead                 // promote --old-master-dead, when it is
@@ -44,17 +44,17 @@ const (
 	fSet                     // on_degraded and keep are changed
 	fHungDisk                // no fsync ends for a while, and the process answers
 	fUneven                  // a server starts with another peer_timeout
-	fRot                     // records of the journal cannot be read any more
-	fTwo                     // two people give commands at two servers at once
-	fSickImage               // the image's disk fails: an fsync, a write, a read, or for want of room
-	fSwapImage               // a server starts on another image than its journal speaks of
+	fRot                     // journal records become unreadable
+	fTwo                     // two operators issue commands on two servers at once
+	fSickImage               // an image fsync, write or read fails, or its disk is full
+	fSwapImage               // a server starts with the wrong image
 	fDiffer                  // a server's configuration is not that of the others
-	fMajority                // the servers decide by themselves who is in sync and who leads
-	fStranded                // a server is cut off together with an operator who obeys its status
-	fPartition               // the servers fall into two groups that do not hear each other
+	fMajority                // on_degraded = majority
+	fStranded                // a server is cut off together with an operator who follows its advice
+	fPartition               // the servers are partitioned into two groups
 	fFullDisk                // a server's disks fill up, and are emptied later
-	fFlap                    // a link comes and goes
-	fChoke                   // no record passes a link; what is behind one waits in vain
+	fFlap                    // a link flaps
+	fChoke                   // a link stalls at the first record
 	fWitness                 // the last server is a witness
 	fMember                  // a server becomes an asynchronous copy, is removed, or a copy again
 	faults
@@ -66,7 +66,7 @@ var faultNames = [faults]string{"crash", "power", "pause", "cut", "isolate", "on
 
 func (f fault) String() string { return faultNames[f] }
 
-// often reports whether f comes too often to look at states.
+// often reports whether f is too frequent to count by server state.
 func (f fault) often() bool { return f >= fLose && f <= fBare }
 
 // commanded reports whether f is an act of the operator.
@@ -83,7 +83,7 @@ func (s *Sim) hit(f fault, n *node) {
 	s.marks.hit(f, n.state())
 }
 
-// strike is the next fault.
+// strike injects the next fault.
 func (s *Sim) strike() {
 	if s.calm {
 		return
@@ -102,7 +102,7 @@ func (s *Sim) strike() {
 	}
 }
 
-// inflict lets fault f meet node n.
+// inflict applies fault f to n.
 func (s *Sim) inflict(f fault, n *node) {
 	r := s.dice.fault
 	if f.commanded() {
@@ -125,13 +125,13 @@ func (s *Sim) inflict(f fault, n *node) {
 	case fPause:
 		s.hit(f, n)
 		n.paused, n.pausedTo = true, max(n.pausedTo, s.now+pick(r, short, long))
-		s.tell(n.i, "is paused for %v", time.Duration(n.pausedTo-s.now))
+		s.logf(n.i, "is paused for %v", time.Duration(n.pausedTo-s.now))
 		n.kick()
 	case fCut:
 		m := s.nodes[r.IntN(len(s.nodes))]
 		if l := s.linkOf[n.i][m.i]; l != nil && l.up[l.end(n.i)] {
 			s.hit(f, n)
-			s.tell(n.i, "link to %v is cut", m.id)
+			s.logf(n.i, "link to %v is cut", m.id)
 			s.at(short, event{what: evLinkDown, n: n.i, run: n.run, a: l.session})
 			s.at(pick(r, 0, short), event{what: evLinkDown, n: m.i, run: m.run, a: l.session})
 			if r.IntN(4) == 0 { // a firewall refuses in its name
@@ -140,7 +140,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		}
 	case fIsolate:
 		s.hit(f, n)
-		s.tell(n.i, "is isolated")
+		s.logf(n.i, "is isolated")
 		for _, m := range s.nodes {
 			if m != n {
 				s.block(n.i, m.i, true)
@@ -152,7 +152,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		m := s.nodes[r.IntN(len(s.nodes))]
 		if m != n {
 			s.hit(f, n)
-			s.tell(n.i, "is not heard by %v", m.id)
+			s.logf(n.i, "is not heard by %v", m.id)
 			s.block(n.i, m.i, true)
 			s.at(long, event{what: evUndo, n: n.i, p: m.i, a: uint64(f)})
 		}
@@ -162,7 +162,7 @@ func (s *Sim) inflict(f fault, n *node) {
 	case fHungDisk:
 		s.hit(f, n)
 		n.hungTo = s.now + pick(r, short, long, 4*long)
-		s.tell(n.i, "disk hangs for %v", time.Duration(n.hungTo-s.now))
+		s.logf(n.i, "disk hangs for %v", time.Duration(n.hungTo-s.now))
 	case fSickDisk:
 		if n.spared > s.now {
 			return
@@ -174,7 +174,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		s.hit(f, n)
 		if k := r.IntN(1 << 10); k%2 == 0 {
 			n.post(replica.Space{Free: int64(k)})
-		} else { // the image has little room, and nobody looks at it again
+		} else { // the image has little room, and is not measured again
 			n.post(replica.Space{Free: s.prof.free, Image: wire.Room{Bytes: replica.SpaceReserve + int64(k), At: n.app.applied}})
 		}
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: uint64(n.run)})
@@ -183,7 +183,7 @@ func (s *Sim) inflict(f fault, n *node) {
 	case fPartition:
 		s.hit(f, n)
 		mask := 1 + r.Uint64N(1<<len(s.nodes)-2)
-		s.tell(n.i, "is parted from others: groups %0*b", len(s.nodes), mask)
+		s.logf(n.i, "is parted from others: groups %0*b", len(s.nodes), mask)
 		s.part(mask, true)
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: mask})
 	case fFlap, fChoke:
@@ -195,8 +195,7 @@ func (s *Sim) inflict(f fault, n *node) {
 	}
 }
 
-// part blocks, or lets through, what goes from one group of servers to the other; those of
-// one group have their bit in mask.
+// part blocks or unblocks traffic between the servers in mask and the rest.
 func (s *Sim) part(mask uint64, blocked bool) {
 	for i := range s.nodes {
 		for j := range s.nodes {
@@ -220,10 +219,10 @@ func (s *Sim) undo(ev *event) {
 				}
 			}
 		}
-		s.tell(n.i, "is heard again")
+		s.logf(n.i, "is heard again")
 	case fPartition:
 		s.part(ev.b, false)
-		s.tell(-1, "the groups hear each other again")
+		s.logf(-1, "the groups hear each other again")
 	case fFlap, fChoke:
 		s.settle(ev)
 	case fSickDisk:
@@ -248,15 +247,15 @@ func (s *Sim) undo(ev *event) {
 	}
 }
 
-// crash ends n's process, and what it and its machine had not made durable.
+// crash kills n's process and discards data that was not durable.
 func (s *Sim) crash(n *node, power bool) {
 	if !n.up {
 		return
 	}
-	if n.filling != nil {
+	if n.initRun != nil {
 		s.marks.note(ntInitCrash)
 	}
-	s.tell(n.i, "crashes (power %v), journal durable %v of %v", power, n.journal.durable.last.Seq, n.journal.os.last.Seq)
+	s.logf(n.i, "crashes (power %v), journal durable %v of %v", power, n.journal.durable.last.Seq, n.journal.os.last.Seq)
 	n.crashImage(power)
 	n.up, n.sickDisk, n.dead, n.ill, n.downAt = false, false, false, false, s.now
 	if n.sick == sickSync || n.sick == sickWrite {
@@ -269,12 +268,11 @@ func (s *Sim) crash(n *node, power bool) {
 	s.oper.crashed(n)
 }
 
-// becalm ends the faults: everything runs and every link is possible, but disks may go
-// on hanging. What is left to do is the operator's. A master whose death was asserted stays down until
-// that command is answered, as its words ask.
+// becalm ends the faults. All servers run and can connect, but disks may still hang, and the rest is up to
+// the operator. A master asserted to be dead stays down until that command returns, as the flag requires.
 func (s *Sim) becalm() {
 	s.calm, s.calmAt = true, s.now
-	s.tell(-1, "the faults stop; last committed is %d", s.truth.last())
+	s.logf(-1, "the faults stop; last committed is %d", s.truth.last())
 	for i := range s.nodes {
 		for j := range s.nodes {
 			s.block(int8(i), int8(j), false)
@@ -285,7 +283,7 @@ func (s *Sim) becalm() {
 		if n.hungTo > s.now && s.dice.rot.IntN(2) == 0 {
 			n.hungTo = math.MaxInt64 // until the operator repairs it
 			s.marks.note(ntHungCalm)
-			s.tell(n.i, "disk goes on hanging")
+			s.logf(n.i, "disk goes on hanging")
 		} else {
 			n.hungTo = 0
 		}
@@ -293,7 +291,7 @@ func (s *Sim) becalm() {
 		n.recover()
 		n.journal.heal(func(p *spot) bool { return p.hard && p.Seq > n.journal.durable.hard.Checkpoint })
 		if n.paused {
-			s.unwellAt = max(s.unwellAt, n.pausedTo) // what waits for it comes then
+			s.unwellAt = max(s.unwellAt, n.pausedTo) // its queued events arrive then
 			n.pausedTo = s.now
 			n.kick()
 		}

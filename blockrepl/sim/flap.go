@@ -10,10 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: faults, as a link that comes and goes, or one that lets no record through, as a path
-// does on which large packets are lost. Does: troubles the same two servers for long; watches for
-// how long, and how often, writes stop for a server that is out of sync or just came back.
-// Goes to: net.go.
+// Comes from: faults.go. Does: makes one link flap for a long time, or stall on records like a path that
+// drops large packets. Checks how long and how often writes block on a server that is out of sync or just
+// readmitted. Goes to: net.go.
 
 // upset begins such a fault between n and another server.
 func (s *Sim) upset(f fault, n *node) {
@@ -26,16 +25,16 @@ func (s *Sim) upset(f fault, n *node) {
 	end := s.now + int64(10*peerTimeout) + r.Int64N(int64(20*peerTimeout))
 	ev := event{what: evUndo, n: n.i, p: m.i, a: uint64(f), b: uint64(end)}
 	if f == fChoke {
-		s.tell(n.i, "no record reaches %v", m.id)
+		s.logf(n.i, "no record reaches %v", m.id)
 		s.choked[n.i][m.i] = true
 		s.at(end-s.now, ev)
 		return
 	}
-	s.tell(n.i, "its link to %v comes and goes", m.id)
+	s.logf(n.i, "its link to %v comes and goes", m.id)
 	s.settle(&ev)
 }
 
-// settle is the end of a fault between two servers, or the next turn of a link that flaps.
+// settle ends a link fault, or toggles a flapping link.
 func (s *Sim) settle(ev *event) {
 	if s.calm {
 		return // which has ended it
@@ -54,17 +53,16 @@ func (s *Sim) settle(ev *event) {
 	}
 }
 
-// stops is what a master's writes stopped for.
+// stops tracks a master's write stalls and exclusions.
 type stops struct {
 	epoch  uint64 // the counter of its mastership
 	commit record.Seq
-	since  int64           // writes wait, and nobody in sync lacks what they wait for; 0: no
-	lefts  [nodesMax]int   // how often it went on without a server by itself
-	leftAt [nodesMax]int64 // when last
+	since  int64           // since when writes have blocked although all in-sync servers have them; 0: they do not
+	lefts  [nodesMax]int   // automatic exclusions per server
+	leftAt [nodesMax]int64 // time of the last one
 }
 
-// stopping checks that no write waits for long for a server that is out of sync: whoever is taken
-// back has shown before that it keeps up.
+// stopping checks that no write waits long for an out-of-sync server, which must pass probation first.
 func (s *Sim) stopping(n *node, v *replica.View) {
 	a := &n.stopped
 	if !v.Serving || v.Committed == v.Last || !s.lacksNothing(n, v) {
@@ -93,11 +91,11 @@ func (s *Sim) lacksNothing(n *node, v *replica.View) bool {
 	return true
 }
 
-// departs checks a server that stops in order: either it knows durably that it is out of the
-// in-sync set, or it has vowed not to be promoted. With a majority the others know it.
+// departs checks that a gracefully stopping server has stored either its exclusion or a vow. Under the
+// majority policy its peers' knowledge suffices.
 func (s *Sim) departs(n *node) {
 	for _, m := range s.nodes {
-		m.stopped.lefts[n.i] = 0 // whoever hears of it takes it back at once
+		m.stopped.lefts[n.i] = 0 // a graceful stop clears the penalty
 	}
 	v, h := n.rep.View(n.now()), &n.journal.durable.hard
 	follows := v.State == health.Healthy || v.State == health.Degraded || v.State == health.CatchingUp
@@ -109,8 +107,8 @@ func (s *Sim) departs(n *node) {
 	}
 }
 
-// leaving checks that a server which leaves the in-sync set again and again is taken back later
-// each time: after the third time it is out for four times peer_timeout at least.
+// leaving checks that a flapping server is readmitted later each time: after its third exclusion it stays out
+// for at least four times peer_timeout.
 func (s *Sim) leaving(n *node, old, st *wire.State) {
 	a := &n.stopped
 	if a.epoch != st.Epoch.Counter {

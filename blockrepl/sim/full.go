@@ -9,12 +9,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the heap, with a server's disks that fill up, a little or to the last byte,
-// also over a restart. Does: tells the state machine what the shell's look at them would,
-// and checks that it numbers nothing then which takes room. Goes to: the state machine, as
-// Space, and as saved.Start.Free.
+// Comes from: the heap. Does: fills a server's disks, nearly or completely and across restarts, and checks
+// that the master then numbers nothing that takes space. Goes to: the state machine, as Space and
+// saved.Start.Free.
 //
-// It has times and dice of its own, as failing images have.
+// Like sick.go, it has its own timers and random stream.
 
 // drawFull decides how often disks fill up in a schedule.
 func (s *Sim) drawFull(opt Options) {
@@ -25,7 +24,7 @@ func (s *Sim) drawFull(opt Options) {
 	}
 }
 
-// fillUp is the next time that disks fill up.
+// fillUp fills a random server's disks.
 func (s *Sim) fillUp() {
 	if s.calm {
 		return
@@ -38,13 +37,13 @@ func (s *Sim) fillUp() {
 		return
 	}
 	s.hit(fFullDisk, n)
-	s.tell(n.i, "disks have %d bytes left, for %v", left, time.Duration(long))
+	s.logf(n.i, "disks have %d bytes left, for %v", left, time.Duration(long))
 	n.full = left
 	n.post(replica.Space{Free: left})
 	s.at(long, event{what: evUndo, n: n.i, a: uint64(fFullDisk)})
 }
 
-// emptied ends that.
+// emptied frees the disks again.
 func (n *node) emptied() {
 	if n.full != 0 && n.up {
 		n.post(replica.Space{Free: n.s.prof.free})
@@ -52,20 +51,20 @@ func (n *node) emptied() {
 	n.full = 0
 }
 
-// roomy checks that a master without room numbers nothing that takes some (rule 11). What
-// it was told by ev itself comes too late for what it numbered before.
-func (s *Sim) roomy(n *node, ev replica.Event, stores []saved.Store) {
+// checkRoom checks that a full master numbers nothing that takes space (rule M11). A Space event applies only
+// to later steps.
+func (s *Sim) checkRoom(n *node, ev replica.Event, stores []saved.Store) {
 	if sp, ok := ev.(replica.Space); ok {
-		n.told = sp.Free
+		n.knownFree = sp.Free
 		return
 	}
-	if len(stores) == 0 || n.told == 0 || n.told >= replica.SpaceReserve || n.rep.View(n.now()).Role != wire.RoleMaster {
-		return // a candidate may fetch what its journal lost of its own records
+	if len(stores) == 0 || n.knownFree == 0 || n.knownFree >= replica.SpaceReserve || n.rep.View(n.now()).Role != wire.RoleMaster {
+		return // a candidate may fetch records that its journal lost
 	}
 	for i := range stores {
 		for _, rec := range stores[i].Records {
 			if rec.Epoch == n.rep.Epoch() && rec.Epoch.Server == n.id && (rec.Kind == record.KindWrite || rec.Kind == record.KindZero) {
-				s.fail("no number without room", "%v numbers %d, a %v, with %d bytes left", n.id, rec.Seq, rec.Kind, n.told)
+				s.fail("no number without room", "%v numbers %d, a %v, with %d bytes left", n.id, rec.Seq, rec.Kind, n.knownFree)
 			}
 		}
 	}

@@ -2,11 +2,10 @@ package sim
 
 import "fmt"
 
-// Memory is bounded: what a state machine holds stays within the bounds that package
-// replica has, or that follow from what its shell has under way; and when all is
-// done, nothing of it is left.
+// These checks prove that memory is bounded. A state machine's queues stay within the limits of package
+// replica or of the shell's work in flight, and are empty at the end.
 
-// holding looks at n now and then.
+// holding checks n's queue lengths periodically.
 func (s *Sim) holding(n *node) {
 	if n.looks++; n.looks%heldEvery != 0 || n.broken() {
 		return
@@ -35,13 +34,12 @@ func (s *Sim) holding(n *node) {
 	}
 }
 
-// left says what n still holds of what was under way, "" for nothing. Reads may be, of
-// clients that went elsewhere; and forwarded changes of which a frame was lost or
-// overtaken, as no network does it within a connection: only the next Forward, or the
-// link's end, tells of it.
+// left describes n's leftover queue entries, or returns "". It tolerates reads of clients that moved away,
+// and forwards stranded by a lost or reordered frame: a real connection does neither, and only the next
+// Forward or the link's end reveals it.
 func (s *Sim) left(n *node) string {
 	if n.in.applied > 0 || n.in.stored > 0 {
-		return "" // its loop will hear of that
+		return "" // its loop has yet to handle those
 	}
 	h := n.rep.InFlight()
 	if s.prof.lose > 0 || s.prof.overtake > 0 {

@@ -9,19 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// image is the model of the backing file: what the page cache shows, what an
-// fsync made durable, and for each sector the values written since, any of which
-// a power cut may leave.
+// image models the backing file: the page cache, the fsynced content, and each sector's values since, any of
+// which may survive a power cut.
 type image struct {
 	size    int // sectors
 	val     [sectorsMax]uint64
 	durable [sectorsMax]uint64
 	since   [sectorsMax][]uint64
-	disk    uint64     // which it is
-	seq     record.Seq // what a reader may take it for
+	disk    uint64     // identifies the disk
+	seq     record.Seq // the last record applied
 	sum     uint64     // that record's header sum
-	clean   uint64     // sectors, as bits: written out in vain, so that val is not to become durable
-	bad     uint64     // likewise: cannot be read until they are written
+	clean   uint64     // bitmap of sectors whose writeback failed, so val will never become durable
+	bad     uint64     // bitmap of sectors that are unreadable until rewritten
 
 	// An fsync under way.
 	snap    [sectorsMax]uint64
@@ -40,7 +39,7 @@ func (m *image) set(i int, v uint64) {
 	m.since[i] = append(m.since[i], v)
 }
 
-// value is what the k-th sector of a record's extent becomes.
+// value returns the value that rec writes to the k-th sector of its extent.
 func value(rec *record.Record, k int) uint64 {
 	if rec.Kind != record.KindWrite {
 		return 0
@@ -103,7 +102,7 @@ type applier struct {
 	target, applied record.Seq
 	busy            bool
 	from, to        record.Seq   // the batch under way
-	early           bool         // it is in the image already, and not yet told
+	early           bool         // it is already in the image, but not yet reported
 	stuck           bool         // at a record that cannot be read
 	torn            bool         // the batch found no room, and is made again; the image is not read meanwhile
 	missed          []record.Seq // that the start could not read
@@ -127,8 +126,8 @@ func (n *node) applyTo(seq record.Seq) {
 	n.applyMore()
 }
 
-// applyMore begins the next batch. Half of the batches are in the image before
-// anyone is told, half after: readers see either.
+// applyMore starts the next batch. Half of the batches reach the image at their start and half at their end,
+// so readers see both timings.
 func (n *node) applyMore() {
 	a := &n.app
 	if a.busy || a.stuck || n.ill || n.dead && n.s.prof.weight[fRot] > 0 || a.target <= a.applied {
@@ -237,7 +236,7 @@ func (n *node) imageSynced(seq, gen uint64) {
 	n.checkpoint(true)
 }
 
-// crash is what a crash leaves of the image: the batch under way in part.
+// crashImage applies a random part of the batch in progress, as a crash would.
 func (n *node) crashImage(power bool) {
 	a := &n.app
 	if a.busy && !a.early {

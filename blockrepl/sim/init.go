@@ -7,33 +7,30 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// In some schedules images hold something before there is a volume, and the
-// operator creates it by init: from what the image of one server holds, empty, or
-// from a file, which takes a while. That server may crash in the middle; then, as
-// long as there is no volume, the command is given again. Whatever comes of it, the
-// volume's first state is what the server's image held when the command was answered.
-// On another server he may begin one too, and call it off: that one's image is written
-// to meanwhile, whoever has the volume by then.
+// In some schedules images start with content, and the operator creates the volume by init: keeping one
+// image's content, zeroing it, or slowly copying a file. After a crash the command is repeated until a volume
+// exists. The volume's initial state must be that image's content when the command returned. The operator may
+// also start and cancel an init on another server, which writes that image even if the volume exists by then.
 
-// initKind is what init gives the image.
+// initKind selects the initial content.
 type initKind uint8
 
 const (
-	initKeep initKind = iota // what it holds
+	initKeep initKind = iota // the image's own
 	initZero
-	initFrom // what a file holds
+	initFrom // a file's
 )
 
-// filling is an init under way, as the shell carries it out.
-type filling struct {
-	kind   initKind
-	step   int    // sectors are filled below
-	id     uint64 // of the command: InitStart, then Init
-	filled bool
-	vain   bool // it is called off before its end
+// initRun models the shell's side of an init in progress.
+type initRun struct {
+	kind     initKind
+	step     int    // number of sectors written
+	id       uint64 // of the command: InitStart, then Init
+	written  bool
+	canceled bool // it will be canceled
 }
 
-// seedImages gives some images content and lets the servers start over a while.
+// seedImages writes content to some images and schedules the init.
 func (s *Sim) seedImages() {
 	r := s.dice.bits
 	for _, n := range s.nodes {
@@ -51,58 +48,58 @@ func (s *Sim) seedImages() {
 	s.at(r.Int64N(int64(2*peerTimeout)), event{what: evInit, n: s.oper.creator.i})
 }
 
-// foreign is a value that no client wrote.
+// foreign returns a value that no client wrote.
 func (s *Sim) foreign(sector int) uint64 {
 	q := &request{id: uint64(len(s.reqs)), lo: sector, n: 1}
 	s.reqs = append(s.reqs, q)
 	return q.id
 }
 
-// ordered gives the command, again and again until there is a volume.
+// ordered repeats the init command until a volume exists.
 func (o *operator) ordered(s *Sim) {
 	n := o.creator
 	s.at(int64(peerTimeout)+exp(s.dice.bits, 2*peerTimeout), event{what: evInit, n: n.i})
 	for _, m := range s.nodes {
 		if !m.journal.os.hard.State.Epoch.IsZero() {
-			// There is one; nobody would create another, but where it is seen at once.
-			if n.up && !n.broken() && n.filling == nil && !n.rep.View(n.now()).Blank && s.dice.bits.IntN(4) == 0 {
+			// The volume exists. Try init only on a server that knows so and will refuse.
+			if n.up && !n.broken() && n.initRun == nil && !n.rep.View(n.now()).Blank && s.dice.bits.IntN(4) == 0 {
 				o.next++
-				n.filling = &filling{id: o.next}
+				n.initRun = &initRun{id: o.next}
 				n.post(replica.InitStart{ID: o.next})
 			}
 			return
 		}
 	}
-	if n.up && !n.broken() && n.filling == nil {
+	if n.up && !n.broken() && n.initRun == nil {
 		n.beginInit(initKind(s.dice.bits.IntN(3)), false)
 	}
-	if m := s.nodes[s.dice.bits.IntN(len(s.nodes))]; m != n && m.up && !m.broken() && m.filling == nil {
+	if m := s.nodes[s.dice.bits.IntN(len(s.nodes))]; m != n && m.up && !m.broken() && m.initRun == nil {
 		m.beginInit(initFrom, true)
 	}
 }
 
-// beginInit is the command at its server.
-func (n *node) beginInit(kind initKind, vain bool) {
+// beginInit starts an init on n.
+func (n *node) beginInit(kind initKind, canceled bool) {
 	o := &n.s.oper
-	if !n.rep.View(n.now()).Blank || !vain && n.s.beingCreated() {
+	if !n.rep.View(n.now()).Blank || !canceled && n.s.beingCreated() {
 		return
 	}
 	o.next++
-	n.filling = &filling{kind: kind, id: o.next, vain: vain}
+	n.initRun = &initRun{kind: kind, id: o.next, canceled: canceled}
 	n.s.hit(fInit, n)
-	n.s.tell(n.i, "init, kind %d", kind)
+	n.s.logf(n.i, "init, kind %d", kind)
 	n.post(replica.InitStart{ID: o.next})
 }
 
-// beingCreated reports whether somebody creates the volume: two people who do so in the same
-// moment, on servers that do not hear each other, are not what is tried here.
+// beingCreated reports whether a real init is running. Concurrent inits on servers that cannot reach each
+// other are out of scope.
 func (s *Sim) beingCreated() bool {
-	return slices.ContainsFunc(s.nodes, func(n *node) bool { return n.filling != nil && !n.filling.vain })
+	return slices.ContainsFunc(s.nodes, func(n *node) bool { return n.initRun != nil && !n.initRun.canceled })
 }
 
-// fill is a step of an init.
-func (n *node) fill() {
-	f, r := n.filling, n.s.dice.bits
+// stepInit writes the next sectors of an init.
+func (n *node) stepInit() {
+	f, r := n.initRun, n.s.dice.bits
 	if f == nil || n.ill {
 		return
 	}
@@ -118,29 +115,29 @@ func (n *node) fill() {
 		f.step++
 	}
 	if f.step < n.image.size {
-		n.after(exp(r, 10*time.Millisecond), event{what: evFill})
+		n.after(exp(r, 10*time.Millisecond), event{what: evInitStep})
 		return
 	}
 	n.image.beginSync()
 	n.image.endSync()
-	if f.vain {
-		n.s.tell(n.i, "init is called off")
-		n.filling = nil
+	if f.canceled {
+		n.s.logf(n.i, "init is called off")
+		n.initRun = nil
 		n.post(replica.InitEnd{})
 		return
 	}
 	n.s.oper.next++
-	f.id, f.filled = n.s.oper.next, true
+	f.id, f.written = n.s.oper.next, true
 	n.post(replica.Init{ID: f.id})
 }
 
-// initialized hears the answer.
+// initialized handles the result of InitStart or Init.
 func (s *Sim) initialized(n *node, err error) {
-	if err == nil && !n.filling.filled {
-		n.after(int64(time.Millisecond), event{what: evFill})
+	if err == nil && !n.initRun.written {
+		n.after(int64(time.Millisecond), event{what: evInitStep})
 		return
 	}
-	n.filling = nil
+	n.initRun = nil
 	if err != nil {
 		s.marks.note(ntInitRefused)
 		return

@@ -13,7 +13,7 @@ import (
 
 var errDisk = errors.New("the model disk fails")
 
-// content is what a journal holds of the volume.
+// content is one view of a journal.
 type content struct {
 	first  record.Seq // lowest number kept; last.Seq+1 when none is
 	last   record.Pos
@@ -23,21 +23,21 @@ type content struct {
 	memory []wire.Memory
 }
 
-// journal has two views: os is what the process wrote, durable what would surely
-// be there after a crash; pending lies between, in order.
+// journal has two views: os holds everything written, and durable the part sure to survive a crash. pending
+// is the difference, in order.
 type journal struct {
 	os, durable content
 	pending     []saved.Store
-	trims       []record.Seq // beside pending: trimmed behind that store; 0: not
+	trims       []record.Seq // parallel to pending: the trim that followed each store, or 0
 	syncing     bool
-	rot         []spot // what cannot be read
+	rot         []spot // unreadable records
 }
 
 func newJournal() journal {
 	return journal{os: content{first: 1}, durable: content{first: 1}}
 }
 
-// get gives a kept record, nil if it is not kept.
+// get returns a kept record, or nil.
 func (c *content) get(q record.Seq) *record.Record {
 	if q < c.first || q > c.last.Seq {
 		return nil
@@ -45,7 +45,7 @@ func (c *content) get(q record.Seq) *record.Record {
 	return c.recs[q-c.first]
 }
 
-// sumAt is the header sum of a number, zero when it is not known.
+// sumAt returns a record's header sum, or zero if it is unknown.
 func (c *content) sumAt(q record.Seq) uint64 {
 	if q == c.last.Seq {
 		return c.last.Sum
@@ -59,7 +59,7 @@ func (c *content) sumAt(q record.Seq) uint64 {
 	return 0
 }
 
-// lookUp is the header sum of a number as the disk tells it, zero when it does not.
+// lookUp is like sumAt, but returns zero if damage hides the sum.
 func (j *journal) lookUp(q record.Seq) uint64 {
 	if j.spotAt(q) != nil && j.spotAt(q+1) != nil {
 		return 0
@@ -124,8 +124,7 @@ func (j *journal) write(st saved.Store) {
 	j.trims = append(j.trims, 0)
 }
 
-// trim drops records. After a crash those may be back whose trim was behind the
-// last durable store.
+// trim drops records. A crash may undo a trim issued after the last durable store.
 func (j *journal) trim(through record.Seq) {
 	j.os.trim(through)
 	if k := len(j.trims); k > 0 {
@@ -148,7 +147,7 @@ func (j *journal) durableThrough(store uint64) {
 	j.trims = slices.Delete(j.trims, 0, k)
 }
 
-// crash leaves what is durable and a random part of what was being written, in order.
+// crash keeps the durable stores and a random prefix of the pending ones.
 func (j *journal) crash(r *rand.Rand) {
 	if len(j.pending) > 0 {
 		if k := r.IntN(len(j.pending) + 1); k > 0 {
@@ -175,7 +174,7 @@ func (j *journal) loseTail(k int) record.Seq {
 	return first
 }
 
-// saved is what a start finds.
+// saved returns the state loaded at startup.
 func (j *journal) saved() saved.Start {
 	c := &j.os
 	s := saved.Start{Hard: c.hard, First: c.first, Last: c.last, Table: c.table, Memory: slices.Clone(c.memory)}
@@ -193,7 +192,7 @@ func (j *journal) saved() saved.Start {
 			if hole {
 				s.Sums = s.Sums[:0]
 			}
-			s.Sums, hole = append(s.Sums, 0), true // the next record says which
+			s.Sums, hole = append(s.Sums, 0), true // the next record's Prev supplies it
 			if q > c.table.AsOf {
 				s.Missed = append(s.Missed, q)
 			}

@@ -12,8 +12,7 @@ const (
 	// schedule is long.
 	peerTimeout = 200 * time.Millisecond
 
-	// stopMost is for how long a server that stops waits to be let go: as the product's, three times
-	// the usual peer_timeout.
+	// stopMost is the timeout of a graceful stop: three times peer_timeout, as in the product.
 	stopMost = 3 * peerTimeout
 
 	// eventsMax bounds a schedule; beyond it the run fails as one that never ends.
@@ -28,35 +27,32 @@ const (
 	// pendingMax bounds the unanswered requests of a client.
 	pendingMax = 6
 
-	// heldEvery is after how many rounds of its loop a server's memory is looked at.
+	// heldEvery is the number of loop rounds between memory checks.
 	heldEvery = 16
-	// statusEvery is how often a server's status is looked at, statusLate how many
-	// peer_timeouts it may be behind.
+	// statusEvery is the interval between status checks. Status may lag by statusLate peer_timeouts.
 	statusEvery = peerTimeout / 2
 	statusLate  = 4
 	// patienceMax is how many peerTimeouts a client may wait in a healthy volume.
 	patienceMax = 10
 
-	// heldOpsMax, heldLookupsMax and heldSamplesMax bound what a state machine holds of
-	// clients' changes, of questions for old sums (for each server), and of its journal's
-	// length: thrice what schedules brought about.
+	// heldOpsMax, heldLookupsMax and heldSamplesMax bound a state machine's client changes, lookups per
+	// server, and size samples. Each is three times the maximum observed.
 	heldOpsMax, heldLookupsMax, heldSamplesMax = 300, 3, 300
 
-	// calmMax is the stated time of liveness: after the last fault, with every
-	// server running and every link possible, and with the operator doing what
-	// status asks for, every server is healthy before it has passed. Of more than two
-	// servers each may have to be forgotten by itself, one status after another.
+	// calmMax is the liveness deadline: with all servers up and reachable and the operator following status
+	// advice, every server must be healthy this long after the last fault. Each server beyond two adds
+	// calmForServer, since it may need its own forget.
 	calmMax       = 12 * time.Second
 	calmForServer = 4 * time.Second
-	// restMost is how long a healthy cluster may still hold something of what was under way.
+	// restMost is how long a healthy cluster may take to drain its queues.
 	restMost = 10 * peerTimeout
 	// carelessMax is calmMax where the operator was careless, who has more to repair.
 	carelessMax = 30 * time.Second
-	// decidingMost is how long the operator leaves it to a majority of the servers to get on.
+	// decidingMost is how long the operator waits for a majority to recover automatically.
 	decidingMost = 6 * time.Second
-	// leadingMost is how long a master may lead without having been heard by all.
+	// leadingMost is how long a new master may take to become known to all servers.
 	leadingMost = 2 * time.Second
-	// strandedLook is how often an operator looks at a server with which he is cut off.
+	// strandedLook is the interval between a stranded operator's status checks.
 	strandedLook = peerTimeout / 2
 	// operatorLook is how often the operator looks at status in the calm.
 	operatorLook = 3 * peerTimeout

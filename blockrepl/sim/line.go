@@ -5,9 +5,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// line is one order of committed records, as the oracle saw it come about, and what
-// clients were told of it. By the rules there is one; a second one forks off it
-// only where the operator was told what that loses, and did it all the same.
+// line is one order of committed records as observed by the oracle, with the replies to clients. Normally
+// there is one. Another may fork off only if the operator accepted an announced loss.
 type line struct {
 	index  int          // in truth.lines
 	parent *line        // it forked off; nil for the first
@@ -22,7 +21,7 @@ type line struct {
 	done   record.Seq   // every write answered so far has a number up to here
 }
 
-// opKey names one operation of one server's client: it is numbered once (rule 8).
+// opKey identifies a client operation, which must be numbered at most once (rule M8).
 type opKey struct {
 	origin                record.ServerID
 	attachment, operation uint64
@@ -49,7 +48,7 @@ func (l *line) holds(q record.Seq, sum uint64) bool {
 	return q == 0 || q <= l.last() && l.recs[q-1].Sum == sum
 }
 
-// at is a sector's value after number q.
+// at returns a sector's value after number q.
 func (l *line) at(sector int, q record.Seq) uint64 {
 	v := l.vers[sector]
 	for i := len(v) - 1; i >= 0; i-- {
@@ -60,7 +59,7 @@ func (l *line) at(sector int, q record.Seq) uint64 {
 	return 0
 }
 
-// seqOf is the lowest number that a copy of q has, zero when none has one.
+// seqOf returns the lowest number of any copy of q, or zero.
 func (l *line) seqOf(q *request) record.Seq {
 	if l.seqs == nil {
 		return q.seq
@@ -100,12 +99,12 @@ func (l *line) add(s *Sim, rec *record.Record) {
 	}
 }
 
-// branch is a new line that equals l through number p.
+// branch returns a new line that equals l through number p.
 func (l *line) branch(s *Sim, p record.Seq) *line {
 	b := &line{parent: l, fork: p, ops: map[opKey]record.Seq{}, seqs: map[uint64]record.Seq{}, size: s.prof.sectors}
 	for i := range l.vers {
 		if v := l.vers[i]; len(v) > 0 && v[0].seq == 0 {
-			b.vers[i] = append(b.vers[i], v[0]) // what was there before the first record
+			b.vers[i] = append(b.vers[i], v[0]) // the initial content
 		}
 	}
 	for _, rec := range l.recs[:p] {
@@ -115,7 +114,7 @@ func (l *line) branch(s *Sim, p record.Seq) *line {
 	return b
 }
 
-// holding finds the line that a number of n's belongs to: its own where that does.
+// holding returns the line that contains a record, preferring n's own.
 func (t *truth) holding(n *node, q record.Seq, sum uint64) *line {
 	if n.line.holds(q, sum) {
 		return n.line
@@ -128,8 +127,8 @@ func (t *truth) holding(n *node, q record.Seq, sum uint64) *line {
 	return nil
 }
 
-// lost reports whether what n sets aside, through number last, was committed, and is
-// not what the master that it follows from now on holds under those numbers.
+// lost reports whether n quarantines a committed record, through number last, that differs from its new
+// master's.
 func (t *truth) lost(n *node, st *saved.Store, last record.Seq) bool {
 	if len(t.lines) == 1 || st.Hard == nil || index(st.Hard.Following.Server) < 0 {
 		return false
@@ -169,8 +168,8 @@ func (t *truth) top() *line {
 
 func (t *truth) last() record.Seq { return t.top().last() }
 
-// forked makes a new line: master n commits rec under a number that is taken
-// where its line is. nil: that loses what nobody gave up.
+// forked starts a new line because master n commits rec under a number already taken. It returns nil if the
+// operator never accepted that loss.
 func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *line {
 	// Where do they part?
 	from, p, prev := n.line, rec.Seq-1, rec.Prev
@@ -203,7 +202,7 @@ func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *line {
 		t.lines = t.lines[:b.index]
 		return nil
 	}
-	t.s.tell(n.i, "goes on alone: its line parts from the other after number %d; there it ends at %d", p, from.last())
+	t.s.logf(n.i, "goes on alone: its line parts from the other after number %d; there it ends at %d", p, from.last())
 	t.s.marks.note(ntFork)
 	return b
 }
@@ -216,8 +215,7 @@ func (t *truth) part(l *line, p record.Seq) *line {
 	return b
 }
 
-// givenUp reports whether a mastership among records began by an act whose loss
-// the operator was told, or went on by one.
+// givenUp reports whether any epoch in recs began or continued by a command whose loss was announced.
 func (t *truth) givenUp(recs []*record.Record) bool {
 	for _, rec := range recs {
 		if rec.Kind == record.KindEpoch && t.wild[rec.Epoch] != "" || t.alone[rec.Epoch] {
@@ -227,7 +225,7 @@ func (t *truth) givenUp(recs []*record.Record) bool {
 	return false
 }
 
-// begin notes what a read must see.
+// begin records the writes that a read must see.
 func (t *truth) begin(q *request) {
 	for _, l := range t.lines {
 		q.floors = append(q.floors, l.done)
@@ -235,8 +233,8 @@ func (t *truth) begin(q *request) {
 	q.before = append(q.before, t.newest[q.lo:q.lo+q.n]...)
 }
 
-// floor is the lowest number that read q may see on line l: every write that was
-// answered before it began, and is of that line, has a number up to there.
+// floor returns the lowest number that read q may see on l: that of the last write completed there before q
+// began.
 func (q *request) floor(l *line) record.Seq {
 	if l.index < len(q.floors) {
 		return q.floors[l.index]

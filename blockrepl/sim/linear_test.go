@@ -39,8 +39,7 @@ var register = (&porcupine.NondeterministicModel{
 // each doubles the checker's work.
 const looseMax = 8
 
-// windowOps is how many operations on a sector porcupine is given: its work grows
-// quickly with what overlaps.
+// windowOps bounds the operations per sector passed to porcupine, whose cost grows quickly with concurrency.
 const windowOps = 80
 
 // judgeEvery: of so many schedules of a campaign one is judged by porcupine, too.
@@ -50,8 +49,8 @@ const judgeEvery = 50
 // counts as undecided, and is no failure.
 const judgeFor = time.Second
 
-// TestReadsAndWritesAreLinearizable judges what clients saw by a checker that
-// knows nothing of numbers, as an independent word beside the oracle's.
+// TestReadsAndWritesAreLinearizable checks the clients' observations independently of the oracle, with a
+// checker that knows no record numbers.
 func TestReadsAndWritesAreLinearizable(t *testing.T) {
 	checked := 0
 	for seed := uint64(500); seed < 540; seed++ {
@@ -73,9 +72,8 @@ func TestReadsAndWritesAreLinearizable(t *testing.T) {
 	t.Logf("%d operations", checked)
 }
 
-// judge looks at the histories of all sectors as they were at the end of a run, and notes
-// a failure. It gives how many operations it looked at, and whether it could decide about
-// all. Where the operator gave up committed records there is no one history.
+// judge checks every sector's history after a run. It returns the number of operations checked and whether
+// all checks were conclusive. Runs that abandoned committed records have no single history and are skipped.
 func (s *Sim) judge() (ops int, decided bool) {
 	if len(s.truth.lines) > 1 {
 		return 0, true
@@ -111,8 +109,7 @@ func (s *Sim) window(sector int) []porcupine.Operation {
 	}
 }
 
-// history is what clients did to one sector and saw of it, from the beginning
-// until most have begun. A change whose answer did not come has no end.
+// history returns up to most of the first operations on a sector. An unanswered change never ends.
 func (s *Sim) history(sector, most int) []porcupine.Operation {
 	var touching []*request
 	for _, q := range s.reqs[1:] {
@@ -126,7 +123,7 @@ func (s *Sim) history(sector, most int) []porcupine.Operation {
 		until = touching[most].inv
 	}
 	var ops []porcupine.Operation
-	if v := s.truth.lines[0].at(sector, 0); v != 0 { // what the volume was created with
+	if v := s.truth.lines[0].at(sector, 0); v != 0 { // the initial content
 		ops = append(ops, porcupine.Operation{Call: -2, Return: -1, Input: registerOp{value: v}})
 	}
 	for _, q := range touching {

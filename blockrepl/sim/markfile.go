@@ -5,7 +5,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// mark is the second local file (rule 10): what was durable when it was noted.
+// mark models the marks file (rule M10), a second record of how far the journal was durable.
 type mark struct {
 	durable   record.Pos
 	following record.Epoch

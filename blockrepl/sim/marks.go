@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// state is what a server was doing when a fault met it.
+// state is a server's activity when a fault hits it.
 type state uint8
 
 const (
@@ -32,15 +32,14 @@ const (
 var stateNames = [states]string{"down", "blank", "lost", "redo", "following", "catch-up", "resync", "candidate",
 	"starting", "serving", "writing", "changing", "suspended", "failed"}
 
-// Marks count which fault met a server in which state, so that a run shows what
-// it tried and not only that it passed.
+// Marks counts faults by server state, to show a run's coverage and not only that it passed.
 type Marks struct {
 	count  [faults][states]int
-	frames [faults]int // of the faults that come too often to look at states
+	frames [faults]int // for faults too frequent to count by state
 	things [notables]int
 }
 
-// notable is something that a schedule brought about.
+// notable is a rare outcome worth counting.
 type notable uint8
 
 const (
@@ -56,29 +55,29 @@ const (
 	ntInitRefused                // init was refused
 	ntInitCrash                  // the server crashed in the middle of init
 	ntMended                     // a record was fetched again from another server
-	ntUnreadable                 // nobody had a record that was to be sent
-	ntFailedRead                 // nobody had a record that was to be applied
+	ntUnreadable                 // no server had a record that was to be sent
+	ntFailedRead                 // no server had a record that was to be applied
 	ntSecond                     // the second of two promotions at once was carried out
 	ntHungCalm                   // a disk hung until it was repaired
-	ntRepaired                   // the operator did so because status said it
+	ntRepaired                   // the operator repaired a disk on status advice
 	ntImageSync                  // an fsync of an image failed
-	ntCopyLost                   // one of what a resync had copied
+	ntCopyLost                   // an fsync of resynced data failed
 	ntImageWrite                 // a write to an image failed
 	ntImageFull                  // an image had no room for one
 	ntImageRead                  // an image could not be read, and its server failed
-	ntReadTold                   // a client was told that its read failed
+	ntReadError                  // a client received a read error
 	ntBlind                      // a resync waited for sectors that could not be read
 	ntDiffer                     // a server started with another configuration than the others
 	ntTakenOver                  // a server took over by itself
 	ntLeftOut                    // a majority went on without a server by itself
-	ntObeyed                     // an operator who was cut off did what a status said
+	ntObeyed                     // a stranded operator followed status advice
 	ntAided                      // the operator had to help a volume that a majority decides for
 	ntFullOut                    // a majority went on without a server that had no room
 	ntFullOver                   // a master without room asked another server to take over
-	ntShed                       // kept records were given up for want of room
-	ntStarved                    // a slave took no records for want of room
+	ntShed                       // kept records were dropped to free space
+	ntStarved                    // a full slave refused records
 	ntIdle                       // a trim was answered without a record
-	ntUndone                     // the operator took a server back that was on a long trial
+	ntUndone                     // the operator cut a long probation short
 	notables
 )
 
@@ -93,8 +92,8 @@ func (m *Marks) note(t notable) { m.things[t]++ }
 
 func (m *Marks) hit(f fault, st state) { m.count[f][st]++ }
 
-// must are the meetings that any run of some size has to bring about: every fault of
-// a machine with a server in every state, and every other fault at least once.
+// must lists the combinations that any large run must cover: every machine fault in every server state, and
+// every other fault at least once.
 var must = func() (list [faults][states]bool) {
 	for _, f := range []fault{fCrash, fPower, fPause, fIsolate} {
 		for st := stBlank; st < stFailed; st++ {
@@ -138,7 +137,7 @@ var must = func() (list [faults][states]bool) {
 	return list
 }()
 
-// missing are the meetings of must that did not come about.
+// missing returns the required combinations that did not occur.
 func (m *Marks) missing() []string {
 	var out []string
 	for f := range faults {
@@ -161,7 +160,7 @@ func (m *Marks) missing() []string {
 	return out
 }
 
-// String is a table.
+// String formats the counts as a table.
 func (m *Marks) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%-10s", "")
@@ -188,7 +187,7 @@ func (m *Marks) String() string {
 	return b.String()
 }
 
-// state names what the node is doing, for the marks.
+// state classifies the node's current activity.
 func (n *node) state() state {
 	if !n.up {
 		return stDown

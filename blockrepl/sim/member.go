@@ -6,11 +6,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// In some schedules the last server is a witness, and people change who belongs to the volume: a server
-// becomes an asynchronous copy, or is removed, while the others go on. In the calm all that hold data are made
-// copies again.
+// In some schedules the last server is a witness, and the operator makes servers asynchronous or removes them
+// under load. In the calm every server but the witness becomes a copy again.
 
-// drawMembers decides about that, with dice of its own.
+// drawMembers makes those choices from its own random stream.
 func (s *Sim) drawMembers(opt Options) {
 	r, p := s.dice.member, &s.prof
 	p.witness = p.nodes > 2 && !p.init && chance(r, 0.2) && !opt.off(fWitness)
@@ -23,14 +22,14 @@ func (s *Sim) drawMembers(opt Options) {
 // witness reports whether n is to hold no data.
 func (n *node) witness() bool { return n.s.prof.witness && int(n.i) == n.s.prof.nodes-1 }
 
-// bears reports whether n has an image of the volume as far as it knows: clients find others only there.
-func (n *node) bears() bool {
+// hasImage reports whether n believes it holds an image of the volume. Clients connect only to such servers.
+func (n *node) hasImage() bool {
 	h := &n.journal.os.hard
 	m, ok := h.State.Member(n.id)
 	return h.State.IsZero() && !n.witness() || ok && m.Role != roster.Witness
 }
 
-// members changes what a server is, at the newest master.
+// members changes a random server's role through the newest master.
 func (o *operator) members(s *Sim) {
 	r := s.dice.member
 	st, proposed := s.newest()
@@ -44,11 +43,11 @@ func (o *operator) members(s *Sim) {
 	}
 	role := pick(r, roster.Copy, roster.Copy, roster.Async, 0)
 	s.hit(fMember, n)
-	s.tell(n.i, "make %v role %v", m.id, role)
+	s.logf(n.i, "make %v role %v", m.id, role)
 	n.post(replica.Member{ID: o.next, Server: m.id, Role: role, OneCopy: true})
 }
 
-// restore makes a server a copy again in the calm; false: all are.
+// restore makes one server a copy again in the calm, and reports whether it did.
 func (o *operator) restore(s *Sim) bool {
 	st, proposed := s.newest()
 	if s.prof.weight[fMember] == 0 || st.IsZero() || proposed != nil {
@@ -58,7 +57,7 @@ func (o *operator) restore(s *Sim) bool {
 	if !n.up {
 		return false
 	}
-	if v := n.rep.View(n.now()); !v.Serving || v.State == health.Suspended { // people see to that first
+	if v := n.rep.View(n.now()); !v.Serving || v.State == health.Suspended { // the operator fixes that first
 		return false
 	}
 	for _, m := range s.nodes {
@@ -66,7 +65,7 @@ func (o *operator) restore(s *Sim) bool {
 			continue
 		}
 		o.next++
-		s.tell(n.i, "make %v a copy again", m.id)
+		s.logf(n.i, "make %v a copy again", m.id)
 		n.post(replica.Member{ID: o.next, Server: m.id, Role: roster.Copy})
 		return true
 	}

@@ -13,15 +13,15 @@ import (
 // cut, and each end learns of the cut in its own time. Only the frames that
 // package wire calls safe are lost, doubled or overtaken.
 type link struct {
-	session uint64
-	ends    [2]int8
-	runs    [2]uint32
-	up      [2]bool // LinkUp was told and LinkDown was not
-	closed  [2]bool
-	last    [2]int64 // when the newest ordered frame of this end arrives
-	heard   [2]int64
-	held    [2][]wire.Message // sent by this end, waiting for the network
-	stuck   [2]bool           // nothing more that this end sends arrives
+	session  uint64
+	ends     [2]int8
+	runs     [2]uint32
+	up       [2]bool // between LinkUp and LinkDown
+	closed   [2]bool
+	last     [2]int64 // when the newest ordered frame of this end arrives
+	received [2]int64
+	held     [2][]wire.Message // sent by this end, waiting for the network
+	stuck    [2]bool           // nothing more that this end sends arrives
 }
 
 func (l *link) end(i int8) int {
@@ -42,7 +42,7 @@ func (s *Sim) dial(n, m *node) {
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
 		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up // else the shell's own frames keep it alive
-		if dumb && s.now-l.heard[k] > 4*int64(peerTimeout) {
+		if dumb && s.now-l.received[k] > 4*int64(peerTimeout) {
 			s.closeSession(n, l.session)
 			n.post(replica.LinkDown{Peer: m.id, Session: l.session, Reason: "silent"})
 		}
@@ -53,7 +53,7 @@ func (s *Sim) dial(n, m *node) {
 	}
 }
 
-// connectAll is what a server does at its start.
+// connectAll dials every peer, as a server does at startup.
 func (s *Sim) connectAll(n *node) {
 	for _, m := range s.nodes {
 		if m != n {
@@ -68,7 +68,7 @@ func (s *Sim) connect(n, m *node) {
 		return
 	}
 	if l := s.opening[n.i][m.i]; l != nil && l.runs[l.end(n.i)] == n.run && l.runs[l.end(m.i)] == m.run && l.closed == [2]bool{} && l.up != [2]bool{true, true} {
-		return // each end would take another one of the two for the newest
+		return // the two ends could disagree about which link is newer
 	}
 	s.session++
 	l := &link{session: s.session, ends: [2]int8{n.i, m.i}, runs: [2]uint32{n.run, m.run}}
@@ -91,7 +91,7 @@ func (s *Sim) linkUp(n *node, ev *event) {
 	if old := s.linkOf[n.i][m.i]; old != nil {
 		s.closeSession(n, old.session)
 	}
-	l.up[k], l.heard[k] = true, s.now
+	l.up[k], l.received[k] = true, s.now
 	s.linkOf[n.i][m.i] = l
 	n.post(replica.LinkUp{Peer: m.id, Session: l.session, Incarnation: m.incarnation})
 	if !s.blocked[m.i][n.i] {
@@ -99,7 +99,7 @@ func (s *Sim) linkUp(n *node, ev *event) {
 	}
 }
 
-// release delivers what was held for end k.
+// release delivers the frames held for end k.
 func (s *Sim) release(n *node, l *link, k int) {
 	held := l.held[1-k]
 	l.held[1-k] = nil
@@ -157,8 +157,7 @@ func (s *Sim) cutLinks(n *node, silent bool) {
 	}
 }
 
-// ended has node i find that nobody listens at node j's address any more. That may be wrong, and it may
-// come late.
+// ended reports to node i that node j's address refuses connections. The report may be wrong or late.
 func (s *Sim) ended(i, j int8, run uint32) {
 	s.at(2*s.latency(), event{what: evEnded, n: i, p: j, run: run})
 }
@@ -214,7 +213,7 @@ func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	s.at(at-s.now, ev)
 }
 
-// copyForward gives the master drafts of its own: it seals them.
+// copyForward copies the drafts, because the master seals them in place.
 func copyForward(f *wire.Forward) *wire.Forward {
 	c := &wire.Forward{Epoch: f.Epoch, Index: f.Index, Records: make([]*record.Record, len(f.Records))}
 	for i, rec := range f.Records {
@@ -238,7 +237,7 @@ func (s *Sim) arrive(n *node, ev *event) {
 }
 
 func (s *Sim) deliver(n *node, l *link, k int, msg wire.Message) {
-	l.heard[k] = s.now
+	l.received[k] = s.now
 	from := l.ends[1-k]
 	switch m := msg.(type) {
 	case damaged:
@@ -256,7 +255,7 @@ func (s *Sim) deliver(n *node, l *link, k int, msg wire.Message) {
 	}
 }
 
-// block holds the frames i → j, or lets them go again in their order.
+// block holds the frames i → j, or releases them in order.
 func (s *Sim) block(i, j int8, on bool) {
 	if s.blocked[i][j] == on {
 		return

@@ -12,8 +12,8 @@ import (
 
 // node is one server: its disks, which outlive a crash, and one run of its process.
 //
-// The process is the shell's volume loop: what happens while the loop is busy
-// waits in the inbox, and is taken in the shell's order, disks first.
+// The process models the shell's volume loop. Events wait in the inbox while the loop is busy, and are
+// handled in the shell's order, disks first.
 type node struct {
 	s           *Sim
 	i           int8
@@ -45,20 +45,20 @@ type node struct {
 	sick      sickness // of the image's disk
 	ill       bool     // the image failed
 	full      int64    // bytes that its disks still take; 0: enough
-	told      int64    // what its state machine heard last of that
+	knownFree int64    // the free space last reported to its state machine
 	slowTo    int64    // the disk is slow until then
 	hungTo    int64    // no fsync ends before
 	app       applier
 	sync      syncing
 	copying   copying
-	filling   *filling   // an init under way
+	initRun   *initRun   // an init under way
 	ring      record.Seq // records from it on are in memory, too
 	mends     []*mending
 	mendID    uint64
 	cursors   [nodesMax]cursor
 	rounds    map[uint64][]uint64 // read rounds: requests
 	roundID   uint64
-	mixed     int // counts the beginnings of mixtures
+	mixed     int // incremented whenever the image becomes inconsistent
 	stops     map[uint64]bool
 
 	// Published at the end of a round, as the shell does for readers and senders.
@@ -67,33 +67,33 @@ type node struct {
 	stale         bool
 	epoch         record.Epoch
 
-	// The oracle's.
-	line    *line        // of what it commits
-	roster  wire.State   // that it took for in force last, as a master
+	// State of the oracle and the operator.
+	line    *line        // the line of its commits
+	roster  wire.State   // the last roster it considered in force as master
 	seen    record.Seq   // commit number looked at
-	damaged bool         // a fault took away what it had acknowledged
-	warned  bool         // the operator was told not to promote it
-	leftBy  record.Epoch // the promotion that left it out, when that was it
-	without wire.State   // the change of which that was told, when it was not commanded
-	out     bool         // it knows that it is not in sync, and is told to keep its side
-	rash    uint64       // the command that told it to go on without others, which may be answered later; 0: none
+	damaged bool         // a fault destroyed data that it had acknowledged
+	warned  bool         // the operator was warned not to promote it
+	leftBy  record.Epoch // the promotion that caused the warning, if any
+	without wire.State   // the automatic exclusion that caused the warning, if any
+	out     bool         // it knew itself out of sync when resolve ran on it
+	rash    uint64       // its pending careless forget --force; 0: none
 	held    bool         // the operator keeps it down
-	doubt   wire.State   // the newest when it was told to be forgotten
+	doubt   wire.State   // the newest state when forget last named it
 	looks   int          // rounds, for holding
 	aware   aware
 	stopped stops
 	downAt  int64
-	opened  int  // connections that its state machine was told of and that are not gone
-	ailed   int  // how often status had named its disk then
+	opened  int  // open connections known to its state machine
+	ailed   int  // how often status has blamed its disk
 	failed  int  // how often it had failed when the operator looked
-	tidy    bool // stopping in order
-	ends    bool // it is let go
+	tidy    bool // stopping gracefully
+	ends    bool // its Stop was answered
 	copyOf  *backup
-	aside   *image // the right one, while another is in its place
-	spared  int64  // the only one who knows what another has lost: no crash before
+	aside   *image // the correct image, while it is swapped out
+	spared  int64  // must not crash before then: it alone can detect a peer's loss
 }
 
-// inbox is what waits for the loop.
+// inbox holds the loop's pending input.
 type inbox struct {
 	stored  uint64
 	applied record.Seq
@@ -112,7 +112,7 @@ type clock struct {
 
 func (c *clock) at(t int64) replica.Time { return replica.Time(c.zero + t + t/1e6*c.ppm) }
 
-// until is when the clock will have shown t.
+// until returns the simulation time by which the clock reaches t.
 func (c *clock) until(t replica.Time) int64 {
 	d := int64(t) - c.zero
 	return d - d/(1e6+c.ppm)*c.ppm + 2000
@@ -127,7 +127,7 @@ func newNode(s *Sim, i int) *node {
 	return n
 }
 
-// newData is an empty data directory.
+// newData installs an empty data directory.
 func (n *node) newData() {
 	r := n.s.dice.node
 	for i := range n.incarnation {
@@ -149,7 +149,7 @@ func (n *node) after(d int64, ev event) {
 	n.s.at(d, ev)
 }
 
-// start begins a run on what the disks hold.
+// start boots the node from its disks.
 func (n *node) start() {
 	if n.up || n.held {
 		return
@@ -158,7 +158,7 @@ func (n *node) start() {
 	n.run++
 	n.up, n.paused, n.dead, n.scheduled, n.queued, n.tidy, n.ends = true, false, false, false, false, false, false
 	n.in, n.app, n.sync, n.copying, n.cursors = inbox{}, applier{}, syncing{}, copying{}, [nodesMax]cursor{}
-	n.rash, n.filling, n.mends, n.opened = 0, nil, nil, 0
+	n.rash, n.initRun, n.mends, n.opened = 0, nil, nil, 0
 	n.stopped = stops{}
 	n.aware = aware{at: n.s.now, awake: n.s.now}
 	n.ring = n.journal.os.last.Seq + 1
@@ -182,7 +182,7 @@ func (n *node) start() {
 	conf := n.config()
 	n.s.misconfigure(n, &conf)
 	n.rep = replica.New(conf, saved, n.now())
-	n.told = saved.Free
+	n.knownFree = saved.Free
 	n.app.missed = saved.Missed
 	at := saved.Hard.Checkpoint
 	if m := saved.Hard.Resync; m != nil {
@@ -192,13 +192,13 @@ func (n *node) start() {
 	n.image.seq, n.image.sum = at, n.journal.os.sumAt(at)
 	n.line = n.s.truth.lineOf(n)
 	n.seen = saved.Hard.Checkpoint
-	n.s.tell(n.i, "starts: journal %v..%v, checkpoint %v, forgot %q", saved.First, saved.Last.Seq, at, saved.Forgot)
+	n.s.logf(n.i, "starts: journal %v..%v, checkpoint %v, forgot %q", saved.First, saved.Last.Seq, at, saved.Forgot)
 	n.publish()
 	n.kick()
 	n.s.connectAll(n)
 }
 
-// kick lets the loop run when it is free.
+// kick schedules a round for when the loop is free.
 func (n *node) kick() {
 	if !n.up {
 		return
@@ -220,8 +220,7 @@ func (n *node) kick() {
 	}
 }
 
-// wakes is when a paused node may be looked at again: a little after its pause, or
-// a little later, when that is over and its loop is still busy.
+// wakes returns the delay after which to retry an event on a paused node.
 func (n *node) wakes() int64 { return max(n.pausedTo-n.s.now, 0) + 1000 }
 
 func (n *node) post(ev replica.Event) {
@@ -229,14 +228,14 @@ func (n *node) post(ev replica.Event) {
 	n.kick()
 }
 
-// round takes all that happened, in the shell's order.
+// round handles all pending input, in the shell's order.
 func (n *node) round() {
 	if !n.up || n.paused && n.s.now < n.pausedTo {
 		return
 	}
 	if n.paused {
 		n.paused, n.aware.awake = false, n.s.now
-		n.s.tell(n.i, "wakes")
+		n.s.logf(n.i, "wakes")
 	}
 	in := n.in
 	n.in = inbox{events: n.taken[:0]}
@@ -269,7 +268,7 @@ func (n *node) round() {
 	n.finish()
 	if n.up {
 		n.s.holding(n)
-		n.s.telling(n)
+		n.s.checkStatus(n)
 	}
 	if n.up && chance(n.s.dice.node, 0.5) {
 		n.busyUntil = n.s.now + n.s.dice.node.Int64N(int64(200*time.Microsecond))
@@ -289,8 +288,8 @@ func (n *node) armTick() {
 	}
 }
 
-// step lets the state machine take in one event. What cuts or drops the journal
-// is carried out at once: numbers mean other records after it.
+// step feeds one event to the state machine. A cut or reset of the journal is carried out at once, because
+// numbers name different records afterwards.
 func (n *node) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok && n.up {
 		if _, join := m.Msg.(*wire.Join); join {
@@ -303,13 +302,13 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 	stores := len(n.eff.Stores)
 	n.rep.Step(now, ev, &n.eff)
 	n.s.watch(n)
-	n.s.roomy(n, ev, n.eff.Stores[stores:])
+	n.s.checkRoom(n, ev, n.eff.Stores[stores:])
 	if k := len(n.eff.Stores); k > 0 && (n.eff.Stores[k-1].Cut != nil || n.eff.Stores[k-1].Reset != nil) || n.eff.Resync != nil {
 		n.finish()
 	}
 }
 
-// publish lets readers and senders see where the volume is.
+// publish exposes the volume's position to readers and senders.
 func (n *node) publish() {
 	n.commit, n.lease, n.floor = n.rep.Commit(), n.rep.Lease(), n.rep.Floor()
 	n.stale, n.epoch = n.rep.StaleReadable(), n.rep.Epoch()
@@ -318,8 +317,8 @@ func (n *node) publish() {
 // finish publishes and carries out.
 func (n *node) finish() {
 	n.publish()
-	if n.s.gave != nil {
-		n.s.gave(n)
+	if n.s.onEffects != nil {
+		n.s.onEffects(n)
 	}
 	if w := n.eff.Wake; w != 0 {
 		n.nextTick = min(n.nextTick, w)
@@ -328,14 +327,14 @@ func (n *node) finish() {
 	n.eff.Reset()
 }
 
-// carryOut does what the effects say, in the order of effect.go.
+// carryOut executes the effects in the order of effect.go.
 func (n *node) carryOut(e *replica.Effects) {
 	s := n.s
 	for i := range e.Stores {
 		n.store(&e.Stores[i])
 	}
 	for _, c := range e.CloseLinks {
-		s.tell(n.i, "closes the link to %v: %s", c.Peer, c.Reason)
+		s.logf(n.i, "closes the link to %v: %s", c.Peer, c.Reason)
 		s.closeSession(n, c.Session)
 	}
 	for i := range e.Sends {
@@ -383,7 +382,7 @@ func (n *node) carryOut(e *replica.Effects) {
 	}
 	for i := range e.Notes {
 		t := &e.Notes[i]
-		s.tell(n.i, "%s %v", t.Text, t.Args)
+		s.logf(n.i, "%s %v", t.Text, t.Args)
 		s.oper.noted(s, n, t)
 	}
 	if n.ends {
@@ -424,7 +423,7 @@ func (n *node) store(st *saved.Store) {
 	n.fsync()
 }
 
-// fsync begins one for everything that waits, unless one is under way.
+// fsync starts syncing all pending stores, unless an fsync is running.
 func (n *node) fsync() {
 	j := &n.journal
 	if j.syncing || len(j.pending) == 0 || n.dead {
@@ -452,7 +451,7 @@ func (n *node) fsynced(store uint64) {
 	j.syncing = false
 	if n.sickDisk {
 		n.sickDisk, n.dead = false, true
-		n.s.tell(n.i, "journal fsync fails")
+		n.s.logf(n.i, "journal fsync fails")
 		n.post(replica.Failed{What: "journal", Err: errDisk})
 		return
 	}

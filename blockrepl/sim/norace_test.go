@@ -2,6 +2,6 @@
 
 package sim
 
-// coverSeeds are the fixed seeds of TestCoverage, freshSeconds is how long
-// TestSchedules plays when no flag says otherwise.
+// coverSeeds is the number of fixed seeds in TestCoverage, and freshSeconds the default duration of
+// TestSchedules.
 const coverSeeds, freshSeconds = 4000, 10

@@ -12,18 +12,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// operator gives commands. In the time of faults they come at random, but by the
-// rules that a command's own words ask the operator to keep:
+// operator issues commands. During the fault phase they are random, but respect the conditions that each
+// command documents:
 //
-//   - --old-master-dead is said only when the newest mastership's server is dead,
-//     and stays so until the command is answered, and only of a server that is in
-//     the in-sync set, and not for a server whose forget was not answered;
-//   - forget --force is said to the newest master only, and whoever it leaves out of
-//     the in-sync set is not promoted until it is in sync again;
-//   - one promotion at a time; but two people may promote two servers at once, without a
-//     flag, while nothing is asserted.
+//   - --old-master-dead is used only while the newest master is dead and stays dead until
+//     the command returns, and only on an in-sync server with no forget pending against it;
+//   - forget --force goes only to the newest master, and the servers it excludes are not
+//     promoted until they are in sync again;
+//   - promotions run one at a time, except that two operators may promote two servers at
+//     once without flags while no assertion is pending.
 //
-// In the calm the operator does what status says, and nothing else.
+// In the calm the operator only follows status advice.
 type operator struct {
 	asserts []forced // forced forgets that are not answered yet
 	next    uint64
@@ -32,24 +31,24 @@ type operator struct {
 	dead    *node  // kept down for it
 	rash    int64  // a careless promotion may be under way until then
 	until   int64  // no --old-master-dead before: a stop may have asked a slave to take over
-	said    [nodesMax]said
+	advised [nodesMax]advised
 	beside  uint64        // the second of two promotions at once
 	turn    int           // whose status is looked at first
 	tried   [nodesMax]int // promotions in the calm
 	kept    [nodesMax]int // sides of a split brain, likewise
 	creator *node         // where the volume is created, when by command
 	here    stranded
-	asked   replica.Forget    // what status asked for last in the calm
+	asked   replica.Forget    // the last advised forget in the calm
 	wild    map[uint64]string // commands of a careless operator, and why
 }
 
-// said is what a node's status has been saying.
-type said struct {
+// advised tracks how long a node's status has given the same advice.
+type advised struct {
 	next  string
 	looks int
 }
 
-// order gives the command of fault f, at n or where it belongs.
+// order issues the command of fault f, on n or on the server that must run it.
 func (o *operator) order(s *Sim, f fault, n *node) {
 	r := s.dice.oper
 	if !n.up || n.broken() {
@@ -63,7 +62,7 @@ func (o *operator) order(s *Sim, f fault, n *node) {
 		}
 		s.hit(f, n)
 		o.promote, o.node = o.next, n
-		s.tell(n.i, "promote")
+		s.logf(n.i, "promote")
 		n.post(replica.Promote{ID: o.next, DryRun: chance(r, 0.1)})
 	case fOldDead:
 		o.oldDead(s, n)
@@ -76,7 +75,7 @@ func (o *operator) order(s *Sim, f fault, n *node) {
 			return
 		}
 		s.hit(f, n)
-		s.tell(n.i, "stop, with handover %v", !s.prof.blunt)
+		s.logf(n.i, "stop, with handover %v", !s.prof.blunt)
 		n.tidy = true
 		n.stops[o.next] = true
 		o.until = s.now + 10*int64(peerTimeout)
@@ -93,7 +92,7 @@ func (o *operator) order(s *Sim, f fault, n *node) {
 	case fResize:
 		if size := s.truth.top().size + 1 + r.IntN(4); size <= sectorsMax {
 			s.hit(f, n)
-			s.tell(n.i, "resize to %d sectors", size)
+			s.logf(n.i, "resize to %d sectors", size)
 			n.post(replica.Resize{ID: o.next, Size: int64(size) * sectorBytes})
 		}
 	}
@@ -114,12 +113,12 @@ func (o *operator) set(s *Sim, n *node) {
 	}
 	policy, keep := pick(r, roster.Suspend, other), pick[int64](r, 0, 1<<10, 8<<10, 1<<30)
 	s.hit(fSet, n)
-	s.tell(n.i, "set on_degraded %v, keep %d", policy, keep)
+	s.logf(n.i, "set on_degraded %v, keep %d", policy, keep)
 	n.post(replica.SetOptions{ID: o.next, OnDegraded: policy, Keep: keep})
 }
 
-// two promotes n and lets another operator give a command at another server, who does
-// not know of it: within the time of a message or two. Neither asserts anything.
+// two promotes n while a second, unaware operator issues a command on another server within a round trip.
+// Neither asserts anything.
 func (o *operator) two(s *Sim, n *node) {
 	r := s.dice.oper
 	if len(s.nodes) == 1 || o.dead != nil || len(o.asserts) > 0 || s.unnoticed(n) || n.warned && !o.clear(s, n) {
@@ -136,7 +135,7 @@ func (o *operator) two(s *Sim, n *node) {
 		o.keep(s, n, false)
 		return
 	}
-	s.tell(n.i, "promote, one of two")
+	s.logf(n.i, "promote, one of two")
 	n.post(replica.Promote{ID: o.next})
 }
 
@@ -158,7 +157,7 @@ func (o *operator) second(s *Sim, n *node) {
 		if s.unnoticed(n) || n.warned && !o.clear(s, n) {
 			return
 		}
-		s.tell(n.i, "promote, the other of two")
+		s.logf(n.i, "promote, the other of two")
 		o.beside = o.next
 		n.post(replica.Promote{ID: o.next})
 	case !at.up || at.broken():
@@ -171,8 +170,8 @@ func (o *operator) second(s *Sim, n *node) {
 	}
 }
 
-// forced is a forget --force under way: what it asserts binds from when it is
-// said, however late the server that was asked carries it out.
+// forced is a pending forget --force. Its assertion binds the operator from the moment it is issued, however
+// late the server executes it.
 type forced struct {
 	id   uint64
 	at   *node
@@ -188,8 +187,8 @@ func (f *forced) bar(m *node) {
 // settled forgets about forced forgets that are answered, or will never be.
 func (o *operator) settled(done func(forced) bool) { o.asserts = slices.DeleteFunc(o.asserts, done) }
 
-// noted hears what a master tells by itself: whom it goes on without, as on_degraded =
-// continue allows. What it proposed may come to be known when it is dead.
+// noted reads a server's log, mainly for exclusions under on_degraded = continue. Such a roster may surface
+// even after its master has died.
 func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 	switch t.Text {
 	case replica.NoteTakesOver:
@@ -214,8 +213,8 @@ func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 	}
 }
 
-// builtOn reports whether mastership e led to state st: counters alone do not tell,
-// where two masterships were forced beside each other.
+// builtOn reports whether st descends from epoch e. Counters alone cannot decide that when two epochs were
+// forced concurrently.
 func (s *Sim) builtOn(st *wire.State, e record.Epoch) bool {
 	for _, n := range s.nodes {
 		for _, h := range []*saved.Hard{&n.journal.os.hard, &n.journal.durable.hard} {
@@ -236,8 +235,8 @@ func (o *operator) clear(s *Sim, n *node) bool {
 	return !n.warned
 }
 
-// usurp promotes n while the master hears nobody or sleeps: it goes on as long as
-// it believes in itself, with its clients, and comes back later.
+// usurp promotes n while the master is isolated or paused. The old master keeps its role and its clients, and
+// reconnects later.
 func (o *operator) usurp(s *Sim, n *node) {
 	st, _ := s.newest()
 	if st.Epoch.IsZero() || o.promote != 0 || n.warned && !o.clear(s, n) && !o.heedless(s, n) {
@@ -264,7 +263,7 @@ func (o *operator) usurp(s *Sim, n *node) {
 	s.at(exp(r, peerTimeout/2), event{what: evUsurp, n: n.i, run: n.run})
 }
 
-// usurped is the promotion, and sometimes a crash in its middle.
+// usurped issues the promotion, sometimes with a crash in the middle.
 func (o *operator) usurped(s *Sim, n *node) {
 	if o.promote != 0 || s.calm || s.now < s.quiet || s.unnoticed(n) {
 		return
@@ -277,7 +276,7 @@ func (o *operator) usurped(s *Sim, n *node) {
 		o.wildly("barred")
 	}
 	o.promote, o.node = o.next, n
-	s.tell(n.i, "promote, behind the master's back")
+	s.logf(n.i, "promote, behind the master's back")
 	n.post(replica.Promote{ID: o.next})
 	if m := s.nodes[s.dice.oper.IntN(len(s.nodes))]; m != n && s.dice.oper.IntN(2) == 0 {
 		s.at(exp(s.dice.oper, peerTimeout/8), event{what: evCrash, n: m.i, run: m.run})
@@ -291,10 +290,10 @@ func (o *operator) oldDead(s *Sim, n *node) {
 		return
 	}
 	if !n.doubt.Epoch.IsZero() && !newerState(st, &n.doubt) {
-		return // somebody may yet hear that it is forgotten
+		return // its exclusion may still take effect
 	}
 	if s.hopeless(n) {
-		return // with that the others' images are left out, which alone have everything
+		return // this would exclude the only complete images
 	}
 	m := s.nodes[index(st.Master())]
 	if m == n || m.up || n.warned && !o.clear(s, n) && !o.heedless(s, n) {
@@ -306,11 +305,11 @@ func (o *operator) oldDead(s *Sim, n *node) {
 	if s.now < o.rash {
 		o.wildly("two at once")
 	}
-	s.tell(n.i, "promote --old-master-dead (%v)", m.id)
+	s.logf(n.i, "promote --old-master-dead (%v)", m.id)
 	n.post(replica.Promote{ID: o.next, OldMasterDead: true})
 }
 
-// forget takes a server out at whoever thinks to be the master.
+// forget excludes a random server, if n believes that it is the master.
 func (o *operator) forget(s *Sim, n *node, wild bool) {
 	r := s.dice.oper
 	if n.rep.Epoch().Server != n.id {
@@ -322,17 +321,17 @@ func (o *operator) forget(s *Sim, n *node, wild bool) {
 	}
 	force := wild || chance(r, 0.4) && s.prof.policy != roster.Majority
 	if force {
-		// Its words: m will not be promoted. So n must be the newest master, and no
-		// promotion may be under way.
+		// --force asserts that m will not be promoted, so n must be the newest master and no promotion may be
+		// running.
 		st, proposed := s.newest()
 		if n.damaged && !wild {
-			return // nor would one whose disk was just restored leave out who could tell
+			return // a restored server must not exclude the peers that could detect its loss
 		}
 		if !wild && (o.promote != 0 || s.now < max(o.until, o.rash) || st.Master() != n.id || proposed != nil && proposed.Master() != n.id) {
 			return
 		}
 		f := forced{id: o.next, at: n}
-		for _, k := range s.nodes { // it goes on alone when no majority answers any more
+		for _, k := range s.nodes { // n leads alone if it loses its majority
 			if k != n {
 				f.bar(k)
 			}
@@ -349,19 +348,19 @@ func (o *operator) forget(s *Sim, n *node, wild bool) {
 	if st, _ := s.newest(); st != nil {
 		m.doubt = *st
 	}
-	s.tell(n.i, "forget %v, force %v", m.id, force)
+	s.logf(n.i, "forget %v, force %v", m.id, force)
 	n.post(replica.Forget{ID: o.next, Server: m.id, Force: force})
 }
 
-// result hears the answer to a command.
+// result handles a command's result.
 func (o *operator) result(s *Sim, n *node, r *replica.Result) {
-	s.tell(n.i, "command %d: %v, %v", r.ID, r.Err, r.Why)
+	s.logf(n.i, "command %d: %v, %v", r.ID, r.Err, r.Why)
 	if r.ID == n.rash && n.rep.View(n.now()).Role != wire.RoleCandidate {
 		n.rash = 0
 	}
 	for _, f := range o.asserts {
 		if st := n.rep.View(n.now()).Config; f.id == r.ID && r.Err == nil {
-			for _, m := range s.nodes { // the answer names whom a change before leaves out, too
+			for _, m := range s.nodes { // the result also names servers excluded by an earlier change
 				if !inState(&st, m.id) {
 					m.warned = true
 				}
@@ -376,8 +375,8 @@ func (o *operator) result(s *Sim, n *node, r *replica.Result) {
 		}
 	}
 	o.answered(s, n, r)
-	o.insist(s, n, r)
-	if n.filling != nil && r.ID == n.filling.id {
+	o.retryForced(s, n, r)
+	if n.initRun != nil && r.ID == n.initRun.id {
 		s.initialized(n, r.Err)
 	}
 	if r.ID == o.promote {
@@ -385,23 +384,23 @@ func (o *operator) result(s *Sim, n *node, r *replica.Result) {
 	}
 	if n.stops[r.ID] {
 		s.departs(n)
-		n.ends = true // once all has been heard that it answers with this
+		n.ends = true // after the remaining effects of this round
 	}
 }
 
-// quit ends a server that was to stop and found nobody to let it go in time.
+// quit kills a server whose graceful stop timed out.
 func (o *operator) quit(s *Sim, n *node, command uint64) {
 	switch {
 	case !n.up || !n.stops[command]:
 	case n.paused:
 		s.at(int64(peerTimeout), event{what: evQuit, n: n.i, a: command})
 	default:
-		s.tell(n.i, "stops without an answer")
+		s.logf(n.i, "stops without an answer")
 		o.end(s, n)
 	}
 }
 
-// end ends the process of a server that stops in order, and starts it again.
+// end finishes a graceful stop and schedules the restart.
 func (o *operator) end(s *Sim, n *node) {
 	for j := range s.nodes {
 		if l := s.linkOf[n.i][j]; l != nil && chance(s.dice.oper, 0.9) {
@@ -412,9 +411,8 @@ func (o *operator) end(s *Sim, n *node) {
 	s.at(exp(s.dice.oper, peerTimeout), event{what: evStart, n: n.i})
 }
 
-// leftOut hears whom a promotion at n left out: all of them are named. Only where no
-// majority knows of it does this operator heed that; else it tries whether the rules
-// alone, without a flag, keep those servers from being promoted.
+// leftOut checks that a promotion names every server it excluded. The operator heeds the warning only after a
+// forced promotion. Otherwise it tests that the rules alone keep those servers from being promoted.
 func (o *operator) leftOut(s *Sim, n *node, r *replica.Result) {
 	rep := r.Report
 	out := func(id record.ServerID) bool { return !slices.Contains(rep.InSync, id) }
@@ -444,7 +442,7 @@ func (o *operator) ended(s *Sim) {
 	}
 }
 
-// crashed hears that a server died: nobody will answer its commands.
+// crashed drops the pending commands of a dead server.
 func (o *operator) crashed(n *node) {
 	o.settled(func(f forced) bool { return f.at == n })
 	if o.node == n {

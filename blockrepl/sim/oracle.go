@@ -10,14 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// truth is the one order of all committed records, as the oracle saw it come
-// about, and what clients were told.
+// truth is the oracle's record of all commits and all replies to clients.
 //
-// Two checks of reads stand beside each other. The first knows the order: a read
-// shows the state after one number, at least that of every write answered before
-// it began. The second knows only what clients saw, and when: no read shows a
-// write that was over before another one began that was answered before the read
-// (the values of a register, as a client of any disk would judge them).
+// Reads are checked twice. The first check knows the order: a read must show the state after one number, no
+// lower than that of any write completed before it began. The second uses only the clients' observations,
+// treating each sector as a register: a read must not return a value that a strictly later write had replaced
+// before the read began.
 type truth struct {
 	s     *Sim
 	lines []*line
@@ -41,8 +39,7 @@ func (t *truth) init(s *Sim) {
 	}
 }
 
-// watch looks at a node after each step, before its effects are carried out: has it
-// committed something?
+// watch checks a node for new commits after each step, before its effects are carried out.
 func (s *Sim) watch(n *node) {
 	s.changing(n)
 	c := n.rep.Commit()
@@ -55,14 +52,14 @@ func (s *Sim) watch(n *node) {
 		return // a resync begins behind another number
 	}
 	if n.rep.Epoch().Server != n.id {
-		s.heard(n, c)
+		s.checkSlaveCommit(n, c)
 		return
 	}
 	s.truth.commit(n, from, c)
 }
 
-// heard looks at what a slave takes for committed.
-func (s *Sim) heard(n *node, c record.Seq) {
+// checkSlaveCommit verifies a slave's commit number.
+func (s *Sim) checkSlaveCommit(n *node, c record.Seq) {
 	t := &s.truth
 	rec := n.find(c)
 	if rec != nil {
@@ -79,7 +76,7 @@ func (s *Sim) heard(n *node, c record.Seq) {
 	s.fail("one order", "slave %v takes %d for committed; the last committed number is %d", n.id, c, t.last())
 }
 
-// find gives a node's record although its Store may still be among the effects.
+// find returns a node's record, even if its Store is still among the effects.
 func (n *node) find(q record.Seq) *record.Record {
 	for i := len(n.eff.Stores) - 1; i >= 0; i-- {
 		st := &n.eff.Stores[i]
@@ -93,9 +90,8 @@ func (n *node) find(q record.Seq) *record.Record {
 	return n.journal.os.get(q)
 }
 
-// commit takes a master's word that everything through c is committed. An old
-// master may still learn that a record was acknowledged everywhere, as long as it
-// is the one that the present mastership holds under that number.
+// commit records that a master has committed everything through c. An old master may still commit a record
+// late, provided that the current master holds the same record under that number.
 func (t *truth) commit(n *node, from, c record.Seq) {
 	s := t.s
 	defer func() { t.of[n.rep.Epoch()] = n.line }()
@@ -108,9 +104,8 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 			}
 			continue
 		}
-		// A line that a later mastership began may hold this record, too, and it alone,
-		// while nobody knew whether it was committed. This master, asleep when its death
-		// was asserted, is not of that line.
+		// A later master's line may be the only one with this record, adopted while its fate was unknown.
+		// This master was paused when it was declared dead, and does not belong to that line.
 		if l := t.holding(n, q, rec.Sum); l != nil && !n.rep.Epoch().Less(l.led) {
 			n.line = l
 			continue
@@ -139,7 +134,7 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 	}
 }
 
-// ending finds the line that rec is the next record of.
+// ending returns the line that rec extends.
 func (t *truth) ending(n *node, rec *record.Record) *line {
 	if n.line.last() == rec.Seq-1 && n.line.end().Sum == rec.Prev {
 		return n.line
@@ -152,8 +147,7 @@ func (t *truth) ending(n *node, rec *record.Record) *line {
 	return nil
 }
 
-// durable checks promise 1: a committed record is fsynced on every server of the
-// in-sync set that is in force.
+// durable checks that a committed record is fsynced on the whole in-sync set in force.
 func (t *truth) durable(n *node, rec *record.Record) {
 	st, _ := n.rep.InForce()
 	for i := range st.InSync {
@@ -163,7 +157,7 @@ func (t *truth) durable(n *node, rec *record.Record) {
 		}
 		d := &m.journal.durable
 		if rec.Epoch.Less(d.hard.Promised) && (len(t.wild) > 0 || t.s.nodes[index(d.hard.Promised.Server)].holds(rec)) {
-			continue // taken out of this line by force after it had acknowledged, or to get it again
+			continue // after acknowledging, it was forced off this line or will receive the record again
 		}
 		if !m.holds(rec) {
 			t.s.fail("durable everywhere", "master %v commits %d (epoch %v) with %v in sync (state %d of %v), whose journal durably ends at %v", n.id, rec.Seq, rec.Epoch, m.id, st.Number, st.Epoch, d.last)
@@ -185,7 +179,7 @@ func (s *Sim) conflict(n *node, q record.Seq, rec *record.Record) {
 	s.fail("nothing is lost", "master %v of epoch %v commits %d as %016x; committed before was %016x of epoch %v", n.id, n.rep.Epoch(), q, rec.Sum, was.Sum, was.Epoch)
 }
 
-// applying checks promise 3 before a record goes to an image.
+// applying checks that a record is committed and durable before it reaches an image.
 func (s *Sim) applying(n *node, q record.Seq, rec *record.Record) bool {
 	switch {
 	case rec == nil:
@@ -202,7 +196,7 @@ func (s *Sim) applying(n *node, q record.Seq, rec *record.Record) bool {
 	return false
 }
 
-// storing checks what a node writes: dense numbers, one chain, epochs that never fall.
+// storing checks a node's Stores: dense numbers, an unbroken chain, and monotonic epochs.
 func (s *Sim) storing(n *node, st *saved.Store) {
 	last := n.journal.os.last
 	if st.Cut != nil {
@@ -253,15 +247,14 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 	case h.Checkpoint > n.app.applied && h.Resync == nil && st.Reset == nil:
 		s.fail("checkpoint below applied", "%v stores checkpoint %d, applied is %d", n.id, h.Checkpoint, n.app.applied)
 	}
-	// Else the redo after a crash goes on, or the records behind wait for room in the image, with
-	// a part of them in it.
+	// Skip the check during a redo, or while a partly applied batch waits for space.
 	if h.Resync == nil && old.Resync != nil && n.stale && !n.app.torn {
 		s.whole(n, "at the end of a resync")
 	}
 }
 
-// yielding checks that nobody gives up what his image holds before the
-// operator has chosen the other one: by --accept-loss, or by resolve.
+// yielding checks that a server abandons applied records only after the operator has chosen the other side,
+// by --accept-loss or resolve.
 func (s *Sim) yielding(n *node, st *saved.Store) {
 	old := n.journal.os.hard.Following
 	chosen := func(h wire.EpochStart) bool { return h.Loss && old.Less(h.Epoch) }
@@ -270,9 +263,9 @@ func (s *Sim) yielding(n *node, st *saved.Store) {
 	}
 }
 
-// goesOver checks that no server follows one that people forced, where it knows that its own side went on
-// without that one, and had committed more: its side may need it for a majority, and clients would find
-// themselves on the other one without their writes.
+// goesOver checks that no voter follows a forced master if it knows that its own side excluded that master
+// and committed more. Its side may need its vote, and clients would end up on the other side without their
+// writes.
 func (s *Sim) goesOver(n *node, next *wire.State) {
 	own := &n.journal.os.hard.State
 	m, _ := own.Member(n.id)
@@ -287,9 +280,8 @@ func (s *Sim) goesOver(n *node, next *wire.State) {
 	s.fail("no voter leaves its side by itself", "%v goes over from %v, which has committed %d, to %v, which has that up to %d", n.id, own.Epoch, l.last(), next.Epoch, s.common(to, l))
 }
 
-// dropping checks that a journal which begins anew behind base does not end, after
-// what its Store sets aside, in records that were committed and are of another
-// line: they would be dropped without a word.
+// dropping checks that a journal reset does not silently discard records committed on another line. They must
+// be quarantined first.
 func (s *Sim) dropping(n *node, last, base record.Pos) {
 	t := &s.truth
 	was := t.holding(n, last.Seq, last.Sum)
@@ -308,7 +300,7 @@ func (s *Sim) trimmed(n *node, through record.Seq) {
 	}
 }
 
-// completed: a server says that a change is done.
+// completed checks a change that a server reports as done.
 func (t *truth) completed(n *node, q *request) {
 	l := t.shown(n)
 	seq := l.seqOf(q)
@@ -316,16 +308,16 @@ func (t *truth) completed(n *node, q *request) {
 		t.s.fail("completed is committed", "%v completes request %d, of which nothing is committed", n.id, q.id)
 		return
 	}
-	// A master answers before its image has the change: reads wait there until it holds
-	// what was published as committed.
+	// A master replies before it applies the change. Its reads wait until the image reaches the published
+	// commit number.
 	if n.image.seq < seq && n.commit < seq {
 		t.s.fail("completed is visible", "%v completes request %d, number %d; its image holds %d", n.id, q.id, seq, n.image.seq)
 	}
 	q.line = l
 }
 
-// idle: a server says that a trim is done, and has its place behind number p without one of
-// its own. So it must have been zeroes there, and p what a read would have been shown.
+// idle checks a no-op trim ordered after number p. The extent must be zero at p, and p must be a number that
+// a read could have seen.
 func (t *truth) idle(n *node, q *request, p record.Seq) {
 	s, l := t.s, t.shown(n)
 	s.marks.note(ntIdle)
@@ -342,7 +334,7 @@ func (t *truth) idle(n *node, q *request, p record.Seq) {
 	q.line, q.behind = l, p
 }
 
-// place is the number of a change that was done, or the one that it has its place behind.
+// place returns a completed change's number, or for a no-op the number it follows.
 func (q *request) place() record.Seq {
 	if seq := q.line.seqOf(q); seq != 0 {
 		return seq
@@ -387,7 +379,7 @@ func (t *truth) answered(q *request) {
 	}
 }
 
-// saw judges what a read found in n's image.
+// saw checks the result of a read from n's image.
 func (t *truth) saw(n *node, q *request) {
 	s := t.s
 	p, l := n.image.seq, t.shown(n)
@@ -412,10 +404,9 @@ func (t *truth) saw(n *node, q *request) {
 	}
 }
 
-// late reports whether an earlier copy of a change may still come after it was
-// answered. Generations forbid it (promise 5); but where a client has no token, a
-// server that had not yet asked for the old connection's generation when the
-// client moved may ask for it later, as long as it takes that connection for alive.
+// late reports whether an earlier copy of a change may still be numbered after the reply. Generations prevent
+// that, except for a client without a token: its previous server may attach the old connection late, while it
+// still believes it open.
 func (s *Sim) late(q *request) bool { return q.copies > 1 && s.clients[q.client].bare }
 
 // open notes that the outcome of a change will never be known.
@@ -427,7 +418,7 @@ func (t *truth) open(q *request) {
 	}
 }
 
-// over is when the write of a value was over, as far as clients know.
+// over returns when the write of a value completed, as seen by clients.
 func (t *truth) over(sector int, v uint64) int64 {
 	if v != 0 {
 		if q := t.s.reqs[v]; !q.failed && !t.s.late(q) {
@@ -446,8 +437,7 @@ func (t *truth) over(sector int, v uint64) int64 {
 	return t.zeroed[sector]
 }
 
-// shown is the line that n's image is of: at the number after which two lines part,
-// that of the mastership it follows.
+// shown returns the line of n's image. At a fork point it prefers the line of n's master.
 func (t *truth) shown(n *node) *line {
 	if l := t.of[n.rep.Epoch()]; l != nil && l.holds(n.image.seq, n.image.sum) {
 		return l

@@ -8,22 +8,21 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// Options say what a schedule is drawn from.
+// Options constrain the schedule that a seed generates.
 type Options struct {
 	Off      []string      // names of faults that never strike
 	Length   time.Duration // of the time of faults; 0: drawn
 	Restless bool          // masterships change hands all the time
 	Marks    *Marks        // counts fault × state; nil: not wanted
 
-	// KeepCache: a resync compares what the page cache shows of sectors that a failed
-	// fsync has written in vain (failSync), as the kernel keeps it over a restart of the
-	// process. Equal bytes are not copied then, and the disk never gets them: a hole that is
-	// known (seed 1672). Otherwise a resync finds what the disk holds.
+	// KeepCache makes a resync compare the page cache for sectors whose writeback failed (failSync), since
+	// the kernel keeps them across a process restart. Equal bytes are then not copied and never reach the
+	// disk, a known gap (seed 1672). By default a resync sees the disk's content.
 	KeepCache bool
 }
 
-// profile is what a seed decides about a whole schedule. Each schedule has only
-// some of the faults, so that rare meetings of a few of them come about.
+// profile holds the parameters that a seed picks for a whole schedule. Each schedule enables only some
+// faults, which makes rare combinations more likely.
 type profile struct {
 	nodes, clients, sectors int
 	policy                  roster.OnDegraded
@@ -44,11 +43,11 @@ type profile struct {
 	// Drawn by drawHarsh.
 	corrupt, encode float64 // of frames: bits are flipped, really encoded
 	bare            float64 // of clients: without a token
-	patient         bool    // clients wait at their server as long as it lets them
-	careless        bool    // the operator does what loses writes
+	patient         bool    // clients never time out
+	careless        bool    // the operator issues commands that lose writes
 	init            bool    // images hold something, and the operator creates the volume
 	uneven          bool    // each start draws its server's peer_timeout
-	witness         bool    // the last server is one
+	witness         bool    // the last server is a witness
 
 	sick   time.Duration // between failures of images; 0: none (drawSick)
 	full   time.Duration // between disks that fill up; 0: none (drawFull)
@@ -97,8 +96,8 @@ func drawProfile(r *rand.Rand, opt Options) profile {
 	return p
 }
 
-// drawHarsh draws what only some schedules have, from dice of its own: a schedule
-// without it is played as it would be if it did not exist.
+// drawHarsh picks the optional faults from a separate random stream, so that schedules without them are
+// unaffected.
 func (p *profile) drawHarsh(r *rand.Rand, opt Options) {
 	p.corrupt, p.encode = pick(r, 0, 0, 0, 0.0005, 0.005), pick(r, 0, 0.002)
 	p.bare = pick(r, 0, 0, 0, 0.5)
@@ -157,8 +156,8 @@ func (p *profile) suspends() bool {
 	return p.policy == roster.Suspend && p.weight[fSet] == 0 && p.weight[fTwo] == 0
 }
 
-// drawMajority lets the servers decide by themselves who is in sync and who leads. The
-// operator asserts nothing then: somebody may just be taking over.
+// drawMajority may select on_degraded = majority. The operator then asserts nothing, since a takeover may be
+// in progress.
 func (p *profile) drawMajority(r *rand.Rand, opt Options) {
 	if p.nodes < 3 || p.policy != roster.Suspend || !chance(r, 0.3) || opt.off(fMajority) {
 		return
@@ -170,7 +169,7 @@ func (p *profile) drawMajority(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawParted lets groups of servers be parted.
+// drawParted may enable partitions.
 func (p *profile) drawParted(r *rand.Rand, opt Options) {
 	if p.nodes > 2 && chance(r, 0.25) && !opt.off(fPartition) {
 		p.weight[fPartition] = 4
@@ -178,8 +177,8 @@ func (p *profile) drawParted(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawStranded lets servers be cut off together with an operator. A careless one would be
-// excused for what that one brings about.
+// drawStranded may enable a stranded operator, but not together with a careless one, whose excused losses
+// would mask bad advice.
 func (p *profile) drawStranded(r *rand.Rand, opt Options) {
 	if p.nodes > 1 && !p.careless && chance(r, 0.3) && !opt.off(fStranded) {
 		p.weight[fStranded] = 4
@@ -187,8 +186,7 @@ func (p *profile) drawStranded(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawFlaps lets links come and go, or let no record through, for a long time, while less
-// happens beside that.
+// drawFlaps may enable long flapping or stalled links, and then makes other faults rarer.
 func (p *profile) drawFlaps(r *rand.Rand, opt Options) {
 	if p.nodes < 2 || !chance(r, 0.15) {
 		return
@@ -222,9 +220,8 @@ func (p *profile) drawRestless(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawCareless gives the operator the acts that lose writes, and takes the faults
-// away that do so by themselves: how much a disk may lose unnoticed is reckoned for
-// an operator who keeps the rules.
+// drawCareless enables the commands that lose writes and disables the faults that do. The limits on
+// undetected disk loss assume an operator who follows the rules.
 func (p *profile) drawCareless(r *rand.Rand, opt Options) {
 	for _, f := range []fault{fOldCopy, fLoseTail} {
 		p.total -= p.weight[f]

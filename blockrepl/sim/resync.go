@@ -6,9 +6,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// copying is a resync's engine: windows of a few sectors are compared with the
-// master's image one after the other; every few windows what was copied is
-// fsynced and told.
+// copying models a resync. It compares windows of a few sectors with the master's image, and fsyncs and
+// reports its progress every few windows.
 type copying struct {
 	order  replica.ResyncOrder
 	active bool
@@ -38,7 +37,7 @@ func (n *node) order(o *replica.ResyncOrder) {
 		n.image.set(i, 0) // of a line that is given up, on which the volume was larger
 	}
 	n.copying = copying{order: *o, active: true, ask: ask, offset: o.From, high: o.High}
-	n.s.tell(n.i, "copies extents from %v at %d", o.To, o.From)
+	n.s.logf(n.i, "copies extents from %v at %d", o.To, o.From)
 	n.copyNext()
 }
 
@@ -75,7 +74,7 @@ func (n *node) copyStep(ev *event) {
 	n.after(int64(2*peerTimeout), event{what: evCopy, a: c.ask}) // asks again
 }
 
-// answer compares as the master. The number is taken after the look.
+// answer compares a window on the master. The applied number is read after the data.
 func (n *node) answer(from int8, session uint64, q *wire.HashQuery) {
 	if n.epoch != q.Epoch || q.Epoch.Server != n.id || n.paused || n.ill || n.app.torn {
 		return

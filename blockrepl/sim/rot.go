@@ -10,16 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: faults.go, with a record that cannot be read any more; whoever reads the
-// journal. Does: what the shell does there (resync/mend.go, linked.go, apply/applier.go): asks the
-// other servers for the record, one after the other, and takes it where the chain of
-// sums expects it; else the state machine is told. Goes to: stream.go and image.go,
-// which go on; Unreadable, or Failed where it was to be applied.
+// Comes from: faults.go, and any reader of an unreadable record. Does: models the shell's repair, which asks
+// each peer in turn for the record and accepts it if it fits the chain of sums. Goes to: stream.go and
+// image.go on success; otherwise Unreadable, or Failed if the record was to be applied.
 //
 // A record's header stays readable, and the last record of a journal is not spoiled: a
 // start takes that for a torn tail, which is lose-tail.
 
-// The shell's mendTries, mendAgain and mendWait, in the measure of peerTimeout.
+// The shell's retry limits for a repair, scaled to peerTimeout.
 const (
 	mendTries = 10
 	mendAgain = peerTimeout / 4
@@ -31,7 +29,7 @@ var errRot = errors.New("the model record cannot be read")
 // spot is a record of a journal that cannot be read from the disk.
 type spot struct {
 	record.Pos
-	hard bool // the disk gives nothing that could be replaced, until that ends
+	hard bool // an I/O error that no repair can fix while it lasts
 }
 
 // spotAt finds the spot of number q, nil when it can be read.
@@ -53,8 +51,7 @@ func (j *journal) heal(f func(*spot) bool) {
 	}
 }
 
-// unreadable is the first of the numbers from..to that neither memory nor disk gives,
-// nil when there is none.
+// unreadable returns the first record in from..to that is neither in memory nor readable, or nil.
 func (n *node) unreadable(from, to record.Seq) *spot {
 	if len(n.journal.rot) == 0 {
 		return nil
@@ -67,17 +64,16 @@ func (n *node) unreadable(from, to record.Seq) *spot {
 	return nil
 }
 
-// wanting reports whether n's journal cannot give a record that its image would need
-// after a power cut.
-func (n *node) wanting() bool {
+// needsRecord reports whether n's journal has lost a record that its image would need after a power cut.
+func (n *node) needsRecord() bool {
 	d := &n.journal.durable
 	return slices.ContainsFunc(n.journal.rot, func(p spot) bool {
 		return p.Seq > d.hard.Checkpoint && p.Seq <= d.last.Seq || d.hard.Resync != nil
 	})
 }
 
-// hopeless reports whether such a record is one that no other server has any more: they
-// keep what n has not acknowledged, and n's image may be behind that.
+// hopeless reports whether no peer still has such a record. Peers keep only records that n has not
+// acknowledged, and n's image may lag behind that.
 func (s *Sim) hopeless(n *node) bool {
 	d := &n.journal.durable
 	return slices.ContainsFunc(n.journal.rot, func(p spot) bool {
@@ -88,13 +84,12 @@ func (s *Sim) hopeless(n *node) bool {
 	})
 }
 
-// wanted reports whether another server than n lacks a record, which n may have.
-func (s *Sim) wanted(n *node) bool {
-	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.wanting() })
+// othersNeedRecord reports whether a server other than n has lost a record, which n may hold.
+func (s *Sim) othersNeedRecord(n *node) bool {
+	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.needsRecord() })
 }
 
-// lacking reports whether another server's image would need record q after a power cut,
-// and its own journal cannot give it any more.
+// lacking reports whether another server has lost record q and would need it after a power cut.
 func (s *Sim) lacking(n *node, q record.Seq) bool {
 	return slices.ContainsFunc(s.nodes, func(m *node) bool {
 		d := &m.journal.durable
@@ -102,9 +97,9 @@ func (s *Sim) lacking(n *node, q record.Seq) bool {
 	})
 }
 
-// spoil makes some records of n's journal unreadable: such as its image durably holds and
-// no other server asks for, or such as another server has. That one then loses nothing
-// (spare): of one disk at a time more than its image can make up for is lost.
+// spoil makes some of n's records unreadable: ones that are checkpointed and that no peer needs, or ones that
+// a peer holds. That peer is then protected (spare), so only one disk at a time loses more than its image can
+// replace.
 func (s *Sim) spoil(n *node) {
 	r := s.dice.rot
 	d := &n.journal.durable
@@ -121,7 +116,7 @@ func (s *Sim) spoil(n *node) {
 		if got := n.journal.os.get(q); got == nil || got.Sum != rec.Sum || n.journal.spotAt(q) != nil {
 			continue
 		}
-		if s.lacking(n, q) || (q > d.hard.Checkpoint || d.hard.Resync != nil) && (s.prof.careless || s.wanted(n) || !s.elsewhere(n, rec)) {
+		if s.lacking(n, q) || (q > d.hard.Checkpoint || d.hard.Resync != nil) && (s.prof.careless || s.othersNeedRecord(n) || !s.elsewhere(n, rec)) {
 			continue
 		}
 		list = append(list, spot{rec.Pos(), hard})
@@ -132,16 +127,15 @@ func (s *Sim) spoil(n *node) {
 	s.hit(fRot, n)
 	n.journal.rot = append(n.journal.rot, list...)
 	if r.IntN(2) == 0 {
-		n.ring = n.journal.os.last.Seq + 1 // memory had let go of them
+		n.ring = n.journal.os.last.Seq + 1 // evicted from memory too
 	}
-	s.tell(n.i, "records from %v to %v cannot be read (hard %v), memory from %v", list[0].Seq, list[len(list)-1].Seq, hard, n.ring)
+	s.logf(n.i, "records from %v to %v cannot be read (hard %v), memory from %v", list[0].Seq, list[len(list)-1].Seq, hard, n.ring)
 	if hard {
 		s.at(exp(r, 10*peerTimeout), event{what: evUndo, n: n.i, a: uint64(fRot)})
 	}
 }
 
-// elsewhere reports whether a member beside n has the record durably, readable, and
-// everything that was committed.
+// elsewhere reports whether a member other than n holds every commit and a durable, readable copy of rec.
 func (s *Sim) elsewhere(n *node, rec *record.Record) bool {
 	return slices.ContainsFunc(s.nodes, func(m *node) bool {
 		got := m.journal.durable.get(rec.Seq)
@@ -150,7 +144,7 @@ func (s *Sim) elsewhere(n *node, rec *record.Record) bool {
 	})
 }
 
-// reader is who waits for a record.
+// reader is the purpose for which a record is needed.
 type reader uint8
 
 const (
@@ -159,12 +153,12 @@ const (
 	forLookup               // its sum is wanted
 )
 
-// mending is a search for a record under way, with the damaged ones behind it.
+// mending is the repair in progress of a record and any damaged successors.
 type mending struct {
 	id    uint64
 	seq   record.Seq // the record
-	at    record.Seq // asked for now: each is the proof of the one before
-	peer  int        // of whom
+	at    record.Seq // the record being fetched; each one verifies its predecessor
+	peer  int        // the peer being asked
 	tries int
 	what  reader
 	gen   uint64 // of the applier
@@ -172,7 +166,7 @@ type mending struct {
 	began int64
 }
 
-// mend begins one, unless it is under way for this reader.
+// mend starts a repair, unless one is running for this reader.
 func (n *node) mend(p *spot, seq record.Seq, what reader) {
 	for _, m := range n.mends {
 		if m.seq == seq && m.what == what {
@@ -182,7 +176,7 @@ func (n *node) mend(p *spot, seq record.Seq, what reader) {
 	n.mendID++
 	m := &mending{id: n.mendID, seq: seq, what: what, gen: n.app.gen, hard: p.hard, peer: -1, began: n.s.now}
 	n.mends = append(n.mends, m)
-	n.s.tell(n.i, "record %v cannot be read (hard %v, to be applied %v)", p.Seq, p.hard, what == forImage)
+	n.s.logf(n.i, "record %v cannot be read (hard %v, to be applied %v)", p.Seq, p.hard, what == forImage)
 	if what == forPeer {
 		n.post(replica.Mending{Seq: seq})
 	}
@@ -284,10 +278,10 @@ func (n *node) fetched(from int8, f *wire.Fetched) {
 	}
 }
 
-// mendEnd lets whoever waited go on.
+// mendEnd resumes the reader that waited for the repair.
 func (n *node) mendEnd(m *mending, mended bool) {
 	n.mends = slices.DeleteFunc(n.mends, func(o *mending) bool { return o == m })
-	n.s.tell(n.i, "record %v is mended: %v, after %v", m.seq, mended, time.Duration(n.s.now-m.began))
+	n.s.logf(n.i, "record %v is mended: %v, after %v", m.seq, mended, time.Duration(n.s.now-m.began))
 	if mended {
 		n.s.marks.note(ntMended)
 	}
@@ -315,8 +309,7 @@ func (n *node) mendEnd(m *mending, mended bool) {
 	}
 }
 
-// failRead ends n's part until a restart, which comes a while later: another server may
-// have the record then.
+// failRead fails n and schedules a restart, by which time a peer may have the record.
 func (n *node) failRead(err error) {
 	n.s.marks.note(ntFailedRead)
 	n.dead = true

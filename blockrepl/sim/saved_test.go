@@ -1,8 +1,7 @@
 package sim
 
-// savedSeeds are seeds that once broke a rule. What a seed plays changes with the
-// model, so they are no proof; scripts beside package replica keep the schedules
-// that matter.
+// savedSeeds once broke a rule. A seed's schedule changes with the model, so the important schedules are kept
+// as scripts in package replica.
 var savedSeeds = []uint64{100090646, 40029863, 1009746, 1795410818632285395, 1795402401564443908, 1795402777879993813, 4, 7, 21, 38, 78, 99, 251, 326, 388, 395, 639, 990, 1456, 1857, 4557, 4901, 13766,
 	5, 1395, 1442, 1783, 3154, 4207, 4307, 9128, 11103, 12797, 16729, 20254, 20888, 22735, 23988, 1795405055646192223,
 	1795407350526731750, 1795408760556957379, 1795408760556991765,

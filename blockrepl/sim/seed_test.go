@@ -16,7 +16,7 @@ var (
 	faultsFlag = flag.Duration("faults-for", 0, "how long faults strike; 0: drawn from the seed")
 )
 
-// options are what the flags say of every schedule.
+// options returns the Options set by flags.
 func options() Options {
 	opt := Options{Length: *faultsFlag, Restless: *restless, KeepCache: *keepCache}
 	if *offFlag != "" {
@@ -65,8 +65,7 @@ func replaySaved(t *testing.T, seed uint64, opt Options) {
 	}
 }
 
-// TestCoverage plays fixed seeds and looks what they tried: a schedule that meets
-// no fault in the state where it hurts proves nothing.
+// TestCoverage checks that fixed seeds hit each fault in the states where it matters.
 func TestCoverage(t *testing.T) {
 	marks := &Marks{}
 	for seed := uint64(1); seed <= coverSeeds; seed++ {

@@ -9,18 +9,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the heap, with the disk of an image that fails: an fsync, a write, a read,
-// or for want of room. Does: what the shell does there (package apply,
-// reads.go, package resync): it waits for room; else the server takes no part until a restart,
-// which comes a while later; a read that nobody else can answer is told to its client, and one for another
-// server's resync is not answered. Goes to: the state machine, as Failed.
+// Comes from: the heap. Does: fails an image's fsync, write or read, or fills its disk, and models the
+// shell's response. A full disk makes it wait. Other errors fail the server until a later restart, except
+// that a read no other server can serve returns an error, and a read for a peer's resync goes unanswered.
+// Goes to: the state machine, as Failed.
 //
-// It has times and dice of its own: a schedule without it, and the other faults of one
-// with it, are drawn as if it did not exist.
+// It has its own timers and random stream, so it does not perturb other faults.
 
 var errImage = errors.New("the model image fails")
 
-// sickness is what an image's disk has.
+// sickness is the failure mode of an image's disk.
 type sickness uint8
 
 const (
@@ -42,7 +40,7 @@ func (s *Sim) drawSick(opt Options) {
 	}
 }
 
-// sicken is the next time that an image's disk falls sick.
+// sicken injects the next image failure.
 func (s *Sim) sicken() {
 	if s.calm {
 		return
@@ -54,11 +52,11 @@ func (s *Sim) sicken() {
 		return
 	}
 	s.hit(fSickImage, n)
-	s.tell(n.i, "image falls sick, kind %d, for %v", kind, time.Duration(long))
+	s.logf(n.i, "image falls sick, kind %d, for %v", kind, time.Duration(long))
 	n.sick = kind
 	switch kind {
 	case sickFull:
-		if r.IntN(2) == 0 { // else nobody has looked since
+		if r.IntN(2) == 0 { // otherwise the shell has not noticed yet
 			n.post(replica.Space{Free: s.prof.free, Image: n.room()})
 		}
 	case sickRead:
@@ -71,7 +69,7 @@ func (s *Sim) sicken() {
 	s.at(long, event{what: evUndo, n: n.i, a: uint64(fSickImage)})
 }
 
-// recover ends a sickness of the disk; what failed by it needs a restart all the same.
+// recover heals the disk. A server that has failed still needs a restart.
 func (n *node) recover() {
 	if n.sick == sickFull && n.up {
 		n.post(replica.Space{Free: n.s.prof.free})
@@ -79,10 +77,10 @@ func (n *node) recover() {
 	n.sick, n.image.bad = sickNone, 0
 }
 
-// room is what a full file system leaves the image, as the shell tells it.
+// room returns the image space that the shell reports for a full file system.
 func (n *node) room() wire.Room { return wire.Room{Bytes: 1, At: n.app.applied} }
 
-// broken reports whether n takes no part until a restart, or will not in a moment.
+// broken reports whether n has failed or is about to.
 func (n *node) broken() bool { return n.dead || n.ill }
 
 // unwell reports whether n is broken or may soon be.
@@ -93,18 +91,17 @@ func (n *node) failImage(t notable) {
 	n.ill = true
 	n.app.busy = false
 	n.s.marks.note(t)
-	n.s.tell(n.i, "image fails: %s", notableNames[t])
+	n.s.logf(n.i, "image fails: %s", notableNames[t])
 	n.post(replica.Failed{What: "image", Err: errImage})
 	n.s.at(exp(n.s.dice.sick, 4*peerTimeout), event{what: evUndo, n: n.i, a: uint64(fSickDisk), b: uint64(n.run)})
 }
 
-// refuses reports whether a write to the image fails now: one that takes room, when that
-// is what is wanting.
+// refuses reports whether an image write fails now. room is true if the write allocates space.
 func (n *node) refuses(room bool) bool {
 	return n.sick == sickWrite || n.sick == sickFull && room
 }
 
-// writeFails is such a write's end. Without room it is made again until there is some.
+// writeFails handles a failed write. On a full disk the write is retried until there is space.
 func (n *node) writeFails() {
 	if n.sick == sickFull {
 		n.s.marks.note(ntImageFull)
@@ -115,7 +112,7 @@ func (n *node) writeFails() {
 	n.failImage(ntImageWrite)
 }
 
-// syncFails is the end of an fsync of the image that fails.
+// syncFails handles a failed image fsync.
 func (n *node) syncFails() {
 	n.sick = sickNone
 	n.image.failSync(n)
@@ -135,10 +132,9 @@ func (m *image) blind(lo, k int) bool {
 	return m.bad != 0 && m.bad>>lo&(1<<k-1) != 0
 }
 
-// failSync is what an fsync that failed leaves of each sector written since the last
-// one: dirty as it was; or written out in vain. Then the disk holds what it held, or
-// something written since, and the page cache shows that, or the newest value still, and
-// calls it clean: no later fsync, which succeeds, writes it.
+// failSync models a failed fsync. Each dirty sector either stays dirty or loses its writeback. In the latter
+// case the disk holds the old value or an intermediate one, and the page cache shows either that or the
+// newest value, marked clean, so that no later fsync writes it.
 func (m *image) failSync(n *node) {
 	r := n.s.dice.sick
 	for i := range m.since {
@@ -162,7 +158,7 @@ func (m *image) failSync(n *node) {
 	}
 }
 
-// evict lets the page cache forget some clean sectors, or all: the disk's show.
+// evict drops some or all such clean sectors from the page cache, exposing the disk's values.
 func (m *image) evict(n *node, all bool) {
 	for i := 0; m.clean != 0 && i < sectorsMax; i++ {
 		if m.clean>>i&1 != 0 && (all || n.s.dice.sick.IntN(2) == 0) {
@@ -172,14 +168,13 @@ func (m *image) evict(n *node, all bool) {
 	}
 }
 
-// cannotSee ends a read of what cannot be read: where nobody else can answer the client
-// is told, else the server's part ends.
+// cannotSee handles a read of bad sectors. The last in-sync server returns an error, and any other fails.
 func (n *node) cannotSee(q *request, c *client) bool {
 	if !n.rep.Alone() {
 		n.failImage(ntImageRead)
 		return true
 	}
-	n.s.marks.note(ntReadTold)
+	n.s.marks.note(ntReadError)
 	n.s.at(n.s.latency(), event{what: evReply, n: n.i, p: c.i, a: q.id, b: c.conn.id<<1 | 1})
 	return true
 }

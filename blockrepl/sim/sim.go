@@ -24,7 +24,7 @@ const (
 	evMarks                    // the marks file is written
 	evLinkUp                   // a session opens at node n
 	evLinkDown                 // a session ends at node n
-	evEnded                    // node n finds nobody listening at p's address
+	evEnded                    // node n finds that p's address refuses connections
 	evFrame                    // msg arrives at node n from node p over session a
 	evPump                     // a stream's cursor may send
 	evDial                     // node n looks for a link to p
@@ -45,14 +45,14 @@ const (
 	evCrash                    // node n crashes
 	evQuit                     // node n waited for the answer to its stop a
 	evInit                     // the operator creates the volume at node n
-	evFill                     // node n's init goes on
+	evInitStep                 // node n's init goes on
 	evLeft                     // node n is promoted, which was left behind
-	evSecond                   // another operator gives a command at node n
+	evSecond                   // a second operator issues a command on node n
 	evMend                     // node n waited for a record that it asked for
 	evSick                     // the disk of an image falls sick
 	evSwap                     // a server starts on another image
 	evFull                     // a server's disks fill up
-	evStranded                 // who is cut off with node n looks at its status
+	evStranded                 // the stranded operator checks node n's status
 )
 
 // event is one entry of the heap. n, p, a, b and msg depend on what.
@@ -86,7 +86,7 @@ type Sim struct {
 	session   uint64
 	blocked   [nodesMax][nodesMax]bool  // frames n → p are held
 	blockedAt [nodesMax][nodesMax]int64 // since when
-	choked    [nodesMax][nodesMax]bool  // records n → p never arrive, nor what is behind them
+	choked    [nodesMax][nodesMax]bool  // the link n → p stalls at its first record
 	links     []*link
 	linkOf    [nodesMax][nodesMax]*link // the newest of node n to p, nil when it knows none
 	opening   [nodesMax][nodesMax]*link // that was opened last between the two
@@ -110,7 +110,7 @@ type Sim struct {
 	writer    wire.Writer // frames as bytes
 	frame     []byte
 	Log       func(string) // every line of the trace as it happens; nil: none
-	gave      func(*node)  // a node's state machine has given all that a round asks for; nil: nobody listens
+	onEffects func(*node)  // called with a node's effects pending, before they are carried out; may be nil
 }
 
 const nodesMax = 5
@@ -127,7 +127,7 @@ func (f *Failure) Error() string {
 	return fmt.Sprintf("seed %d: rule %q: %s\n  %s", f.Seed, f.Rule, f.Text, strings.Join(f.Trace, "\n  "))
 }
 
-// trace is one line of the past, put into words only when it is shown.
+// trace is one log line, formatted only when it is shown.
 type trace struct {
 	at     int64
 	n      int8
@@ -136,7 +136,7 @@ type trace struct {
 	used   int
 }
 
-func (s *Sim) tell(n int8, format string, args ...any) {
+func (s *Sim) logf(n int8, format string, args ...any) {
 	t := &s.trace[s.traced%traceMax]
 	s.traced++
 	t.at, t.n, t.format = s.now, n, format
@@ -300,7 +300,7 @@ func (s *Sim) pop() event {
 	}
 }
 
-// dispatch hands an event to its room.
+// dispatch passes an event to its handler.
 func (s *Sim) dispatch(ev *event) {
 	var n *node
 	switch ev.what {
@@ -381,8 +381,8 @@ func (s *Sim) dispatch(ev *event) {
 		s.oper.second(s, n)
 	case evInit:
 		s.oper.ordered(s)
-	case evFill:
-		n.fill()
+	case evInitStep:
+		n.stepInit()
 	case evMend:
 		n.mendTimer(ev)
 	case evQuit:

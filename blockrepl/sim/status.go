@@ -8,20 +8,20 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Status is true: no server calls the volume healthy that has not heard another one for
-// long, or whose records wait for long; and its numbers hang together.
+// These checks prove that status is truthful. No server reports healthy while a peer has long been silent or
+// records have long been uncommitted, and the reported numbers are consistent.
 
-// aware is what a server should have noticed by now.
+// aware tracks the conditions that a server should have noticed by now.
 type aware struct {
 	commit record.Seq // of its mastership
-	at     int64      // since when records wait above it, and all was called well
+	at     int64      // since when records above it have waited while status was healthy
 	awake  int64      // since when it was not paused
 	looked int64
 	serves int64 // since when it has served as the master; 0: it does not
 }
 
-// telling looks at n's status now and then.
-func (s *Sim) telling(n *node) {
+// checkStatus verifies n's status periodically.
+func (s *Sim) checkStatus(n *node) {
 	a := &n.aware
 	gap := s.now - a.looked
 	if gap < int64(statusEvery) || n.broken() {
@@ -57,7 +57,7 @@ func (s *Sim) telling(n *node) {
 		if _, ok := v.Config.Member(m.id); !ok || m == n || v.Role != wire.RoleMaster && m.id != v.Config.Master() {
 			continue
 		}
-		if away := s.now - s.heardLast(n, m); away > grace {
+		if away := s.now - s.lastContact(n, m); away > grace {
 			s.fail("status is true", "%v is healthy; it cannot have heard %v for %v", n.id, m.id, time.Duration(away))
 			return
 		}
@@ -75,7 +75,7 @@ func (c *client) patient() {
 		return
 	}
 	for _, n := range s.nodes {
-		// Of an image without room the shell's status says it, not the state machine's.
+		// A full image is reported by the shell's status, not the state machine's.
 		if !n.up || n.paused || n.broken() || n.sick == sickFull || n.slowTo > s.now || n.hungTo > s.now {
 			s.unwellAt = max(s.unwellAt, s.now)
 			return
@@ -87,7 +87,7 @@ func (c *client) patient() {
 	}
 }
 
-// usurps checks that nobody takes over by itself from a master that everybody hears.
+// usurps checks that no server takes over automatically from a reachable master.
 func (s *Sim) usurps(n *node) {
 	st, _ := s.newest()
 	m := s.nodes[index(st.Master())]
@@ -96,8 +96,8 @@ func (s *Sim) usurps(n *node) {
 	}
 }
 
-// heardLast is when n may have heard m last.
-func (s *Sim) heardLast(n, m *node) int64 {
+// lastContact returns the latest time at which n can have received a message from m.
+func (s *Sim) lastContact(n, m *node) int64 {
 	at := s.now
 	if !m.up {
 		at = m.downAt

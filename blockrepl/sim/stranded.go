@@ -9,20 +9,19 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 )
 
-// In some schedules a server is cut off together with an operator, who sees and reaches
-// that one only. What its status says he does to the letter, with every flag that it names,
-// and whatever that asserts: he cannot look. The others go on meanwhile, and have an
-// operator of their own. Nothing that comes of it is excused: where two masters go on,
-// or a write is lost, the advice was wrong.
+// In some schedules a server is cut off together with an operator who can reach only that server. The
+// operator follows its advice literally, including any flags, without being able to verify them. The other
+// servers continue with their own operator. No outcome is excused: two masters or a lost write mean that the
+// advice was wrong.
 
 // stranded is that operator.
 type stranded struct {
-	n     *node // before which he stands; nil: nobody is stranded
+	n     *node // the only reachable server; nil: no operator is stranded
 	group uint64
 	blank int64 // when the status did not advise an init
 	until int64
-	next  string // what the status said last
-	turn  int    // of its commands, the next one to give
+	next  string // the last advice
+	turn  int    // index of the next advised command to try
 }
 
 // strand cuts n off, mostly alone, for long enough that the others choose another master.
@@ -40,7 +39,7 @@ func (o *operator) strand(s *Sim, n *node) {
 	}
 	long := 4*int64(peerTimeout) + exp(r, 8*peerTimeout)
 	s.hit(fStranded, n)
-	s.tell(n.i, "is cut off for %v, with an operator who obeys its status", time.Duration(long))
+	s.logf(n.i, "is cut off for %v, with an operator who obeys its status", time.Duration(long))
 	s.part(group, true)
 	o.here = stranded{n: n, group: group, blank: s.now, until: s.now + long}
 	if r.IntN(4) == 0 {
@@ -52,14 +51,14 @@ func (o *operator) strand(s *Sim, n *node) {
 	s.at(int64(strandedLook), event{what: evStranded, n: n.i})
 }
 
-// look is his next look at the status.
+// look checks the status again.
 func (h *stranded) look(s *Sim) {
 	n := h.n
 	if s.calm || s.now > h.until {
 		if !s.calm {
 			s.part(h.group, false)
 		}
-		s.tell(n.i, "is reached again")
+		s.logf(n.i, "is reached again")
 		s.at(0, event{what: evStart, n: n.i})
 		*h = stranded{}
 		return
@@ -78,18 +77,18 @@ func (h *stranded) look(s *Sim) {
 		return
 	}
 	h.next = ""
-	s.tell(n.i, "status: %v, %s; next: %s", v.State, why, next)
+	s.logf(n.i, "status: %v, %s; next: %s", v.State, why, next)
 	h.obey(s, &v)
 }
 
-// obey does what can be done here: one thing, and the next time the next one.
+// obey performs one locally possible action, a different one on each call.
 func (h *stranded) obey(s *Sim, v *replica.View) {
 	n, o := h.n, &s.oper
 	list := Here(v.Next)
 	h.turn++
 	if k := h.turn % (len(list) + 1); k == len(list) {
 		if Advises(v.Next, health.DoStop) {
-			s.crash(n, false) // he cannot tell when another one leads, so it stays down
+			s.crash(n, false) // it stays down: the operator cannot see when another server leads
 		} else if Restarts(v) {
 			s.crash(n, false)
 			s.at(0, event{what: evStart, n: n.i})
@@ -99,17 +98,17 @@ func (h *stranded) obey(s *Sim, v *replica.View) {
 		list = list[k:]
 	}
 	if o.dead != nil || len(o.asserts) > 0 || n.broken() {
-		return // somebody else is just asserting that nobody does anything
+		return // the other operator has just asserted that no such command runs
 	}
 	a := &list[0]
 	if a.Do == health.DoPromote && n.warned && !o.clear(s, n) {
-		return // whoever forced another server past the majority was told to keep this one from it
+		return // a forced promotion warned against promoting this server
 	}
 	if a.Do == health.DoPromote && s.unnoticed(n) {
-		return // its disk lied after a blackout: nobody can know before the others are back
+		return // its disk lost data in a blackout, which is undetectable until the others return
 	}
 	o.next++
-	s.tell(n.i, "obeyed: %v %v %v", a.Do, a.Servers, a.Flags)
+	s.logf(n.i, "obeyed: %v %v %v", a.Do, a.Servers, a.Flags)
 	switch a.Do {
 	case health.DoPromote:
 		o.until = s.now + 10*int64(peerTimeout)
@@ -121,8 +120,8 @@ func (h *stranded) obey(s *Sim, v *replica.View) {
 		}
 		n.post(replica.Forget{ID: o.next, Server: m.id, Force: slices.Contains(a.Flags, "--force")})
 	case health.DoInit:
-		// The others may have begun to create it since this server heard of them.
-		if n.filling == nil && s.now > h.blank+3*int64(peerTimeout) {
+		// The others may have begun to create the volume since the last contact.
+		if n.initRun == nil && s.now > h.blank+3*int64(peerTimeout) {
 			n.beginInit(initKeep, false)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// cursor is how far the records went over a node's link to one peer.
+// cursor is the send position of a node's link to one peer.
 type cursor struct {
 	session uint64
 	epoch   record.Epoch
@@ -76,12 +76,12 @@ func (n *node) pump(ev *event) {
 				seq = c.next
 			}
 			n.mend(p, seq, forPeer)
-			return // goes on when it is mended, or its link ends
+			return // resumes after the repair, unless the link closes
 		}
 		a.Records = append(a.Records, rec)
 	}
 	if len(a.Records) == 0 {
-		n.s.tell(n.i, "record %v to send to %v is not kept", c.next, serverIDs[ev.p])
+		n.s.logf(n.i, "record %v to send to %v is not kept", c.next, serverIDs[ev.p])
 		session := c.session
 		n.s.closeSession(n, session)
 		n.post(replica.LinkDown{Peer: serverIDs[ev.p], Session: session, Reason: "record not kept"})

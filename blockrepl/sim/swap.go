@@ -7,16 +7,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 )
 
-// Comes from: the heap, with a server that starts on another image than its journal
-// speaks of: its disk is not mounted, or a copy was put back. Does: keeps the right one
-// aside, tells the state machine what the shell would (opening.go), and puts the right
-// one back a while later. In the calm it may stay away where another server has
-// everything. Goes to: a start, as saved.Start.Unlike.
+// Comes from: the heap. Does: restarts a server with the wrong image, as if its disk were not mounted or a
+// copy had been restored, and puts the right one back later. In the calm it may stay away if another server
+// has everything. Goes to: a start, as saved.Start.Unlike.
 //
-// It has times and dice of its own, as failing images have.
+// Like sick.go, it has its own timers and random stream.
 
-// drawSwap decides how often images are mistaken in a schedule. A careless operator would
-// take what is there for the whole.
+// drawSwap decides how often images are swapped. It never combines with a careless operator, who would
+// promote the wrong image.
 func (s *Sim) drawSwap(opt Options) {
 	r := s.dice.swap
 	if every := pick(r, 200*time.Millisecond, 600*time.Millisecond); chance(r, 0.15) && !opt.off(fSwapImage) && !s.prof.careless {
@@ -25,7 +23,7 @@ func (s *Sim) drawSwap(opt Options) {
 	}
 }
 
-// swap is the next time that a server starts on another image.
+// swap restarts a random server with the wrong image.
 func (s *Sim) swap() {
 	if s.calm {
 		return
@@ -33,8 +31,8 @@ func (s *Sim) swap() {
 	r := s.dice.swap
 	s.at(exp(r, s.prof.swap), event{what: evSwap})
 	n, long := s.nodes[r.IntN(len(s.nodes))], exp(r, 6*peerTimeout)
-	if s.now < s.quiet || !n.up || n.unwell() || n.spared > s.now || n.damaged || n.aside != nil || s.wanted(n) {
-		return // a resync would delete the record that another server wants
+	if s.now < s.quiet || !n.up || n.unwell() || n.spared > s.now || n.damaged || n.aside != nil || s.othersNeedRecord(n) {
+		return // a resync would delete a record that another server needs
 	}
 	st := n.state()
 	s.crash(n, true)
@@ -53,12 +51,12 @@ func (s *Sim) swap() {
 		}
 	}
 	n.image.durable = n.image.val
-	s.tell(n.i, "another image is in place of its own, for %v", time.Duration(long))
+	s.logf(n.i, "another image is in place of its own, for %v", time.Duration(long))
 	s.at(long, event{what: evUndo, n: n.i, a: uint64(fSwapImage)})
 }
 
-// putBack lets n start on the image that was aside. When that is not the right one any more,
-// since n was resynced on the other, the other comes back later.
+// putBack restarts n with the image that was set aside. If n has since been resynced onto the other, the two
+// are swapped again later.
 func (n *node) putBack() {
 	if n.aside == nil {
 		return
@@ -66,7 +64,7 @@ func (n *node) putBack() {
 	n.s.crash(n, true)
 	n.image, *n.aside = *n.aside, n.image
 	why := n.mistaken()
-	n.s.tell(n.i, "its image is put back; %s", why)
+	n.s.logf(n.i, "its image is put back; %s", why)
 	if why == "" {
 		n.aside = nil
 	} else {
@@ -75,7 +73,7 @@ func (n *node) putBack() {
 	n.s.at(0, event{what: evStart, n: n.i})
 }
 
-// samples are what the shell takes of the image with each checkpoint: here which disk it is.
+// samples models the image samples of a checkpoint by the disk's ID.
 func (n *node) samples() []saved.Sample {
 	if n.s.prof.swap == 0 {
 		return nil
@@ -83,7 +81,7 @@ func (n *node) samples() []saved.Sample {
 	return []saved.Sample{{Len: sectorBytes, Sum: n.image.disk}}
 }
 
-// mistaken says that the image is not the one that was sampled, "" when it may be.
+// mistaken returns a reason if the image is not the sampled one, or "".
 func (n *node) mistaken() string {
 	h := &n.journal.os.hard
 	if n.s.prof.swap == 0 || len(h.Image) == 0 || h.Resync != nil && h.Resync.Target == 0 || h.Image[0].Sum == n.image.disk {
@@ -92,10 +90,10 @@ func (n *node) mistaken() string {
 	return "the image is not what it was"
 }
 
-// endSwaps puts images back in the calm, but for some that others make up for.
+// endSwaps restores the images in the calm, except some that a resync can replace.
 func (s *Sim) endSwaps() {
 	for _, n := range s.nodes {
-		others := slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.wanting() })
+		others := slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && s.member(m) && s.complete(m) && !m.needsRecord() })
 		if n.aside != nil && n.mistaken() != "" && (!others || s.dice.swap.IntN(2) == 0) {
 			n.putBack()
 		}

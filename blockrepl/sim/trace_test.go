@@ -23,13 +23,12 @@ var (
 const (
 	// differMost is after how many schedules that differ a comparison ends.
 	differMost = 5
-	// viewEvery: so many times the replicas give out effects before one says how it is.
+	// viewEvery is the number of effect batches between two Views in the digest.
 	viewEvery = 4
 )
 
-// TestTrace sums up all that the replicas of a schedule give out: their effects, and what they say of
-// themselves. A change that is to leave the behaviour as it is leaves each sum as it was. Without
-// flags it plays a few schedules twice, which finds whatever depends on a map's order.
+// TestTrace hashes all effects and views of a schedule, so a refactoring must leave every sum unchanged.
+// Without flags it plays a few schedules twice, which detects any dependence on map order.
 func TestTrace(t *testing.T) {
 	switch {
 	case *seedFlag != 0:
@@ -115,7 +114,7 @@ func compareSums(t *testing.T, name string) {
 // listen has the sum of a schedule follow it.
 func listen(s *Sim) *digest {
 	d, times := new(digest), 0
-	s.gave = func(n *node) {
+	s.onEffects = func(n *node) {
 		d.add(uint64(n.i))
 		d.value(reflect.ValueOf(&n.eff))
 		if s.Log != nil {
@@ -137,8 +136,8 @@ func listen(s *Sim) *digest {
 	return d
 }
 
-// digest is a sum over values: of their exported fields by name, but for those that are zero. So a
-// field may move, or its type to another package, and one that nobody sets may come or go.
+// digest hashes the nonzero exported fields of values by name. Reordering fields, moving a type, or adding an
+// unused field does not change it.
 type digest uint64
 
 func (d *digest) add(v uint64) {
@@ -228,7 +227,7 @@ func (d *digest) value(v reflect.Value) {
 	}
 }
 
-// An effect, or a word of a status, that is another one gives another sum.
+// Any change to an effect or a view changes the sum.
 func TestDigestSeesEachChange(t *testing.T) {
 	sum := func(change func(e *replica.Effects, v *replica.View)) digest {
 		e := replica.Effects{Sends: []replica.Send{{Session: 1}}, Notes: []replica.Note{{Text: "note", Args: []any{"seq", uint64(1)}}}}

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A server whose data was replaced joined where nobody knew of an epoch that it had led, and took it a
-// second time. The records of each tell the two apart.
+// A server with replaced data may reuse an epoch that no reachable peer remembers. The epoch records
+// distinguish the two.
 func TestTwoMastershipsOfOneEpochAreToldApart(t *testing.T) {
 	a := record.MustServerID("a")
 	line := func(sum uint64) []wire.EpochStart {
@@ -26,7 +26,7 @@ func TestTwoMastershipsOfOneEpochAreToldApart(t *testing.T) {
 	}
 }
 
-// Two servers part only where one of them would have to cut what its own side may have committed.
+// Two servers are split only if one would have to cut records that its side may have committed.
 func TestSplitBrainNeedsARecordThatTheOtherSideLacks(t *testing.T) {
 	a, b, c := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}, roster.Server{ID: record.MustServerID("c")}
 	first := wire.EpochStart{Epoch: record.Epoch{Counter: 1, Server: a.ID}, First: record.Pos{Seq: 1, Sum: 1}}
@@ -45,7 +45,7 @@ func TestSplitBrainNeedsARecordThatTheOtherSideLacks(t *testing.T) {
 		{"the other has not got as far", a, []roster.Server{a}, 12, 7, 8, record.Epoch{}, false},
 		{"who was forced has all that was committed", a, []roster.Server{a, b}, 12, 20, 8, record.Epoch{}, false},
 		{"who was forced has lost what was committed", a, []roster.Server{a, b}, 12, 20, 10, record.Epoch{}, true},
-		{"people gave the older side up", a, []roster.Server{a}, 12, 20, 12, first.Epoch, false},
+		{"the operator gave the older side up", a, []roster.Server{a}, 12, 20, 12, first.Epoch, false},
 		{"a witness that voted for the older side", c, []roster.Server{a}, 0, 20, 0, record.Epoch{}, true},
 		{"a witness that knows who was forced to be in sync", c, []roster.Server{a, b}, 0, 20, 0, record.Epoch{}, false},
 		{"a copy that lags behind the older side", c, []roster.Server{a}, 8, 20, 8, record.Epoch{}, true},
@@ -64,8 +64,8 @@ func TestSplitBrainNeedsARecordThatTheOtherSideLacks(t *testing.T) {
 	}
 }
 
-// Such a server accepted the roster by which people had given its writes up, and heard of the next master
-// before it could follow the first: it kept its committed records against both, for ever.
+// Regression: a server accepted the roster that overruled its writes, and met the next master before it had
+// followed the first. It then refused both forever.
 func TestSideThatWasGivenUpIsNoneWithANewerRosterEither(t *testing.T) {
 	a, b := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}
 	epoch := func(n uint64, s roster.Server) record.Epoch { return record.Epoch{Counter: n, Server: s.ID} }
@@ -79,7 +79,7 @@ func TestSideThatWasGivenUpIsNoneWithANewerRosterEither(t *testing.T) {
 	givenUp := &Side{a, &wire.State{Roster: kept}, epoch(2, a), Journal{[]wire.EpochStart{first, line(epoch(2, a), 9)}, 16}, 16}
 	master := &Side{b, &wire.State{Roster: next}, epoch(4, b), Journal{[]wire.EpochStart{first, line(epoch(3, b), 9), line(epoch(4, b), 20)}, 41}, 41}
 	if Parted(givenUp, master) || Parted(master, givenUp) {
-		t.Error("a server whose writes people gave up is called another side by the master after the next")
+		t.Error("a server whose writes the operator gave up is called another side by the master after the next")
 	}
 	givenUp.Following = epoch(3, a)
 	if !Parted(givenUp, master) {
@@ -87,8 +87,8 @@ func TestSideThatWasGivenUpIsNoneWithANewerRosterEither(t *testing.T) {
 	}
 }
 
-// An old copy of a disk accepts the newest roster, as every member does, and is an old copy still:
-// it was called the other side of a split brain when people then had the master go on alone.
+// Regression: an old copy of a disk accepted the newest roster, and was reported as a split brain once the
+// master was forced to lead alone.
 func TestOldCopyWithANewRosterIsNoSplitBrain(t *testing.T) {
 	a, b := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}
 	epoch := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: a.ID} }
@@ -123,7 +123,7 @@ func TestServerWithTheRosterOfItsSideButNotYetTheJournalIsNoOtherSide(t *testing
 	if Parted(slave, late) || Parted(late, slave) {
 		t.Error("a server that accepted the newest roster is called another side for the journal that it has yet to cut")
 	}
-	late.Following = epoch(4, b) // had it followed, its journal would show that its side lacks what the other committed
+	late.Following = epoch(4, b) // had it followed, its journal would prove that its side lacks the other's commits
 	if !Parted(slave, late) {
 		t.Error("a server whose side lacks committed records is not called another side")
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What another server knows of this one proves a loss only where nothing else explains it.
+// A peer's greeting proves a loss only if nothing else explains it.
 func TestLossIsSeenInWhatAnotherServerKnows(t *testing.T) {
 	a, b := roster.Server{ID: record.MustServerID("a"), Incarnation: record.Incarnation{1}}, roster.Server{ID: record.MustServerID("b")}
 	epoch := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: b.ID} }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestClientsAreSlowedOnlyForAServerThatTheyOutrun(t *testing.T) {
+func TestClientsAreThrottledOnlyForAServerThatFallsBehind(t *testing.T) {
 	const s = 8 * time.Second
 	for _, c := range []struct {
 		what string

@@ -7,7 +7,7 @@ import (
 
 const timeout = time.Second
 
-// keepUp has a server keep up from now on until it has passed, and gives how long that took.
+// keepUp simulates a server that keeps up, and returns how long it takes to pass.
 func keepUp(t *testing.T, a *Account, now time.Duration) time.Duration {
 	t.Helper()
 	for d := time.Duration(0); d <= 2*Most*timeout; d += timeout / 20 {
@@ -24,7 +24,7 @@ func keepUp(t *testing.T, a *Account, now time.Duration) time.Duration {
 }
 
 // A link that comes and goes stops writes less and less.
-func TestTrialOfWhoLeavesAgainAndAgainGetsLonger(t *testing.T) {
+func TestProbationGrowsForAFlappingServer(t *testing.T) {
 	var a Account
 	now, last := time.Hour, keepUp(t, &a, time.Hour)
 	for range 3 {
@@ -33,7 +33,7 @@ func TestTrialOfWhoLeavesAgainAndAgainGetsLonger(t *testing.T) {
 		a.Left(now, timeout)
 		d := keepUp(t, &a, now)
 		if d < 3*last {
-			t.Fatalf("the next trial lasts %v, the one before %v", d, last)
+			t.Fatalf("the next probation lasts %v, the one before %v", d, last)
 		}
 		last = d
 	}
@@ -41,7 +41,7 @@ func TestTrialOfWhoLeavesAgainAndAgainGetsLonger(t *testing.T) {
 	now += last + 2*Most*timeout
 	a.Left(now, timeout)
 	if d := keepUp(t, &a, now); d > timeout/Parts {
-		t.Errorf("after a long time in sync the trial lasts %v", d)
+		t.Errorf("after a long time in sync the probation lasts %v", d)
 	}
 }
 

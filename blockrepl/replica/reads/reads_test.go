@@ -25,7 +25,7 @@ func TestReadsGoWhenTheirNumberIsApplied(t *testing.T) {
 	}
 }
 
-// The number that the old master told may never come.
+// The old master's commit number may never be reached.
 func TestReadsAskAgainWhenTheMasterChanges(t *testing.T) {
 	var q Queue
 	q.Add(1)

@@ -13,9 +13,9 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 		return &Entry{Identity: "db", Gen: gen, Server: server, Token: token, Attached: attached}
 	}
 	for _, c := range []struct {
-		name         string
-		ours, theirs *Entry
-		told, want   bool
+		name           string
+		ours, theirs   *Entry
+		received, want bool
 	}{
 		{"nobody knows it", nil, nil, true, false},
 		{"it attached there since", nil, at(12, b, 0, true), true, true},
@@ -28,10 +28,10 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 		{"it went there from here, and came back", at(14, a, 7, true), at(12, b, 6, true), true, false},
 		{"it was on both, last there", at(14, a, 7, true), at(12, b, 8, true), true, true},
 		{"it was on both, and nobody can tell where last", at(14, a, 0, true), at(12, b, 0, true), true, true},
-		{"the other side has not told, and it was there", at(3, b, 0, true), nil, false, true},
-		{"the other side has not told, and it was taken over here", at(3, b, 0, false), nil, false, true},
-		{"the other side has not told, and it came here since", at(12, a, 0, true), nil, false, false},
-		{"the other side has not told, and it was here", at(3, a, 0, true), nil, false, false},
+		{"the other side sent no table, and it was there", at(3, b, 0, true), nil, false, true},
+		{"the other side sent no table, and it was taken over here", at(3, b, 0, false), nil, false, true},
+		{"the other side sent no table, and it came here since", at(12, a, 0, true), nil, false, false},
+		{"the other side sent no table, and it was here", at(3, a, 0, true), nil, false, false},
 	} {
 		table := func(e *Entry) *Table {
 			if e == nil {
@@ -40,7 +40,7 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 			return &Table{Entries: []Entry{*e}}
 		}
 		theirs := table(c.theirs)
-		if !c.told {
+		if !c.received {
 			theirs = nil
 		}
 		got := WroteThere("db", table(c.ours), theirs, 10, func(id record.ServerID) bool { return id == b })
@@ -50,7 +50,7 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 	}
 }
 
-// A client that wrote there and detached was let in here, where its last writes are missing.
+// Regression: a client that wrote on the other side and detached was admitted here, without its last writes.
 func TestClientThatLeftTheOtherSideWasThere(t *testing.T) {
 	b := record.MustServerID("b")
 	ours := &Table{Entries: []Entry{{Identity: "db", Gen: 3, Server: b}}}

@@ -61,9 +61,9 @@ func TestTableIsBoundedAsJSON(t *testing.T) {
 	}
 }
 
-// Who used the volume before it went back must not go on with what it knows of it. A client asks with its last
-// token first; one that starts anew has a later one.
-func TestWayBackEndsEachAttachmentForGood(t *testing.T) {
+// A client from before a rollback must not resume with its cached state. It reconnects with its last token,
+// whereas a restarted client has a newer one.
+func TestRollbackEndsEachAttachmentForGood(t *testing.T) {
 	const hour = 3600 * uint64(1e9)
 	now := uint64(1800000000) * 1e9
 	tab := Table{Entries: []Entry{

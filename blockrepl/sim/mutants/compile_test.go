@@ -17,8 +17,8 @@ import (
 	"strings"
 )
 
-// compile checks the types of the packages that hold broken functions. That takes a
-// second, since what they import is compiled already; a build of them takes a minute.
+// compile type-checks the mutated packages. With their imports already compiled that takes a second, where a
+// build takes a minute.
 func (all sources) compile() error {
 	dirs := map[string]bool{}
 	args := []string{"list", "-export", "-deps", "-json=Dir,ImportPath,Export,GoFiles"}

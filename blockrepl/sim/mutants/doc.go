@@ -1,6 +1,5 @@
-// Package mutants breaks the rules of the product one at a time, to prove that a schedule
-// or a test would notice. The product's code holds no trace of it: each mutation is a piece
-// of that code, and what takes its place when the rule is broken.
+// Package mutants breaks the product's rules one at a time, to prove that a schedule or test would notice.
+// The product contains no hooks for this: each mutation is a piece of source text and its replacement.
 //
 //	go test ./blockrepl/sim/mutants          every mutation still fits the code
 //	make mutants                             every broken rule is found

@@ -21,7 +21,7 @@ func TestMutationsFitTheCode(t *testing.T) {
 	}
 }
 
-// mutateAll notes what all rules change.
+// mutateAll applies the edits of all rules.
 func mutateAll(t *testing.T) sources {
 	t.Helper()
 	all := sources{}
@@ -48,8 +48,8 @@ func mutateAll(t *testing.T) sources {
 	return all
 }
 
-// TestMutants proves that each broken rule is found. Each is broken in a process of its
-// own: what it breaks may end in a panic, or hang.
+// TestMutants proves that each broken rule is detected. Each runs in its own process, because it may panic or
+// hang.
 func TestMutants(t *testing.T) {
 	if !*playFlag && *keepFlag == "" {
 		t.Skip("make mutants plays them")
@@ -66,7 +66,7 @@ func TestMutants(t *testing.T) {
 		return
 	}
 	ctx := context.Background()
-	if end, ok := t.Deadline(); ok { // or what runs then would run on
+	if end, ok := t.Deadline(); ok { // otherwise child processes would outlive the test
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-10*time.Second))
 		t.Cleanup(cancel)

@@ -12,17 +12,15 @@ var rooms = []room{shell, replica, roster, rosterUse, image, wire, journal}
 
 // mutation breaks one rule.
 type mutation struct {
-	rule  string // what the broken program does, in a few words; unique
+	rule  string // a short, unique description of the bug
 	found finder
 	edits edits
 }
 
-// edits are pieces of code, each of which stands once in the room, and what takes their
-// place when the rule is broken.
+// edits pairs source text, which must occur exactly once in the room, with its broken replacement.
 type edits []struct{ code, broken string }
 
-// finder is what must fail when the rule is broken: a test, or a part of one, wherever it
-// stands, or random schedules.
+// finder names the test, subtest or random schedules that must fail when the rule is broken.
 type finder struct {
 	test      string
 	in        string // package of the schedules

@@ -14,8 +14,8 @@ import (
 	"strings"
 )
 
-// One build plays all rules. In it each function that keeps a rule has a copy beside it in
-// which that rule is broken, and begins with a look at which rule that is in this process:
+// One build covers all rules. Each mutated function gets a broken copy, and first checks which rule this
+// process breaks:
 //
 //	func (r *Replica) ackable() record.Seq { switch brokenRule { case "ack before sync": return r.ackable__1() }
 //		return r.durable
@@ -52,7 +52,7 @@ type swap struct {
 // sources are the files of the product that were read, by path.
 type sources map[string]*source
 
-// under gives the files at a path of the repository, itself or below it.
+// under returns the files at or below a repository path.
 func (all sources) under(path string) ([]*source, error) {
 	root, err := filepath.Abs(filepath.Join(repository, path))
 	if err != nil {
@@ -83,7 +83,7 @@ func (all sources) under(path string) ([]*source, error) {
 	return list, err
 }
 
-// mutate notes what a rule changes. Its error says how the mutation must be mended.
+// mutate records a rule's edits. Its error explains how to fix an outdated mutation.
 func (all sources) mutate(r *room, m *mutation) error {
 	files, err := all.under(r.path)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *source) note(rule, code, instead string) (err error) {
 			return err
 		}
 	}
-	// Only what differs, so that the name of the function stays free to be changed.
+	// Replace only the differing part, so that the function can still be renamed.
 	w := swap{lo: strings.Index(s.text, code), text: instead}
 	w.hi = w.lo + len(code)
 	for w.lo < w.hi && w.text != "" && s.text[w.lo] == w.text[0] {
@@ -205,7 +205,7 @@ func (s *source) call(f *ast.FuncDecl) (format string, named []swap) {
 	return format + ")", named
 }
 
-// replace gives the text from a place on, with the swaps done.
+// replace returns text[from:] with the swaps applied.
 func replace(text string, from int, swaps []swap) string {
 	slices.SortFunc(swaps, func(a, b swap) int { return cmp.Compare(a.lo, b.lo) })
 	var out strings.Builder
@@ -221,8 +221,7 @@ func lookup(name string) string {
 	return fmt.Sprintf("package %s\n\nimport \"os\"\n\nvar brokenRule = os.Getenv(%q)\n", name, variable)
 }
 
-// overlay writes the broken files to a directory, and gives the file that names them to
-// the go command (-overlay).
+// overlay writes the mutated files to dir and returns the file to pass to go's -overlay flag.
 func (all sources) overlay(dir string) (string, error) {
 	var list struct{ Replace map[string]string }
 	list.Replace = map[string]string{}

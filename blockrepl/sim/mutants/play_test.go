@@ -52,7 +52,7 @@ func (ps *programs) build(pkg string) (string, error) {
 	return b()
 }
 
-// find breaks the rule and gives what the test or schedule said that found it.
+// find breaks the rule and returns the message of the test or schedule that detects it.
 func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 	f := m.found
 	if f.test != "" {
@@ -85,7 +85,7 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 }
 
 var (
-	// line is what a test logs or says when it fails.
+	// line matches a test's log or failure message.
 	line = regexp.MustCompile(`(?m)^\s*\S+_test\.go:\d+: (?:seed \d+:\n)?(.*)`)
 	// before is logged before anything can fail.
 	before = regexp.MustCompile(`^((first )?seed \d+$|time=)`)
@@ -93,8 +93,8 @@ var (
 	failedSeed = regexp.MustCompile(`--- FAIL: TestSchedules/(\d+)`)
 )
 
-// run runs a test with a rule broken. It gives what the test said when it failed, and
-// "" when it passed. A test that does not run, or does not end, finds nothing.
+// run runs a test with a rule broken and returns its failure message, or "" if it passed. A test that does
+// not run or does not finish detects nothing.
 func (ps *programs) run(ctx context.Context, pkg, rule string, most time.Duration, args ...string) (said string, err error) {
 	path, err := ps.build(pkg)
 	if err != nil {
@@ -162,7 +162,7 @@ var packages = sync.OnceValues(func() (map[string][]string, error) {
 	return found, err
 })
 
-// testOf gives the package of a finder's test, and its name there.
+// testOf returns the package and name of a finder's test.
 func testOf(finder string) (pkg, test string, err error) {
 	found, err := packages()
 	if err != nil {

@@ -2,7 +2,7 @@ package mutants
 
 // replica are the rules of the state machine.
 var replica = room{"blockrepl/replica", []mutation{
-	// What is acknowledged, committed and applied.
+	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{
 		{"durable := r.durable // fsynced here", "durable := r.last.Seq"},
 	}},
@@ -43,7 +43,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"func (r *Replica) hasRoom(rec *record.Record) bool {", "func (r *Replica) hasRoom(rec *record.Record) bool {\nreturn true"},
 	}},
 
-	// What is read.
+	// Reads.
 	{"read on a slave without asking", model(0), edits{
 		{"if !r.reads.Wait() {\n\t\treturn\n\t}\n", "if !r.reads.Wait() {\n\t\treturn\n\t}\nif r.role() == wire.RoleSlave { r.reads.Grant(r.applied); r.readsApplied(); return }\n"},
 	}},
@@ -77,7 +77,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"seen) && r.leased()", "seen)"},
 	}},
 
-	// Who leads.
+	// Mastership.
 	{"promise an older epoch", model(0), edits{
 		{"r.promise(q.Epoch)", "r.hard.Promised = q.Epoch"},
 		{"if p.session == session && r.hard.Promised == q.Epoch {", "if p.session == session {"},
@@ -140,7 +140,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"believe a witness that has an older copy", test("replica.TestScripts/witness_restored"), edits{
 		{"r.remember(p, record.Pos{Sum", "_ = (record.Pos{Sum"},
 	}},
-	{"tell a new life before it is durable", test("replica.TestNewLifeIsToldWhenItIsDurable"), edits{
+	{"tell a new life before it is durable", test("replica.TestNewIncarnationIsAnnouncedOnlyWhenDurable"), edits{
 		{"r.stable.Incarnation(r.cfg.Incarnation)", "r.me().Incarnation"},
 	}},
 	{"believe a witness that has an older roster", test("replica.TestScripts/witness_older_roster"), edits{
@@ -159,7 +159,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"case r.role() == wire.RoleSlave && r.slave.joined:\n\t\t// So", "case false:\n\t\t// So"},
 	}},
 
-	// Who is in sync.
+	// The in-sync set.
 	{"change the set before others note it", model(5147), edits{
 		{"if !r.master.inForce {\n\t\treturn\n\t}\n\tto :=", "to :="},
 	}},
@@ -218,7 +218,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"end a resync at its beginning", model(0), edits{
 		{"m.Target = max(m.High, m.Base)", "m.Target = m.Base"},
 	}},
-	{"end a resync before that is durable", test("TestEndOfAResyncIsSaidWhenItIsDurable"), edits{
+	{"end a resync before that is durable", test("TestEndOfAResyncIsAnnouncedOnlyWhenDurable"), edits{
 		{"return r.hard.Resync != nil || r.resync.saving", "return r.hard.Resync != nil"},
 	}},
 	{"copy on after a restart", model(1093), edits{
@@ -227,7 +227,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"drop a tail at a resync", model(30), edits{
 		{"r.hard.Resync != nil || at >= r.last.Seq {", "true {"},
 	}},
-	{"leave behind who is outrun", test("TestServerThatClientsOutrunComesBack"), edits{
+	{"leave behind who is outrun", test("TestThrottleLetsASlowServerCatchUp"), edits{
 		{"case took == 0:", "case true:"},
 	}},
 
@@ -243,7 +243,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"r.initializing = true", "r.initializing = false"},
 	}},
 
-	// What people are told to type.
+	// Advice.
 	{"advise a flag", model(62), edits{
 		{"switch {\n\tcase !p.Forced && p.NeedsCopy:", "if p.Forced { forget.Flags = []string{\"--force\"}; return []Advice{help, forget} }\nswitch {\n\tcase !p.Forced && p.NeedsCopy:"},
 		{"Off: c.Away[:1]}}", "Off: c.Away[:1], Flags: []string{\"--force\"}}}"},

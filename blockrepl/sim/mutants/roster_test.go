@@ -1,6 +1,6 @@
 package mutants
 
-// roster are the rules by which servers agree on who leads and who is in sync.
+// roster holds the rules by which servers agree on the master and the in-sync set.
 var roster = room{"blockrepl/roster", []mutation{
 	{"accept without a promise", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"g.Promised = r.Epoch", ""},
@@ -62,7 +62,7 @@ var roster = room{"blockrepl/roster", []mutation{
 	}},
 }}
 
-// rosterUse are rules that whoever uses the roster keeps: its test plays them.
+// rosterUse holds the rules that the roster's caller must keep, as modeled by its test.
 var rosterUse = room{"blockrepl/roster/play_test.go", []mutation{
 	{"keep the incarnation of a lost disk", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"again.Incarnation[0]++", ""},

@@ -1,7 +1,7 @@
 package mutants
 
-// shell are the rules of what stands around the state machine: Server, Volume and the
-// loops that journal, apply and copy.
+// shell holds the rules of the code around the state machine: Server, Volume and the loops that journal,
+// apply and copy.
 var shell = room{"blockrepl", []mutation{
 	// Durability.
 	{"call a batch durable before its fsync", bubble(8), edits{
