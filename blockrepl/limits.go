@@ -7,9 +7,9 @@ import (
 // The shell's limits, each with the behavior when it is reached. The state machine, the journal, the image
 // and the wire format have their own.
 const (
-	// MaxServers bounds the servers of a cluster, and so those that hold one volume:
-	// writes wait for the acknowledgements of all. More are refused at the start.
-	MaxServers = 7
+	// MaxServers bounds the servers of a cluster, which are all linked with each other. More are refused. A
+	// volume is on at most replica.MembersMax of them.
+	MaxServers = 256
 	// opsBytesMax bounds the payload of a volume's unanswered operations, in
 	// bytes. Beyond it Submit waits: the client's connection is not read further.
 	opsBytesMax = 256 << 20

@@ -258,8 +258,8 @@ func (v *VolumeOptions) check(known map[record.ServerID]bool) error {
 		return errors.New("servers: is empty")
 	}
 	all := v.all()
-	if len(all) > MaxServers {
-		return fmt.Errorf("%d servers, at most %d can take part in a volume", len(all), MaxServers)
+	if len(all) > replica.MembersMax {
+		return fmt.Errorf("%d servers, at most %d can take part in a volume", len(all), replica.MembersMax)
 	}
 	if len(v.Witnesses) > 0 && len(v.Servers) < 2 {
 		return errors.New("witnesses: a witness needs two servers or more beside it")

@@ -30,7 +30,7 @@ const (
 	// tellTimeout bounds sending the list to one peer.
 	tellTimeout = 5 * time.Second
 	// joinedMax bounds the entries, including servers that have left. Further joins are rejected.
-	joinedMax = 64
+	joinedMax = 2 * MaxServers
 )
 
 // JoinedPath is the endpoint to which peers POST their list of datadir.Joined.

@@ -21,7 +21,7 @@ import (
 func (d *Door) serverCommands() {
 	d.mux.HandleFunc("POST "+blockrepl.JoinedPath, func(w http.ResponseWriter, r *http.Request) {
 		var list []datadir.Joined
-		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyMax)).Decode(&list)
+		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, serverListMax)).Decode(&list)
 		if err != nil {
 			err = fmt.Errorf("%w: %w", blockrepl.ErrBadRequest, err)
 		} else {

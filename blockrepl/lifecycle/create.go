@@ -17,13 +17,18 @@ import (
 // Create creates a volume on all its servers and returns once clients can use it. A failed creation leaves
 // nothing behind; an unreachable server cleans up after BirthTimeout.
 func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error {
+	release, err := l.reserve(ctx, e.Name, e.UUID)
+	if err != nil {
+		return err
+	}
+	defer release()
 	q := Request{Do: partCheck, Entry: e, Force: force}
 	all := serversOf(&e)
 	if _, err := l.askAll(ctx, all, q); err != nil {
 		return err
 	}
 	q.Do = partAdd
-	_, err := l.askAll(ctx, all, q)
+	_, err = l.askAll(ctx, all, q)
 	if err == nil {
 		q.Do = partAwait
 		_, err = l.askAll(ctx, l.usable(&e), q)

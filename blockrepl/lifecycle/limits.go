@@ -18,6 +18,8 @@ const (
 	// OldNameKept is how long an old name stays valid after a client that used it lost its connection, since
 	// the client may be reconnecting. A client that detaches cleanly does not come back.
 	OldNameKept = 10 * time.Minute
+	// lastSeenMax bounds the volumes whose servers Locate remembers. Beyond it all are forgotten.
+	lastSeenMax = 4096
 	// alsoMax bounds the old names of a volume that still work. Beyond it renames are refused.
 	alsoMax = 8
 	// expiryEvery is how often the remaining retention of removed volumes is updated.

@@ -46,9 +46,10 @@ type Answer struct {
 	Born      bool           `json:"born,omitempty"`       // too late to withdraw
 	Has       bool           `json:"has,omitempty"`
 	Removed   bool           `json:"removed,omitempty"` // one that can be restored
-	Taken     bool           `json:"taken,omitempty"`   // another volume here has the new name
+	Taken     bool           `json:"taken,omitempty"`   // another volume or command here has the name
 	Uses      []string       `json:"uses,omitempty"`    // old names
 	Entry     *datadir.Entry `json:"entry,omitempty"`
+	Location  Location       `json:"location,omitzero"`
 }
 
 // Part runs this server's step of a command that another server coordinates.
@@ -56,6 +57,10 @@ func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, 
 	e := &q.Entry
 	switch {
 	case q.Do == partFind:
+		l.mu.Lock()
+		a.Taken = l.reserved[name]
+		l.mu.Unlock()
+		a.Location = l.locationHere(ctx, name, e.UUID)
 		last, removed := l.whole(name)
 		if a.Has = l.Server.Volume(name) != nil; removed {
 			a.Entry = &last
@@ -166,20 +171,4 @@ func without(list []record.ServerID, id record.ServerID) []record.ServerID {
 // serversOf returns the servers that a volume was created on.
 func serversOf(e *datadir.Entry) []record.ServerID {
 	return slices.Concat(e.Servers, e.Witnesses, e.Async)
-}
-
-// Holder finds a peer that has a live volume of that name or, if removed is set, a restorable one.
-func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id record.ServerID, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
-	defer cancel()
-	for _, id := range l.Server.Others() {
-		if !l.Server.Linked(id) {
-			continue
-		}
-		a, err := l.ask(ctx, id, Request{Do: partFind, Entry: datadir.Entry{Name: name}})
-		if err == nil && (a.Has && !removed || a.Removed && removed) {
-			return id, true
-		}
-	}
-	return id, false
 }

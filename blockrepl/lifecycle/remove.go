@@ -263,14 +263,9 @@ func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, 
 	if slices.Contains(e.Members, l.ID) {
 		return "", at // removed everywhere, though some peers may not know yet
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
-	defer cancel()
-	for _, id := range l.Server.Others() {
-		if !l.Server.Linked(id) {
-			continue
-		}
-		if a, err := l.ask(ctx, id, Request{Do: partHas, Entry: *e}); err == nil && a.Has && a.Entry != nil {
-			return a.Entry.Name, id
+	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partHas, Entry: *e}) {
+		if a.Has && a.Entry != nil {
+			return a.Entry.Name, from
 		}
 	}
 	return "", at
@@ -327,15 +322,12 @@ func (l *Volumes) Restores(ctx context.Context, name string) bool {
 	if !ok {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
-	defer cancel()
-	return !slices.ContainsFunc(l.Server.Others(), func(id record.ServerID) bool {
-		if !l.Server.Linked(id) {
+	for _, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
+		if a.Entry != nil && a.Entry.Removed.After(own.Removed) && !slices.Contains(a.Entry.Members, l.ID) {
 			return false
 		}
-		a, err := l.ask(ctx, id, Request{Do: partFind, Entry: datadir.Entry{Name: name}})
-		return err == nil && a.Entry != nil && a.Entry.Removed.After(own.Removed) && !slices.Contains(a.Entry.Members, l.ID)
-	})
+	}
+	return true
 }
 
 // whole is like lastRemoved but ignores the leftover copies of a former member.

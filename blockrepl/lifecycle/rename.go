@@ -74,6 +74,11 @@ func (l *Volumes) commitRename(ctx context.Context, e *datadir.Entry, to string)
 	if err != nil {
 		return next, err
 	}
+	release, err := l.reserve(ctx, to, e.UUID)
+	if err != nil {
+		return next, err
+	}
+	defer release()
 	var ask []record.ServerID // including non-members: the name must be unambiguous for clients
 	for _, id := range append(l.Server.Others(), l.ID) {
 		if id == l.ID || l.Server.Linked(id) || slices.Contains(life.Members, id) {

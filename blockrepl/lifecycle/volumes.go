@@ -121,6 +121,9 @@ type Volumes struct {
 	listed  map[string]bool            // names in the configuration
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
+
+	reserved map[string]bool              // names that a command at this server is giving to a volume
+	lastSeen map[string][]record.ServerID // by name: the servers that Locate asks first
 }
 
 func (l *Volumes) setYoung(id record.VolumeID, young bool) {
@@ -135,7 +138,7 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
-		refused: map[record.VolumeID]string{}}
+		refused: map[record.VolumeID]string{}, reserved: map[string]bool{}, lastSeen: map[string][]record.ServerID{}}
 	for _, e := range entries {
 		l.entries[e.UUID] = e
 	}

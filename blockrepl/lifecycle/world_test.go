@@ -50,6 +50,8 @@ type node struct {
 	run     *run // nil: it is dead
 	free    int64
 	leads   int
+	hung    bool // it answers no request
+	asked   int  // requests sent to it
 }
 
 // run is the life of a server between start and death.
@@ -188,8 +190,13 @@ func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (a Answer
 		return a, fmt.Errorf("no link to server %s", id)
 	}
 	r.n.w.mu.Lock()
-	to := r.n.w.nodes[id].run
+	to, hung := r.n.w.nodes[id].run, r.n.w.nodes[id].hung
+	r.n.w.nodes[id].asked++
 	r.n.w.mu.Unlock()
+	if hung {
+		<-ctx.Done()
+		return a, ctx.Err()
+	}
 	if to == nil {
 		return a, errDead
 	}

@@ -24,8 +24,9 @@ const (
 	// endedTimeout bounds the probe of a peer whose link has just closed.
 	endedTimeout = time.Second
 	endedPause   = 100 * time.Millisecond
-	// handshakesMax bounds concurrent incoming handshakes. Beyond it the oldest is closed.
-	handshakesMax = 32
+	// handshakesMax bounds concurrent incoming handshakes. Beyond it the oldest is closed. All peers
+	// of the largest cluster may dial a starting server at once.
+	handshakesMax = 320
 	// backoffMin and backoffMax bound the exponential backoff between dials. Jitter shortens each wait by up
 	// to half.
 	backoffMin = 50 * time.Millisecond

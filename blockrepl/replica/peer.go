@@ -204,6 +204,9 @@ func (r *Replica) linkDown(ev LinkDown) {
 // meet adopts the links of strangers that have turned out to be members. Their earlier messages were dropped,
 // so it requests a new greeting.
 func (r *Replica) meet() {
+	if !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.session == 0 }) {
+		return // the usual case must not cost more in a large cluster
+	}
 	for _, s := range slices.Clone(r.strangers) {
 		if p := r.peer(s.Peer); p != nil {
 			r.linkUp(s.LinkUp)

@@ -107,7 +107,7 @@ func setup(c *cli.Context) error {
 	return p.write(c.App.Writer)
 }
 
-// setupServersMax is the maximum size of a cluster.
+// setupServersMax bounds the servers of the first volume. Further servers join later.
 const setupServersMax = 7
 
 // checkSetupHosts validates the servers' addresses. The first must belong to this host.

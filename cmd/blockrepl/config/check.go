@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -188,6 +189,9 @@ func (c *Config) checkVolumes(p *problems) {
 		names[v.Name] = true
 		p.add(v.CheckSizes())
 		c.checkMembers(p, v)
+		if n := len(v.all()); n > replica.MembersMax {
+			p.addf("volume %q would be on %d servers, and at most %d are allowed: name its servers with `servers`", v.Name, n, replica.MembersMax)
+		}
 		if policy, err := roster.ParseOnDegraded(v.OnDegraded); err != nil {
 			p.addf("volume %q: %w", v.Name, err)
 		} else if policy == roster.Majority && len(v.Servers)+len(v.Witnesses) < 3 {

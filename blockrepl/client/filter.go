@@ -1,0 +1,65 @@
+package client
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// Unhealthy is the value of Filter.State that selects every state but StateHealthy.
+const Unhealthy = "unhealthy"
+
+// Filter selects volumes for display. An empty field selects all.
+type Filter struct {
+	Server string // a member of the volume
+	State  string // a VolumeState, or Unhealthy
+	Name   string // a part of the name, or a shell pattern for the whole name
+}
+
+// Check returns an error for an unknown state or a malformed pattern.
+func (f Filter) Check() error {
+	states := []string{Unhealthy}
+	for _, s := range badness {
+		states = append(states, string(s))
+	}
+	if f.State != "" && !slices.Contains(states, f.State) {
+		return fmt.Errorf("state %q: want one of %s", f.State, strings.Join(states, ", "))
+	}
+	if _, err := path.Match(f.Name, ""); err != nil {
+		return fmt.Errorf("name %q: %w", f.Name, err)
+	}
+	return nil
+}
+
+// MatchName reports whether f.Name selects name.
+func (f Filter) MatchName(name string) bool {
+	whole, _ := path.Match(f.Name, name) // Check reports a malformed pattern
+	return whole || strings.Contains(name, f.Name)
+}
+
+func (f Filter) match(name string, state VolumeState, member bool) bool {
+	return f.MatchName(name) && (f.Server == "" || member) &&
+		(f.State == "" || f.State == string(state) || f.State == Unhealthy && state != StateHealthy)
+}
+
+// Select returns a copy of s with only the volumes that f selects. All servers stay: their problems may
+// explain those of the volumes.
+func (s *ClusterStatus) Select(f Filter) ClusterStatus {
+	in := func(roster []MemberStatus) bool {
+		return slices.ContainsFunc(roster, func(m MemberStatus) bool { return m.Server == f.Server })
+	}
+	out := *s
+	out.Volumes = slices.DeleteFunc(slices.Clone(s.Volumes), func(v VolumeStatus) bool { return !f.match(v.Name, v.State, in(v.Roster)) })
+	out.ClusterVolumes = slices.DeleteFunc(slices.Clone(s.ClusterVolumes), func(v ClusterVolume) bool { return !f.match(v.Name, v.State, in(v.Roster)) })
+	return out
+}
+
+// Select returns a copy of l with only the volumes that f selects. Removed volumes have neither a state nor
+// members, so only a name selects them.
+func (l *VolumeList) Select(f Filter) VolumeList {
+	out := *l
+	out.Volumes = slices.DeleteFunc(slices.Clone(l.Volumes), func(v VolumeLine) bool { return !f.match(v.Name, v.State, slices.Contains(v.Members, f.Server)) })
+	out.Removed = slices.DeleteFunc(slices.Clone(l.Removed), func(v KeptVolume) bool { return f.Server != "" || f.State != "" || !f.MatchName(v.Name) })
+	return out
+}
