@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// full gives a journal's disk after a crash with much in its logs, filled by somebody else
-// to the last byte. With less it had not been enough for the ballast.
+// fullAfterACrash returns a journal's disk after a crash with large logs, which another writer has filled
+// completely. A smaller size leaves no room for the ballast.
 func fullAfterACrash(t *testing.T, size int64) (Options, []*record.Record) {
 	mem := vfs.NewCrashableMem()
 	small := &smallDisk{FS: mem, t: t}
@@ -66,7 +66,7 @@ func TestJournalOpensOnAFullDisk(t *testing.T) {
 	})
 }
 
-// Where there is no ballast, as in a directory of an older server, it is said what is needed.
+// Without a ballast, as in an older server's directory, the error states the space needed.
 func TestJournalSaysWhatItNeedsToOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, recs := fullAfterACrash(t, 100<<20) // too little to spare room for one

@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Who looks up old records at random reads one block of a table for each. Once memtables left no room for the
-// indexes, which were read again each time.
+// A random lookup of an old record reads one table block. Bug: memtables left no cache for the indexes, which
+// were reread each time.
 func TestIndexesStayInMemory(t *testing.T) {
 	const records = 5000
 	j := mustOpen(t, Options{Dir: "j", FS: vfs.NewMem(), ReserveBytes: -1, MemTableBytes: 4 << 20})

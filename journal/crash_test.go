@@ -241,8 +241,7 @@ func (c *crasher) compare(want image) {
 	}
 }
 
-// The promise of pebble that all of this rests on, tried the other way round: what
-// was written and not waited for may be gone, so that the test above can fail.
+// The control for the test above: writes that were not waited for can be lost, so that test is able to fail.
 func TestWhatWasNotWaitedForMayBeLost(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := options(t, fs)
@@ -263,8 +262,8 @@ func TestWhatWasNotWaitedForMayBeLost(t *testing.T) {
 	}
 }
 
-// What is acknowledged by a journal that is new needs the names of its directories, too,
-// and must not be taken for the remains of a creation that was cut short.
+// A new journal's acknowledged writes need durable directory entries too, and must not be mistaken for an
+// interrupted creation.
 func TestNewJournalOutlivesAPowerCut(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	if err := makeDir(mem, "one/two/three"); err != nil {

@@ -126,8 +126,7 @@ func TestResetBeginsBehindThePosition(t *testing.T) {
 	}
 }
 
-// A server that lost a split brain keeps its own records when its journal begins
-// anew for the winner's image.
+// A server that lost a split brain keeps its own records when its journal is reset for the winner's image.
 func TestCutBesideResetSetsTheTailAside(t *testing.T) {
 	for _, trimmed := range []bool{false, true} {
 		o := options(t, vfs.NewMem())
@@ -158,8 +157,8 @@ func TestCutBesideResetSetsTheTailAside(t *testing.T) {
 	}
 }
 
-// A sender that was reading what another server's past took the place of took it for damage, and the master that this
-// server became later was told, late, of a record that could not be read.
+// Bug: a sender mistook records that were cut during its read for damage. When the server later became
+// master, it received a stale report of an unreadable record.
 func TestReadOfWhatIsCutMeanwhileIsNoDamage(t *testing.T) {
 	l := mustLog(t, mustOpen(t, options(t, vfs.NewMem())), vol1)
 	recs := chain(vol1, record.Pos{}, 100, 3000)

@@ -285,8 +285,8 @@ func TestFlippedBitAmongOldSmallKeysHidesNoVolume(t *testing.T) {
 	}
 }
 
-// The sum of a record that was trimmed, and that of one with a damaged payload, were said
-// to be unknown when the record behind was damaged.
+// Bug: the sum of a trimmed record, or of one with a damaged payload, was reported as unknown if the next
+// record was damaged.
 func TestPositionIsToldByWhateverIsWhole(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)

@@ -19,8 +19,8 @@ import (
 
 var newGoldens = flag.Bool("golden.new", false, "write golden files that do not exist yet; existing ones are never changed")
 
-// What lies under which key is what older and newer programs find. The file of
-// testdata is never regenerated: another layout gets another format name.
+// Older and newer versions depend on the key layout. The file of testdata is never regenerated: another
+// layout gets another format name.
 func TestKeysAndValuesAreLaidOutAsEver(t *testing.T) {
 	const path = "testdata/layout-1.txt"
 	j := mustOpen(t, options(t, vfs.NewMem()))

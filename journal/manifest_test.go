@@ -71,8 +71,8 @@ func flipIn(t *testing.T, fs *vfs.MemFS, dir, kind string, at int64) {
 	}
 }
 
-// A flipped bit in a log of which later parts were called durable keeps the journal closed. That
-// was told in pebble's words, without the file and what to do.
+// A flipped bit before durable data in a log keeps the journal from opening. Bug: the error was pebble's,
+// without the file or any advice.
 func TestDamagedNewestLogIsNamed(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := options(t, fs)

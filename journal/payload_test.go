@@ -77,8 +77,8 @@ func spoilPayload(t testing.TB, f vfs.FS, l *Log, seq record.Seq) {
 	}
 }
 
-// Who never wrote a large record can go back to the first version, and whoever keeps none any
-// more when the server stops in order.
+// A journal can be downgraded to the first version if it never held a large record, or holds none at a clean
+// shutdown.
 func TestFormatIsTheFirstWhileThereAreNoPayloadFiles(t *testing.T) {
 	mem := vfs.NewMem()
 	o := largeOptions(t, mem)
@@ -232,7 +232,7 @@ func TestPayloadOfAKilledProcessIsSyncedBeforeOthersFollow(t *testing.T) {
 }
 
 func TestDamagedPayloadIsRefusedAndReplaced(t *testing.T) {
-	for _, bad := range []record.Seq{1, 5, 10} { // the last one, too: its header tells the end
+	for _, bad := range []record.Seq{1, 5, 10} { // the last one, too: its header marks the end
 		mem := vfs.NewMem()
 		o := largeOptions(t, mem)
 		o.Logger = nil
@@ -283,7 +283,7 @@ func TestMissingPayloadFileIsDamageOfItsRecords(t *testing.T) {
 	}
 }
 
-// What is set aside needs its payloads; what is dropped gives their files back.
+// A quarantine keeps its payload files; dropping it frees them.
 func TestQuarantineKeepsPayloadFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMem()

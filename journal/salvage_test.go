@@ -54,7 +54,7 @@ func TestSalvageEndsALogAtItsLastWholeRecord(t *testing.T) {
 			mustWrite(t, l, Batch{Records: fresh})
 			want := append(recs[10:c.end:c.end], fresh...)
 			for range 2 {
-				for _, d := range l.Damage() { // what was not at the end is mended as ever
+				for _, d := range l.Damage() { // damage before the end is repaired as usual
 					if err := l.Replace(recs[d.Seq-1]); err != nil {
 						t.Fatal(err)
 					}
@@ -76,8 +76,7 @@ func TestSalvageEndsALogAtItsLastWholeRecord(t *testing.T) {
 	}
 }
 
-// Once a damaged state helped nobody but a Reset: the records were lost with it, and
-// the server did not start.
+// Bug: a damaged state could only be Reset, so the records were lost and the server did not start.
 func TestSalvageFindsALogWithoutItsState(t *testing.T) {
 	for name, c := range map[string]struct {
 		trim       record.Seq
@@ -139,7 +138,7 @@ func TestSalvageFindsALogWithoutItsState(t *testing.T) {
 			fresh := chainOf(vol1, end, 30, 1000, 3)
 			mustWrite(t, l, Batch{Records: fresh})
 			for range 2 {
-				for _, seq := range c.damaged { // what was not at the end is mended as ever
+				for _, seq := range c.damaged { // damage before the end is repaired as usual
 					if seq > begin.Seq && seq < end.Seq {
 						if err := l.Replace(recs[seq-1]); err != nil {
 							t.Fatal(err)
@@ -264,8 +263,7 @@ func TestSalvageEndsALogBeforeABadBlock(t *testing.T) {
 	}
 }
 
-// Where neither the state nor the keys can be read nobody knows what is there: nothing
-// may be written over it.
+// If neither the state nor the keys are readable, the contents are unknown and must not be overwritten.
 func TestDamagedStateBesideABadBlockIsLeftAlone(t *testing.T) {
 	fs := vfs.NewMem()
 	o := options(t, fs)
@@ -294,7 +292,7 @@ func TestDamagedStateBesideABadBlockIsLeftAlone(t *testing.T) {
 	}
 }
 
-// The same in the middle: what can be listed is not all.
+// The same with damage in the middle, where the listing is incomplete.
 func TestDamagedStateBesideABadBlockBelowIsLeftAlone(t *testing.T) {
 	fs := vfs.NewMem()
 	o := options(t, fs)

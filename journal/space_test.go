@@ -89,8 +89,8 @@ func TestFlushOntoAFullDiskIsTriedAgain(t *testing.T) {
 	})
 }
 
-// What was trimmed of a volume lay in tables until it was a memtable's size: with many volumes a disk that was full stayed
-// so although nobody needed what was on it, until a restart.
+// Bug: a volume's trimmed records stayed in tables until they reached a memtable's size. With many volumes, a
+// disk stayed full of garbage until a restart.
 func TestFullDiskIsFreedOfTheLittleThatEachVolumeTrims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const volumes, each = 6, 2 << 20

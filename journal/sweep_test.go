@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What was trimmed before the journal was opened was freed up to the end of the
-// volume's keys: records written before the janitor came to it went as well.
+// Bug: records trimmed before Open were freed through the end of the volume's keys, which included records
+// written before the janitor ran.
 func TestSweptRangeSparesWhatIsWrittenAfterTheOpening(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)

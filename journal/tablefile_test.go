@@ -31,7 +31,7 @@ func (f *fullFile) Write(p []byte) (int, error) {
 
 func (f *fullFile) Sync() error { return nil }
 
-// What pebble writes block by block goes to the disk in large pieces, and each byte once, however often that is tried.
+// Pebble's small table writes reach the disk in large pieces, and each byte only once despite retries.
 func TestTableIsWrittenInLargePieces(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

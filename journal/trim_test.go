@@ -89,8 +89,8 @@ func TestTrimPointKeepsTheBytesAskedFor(t *testing.T) {
 	}
 }
 
-// Freeing up to, or from, a damaged block took the rest of the table along without a
-// word: records that had been acknowledged, and those of a block that was mended.
+// Bug: freeing next to a damaged block silently dropped the rest of the table, including acknowledged and
+// repaired records.
 func TestFreeingBesideADamagedBlockTakesNothingElse(t *testing.T) {
 	for name, c := range map[string]struct {
 		bad  record.Seq

@@ -10,9 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Verify gave each record's buffer back before Read had counted its bytes: Read's
-// bound never came, one iterator went over the whole journal (and kept what was
-// trimmed meanwhile on disk), and nobody could stop it.
+// Bug: Verify freed each record before Read had counted its bytes, so Read never reached its limit. One
+// iterator covered the whole journal, pinned trimmed data, and could not be cancelled.
 func TestVerifyStopsWithItsContext(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	l := mustLog(t, j, vol1)

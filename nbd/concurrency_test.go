@@ -88,7 +88,7 @@ func TestRequestsInFlightAreBounded(t *testing.T) {
 	for range limit {
 		<-arrived
 	}
-	// The reader is at its bound: it has read one more request at most, and given it to nobody.
+	// The reader is at its bound: it has read one more request at most, and not dispatched it.
 	await(t, "the bound is reached", func() bool { st := s.Stats(); return len(st.Conns) == 1 && st.Conns[0].InFlight == limit })
 	select {
 	case call := <-arrived:

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// What this package encodes and decodes by hand is what go-nbd's structures are on the wire.
+// This package's own encoding must match go-nbd's structures on the wire.
 func TestEncodingAgreesWithGoNBD(t *testing.T) {
 	wire := func(v any) []byte {
 		var b bytes.Buffer

@@ -55,13 +55,13 @@ func Example() {
 	// true
 }
 
-// TLS is required, and a client is who its certificate says.
+// TLS is required, and a client's certificate is its identity.
 func ExampleNewServer_tls() {
 	_, err := nbd.NewServer(nbd.Options{
 		Exports: nbdtest.Exports{},
 		TLSMode: nbd.TLSRequire,
 		TLS: &tls.Config{
-			// Certificates: the server's own; ClientCAs: who signs clients.
+			// Certificates: the server's own; ClientCAs: the issuers of client certificates.
 			ClientAuth: tls.RequireAndVerifyClientCert,
 		},
 	})
@@ -106,7 +106,7 @@ func (e perClient) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Di
 	return e.disk, info, err
 }
 
-// What a client may do is decided by Exports.
+// Exports decides what a client may do.
 func ExampleExports() {
 	e := perClient{nbdtest.NewMemDisk(nbd.Info{Size: 1 << 20})}
 	for _, name := range []string{"db1", "db2"} {

@@ -66,7 +66,7 @@ func (p *tape) SetDeadline(time.Time) error      { return nil }
 func (p *tape) SetReadDeadline(time.Time) error  { return nil }
 func (p *tape) SetWriteDeadline(time.Time) error { return nil }
 
-// play sends bytes to a server and gives all it said.
+// play sends bytes to a server and returns its output.
 func play(t *testing.T, s *nbd.Server, d *nbdtest.MemDisk, input []byte) []byte {
 	t.Helper()
 	p := &tape{in: input}
@@ -142,7 +142,8 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-// checkReplies reads well-formed replies to the end. With structured replies they can be told apart without the requests.
+// checkReplies reads well-formed replies to the end. With structured replies they can be parsed without the
+// requests.
 func checkReplies(t *testing.T, b []byte) {
 	for len(b) > 0 {
 		switch {
@@ -162,8 +163,8 @@ func checkReplies(t *testing.T, b []byte) {
 	}
 }
 
-// FuzzSession takes bytes as a script of sound and unsound requests for the strict client, which checks every answer, and a
-// plain array that says what reads must give.
+// FuzzSession takes bytes as a script of sound and unsound requests for the strict client, which checks every
+// answer, and a plain array that models the expected reads.
 func FuzzSession(f *testing.F) {
 	const size = 1 << 20
 	f.Add([]byte("\x00\x00\x00\x10\x01\x00\x00\x10\x00\x00\x00\x10"))

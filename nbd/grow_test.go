@@ -12,12 +12,12 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// growing is a disk that has another size than its clients were told.
+// growing is a disk whose size differs from the negotiated one.
 type growing struct {
 	*nbdtest.MemDisk
 	size  atomic.Int64
 	asked atomic.Int64
-	err   error // what the question is answered with
+	err   error // returned by SizeNow
 }
 
 func (g *growing) SizeNow(context.Context) (int64, error) {

@@ -99,7 +99,7 @@ func TestPayloadOfARefusedWriteOf4GiBIsSkipped(t *testing.T) {
 	write(t, c, 0, pattern(512, 1))
 }
 
-// heap gives the bytes in use.
+// heap returns the bytes in use.
 func heap() uint64 {
 	runtime.GC()
 	var m runtime.MemStats

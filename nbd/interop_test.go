@@ -38,7 +38,7 @@ func need(t *testing.T, what string, err error) {
 	t.Skip("needs", what)
 }
 
-// fileServer serves a sparse file on TCP and gives its URI and path.
+// fileServer serves a sparse file on TCP and returns its URI and path.
 func fileServer(t *testing.T) (s *nbd.Server, uri, path string) {
 	t.Helper()
 	if os.Getenv("BLOCKREPL_NO_CLIENTS") == "1" {
@@ -61,7 +61,7 @@ func fileServer(t *testing.T) (s *nbd.Server, uri, path string) {
 	return s, "nbd://" + listen(t, s) + "/disk", path
 }
 
-// runClient runs a program to its end and gives what it printed; it fails the test if the program does.
+// runClient runs a program to its end and returns its output; it fails the test if the program does.
 func runClient(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := tryClient(t, name, args...)

@@ -40,7 +40,7 @@ func meeting(d nbdtest.Informed) meet {
 	return meet{Exports: nbdtest.Exports{"disk": d}, met: make(chan *nbd.Client, 16)}
 }
 
-// hold makes a disk hold every op and gives how to let them go.
+// hold makes a disk hold every op and returns a function that releases them.
 func hold(d *nbdtest.MemDisk, op string) (arrived <-chan nbdtest.Call, release func()) {
 	ch := make(chan struct{})
 	fault, arrived := nbdtest.Hold(op, ch)
@@ -265,7 +265,7 @@ func TestWaitingRequestsEndWhenTheClientLeaves(t *testing.T) {
 	}
 }
 
-// Nobody reads from a connection that has reached its bound, so its end must be noticed in another way.
+// A connection at its limit is not being read, so its close must be detected in another way.
 func TestAClientThatLeavesAtItsBoundIsNoticed(t *testing.T) {
 	d := memDisk()
 	arrived, _ := hold(d, "read")

@@ -32,7 +32,7 @@ func TestThousandReconnectsAMinuteAreAFewLogLines(t *testing.T) {
 			time.Sleep(60 * time.Millisecond)
 		}
 		synctest.Wait()
-		if n := strings.Count(log.String(), "\n"); n < 20 || n > 2*(20+5*6+1) { // who leaves without a word is a warning
+		if n := strings.Count(log.String(), "\n"); n < 20 || n > 2*(20+5*6+1) { // an unclean disconnect is a warning
 			t.Errorf("%d lines for 5,000 clients in five minutes, want 20 and 6 a minute of each level", n)
 		}
 		if !regexp.MustCompile(`unlogged=[1-9]`).MatchString(log.String()) {

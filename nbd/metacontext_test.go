@@ -71,7 +71,7 @@ func TestExportsAddMetadataContexts(t *testing.T) {
 	}
 }
 
-// What cannot be described is an error of that request; the connection lives on.
+// A metadata error fails only its request; the connection stays open.
 func TestUnreadableMetadataIsAnError(t *testing.T) {
 	s := serve(t, nbd.Options{Exports: marked{nbdtest.Exports{"disk": memDisk()}}})
 	c := greeted(t, pipe(t, s, false))

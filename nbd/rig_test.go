@@ -78,7 +78,7 @@ func memDisk() *nbdtest.MemDisk {
 	return nbdtest.NewMemDisk(nbd.Info{Size: diskSize, MultiConn: true, FastZero: true})
 }
 
-// listen serves a TCP socket on loopback and gives its address.
+// listen serves a TCP socket on loopback and returns its address.
 func listen(t testing.TB, s *nbd.Server) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -114,7 +114,7 @@ func pipe(t testing.TB, s *nbd.Server, socket bool) net.Conn {
 	return ours
 }
 
-// waitAnew begins patience anew. It is of a connection's whole life, so who uses one for long asks for more on the way.
+// waitAnew extends a connection's deadline by patience. Long tests must call it along the way.
 func waitAnew(t testing.TB, conn net.Conn) {
 	t.Helper()
 	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
@@ -151,7 +151,7 @@ func dial(t testing.TB, addr string) net.Conn {
 	return conn
 }
 
-// greeted gives a client that is about to negotiate.
+// greeted returns a client that is about to negotiate.
 func greeted(t testing.TB, conn net.Conn) *nbdtest.Client {
 	t.Helper()
 	c, err := nbdtest.NewClient(conn, nbdtest.FixedNewstyle)
@@ -227,7 +227,7 @@ func read(t testing.TB, c *nbdtest.Client, off uint64, n int) []byte {
 	return do(t, c, nbdtest.Request{Cmd: proto.CmdRead, Off: off, Length: uint32(n)}, 0).Data
 }
 
-// pattern gives n bytes without a zero among them, different for each seed.
+// pattern returns n bytes without a zero among them, different for each seed.
 func pattern(n int, seed byte) []byte {
 	p := make([]byte, n)
 	for i := range p {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tuned gives the server's end of a connection within this host, tuned.
+// tuned returns the server's end of a connection within this host, tuned.
 func tuned(t *testing.T, keepAlive time.Duration) net.Conn {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// served says hello with the configuration and opens the disk.
+// served starts TLS with conf and opens the disk.
 func served(t *testing.T, s *nbd.Server, conf *tls.Config) (*nbdtest.Client, error) {
 	t.Helper()
 	c := greeted(t, pipe(t, s, true))
@@ -19,7 +19,7 @@ func served(t *testing.T, s *nbd.Server, conf *tls.Config) (*nbdtest.Client, err
 	return c, c.Go("disk")
 }
 
-// with gives from's certificates as they are shown to who trusts to's.
+// with returns a configuration with from's certificates and to's root CAs.
 func with(from, to *tls.Config) *tls.Config {
 	return &tls.Config{Certificates: from.Certificates, RootCAs: to.RootCAs, ServerName: "localhost"}
 }

@@ -51,7 +51,7 @@ func newAuthority(t testing.TB) *authority {
 	return a
 }
 
-// issue gives a certificate for both sides.
+// issue returns a certificate for both sides.
 func (a *authority) issue(t testing.TB, cn string, dns ...string) tls.Certificate {
 	t.Helper()
 	var key crypto.Signer
@@ -183,7 +183,7 @@ func TestSecondStartTLSIsInvalid(t *testing.T) {
 	}
 }
 
-// nbd-client offers TLS 1.2 alone unless it is told otherwise.
+// nbd-client offers only TLS 1.2 by default.
 func TestClientOfTLS12IsServedAndNamed(t *testing.T) {
 	for _, rsa := range []bool{false, true} {
 		a := newAuthority(t)

@@ -198,7 +198,7 @@ func TestBlockStatusTellsHolesAndData(t *testing.T) {
 	}
 }
 
-// extentsDisk answers Extents with what the test wants, sound or not.
+// extentsDisk returns the test's extents, valid or not.
 type extentsDisk struct {
 	*nbdtest.MemDisk
 	exts []nbd.Extent

@@ -33,8 +33,8 @@ func TestRollbackThatGetsNoFurtherSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// What a server's disks and clients have to say is read at every server: there it names the server, and
-// here it speaks of this one.
+// Local problems are shown on every server. The text must name the server elsewhere, and say "this server"
+// locally.
 func TestTroublesNameTheServerElsewhere(t *testing.T) {
 	self := record.MustServerID("zeta")
 	unseen := &replica.View{State: health.Diverged, Reasons: []health.Reason{{Why: health.WhyNotBelieved, Text: "content"}}}

@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// volume notes what it hears.
+// volume records the calls that it receives.
 type volume struct {
 	t       *testing.T
 	applied func(record.Seq) // called first, when set
@@ -43,7 +43,7 @@ func (v *volume) note(change func()) {
 	v.mu.Unlock()
 }
 
-// await waits until ok says so, which may look at it.
+// await waits until ok, which may inspect the volume, returns true.
 func (v *volume) await(ok func() bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -72,7 +72,7 @@ func (v *volume) Fail(what string, err error) { v.t.Errorf("%s failed: %v", what
 func (v *volume) Stored(id uint64)            { v.note(func() { v.stored = id }) }
 func (v *volume) Mark(k datadir.Mark, _ bool) { v.note(func() { v.mark = k }) }
 
-// disks gives an applier whose records are all in memory, and its image.
+// disks returns an applier whose records are all in memory, and its image.
 func disks(t *testing.T, v *volume, recs []*record.Record) (*Applier, *Checkpointer, *image.Image) {
 	t.Helper()
 	img, err := image.Open(image.Options{Path: filepath.Join(t.TempDir(), "image"), Size: 64 << 20, Create: true})
@@ -138,9 +138,8 @@ func TestApplierLetsGoOfALargeScratch(t *testing.T) {
 	}
 }
 
-// A checkpoint could speak of a number of which the loop had not heard yet that it was
-// applied. It was dropped then, and the end of a resync that waited for it came with the
-// next write only.
+// Bug: a checkpoint could reach the loop before the Applied for its number. The loop dropped it, so a resync
+// that waited for it ended only with the next write.
 func TestLoopHearsOfWhatIsAppliedBeforeACheckpointCanHoldIt(t *testing.T) {
 	v := newVolume(t)
 	a, c, img := disks(t, v, pressed(t, 4096, 4096, 4096))

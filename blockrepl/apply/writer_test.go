@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A batch that finds no space waits, and so do those behind it: the journal has no hole, and
-// nobody hears that they are durable before they are.
+// A batch that finds no space waits, as do later ones. The journal gets no hole, and no batch is reported as
+// durable too early.
 func TestBatchesWaitForSpaceInOrder(t *testing.T) {
 	var free atomic.Int64
 	free.Store(1 << 40)

@@ -98,7 +98,7 @@ func TestReturnedServerGetsMastersOnceAllIsWellForAWhile(t *testing.T) {
 			t.Fatalf("after the start: %v", c.masters)
 		}
 		time.Sleep(time.Hour)
-		// People may do as they like.
+		// Masters that the operator has moved stay where they are.
 		c.masters = []string{"a", "a", "a", "a"}
 		time.Sleep(time.Hour)
 		if c.moved != 2 {

@@ -42,10 +42,10 @@ type door struct {
 	*store
 	addr client.Addr
 	hold atomic.Pointer[chan struct{}] // changes wait until it is closed, or their connection
-	// masterless: reads wait, and who comes to write is let in.
+	// masterless makes reads wait, while writers can still attach.
 	masterless atomic.Bool
 	asked      chan nbdtest.Call // the changes that came while hold was set
-	// refuse decides about who opens the volume; nil: everybody may.
+	// refuse decides whether a client may open the volume; nil admits all.
 	refuse func(name string) (readOnly bool, err error)
 
 	mu      sync.Mutex
@@ -243,7 +243,7 @@ func TestDiskReadsWhatWasWritten(t *testing.T) {
 	}
 }
 
-// Connections break in the middle of requests, replies and negotiations, and nobody is told.
+// Connections break in the middle of requests, replies and negotiations, and callers see no error.
 func TestBrokenConnectionsLoseNothing(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -286,9 +286,9 @@ func TestBrokenConnectionsLoseNothing(t *testing.T) {
 	}
 }
 
-// A hung server keeps its connection, and what is in it.
+// A hung server keeps its connection and the requests on it.
 func TestSilentServerIsLeft(t *testing.T) {
-	mute, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and says nothing
+	mute, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	if err != nil {
 		t.Fatal(err)
 	}

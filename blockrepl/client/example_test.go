@@ -97,7 +97,7 @@ func Example_volume() {
 	// it can be restored for 24h0m0s
 }
 
-// What a server refuses is a CommandError, with the way out.
+// A server's refusal is a CommandError that includes advice.
 func ExampleCommandError() {
 	server := refuses(`{"error":"the majority would not follow","next":"add --force","code":"refused"}`)
 	defer server.Close()

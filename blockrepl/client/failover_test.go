@@ -40,7 +40,7 @@ func TestJitterHalvesAPauseAtMost(t *testing.T) {
 	}
 }
 
-// A slow network is no reason to begin anew all the time.
+// A slow network must not cause endless reconnects.
 func TestPatienceGrowsWhileNoServerLetsTheDiskIn(t *testing.T) {
 	c := threeServers()
 	for _, want := range []time.Duration{1, 2, 4, 8, 8} {

@@ -17,7 +17,7 @@ func TestWhatHappensToManyVolumesForOneReasonIsOneEvent(t *testing.T) {
 		}
 		list = append(list, e)
 	}
-	for i := range 3 { // c was cut off: the volumes tell it in any order
+	for i := range 3 { // c was cut off: the volumes report it in any order
 		v := fmt.Sprint("v", 2-i)
 		add(0, v, EventSilent, "server c does not answer", "member", "c")
 		add(1, v, EventExcluded, fmt.Sprintf("server c is out of sync: reason %d", i), "member", "c")
@@ -48,7 +48,7 @@ func TestWhatHappensToManyVolumesForOneReasonIsOneEvent(t *testing.T) {
 	}
 }
 
-// Each master tells it of its own volumes.
+// Each master reports it for its own volumes.
 func TestRosterIsToldOnceForAllMasters(t *testing.T) {
 	var list []StateChange
 	for i, server := range []string{"a", "b"} {
@@ -79,7 +79,7 @@ func TestSilentServerThatIsExcludedAtOnceIsOneEvent(t *testing.T) {
 			t.Errorf("of %+v only %+v is told", list, got)
 		}
 	}
-	// Each volume tells both, in any order of the volumes.
+	// Each volume reports both events, in any order of the volumes.
 	others := []StateChange{silent, excluded, other, excluded}
 	others[3].Volume = "v1"
 	if got := Gather(others); len(got) != 1 || len(got[0].Volumes) != 2 {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A question costs a connection, so none is asked while requests are answered, and fewer and fewer while
-// a living server lets them wait for hours.
+// A probe costs a connection, so there are none while requests are answered, and ever fewer while a live
+// server keeps them waiting for hours.
 func TestSilentServerIsAskedLessAndLessOften(t *testing.T) {
 	const look = 250 * time.Millisecond
 	begin := time.Unix(1000, 0)

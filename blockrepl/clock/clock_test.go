@@ -39,7 +39,7 @@ func TestClockSeesASuspendAndAsksTheKernelForNothingElse(t *testing.T) {
 	}
 }
 
-// Whoever is put aside between the readings must not leave a wrong difference behind.
+// A thread that is preempted between the readings must not cache a wrong offset.
 func TestClockKeepsNoDifferenceThatWasReadSlowly(t *testing.T) {
 	var wall, mono, slow int64 = 1e12, 0, 50 * int64(time.Millisecond)
 	c := &Clock{

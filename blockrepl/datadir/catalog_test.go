@@ -15,7 +15,7 @@ func entry(name string, id byte) Entry {
 	return Entry{Name: name, UUID: record.VolumeID{id}, Size: 1 << 20, Servers: []record.ServerID{record.MustServerID("a")}, OnDegraded: "suspend", State: EntryLiving}
 }
 
-// names gives name and state of each entry.
+// names returns the name and state of each entry.
 func names(t *testing.T, c *Catalog) (list []string, damaged map[record.VolumeID]error) {
 	t.Helper()
 	entries, damaged, err := c.Load()

@@ -106,8 +106,7 @@ func TestMarksOutliveAPowerCutOnceTheyAreWritten(t *testing.T) {
 	}
 }
 
-// Each bit of what the journal keeps beside the records counts: most flips leave JSON
-// that can be read, and says something else.
+// Every bit of the saved state must be protected: most flips leave valid JSON with another meaning.
 func TestFlippedBitInTheSmallStateIsFound(t *testing.T) {
 	b := encodeMeta(keyHard, &saved.Hard{Promised: record.Epoch{Counter: 1234}, Checkpoint: 5678})
 	for i := range 8 * len(b) {

@@ -122,7 +122,7 @@ func TestAdviceNamesAHostWhereACommandIsNotPassedOn(t *testing.T) {
 	}
 }
 
-// What is refused, and why: the error still is what programs look for.
+// A refusal includes its reasons, and still wraps the error that programs test for.
 func TestRefusalSaysWhyAndWhatToDo(t *testing.T) {
 	say := Speaker{Volume: "vol0"}
 	for _, x := range []struct {
@@ -161,7 +161,7 @@ func TestRefusalSaysWhyAndWhatToDo(t *testing.T) {
 	}
 }
 
-// The status of the cluster shows at one server what another one says of itself.
+// The cluster status shows one server's messages on another.
 func TestNoSentenceSpeaksOfThisServerElsewhere(t *testing.T) {
 	away := speaker
 	away.Away = true
@@ -179,7 +179,7 @@ func TestNoSentenceSpeaksOfThisServerElsewhere(t *testing.T) {
 	}
 }
 
-// What only the program understands is for programs and the log.
+// Internal details belong in the log and in Facts, not in sentences.
 func TestSentencesSpeakOfWhatPeopleKnow(t *testing.T) {
 	// In these a server contradicts itself, which is a mistake of the program; and the split brain has its own page.
 	exempt := []health.Why{health.WhyBothWentOn, health.WhyJoinAbove, health.WhyRecordEpoch, health.WhyRecordPrev}

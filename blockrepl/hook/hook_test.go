@@ -96,9 +96,9 @@ func alive(t *testing.T, pidFile string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); { // who was killed dies soon
+	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); { // a killed process takes a moment to exit
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil || strings.Contains(string(stat), ") Z ") { // nobody may have reaped it here
+		if err != nil || strings.Contains(string(stat), ") Z ") { // it may stay a zombie here
 			return false
 		}
 	}

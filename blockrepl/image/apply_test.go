@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// randomChange gives a change of up to maxLen bytes, often beside the last one.
+// randomChange returns a change of up to maxLen bytes, often next to the last one.
 func randomChange(rnd *rand.Rand, size, maxLen int64, last *Change) Change {
 	n := 1 + rnd.Int64N(maxLen)
 	off := rnd.Int64N(size - n + 1)
@@ -253,8 +253,7 @@ func numbered(k int) []byte {
 	return b
 }
 
-// check says whether p, read at off, is the state after one prefix of at least
-// `applied` changes.
+// check verifies that p, read at off, is the state after one prefix of at least `applied` changes.
 func (h *history) check(p []byte, off int64, applied int) error {
 	newest := 0
 	values := make([]int, len(p)/sector)

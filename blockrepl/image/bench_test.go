@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// warm gives an image of 256 MiB with all of it in the page cache.
+// warm returns an image of 256 MiB with all of it in the page cache.
 func warm(b *testing.B) *Image {
 	im := sparse(b, 256<<20)
 	data := fill(1<<20, 1)

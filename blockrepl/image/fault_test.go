@@ -16,7 +16,7 @@ import (
 
 var errPlug = errors.New("somebody pulled the plug")
 
-// script uses an image in every way; it ends at the first error and tells where.
+// script uses an image in every way; it ends at the first error and returns the failed step.
 func script(im *Image, model []byte) (string, error) {
 	size := int64(len(model))
 	for _, batch := range [][]Change{
@@ -441,8 +441,8 @@ func (f *racing) WriteAt(p []byte, off int64) (int, error) {
 	return f.memFile.WriteAt(p, off)
 }
 
-// A failed fsync beside changes that found no space was forgotten once they fitted,
-// and the next fsync was believed.
+// Bug: an fsync that failed while changes were out of space was forgotten once they fitted, and the next
+// fsync was trusted.
 func TestAFailedSyncWhileTheSpaceEndsStaysFinal(t *testing.T) {
 	f := &racing{}
 	im := at(t, Options{Path: "racing", Size: 4096, OpenFile: func() (File, error) { return f, nil }})

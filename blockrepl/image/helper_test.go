@@ -102,7 +102,7 @@ func at(t testing.TB, o Options) *Image {
 	return im
 }
 
-// loop gives a loop device of size bytes, where this machine lets us have one.
+// loop returns a loop device of size bytes, if this machine permits one.
 func loop(t testing.TB, size int64) string {
 	t.Helper()
 	backing := filepath.Join(t.TempDir(), "backing")
@@ -115,7 +115,7 @@ func loop(t testing.TB, size int64) string {
 	return loopOver(t, backing)
 }
 
-// loopOver gives a loop device over a file.
+// loopOver returns a loop device over a file.
 func loopOver(t testing.TB, backing string) string {
 	t.Helper()
 	out, err := exec.Command("losetup", "--find", "--show", backing).CombinedOutput()
@@ -192,7 +192,7 @@ func write(off int64, data []byte) Change {
 func zero(off, n int64) Change { return Change{Kind: record.KindZero, Off: off, Len: n} }
 func trim(off, n int64) Change { return Change{Kind: record.KindTrim, Off: off, Len: n} }
 
-// fill gives n bytes of v.
+// fill returns n bytes of v.
 func fill(n int64, v byte) []byte {
 	b := make([]byte, n)
 	for i := range b {

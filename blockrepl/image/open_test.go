@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// hold has another process open the image until the test's end; it gives its pid.
+// hold has another process open the image until the test's end; it returns its pid.
 func hold(t *testing.T, path string) int {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -72,7 +72,7 @@ func TestAnImageInUseNamesItsHolder(t *testing.T) {
 			if errors.Is(err, ErrInUse) && strings.Contains(err.Error(), holder) && strings.Contains(err.Error(), path) {
 				return
 			}
-			// Who looks at a new device, as udev does, has it open for a moment and may be found first.
+			// udev and the like open a new device briefly, and may be found first.
 			if !errors.Is(err, ErrInUse) || time.Now().After(deadline) {
 				t.Errorf("got %v, want ErrInUse by %s", err, holder)
 				return
@@ -399,8 +399,8 @@ func TestFileOfAMemoryFileSystemBelowDevIsMade(t *testing.T) {
 	}
 }
 
-// What an fsync failed to write is shown by the page cache as if it were on the disk, also
-// to the next process: an image is read from its disk after a start.
+// After a failed fsync the page cache shows unwritten data as if it were on disk, even to the next process.
+// So an image must be read from disk after a start.
 func TestOpenedImageIsReadFromItsDisk(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "image")
 	const size = 1 << 20

@@ -99,7 +99,7 @@ func TestBlocksAreKeptWhereTheyShallBe(t *testing.T) {
 	}
 }
 
-// What the guard relies on: a full file system takes every write to blocks that it gave.
+// The space check relies on this: a full file system accepts every write to allocated blocks.
 func TestPreallocatedImageIsWrittenOnAFullFileSystem(t *testing.T) {
 	dir := tmpfs(t, 4<<20)
 	const size = 3 << 20

@@ -44,7 +44,7 @@ func (w *world) create(ctx context.Context, i int, name string) error {
 	return l.Create(ctx, datadir.Entry{Name: name, UUID: id, Size: 512, Servers: w.ids(), OnDegraded: "majority"}, false)
 }
 
-// settle starts those that are dead, and waits until nothing is left to be told.
+// settle restarts the dead servers and waits until all notifications are delivered.
 func (w *world) settle() {
 	w.mu.Lock()
 	w.deadly = 0
@@ -57,7 +57,7 @@ func (w *world) settle() {
 	time.Sleep(2 * BirthTimeout)
 }
 
-// names gives the names of the volumes of each server, which must be the same on all.
+// names returns the volume names, which must be the same on all servers.
 func (w *world) names() (names []string) {
 	w.t.Helper()
 	for i, id := range w.ids() {
@@ -77,7 +77,7 @@ func (w *world) names() (names []string) {
 	return names
 }
 
-// wantNoTrace removes what is there, lets its time pass, and looks for what is left.
+// wantNoTrace removes all volumes, expires them, and checks that nothing is left.
 func (w *world) wantNoTrace() {
 	w.t.Helper()
 	w.mu.Lock()
@@ -91,11 +91,11 @@ func (w *world) wantNoTrace() {
 	for _, id := range w.ids() {
 		w.nodes[id].manager().Expire(w.t.Context(), RemovedKept)
 	}
-	time.Sleep(10 * time.Second) // for words that are still to be heard
+	time.Sleep(10 * time.Second) // for pending notifications
 	for _, id := range w.ids() {
 		n := w.nodes[id]
 		for path := range n.files {
-			if !strings.HasSuffix(path, ".new") { // the next writeFile makes it anew
+			if !strings.HasSuffix(path, ".new") { // the next writeFile overwrites it
 				w.t.Errorf("server %s has %s", id, path)
 			}
 		}
@@ -179,8 +179,8 @@ func TestRenameWantsAllServers(t *testing.T) {
 	})
 }
 
-// Whichever operation is the last one of a server, what is left is whole and the same everywhere, and
-// goes without a trace.
+// A server may crash at any operation. The volumes must then be complete and equal everywhere, and removable
+// without a trace.
 func TestCommandsThatAreCutOffAreFinishedOrUndone(t *testing.T) {
 	seed := rand.Uint64()
 	for n := range uint64(150) {
@@ -218,13 +218,13 @@ func TestCommandsThatAreCutOffAreFinishedOrUndone(t *testing.T) {
 	}
 }
 
-// play is a client with volumes of its own, that also wants the names of others now and then.
+// play acts as a client with its own volumes, which sometimes competes for other clients' names.
 func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 	for range 15 {
 		name, to := fmt.Sprintf("v%d-%d", c, r.IntN(2)), fmt.Sprintf("v%d-%d", r.IntN(4), r.IntN(2))
 		n := w.at(r.IntN(3))
 		if l := n.manager(); l != nil {
-			switch r.IntN(5) { // what is refused may leave nothing: the end tells
+			switch r.IntN(5) { // refused commands must leave nothing behind; the final check verifies that
 			case 0, 1:
 				_ = w.create(ctx, r.IntN(3), name)
 			case 2:
@@ -249,7 +249,7 @@ func TestPathOfARenamedVolumesImage(t *testing.T) {
 	}
 }
 
-// Server c had said that the name is free, and made a volume of it before it heard of the rename.
+// Server c confirmed that the name was free, then created a volume with it before the rename arrived.
 func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()
@@ -317,7 +317,7 @@ func TestRemovedVolumeIsDeletedForGoodByItsOwnName(t *testing.T) {
 	})
 }
 
-// What clients wrote between the look whether a volume is new and its end was dropped.
+// Bug: writes between the check for a blank volume and its shutdown were dropped.
 func TestVolumeThatComesIntoBeingWhileItIsRemovedIsKept(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		l, e := w.at(0).manager(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
@@ -335,8 +335,7 @@ func TestVolumeThatComesIntoBeingWhileItIsRemovedIsKept(t *testing.T) {
 	})
 }
 
-// Server c died with its part of a creation that was refused. It was told of the withdrawal in vain, and
-// kept the name.
+// Bug: server c crashed during a refused creation, missed the withdrawal, and kept the name.
 func TestPartOfARefusedCreationIsNotInTheWay(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}

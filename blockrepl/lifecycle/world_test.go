@@ -20,9 +20,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A cluster of servers that have nothing but what this package needs of them: files in memory, and
-// volumes that come into being when all their servers have them. Each operation can be the last one of
-// its server.
+// A minimal fake cluster: files are in memory, and a creation commits once all servers have the volume. A
+// server can crash at any operation.
 
 var errDead = errors.New("the server is dead")
 
@@ -35,13 +34,13 @@ type world struct {
 	born  map[record.VolumeID]bool
 	// deadly: one operation in so many kills its server; 0: none does.
 	deadly int
-	ending bool // what was removed may go for good
+	ending bool // removed volumes may be deleted
 	// before is called once, before the next operation.
 	before func()
 	log    *slog.Logger
 }
 
-// node is one server. What is in files and records outlives it.
+// node is one server. Its files and records survive a crash.
 type node struct {
 	w       *world
 	id      record.ServerID
@@ -88,7 +87,7 @@ func (w *world) ids() []record.ServerID {
 
 func (w *world) at(i int) *node { return w.nodes[w.ids()[i]] }
 
-// lives gives the Volumes of a server, nil while it is dead.
+// manager returns a server's Volumes, or nil while it is dead.
 func (n *node) manager() *Volumes {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
@@ -153,7 +152,7 @@ func (n *node) kill() {
 	}
 }
 
-// op is one operation of a server on what outlives it. It may be the last one.
+// op runs one operation on a server's durable state. The server may crash at it.
 func (r *run) op(f func() error) error {
 	w := r.n.w
 	w.mu.Lock()
@@ -171,7 +170,7 @@ func (r *run) op(f func() error) error {
 		if w.r.IntN(2) == 0 {
 			return errDead
 		}
-		return errors.Join(f(), errDead) // it was done, and nobody heard of it
+		return errors.Join(f(), errDead) // the operation took effect, but the server died before reporting it
 	}
 	return f()
 }

@@ -52,7 +52,7 @@ func TestLinesThatComeAgainAndAgainAreLeftOutButTheNewest(t *testing.T) {
 	late(90 * time.Second)
 	say(95*time.Second, "a", "x4")
 	want()
-	say(2*time.Minute+2*time.Second, "a", "x5") // nobody came by in time
+	say(2*time.Minute+2*time.Second, "a", "x5") // Due was not called in time
 	want("2m2s x5 1")
 	say(4*time.Minute, "a", "x6") // it had been quiet
 	say(4*time.Minute, "a", "x7")

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// reports reads what servers say of vol0: "a master 3.a healthy a,b,c | reason | next", one a line.
+// reports parses the servers' views of vol0: "a master 3.a healthy a,b,c | reason | next", one a line.
 // Members are a, b and c.
 func reports(t *testing.T, text string) (list []Report) {
 	t.Helper()
@@ -114,7 +114,7 @@ func TestWhoseWordCountsForAVolume(t *testing.T) {
 	}
 }
 
-// A version before this one says all as to people before it, and nothing in parts.
+// An older server words its reason for a local reader, and does not split it into parts.
 func TestWordsOfAnOlderServerNameIt(t *testing.T) {
 	list := reports(t, "a master 3.a healthy a,b\nb failed 3.a failed a,b")
 	w := &list[1].Volumes[0]
@@ -149,7 +149,8 @@ func TestVolumesAreToldApartByWhatTheyAre(t *testing.T) {
 	}
 }
 
-// A server that is away has its own line, so only a link between two that answer is told, and once.
+// An absent server has its own entry, so only a link between two responding servers is reported, and only
+// once.
 func TestAMissingLinkIsToldOnce(t *testing.T) {
 	server := func(id string, links ...client.LinkStatus) Report {
 		return Report{Server: client.ServerStatus{Server: id, Answers: true, Links: links}}

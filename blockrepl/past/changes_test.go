@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What changed between two bookmarks is neither less nor, but for whole blocks, more than what was
-// written between them, in however many steps it is asked for.
+// The changes between two bookmarks are exactly the writes between them, rounded to whole blocks, for any
+// page size.
 func TestChangesBetweenBookmarksAreWhatWasWrittenBetweenThem(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)

@@ -40,7 +40,7 @@ type step struct {
 
 func (s *step) alone() bool { return s.take+s.remove != "" || s.grow != 0 }
 
-// record is what the volume's journal has of it.
+// record returns the step as a journal record.
 func (s *step) record() *record.Record {
 	switch c := &s.change; {
 	case s.grow != 0:
@@ -306,7 +306,7 @@ func (m *machine) run() {
 	}
 }
 
-// layOut has a view lay out what it would look up, and waits for that.
+// layOut builds a view's layouts and waits for them.
 func (m *machine) layOut(v *View) {
 	for _, own := range []bool{false, true} {
 		l := v.layout(own)

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// What a server keeps of bookmarks must be read by later versions. The files are never made anew.
+// Later versions must be able to read stored bookmarks. The files are never regenerated.
 func TestFormatStays(t *testing.T) {
 	marks := bookmarks{Version: 1, Passed: 70, Lists: 5, List: []Bookmark{
 		{Name: "before-upgrade", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3},
@@ -32,7 +32,7 @@ func TestFormatStays(t *testing.T) {
 	}
 }
 
-// golden compares got with a file, unless it is empty, and gives what the file holds.
+// golden compares got with a file, unless it is empty, and returns the file's content.
 func golden(t *testing.T, path, got string) string {
 	t.Helper()
 	b, err := os.ReadFile(path)

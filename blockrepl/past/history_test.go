@@ -50,7 +50,7 @@ func TestHistoryReachesBackAsFarAsIsWanted(t *testing.T) {
 	if h := r.History(); h.Wanted != 25*time.Minute || h.Oldest.Seq != h.Exact.Seq || r.Past.Trim(r.seq) != h.Oldest.Seq {
 		t.Errorf("history is %+v, and records are held from %d", h, r.Past.Trim(r.seq))
 	}
-	r.auto(70, time.Hour) // somebody wants more: what is there stays longer, too
+	r.auto(70, time.Hour) // a longer retention also extends the existing bookmarks
 	r.Tidy(30 * time.Minute)
 	if got := r.minutes(); got != "40 50 60 70" {
 		t.Errorf("with a longer history bookmarks of minutes %s are there", got)

@@ -18,16 +18,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// head is that of a disk that seeks: one request at a time, each as long as it takes to get there. Who reads on
-// gets what follows, too, as from a kernel. It is for bubbles, where time costs nothing.
+// head models a disk that seeks: one request at a time, each delayed by its seek. Sequential reads get
+// read-ahead, as from a kernel. It is for synctest, where time is free.
 type head struct {
 	turn chan struct{}
-	at   place        // where the head is; who has the turn changes it
+	at   place        // the head's position; guarded by turn
 	owed atomic.Int64 // nanoseconds
 
 	mu    sync.Mutex
-	ends  map[place]bool           // of what was read
-	ahead map[string]record.Extent // what the kernel has of each file that is read on
+	ends  map[place]bool           // where earlier reads ended
+	ahead map[string]record.Extent // the read-ahead range of each file
 }
 
 type place struct {
@@ -37,7 +37,7 @@ type place struct {
 
 const (
 	headSeek  = 5 * time.Millisecond
-	headSkip  = 100 * time.Microsecond // between what a kernel writes in order
+	headSkip  = 100 * time.Microsecond // between the kernel's ordered writes
 	headSpeed = 150                    // bytes a µs
 	headAhead = 256 << 10
 	headKeep  = 16 << 20
@@ -62,7 +62,7 @@ func (h *head) read(file string, off int64, n int) {
 	time.Sleep(time.Duration(n)*time.Microsecond/headSpeed + time.Duration(h.owed.Swap(0)))
 }
 
-// readOn gives how much the kernel reads, or that it has done so before.
+// readOn returns how much the kernel reads, or that the data is already cached.
 func (h *head) readOn(file string, off int64, n int) (more int, there bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -94,7 +94,7 @@ func (h *head) readAhead(file string, off, n int64) {
 	h.owed.Add(int64(headSeek + time.Duration(n)*time.Microsecond/headSpeed))
 }
 
-// write is for the kernel to do when it likes: the next who reads waits for it.
+// write models delayed writeback: the next read pays for it.
 func (h *head) write(n int) {
 	h.owed.Add(int64(headSkip + time.Duration(n)*time.Microsecond/headSpeed))
 }

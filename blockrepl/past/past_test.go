@@ -34,7 +34,7 @@ type rig struct {
 
 func newRig(t *testing.T, o image.Options) *rig { return newRigOn(t, o, vfs.NewMem(), scratch) }
 
-// newRigOn has its journal and what it lays out on other disks.
+// newRigOn puts the journal and the layouts on other disks.
 func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch, error)) *rig {
 	t.Helper()
 	img, err := image.Open(o)
@@ -153,7 +153,7 @@ func TestNothingIsKeptWithoutABookmark(t *testing.T) {
 	}
 }
 
-// A reader beside the writer sees the volume of the bookmark, and nothing else.
+// A reader that runs concurrently with the writer sees exactly the bookmark's content.
 func TestViewStaysAsItWasWhileTheVolumeIsWritten(t *testing.T) {
 	const size = 1 << 20
 	r := fileRig(t, size)
@@ -202,7 +202,7 @@ func TestOldestBookmarkGoesWhereThereIsNoRoom(t *testing.T) {
 	r.room.Store(1 << 10)
 	r.write(0, 4096, 3)
 	if got := r.names(); got != "" {
-		// What a kept is a few bytes, packed: not enough for the next.
+		// Bookmark a holds only a few compressed bytes, so dropping it does not free enough.
 		t.Errorf("bookmarks %q are left", got)
 	}
 	if err := v.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrGone) {
@@ -306,7 +306,7 @@ func (s *spoiled) ReadAt(p []byte, off int64) (int, error) {
 	return s.File.ReadAt(p, off)
 }
 
-// What the disk does not give is missing from the bookmark; the rest is not, and the write heals it.
+// An unreadable block is missing from the bookmark, but the rest is intact, and the write heals the image.
 func TestUnreadableBlockIsMissingAlone(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "image"))
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Who reads at random must not keep what nobody comes back for, and who reads on must not unpack it each time.
+// Random reads must not fill the cache, and sequential reads must not decompress a record repeatedly.
 func TestRecordIsKeptForWhoReadsOn(t *testing.T) {
 	r := fileRig(t, 32<<20)
 	for off := int64(0); off < 32<<20; off += pieceBytes {
@@ -46,7 +46,7 @@ func TestRecordIsKeptForWhoReadsOn(t *testing.T) {
 	}
 }
 
-// What was replaced in order is read in runs, each of which may begin and end anywhere, and meet other records.
+// Sequentially overwritten data is read in runs, which may start and end anywhere and meet other records.
 func TestReadsOfAnySizeGiveWhatWasReplacedInAnyOrder(t *testing.T) {
 	const size = 1 << 20
 	seed := uint64(time.Now().UnixNano())

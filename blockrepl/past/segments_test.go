@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bug: a backup heard of each block that was replaced at random by itself, and read each by itself.
+// Bug: each randomly overwritten block was a segment of its own, so a backup read each separately.
 func TestBlocksReplacedAtRandomAreOneRunOfData(t *testing.T) {
 	const size, half = 1 << 20, 1 << 19
 	r := fileRig(t, size)

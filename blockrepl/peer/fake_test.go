@@ -19,8 +19,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Here links are tested without servers: each side has Links and volumes that only note what they hear.
-// All runs in a bubble of testing/synctest, over a network in memory.
+// These tests run Links without servers, with volumes that only record their input. They use testing/synctest
+// and an in-memory network.
 
 // side is one server's links.
 type side struct {
@@ -74,7 +74,7 @@ func (s *side) start() *side {
 	return s
 }
 
-// await gives the link to another server, once there is one.
+// await waits for the link to another server and returns it.
 func (s *side) await(id string) *Link {
 	s.t.Helper()
 	for range 1000 {
@@ -90,7 +90,7 @@ func (s *side) await(id string) *Link {
 	return nil
 }
 
-// pair gives the links of a and b, and the one between them. a alone dials, so that no second one replaces it.
+// pair returns two sides and their link. Only a dials, so that no second link replaces it.
 func pair(t *testing.T, n Net) (a, b *side, l *Link) {
 	t.Helper()
 	a = newSide(t, n, "a", nil).start()
@@ -98,12 +98,12 @@ func pair(t *testing.T, n Net) (a, b *side, l *Link) {
 	return a, b, a.await("b")
 }
 
-// deafNet reaches nobody.
+// deafNet fails every dial.
 type deafNet struct{ Net }
 
 func (deafNet) Dial(context.Context, string) (net.Conn, error) { return nil, errors.New("unreachable") }
 
-// fakeVolume is a Volume that notes what it hears.
+// fakeVolume is a Volume that records its events and messages.
 type fakeVolume struct {
 	tag   uint64
 	frame func(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (*wire.Append, error)
@@ -141,7 +141,7 @@ func (v *fakeVolume) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	return m, false, err
 }
 
-// received gives what the volume has heard since the last call.
+// received returns the events and messages since the last call.
 func (v *fakeVolume) received() (events []replica.Event, messages []wire.Message) {
 	synctest.Wait()
 	v.mu.Lock()
@@ -151,7 +151,7 @@ func (v *fakeVolume) received() (events []replica.Event, messages []wire.Message
 	return events, messages
 }
 
-// down gives the reason of the last LinkDown that the volume heard.
+// down returns the reason of the volume's last LinkDown.
 func (v *fakeVolume) down() (reason string) {
 	events, _ := v.received()
 	for _, ev := range events {
@@ -190,5 +190,5 @@ func inBubble(t *testing.T, f func(t *testing.T, n *peertest.Net)) {
 	synctest.Test(t, func(t *testing.T) { f(t, new(peertest.Net)) })
 }
 
-// withKeys gives the links TLS.
+// withKeys enables TLS.
 func withKeys(cfg *tls.Config) func(*Config) { return func(c *Config) { c.TLS = cfg } }

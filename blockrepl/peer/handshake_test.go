@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// dialAs opens a link to server b as another one would that speaks these versions, and gives the agreed one.
+// dialAs opens a link to server b as a peer with this version range, and returns the negotiated version.
 func dialAs(t *testing.T, n Net, id string, oldest, newest uint16) (net.Conn, uint16, error) {
 	t.Helper()
 	conn, err := n.Dial(t.Context(), "b")
@@ -57,8 +57,8 @@ func TestCertificateOfAnotherServerIsRefused(t *testing.T) {
 	})
 }
 
-// A clock that is behind refuses certificates that are younger than it. Bug: the server
-// that was dialled said nothing, and the other one only that its certificate is bad.
+// A clock that is behind rejects new certificates. Bug: the dialled server logged nothing, and the dialler
+// only "bad certificate".
 func TestClockBehindCertificatesIsNamed(t *testing.T) {
 	for _, wrong := range []string{"a", "b"} { // a dials
 		inBubble(t, func(t *testing.T, n *peertest.Net) {
@@ -119,7 +119,7 @@ func TestOtherDataDirectoryOfAServerIsNamed(t *testing.T) {
 	})
 }
 
-// Bug: the status said no more than that there is no link yet.
+// Bug: the status showed only "no link yet".
 func TestForeignClusterIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a := newSide(t, n, "a", nil).start()
@@ -164,8 +164,7 @@ func TestStartedServerDialsThoseThatDialIt(t *testing.T) {
 	})
 }
 
-// Whoever opened connections and said nothing kept the servers from each other: 32 of
-// them took all places of an accepting server for five seconds.
+// Bug: idle connections kept servers apart. 32 of them occupied all handshake slots for five seconds.
 func TestSilentConnectionsDoNotKeepServersApart(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		b := newSide(t, n, "b", nil).start()
@@ -191,8 +190,8 @@ func TestSilentConnectionsDoNotKeepServersApart(t *testing.T) {
 	})
 }
 
-// buffered is a network whose connections take what is written at once, also just before they are closed, as
-// TCP does: the alert that tells why a certificate is refused finds no reader yet.
+// buffered is a network whose writes complete at once, even just before a close, as with TCP. The TLS alert
+// for a rejected certificate has no reader yet.
 type buffered struct{ Net }
 
 func (b buffered) Listen(ctx context.Context, addr string) (net.Listener, error) {

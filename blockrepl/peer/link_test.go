@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Both volumes share the link, and each hears only of its own.
+// Both volumes share the link, and each receives only its own messages.
 func TestLinkCarriesWhatVolumesSay(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, l := pair(t, n)
@@ -61,7 +61,7 @@ func TestLinkStreamsRecords(t *testing.T) {
 	}
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, l := pair(t, n)
-		held := record.Seq(count) // what can be had
+		held := record.Seq(count) // the last available record
 		a.volumes[0].frame = func(dst []*record.Record, e record.Epoch, from, to record.Seq) (*wire.Append, error) {
 			if e != epoch {
 				return nil, ErrEpoch
@@ -109,7 +109,7 @@ func TestLinkStreamsRecords(t *testing.T) {
 	})
 }
 
-// A link that cannot go on says why, on the side that finds out.
+// The side that detects a broken link reports the reason.
 func TestGarbageClosesTheLinkWithTheReason(t *testing.T) {
 	var w wire.Writer
 	if err := w.Add(wire.Tag("vol0"), &wire.Query{}); err != nil {
@@ -169,8 +169,8 @@ func TestIdleLinkStays(t *testing.T) {
 	})
 }
 
-// A server that was paused closed links over which its peers had spoken all the time, and let
-// a second server of a peer's name take the place of the first.
+// Bug: a paused server closed links to active peers, and allowed a second server with a peer's id to replace
+// the first.
 func TestPausedServerTakesNoPeerForSilent(t *testing.T) {
 	now := replica.Time(time.Hour)
 	l := &Link{links: &Links{cfg: Config{Timeout: time.Second, Clock: func() replica.Time { return now }}}, inc: record.Incarnation{1}}
@@ -226,8 +226,8 @@ func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {
 	})
 }
 
-// A volume that takes the place of another one hears of the links that stand, and the other servers are
-// asked what they had said.
+// A replacement volume receives LinkUp for the established links, and the peers are asked to resend their
+// state.
 func TestVolumeInThePlaceOfAnotherHearsOfLinks(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, _ := pair(t, n)

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Each batch of clients' writes let a server go on that waited for the limit of kept
-// records, and the debt of what it had got too early held it up when they were quiet.
+// Bug: each batch of client writes released a peer that was waiting for the catch-up limit, and the resulting
+// debt stalled it once the clients were idle.
 func TestClientsWritesDoNotEndTheWaitOfAServerThatCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &fakeVolume{}

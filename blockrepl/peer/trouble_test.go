@@ -20,7 +20,7 @@ func TestLinkThatBreaksIsToldOnceAMinute(t *testing.T) {
 		name  string
 		lived time.Duration // of each link, a second after the one before
 		links int
-		want  []int // what is told, in turn
+		want  []int // the logged counts, in order
 	}{
 		{"a few", time.Second, flapMany - 1, nil},
 		{"many", time.Second, 100, []int{flapMany, 30, 30, 30}},
@@ -45,8 +45,7 @@ func TestLinkThatBreaksIsToldOnceAMinute(t *testing.T) {
 	}
 }
 
-// A server that answers and does not agree, and then is not there, in turns, was told
-// of each time.
+// Bug: a peer that alternated between rejecting the link and being unreachable was logged every time.
 func TestTroublesThatTakeTurnsAreToldOnceAMinute(t *testing.T) {
 	var log bytes.Buffer
 	now := replica.Time(time.Hour)
@@ -62,8 +61,8 @@ func TestTroublesThatTakeTurnsAreToldOnceAMinute(t *testing.T) {
 	}
 }
 
-// What had been told before another trouble, and came back within the minute, was never
-// told again: the log's last word was the other one.
+// Bug: a failure that returned within a minute, after a different one, was never logged again, so the log
+// ended with the wrong one.
 func TestTroubleThatLastsIsTheLogsLastWord(t *testing.T) {
 	var log bytes.Buffer
 	now := replica.Time(time.Hour)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// got is what has come on ch, "" when nothing has.
+// got returns the value waiting on ch, or "".
 func got(ch <-chan string) string {
 	select {
 	case s := <-ch:
@@ -54,7 +54,7 @@ func TestAnswersToSeveralQuestionsComeOnOneChannel(t *testing.T) {
 	one, two, three := a.AskInto(answers), a.AskInto(answers), a.AskInto(answers)
 	a.Deliver(one, "one")
 	a.Deliver(two, "two")
-	a.Deliver(three, "three") // there is no room, and who delivers does not wait
+	a.Deliver(three, "three") // the channel is full, and Deliver must not block
 	want(t, "first answer", answers, "one")
 	want(t, "second answer", answers, "two")
 	want(t, "third answer", answers, "")

@@ -144,7 +144,7 @@ func (f *badFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.File.ReadAt(p, off)
 }
 
-// Whoever gives up what a bad sector held must know how much to write over.
+// An operator who gives up a bad sector must know how much to overwrite.
 func TestQueryThatCannotBeAnsweredIsNamedUntilItCan(t *testing.T) {
 	f := &badFile{lo: 40 << 10}
 	im, err := image.Open(image.Options{Path: "image", Size: Block, Create: true, OpenFile: func() (image.File, error) {

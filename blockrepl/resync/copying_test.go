@@ -107,7 +107,7 @@ func TestCopyIsEqualThoughQueriesAreLost(t *testing.T) {
 	}
 }
 
-// What was copied before a link broke is not copied again.
+// Data copied before a link broke is not copied again.
 func TestCopyingGoesOnWhereItsOrderSays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
@@ -160,8 +160,8 @@ func TestCopyingRefusesWhatItDidNotAskFor(t *testing.T) {
 	}
 }
 
-// Of many volumes that need a resync only copiesMax are copied at once; each end
-// lets the next one begin, also when it was called off before its turn came.
+// Only copiesMax volumes resync at once. Each copy that ends frees its slot, even one cancelled before its
+// turn.
 func TestFewVolumesAreCopiedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers

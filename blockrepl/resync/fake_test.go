@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeLink is a link to a server that answers as told.
+// fakeLink is a link to a peer with scripted responses.
 type fakeLink struct {
 	peer record.ServerID
 	done chan struct{}

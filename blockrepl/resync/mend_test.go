@@ -17,11 +17,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// damaged is a volume whose journal has eight records, some of which are not what was written.
+// damaged is a volume whose journal has eight records, some of which are corrupt.
 type damaged struct {
 	t     *testing.T
 	log   *journal.Log
-	whole []*record.Record // what was written; that of number n is whole[n-1]
+	whole []*record.Record // the original records; number n is whole[n-1]
 	links []Link
 
 	mu     sync.Mutex
@@ -96,7 +96,7 @@ func (silent) Infof(string, ...any)  {}
 func (silent) Errorf(string, ...any) {}
 func (silent) Fatalf(string, ...any) {}
 
-// spoil clears what a closed journal holds of some records.
+// spoil zeroes some records in a closed journal.
 func (d *damaged) spoil(o journal.Options, which []record.Seq) {
 	d.t.Helper()
 	db, err := pebble.Open(o.Dir, &pebble.Options{FS: o.FS, FormatMajorVersion: pebble.FormatNewest, Logger: silent{}})
@@ -136,12 +136,12 @@ func (d *damaged) mender(others ...func(m *Mender, f *wire.Fetch)) *Mender {
 	return m
 }
 
-// lends answers as a server that has what f asks for.
+// lends responds as a peer that has the record.
 func (d *damaged) lends(m *Mender, f *wire.Fetch) {
 	m.Deliver(&wire.Fetched{Seq: f.Seq, Records: d.whole[f.Seq-1 : f.Seq]})
 }
 
-// wrong is what reading a record gives.
+// wrong reads a record and returns the error, if any.
 func (d *damaged) wrong(seq record.Seq) error {
 	rec, err := d.log.Get(seq)
 	if err == nil && !bytes.Equal(rec.Raw, d.whole[seq-1].Raw) {
@@ -150,8 +150,8 @@ func (d *damaged) wrong(seq record.Seq) error {
 	return err
 }
 
-// A block of a table that goes bad takes several records with it. None of them could
-// be mended, as the one behind is the proof, and the server left the volume.
+// Bug: a bad table block damages several records. None could be repaired, because each needs its successor as
+// proof, and the server left the volume.
 func TestDamagedNeighboursAreFetchedFromAPeer(t *testing.T) {
 	d := newDamaged(t, 4, 5, 6, 7)
 	m := d.mender(d.lends)
@@ -165,7 +165,7 @@ func TestDamagedNeighboursAreFetchedFromAPeer(t *testing.T) {
 	}
 }
 
-// Nobody is believed: a server may have another past, or have misunderstood the question.
+// Peers are not trusted: one may have another history, or send the wrong record.
 func TestOnlyTheRecordThatTheChainExpectsMendsAJournal(t *testing.T) {
 	d := newDamaged(t, 4)
 	other := record.NewWrite(0, []byte("another past"))
@@ -222,7 +222,7 @@ func TestOneRunOfDamagedRecordsIsFetchedAtATime(t *testing.T) {
 	})
 }
 
-// A reader that cannot wait hears how it ended; of many calls for one number once.
+// A background repair reports its outcome, once for all calls with the same number.
 func TestMendingInTheBackgroundEndsWithAWord(t *testing.T) {
 	for _, c := range []struct {
 		what   string

@@ -66,7 +66,7 @@ func (s *slave) Overwrite(c image.Change) error {
 	return s.img.Apply([]image.Change{c})
 }
 
-// verify compares with a master that answers as told; nil is no answer.
+// verify compares with a master whose responses come from answer; nil means no response.
 func (s *slave) verify(t *testing.T, repair bool, answer func(*wire.HashQuery) *wire.ExtentData) (Difference, error) {
 	t.Helper()
 	var answers Answers
@@ -80,7 +80,7 @@ func (s *slave) verify(t *testing.T, repair bool, answer func(*wire.HashQuery) *
 	return r.Run(t.Context())
 }
 
-// by answers with what a has.
+// by returns the responses of a.
 func by(t *testing.T, a *Answerer) func(*wire.HashQuery) *wire.ExtentData {
 	return func(q *wire.HashQuery) (m *wire.ExtentData) {
 		if err := a.answer(newLink("b", func(msg wire.Message) { m = msg.(*wire.ExtentData) }), q); err != nil {
@@ -90,7 +90,7 @@ func by(t *testing.T, a *Answerer) func(*wire.HashQuery) *wire.ExtentData {
 	}
 }
 
-// zeroes says that the master has zeroes where it has not.
+// zeroes fabricates a response in which the master has zeroes.
 func zeroes(q *wire.HashQuery, chunks ...wire.Chunk) *wire.ExtentData {
 	return &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length, Chunks: chunks}
 }
@@ -146,7 +146,7 @@ func TestVerifyAsksAgainForWhatIsWrittenMeanwhile(t *testing.T) {
 	}
 }
 
-// A chunk outside of what was asked for made the server panic.
+// Bug: a chunk outside the requested range made the server panic.
 func TestVerifyRefusesChunksOutsideOfItsQuestion(t *testing.T) {
 	s := newSlave(openImage(t, windowBytes))
 	apply(t, s.img, image.Change{Kind: record.KindWrite, Len: 4, Data: []byte("ours")})
@@ -167,9 +167,8 @@ func TestVerifyRefusesChunksOutsideOfItsQuestion(t *testing.T) {
 	}
 }
 
-// An answer of before a resync was compared with the image behind it, where no number
-// says that it is older: a repair brought old bytes back into the new image. The same when
-// another epoch had begun, which had given up the record that the master's bytes were of.
+// Bug: a response from before a resync was compared with the image after it, and the repair wrote old bytes
+// into the new image. The same happened after a new epoch had discarded the record behind the master's bytes.
 func TestVerifyDecidesNothingAcrossAnotherPast(t *testing.T) {
 	for what, meanwhile := range map[string]func(*slave){
 		"a resync":      func(s *slave) { s.at.Resets++ },
@@ -187,8 +186,8 @@ func TestVerifyDecidesNothingAcrossAnotherPast(t *testing.T) {
 	}
 }
 
-// A master that had handed over while a slave verified answered none of its queries any
-// more. The link lived on, so verify asked for ever. So it did of one that cannot read its image.
+// Bug: verify retried forever if the master handed over while its link stayed up, or could not read its
+// image.
 func TestVerifyEndsWhenNoAnswerWillCome(t *testing.T) {
 	img := openImage(t, Block)
 	for what, c := range map[string]struct {

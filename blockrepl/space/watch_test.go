@@ -33,8 +33,8 @@ func (d *disk) Applied() record.Seq    { return d.applied }
 func (d *disk) Space(s replica.Space)  { d.reported = append(d.reported, s) }
 func (d *disk) Full(_ Part, err error) { d.lines = append(d.lines, err) }
 
-// watched gives a watch of images on a file system of 1 GiB, with free bytes on it; the journal
-// has a large one of its own.
+// watched returns a watch of images on a file system of 1 GiB, with free bytes on it; the journal has a large
+// one of its own.
 func watched(free *int64, disks ...*disk) (*Watch, []*Room) {
 	w := &Watch{
 		Data: "/data", Volumes: len(disks), Logger: slog.New(slog.DiscardHandler),
@@ -78,7 +78,7 @@ func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 	}
 }
 
-// An image that is allocated asks for nothing, and keeps what it has where little is free.
+// A fully allocated image needs no room, and keeps its blocks when space is short.
 func TestAllocatedImageAsksForNoRoom(t *testing.T) {
 	free := int64(20 * mib)
 	d := &disk{}
@@ -94,7 +94,7 @@ func TestAllocatedImageAsksForNoRoom(t *testing.T) {
 	}
 }
 
-// The state machine hears at once of a write that found no room, and people once.
+// A write that runs out of space is reported to the state machine at once, and to the operator only once.
 func TestWriteThatFindsNoRoomIsToldAtOnceAndMadeAgain(t *testing.T) {
 	free := int64(900 * mib)
 	d := &disk{still: image.Room{Left: 1 << 40}}
@@ -148,7 +148,7 @@ func TestSmallChangeWhereMuchIsFreeWakesOnlyThoseWhoWrite(t *testing.T) {
 	w, _ := watched(&free, idle, busy)
 	for _, step := range []struct {
 		free       int64
-		idle, busy int // how often they have been told
+		idle, busy int // reports received
 	}{{900 * mib, 1, 1}, {890 * mib, 1, 2}, {700 * mib, 2, 3}, {40 * mib, 3, 4}, {38 * mib, 4, 5}} {
 		free = step.free
 		busy.applied++

@@ -12,8 +12,8 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// FuzzDecode gives Decode any bytes: it must neither panic nor allocate from an
-// unchecked length, and what it accepts must encode to the same bytes again.
+// FuzzDecode feeds Decode arbitrary bytes: it must neither panic nor allocate from an unchecked length, and
+// what it accepts must encode to the same bytes again.
 func FuzzDecode(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.hex")
 	if err != nil || len(files) == 0 {
@@ -72,7 +72,7 @@ func check(t *testing.T, b []byte, decode func([]byte) (*Record, error)) {
 	}
 }
 
-// withSums gives bytes right sums, as a peer that lies would.
+// withSums corrects the checksums in b, as a malicious peer would.
 func withSums(b []byte) []byte {
 	b = bytes.Clone(b)
 	le := binary.LittleEndian

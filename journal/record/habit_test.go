@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What does not compress is soon stored as it is, and what does is still found.
+// Incompressible data soon skips compression, and compressible data is still detected.
 func TestHabitFollowsTheData(t *testing.T) {
 	rng := rand.NewChaCha8([32]byte{1})
 	var h Habit

@@ -51,7 +51,7 @@ func TestSparsePayloadIsPackedWithoutItsZeroes(t *testing.T) {
 	}
 }
 
-// What s2 does better is left to it.
+// Data that s2 compresses better is left to s2.
 func TestOnlyZeroesAreLeftOutWhereNothingElseCompresses(t *testing.T) {
 	const n = 1 << 20
 	page := func(seed uint64, fill []byte) []byte { return append(fill, make([]byte, 4096-len(fill))...) }

@@ -20,7 +20,7 @@ import (
 
 const diskBytes = 1 << 20
 
-// serve serves a disk as vol0 and gives connections to it.
+// serve serves a disk as vol0 and returns a dial function.
 func serve(t *testing.T, disk *nbdtest.MemDisk) func() net.Conn {
 	t.Helper()
 	server, err := nbd.NewServer(nbd.Options{Exports: nbdtest.Exports{"vol0": disk}, Logger: slog.New(slog.DiscardHandler)})
@@ -121,7 +121,7 @@ func words(parts ...any) (b []byte) {
 	return b
 }
 
-// scripted is a server that says what it is told to, whatever it hears.
+// scripted is a server that plays a script and ignores its input.
 type scripted struct {
 	net.Conn
 	script io.Reader

@@ -69,7 +69,7 @@ func TestPageRunsInABrowser(t *testing.T) {
 	}
 }
 
-// secondWrite calls done when more than the first piece of news was sent: that one is on the page then.
+// secondWrite calls done after the second update is sent; by then the first is on the page.
 type secondWrite struct {
 	http.ResponseWriter
 	done   func()

@@ -111,7 +111,7 @@ func TestPageServesItsFilesAndNothingElse(t *testing.T) {
 	}
 }
 
-// Many who watch cost one look, and nobody costs none.
+// All browsers share one poll, and without browsers there is none.
 func TestAllWhoWatchShareOneLook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := unhealthy()
