@@ -13,9 +13,9 @@ import (
 // and the disk's goroutines (single replies). Goes to: the socket.
 //
 //  1. A reply is appended to queue under mu.
-//  2. Whoever holds the write token (writing) moves the queue to cur and writes cur. On a plain socket the reader takes the
+//  2. The holder of the write token (writing) moves the queue to cur and writes cur. On a plain socket the reader takes the
 //     token for an attempt that does not wait; everybody else wakes the connection's writer goroutine.
-//  3. What is written gives back its buffers and its part of the quota.
+//  3. Written pieces release their buffers and their quota.
 //
 // The reader never waits for a client to read: it hands any unsent rest to the writer, with the token.
 // sendfile was considered and left out: a page that changes between reply and transmission would tear the
