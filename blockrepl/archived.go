@@ -49,7 +49,7 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 		return nil, err
 	}
 	links := map[record.ServerID]resync.Link{}
-	for _, l := range resynced(a).Links() {
+	for _, l := range resyncAdapter(a).Links() {
 		links[l.Peer()] = l
 	}
 	history := archive.Head{Epochs: a.Epochs()}
@@ -61,7 +61,7 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 		err := fmt.Errorf("server %s is away", m.ID)
 		var recs []*record.Record
 		if l := links[m.ID]; l != nil {
-			recs, err = a.v.mender.Borrow(ctx, l, from, to, bytesMax)
+			recs, err = a.v.repairer.Borrow(ctx, l, from, to, bytesMax)
 		}
 		if n := slices.IndexFunc(recs, func(r *record.Record) bool { return !history.InHistory(r) }); n >= 0 {
 			recs, err = recs[:n], resync.ErrNotKept
@@ -132,7 +132,7 @@ func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, 
 		if zero, err = c.read(p, off); !errors.Is(err, image.ErrNoSpace) {
 			return zero, err
 		}
-		if !clock.Sleep(ctx, staleAgain) { // until the image has room for a change
+		if !clock.Sleep(ctx, stalePoll) { // until the image has room for a change
 			return false, ctx.Err()
 		}
 	}

@@ -149,7 +149,7 @@ func (a *archiver) tick(ctx context.Context, now time.Time) {
 	} else {
 		a.failures++
 		a.next = now.Add(min(archiveRetry, a.o.Every<<min(a.failures, 6)))
-		a.v.say(slog.LevelWarn, "the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
+		a.v.logLimited(slog.LevelWarn, "the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
 	a.publish(err)
 }
@@ -200,7 +200,7 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 		a.setSending(false)
 		return nil
 	}
-	if a.v.filled.Load() || !a.isUsed(ctx) { // wait for an init or a restore to finish
+	if a.v.loading.Load() || !a.isUsed(ctx) { // wait for an init or a restore to finish
 		a.setSending(false)
 		return nil
 	}
@@ -285,7 +285,7 @@ func (a *archiver) list(ctx context.Context, now time.Time) error {
 		return err
 	}
 	if !linked {
-		a.v.say(slog.LevelWarn, "the archive has lost records; a new base makes up for them", "archive", a.o.Store.String(), "behind", uint64(newest.At.Seq))
+		a.v.logLimited(slog.LevelWarn, "the archive has lost records; a new base makes up for them", "archive", a.o.Store.String(), "behind", uint64(newest.At.Seq))
 		a.base.due, a.base.forced = now, true
 	}
 	if a.base.due.IsZero() || ok && !a.base.forced {

@@ -19,7 +19,7 @@ func TestOnlyCommittedRecordsWaitForClientsWork(t *testing.T) {
 	v.commit.Store(10)
 	for v.catchUp.Delay(time.Now()) == 0 { // its burst
 	}
-	l := linked{v}
+	l := peerAdapter{v}
 	if l.CatchUpDelay(10) == 0 || l.CatchUpDelay(11) != 0 {
 		t.Errorf("record 10, committed, waits %v; 11 waits %v", l.CatchUpDelay(10), l.CatchUpDelay(11))
 	}

@@ -201,7 +201,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if u := clone("/fill", 1, 2); u.Failure == nil || u.Copied || u.Partial != "test.partial" || c.servers[1].Volume("test") != nil {
 			t.Errorf("no server can copy: %+v", u)
 		}
-		if _, err := c.servers[1].Lives().Remove(t.Context(), "test.partial", true); err != nil {
+		if _, err := c.servers[1].Lifecycle().Remove(t.Context(), "test.partial", true); err != nil {
 			t.Fatal(err)
 		}
 		if u := clone("/fill", 1); u.Failure != nil || u.Partial != "" || u.Work != nil {

@@ -12,16 +12,16 @@ import (
 )
 
 // Command posts the event built by make and waits up to commandTimeout for its Result. It retries a transient
-// refusal for passingWait, because scripts issue a command while the previous one's change is still in
+// refusal for transientRetry, because scripts issue a command while the previous one's change is still in
 // progress. The error explains a refusal to the operator.
 func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	again := time.NewTicker(passingWait / 100)
+	again := time.NewTicker(transientRetry / 100)
 	defer again.Stop()
 	for tries := 0; ; tries++ {
 		res, err := v.ask(ctx, make)
-		if err == nil && res.Report == nil || tries == 100 || !passes(&res) {
+		if err == nil && res.Report == nil || tries == 100 || !isTransient(&res) {
 			return res, err
 		}
 		select {
@@ -44,8 +44,8 @@ func (v *Volume) ask(ctx context.Context, make func(id uint64) replica.Event) (r
 	}
 }
 
-// passes reports whether a command was refused only because another change of the volume is under way.
-func passes(res *replica.Result) bool {
+// isTransient reports whether a command was refused only because another change of the volume is under way.
+func isTransient(res *replica.Result) bool {
 	why := res.Why
 	if res.Report != nil {
 		why = res.Report.Why

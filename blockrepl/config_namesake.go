@@ -17,14 +17,14 @@ import (
 // volume's loop, which would otherwise resync from the wrong volume.
 
 const (
-	// meetingTries bounds the queries to the peer. Older versions do not understand them.
-	meetingTries = 3
-	// meetingMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
-	meetingMax = 256
+	// identityTries bounds the queries to the peer. Older versions do not understand them.
+	identityTries = 3
+	// heldBackMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
+	heldBackMax = 256
 )
 
-// meeting holds the identity checks of a volume that has not been created yet.
-type meeting struct {
+// identityChecks holds the identity checks of a volume that has not been created yet.
+type identityChecks struct {
 	open atomic.Int32 // checks in progress
 	mu   sync.Mutex
 	held map[record.ServerID]*heldBack
@@ -32,47 +32,47 @@ type meeting struct {
 
 // heldBack buffers a peer's messages about a volume whose identity is unconfirmed.
 type heldBack struct {
-	session uint64
-	id      record.VolumeID
-	said    []replica.Received
+	session  uint64
+	id       record.VolumeID
+	messages []replica.Received
 	// The outcome of the check; both are false while it runs.
 	same, other bool
 }
 
 // receive passes a peer's message to the loop, or buffers it until it is known to concern this volume.
-func (v *Volume) hear(m replica.Received, size int) {
-	if (v.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.meeting.open.Load() == 0 {
+func (v *Volume) receive(m replica.Received, size int) {
+	if (v.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.identityChecks.open.Load() == 0 {
 		v.in.receive(m, size)
 		return
 	}
-	v.meeting.mu.Lock()
-	defer v.meeting.mu.Unlock()
-	h := v.meeting.held[m.Peer]
+	v.identityChecks.mu.Lock()
+	defer v.identityChecks.mu.Unlock()
+	h := v.identityChecks.held[m.Peer]
 	if g, ok := m.Msg.(*wire.Greeting); ok && v.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
-		if self, member := g.State.Member(v.s.opt.ID); member || v.s.lives.Has(g.UUID) {
-			if h = (&heldBack{session: m.Session, id: g.UUID}); v.meeting.held == nil {
-				v.meeting.held = map[record.ServerID]*heldBack{}
+		if self, member := g.State.Member(v.s.opt.ID); member || v.s.lifecycle.Has(g.UUID) {
+			if h = (&heldBack{session: m.Session, id: g.UUID}); v.identityChecks.held == nil {
+				v.identityChecks.held = map[record.ServerID]*heldBack{}
 			}
-			v.meeting.held[m.Peer] = h
-			v.meeting.open.Add(1)
-			v.s.background.Go(func() { v.meet(v.s.late, m.Peer, h, self) })
+			v.identityChecks.held[m.Peer] = h
+			v.identityChecks.open.Add(1)
+			v.s.background.Go(func() { v.checkIdentity(v.s.running, m.Peer, h, self) })
 		}
 	}
 	switch {
 	case h == nil || h.session != m.Session || h.same:
 		v.in.receive(m, size)
-	case !h.other && len(h.said) < meetingMax:
-		h.said = append(h.said, m)
+	case !h.other && len(h.messages) < heldBackMax:
+		h.messages = append(h.messages, m)
 	}
 }
 
 // checkIdentity asks the peer for its volume's current name. If it is this volume, the buffered messages go
 // to the loop. If it is another volume with this server as a member, that volume replaces this one.
-func (v *Volume) meet(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) {
-	defer v.meeting.open.Add(-1)
+func (v *Volume) checkIdentity(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) {
+	defer v.identityChecks.open.Add(-1)
 	same := true
-	for range meetingTries {
-		is, err := v.s.lives.Meet(ctx, v.Name(), h.id, from, self.Role)
+	for range identityTries {
+		is, err := v.s.lifecycle.Meet(ctx, v.Name(), h.id, from, self.Role)
 		if err == nil {
 			same = is
 			break
@@ -82,13 +82,13 @@ func (v *Volume) meet(ctx context.Context, from record.ServerID, h *heldBack, se
 			return
 		}
 	}
-	v.meeting.mu.Lock()
-	defer v.meeting.mu.Unlock()
+	v.identityChecks.mu.Lock()
+	defer v.identityChecks.mu.Unlock()
 	h.same, h.other = same, !same
-	for _, m := range h.said {
+	for _, m := range h.messages {
 		if same {
 			v.in.receive(m, 0)
 		}
 	}
-	h.said = nil
+	h.messages = nil
 }

@@ -64,7 +64,7 @@ func TestRemovedVolumeDoesNotComeBackByTheTableOfALaterOne(t *testing.T) {
 		c.connect(0, "x").write(0, []byte("first"))
 		first := c.status(0).UUID
 		c.kill(2)
-		if _, err := c.servers[0].lives.Remove(t.Context(), "vol0", true); err != nil {
+		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {

@@ -30,20 +30,20 @@ func (t *tables) set(volumes, unlisted []VolumeOptions) *tables {
 // UseTables applies the [[volume]] tables of a reloaded configuration; unlisted are those that do not list
 // this server. It returns the names of the volumes it added, and an error for each that it could not add.
 func (s *Server) UseTables(ctx context.Context, volumes, unlisted []VolumeOptions) (added []string, problems []error) {
-	volumes, unlisted = s.opt.filled(volumes), s.opt.filled(unlisted)
+	volumes, unlisted = s.opt.withDefaults(volumes), s.opt.withDefaults(unlisted)
 	s.tables.Store(new(tables).set(volumes, unlisted))
 	var names []string
 	for _, o := range slices.Concat(volumes, unlisted) {
 		names = append(names, o.Name)
 	}
-	if err := s.lives.ListOnly(ctx, names); err != nil {
+	if err := s.lifecycle.ListOnly(ctx, names); err != nil {
 		problems = append(problems, err)
 	}
 	for _, o := range volumes {
 		if v := s.Volume(o.Name); v != nil && v.Name() == o.Name {
 			continue
 		}
-		if err := s.lives.AddTable(ctx, o.Name, func() error { return s.addTable(o) }); err != nil {
+		if err := s.lifecycle.AddTable(ctx, o.Name, func() error { return s.addTable(o) }); err != nil {
 			problems = append(problems, fmt.Errorf("volume %q: %w", o.Name, err))
 			continue
 		}
@@ -66,7 +66,7 @@ func (s *Server) addTable(o VolumeOptions) error {
 	if err != nil {
 		return err
 	}
-	if log, _ := logs.Of(o.Name); log == nil && len(s.lives.Lost()) > 0 {
+	if log, _ := logs.Of(o.Name); log == nil && len(s.lifecycle.Lost()) > 0 {
 		return errors.New("it may be the volume whose file is damaged; the log of the start names the file")
 	}
 	s.logs.Store(logs)
@@ -75,8 +75,8 @@ func (s *Server) addTable(o VolumeOptions) error {
 		v.stop(false)
 		return ErrStopped
 	}
-	if v.late.Load() != nil {
-		s.background.Go(func() { s.openLate(s.late, v) })
+	if v.openErr.Load() != nil {
+		s.background.Go(func() { s.retryOpen(s.running, v) })
 	}
 	return err
 }
@@ -86,7 +86,7 @@ func (s *Server) hasPlace(o *VolumeOptions) error {
 	if n := len(s.all()); n >= datadir.VolumesMax {
 		return fmt.Errorf("server %s has %d volumes, and can have no more", s.opt.ID, n)
 	}
-	if other := (home{s}).ImageOf(o.Image); other != "" {
+	if other := (lifecycleServer{s}).ImageOf(o.Image); other != "" {
 		return fmt.Errorf("image %s belongs to volume %s", o.Image, other)
 	}
 	return nil

@@ -65,7 +65,7 @@ func (s *Server) madeByTables() map[string]bool {
 	made := map[string]bool{}
 	logs, _ := datadir.NamedLogs(s.journal) // FindLogs reports the error
 	for _, n := range logs {
-		made[n.Name] = made[n.Name] || !s.lives.Has(n.Log.Volume())
+		made[n.Name] = made[n.Name] || !s.lifecycle.Has(n.Log.Volume())
 	}
 	return made
 }
@@ -75,13 +75,13 @@ func (s *Server) madeByTables() map[string]bool {
 func (s *Server) placeImage(list []datadir.Entry, o *VolumeOptions, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
 	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names none
-	gone := !s.lives.IsThere(o.Image) && !s.lives.IsThere(list[i].Aside(o.Image))
+	gone := !s.lifecycle.IsThere(o.Image) && !s.lifecycle.IsThere(list[i].Aside(o.Image))
 	switch {
 	case path == o.Image || usual && !gone:
 		return nil
-	case !s.hasImage(list, o.UUID, path) && (gone && !usual || s.lives.IsThere(path) && s.isIn(o, path)):
+	case !s.hasImage(list, o.UUID, path) && (gone && !usual || s.lifecycle.IsThere(path) && s.isIn(o, path)):
 		o.Image, list[i].Image = path, path
-		return s.lives.Keep(list[i])
+		return s.lifecycle.Keep(list[i])
 	case !usual:
 		s.opt.Logger.Warn("the volume keeps its image: it is not in that of its [[volume]] table, which has to be corrected", "volume", o.Name, "image", o.Image, "table", path)
 	}

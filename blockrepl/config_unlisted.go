@@ -23,7 +23,7 @@ func (s *Server) joinUnlisted() {
 	if err != nil && !errors.Is(err, journal.ErrIncomplete) {
 		return // FindLogs reports the error
 	}
-	logs = slices.DeleteFunc(logs, func(n datadir.NamedLog) bool { return s.lives.Has(n.Log.Volume()) })
+	logs = slices.DeleteFunc(logs, func(n datadir.NamedLog) bool { return s.lifecycle.Has(n.Log.Volume()) })
 	for _, v := range s.opt.Unlisted {
 		if state := SavedState(logs, v.Name); state != nil {
 			if _, ok := state.Member(s.opt.ID); ok {

@@ -149,7 +149,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 		return nil, err
 	}
 	if holder != "" {
-		v.say(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
+		v.logLimited(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
 	}
 	info.Export = cmp.Or(info.Export, v.Name())
 	c := &Conn{v: v, info: info, since: v.s.opt.Wall(), opened: v.s.opt.Clock(), gone: make(chan struct{}), readOnly: readOnly}
@@ -220,7 +220,7 @@ func (c *Conn) settle(ctx context.Context) error {
 			patience = v.s.opt.PeerTimeout / 8 // the master may have died just now
 		}
 		wait, cancel := context.WithTimeout(ctx, patience)
-		err := c.look(wait, func() error { return nil })
+		err := c.whenCurrent(wait, func() error { return nil })
 		late := wait.Err() != nil
 		cancel()
 		if err == nil || ctx.Err() != nil || !late || c.ended() {
@@ -292,7 +292,7 @@ func (c *Conn) Size() int64 { return c.v.size.Load() }
 
 // SizeNow waits like a read, then returns a size that reflects every resize completed before the call.
 func (c *Conn) SizeNow(ctx context.Context) (int64, error) {
-	err := c.look(ctx, func() error { return nil })
+	err := c.whenCurrent(ctx, func() error { return nil })
 	return c.Size(), err
 }
 
@@ -379,7 +379,7 @@ func (c *Conn) Extents(ctx context.Context, off, n int64, limit int) ([]image.Se
 		return nil, err
 	}
 	var segs []image.Segment
-	err := c.look(ctx, func() (err error) {
+	err := c.whenCurrent(ctx, func() (err error) {
 		segs, err = c.v.img.Extents(off, n, limit)
 		return err
 	})

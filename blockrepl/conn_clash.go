@@ -40,8 +40,8 @@ func findClash(conns []*Conn) *clash {
 	return nil
 }
 
-// lookForClash updates the status and logs a new clash. Shared volumes allow several writers.
-func (cs *clients) lookForClash() {
+// detectClash updates the status and logs a new clash. Shared volumes allow several writers.
+func (cs *clients) detectClash() {
 	found := findClash(cs.list())
 	if was := cs.clash.Load(); found == nil || was != nil && *was == *found {
 		cs.clash.Store(found)
@@ -51,5 +51,5 @@ func (cs *clients) lookForClash() {
 		return
 	}
 	cs.clash.Store(found)
-	cs.v.say(slog.LevelWarn, found.text())
+	cs.v.logLimited(slog.LevelWarn, found.text())
 }

@@ -50,14 +50,14 @@ func TestTwoClientsOfOneAddressThatBothWriteAreNoticed(t *testing.T) {
 	} {
 		tc.play()
 		v := c.vol(0)
-		v.clients.lookForClash()
+		v.clients.detectClash()
 		if got := strings.Contains(c.status(0).Reason, "10.0.0.9"); got != tc.want {
 			t.Errorf("%s: noticed %v, want %v; the status says %q", tc.name, got, tc.want, c.status(0).Reason)
 		}
 		for _, conn := range v.clients.list() {
 			conn.Close()
 		}
-		v.clients.lookForClash()
+		v.clients.detectClash()
 		if r := c.status(0).Reason; r != "" {
 			t.Errorf("%s: when they have gone the status says %q", tc.name, r)
 		}

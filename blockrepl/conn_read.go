@@ -13,7 +13,7 @@ import (
 
 // Comes from: client reads. Does: reads the image once it is known to be current.
 //
-//	master, under its lease   at once: atomics before, the lease again behind
+//	master, under its lease   at once: the lease is checked before and after
 //	else                      a Read event; all reads that wait are one round
 //	stale=ok                  at once, whatever prefix this server holds
 //
@@ -31,7 +31,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, err
 	}
 	began := c.v.s.opt.Clock()
-	mixed, ok := c.mayLook()
+	mixed, ok := c.isCurrent()
 	if !ok {
 		return false, nil
 	}
@@ -39,7 +39,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 	if errors.Is(err, image.ErrNoSpace) {
 		return false, nil
 	}
-	if err = c.v.unanswerable(err); err != nil || !done || !c.wasCurrent(mixed) {
+	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(mixed) {
 		return false, err
 	}
 	c.reads.Add(1)
@@ -55,7 +55,7 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	}
 	c.reads.Add(1)
 	began := c.v.s.opt.Clock()
-	err := c.look(ctx, func() error {
+	err := c.whenCurrent(ctx, func() error {
 		return c.v.img.ReadAt(p, off)
 	})
 	if err == nil {
@@ -71,7 +71,7 @@ func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
 	v := c.v
 	mixed = v.mixed.Load()
 	at = v.app.Applied()
-	if !v.stale.Load() || v.app.Waits() > lookPatience {
+	if !v.stale.Load() || v.app.Waits() > holeCheckMax {
 		return 0, mixed
 	}
 	hole := false
@@ -92,12 +92,12 @@ func (c *Conn) checkRead(off, n int64) error {
 	return nil
 }
 
-// mayLook reports whether the image is current. After reading, the caller passes mixed to wasCurrent.
+// isCurrent reports whether the image is current. After reading, the caller passes mixed to wasCurrent.
 //
 // On the master, no completed write has a number above commit, because the loop publishes commit before it
 // sends any reply. An image that has reached commit is therefore current unless another master has committed.
 // The lease rules that out, and is checked after the read.
-func (c *Conn) mayLook() (mixed uint64, ok bool) {
+func (c *Conn) isCurrent() (mixed uint64, ok bool) {
 	v := c.v
 	if c.info.StaleOK {
 		mixed = v.mixed.Load()
@@ -114,10 +114,10 @@ func (c *Conn) wasCurrent(mixed uint64) bool {
 	return int64(v.s.opt.Clock()) < v.lease.Load()
 }
 
-// lookNow runs see if the image is current now, and reports whether it still was
+// tryRead runs see if the image is current now, and reports whether it still was
 // afterwards.
-func (c *Conn) lookNow(see func() error) (bool, error) {
-	mixed, ok := c.mayLook()
+func (c *Conn) tryRead(see func() error) (bool, error) {
+	mixed, ok := c.isCurrent()
 	if !ok {
 		return false, nil
 	}
@@ -125,14 +125,14 @@ func (c *Conn) lookNow(see func() error) (bool, error) {
 	if errors.Is(err, image.ErrNoSpace) {
 		return false, nil // a change is half applied until space is freed
 	}
-	err = c.v.unanswerable(err)
+	err = c.v.readError(err)
 	return c.wasCurrent(mixed), err
 }
 
-// unanswerable turns an image error into ErrAborted and fails the volume on this server, as a write error
+// readError turns an image error into ErrAborted and fails the volume on this server, as a write error
 // would. An error reply would abort the client's file system although a peer has the same data. The last
 // in-sync server does return the error: no peer can answer, and the rest of the image is still readable.
-func (v *Volume) unanswerable(err error) error {
+func (v *Volume) readError(err error) error {
 	if err == nil {
 		return nil // before e is allocated
 	}
@@ -142,7 +142,7 @@ func (v *Volume) unanswerable(err error) error {
 		return err
 	case errors.Is(err, image.ErrClosed), errors.Is(err, image.ErrRange):
 	case v.alone.Load() && !errors.Is(err, image.ErrFailed):
-		v.blind.note(v, e)
+		v.readErrors.note(v, e)
 		return err
 	default:
 		v.fail("image", err)
@@ -150,12 +150,12 @@ func (v *Volume) unanswerable(err error) error {
 	return fmt.Errorf("%w: %w", ErrAborted, err)
 }
 
-// look runs see once the image is current, waiting for at most the I/O timeout.
-func (c *Conn) look(ctx context.Context, see func() error) error {
+// whenCurrent runs see once the image is current, waiting for at most the I/O timeout.
+func (c *Conn) whenCurrent(ctx context.Context, see func() error) error {
 	began := c.v.s.opt.Clock()
 	see = c.inTime(see)
 	for {
-		if ok, err := c.lookNow(see); ok {
+		if ok, err := c.tryRead(see); ok {
 			return err
 		}
 		var err error
@@ -163,7 +163,7 @@ func (c *Conn) look(ctx context.Context, see func() error) error {
 		if c.info.StaleOK {
 			err = c.waitStale(ctx)
 		} else {
-			ok, err = c.lookInTurn(ctx, see)
+			ok, err = c.readInTurn(ctx, see)
 		}
 		if ok || err != nil {
 			return err
@@ -186,9 +186,9 @@ func (c *Conn) inTime(see func() error) func() error {
 	}
 }
 
-// lookInTurn waits for a read round; false when the image stopped being readable
+// readInTurn waits for a read round; false when the image stopped being readable
 // meanwhile and the read must begin again.
-func (c *Conn) lookInTurn(ctx context.Context, see func() error) (bool, error) {
+func (c *Conn) readInTurn(ctx context.Context, see func() error) (bool, error) {
 	v := c.v
 	if !c.enterGate(ctx) {
 		return false, ErrAborted
@@ -206,7 +206,7 @@ func (c *Conn) lookInTurn(ctx context.Context, see func() error) (bool, error) {
 		if errors.Is(err, image.ErrNoSpace) {
 			return false, c.waitStale(ctx)
 		}
-		err = v.unanswerable(err)
+		err = v.readError(err)
 		return v.mixed.Load() == mixed, err
 	case <-late.C:
 		// The sweep cannot do this: a hung loop may not have registered the read.
@@ -240,7 +240,7 @@ func (c *Conn) enterGate(ctx context.Context) bool {
 // waitStale pauses briefly while the image is inconsistent: during a resync, or before the redo after a
 // restart.
 func (c *Conn) waitStale(ctx context.Context) error {
-	t := time.NewTimer(staleAgain)
+	t := time.NewTimer(stalePoll)
 	defer t.Stop()
 	select {
 	case <-t.C:

@@ -15,7 +15,7 @@ import (
 func TestReadBehindTooManyOthersSendsItsClientAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Options{}
-		o.fill()
+		o.setDefaults()
 		v := &Volume{s: &Server{opt: o}, in: newInbox()}
 		v.clients.init(v)
 		v.size.Store(512)
@@ -41,7 +41,7 @@ func TestReadOfAHangingImageSendsItsClientAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, master := range []bool{true, false} {
 			o := Options{}
-			o.fill()
+			o.setDefaults()
 			v := &Volume{s: &Server{opt: o}, in: newInbox()}
 			v.clients.init(v)
 			v.app, _ = apply.New(nil, apply.Options{})
@@ -53,7 +53,7 @@ func TestReadOfAHangingImageSendsItsClientAway(t *testing.T) {
 			c := &Conn{v: v, gone: make(chan struct{}), info: ClientInfo{Abort: func(error) { took = time.Since(began) }}}
 			v.clients.add(c)
 			hang, ended := make(chan struct{}), make(chan error)
-			go func() { ended <- c.look(t.Context(), func() error { <-hang; return nil }) }()
+			go func() { ended <- c.whenCurrent(t.Context(), func() error { <-hang; return nil }) }()
 			if !master { // its turn comes at once
 				synctest.Wait()
 				v.in.take().reads[0].turn <- 0

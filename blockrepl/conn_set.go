@@ -121,7 +121,7 @@ func (cs *clients) abort(id uint64, reason string) {
 	if c == nil {
 		return
 	}
-	cs.v.say(slog.LevelInfo, "client is sent away without a reply", "client", c.info.Identity, "addr", c.info.Addr, "reason", reason)
+	cs.v.logLimited(slog.LevelInfo, "client is sent away without a reply", "client", c.info.Identity, "addr", c.info.Addr, "reason", reason)
 	c.cutOff(reason)
 }
 
@@ -146,9 +146,9 @@ func (v *Volume) runSweep() {
 			return
 		case <-t.C:
 			v.clients.sweep(v.s.opt.Clock())
-			v.clients.lookForClash()
-			v.sayLate()
-			v.tellWaits()
+			v.clients.detectClash()
+			v.flushLog()
+			v.emitStall()
 			v.tidyPast()
 			v.trimArchived()
 			v.lookArchived()
@@ -183,7 +183,7 @@ func (cs *clients) sweep(now replica.Time) {
 	}
 	cs.mu.Unlock()
 	for c, at := range late {
-		cs.v.say(slog.LevelWarn, "request waited too long; closing the connection without a reply",
+		cs.v.logLimited(slog.LevelWarn, "request waited too long; closing the connection without a reply",
 			"client", c.info.Identity, "addr", c.info.Addr, "waited", now.Sub(at))
 		c.cutOff(fmt.Sprintf("a request has waited for %v", now.Sub(at)))
 	}

@@ -275,7 +275,7 @@ func TestWaitingWriteOfADepartedClientIsDroppedAfterASleep(t *testing.T) {
 		var slept, gone atomic.Bool
 		c := newMemCluster(t, 2, nil)
 		c.change = func(o *Options) {
-			o.fill()
+			o.setDefaults()
 			if clock := o.Clock; o.ID == mustID("b") {
 				o.Clock = func() replica.Time {
 					if slept.Load() {

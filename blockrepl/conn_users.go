@@ -18,10 +18,10 @@ import (
 // all servers, including ones that may be reconnecting. Goes to: the command's refusal.
 
 const (
-	// comeBack is how long a running client may take to reconnect. After that it is considered gone.
-	comeBack = 15 * time.Second
-	// comeBackLook is the polling interval meanwhile.
-	comeBackLook = 500 * time.Millisecond
+	// reconnectGrace is how long a running client may take to reconnect. After that it is considered gone.
+	reconnectGrace = 15 * time.Second
+	// reconnectPoll is the polling interval meanwhile.
+	reconnectPoll = 500 * time.Millisecond
 )
 
 // Users lists a volume's clients by state.
@@ -62,11 +62,11 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
 			return u, nil
 		}
-		if v.s.opt.Clock().Sub(began) >= comeBack {
+		if v.s.opt.Clock().Sub(began) >= reconnectGrace {
 			u.awaited = nil
 			return u, nil
 		}
-		if !clock.Sleep(ctx, comeBackLook) {
+		if !clock.Sleep(ctx, reconnectPoll) {
 			return u, ctx.Err()
 		}
 	}
@@ -91,7 +91,7 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(rec
 		}
 		if _, silent := list.Silent[server]; silent && !ended(e.Server) {
 			u.unreachable[e.Identity] = server
-		} else if up, said := list.UpSeconds[server]; !said || up < comeBack.Seconds() {
+		} else if up, reported := list.UpSeconds[server]; !reported || up < reconnectGrace.Seconds() {
 			u.awaited = append(u.awaited, e.Identity)
 		}
 	}
@@ -108,9 +108,9 @@ func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(rec
 func (cs *clients) lately(now time.Time) (names []string) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	for who, at := range cs.cutOff {
-		if now.Sub(at) < comeBack {
-			names = append(names, who.identity)
+	for key, at := range cs.cutOff {
+		if now.Sub(at) < reconnectGrace {
+			names = append(names, key.identity)
 		}
 	}
 	slices.Sort(names)

@@ -51,15 +51,15 @@ func TestClientThatEndedWithItsServerIsNotAttached(t *testing.T) {
 			c.await(0, "master", func(s VolumeStatus) bool { return s.Master == "a" && s.State == StateHealthy })
 		}
 		restart()
-		lives := make(chan *testConn)
+		lifecycle := make(chan *testConn)
 		go func() { // it takes some time to come back, and writes nothing
-			time.Sleep(comeBack / 2)
-			lives <- c.connect(2, "db1")
+			time.Sleep(reconnectGrace / 2)
+			lifecycle <- c.connect(2, "db1")
 		}()
 		if _, err := c.rollback(0, `{"to":"old"}`); err == nil || !strings.Contains(err.Error(), "db1") {
 			t.Errorf("a rollback below a client that comes back: %v", err)
 		}
-		conn := <-lives
+		conn := <-lifecycle
 		conn.Leave()
 		conn.Close()
 		restart()
@@ -67,7 +67,7 @@ func TestClientThatEndedWithItsServerIsNotAttached(t *testing.T) {
 		if r, err := c.rollback(0, `{"to":"old"}`); err != nil || !r.Done {
 			t.Errorf("a rollback after the client ended: %+v, %v", r, err)
 		}
-		if took := time.Since(began); took > 2*comeBack {
+		if took := time.Since(began); took > 2*reconnectGrace {
 			t.Errorf("it took %v", took)
 		}
 	})

@@ -16,28 +16,30 @@
 // # Shapes
 //
 //	Server ─┬─ Volume … one for each volume: loop, committer, applier, checkpointer
-//	        │    ├─ replica.Replica   decides; the loop's alone
+//	        │    ├─ replica.Replica   decides; owned by the loop
 //	        │    ├─ journal.Log       records, on disk; ring: the newest in memory
 //	        │    ├─ image.Image       the bytes that clients read
 //	        │    └─ Conn …            one for each client's connection
 //	        ├─ peer.Link …  one for each other server: reader, writer, watch
-//	        ├─ datadir.Dir  who this server is, and what each journal once held
-//	        └─ space.Watch  how much may still be promised
+//	        ├─ datadir.Dir  the server's identity and each journal's high-water mark
+//	        └─ space.Watch  free space for new writes
 //
-// # The walk of one write
+// # Files
 //
-//	conn.go     Submit: record made and compressed in the caller's goroutine
-//	inbox.go      gathers what comes while the loop is busy
-//	volume.go     the loop: Step for each event, publish, carry out
-//	loop.go    journal first, then messages, records, completions
-//	apply         Writer: to the journal; waits for the fsync
-//	peer          Writer: the same bytes to each peer      for_peer.go  the peer's answer
-//	apply         Applier: committed, to the image
-//	conn_set.go    Done
+// A write enters in conn.go (Conn.Submit) and waits in the inbox. loop.go steps the state
+// machine, hands the record to packages apply and peer, and calls Done.
 //
-// conn_read.go has reads, for_resync.go what package resync needs to copy, compare and mend,
-// verify_finding.go what a comparison found, resize.go a new size, status.go and measured.go what
-// package admin shows to people beside the View of a volume.
+//	server*.go   startup, shutdown, the catalog, the cluster's servers
+//	config_*.go  volumes defined by [[volume]] tables
+//	volume*.go   opening, reopening and stopping a volume
+//	conn*.go     client connections and reads
+//	past*.go     bookmarks, history, and reading old content
+//	archiv*.go   sending a volume to the archive
+//	status*.go, event_*.go, log*.go   reporting to the operator
+//	for_X.go     the adapter between a volume and package X
+//
+// Package relay, below this one, carries commands between servers. Package refill, above
+// it, implements clone, rollback, restore and init.
 //
 // # Goroutines
 //

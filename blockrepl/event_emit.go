@@ -20,15 +20,15 @@ import (
 // Comes from: the volumes' loops, the free-space checks, startup, shutdown and commands. Does: turns their
 // changes into events. Goes to: the event log (package events).
 
-func (s *Server) happened(e client.StateChange) { s.log.Add(e) }
+func (s *Server) emit(e client.StateChange) { s.log.Add(e) }
 
-func (v *Volume) happened(e client.StateChange) {
+func (v *Volume) emit(e client.StateChange) {
 	e.Volume = v.Name()
-	v.s.happened(e)
+	v.s.emit(e)
 }
 
-// tellStory emits an event for each change of master, in-sync set or size in a round.
-func (v *Volume) tellStory(e *replica.Effects) {
+// emitChanges emits an event for each change of master, in-sync set or size in a round.
+func (v *Volume) emitChanges(e *replica.Effects) {
 	var list []client.StateChange
 	if st, ok := v.rep.InForce(); ok {
 		list = v.story.Leads(st)
@@ -40,23 +40,23 @@ func (v *Volume) tellStory(e *replica.Effects) {
 		}
 	}
 	for _, change := range list {
-		v.happened(change)
+		v.emit(change)
 	}
 	if change, ok := v.story.Sized(v.rep.Size()); ok {
-		v.happened(change)
+		v.emit(change)
 	}
 }
 
-func (s *Server) tellStart() {
+func (s *Server) emitStart() {
 	e := client.StateChange{Kind: client.EventStarted, Text: "the server started", Args: map[string]string{"version": s.opt.Version}}
 	if !s.log.Stopped() {
 		e.Warn, e.Text = true, "the server started; before, it had not stopped in order"
 	}
-	s.happened(e)
+	s.emit(e)
 }
 
-// tellLife emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
-func (s *Server) tellLife(was, e *datadir.Entry, heard bool) {
+// emitLifecycle emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
+func (s *Server) emitLifecycle(was, e *datadir.Entry, heard bool) {
 	kind, text := client.EventRestored, "the volume was restored"
 	var args map[string]string
 	switch {
@@ -66,7 +66,7 @@ func (s *Server) tellLife(was, e *datadir.Entry, heard bool) {
 		kind, text, args = client.EventRenamed, was.Name+" is called "+e.Name+" now", map[string]string{"from": was.Name, "to": e.Name}
 	}
 	change := fmt.Sprintf("%012d", e.Change)
-	s.happened(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
+	s.emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
 }
 
 // fullDisks tracks the file systems that have too little free space for client writes.
@@ -102,16 +102,16 @@ func (s *Server) FullDisks() (list []wire.Disk) {
 	return list
 }
 
-// tellDisk records a volume's free-space check, and emits an event when a disk fills up or recovers.
-func (s *Server) tellDisk(v *Volume, d wire.Disk) {
+// emitDiskState records a volume's free-space check, and emits an event when a disk fills up or recovers.
+func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 	s.full.mu.Lock()
 	defer s.full.mu.Unlock()
 	if !d.Short() && len(s.full.by) == 0 {
 		return
 	}
-	tell := func(kind client.EventKind, path, text string, args map[string]string) {
+	emit := func(kind client.EventKind, path, text string, args map[string]string) {
 		args["path"] = path
-		s.happened(client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventDiskFull, Args: args,
+		s.emit(client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventDiskFull, Args: args,
 			Fact: s.opt.ID.String() + " disk " + path + "=" + string(kind)})
 	}
 	at := fileSystemOf(d.Path)
@@ -121,7 +121,7 @@ func (s *Server) tellDisk(v *Volume, d wire.Disk) {
 		})
 		if len(f.found) == 0 {
 			delete(s.full.by, on)
-			tell(client.EventDiskRoom, f.Path, f.Path+" has room again", map[string]string{})
+			emit(client.EventDiskRoom, f.Path, f.Path+" has room again", map[string]string{})
 		}
 	}
 	if !d.Short() {
@@ -134,7 +134,7 @@ func (s *Server) tellDisk(v *Volume, d wire.Disk) {
 		}
 		f = &fullDisk{Disk: d, found: map[*Volume]bool{}}
 		s.full.by[at] = f
-		tell(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no room: %s are free, and writes need %s", d.Path, events.Size(d.Free), events.Size(d.Need)),
+		emit(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no room: %s are free, and writes need %s", d.Path, events.Size(d.Free), events.Size(d.Need)),
 			map[string]string{"free_bytes": strconv.FormatInt(d.Free, 10), "need_bytes": strconv.FormatInt(d.Need, 10)})
 	}
 	f.Free, f.Need = d.Free, d.Need

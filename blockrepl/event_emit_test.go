@@ -97,13 +97,13 @@ func toldFull(t *testing.T, c *cluster) {
 	_, before := s.log.Read(&client.EventQuery{})
 	full, same := t.TempDir(), t.TempDir() // on one file system
 	for _, d := range []wire.Disk{{Free: 5, Need: 10, Path: full}, {Free: 4, Need: 10, Path: same}} {
-		s.tellDisk(v, d)
+		s.emitDiskState(v, d)
 	}
 	if st, _ := c.survey(0); !strings.Contains(st.Servers[0].Reason, full+" is full: 4 bytes are free") || !strings.Contains(st.Servers[0].Next, "on a: make room") {
 		t.Errorf("the cluster sees %+v", st.Servers[0])
 	}
-	s.tellDisk(v, wire.Disk{Free: 50, Need: 10, Path: "/elsewhere"})
-	s.tellDisk(v, wire.Disk{Free: 50, Need: 10, Path: full})
+	s.emitDiskState(v, wire.Disk{Free: 50, Need: 10, Path: "/elsewhere"})
+	s.emitDiskState(v, wire.Disk{Free: 50, Need: 10, Path: full})
 	list, _ := s.log.Read(&client.EventQuery{After: map[string]int64{"a": before}})
 	text, err := json.Marshal(list)
 	if err != nil || len(list) != 2 || list[0].Kind != client.EventDiskFull || list[1].Kind != client.EventDiskRoom || list[1].Args["path"] != full {

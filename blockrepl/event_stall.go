@@ -16,13 +16,13 @@ import (
 
 // waits tracks a write stall. The sweep owns all fields except look.
 type waits struct {
-	look  atomic.Bool  // the state may have changed since it was last found healthy
-	since replica.Time // start of the stall, or zero
-	told  bool
+	look     atomic.Bool  // the state may have changed since it was last found healthy
+	since    replica.Time // start of the stall, or zero
+	reported bool
 }
 
-// tellWaits emits the start or end of a stall.
-func (v *Volume) tellWaits() {
+// emitStall emits the start or end of a stall.
+func (v *Volume) emitStall() {
 	w := &v.waits
 	if !w.look.Swap(false) {
 		return
@@ -39,24 +39,24 @@ func (v *Volume) tellWaits() {
 	}
 	now := v.s.opt.Clock()
 	if view.State != health.Suspended {
-		if w.told {
-			v.happened(v.waitEvent(&view, client.EventWaitOver, "go", "writes go on", nil))
+		if w.reported {
+			v.emit(v.waitEvent(&view, client.EventWaitOver, "go", "writes go on", nil))
 		}
-		w.since, w.told = 0, false
+		w.since, w.reported = 0, false
 		return
 	}
 	w.look.Store(true)
 	if w.since == 0 {
 		w.since = now
 	}
-	if !w.told && now.Sub(w.since) > 2*v.s.opt.PeerTimeout {
-		w.told = true
+	if !w.reported && now.Sub(w.since) > 2*v.s.opt.PeerTimeout {
+		w.reported = true
 		reason, next := explain.View(&view, nil)
 		text := "writes wait: " + reason
 		if view.Role != wire.RoleMaster { // the master may be writing without this server
 			text = "clients of server " + view.Self.String() + " wait: " + reason
 		}
-		v.happened(v.waitEvent(&view, client.EventWaiting, "wait", text, map[string]string{"reason": reason, "next": next}))
+		v.emit(v.waitEvent(&view, client.EventWaiting, "wait", text, map[string]string{"reason": reason, "next": next}))
 	}
 }
 

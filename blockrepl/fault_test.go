@@ -363,13 +363,13 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 	}
 }
 
-// blind is an image file that cannot be read while on is set.
-type blind struct {
+// readErrors is an image file that cannot be read while on is set.
+type readErrors struct {
 	image.File
 	on *atomic.Bool
 }
 
-func (f *blind) ReadAt(p []byte, off int64) (int, error) {
+func (f *readErrors) ReadAt(p []byte, off int64) (int, error) {
 	if f.on.Load() {
 		return 0, syscall.EIO
 	}
@@ -389,7 +389,7 @@ func TestReadThatTheImageFailsIsNotAnswered(t *testing.T) {
 				o.OpenImage = func(i image.Options) (*image.Image, error) {
 					i.OpenFile = func() (image.File, error) {
 						f, err := os.OpenFile(i.Path, os.O_RDWR|os.O_CREATE, 0o600)
-						return &blind{f, &on}, err
+						return &readErrors{f, &on}, err
 					}
 					return image.Open(i)
 				}
@@ -478,7 +478,7 @@ func TestLastInSyncServerGoesOnBesideAnUnreadableSector(t *testing.T) {
 		o.OpenImage = func(i image.Options) (*image.Image, error) {
 			i.OpenFile = func() (image.File, error) {
 				f, err := os.OpenFile(i.Path, os.O_RDWR|os.O_CREATE, 0o600)
-				return &blind{f, &on}, err
+				return &readErrors{f, &on}, err
 			}
 			return image.Open(i)
 		}

@@ -10,53 +10,53 @@ import (
 )
 
 // applyAdapter adapts a Volume to package apply.
-type applied struct{ v *Volume }
+type applyAdapter struct{ v *Volume }
 
-func (a applied) Stored(id uint64) { a.v.in.stored(id) }
+func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
 
-func (a applied) Mark(k datadir.Mark, lower bool) {
+func (a applyAdapter) Mark(k datadir.Mark, lower bool) {
 	if id := a.v.uuid.Load(); id != nil { // without a uuid there is nothing to lose
 		a.v.s.data.Marks.Set(*id, k, lower)
 	}
 }
 
-func (a applied) Generation() uint64 { return a.v.in.generation() }
+func (a applyAdapter) Generation() uint64 { return a.v.in.generation() }
 
-func (a applied) Applied(gen uint64, seq record.Seq, missed []*record.Record) {
+func (a applyAdapter) Applied(gen uint64, seq record.Seq, missed []*record.Record) {
 	a.v.in.applied(gen, seq, missed)
 }
 
-func (a applied) Synced(gen uint64, seq record.Seq, image []saved.Sample) {
+func (a applyAdapter) Synced(gen uint64, seq record.Seq, image []saved.Sample) {
 	a.v.in.synced(gen, seq, image)
 }
 
-func (a applied) Mend(damage error) bool { return a.v.mender.Mend(damage) }
+func (a applyAdapter) Mend(damage error) bool { return a.v.repairer.Mend(damage) }
 
-func (a applied) Unreadable(seq record.Seq, damage error) {
+func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
 	a.v.logr.Error("journal record cannot be applied and was not mended", "seq", seq, "err", damage)
 	a.v.in.post(replica.Unreadable{Seq: seq, Apply: true})
 }
 
-func (a applied) Resize(size int64) error { return a.v.resizeImage(size) }
+func (a applyAdapter) Resize(size int64) error { return a.v.resizeImage(size) }
 
-func (a applied) Full(err error) { a.v.room.Missing(space.InImage, err) }
+func (a applyAdapter) Full(err error) { a.v.room.Missing(space.InImage, err) }
 
-func (a applied) Fits() { a.v.room.Found(space.InImage) }
+func (a applyAdapter) Fits() { a.v.room.Found(space.InImage) }
 
-func (a applied) Fail(what string, err error) { a.v.fail(what, err) }
+func (a applyAdapter) Fail(what string, err error) { a.v.fail(what, err) }
 
-// keepDisks creates the journal writer, the applier and the checkpointer.
-func (v *Volume) keepDisks(start *saved.Start) {
+// newPipeline creates the journal writer, the applier and the checkpointer.
+func (v *Volume) newPipeline(start *saved.Start) {
 	o, t := &v.s.opt, v.times
 	at := start.Hard.Checkpoint
 	if m := start.Hard.Resync; m != nil {
 		at = max(at, m.Base)
 	}
-	v.app, v.check = apply.New(applied{v}, apply.Options{
+	v.app, v.check = apply.New(applyAdapter{v}, apply.Options{
 		Image: v.img, Samples: v.seen, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
 	})
-	v.writer = apply.NewWriter(applied{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe})
 }
 
 // records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.

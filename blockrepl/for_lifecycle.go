@@ -28,24 +28,21 @@ import (
 // ErrExists means that the volume name is in use.
 var ErrExists = lifecycle.ErrExists
 
-// RemovedKept is how long a server keeps a removed volume's data, counted in uptime.
-const RemovedKept = lifecycle.RemovedKept
-
-// Lives returns the manager that creates, renames and removes volumes.
-func (s *Server) Lives() *lifecycle.Volumes { return s.lives }
+// Lifecycle returns the manager that creates, renames and removes volumes.
+func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
 
 // CreateVolume creates a volume on all its servers and returns when clients can use it. It chooses the
 // servers and the policy if o omits them. force skips the free-space check. After an error the volume is
 // removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
 	o.UUID = record.VolumeID(draw16(s.opt.Rand))
-	if err := s.lives.Free(o.Name, record.VolumeID{}); err != nil {
+	if err := s.lifecycle.Free(o.Name, record.VolumeID{}); err != nil {
 		return o, err
 	}
-	if at, there := s.lives.Holder(ctx, o.Name, false); there {
+	if at, there := s.lifecycle.Holder(ctx, o.Name, false); there {
 		return o, fmt.Errorf("%w: server %v has %s", ErrExists, at, o.Name)
 	}
-	some := s.opt.filled([]VolumeOptions{o})[0]
+	some := s.opt.withDefaults([]VolumeOptions{o})[0]
 	if len(o.Servers) == 0 {
 		some.Servers = []record.ServerID{s.opt.ID}
 	}
@@ -54,15 +51,15 @@ func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) 
 	}
 	if len(o.Servers) == 0 {
 		var err error
-		if o.Servers, err = s.lives.Place(ctx, s.entryOf(&some), force); err != nil {
+		if o.Servers, err = s.lifecycle.Place(ctx, s.entryOf(&some), force); err != nil {
 			return o, err
 		}
 	}
 	if o.OnDegraded == 0 {
 		o.OnDegraded = policyFor(&o)
 	}
-	o = s.opt.filled([]VolumeOptions{o})[0]
-	return o, s.lives.Create(ctx, s.entryOf(&o), force)
+	o = s.opt.withDefaults([]VolumeOptions{o})[0]
+	return o, s.lifecycle.Create(ctx, s.entryOf(&o), force)
 }
 
 // RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can
@@ -71,7 +68,7 @@ func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []strin
 	if !client.ValidName(to) {
 		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, ErrName)
 	}
-	if err := s.lives.Rename(ctx, name, to); err != nil {
+	if err := s.lifecycle.Rename(ctx, name, to); err != nil {
 		return nil, err
 	}
 	if v := s.Volume(to); v != nil {
@@ -97,31 +94,31 @@ func (s *Server) known() map[record.ServerID]bool {
 	return known
 }
 
-// home adapts a Server to package lifecycle.
-type home struct{ s *Server }
+// lifecycleServer adapts a Server to package lifecycle.
+type lifecycleServer struct{ s *Server }
 
-func (h home) Others() []record.ServerID            { return h.s.links.Others() }
-func (h home) Linked(id record.ServerID) bool       { return h.s.links.To(id) != nil }
-func (h home) DropRecords(id record.VolumeID) error { return h.s.dropRecords(id) }
-func (h home) Go(f func(context.Context))           { h.s.background.Go(func() { f(h.s.late) }) }
+func (h lifecycleServer) Others() []record.ServerID            { return h.s.links.Others() }
+func (h lifecycleServer) Linked(id record.ServerID) bool       { return h.s.links.To(id) != nil }
+func (h lifecycleServer) DropRecords(id record.VolumeID) error { return h.s.dropRecords(id) }
+func (h lifecycleServer) Go(f func(context.Context))           { h.s.background.Go(func() { f(h.s.running) }) }
 
-func (h home) Volume(name string) lifecycle.Volume {
+func (h lifecycleServer) Volume(name string) lifecycle.Volume {
 	if v := h.s.Volume(name); v != nil {
-		return inhabitant{v}
+		return lifecycleVolume{v}
 	}
 	return nil
 }
 
-func (h home) ByID(id record.VolumeID) lifecycle.Volume {
+func (h lifecycleServer) ByID(id record.VolumeID) lifecycle.Volume {
 	if v := h.s.byID(id); v != nil {
-		return inhabitant{v}
+		return lifecycleVolume{v}
 	}
 	return nil
 }
 
 func (s *Server) byID(id record.VolumeID) *Volume {
 	for _, v := range s.all() {
-		if (inhabitant{v}).ID() == id {
+		if (lifecycleVolume{v}).ID() == id {
 			return v
 		}
 	}
@@ -129,7 +126,7 @@ func (s *Server) byID(id record.VolumeID) *Volume {
 }
 
 // Ask relays one step of a command to a peer.
-func (h home) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (a lifecycle.Answer, err error) {
+func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (a lifecycle.Answer, err error) {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return a, fmt.Errorf("encode part: %w", err)
@@ -151,10 +148,10 @@ func (h home) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request)
 	return a, json.Unmarshal(answer, &a)
 }
 
-func (h home) MayAdd(e *datadir.Entry, again bool) error {
+func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	s := h.s
 	for _, t := range s.tables.Load().unlisted {
-		of := s.lives.TableOf(t.Name)
+		of := s.lifecycle.TableOf(t.Name)
 		if e.Table && t.Name == e.Name && t.Image != datadir.ImageFile(s.opt.DataDir, t.Name) && (of == nil || of.UUID == e.UUID) {
 			e.Image = t.Image
 		}
@@ -177,7 +174,7 @@ func (h home) MayAdd(e *datadir.Entry, again bool) error {
 			return fmt.Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, s.opt.ID, e.Name)
 		}
 	}
-	if again || filepath.IsAbs(e.Image) || !s.lives.IsThere(o.Image) || h.Had(e.UUID) {
+	if again || filepath.IsAbs(e.Image) || !s.lifecycle.IsThere(o.Image) || h.Had(e.UUID) {
 		return nil
 	}
 	if !s.holdsNothing(o.Image) {
@@ -200,13 +197,13 @@ func (s *Server) holdsNothing(path string) bool {
 
 // Had reports whether the journal has the volume, as it does after its table was removed from the
 // configuration. A file at the image's path is then that volume's image.
-func (h home) Had(id record.VolumeID) bool {
+func (h lifecycleServer) Had(id record.VolumeID) bool {
 	ids, err := h.s.journal.Volumes()
 	return err == nil && slices.Contains(ids, id)
 }
 
 // Room returns the free space for an image. Devices are checked later, when they are opened.
-func (h home) Room(e *datadir.Entry) (free int64, err error) {
+func (h lifecycleServer) Room(e *datadir.Entry) (free int64, err error) {
 	s, path := h.s, e.Path(h.s.opt.DataDir)
 	if free, err = s.opt.Files.Free(filepath.Dir(path)); err != nil {
 		free = 0 // assume the worst
@@ -223,7 +220,7 @@ func (h home) Room(e *datadir.Entry) (free int64, err error) {
 	return free, nil
 }
 
-func (h home) ImageOf(path string) string {
+func (h lifecycleServer) ImageOf(path string) string {
 	for _, v := range h.s.all() {
 		if v.opt.Image == path && !v.witness {
 			return v.Name()
@@ -232,7 +229,7 @@ func (h home) ImageOf(path string) string {
 	return ""
 }
 
-func (h home) Leads() (n int) {
+func (h lifecycleServer) Leads() (n int) {
 	for _, v := range h.s.all() {
 		if e := v.epoch.Load(); e != nil && e.Server == h.s.opt.ID {
 			n++
@@ -241,7 +238,7 @@ func (h home) Leads() (n int) {
 	return n
 }
 
-func (h home) Start(e *datadir.Entry) error {
+func (h lifecycleServer) Start(e *datadir.Entry) error {
 	o, err := h.s.optionsOf(e)
 	if err != nil {
 		return err
@@ -255,13 +252,13 @@ func (h home) Start(e *datadir.Entry) error {
 }
 
 // GiveWay stops a volume that has not been created yet, and so has only a name.
-func (h home) GiveWay(name string) {
+func (h lifecycleServer) GiveWay(name string) {
 	v := h.s.Volume(name)
-	if v == nil || !(inhabitant{v}).ID().IsZero() {
+	if v == nil || !(lifecycleVolume{v}).ID().IsZero() {
 		return
 	}
 	h.end(func() *Volume { return v }, func(life lifecycle.Life) {
-		if e := (inhabitant{v}).Entry(); life.Blank && e.OwnImage {
+		if e := (lifecycleVolume{v}).Entry(); life.Blank && e.OwnImage {
 			_ = h.s.opt.Files.Remove(v.opt.Image) // on failure an empty file is left behind
 		}
 	})
@@ -270,28 +267,28 @@ func (h home) GiveWay(name string) {
 // insert adds and starts a volume. It does nothing and returns false if the server is stopping.
 func (s *Server) insert(v *Volume) (done bool) {
 	s.links.Exchange(func() peer.Volume {
-		if s.late.Err() != nil {
+		if s.running.Err() != nil {
 			return nil
 		}
 		done = true
 		s.set.Store(newVolumeSet(append(slices.Clone(s.all()), v)))
 		s.ring.Share(len(s.all()))
 		v.start()
-		return linked{v}
+		return peerAdapter{v}
 	})
 	return done
 }
 
-func (h home) End(id record.VolumeID, then func(lifecycle.Life)) bool {
+func (h lifecycleServer) End(id record.VolumeID, then func(lifecycle.Life)) bool {
 	return h.end(func() *Volume { return h.s.byID(id) }, then)
 }
 
-func (h home) end(which func() *Volume, then func(lifecycle.Life)) bool {
+func (h lifecycleServer) end(which func() *Volume, then func(lifecycle.Life)) bool {
 	s := h.s
 	var done chan struct{}
 	s.links.Exchange(func() peer.Volume {
 		v := which()
-		if s.late.Err() != nil || v == nil {
+		if s.running.Err() != nil || v == nil {
 			return nil
 		}
 		s.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(s.all()), func(o *Volume) bool { return o == v })))
@@ -299,7 +296,7 @@ func (h home) end(which func() *Volume, then func(lifecycle.Life)) bool {
 		s.background.Go(func() { // Stop waits for it
 			defer close(done)
 			v.stop(true)
-			s.links.Forget(linked{v})
+			s.links.Forget(peerAdapter{v})
 			view := v.rep.View(s.opt.Clock()) // its loop has ended
 			then(v.life(&view))
 		})
@@ -321,19 +318,19 @@ func (s *Server) dropRecords(id record.VolumeID) error {
 	return nil
 }
 
-// inhabitant adapts a Volume to package lifecycle.
-type inhabitant struct{ v *Volume }
+// lifecycleVolume adapts a Volume to package lifecycle.
+type lifecycleVolume struct{ v *Volume }
 
-func (i inhabitant) Name() string { return i.v.Name() }
+func (i lifecycleVolume) Name() string { return i.v.Name() }
 
-func (i inhabitant) ID() record.VolumeID {
+func (i lifecycleVolume) ID() record.VolumeID {
 	if id := i.v.uuid.Load(); id != nil {
 		return *id
 	}
 	return i.v.opt.UUID
 }
 
-func (i inhabitant) Entry() datadir.Entry {
+func (i lifecycleVolume) Entry() datadir.Entry {
 	o := i.v.options()
 	o.table = o.table || o.UUID.IsZero()
 	if o.UUID = i.ID(); !o.UUID.IsZero() {
@@ -345,7 +342,7 @@ func (i inhabitant) Entry() datadir.Entry {
 	return e
 }
 
-func (i inhabitant) Life(ctx context.Context) (lifecycle.Life, error) {
+func (i lifecycleVolume) Life(ctx context.Context) (lifecycle.Life, error) {
 	view, err := i.v.ViewSoon(ctx)
 	return i.v.life(&view), err
 }
@@ -360,7 +357,7 @@ func (v *Volume) life(view *replica.View) lifecycle.Life {
 	}
 }
 
-func (i inhabitant) Clients() (names []string) {
+func (i lifecycleVolume) Clients() (names []string) {
 	for _, c := range i.v.clients.list() {
 		names = append(names, c.info.Identity)
 	}
@@ -379,12 +376,12 @@ func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
 		_, member := was.Member(s.opt.ID)
 		m.Joined = !member && was.Compare(&g.State.Roster) < 0
 	}
-	return s.lives.Rejoin(m)
+	return s.lifecycle.Rejoin(m)
 }
 
 // lastRoster returns a volume's roster from the journal, or nil.
 func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
-	if !(home{s}).Had(id) {
+	if !(lifecycleServer{s}).Had(id) {
 		return nil
 	}
 	log, err := s.journal.Log(id)
@@ -401,5 +398,5 @@ func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
 // Invite asks a peer to add this volume so that it can become a member. The peer drops the volume again if it
 // does not become one.
 func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Role) error {
-	return v.s.lives.Invite(ctx, inhabitant{v}.Entry(), id, role)
+	return v.s.lifecycle.Invite(ctx, lifecycleVolume{v}.Entry(), id, role)
 }

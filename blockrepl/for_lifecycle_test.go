@@ -32,7 +32,7 @@ func (c *cluster) add(i int, name string, which ...int) error {
 	for _, i := range which {
 		o.Servers = append(o.Servers, c.addrs[i].ID)
 	}
-	_, err := c.servers[i].lives.Part(c.t.Context(), name, &lifecycle.Request{Do: "add", Entry: c.servers[i].entryOf(&o)})
+	_, err := c.servers[i].lifecycle.Part(c.t.Context(), name, &lifecycle.Request{Do: "add", Entry: c.servers[i].entryOf(&o)})
 	return err
 }
 
@@ -72,14 +72,14 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	c.volume.Name = "vol1"
 	conn := c.connect(0, "db")
 	conn.write(0, []byte("kept"))
-	if _, err := s.lives.Remove(t.Context(), "vol1", false); err == nil {
+	if _, err := s.lifecycle.Remove(t.Context(), "vol1", false); err == nil {
 		t.Error("removed under a client")
 	}
 	c.kill(0)
 	c.start(0)
 	s = c.servers[0]
 	c.connect(0, "db").wantRead(0, []byte("kept"))
-	if _, err := s.lives.Remove(t.Context(), "vol1", true); err != nil {
+	if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
 		t.Fatal(err)
 	}
 	if s.Volume("vol1") != nil {
@@ -90,17 +90,17 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	}
 	c.awaitOf(s.Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	c.connect(0, "db").write(0, []byte("last"))
-	if _, err := s.lives.Restore(t.Context(), "vol1"); !errors.Is(err, ErrExists) {
+	if _, err := s.lifecycle.Restore(t.Context(), "vol1"); !errors.Is(err, ErrExists) {
 		t.Errorf("restored over another: %v", err)
 	}
 	c.kill(0)
 	c.start(0)
 	s = c.servers[0]
-	if _, err := s.lives.Remove(t.Context(), "vol1", true); err != nil {
+	if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
 		t.Fatal(err)
 	}
 	found := map[string]bool{}
-	removed := s.lives.Removed()
+	removed := s.lifecycle.Removed()
 	if len(removed) != 2 {
 		t.Fatalf("removed are %+v", removed)
 	}
@@ -108,7 +108,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 		c.kill(0)
 		c.start(0)
 		s = c.servers[0]
-		if _, err := s.lives.Restore(t.Context(), which.name); err != nil {
+		if _, err := s.lifecycle.Restore(t.Context(), which.name); err != nil {
 			t.Fatal(err)
 		}
 		has := string(c.connect(0, "db").read(0, 4))
@@ -116,14 +116,14 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 			t.Errorf("%s came back with %q, want %q", which.name, has, which.has)
 		}
 		found[has] = true
-		if _, err := s.lives.Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if !found["last"] || !found["kept"] {
 		t.Errorf("there came back %v", found)
 	}
-	s.lives.Expire(context.Background(), RemovedKept)
+	s.lifecycle.Expire(context.Background(), lifecycle.RemovedKept)
 	if files, ids := c.traces(0); len(files)+len(ids) > 0 {
 		t.Errorf("when their time has passed there are left %v and %v", files, ids)
 	}
@@ -154,7 +154,7 @@ func TestVolumeThatDoesNotComeIntoBeingGoesByItself(t *testing.T) {
 			s := c.servers[0]
 			ids, err := s.journal.Volumes()
 			entries, _, loadErr := s.data.Catalog.Load()
-			if s.Volume("vol1") != nil || len(ids) != len(before) || len(entries) > 0 || s.lives.IsThere("/data/images/vol1.img") || err != nil || loadErr != nil {
+			if s.Volume("vol1") != nil || len(ids) != len(before) || len(entries) > 0 || s.lifecycle.IsThere("/data/images/vol1.img") || err != nil || loadErr != nil {
 				t.Errorf("crash %v: there are left volumes %v of the journal and entries %v; %v, %v", crash, ids, entries, err, loadErr)
 			}
 		})
@@ -254,19 +254,19 @@ func TestServerThatWasAwayFollowsWhatBecameOfAVolume(t *testing.T) {
 			}
 		}
 	}
-	if _, err := c.servers[1].lives.Remove(t.Context(), "vol1", false); err == nil || !strings.Contains(err.Error(), "clients are attached") {
+	if _, err := c.servers[1].lifecycle.Remove(t.Context(), "vol1", false); err == nil || !strings.Contains(err.Error(), "clients are attached") {
 		t.Errorf("removed under a client of another server: %v", err)
 	}
 	conn.Close()
 	c.kill(2)
-	if kept, err := c.servers[0].lives.Remove(t.Context(), "vol1", true); err != nil || !kept {
+	if kept, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil || !kept {
 		t.Fatal(kept, err)
 	}
 	there(1, false)
 	c.kill(0) // who has asked for it
 	c.start(2)
 	there(2, false)
-	if _, err := c.servers[1].lives.Restore(t.Context(), "vol1"); err != nil {
+	if _, err := c.servers[1].lifecycle.Restore(t.Context(), "vol1"); err != nil {
 		t.Fatal(err)
 	}
 	there(2, true)
@@ -344,7 +344,7 @@ func TestFormerCopyIsNotTheVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.connectTo(0, "vol1").write(0, []byte("0"))
-		if _, err := c.servers[0].lives.Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.create(0, "vol1", q); err != nil {
@@ -355,7 +355,7 @@ func TestFormerCopyIsNotTheVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
-		if _, err := c.servers[2].lives.RemoveCopy(t.Context(), "vol1", true); err != nil {
+		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 		ask := func(i int, method, path, body string) string {
@@ -383,7 +383,7 @@ func TestFormerCopyIsNotTheVolume(t *testing.T) {
 		if err := c.create(2, "vol1", q); err == nil || !strings.Contains(err.Error(), "has vol1") {
 			t.Errorf("c has made another vol1: %v", err)
 		}
-		if _, err := c.servers[0].lives.Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); strings.Contains(text, "error") || c.servers[2].Volume("vol1") != nil {
@@ -478,7 +478,7 @@ func TestTablesMakeVolumesWhenTheyAreReadAgain(t *testing.T) {
 	for i := range 3 {
 		c.awaitOf(c.has(i, "vol3"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	}
-	if _, err := c.servers[0].lives.Remove(t.Context(), "vol3", false); err != nil {
+	if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol3", false); err != nil {
 		t.Fatal(err)
 	}
 	if added, problems := c.servers[0].UseTables(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {

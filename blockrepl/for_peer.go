@@ -26,14 +26,14 @@ func (s *Server) newLinks() *peer.Links {
 		Guest: s.opt.Guest, Relay: s.Receive, Unknown: s.rejoin,
 		Volumes: func() (list []peer.Volume) {
 			for _, v := range s.all() {
-				list = append(list, linked{v})
+				list = append(list, peerAdapter{v})
 			}
 			return list
 		},
 		Named: func(name string) bool { return s.Volume(name) != nil },
 		Volume: func(tag uint64) peer.Volume {
 			if v := s.volumesNow().byTag[tag]; v != nil {
-				return linked{v}
+				return peerAdapter{v}
 			}
 			return nil
 		},
@@ -41,15 +41,15 @@ func (s *Server) newLinks() *peer.Links {
 }
 
 // peerAdapter implements peer.Volume.
-type linked struct{ v *Volume }
+type peerAdapter struct{ v *Volume }
 
-func (l linked) Tag() uint64 { return l.v.tag }
+func (l peerAdapter) Tag() uint64 { return l.v.tag }
 
-func (l linked) Post(ev replica.Event) { l.v.in.post(ev) }
+func (l peerAdapter) Post(ev replica.Event) { l.v.in.post(ev) }
 
-func (l linked) Warn(text string, args ...any) { l.v.say(slog.LevelWarn, text, args...) }
+func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelWarn, text, args...) }
 
-func (l linked) Leaving() *wire.Leaving {
+func (l peerAdapter) Leaving() *wire.Leaving {
 	m := &wire.Leaving{Reason: "the server stops", Restart: true}
 	if e := l.v.vow.Load(); e != nil {
 		m.Vow = *e
@@ -57,7 +57,7 @@ func (l linked) Leaving() *wire.Leaving {
 	return m
 }
 
-func (l linked) Receive(from *peer.Link, msg wire.Message) {
+func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v, size := l.v, 0
 	switch m := msg.(type) {
 	case *wire.HashQuery:
@@ -67,10 +67,10 @@ func (l linked) Receive(from *peer.Link, msg wire.Message) {
 		v.extents.Deliver(m.ID, m)
 		return
 	case *wire.Fetch:
-		v.mender.Lend(from, m)
+		v.repairer.Lend(from, m)
 		return
 	case *wire.Fetched:
-		v.mender.Deliver(m)
+		v.repairer.Deliver(m)
 		return
 	case *wire.SizeQuery:
 		v.examine(from, m)
@@ -83,7 +83,7 @@ func (l linked) Receive(from *peer.Link, msg wire.Message) {
 	case *wire.Forward:
 		size = recordBytes(m.Records)
 	}
-	v.hear(replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}, size)
+	v.receive(replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}, size)
 }
 
 func recordBytes(recs []*record.Record) int {
@@ -96,7 +96,7 @@ func recordBytes(recs []*record.Record) int {
 
 // CatchUpDelay throttles catch-up. It never delays records in the ring, which are current, or uncommitted
 // ones, for which clients are waiting.
-func (l linked) CatchUpDelay(next record.Seq) time.Duration {
+func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
 	v := l.v
 	if v.ring.Has(next) || next > record.Seq(v.commit.Load()) || !v.busy() {
 		return 0
@@ -110,7 +110,7 @@ func (v *Volume) busy() bool {
 	return at != 0 && v.s.opt.Clock().Sub(at) < time.Second
 }
 
-func (l linked) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
+func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
 	v := l.v
 	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
 	if own = len(recs) == 0; own {
@@ -122,7 +122,7 @@ func (l linked) Frame(dst []*record.Record, epoch record.Epoch, from, to record.
 	case errors.Is(err, journal.ErrTrimmed):
 		return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
 	case err != nil:
-		v.mender.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
+		v.repairer.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
 		return nil, false, nil // the repair resumes the stream, or the state machine ends it
 	}
 	commit, floor := record.Seq(v.commit.Load()), record.Seq(v.floor.Load())

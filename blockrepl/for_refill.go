@@ -48,7 +48,7 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 
 // IsZero reports whether the whole volume reads as zeroes.
 func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
-	err = c.look(ctx, func() (err error) {
+	err = c.whenCurrent(ctx, func() (err error) {
 		zero, err = c.v.img.IsZero(0, c.v.img.Size())
 		return err
 	})
@@ -75,7 +75,7 @@ func (v *Volume) Committed() uint64 { return v.commit.Load() }
 func (v *Volume) BeginWork(what string, total int64) *resync.Work { return v.works.Begin(what, total) }
 
 // Warn logs a rate-limited warning.
-func (v *Volume) Warn(text string, args ...any) { v.say(slog.LevelWarn, text, args...) }
+func (v *Volume) Warn(text string, args ...any) { v.logLimited(slog.LevelWarn, text, args...) }
 
 // Wall returns the server's wall-clock time.
 func (s *Server) Wall() time.Time { return s.opt.Wall() }

@@ -18,11 +18,11 @@ import (
 )
 
 // resyncAdapter adapts a Volume to package resync.
-type resynced struct{ v *Volume }
+type resyncAdapter struct{ v *Volume }
 
-func (r resynced) Log() *journal.Log { return r.v.log.Load() }
+func (r resyncAdapter) Log() *journal.Log { return r.v.log.Load() }
 
-func (r resynced) Record(seq record.Seq) (*record.Record, error) {
+func (r resyncAdapter) Record(seq record.Seq) (*record.Record, error) {
 	recs, err := r.v.records(nil, seq, seq, 1, 0)
 	if err != nil {
 		return nil, err
@@ -30,7 +30,7 @@ func (r resynced) Record(seq record.Seq) (*record.Record, error) {
 	return recs[0], nil
 }
 
-func (r resynced) Links() []resync.Link {
+func (r resyncAdapter) Links() []resync.Link {
 	var up []resync.Link
 	for _, l := range r.v.s.links.Up() {
 		up = append(up, l)
@@ -38,42 +38,46 @@ func (r resynced) Links() []resync.Link {
 	return up
 }
 
-func (r resynced) Alone() bool { return len(r.v.s.links.Others()) == 0 }
+func (r resyncAdapter) Alone() bool { return len(r.v.s.links.Others()) == 0 }
 
-func (r resynced) Mending(seq record.Seq) { r.v.in.post(replica.Mending{Seq: seq}) }
+func (r resyncAdapter) Mending(seq record.Seq) { r.v.in.post(replica.Mending{Seq: seq}) }
 
-func (r resynced) Mended() {
+func (r resyncAdapter) Mended() {
 	r.v.in.post(replica.Mending{})
-	r.v.s.links.Restream(linked(r))
+	r.v.s.links.Restream(peerAdapter(r))
 }
 
-func (r resynced) Unreadable(seq record.Seq) { r.v.in.post(replica.Unreadable{Seq: seq}) }
+func (r resyncAdapter) Unreadable(seq record.Seq) { r.v.in.post(replica.Unreadable{Seq: seq}) }
 
-func (r resynced) Say(level slog.Level, text string, args ...any) { r.v.say(level, text, args...) }
+func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
+	r.v.logLimited(level, text, args...)
+}
 
 // The master's side of a resync or verification.
 
-func (r resynced) Leads(epoch record.Epoch) bool {
+func (r resyncAdapter) Leads(epoch record.Epoch) bool {
 	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.epoch.Load() == epoch && r.v.stale.Load()
 }
 
-func (r resynced) AwaitCommitted(ctx context.Context) error {
+func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
 	return r.v.app.Reach(ctx, record.Seq(r.v.commit.Load()))
 }
 
-func (r resynced) Applying() record.Seq { return r.v.app.Applying() }
+func (r resyncAdapter) Applying() record.Seq { return r.v.app.Applying() }
 
-func (r resynced) Busy() bool { return r.v.busy() }
+func (r resyncAdapter) Busy() bool { return r.v.busy() }
 
 // The receiving side of a resync.
 
-func (r resynced) Resize(size int64) error { return r.v.resizeImage(size) }
+func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
 
-func (r resynced) Wrote(off int64) { r.v.seen.Note(off) }
+func (r resyncAdapter) Wrote(off int64) { r.v.seen.Note(off) }
 
-func (r resynced) Await(ctx context.Context, do func() error) error { return r.v.room.Await(ctx, do) }
+func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
+	return r.v.room.Await(ctx, do)
+}
 
-func (r resynced) Copied() []saved.Sample {
+func (r resyncAdapter) Copied() []saved.Sample {
 	r.v.finding.Copied()
 	return r.v.seen.Take()
 }
@@ -94,13 +98,13 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 				return
 			}
 			v.logr.Warn("resync interrupted", "from", o.To.String(), "err", err)
-			v.s.links.Close(linked{v}, o.To, o.Session, "resync: "+err.Error())
+			v.s.links.Close(peerAdapter{v}, o.To, o.Session, "resync: "+err.Error())
 		},
 	})
 }
 
-// resyncStatus returns the progress of the local resync, or nil.
-func (v *Volume) resyncStatus() *client.ResyncStatus {
+// Resyncing returns the progress of the local resync, or nil.
+func (v *Volume) Resyncing() *client.ResyncStatus {
 	p, ok := v.copier.Progress()
 	if !ok {
 		return nil
@@ -119,27 +123,29 @@ func (v *Volume) working() *client.WorkStatus {
 
 // The side of the slave whose image is compared.
 
-func (r resynced) Epoch() record.Epoch { return *r.v.epoch.Load() }
+func (r resyncAdapter) Epoch() record.Epoch { return *r.v.epoch.Load() }
 
-func (r resynced) Place() resync.Place { return resync.Place(r.v.app.Place()) }
+func (r resyncAdapter) Place() resync.Place { return resync.Place(r.v.app.Place()) }
 
-func (r resynced) Hold() resync.Place { return resync.Place(r.v.app.Hold()) }
+func (r resyncAdapter) Hold() resync.Place { return resync.Place(r.v.app.Hold()) }
 
-func (r resynced) Release() { r.v.app.Release() }
+func (r resyncAdapter) Release() { r.v.app.Release() }
 
-func (r resynced) Reach(ctx context.Context, seq record.Seq) error { return r.v.app.Reach(ctx, seq) }
+func (r resyncAdapter) Reach(ctx context.Context, seq record.Seq) error {
+	return r.v.app.Reach(ctx, seq)
+}
 
-func (r resynced) Records(from, to record.Seq) ([]*record.Record, error) {
+func (r resyncAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
 	return r.v.records(nil, from, to, apply.RecordsMax, apply.BytesMax)
 }
 
-func (r resynced) Overwrite(c image.Change) error {
+func (r resyncAdapter) Overwrite(c image.Change) error {
 	defer r.v.check.Dirtied(c.Len)
 	r.v.mixed.Add(1) // invalidates reads in flight
 	return r.v.img.Apply([]image.Change{c})
 }
 
-func (r resynced) Sync() error {
+func (r resyncAdapter) Sync() error {
 	err := r.v.check.Sync()
 	if err != nil {
 		r.v.fail("image", err)

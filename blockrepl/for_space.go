@@ -7,16 +7,16 @@ import (
 )
 
 // spaceAdapter adapts a Volume to package space.
-type roomy struct{ v *Volume }
+type spaceAdapter struct{ v *Volume }
 
-func (r roomy) Applied() record.Seq { return r.v.app.Applied() }
+func (r spaceAdapter) Applied() record.Seq { return r.v.app.Applied() }
 
-func (r roomy) Space(s replica.Space) {
-	r.v.s.tellDisk(r.v, s.Disk)
+func (r spaceAdapter) Space(s replica.Space) {
+	r.v.s.emitDiskState(r.v, s.Disk)
 	r.v.in.post(s)
 }
 
-func (r roomy) Full(p space.Part, err error) {
+func (r spaceAdapter) Full(p space.Part, err error) {
 	text := [...][2]string{space.InJournal: {spaceAgain, noSpace}, space.InImage: {imageHasRoom, imageFull}}[p]
 	n := &replica.Note{Text: text[0]}
 	if err != nil {
@@ -28,8 +28,8 @@ func (r roomy) Full(p space.Part, err error) {
 // addRoom registers the volume with the space watcher. The applier must exist.
 func (v *Volume) addRoom() {
 	if v.img == nil {
-		v.room = v.s.space.Add(roomy{v}, nil, "")
+		v.room = v.s.space.Add(spaceAdapter{v}, nil, "")
 		return
 	}
-	v.room = v.s.space.Add(roomy{v}, v.img, v.opt.Image)
+	v.room = v.s.space.Add(spaceAdapter{v}, v.img, v.opt.Image)
 }

@@ -34,8 +34,8 @@ func (v *Volume) Init(ctx context.Context, what string, from Loader) (out client
 		return out, fmt.Errorf("%w: another init is under way", replica.ErrRefused)
 	}
 	defer v.initializing.Unlock()
-	v.filled.Store(true)
-	defer v.filled.Store(false)
+	v.loading.Store(true)
+	defer v.loading.Store(false)
 	if !view.Blank && what == client.InitCopy {
 		if err := from.LoadVolume(ctx); err != nil {
 			return out, err

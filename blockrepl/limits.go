@@ -19,11 +19,11 @@ const (
 	// readsMax bounds a volume's waiting and running reads. Beyond it ReadAt blocks for at most the I/O
 	// timeout.
 	readsMax = 4096
-	// staleAgain is the interval at which a stale=ok read checks whether the image is consistent again.
-	staleAgain = 50 * time.Millisecond
-	// lookPatience is how long an image write may have been running before zeroAt skips its check. The
+	// stalePoll is the interval at which a stale=ok read checks whether the image is consistent again.
+	stalePoll = 50 * time.Millisecond
+	// holeCheckMax is how long an image write may have been running before zeroAt skips its check. The
 	// client's zeroes then get a record.
-	lookPatience = 50 * time.Millisecond
+	holeCheckMax = 50 * time.Millisecond
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
 	// the loop stalls for inboxPatience, streamed records are dropped instead.
 	inboxBytesMax = 64 << 20
@@ -33,9 +33,9 @@ const (
 	// Older ones are read from the journal.
 	ringBytes = 32 << 20
 
-	// lateMin and lateMax bound the exponential backoff for reopening an image that failed at startup.
-	lateMin = 500 * time.Millisecond
-	lateMax = 10 * time.Second
+	// reopenMin and reopenMax bound the exponential backoff for reopening an image that failed at startup.
+	reopenMin = 500 * time.Millisecond
+	reopenMax = 10 * time.Second
 	// clashApart is how long after one connection's first write a new connection is attributed to a different
 	// client.
 	clashApart = time.Second
@@ -47,8 +47,8 @@ const (
 	eventsMax = 1024
 	// commandTimeout bounds a command of the operator.
 	commandTimeout = 60 * time.Second
-	// passingWait is how long a command is retried while another change of the volume blocks it.
-	passingWait = 5 * time.Second
+	// transientRetry is how long a command is retried while another change of the volume blocks it.
+	transientRetry = 5 * time.Second
 	// handoverTimeout bounds the handover at shutdown. drainTimeout bounds the next step for all volumes
 	// together: applying committed records and the final fsyncs.
 	handoverTimeout = 6 * time.Second

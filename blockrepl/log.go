@@ -27,7 +27,7 @@ func (v *Volume) note(n *replica.Note) {
 	v.waits.look.Store(true)
 	at := v.s.opt.Wall()
 	if e, ok := v.story.Noted(n); ok {
-		v.happened(e)
+		v.emit(e)
 	}
 	v.lines.Write(v.s.opt.Clock(), kindOf(n.Text, n.Args), func(left int) {
 		args := unlogged(n.Args, left)
@@ -49,7 +49,7 @@ func (v *Volume) noteFacts(n *replica.Note) {
 }
 
 // logLimited writes a rate-limited log line.
-func (v *Volume) say(level slog.Level, text string, args ...any) {
+func (v *Volume) logLimited(level slog.Level, text string, args ...any) {
 	v.lines.Write(v.s.opt.Clock(), kindOf(text, args), func(left int) {
 		v.logr.Log(context.Background(), level, text, unlogged(args, left)...)
 	})
@@ -88,9 +88,9 @@ func unlogged(args []any, left int) []any {
 	return append(slices.Clone(args), "unlogged", left)
 }
 
-// sayLate writes the suppressed lines that are due. It does so on the loop, which writes most lines, to keep
+// flushLog writes the suppressed lines that are due. It does so on the loop, which writes most lines, to keep
 // them in order.
-func (v *Volume) sayLate() {
+func (v *Volume) flushLog() {
 	if writes := v.lines.Due(v.s.opt.Clock(), false); len(writes) > 0 {
 		if !v.in.call(func() { callAll(writes) }) { // the loop has stopped
 			callAll(writes)
@@ -103,3 +103,6 @@ func callAll(fs []func()) {
 		f()
 	}
 }
+
+// PostNote queues a note for the log and the events.
+func (v *Volume) PostNote(n *replica.Note) { v.in.call(func() { v.note(n) }) }

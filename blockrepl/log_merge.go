@@ -15,22 +15,22 @@ import (
 // log.
 
 const (
-	// alikeWait is how long warnings are gathered after the first.
-	alikeWait = time.Second
-	// alikeMax bounds the distinct warnings being merged. Further ones are written immediately.
-	alikeMax = 256
+	// mergeWait is how long warnings are gathered after the first.
+	mergeWait = time.Second
+	// mergeMax bounds the distinct warnings being merged. Further ones are written immediately.
+	mergeMax = 256
 )
 
-// alike gathers the warnings. The zero value is ready.
-type alike struct {
+// logMerger gathers the warnings. The zero value is ready.
+type logMerger struct {
 	mu    sync.Mutex // nothing is written under it
-	lines map[string]*alikeLine
+	lines map[string]*mergedLine
 	ended bool
 	late  sync.WaitGroup // lines that are being written
 }
 
-// alikeLine is a warning that was written for the first volume.
-type alikeLine struct {
+// mergedLine is a warning that was written for the first volume.
+type mergedLine struct {
 	first  string
 	others []string
 	newest slog.Record  // of the others
@@ -38,26 +38,26 @@ type alikeLine struct {
 }
 
 // handle writes a volume's warning to log, now or with those of others.
-func (a *alike) handle(ctx context.Context, log slog.Handler, volume string, r slog.Record) error {
-	if key := alikeKey(volume, &r); a.gathers(key, log, volume, &r) {
+func (a *logMerger) handle(ctx context.Context, log slog.Handler, volume string, r slog.Record) error {
+	if key := mergeKey(volume, &r); a.gathers(key, log, volume, &r) {
 		return nil
 	}
 	return log.WithAttrs([]slog.Attr{slog.String("volume", volume)}).Handle(ctx, r)
 }
 
-func (a *alike) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
+func (a *logMerger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.lines[key]
 	switch {
-	case a.ended || l == nil && len(a.lines) >= alikeMax:
+	case a.ended || l == nil && len(a.lines) >= mergeMax:
 		return false
 	case l == nil:
 		if a.lines == nil {
-			a.lines = map[string]*alikeLine{}
+			a.lines = map[string]*mergedLine{}
 		}
-		a.lines[key] = &alikeLine{first: volume}
-		time.AfterFunc(alikeWait, func() { a.write(key) })
+		a.lines[key] = &mergedLine{first: volume}
+		time.AfterFunc(mergeWait, func() { a.write(key) })
 		return false
 	case l.first == volume || slices.Contains(l.others, volume): // a repeat from the same volume
 		return false
@@ -67,7 +67,7 @@ func (a *alike) gathers(key string, log slog.Handler, volume string, r *slog.Rec
 }
 
 // write writes the line of the others, if there are any.
-func (a *alike) write(key string) {
+func (a *logMerger) write(key string) {
 	a.mu.Lock()
 	l := a.lines[key]
 	delete(a.lines, key)
@@ -94,7 +94,7 @@ func (a *alike) write(key string) {
 }
 
 // end flushes pending lines. Later warnings are written immediately.
-func (a *alike) end() {
+func (a *logMerger) end() {
 	a.mu.Lock()
 	a.ended = true
 	var keys []string
@@ -108,8 +108,8 @@ func (a *alike) end() {
 	a.late.Wait()
 }
 
-// alikeKey identifies a warning, ignoring the volume's name and numeric attributes.
-func alikeKey(volume string, r *slog.Record) string {
+// mergeKey identifies a warning, ignoring the volume's name and numeric attributes.
+func mergeKey(volume string, r *slog.Record) string {
 	var b strings.Builder
 	b.WriteString(r.Message)
 	r.Attrs(func(at slog.Attr) bool {

@@ -45,11 +45,11 @@ func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
 			"level=WARN msg=\"image fails\" volume=v0 path=/disks/v0.img at=5",
 			"level=WARN msg=\"image fails\" volume=v1 path=/other",
 			"level=INFO msg=live volume=v1", "level=INFO msg=live volume=v2")
-		time.Sleep(alikeWait)
+		time.Sleep(mergeWait)
 		want("level=WARN msg=\"image fails\" volumes=\"v1 v2 v3\" path=/disks/v3.img")
 		logs[0].Warn("full")
 		logs[1].Warn("full", "free", 3)
-		s.alike.end()
+		s.logMerger.end()
 		logs[2].Warn("full")
 		want("level=WARN msg=full volume=v0", "level=WARN msg=full volume=v1 free=3", "level=WARN msg=full volume=v2")
 	})

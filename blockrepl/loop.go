@@ -53,7 +53,7 @@ func (v *Volume) round() {
 		v.step(now, replica.ImageSynced{Seq: t.synced, Image: t.image})
 	}
 	if v.roundAt != 0 && now.Sub(v.roundAt) > v.s.opt.PeerTimeout/2 {
-		v.departed(now)
+		v.dropClosed(now)
 	}
 	v.roundAt = now
 	for _, ev := range t.events {
@@ -105,10 +105,10 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 	return dst
 }
 
-// departed drops the connections that clients closed while the loop was paused by a stopped process or a hung
+// dropClosed drops the connections that clients closed while the loop was paused by a stopped process or a hung
 // disk. Those clients may have resent their writes elsewhere and overwritten them since, so the copies queued
 // here must be discarded before any other event.
-func (v *Volume) departed(now replica.Time) {
+func (v *Volume) dropClosed(now replica.Time) {
 	for _, c := range v.clients.list() {
 		if !c.readOnly && c.info.Gone() {
 			v.step(now, replica.Gone{Conn: c.id})
@@ -121,7 +121,7 @@ func (v *Volume) departed(now replica.Time) {
 // executed immediately, after all earlier effects, because it changes which records the numbers refer to.
 func (v *Volume) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok {
-		v.times.heard(m, now)
+		v.times.received(m, now)
 		if _, join := m.Msg.(*wire.Join); join {
 			v.finish()
 		}
@@ -169,16 +169,16 @@ func (v *Volume) publish() {
 	}
 	v.size.Store(v.rep.Size())
 	v.back.Store(v.rep.Back())
-	v.blend.Store(uint64(v.rep.Mixed()))
-	if !v.isCreated && v.uuid.Load() != nil && v.rep.Commit() > 0 && v.known() {
+	v.mixedSeq.Store(uint64(v.rep.Mixed()))
+	if !v.isCreated && v.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
 		v.isCreated = true
 		close(v.created)
 	}
 }
 
-// known reports whether the volume's size is known. After a restart it is not until the redo ends, which may
+// sizeKnown reports whether the volume's size is known. After a restart it is not until the redo ends, which may
 // include a resize.
-func (v *Volume) known() bool {
+func (v *Volume) sizeKnown() bool {
 	return v.rep.StaleReadable() || v.rep.View(v.s.opt.Clock()).Resync != nil
 }
 
@@ -187,7 +187,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.store(&e.Stores[i])
 	}
 	for _, c := range e.CloseLinks {
-		v.s.links.Close(linked{v}, c.Peer, c.Session, v.Name()+": "+explain.Detail(c.Reason))
+		v.s.links.Close(peerAdapter{v}, c.Peer, c.Session, v.Name()+": "+explain.Detail(c.Reason))
 	}
 	for i := range e.Sends {
 		m := &e.Sends[i]
@@ -195,7 +195,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 	}
 	for i := range e.Streams {
 		st := &e.Streams[i]
-		v.s.links.Stream(linked{v}, st)
+		v.s.links.Stream(peerAdapter{v}, st)
 	}
 	if e.Apply != 0 {
 		v.app.To(e.Apply)
@@ -231,7 +231,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 	for i := range e.Notes {
 		v.note(&e.Notes[i])
 	}
-	v.tellStory(e)
+	v.emitChanges(e)
 }
 
 // store hands one batch to the journal writer, and to the ring from which the links send.
@@ -296,11 +296,11 @@ func (v *Volume) follow(s *saved.Store) {
 	}
 	if s.Cut != nil {
 		v.ring.Cut(s.Cut.Seq)
-		v.s.links.Unstream(linked{v})
+		v.s.links.Unstream(peerAdapter{v})
 	}
 	if s.Reset != nil {
 		v.ring.Clear()
-		v.s.links.Unstream(linked{v})
+		v.s.links.Unstream(peerAdapter{v})
 		v.app.Reset(s.Reset.Seq)
 		if v.past != nil {
 			v.past.Drop("the journal begins anew, and the image may be copied from another server")
@@ -319,7 +319,7 @@ func (v *Volume) retry() {
 	}
 	if found {
 		v.room.Found(space.InJournal)
-		v.s.links.Restream(linked{v}) // records evicted from the ring are now in the journal
+		v.s.links.Restream(peerAdapter{v}) // records evicted from the ring are now in the journal
 	}
 }
 
@@ -334,7 +334,7 @@ func (v *Volume) trim(upto record.Seq) {
 	switch {
 	case err == nil:
 	case errors.As(err, &c):
-		v.mender.Begin(upto, err)
+		v.repairer.Begin(upto, err)
 	default:
 		v.fail("journal", err)
 	}
@@ -359,7 +359,7 @@ func (cs *clients) complete(done replica.Completion) {
 // lookUp finds the header sum of an old record for the state machine.
 func (v *Volume) lookUp(l replica.Lookup) {
 	pos, err := v.position(l.Seq)
-	if l.Mend && err != nil && v.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
+	if l.Mend && err != nil && v.repairer.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
 		return
 	}
 	if err != nil {

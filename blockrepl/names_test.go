@@ -161,7 +161,7 @@ func (h *history) step() {
 		}
 	case 2, 3:
 		what = "remove " + name
-		if _, err = s.lives.Remove(ctx, name, true); err == nil && b != nil {
+		if _, err = s.lifecycle.Remove(ctx, name, true); err == nil && b != nil {
 			delete(h.living, name)
 			b.table = false
 			h.gone = append(h.gone, b)
@@ -173,7 +173,7 @@ func (h *history) step() {
 		at := h.r.IntN(len(h.gone))
 		b := h.gone[at]
 		what = "restore " + b.name + "~" + b.id[:8]
-		if _, err = s.lives.Restore(ctx, b.name+"~"+b.id[:8]); err == nil {
+		if _, err = s.lifecycle.Restore(ctx, b.name+"~"+b.id[:8]); err == nil {
 			h.gone = slices.Delete(h.gone, at, at+1)
 			h.living[b.name] = b
 		}
@@ -191,7 +191,7 @@ func (h *history) step() {
 			if slices.Contains(h.tables[i], name) == listed {
 				h.put(i, name)
 			}
-			_, problems := s.UseTables(ctx, s.opt.filled(h.read(i, s.opt.DataDir)), nil)
+			_, problems := s.UseTables(ctx, s.opt.withDefaults(h.read(i, s.opt.DataDir)), nil)
 			what += fmt.Sprint(" ", problems)
 		}
 		h.settle()
@@ -239,12 +239,12 @@ func (h *history) wantRemoved() {
 	for _, b := range h.gone {
 		for _, s := range h.c.servers { // also what only the table of one server has begun to make
 			for _, v := range s.all() {
-				if _, err := s.lives.Remove(h.t.Context(), v.Name(), true); err != nil {
+				if _, err := s.lifecycle.Remove(h.t.Context(), v.Name(), true); err != nil {
 					h.t.Fatal(err)
 				}
 			}
 		}
-		if _, err := s.lives.Restore(h.t.Context(), b.name+"~"+b.id[:8]); err != nil {
+		if _, err := s.lifecycle.Restore(h.t.Context(), b.name+"~"+b.id[:8]); err != nil {
 			h.t.Fatal(err)
 		}
 		h.living = map[string]*being{b.name: b}
@@ -307,11 +307,11 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 			}
 			c.connectTo(0, name).write(0, []byte(name))
 		}
-		e, ok := c.servers[0].lives.Entry(c.servers[0].Volume("vol2").opt.UUID)
+		e, ok := c.servers[0].lifecycle.Entry(c.servers[0].Volume("vol2").opt.UUID)
 		if e.Image, e.Name = "vol2.img", "vol1"; !ok {
 			t.Fatal("vol2 has no entry")
 		}
-		if err := c.servers[0].lives.Keep(e); err != nil {
+		if err := c.servers[0].lifecycle.Keep(e); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
@@ -376,16 +376,16 @@ func TestServerTellsOfAVolumeThatNoTableNames(t *testing.T) {
 		c.connect(1, "db").wantRead(0, []byte("kept"))
 		restart(true)
 		time.Sleep(10 * time.Second)
-		if kept, err := c.servers[1].lives.Remove(t.Context(), "vol0", false); err != nil || !kept {
+		if kept, err := c.servers[1].lifecycle.Remove(t.Context(), "vol0", false); err != nil || !kept {
 			t.Fatal(kept, err)
 		}
 		time.Sleep(10 * time.Second)
 		for _, s := range c.servers {
-			if list := s.Unserved(); len(list) > 0 || len(s.lives.Removed()) != 1 {
-				t.Errorf("server %s has %v, and removed ones %v", s.opt.ID, list, s.lives.Removed())
+			if list := s.Unserved(); len(list) > 0 || len(s.lifecycle.Removed()) != 1 {
+				t.Errorf("server %s has %v, and removed ones %v", s.opt.ID, list, s.lifecycle.Removed())
 			}
 		}
-		if _, err := c.servers[0].lives.Restore(t.Context(), "vol0"); err != nil {
+		if _, err := c.servers[0].lifecycle.Restore(t.Context(), "vol0"); err != nil {
 			t.Fatal(err)
 		}
 		c.connect(1, "db").wantRead(0, []byte("kept"))
@@ -415,7 +415,7 @@ func TestVolumeThatATableHasOnlyBegunLeavesItsNameFree(t *testing.T) {
 				case "reload":
 					c.servers[0].UseTables(t.Context(), nil, nil)
 				case "remove":
-					if kept, err := c.servers[0].lives.Remove(t.Context(), "vol0", false); err != nil || kept {
+					if kept, err := c.servers[0].lifecycle.Remove(t.Context(), "vol0", false); err != nil || kept {
 						t.Fatal(kept, err)
 					}
 				case "restart":

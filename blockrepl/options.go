@@ -105,7 +105,7 @@ func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // setDefaults replaces zero fields with their defaults.
-func (o *Options) fill() {
+func (o *Options) setDefaults() {
 	if o.PeerTimeout == 0 {
 		o.PeerTimeout = DefaultPeerTimeout
 	}
@@ -144,10 +144,10 @@ func (o *Options) fill() {
 	if o.OpenImage == nil {
 		o.OpenImage = image.Open
 	}
-	o.Volumes, o.Unlisted = o.filled(o.Volumes), o.filled(o.Unlisted)
+	o.Volumes, o.Unlisted = o.withDefaults(o.Volumes), o.withDefaults(o.Unlisted)
 }
 
-func (o *Options) filled(list []VolumeOptions) []VolumeOptions {
+func (o *Options) withDefaults(list []VolumeOptions) []VolumeOptions {
 	list = slices.Clone(list)
 	for i := range list {
 		v := &list[i]
@@ -242,6 +242,7 @@ func CheckSize(size int64) error {
 	return nil
 }
 
+// ErrName describes a valid volume name.
 var ErrName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
 
 func (v *VolumeOptions) check(known map[record.ServerID]bool) error {

@@ -2,13 +2,10 @@ package blockrepl
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/past"
@@ -16,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/sys/unix"
 )
 
 // Comes from: the volume's startup and its sweep. Does: connects the store of old contents to the journal and
@@ -26,7 +24,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 	v.past = past.New(past.Options{
 		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr, Room: v.pastRoom,
 		Trim:    func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
-		Mixed:   func() record.Seq { return record.Seq(v.blend.Load()) },
+		Mixed:   func() record.Seq { return record.Seq(v.mixedSeq.Load()) },
 		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
 		Gone: func(b *past.Bookmark, why string) {
 			v.PostNote(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
@@ -54,35 +52,12 @@ func (v *Volume) openPast(start *saved.Start) error {
 	return nil
 }
 
-// PostNote queues a note for the log and the events.
-func (v *Volume) PostNote(n *replica.Note) { v.in.call(func() { v.note(n) }) }
-
 // Bookmarks returns the bookmarks that this server can read, oldest first.
 func (v *Volume) Bookmarks() []past.Bookmark {
 	if v.past == nil {
 		return nil
 	}
 	return v.past.Bookmarks()
-}
-
-// PastBytes returns the size of the old contents in the local journal.
-func (v *Volume) PastBytes() int64 {
-	if v.past == nil {
-		return 0
-	}
-	return v.past.Bytes()
-}
-
-// Look opens the volume as it was at one of Bookmarks. After a start it waits until the image has
-// been brought that far again.
-func (v *Volume) Look(ctx context.Context, b past.Bookmark) (*past.View, error) {
-	if v.past == nil {
-		return nil, v.closed()
-	}
-	if err := v.app.Reach(ctx, b.Seq); err != nil {
-		return nil, err
-	}
-	return v.past.Look(b)
 }
 
 // pastLog opens the log of old contents. It discards a log whose end is damaged.
@@ -134,7 +109,7 @@ type tidying struct {
 // tidyPast ages bookmarks and drives a pending rollback. It uses a goroutine, because the sweep must not
 // block on a disk.
 func (v *Volume) tidyPast() {
-	v.wantsHistory()
+	v.autoBookmark()
 	now := v.s.opt.Clock()
 	v.held.release(now)
 	passed := now.Sub(v.tidying.at)

@@ -32,8 +32,8 @@ const Behind = "behind"
 // AtMoment is a parameter that names a moment to look up.
 const AtMoment = "at"
 
-// Catch waits until seq is applied, but only briefly, since this server may be far behind.
-func (v *Volume) Catch(ctx context.Context, seq record.Seq) {
+// AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
+func (v *Volume) AwaitApplied(ctx context.Context, seq record.Seq) {
 	if v.app == nil {
 		return
 	}
@@ -115,16 +115,16 @@ func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.
 		all.Differing = nil // without a majority, either side may be wrong
 	}
 	for i := range all.Bookmarks {
-		all.Bookmarks[i].Servers = rather(all.Bookmarks[i].Servers, all.Differing)
+		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
 	}
 	if all.Moment != nil {
-		all.Moment.Servers = rather(all.Moment.Servers, all.Differing)
+		all.Moment.Servers = preferIntact(all.Moment.Servers, all.Differing)
 	}
 	return all, old
 }
 
 // preferIntact omits the servers whose images failed verification, unless no others remain.
-func rather(servers, differing []string) []string {
+func preferIntact(servers, differing []string) []string {
 	slices.Sort(servers)
 	if others := slices.DeleteFunc(slices.Clone(servers), func(id string) bool { return slices.Contains(differing, id) }); len(others) > 0 {
 		return others

@@ -22,9 +22,9 @@ import (
 // retains the records between them.
 
 const (
-	// historyLeast and historyMost bound the history of a volume.
-	historyLeast = 10 * time.Minute
-	historyMost  = 366 * 24 * time.Hour
+	// historyMin and historyMax bound the history of a volume.
+	historyMin = 10 * time.Minute
+	historyMax = 366 * 24 * time.Hour
 	// Automatic bookmarks are historyEvery apart, or 1/historyParts of the history if that is longer.
 	historyEvery = 10 * time.Minute
 	historyParts = 500
@@ -34,12 +34,12 @@ const (
 	// historyStandIn is how long a slave waits before taking a bookmark that the master has missed. A
 	// resynced master may not know that history is on.
 	historyStandIn = time.Minute
-	// historyAgain is the retry interval.
-	historyAgain = 10 * time.Second
+	// historyRetry is the retry interval.
+	historyRetry = 10 * time.Second
 )
 
-// wantsHistory takes an automatic bookmark if one is due. It does not block the sweep.
-func (v *Volume) wantsHistory() {
+// autoBookmark takes an automatic bookmark if one is due. It does not block the sweep.
+func (v *Volume) autoBookmark() {
 	if v.past == nil || v.size.Load() == 0 || v.img == nil {
 		return
 	}
@@ -51,7 +51,7 @@ func (v *Volume) wantsHistory() {
 	v.marking.at = now
 	v.wg.Go(func() {
 		defer v.marking.busy.Store(false)
-		ctx, cancel := context.WithTimeout(context.Background(), historyAgain)
+		ctx, cancel := context.WithTimeout(context.Background(), historyRetry)
 		defer cancel()
 		if err := v.mark(ctx, wanted); err != nil && !errors.Is(err, ErrStopped) {
 			v.logr.Debug("no automatic bookmark; tried again", "err", err)
@@ -62,7 +62,7 @@ func (v *Volume) wantsHistory() {
 // historyDue reports whether a bookmark is due, and how long to keep it.
 func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Duration, due bool) {
 	leads := v.lease.Load() != 0
-	if v.marking.at != 0 && now.Sub(v.marking.at) < historyAgain {
+	if v.marking.at != 0 && now.Sub(v.marking.at) < historyRetry {
 		return 0, false
 	}
 	if h.Wanted == 0 {
@@ -71,7 +71,7 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 	if v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false
 	}
-	if v.lost(h, now) || leads && v.newer.Swap(false) {
+	if v.canRestartHistory(h, now) || leads && v.newer.Swap(false) {
 		return h.Wanted, true
 	}
 	written := v.app.Applied() - min(h.Newest, v.app.Applied())
@@ -101,16 +101,16 @@ func (v *Volume) noteInSync(inSync []roster.Server) {
 	}
 }
 
-// lost reports whether this server dropped its history for lack of space and can now restart it. The master
+// canRestartHistory reports whether this server dropped its history for lack of space and can now restart it. The master
 // may be unaware and has taken no bookmark since.
-func (v *Volume) lost(h past.History, now replica.Time) bool {
+func (v *Volume) canRestartHistory(h past.History, now replica.Time) bool {
 	free, reserve := v.s.journal.Space()
-	if h.Exact.Name != "" || v.blend.Load() != 0 || free < (pastReserves+1)*reserve {
-		v.roomy = 0
+	if h.Exact.Name != "" || v.mixedSeq.Load() != 0 || free < (pastReserves+1)*reserve {
+		v.roomSince = 0
 		return false
 	}
-	v.roomy = cmp.Or(v.roomy, now)
-	return v.lease.Load() != 0 || now.Sub(v.roomy) >= historyAgain
+	v.roomSince = cmp.Or(v.roomSince, now)
+	return v.lease.Load() != 0 || now.Sub(v.roomSince) >= historyRetry
 }
 
 func (v *Volume) mark(ctx context.Context, keep time.Duration) error {
@@ -134,7 +134,7 @@ func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
 
 // CheckHistory validates the length of a history.
 func CheckHistory(keep time.Duration) error {
-	if keep != 0 && (keep < historyLeast || keep > historyMost) {
+	if keep != 0 && (keep < historyMin || keep > historyMax) {
 		return fmt.Errorf("history of %v: want 10m to 366d", keep)
 	}
 	return nil
@@ -159,9 +159,9 @@ func (v *Volume) History() *client.HistoryStatus {
 	return st
 }
 
-// forOthers hides all but the newest records from the state machine at startup. It would count a long history
+// hideHistory hides all but the newest records from the state machine at startup. It would count a long history
 // as kept for absent servers, and leave no budget for client writes.
-func forOthers(log *journal.Log, start *saved.Start) error {
+func hideHistory(log *journal.Log, start *saved.Start) error {
 	most := 2 * start.Hard.State.Keep // a server that is catching up gets twice the budget
 	if most == 0 || start.Bytes <= most {
 		return nil

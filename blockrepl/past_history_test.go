@@ -134,7 +134,7 @@ func TestRestartCountsHistoryForNobodyElse(t *testing.T) {
 				t.Fatal(err)
 			}
 			all := start.Bytes
-			if err := forOthers(log, &start); err != nil || all < 6<<20 || start.Bytes < 2<<20 || start.Bytes > 2<<20+128<<10 || uint64(start.First) < seq+50 {
+			if err := hideHistory(log, &start); err != nil || all < 6<<20 || start.Bytes < 2<<20 || start.Bytes > 2<<20+128<<10 || uint64(start.First) < seq+50 {
 				t.Errorf("of %d bytes of records %d are told of, from number %d on; %v", all, start.Bytes, start.First, err)
 			}
 		})

@@ -38,9 +38,9 @@ type LookBack struct {
 	zero atomic.Bool
 }
 
-// looksMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
+// openTriesMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
 // attempt falls back to the preceding bookmark.
-const looksMax = 3
+const openTriesMax = 3
 
 // LookBack opens the past state that FindMoment resolves at to.
 func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
@@ -49,7 +49,7 @@ func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
 		if err != nil {
 			return nil, err
 		}
-		if try == looksMax {
+		if try == openTriesMax {
 			found = below
 		}
 		l, err := v.OpenBookmark(ctx, found)
@@ -206,7 +206,7 @@ func readPast(ctx context.Context, view *past.View, p []byte, off int64) error {
 		if !errors.Is(err, image.ErrNoSpace) {
 			return err
 		}
-		if !clock.Sleep(ctx, staleAgain) {
+		if !clock.Sleep(ctx, stalePoll) {
 			return ErrAborted
 		}
 	}

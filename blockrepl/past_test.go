@@ -34,7 +34,7 @@ func (c *cluster) wantPast(i int, name string, want []byte) past.Bookmark {
 		}
 		return found.Name != ""
 	})
-	v, err := c.vol(i).Look(c.t.Context(), found)
+	v, err := c.vol(i).LookAt(c.t.Context(), found.Seq)
 	if err != nil {
 		c.t.Fatal(err)
 	}

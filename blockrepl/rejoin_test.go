@@ -157,7 +157,7 @@ func TestServerThatWasTakenOutOfAVolumeStaysOut(t *testing.T) {
 		c.takesPart("copy")
 		c.member("")
 		c.awaitHealthy(0)
-		if _, err := c.servers[2].lives.RemoveCopy(t.Context(), "vol0", true); err != nil {
+		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {

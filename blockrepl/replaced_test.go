@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -91,11 +92,11 @@ func TestServerThatIsAddedWhileItIsOffTakesPartWhenItStarts(t *testing.T) {
 				for _, discard := range []bool{false, true} {
 					c.appoint(0, "c", "")
 					c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
-					if _, err := c.servers[2].lives.RemoveCopy(t.Context(), "vol0", true); err != nil {
+					if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
 						t.Fatal(err)
 					}
 					if discard {
-						c.servers[2].lives.Expire(t.Context(), RemovedKept)
+						c.servers[2].lifecycle.Expire(t.Context(), lifecycle.RemovedKept)
 					}
 					time.Sleep(time.Minute)
 					if c.servers[2].Volume("vol0") != nil {

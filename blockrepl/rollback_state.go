@@ -26,7 +26,7 @@ func (v *Volume) PendingRollback() *writers.Back {
 		return b
 	}
 	// Older versions record a rollback only in the bookmark, not in the table that they store or send.
-	if b, goes := v.past.Back(); goes {
+	if b, ok := v.past.Back(); ok {
 		return &writers.Back{Name: b.Name, To: b.Back}
 	}
 	return nil
@@ -76,10 +76,10 @@ func (v *Volume) driveRollback() {
 		case <-ctx.Done():
 		}
 	})
-	lost, err := (*run)(ctx, v, b)
-	v.rollbackStall.Store(lost)
+	stall, err := (*run)(ctx, v, b)
+	v.rollbackStall.Store(stall)
 	if err != nil {
-		v.say(slog.LevelWarn, "rollback is interrupted; the master tries again", "bookmark", b.Name, "err", err)
+		v.logLimited(slog.LevelWarn, "rollback is interrupted; the master tries again", "bookmark", b.Name, "err", err)
 	}
 }
 

@@ -36,31 +36,31 @@ import (
 type Server struct {
 	*relay.Relay // admin requests to and from peers
 
-	opt     Options
-	data    *datadir.Dir
-	journal *journal.Journal
-	ring    *apply.Budget
-	space   *space.Watch
-	recent  recent      // notes
-	log     *events.Log // nil until data is open
-	alike   alike       // warnings of volumes
-	full    fullDisks
-	lives   *lifecycle.Volumes
-	logs    atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
-	tables  atomic.Pointer[tables]
-	set     atomic.Pointer[volumeSet] // changed by links.Exchange only
-	links   *peer.Links
-	near    neighbours   // the cluster's servers
-	began   replica.Time // of Start
-	// copyings limits concurrent resyncs.
-	copyings  resync.Turns
-	archiving archiving
-	rollback  atomic.Pointer[RollbackFunc] // nil until OnRollback
+	opt       Options
+	data      *datadir.Dir
+	journal   *journal.Journal
+	ring      *apply.Budget
+	space     *space.Watch
+	recent    recent      // notes
+	log       *events.Log // nil until data is open
+	logMerger logMerger   // warnings of volumes
+	full      fullDisks
+	lifecycle *lifecycle.Volumes
+	logs      atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
+	tables    atomic.Pointer[tables]
+	set       atomic.Pointer[volumeSet] // changed by links.Exchange only
+	links     *peer.Links
+	near      clusterState // the cluster's servers
+	began     replica.Time // of Start
+	// resyncSlots limits concurrent resyncs.
+	resyncSlots resync.Turns
+	archiving   archiving
+	rollback    atomic.Pointer[RollbackFunc] // nil until OnRollback
 
-	background sync.WaitGroup // marks, the space watcher and image reopening
-	quit       context.CancelFunc
-	late       context.Context    // for background work that may open or add volumes
-	quitLate   context.CancelFunc // cancels it; nil before Start
+	background  sync.WaitGroup // marks, the space watcher and image reopening
+	quit        context.CancelFunc
+	running     context.Context    // for background work that may open or add volumes
+	stopRunning context.CancelFunc // cancels it; nil before Start
 
 	mu      sync.Mutex
 	started bool
@@ -72,11 +72,11 @@ type Server struct {
 
 // NewServer checks the options. Nothing is opened before Start.
 func NewServer(o Options) (*Server, error) {
-	o.fill()
+	o.setDefaults()
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, stopped: make(chan struct{}), copyings: resync.NewTurns()}
+	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
 	s.archiving = archiving{make(chan struct{}, archivesAtOnce), make(chan struct{}, 1)}
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
@@ -97,7 +97,7 @@ func (s *Server) Start(ctx context.Context) error {
 		s.ended = true
 		return fmt.Errorf("start server %s: %w", s.opt.ID, err)
 	}
-	s.tellStart()
+	s.emitStart()
 	s.opt.Logger.Info("server started", "server", s.opt.ID.String(), "cluster", s.opt.Cluster,
 		"incarnation", s.data.Identity.Incarnation.String(), "volumes", len(s.all()), "version", s.opt.Version)
 	return nil
@@ -110,11 +110,11 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
-	s.recallJoined()
+	s.loadJoined()
 	s.links = s.newLinks()
 	run, cancel := context.WithCancel(context.Background())
 	s.quit = cancel
-	s.late, s.quitLate = context.WithCancel(run)
+	s.running, s.stopRunning = context.WithCancel(run)
 	s.background.Go(func() { s.data.Marks.Run(run) })
 	s.background.Go(func() { s.space.Run(run) })
 	for _, v := range s.all() {
@@ -126,11 +126,11 @@ func (s *Server) start(ctx context.Context) error {
 	if !s.near.now.Load().entry(s.opt.ID).ID.IsZero() {
 		s.links.Seek()
 	}
-	s.lives.Start()
-	s.background.Go(func() { s.runTelling(s.late) })
+	s.lifecycle.Start()
+	s.background.Go(func() { s.runGossip(s.running) })
 	for _, v := range s.all() {
-		if v.late.Load() != nil {
-			s.background.Go(func() { s.openLate(s.late, v) })
+		if v.openErr.Load() != nil {
+			s.background.Go(func() { s.retryOpen(s.running, v) })
 		}
 	}
 	return nil
@@ -175,7 +175,7 @@ func (s *Server) openVolumes() (err error) {
 	var list []*Volume
 	for _, opt := range s.opt.Volumes {
 		v, err := newVolume(s, opt)
-		if err != nil && v.late.Load() == nil {
+		if err != nil && v.openErr.Load() == nil {
 			broken = append(broken, err)
 		}
 		list = append(list, v)
@@ -233,7 +233,7 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 			s.ended = true
 			return
 		}
-		s.endLate()
+		s.stopOpening()
 		s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
 		s.drain(ctx, handover)
 		s.stopErr = s.closeAll(ctx.Err() == nil)
@@ -272,7 +272,7 @@ func (s *Server) drain(ctx context.Context, handover bool) {
 }
 
 // closeAll stops and closes everything. If graceful is set, it announces the shutdown to the peers.
-func (s *Server) closeAll(words bool) error {
+func (s *Server) closeAll(graceful bool) error {
 	var errs []error
 	keep := func(what string, err error) {
 		if err != nil {
@@ -280,7 +280,7 @@ func (s *Server) closeAll(words bool) error {
 		}
 	}
 	if s.links != nil {
-		s.links.Stop(words)
+		s.links.Stop(graceful)
 	}
 	for _, v := range s.all() {
 		v.stop(s.quit != nil)
@@ -293,12 +293,12 @@ func (s *Server) closeAll(words bool) error {
 		keep("close journal", s.journal.Close())
 	}
 	if s.log != nil {
-		if words {
-			s.happened(client.StateChange{Kind: client.EventStopped, Text: "the server stopped"})
+		if graceful {
+			s.emit(client.StateChange{Kind: client.EventStopped, Text: "the server stopped"})
 		}
 		s.log.Close()
 	}
-	s.alike.end()
+	s.logMerger.end()
 	if s.data != nil {
 		keep("close data directory", s.data.Close())
 	}

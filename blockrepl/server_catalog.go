@@ -46,14 +46,14 @@ func (s *Server) openCatalog() error {
 	if err != nil {
 		return err
 	}
-	s.lives = lifecycle.New(lifecycle.Options{
-		ID: s.opt.ID, Server: home{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, PeerTimeout: s.opt.PeerTimeout,
-		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.tellLife,
+	s.lifecycle = lifecycle.New(lifecycle.Options{
+		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, PeerTimeout: s.opt.PeerTimeout,
+		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle,
 	}, list)
 	for _, t := range slices.Concat(s.opt.Volumes, s.opt.Unlisted) {
-		s.lives.List(t.Name)
+		s.lifecycle.List(t.Name)
 	}
-	if err := s.parted(list); err != nil {
+	if err := s.renameDuplicates(list); err != nil {
 		return err
 	}
 	var living []VolumeOptions
@@ -68,21 +68,21 @@ func (s *Server) openCatalog() error {
 		}
 	}
 	for id, why := range damaged {
-		s.lose(id, why, living)
+		s.markDamaged(id, why, living)
 	}
 	if err := s.joinTables(list, living, len(damaged) > 0); err != nil {
 		return err
 	}
 	for i := range list {
-		if err := s.tidy(&list[i]); err != nil {
+		if err := s.finishInterrupted(&list[i]); err != nil {
 			return fmt.Errorf("volume %s: %w", list[i].Name, err)
 		}
 	}
 	return nil
 }
 
-// parted renames live volumes with duplicate names, which older versions could create.
-func (s *Server) parted(list []datadir.Entry) error {
+// renameDuplicates renames live volumes with duplicate names, which older versions could create.
+func (s *Server) renameDuplicates(list []datadir.Entry) error {
 	taken := map[string]bool{}
 	for i := range list {
 		e := &list[i]
@@ -92,7 +92,7 @@ func (s *Server) parted(list []datadir.Entry) error {
 		if name := e.Name; taken[name] {
 			e.Rename(e.Aside(name))
 			s.opt.Logger.Warn("two volumes have one name, so one is called otherwise: see what it holds, then rename or remove it", "volume", e.Name, "name", name)
-			if err := s.lives.Keep(*e); err != nil {
+			if err := s.lifecycle.Keep(*e); err != nil {
 				return err
 			}
 		}
@@ -101,44 +101,44 @@ func (s *Server) parted(list []datadir.Entry) error {
 	return nil
 }
 
-// tidy finishes a removal or restoration interrupted by a crash. It runs once the live volumes are known, so
+// finishInterrupted finishes a removal or restoration interrupted by a crash. It runs once the live volumes are known, so
 // that it never moves their images aside.
-func (s *Server) tidy(e *datadir.Entry) error {
+func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	path := e.Path(s.opt.DataDir)
 	aside := e.Aside(path)
 	if !e.IsRemoved() {
-		if s.lives.IsThere(aside) && !s.lives.IsThere(path) {
-			return s.lives.MoveImage(aside, path)
+		if s.lifecycle.IsThere(aside) && !s.lifecycle.IsThere(path) {
+			return s.lifecycle.MoveImage(aside, path)
 		}
 		return nil
 	}
-	if e.Shadows && !slices.ContainsFunc(e.Names(), s.lives.Listed) { // its table is gone; a later one makes a new volume
+	if e.Shadows && !slices.ContainsFunc(e.Names(), s.lifecycle.Listed) { // its table is gone; a later one makes a new volume
 		e.Shadows = false
-		if err := s.lives.Keep(*e); err != nil {
+		if err := s.lifecycle.Keep(*e); err != nil {
 			return err
 		}
 	}
-	if e.State == datadir.EntryRemoved && usesImage(s.opt.Volumes, path) == nil && !s.lives.IsThere(aside) {
-		return s.lives.MoveImage(path, aside)
+	if e.State == datadir.EntryRemoved && usesImage(s.opt.Volumes, path) == nil && !s.lifecycle.IsThere(aside) {
+		return s.lifecycle.MoveImage(path, aside)
 	}
 	return nil
 }
 
-// lose registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
+// markDamaged registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
 // volume uses it.
-func (s *Server) lose(id record.VolumeID, why error, living []VolumeOptions) {
+func (s *Server) markDamaged(id record.VolumeID, why error, living []VolumeOptions) {
 	name := id.String()
 	if log, err := s.journal.Log(id); err == nil {
 		hard, ok, err := datadir.LoadHard(log)
 		taken := slices.ContainsFunc(living, func(o VolumeOptions) bool { return o.Name == hard.State.Name })
-		for _, other := range s.lives.Lost() {
+		for _, other := range s.lifecycle.Lost() {
 			taken = taken || other.Name == hard.State.Name
 		}
 		if ok && err == nil && hard.State.Name != "" && !taken {
 			name = hard.State.Name
 		}
 	}
-	s.lives.Lose(id, name, why)
+	s.lifecycle.Lose(id, name, why)
 	s.opt.Volumes, s.opt.Unlisted = without(s.opt.Volumes, name), without(s.opt.Unlisted, name)
 	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
 }
@@ -177,5 +177,5 @@ func (v *Volume) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
 
 // findLogs finds the logs of the configuration's volumes by name.
 func (s *Server) findLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
-	return datadir.FindLogs(s.journal, s.tables.Load().named, s.lives.Has, log)
+	return datadir.FindLogs(s.journal, s.tables.Load().named, s.lifecycle.Has, log)
 }

@@ -25,10 +25,10 @@ import (
 // entry has a version number, and the higher one wins.
 
 const (
-	// tellEvery is the interval at which a server checks for peers with an outdated list.
-	tellEvery = time.Second
-	// tellTimeout bounds sending the list to one peer.
-	tellTimeout = 5 * time.Second
+	// gossipEvery is the interval at which a server checks for peers with an outdated list.
+	gossipEvery = time.Second
+	// gossipTimeout bounds sending the list to one peer.
+	gossipTimeout = 5 * time.Second
 	// joinedMax bounds the entries, including servers that have left. Further joins are rejected.
 	joinedMax = 2 * MaxServers
 )
@@ -36,21 +36,21 @@ const (
 // JoinedPath is the endpoint to which peers POST their list of datadir.Joined.
 const JoinedPath = "/v1/servers"
 
-// neighbours holds this server's view of the cluster's membership.
-type neighbours struct {
+// clusterState holds this server's view of the cluster's membership.
+type clusterState struct {
 	changing sync.Mutex // one change at a time, until it is on disk and in use
-	now      atomic.Pointer[neighbourhood]
+	now      atomic.Pointer[membership]
 }
 
-// neighbourhood is an immutable snapshot of the membership.
-type neighbourhood struct {
+// membership is an immutable snapshot of the membership.
+type membership struct {
 	tables []ServerAddr     // of the configuration, this server included
 	joined []datadir.Joined // by id
 	change uint64           // counts changes of joined since startup
 }
 
 // table returns a server's configured address.
-func (n *neighbourhood) table(id record.ServerID) (addr string, ok bool) {
+func (n *membership) table(id record.ServerID) (addr string, ok bool) {
 	i := slices.IndexFunc(n.tables, func(a ServerAddr) bool { return a.ID == id })
 	if i < 0 {
 		return "", false
@@ -59,7 +59,7 @@ func (n *neighbourhood) table(id record.ServerID) (addr string, ok bool) {
 }
 
 // entry returns the entry of a server that joined, or the zero value.
-func (n *neighbourhood) entry(id record.ServerID) datadir.Joined {
+func (n *membership) entry(id record.ServerID) datadir.Joined {
 	for _, j := range n.joined {
 		if j.ID == id {
 			return j
@@ -69,14 +69,14 @@ func (n *neighbourhood) entry(id record.ServerID) datadir.Joined {
 }
 
 // put replaces a server's entry.
-func (n *neighbourhood) put(j datadir.Joined) {
+func (n *membership) put(j datadir.Joined) {
 	n.joined = append(slices.DeleteFunc(slices.Clone(n.joined), func(o datadir.Joined) bool { return o.ID == j.ID }), j)
 	slices.SortFunc(n.joined, func(a, b datadir.Joined) int { return a.ID.Compare(b.ID) })
 }
 
 // servers returns all servers of the cluster. One whose announced and configured addresses differ appears
 // with both, since either may be outdated.
-func (n *neighbourhood) servers() (list []ServerAddr) {
+func (n *membership) servers() (list []ServerAddr) {
 	for _, j := range n.joined {
 		if !j.Left {
 			list = append(list, ServerAddr{ID: j.ID, Addr: j.Addr})
@@ -92,7 +92,7 @@ func (n *neighbourhood) servers() (list []ServerAddr) {
 
 // moved updates the entry of self if its configured address differs from the announced one, and reports
 // whether it did.
-func (n *neighbourhood) moved(self record.ServerID) bool {
+func (n *membership) moved(self record.ServerID) bool {
 	j := n.entry(self)
 	addr, ok := n.table(self)
 	if !ok || j.ID.IsZero() || j.Left || j.Addr == addr {
@@ -114,24 +114,24 @@ func newerJoined(a, b *datadir.Joined) bool {
 	return cmp.Compare(a.Addr, b.Addr) > 0
 }
 
-// recallJoined loads the saved membership. If the file is damaged, the peers resend it.
-func (s *Server) recallJoined() {
+// loadJoined loads the saved membership. If the file is damaged, the peers resend it.
+func (s *Server) loadJoined() {
 	list, err := datadir.LoadJoined(s.opt.DataDir, s.opt.Files)
 	if err != nil {
-		s.opt.Logger.Error("this server does not know which others joined by command, until one of them tells it", "err", err)
+		s.opt.Logger.Error("the list of servers that joined by command cannot be read; waiting for a peer to send it", "err", err)
 	}
-	n := &neighbourhood{tables: s.opt.Servers, joined: list}
+	n := &membership{tables: s.opt.Servers, joined: list}
 	if n.moved(s.opt.ID) {
 		if err := datadir.KeepJoined(s.opt.DataDir, s.opt.Files, n.joined); err != nil {
-			s.opt.Logger.Warn("this server's new address cannot be saved; the others are told again after the next start", "err", err)
+			s.opt.Logger.Warn("this server's new address cannot be saved; it is announced again after the next start", "err", err)
 		}
 	}
 	s.near.now.Store(n)
-	s.nameClashes(n)
+	s.warnOutdatedTables(n)
 }
 
-// nameClashes warns where the configuration contradicts the gossiped membership.
-func (s *Server) nameClashes(n *neighbourhood) {
+// warnOutdatedTables warns where the configuration contradicts the gossiped membership.
+func (s *Server) warnOutdatedTables(n *membership) {
 	for _, j := range n.joined {
 		addr, ok := n.table(j.ID)
 		switch {
@@ -145,9 +145,9 @@ func (s *Server) nameClashes(n *neighbourhood) {
 	}
 }
 
-// changeNeighbours applies f to a copy of the membership, then saves and activates it. f reports whether it
+// changeMembership applies f to a copy of the membership, then saves and activates it. f reports whether it
 // changed the joined list.
-func (s *Server) changeNeighbours(f func(*neighbourhood) (joined bool, err error)) error {
+func (s *Server) changeMembership(f func(*membership) (joined bool, err error)) error {
 	s.near.changing.Lock()
 	defer s.near.changing.Unlock()
 	next := *s.near.now.Load()
@@ -161,14 +161,14 @@ func (s *Server) changeNeighbours(f func(*neighbourhood) (joined bool, err error
 		}
 		next.change++
 	}
-	if err := s.links.Use(s.late, next.servers()); err != nil {
+	if err := s.links.Use(s.running, next.servers()); err != nil {
 		return err
 	}
 	s.near.now.Store(&next)
 	if !next.entry(s.opt.ID).ID.IsZero() {
 		s.links.Seek()
 	}
-	s.nameClashes(&next)
+	s.warnOutdatedTables(&next)
 	return nil
 }
 
@@ -178,7 +178,7 @@ func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
 	if len(list) == 0 {
 		return nil
 	}
-	err := s.changeNeighbours(func(n *neighbourhood) (bool, error) {
+	err := s.changeMembership(func(n *membership) (bool, error) {
 		if own, ok := n.table(s.opt.ID); ok && n.entry(s.opt.ID).ID.IsZero() {
 			for _, a := range list {
 				if a.ID == s.opt.ID && a.Addr != own {
@@ -193,7 +193,7 @@ func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
 		return false, nil
 	})
 	if err == nil && slices.ContainsFunc(list, func(a ServerAddr) bool { return a.ID == s.opt.ID }) {
-		s.tellAll(ctx) // immediately, or after a crash the peers would dial the old address
+		s.gossipNow(ctx) // immediately, or after a crash the peers would dial the old address
 	}
 	return err
 }
@@ -229,7 +229,7 @@ func (s *Server) CheckJoin(id record.ServerID, addr string) error {
 // Join adds a server to the cluster and notifies the peers, unreachable ones later. A replacement reuses the
 // old server's id, and its address may differ from the configured one.
 func (s *Server) Join(ctx context.Context, id record.ServerID, addr string) error {
-	err := s.changeNeighbours(func(n *neighbourhood) (bool, error) {
+	err := s.changeMembership(func(n *membership) (bool, error) {
 		j := n.entry(id)
 		if table, ok := n.table(id); ok && table == addr && (j.ID.IsZero() || !j.Left && j.Addr == addr) {
 			return false, nil
@@ -241,13 +241,13 @@ func (s *Server) Join(ctx context.Context, id record.ServerID, addr string) erro
 		return fmt.Errorf("take server %s into the cluster: %w", id, err)
 	}
 	s.opt.Logger.Info("server joined the cluster", "peer", id.String(), "addr", addr)
-	s.tellAll(ctx)
+	s.gossipNow(ctx)
 	return nil
 }
 
 // Retire removes a server that joined by command. The caller must check that no volume needs it.
 func (s *Server) Retire(ctx context.Context, id record.ServerID) error {
-	err := s.changeNeighbours(func(n *neighbourhood) (bool, error) {
+	err := s.changeMembership(func(n *membership) (bool, error) {
 		j := n.entry(id)
 		if _, ok := n.table(id); ok {
 			return false, fmt.Errorf("server %s is named by the configuration of server %s: take its [[server]] table out of the file of every server, and restart them one after the other", id, s.opt.ID)
@@ -263,12 +263,12 @@ func (s *Server) Retire(ctx context.Context, id record.ServerID) error {
 		return err
 	}
 	s.opt.Logger.Info("server left the cluster", "peer", id.String())
-	s.tellAll(ctx)
+	s.gossipNow(ctx)
 	return nil
 }
 
-// HearJoined merges a peer's membership list into the local one.
-func (s *Server) HearJoined(list []datadir.Joined) error {
+// MergeJoined merges a peer's membership list into the local one.
+func (s *Server) MergeJoined(list []datadir.Joined) error {
 	for _, j := range list {
 		if err := client.Addr(j.Addr).Check(); err != nil || j.ID.IsZero() {
 			return fmt.Errorf("%w: server %q: %w", ErrBadRequest, j.ID, err)
@@ -278,7 +278,7 @@ func (s *Server) HearJoined(list []datadir.Joined) error {
 	if !slices.ContainsFunc(list, func(j datadir.Joined) bool { own := now.entry(j.ID); return newerJoined(&j, &own) }) {
 		return nil
 	}
-	return s.changeNeighbours(func(n *neighbourhood) (changed bool, err error) {
+	return s.changeMembership(func(n *membership) (changed bool, err error) {
 		for _, j := range list {
 			own := n.entry(j.ID)
 			if !newerJoined(&j, &own) || own.ID.IsZero() && len(n.joined) >= joinedMax {
@@ -286,42 +286,42 @@ func (s *Server) HearJoined(list []datadir.Joined) error {
 			}
 			n.put(j)
 			changed = true
-			s.opt.Logger.Info("another server tells who belongs to the cluster", "peer", j.ID.String(), "addr", j.Addr, "left", j.Left)
+			s.opt.Logger.Info("a peer reported a change of the cluster's servers", "peer", j.ID.String(), "addr", j.Addr, "left", j.Left)
 		}
 		return changed, nil
 	})
 }
 
-// runTelling sends the list over each new link, and to all peers after a change, until ctx ends.
-func (s *Server) runTelling(ctx context.Context) {
-	type word struct{ session, change uint64 }
-	told := map[record.ServerID]word{}
-	for clock.Sleep(ctx, tellEvery) {
+// runGossip sends the list over each new link, and to all peers after a change, until ctx ends.
+func (s *Server) runGossip(ctx context.Context) {
+	type version struct{ session, change uint64 }
+	sent := map[record.ServerID]version{}
+	for clock.Sleep(ctx, gossipEvery) {
 		n := s.near.now.Load()
 		if len(n.joined) == 0 {
 			continue
 		}
 		for _, l := range s.links.Up() {
-			w := word{l.Session(), n.change}
-			if told[l.Peer()] != w && s.tellJoined(ctx, l.Peer(), n.joined) == nil {
-				told[l.Peer()] = w
+			w := version{l.Session(), n.change}
+			if sent[l.Peer()] != w && s.sendJoined(ctx, l.Peer(), n.joined) == nil {
+				sent[l.Peer()] = w
 			}
 		}
 	}
 }
 
-// tellAll sends the list to the linked peers now. runTelling covers the rest.
-func (s *Server) tellAll(ctx context.Context) {
+// gossipNow sends the list to the linked peers now. runGossip covers the rest.
+func (s *Server) gossipNow(ctx context.Context) {
 	list := s.near.now.Load().joined
 	var all sync.WaitGroup
 	for _, id := range s.Linked() {
-		all.Go(func() { _ = s.tellJoined(ctx, id, list) })
+		all.Go(func() { _ = s.sendJoined(ctx, id, list) })
 	}
 	all.Wait()
 }
 
-func (s *Server) tellJoined(ctx context.Context, to record.ServerID, list []datadir.Joined) error {
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+func (s *Server) sendJoined(ctx context.Context, to record.ServerID, list []datadir.Joined) error {
+	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	body, err := json.Marshal(list)
 	if err != nil {

@@ -90,7 +90,7 @@ func TestServerIsNotInvitedToTheAddressOfAnother(t *testing.T) {
 }
 
 func TestTableOfTheConfigurationCounts(t *testing.T) {
-	n := neighbourhood{tables: []ServerAddr{{ID: mustID("a"), Addr: "a:1"}, {ID: mustID("d"), Addr: "d:1"}}}
+	n := membership{tables: []ServerAddr{{ID: mustID("a"), Addr: "a:1"}, {ID: mustID("d"), Addr: "d:1"}}}
 	for _, j := range []datadir.Joined{{ID: mustID("d"), Addr: "d:2", Change: 1}, {ID: mustID("e"), Addr: "e:1", Change: 1}, {ID: mustID("f"), Addr: "f:1", Change: 2, Left: true}} {
 		n.put(j)
 	}

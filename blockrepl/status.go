@@ -66,7 +66,7 @@ type Unreadable struct {
 }
 
 func (v *Volume) unreadable() Unreadable {
-	u := &v.blind
+	u := &v.readErrors
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	stuck, why := v.answer.Stuck()
@@ -78,11 +78,11 @@ func (v *Volume) Local() Local {
 	l := Local{
 		Image: v.opt.Image, DataDir: v.s.opt.DataDir, SizeBytes: v.size.Load(), Clients: v.clients.status(), Work: v.working(),
 		JournalFull: v.room.Full(space.InJournal), ImageFull: v.room.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.finding.Now(),
-		Retry: lateMax, Counters: map[string]uint64{"resync_bytes": v.answer.Sent(), "records_mended": v.mender.Count(),
+		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.answer.Sent(), "records_mended": v.repairer.Count(),
 			"resync_queries_dropped": v.answer.Dropped()},
 	}
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads
-	if why := v.late.Load(); why != nil {
+	if why := v.openErr.Load(); why != nil {
 		l.Late = *why
 	}
 	if v.looking.Load() {
@@ -90,7 +90,7 @@ func (v *Volume) Local() Local {
 	}
 	l.GoesBack, l.RollbackStall = v.PendingRollback() != nil, v.rollbackStall.Load()
 	var size int64
-	for _, e := range v.s.lives.Removed() {
+	for _, e := range v.s.lifecycle.Removed() {
 		if e.Size > size {
 			l.Kept, size = e.Aside(e.Name), e.Size
 		}
@@ -111,9 +111,6 @@ func (cs *clients) status() []client.ClientStatus {
 	}
 	return list
 }
-
-// Resyncing returns the progress of the local resync, or nil.
-func (v *Volume) Resyncing() *client.ResyncStatus { return v.resyncStatus() }
 
 // Lag returns the age of the oldest record that peer p lacks.
 func (v *Volume) Lag(p *replica.PeerView, view *replica.View) time.Duration {

@@ -23,6 +23,6 @@ func (u *unreadable) note(v *Volume, err *image.Error) {
 	u.last = err.Error()
 	u.mu.Unlock()
 	if first {
-		v.logr.Error("image cannot be read, and no other server is in sync; the client is told", "err", err)
+		v.logr.Error("image cannot be read, and no other server is in sync; the client gets an error", "err", err)
 	}
 }

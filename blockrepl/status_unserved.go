@@ -23,7 +23,7 @@ type Unserved struct {
 // Unserved returns these volumes, sorted by name. One whose table was removed may have been retired on
 // purpose, so it is listed only if the server has no other volume.
 func (s *Server) Unserved() (list []Unserved) {
-	for id, why := range s.lives.Lost() {
+	for id, why := range s.lifecycle.Lost() {
 		u := Unserved{Name: why.Name, Why: why.Err}
 		if log, err := s.journal.Log(id); err == nil {
 			if hard, ok, err := datadir.LoadHard(log); ok && err == nil {
@@ -46,7 +46,7 @@ func (s *Server) untabled() (list []Unserved) {
 		return nil
 	}
 	for name, log := range logs.Whole {
-		if s.byID(log.Volume()) != nil || s.lives.Has(log.Volume()) {
+		if s.byID(log.Volume()) != nil || s.lifecycle.Has(log.Volume()) {
 			continue
 		}
 		hard, ok, err := datadir.LoadHard(log)
@@ -58,7 +58,7 @@ func (s *Server) untabled() (list []Unserved) {
 }
 
 // Untabled returns catalog entries for those volumes.
-func (h home) Untabled() (list []datadir.Entry) {
+func (h lifecycleServer) Untabled() (list []datadir.Entry) {
 	for _, u := range h.s.untabled() {
 		st := &u.State
 		o := VolumeOptions{Name: u.Name, UUID: st.UUID, Size: st.Size, OnDegraded: st.OnDegraded, Keep: st.Keep, Shared: st.Shared,

@@ -132,7 +132,7 @@ func (t *times) stored(self record.ServerID, id uint64, now replica.Time) {
 }
 
 // received records a peer's acknowledgement.
-func (t *times) heard(m replica.Received, now replica.Time) {
+func (t *times) received(m replica.Received, now replica.Time) {
 	if ack, ok := m.Msg.(*wire.Ack); ok && ack.Epoch == t.batches.epoch {
 		t.acknowledged(m.Peer, ack.Durable.Seq, now)
 	}

@@ -43,7 +43,7 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		return s
 	}
 	ack := func(e record.Epoch, seq record.Seq, at replica.Time) {
-		m.heard(replica.Received{Peer: b, Msg: &wire.Ack{Epoch: e, Durable: record.Pos{Seq: seq}}}, at)
+		m.received(replica.Received{Peer: b, Msg: &wire.Ack{Epoch: e, Durable: record.Pos{Seq: seq}}}, at)
 	}
 	counted := func(id record.ServerID) uint64 {
 		n, _ := observed(t, m.acks.WithLabelValues(id.String()))

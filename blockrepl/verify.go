@@ -57,6 +57,6 @@ func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, 
 func (v *Volume) compare(ctx context.Context, r *resync.Verification) (resync.Difference, error) {
 	w := v.works.Begin("verify", v.img.Size())
 	defer w.End()
-	r.Volume, r.Image, r.Tag, r.Answers, r.Progress, r.Log = resynced{v}, v.img, v.tag, &v.extents, w.Reach, v.logr
+	r.Volume, r.Image, r.Tag, r.Answers, r.Progress, r.Log = resyncAdapter{v}, v.img, v.tag, &v.extents, w.Reach, v.logr
 	return r.Run(ctx)
 }

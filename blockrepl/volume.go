@@ -32,7 +32,7 @@ import (
 //	committer    waits for the journal's fsyncs
 //	applier      brings committed records to the image
 //	checkpointer fsyncs the image
-//	sweep        sends clients away whose requests wait too long
+//	sweep        disconnects clients whose requests wait too long
 //	resync       on demand: copies a whole image (package resync)
 //
 // stop ends them.
@@ -52,19 +52,19 @@ type Volume struct {
 
 	in *inbox
 
-	catchUp       peer.CatchUpLimit // kept records sent while clients write
-	clients       clients
-	results       pending.Answers[replica.Result] // of commands
-	sizing        sizing
-	tidying       tidying
-	marking       tidying         // of automatic bookmarks
-	roomy         replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
-	met           []roster.Server // servers seen in the in-sync set; owned by the loop
-	newer         atomic.Bool     // one of them is new and unaware of the history
-	held          heldViews
-	meeting       meeting
-	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
-	looking       atomic.Bool                   // the image is being scanned for content (volume_blank.go)
+	catchUp        peer.CatchUpLimit // kept records sent while clients write
+	clients        clients
+	results        pending.Answers[replica.Result] // of commands
+	sizing         sizing
+	tidying        tidying
+	marking        tidying         // of automatic bookmarks
+	roomSince      replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
+	met            []roster.Server // servers seen in the in-sync set; owned by the loop
+	newer          atomic.Bool     // one of them is new and unaware of the history
+	held           heldViews
+	identityChecks identityChecks
+	rollbackStall  atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
+	looking        atomic.Bool                   // the image is being scanned for content (volume_blank.go)
 
 	archiver *archiver    // nil: there is no archive
 	recorded atomic.Int64 // bytes of clients' changes since the start
@@ -95,7 +95,7 @@ func (v *Volume) openAll(logs *datadir.FoundLogs) error {
 	}
 	if broken.what == "image" {
 		why := broken.what + ": " + broken.err.Error()
-		v.late.Store(&why)
+		v.openErr.Store(&why)
 	}
 	v.fail(broken.what, broken.err) // the loop's first event
 	return fmt.Errorf("volume %q: %w", v.Name(), broken.err)
@@ -121,7 +121,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.ring.Budget = s.ring
 	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
-	v.keepDisks(&saved)
+	v.newPipeline(&saved)
 	history := slices.Clone(saved.Hard.History)
 	v.history.Store(&history)
 	if s.opt.Archive != nil && v.img != nil {
@@ -148,9 +148,9 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.rep = replica.New(cfg, saved, s.opt.Clock())
 	v.story = events.NewStory(s.opt.ID, &saved.Hard.State)
 	v.catchUp = peer.NewCatchUpLimit()
-	v.copier = resync.NewCopier(resynced{v}, v.img, &v.extents, s.copyings, s.opt.Clock)
-	v.mender = resync.NewMender(resynced{v}, v.tag, v.logr)
-	v.answer = resync.NewAnswerer(resynced{v}, v.img, v.tag, v.logr)
+	v.copier = resync.NewCopier(resyncAdapter{v}, v.img, &v.extents, s.resyncSlots, s.opt.Clock)
+	v.repairer = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
+	v.answer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
 	v.publish()
 }
 
@@ -160,7 +160,7 @@ func (v *Volume) start() {
 		v.wg.Go(run)
 	}
 	if v.looking.Load() {
-		v.wg.Go(v.lookWhetherBlank)
+		v.wg.Go(v.scanBlank)
 	}
 	if v.archiver != nil {
 		v.wg.Go(v.archiver.run)
@@ -186,7 +186,7 @@ func (v *Volume) fail(what string, err error) {
 		if v.failed.CompareAndSwap(nil, &why) {
 			close(v.broken)
 		}
-		late := v.late.Load() != nil
+		late := v.openErr.Load() != nil
 		if !late { // otherwise the state machine's note suffices
 			v.logr.Error("volume failed", "what", what, "err", err)
 		}
@@ -269,7 +269,7 @@ func (v *Volume) stop(running bool) {
 	v.clients.abortAll("the server stops")
 	v.copier.Stop()
 	v.answer.Stop()
-	v.mender.Stop()
+	v.repairer.Stop()
 	v.in.close()
 	if running {
 		<-v.loopDone

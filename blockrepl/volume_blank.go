@@ -16,8 +16,8 @@ func unseen(path string) string {
 	return fmt.Sprintf("the image %s has content, and the journal knows nothing of it", path)
 }
 
-// lookWhetherBlank stops at the first non-zero byte, or when init or a peer creates the volume.
-func (v *Volume) lookWhetherBlank() {
+// scanBlank stops at the first non-zero byte, or when init or a peer creates the volume.
+func (v *Volume) scanBlank() {
 	defer v.looking.Store(false)
 	w := v.works.Begin("look", v.img.Size())
 	defer w.End()

@@ -42,7 +42,7 @@ func (v *Volume) options() VolumeOptions {
 }
 
 // Call registers the volume under its new names.
-func (h home) Call(e *datadir.Entry) {
+func (h lifecycleServer) Call(e *datadir.Entry) {
 	s := h.s
 	s.links.Exchange(func() peer.Volume {
 		v := s.byID(e.UUID)
@@ -63,7 +63,7 @@ type named struct {
 
 func (h named) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelWarn {
-		return h.of.s.alike.handle(ctx, h.Handler, h.of.Name(), r)
+		return h.of.s.logMerger.handle(ctx, h.Handler, h.of.Name(), r)
 	}
 	return h.Handler.WithAttrs([]slog.Attr{slog.String("volume", h.of.Name())}).Handle(ctx, r)
 }
@@ -75,7 +75,7 @@ func (h named) WithGroup(name string) slog.Handler { return named{h.Handler.With
 
 // Uses reports whether a client may still use the name. Shortly after a restart it assumes so, since
 // disconnected clients are not persisted.
-func (i inhabitant) Uses(name string) bool {
+func (i lifecycleVolume) Uses(name string) bool {
 	cs := &i.v.clients
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -84,8 +84,8 @@ func (i inhabitant) Uses(name string) bool {
 			return true
 		}
 	}
-	for who, at := range cs.cutOff {
-		if who.export == name && time.Since(at) < lifecycle.OldNameKept {
+	for key, at := range cs.cutOff {
+		if key.export == name && time.Since(at) < lifecycle.OldNameKept {
 			return true
 		}
 	}
@@ -100,15 +100,15 @@ const cutOffMax = 1024
 
 // noteLeft remembers a client that may reconnect. The caller holds mu.
 func (cs *clients) noteLeft(c *Conn) {
-	who := caller{c.info.Export, c.info.Identity}
+	key := caller{c.info.Export, c.info.Identity}
 	if c.left.Load() {
-		delete(cs.cutOff, who)
+		delete(cs.cutOff, key)
 		return
 	}
 	if len(cs.cutOff) >= cutOffMax {
 		maps.DeleteFunc(cs.cutOff, func(_ caller, at time.Time) bool { return time.Since(at) >= lifecycle.OldNameKept })
 	}
 	if len(cs.cutOff) < cutOffMax {
-		cs.cutOff[who] = time.Now()
+		cs.cutOff[key] = time.Now()
 	}
 }

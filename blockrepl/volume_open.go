@@ -77,7 +77,7 @@ func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	}
 	start, expect, err := datadir.LoadSaved(log)
 	if err == nil {
-		err = forOthers(log, &start)
+		err = hideHistory(log, &start)
 	}
 	if err != nil {
 		return start, expect, err

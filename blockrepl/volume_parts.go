@@ -25,7 +25,7 @@ type disks struct {
 	img     *image.Image           // nil if opening failed or this server is a witness
 	witness bool                   // there is no image, since this server holds no data of the volume
 	copies  bool                   // open the image even if the saved role is witness (volume_witness.go)
-	late    atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
+	openErr atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
 	retried bool                   // this is not the first try
 	room    *space.Room
 	seen    *apply.Sampler // of img
@@ -52,20 +52,20 @@ type machine struct {
 // published is updated by the loop before it executes a round's effects, so it reflects a commit before any
 // client or peer learns of it.
 type published struct {
-	commit  atomic.Uint64
-	floor   atomic.Uint64
-	lease   atomic.Int64 // replica.Time; 0: none
-	size    atomic.Int64
-	blend   atomic.Uint64 // Replica.Mixed
-	stale   atomic.Bool   // read-only exports may read the image
-	shown   atomic.Bool   // this server has a copy to export
-	alone   atomic.Bool   // no other server could serve a read
-	split   atomic.Bool   // this server knows of a split brain
-	epoch   atomic.Pointer[record.Epoch]
-	vow     atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
-	uuid    atomic.Pointer[record.VolumeID]
-	history atomic.Pointer[[]wire.EpochStart]
-	back    atomic.Pointer[writers.Back] // the pending rollback, or nil
+	commit   atomic.Uint64
+	floor    atomic.Uint64
+	lease    atomic.Int64 // replica.Time; 0: none
+	size     atomic.Int64
+	mixedSeq atomic.Uint64 // Replica.Mixed
+	stale    atomic.Bool   // read-only exports may read the image
+	shown    atomic.Bool   // this server has a copy to export
+	alone    atomic.Bool   // no other server could serve a read
+	split    atomic.Bool   // this server knows of a split brain
+	epoch    atomic.Pointer[record.Epoch]
+	vow      atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
+	uuid     atomic.Pointer[record.VolumeID]
+	history  atomic.Pointer[[]wire.EpochStart]
+	back     atomic.Pointer[writers.Back] // the pending rollback, or nil
 	// mixed is incremented whenever the image stops being the state after a prefix of the log. Reads in
 	// flight are then repeated.
 	mixed  atomic.Uint64
@@ -74,22 +74,22 @@ type published struct {
 
 // copying compares and copies images, here and for other servers.
 type copying struct {
-	extents resync.Answers // the master's replies to the copier and to verify
-	copier  *resync.Copier
-	answer  *resync.Answerer
-	mender  *resync.Mender
-	works   resync.Works
+	extents  resync.Answers // the master's replies to the copier and to verify
+	copier   *resync.Copier
+	answer   *resync.Answerer
+	repairer *resync.Mender
+	works    resync.Works
 	// initializing is held while an operator's init prepares the image.
 	initializing sync.Mutex
-	filled       atomic.Bool // initializing is held, so the content is incomplete
+	loading      atomic.Bool // initializing is held, so the content is incomplete
 }
 
 // watching holds the data for the status, the metrics and the log.
 type watching struct {
-	finding finding
-	ages    ages
-	times   *times
-	blind   unreadable
-	lines   loglimit.Lines // of the log, and of the recent events
-	waits   waits
+	finding    finding
+	ages       ages
+	times      *times
+	readErrors unreadable
+	lines      loglimit.Lines // of the log, and of the recent events
+	waits      waits
 }

@@ -46,14 +46,14 @@ func (s *Server) volumesNow() *volumeSet {
 // all returns the current volumes.
 func (s *Server) all() []*Volume { return s.volumesNow().list }
 
-// openLate retries opening v's image until it succeeds or ctx ends. Each volume has its own goroutine,
+// retryOpen retries opening v's image until it succeeds or ctx ends. Each volume has its own goroutine,
 // because opening a device may hang.
-func (s *Server) openLate(ctx context.Context, v *Volume) {
-	for wait := lateMin; clock.Sleep(ctx, wait); wait = min(2*wait, lateMax) {
+func (s *Server) retryOpen(ctx context.Context, v *Volume) {
+	for wait := reopenMin; clock.Sleep(ctx, wait); wait = min(2*wait, reopenMax) {
 		again, broken := v.reopen()
 		if broken != nil {
 			why := broken.what + ": " + broken.err.Error()
-			v.late.Store(&why)
+			v.openErr.Store(&why)
 			continue
 		}
 		if !s.exchange(ctx, v, again) {
@@ -61,7 +61,7 @@ func (s *Server) openLate(ctx context.Context, v *Volume) {
 			return
 		}
 		again.logr.Info("image could be opened; the volume takes part now", "image", v.opt.Image)
-		again.happened(client.StateChange{Kind: client.EventRecovered, Text: "the image could be opened; the volume takes part here again"})
+		again.emit(client.StateChange{Kind: client.EventRecovered, Text: "the image could be opened; the volume takes part here again"})
 		v.stop(true)
 		return
 	}
@@ -96,16 +96,16 @@ func (s *Server) replace(v, again *Volume) peer.Volume {
 	list[slices.Index(list, v)] = again
 	s.set.Store(newVolumeSet(list))
 	again.start()
-	return linked{again}
+	return peerAdapter{again}
 }
 
-// endLate prevents further volumes from being opened. It does not wait for a hung device.
-func (s *Server) endLate() {
-	if s.quitLate == nil {
+// stopOpening prevents further volumes from being opened. It does not wait for a hung device.
+func (s *Server) stopOpening() {
+	if s.stopRunning == nil {
 		return
 	}
 	s.links.Exchange(func() peer.Volume {
-		s.quitLate()
+		s.stopRunning()
 		return nil
 	})
 }

@@ -32,8 +32,8 @@ func (s *Server) openCopy(v *Volume) {
 		for _, l := range s.links.Up() { // peers are waiting for replies to messages that the old volume dropped
 			l.Close("a witness became a copy here")
 		}
-		if again != nil && again.late.Load() != nil {
-			s.openLate(s.late, again)
+		if again != nil && again.openErr.Load() != nil {
+			s.retryOpen(s.running, again)
 		}
 	})
 }
@@ -43,7 +43,7 @@ func (s *Server) openCopy(v *Volume) {
 func (s *Server) replaceWitness(v *Volume) *Volume {
 	var again *Volume
 	s.links.Exchange(func() peer.Volume {
-		if s.late.Err() != nil || !slices.Contains(s.all(), v) {
+		if s.running.Err() != nil || !slices.Contains(s.all(), v) {
 			return nil
 		}
 		v.stop(true)

@@ -89,7 +89,7 @@ func (d *Door) listBookmarks(w http.ResponseWriter, r *http.Request, v *blockrep
 	}
 	if r.URL.Query().Has(blockrepl.OwnOnly) {
 		if seq, err := strconv.ParseUint(r.URL.Query().Get(blockrepl.Behind), 10, 64); err == nil {
-			v.Catch(r.Context(), record.Seq(seq))
+			v.AwaitApplied(r.Context(), record.Seq(seq))
 		}
 		list := v.OwnBookmarks()
 		list.Moment = v.OwnMoment(at)

@@ -175,7 +175,7 @@ func (d *Door) find(w http.ResponseWriter, r *http.Request) *blockrepl.Volume {
 	}
 	e := client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("server %s has no volume %q", d.server.ID(), name), Next: "its volumes are: " + strings.Join(names, ", ")}
 	if q := r.URL.Query(); !q.Has(passed) && !q.Has(sought) {
-		if has, ok := d.server.Lives().Holder(r.Context(), name, false); ok {
+		if has, ok := d.server.Lifecycle().Holder(r.Context(), name, false); ok {
 			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
 		}
 	}

@@ -37,7 +37,7 @@ func (d *Door) seek(w http.ResponseWriter, r *http.Request, mark string, body []
 	if d.server.Volume(name) != nil || q.Has(passed) || q.Has(sought) {
 		return false
 	}
-	to, ok := d.server.Lives().Holder(r.Context(), name, false)
+	to, ok := d.server.Lifecycle().Holder(r.Context(), name, false)
 	if ok {
 		q.Set(mark, d.server.ID().String())
 		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")

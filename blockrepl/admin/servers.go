@@ -25,7 +25,7 @@ func (d *Door) serverCommands() {
 		if err != nil {
 			err = fmt.Errorf("%w: %w", blockrepl.ErrBadRequest, err)
 		} else {
-			err = d.server.HearJoined(list)
+			err = d.server.MergeJoined(list)
 		}
 		if err != nil {
 			refuseVolume(w, err)

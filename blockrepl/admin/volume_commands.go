@@ -39,7 +39,7 @@ func (d *Door) volumeCommands() {
 	cluster(d, "create", d.create, nil)
 	isHere := func(name string) bool { return d.server.Volume(name) != nil }
 	cluster(d, "remove", d.remove, func(name string) bool {
-		return isHere(name) || strings.Contains(name, "~") && d.server.Lives().Keeps(name)
+		return isHere(name) || strings.Contains(name, "~") && d.server.Lifecycle().Keeps(name)
 	})
 	cluster(d, "rename", d.rename, isHere)
 	createPartial := clusterHandler(d, "clone", d.createPartial, isHere)
@@ -52,9 +52,9 @@ func (d *Door) volumeCommands() {
 		}
 	})
 	cluster(d, "fill", d.copyPart, isHere)
-	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lives().Restores(context.Background(), name) })
+	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lifecycle().Restores(context.Background(), name) })
 	cluster(d, "part", func(ctx context.Context, name string, q lifecycle.Request) (lifecycle.Answer, error) {
-		return d.server.Lives().Part(ctx, name, &q)
+		return d.server.Lifecycle().Part(ctx, name, &q)
 	}, nil)
 }
 
@@ -73,7 +73,7 @@ func clusterHandler[Request, Report any](d *Door, what string, do func(context.C
 			err = readBody(bytes.NewReader(body), &q)
 		}
 		if err == nil && has != nil && !has(name) && !r.URL.Query().Has(passed) {
-			if to, ok := d.server.Lives().Holder(r.Context(), name, what == "restore" || strings.Contains(name, "~")); ok {
+			if to, ok := d.server.Lifecycle().Holder(r.Context(), name, what == "restore" || strings.Contains(name, "~")); ok {
 				d.pass(w, r, to, r.URL.Path+"?"+passed+"="+d.server.ID().String(), body, "")
 				return
 			}
@@ -240,9 +240,9 @@ func volumeOptions(name string, q *client.CreateRequest) (o blockrepl.VolumeOpti
 }
 
 func (d *Door) remove(ctx context.Context, name string, q client.RemoveRequest) (out client.RemoveReport, err error) {
-	remove := d.server.Lives().Remove
+	remove := d.server.Lifecycle().Remove
 	if q.Copy {
-		remove = d.server.Lives().RemoveCopy
+		remove = d.server.Lifecycle().RemoveCopy
 	}
 	kept, err := remove(ctx, name, q.Force)
 	if err != nil {
@@ -261,7 +261,7 @@ func (d *Door) rename(ctx context.Context, name string, q client.RenameRequest) 
 }
 
 func (d *Door) restore(ctx context.Context, name string, _ client.RestoreRequest) (out client.RestoreReport, err error) {
-	plain, err := d.server.Lives().Restore(ctx, name)
+	plain, err := d.server.Lifecycle().Restore(ctx, name)
 	return client.RestoreReport{Volume: plain}, err
 }
 
@@ -278,7 +278,7 @@ func (d *Door) volumeList(ctx context.Context) client.VolumeList {
 		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
 			InSync: []string{}, Members: names(u.State.MemberIDs())})
 	}
-	for _, e := range d.server.Lives().Removed() {
+	for _, e := range d.server.Lifecycle().Removed() {
 		list.Removed = append(list.Removed, client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds())})
 	}
 	sortVolumes(&list)

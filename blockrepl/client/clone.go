@@ -16,13 +16,13 @@ const PartialSuffix = ".partial"
 
 // CloneRequest is the body of POST /v1/volumes/{name}/clone.
 type CloneRequest struct {
-	At string `json:"at"` // as BookmarkList.Find has it
+	At string `json:"at"` // a bookmark or moment; see BookmarkList.Find
 	To string `json:"to"` // the new volume's name
 	// Servers, Witnesses and Async are as in CreateRequest, and default to those of the source.
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
-	Force     bool     `json:"force,omitempty"` // although a file system lacks space for all of it
+	Force     bool     `json:"force,omitempty"` // skip the free-space check
 	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 }
@@ -44,20 +44,20 @@ type CloneReport struct {
 type FillRequest struct {
 	Source string `json:"source"`
 	Seq    uint64 `json:"seq"` // of the bookmark
-	// Servers have what the source held then.
+	// Servers can read the source at that number.
 	Servers []string `json:"servers"`
 	Offset  int64    `json:"offset"`
 }
 
-// FillReport is its answer. Everything below Next is there.
+// FillReport answers a FillRequest. All bytes below Next have been copied.
 type FillReport struct {
 	Next int64 `json:"next"`
 }
 
-// CloneError ends a clone that has begun. The same Clone goes on with it; to remove the volume Partial ends it.
+// CloneError reports an unfinished clone. Repeat Clone to resume it, or remove the volume Partial to abandon it.
 type CloneError struct {
 	Partial string
-	Copied  bool // all is there, but the volume cannot have its name yet
+	Copied  bool // only the rename failed
 	Err     error
 }
 
@@ -69,7 +69,7 @@ func (e *CloneError) Error() string {
 	return fmt.Sprintf("volume %s is not whole: %v", e.Partial, e.Err)
 }
 
-// Unwrap gives the reason.
+// Unwrap returns the reason.
 func (e *CloneError) Unwrap() error { return e.Err }
 
 // CloneUpdate is one line of the answer to POST /v1/volumes/{name}/clone?wait, which runs the whole

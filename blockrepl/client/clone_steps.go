@@ -12,7 +12,7 @@ import (
 // Does: requests the remaining steps one by one. Goes to: the servers of the new volume.
 
 func (c *Client) cloneInSteps(ctx context.Context, r CloneReport, progress func(WorkStatus)) (CloneReport, error) {
-	if err := c.fill(ctx, &r, progress); err != nil {
+	if err := c.copyParts(ctx, &r, progress); err != nil {
 		return r, &CloneError{r.Partial, false, err}
 	}
 	if err := c.beginHistory(ctx, &r); err != nil {
@@ -40,8 +40,8 @@ func (c *Client) beginHistory(ctx context.Context, r *CloneReport) (err error) {
 	return fmt.Errorf("begin its history: %w", err)
 }
 
-// fill requests parts until the copy is complete or all servers have failed in a row.
-func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkStatus)) error {
+// copyParts requests parts until the copy is complete or all servers have failed in a row.
+func (c *Client) copyParts(ctx context.Context, r *CloneReport, progress func(WorkStatus)) error {
 	began, total := time.Now(), r.Bookmark.SizeBytes
 	if len(r.Servers) == 0 {
 		return errors.New("no server has a copy of it yet")
@@ -60,7 +60,7 @@ func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkSta
 			}
 			server = (server + 1) % len(r.Servers)
 			select {
-			case <-time.After(fillAgain):
+			case <-time.After(copyRetry):
 			case <-ctx.Done():
 				return err
 			}
@@ -75,5 +75,5 @@ func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkSta
 	return nil
 }
 
-// fillAgain is the pause before the next server takes over.
-const fillAgain = time.Second
+// copyRetry is the pause before the next server takes over.
+const copyRetry = time.Second

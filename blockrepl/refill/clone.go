@@ -81,10 +81,10 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 	if r.HistorySeconds, err = historyOf(ctx, v, q.HistorySeconds); err != nil {
 		return r, err
 	}
-	if err := s.server.Lives().Free(q.To, record.VolumeID{}); err != nil {
+	if err := s.server.Lifecycle().Free(q.To, record.VolumeID{}); err != nil {
 		return r, err
 	}
-	if at, there := s.server.Lives().Holder(ctx, q.To, false); there {
+	if at, there := s.server.Lifecycle().Holder(ctx, q.To, false); there {
 		return r, fmt.Errorf("%w: server %v has %s", blockrepl.ErrExists, at, q.To)
 	}
 	if p := s.server.Volume(r.Partial); p != nil && p.Size() != r.Bookmark.SizeBytes {
@@ -95,7 +95,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 		r.Servers = copiesOf(&view)
 		return r, err
 	}
-	if at, there := s.server.Lives().Holder(ctx, r.Partial, false); there {
+	if at, there := s.server.Lifecycle().Holder(ctx, r.Partial, false); there {
 		r.Servers = []string{at.String()}
 		return r, nil
 	}

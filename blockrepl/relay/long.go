@@ -18,9 +18,9 @@ import (
 // Comes from: a relayed command that may take hours, such as a restore. Does: runs it as a long call, which
 // the caller polls. Goes to: relay.go, as ordinary requests.
 //
-//	POST /v1/…?errand=NAME     is answered, or 202: it goes on
-//	GET /v1/errands/NAME       the same, again and again, also over another link
-//	DELETE /v1/errands/NAME    nobody waits for it any more; there is no answer
+//	POST /v1/…?errand=NAME     returns the answer, or 202 if still running
+//	GET /v1/errands/NAME       polls likewise, over any link
+//	DELETE /v1/errands/NAME    cancels the call; not answered
 //
 // An older server ignores the name, and answers within askTimeout or not at all.
 

@@ -102,11 +102,11 @@ func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
 	}
 }
 
-// findWait bounds the look for a volume.
+// findWait bounds the search for a volume.
 const findWait = 30 * time.Second
 
-// findVolume reports whether the cluster has the volume. Where the asked server has no copy, one that has is asked
-// from now on.
+// findVolume reports whether the cluster has the volume. If the server has no copy, it redirects a to
+// one that does.
 func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	ctx, cancel := context.WithTimeout(c.Context, findWait)
 	defer cancel()
@@ -130,7 +130,7 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	return true, nil
 }
 
-// createRestored makes a volume of the size that it had, if the archive has what is wanted.
+// createRestored creates a volume of the archived size, provided that the archive has the requested state.
 func createRestored(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest) error {
 	ctx, stop := term.Interruptible(c.Context)
 	defer stop()

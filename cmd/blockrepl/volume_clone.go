@@ -37,7 +37,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "witness", Usage: "beside --servers: these `IDS` vote and hold no data"},
 			&cli.StringFlag{Name: "async", Usage: "beside --servers: a copy on these `IDS`, too, for which no write waits"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h, or off (default: as VOLUME)"},
-			&cli.BoolFlag{Name: "force", Usage: "although a file system lacks space for all of it"},
+			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has less free space than its size"},
 		), 7*24*time.Hour),
 		Action: volumeClone,
 	}
@@ -91,7 +91,7 @@ func volumeClone(c *cli.Context) error {
 	f := asFailure(half.Err)
 	next := fmt.Sprintf("type the same command again to go on, or give it up: blockrepl volume remove %s", half.Partial)
 	if half.Copied {
-		next = fmt.Sprintf("when that is mended: blockrepl volume rename %s %s", half.Partial, q.To)
+		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)
 	}
 	return &term.Failure{Code: f.Code, Err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.Err}), Next: next}
 }

@@ -57,7 +57,7 @@ func (s *schedule) readBookmarks() {
 	for _, m := range w.copies() {
 		v := m.process().srv.Volume(volumeName)
 		for _, b := range v.Bookmarks() {
-			got, err := readBookmark(v.Look(context.Background(), b))
+			got, err := readBookmark(v.LookAt(context.Background(), b.Seq))
 			if errors.Is(err, past.ErrLost) {
 				continue
 			}

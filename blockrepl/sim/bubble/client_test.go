@@ -292,7 +292,7 @@ func (a *attached) answer(o *operation, err error) {
 			close(o.done)
 		} else if err != nil {
 			c.w.history.refused(o)
-			c.w.tell("client %d: operation %d is refused by %s: %v", c.i, o.id, a.p.m.name, err)
+			c.w.tracef("client %d: operation %d is refused by %s: %v", c.i, o.id, a.p.m.name, err)
 			c.w.refuse(err)
 		}
 		return

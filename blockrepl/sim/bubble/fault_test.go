@@ -57,7 +57,7 @@ func (s *schedule) pause(m *machine, least time.Duration) {
 	s.later.Go(func() {
 		time.Sleep(d)
 		p.resume()
-		s.w.tell("%s wakes up", m.name)
+		s.w.tracef("%s wakes up", m.name)
 	})
 }
 
@@ -108,7 +108,7 @@ func (s *schedule) fault(name string) {
 		}
 	}
 	s.met(name, m)
-	w.tell("fault: %s at %s, %s", name, m.name, other.name)
+	w.tracef("fault: %s at %s, %s", name, m.name, other.name)
 	switch name {
 	case "kill":
 		s.back(m)
@@ -177,7 +177,7 @@ func (s *schedule) fault(name string) {
 			w.net.setDamage(0)
 		})
 	case "wall":
-		w.tell("the clock on the wall of %s jumps", m.name)
+		w.tracef("the clock on the wall of %s jumps", m.name)
 		m.wall.Store(r.Int64N(int64(2*365*24*time.Hour)) - int64(365*24*time.Hour))
 	case "journal error", "image error", "journal full", "image full":
 		f := &fault{place: "journal", after: r.IntN(30), times: 1 + r.IntN(3), err: syscall.EIO}

@@ -116,13 +116,13 @@ func (m *machine) start(prepare func(*process)) error {
 		if p.dead() {
 			m.mem = p.left
 		}
-		m.w.tell("%s does not start: %v", m.name, err)
+		m.w.tracef("%s does not start: %v", m.name, err)
 		return err
 	}
 	p.srv = srv
 	p.disk.slow.Store(int64(m.w.slow))
 	m.proc = p
-	m.w.tell("%s started", m.name)
+	m.w.tracef("%s started", m.name)
 	return nil
 }
 
@@ -195,7 +195,7 @@ func (p *process) die(keep int, silent bool) {
 		p.left = p.disk.cut(keep, rng)
 		close(p.gone)
 		p.resume()
-		m.w.tell("%s dies; %d%% of what was not synced is kept", m.name, keep)
+		m.w.tracef("%s dies; %d%% of what was not synced is kept", m.name, keep)
 	})
 }
 
@@ -263,7 +263,7 @@ func (m *machine) stop(handover bool) error {
 	}
 	p.closing <- struct{}{}
 	defer func() { <-p.closing }()
-	m.w.tell("%s stops, handover %v", m.name, handover)
+	m.w.tracef("%s stops, handover %v", m.name, handover)
 	p.awake()
 	p.evict()
 	err := p.srv.Stop(context.Background(), handover)

@@ -116,10 +116,10 @@ func (o *operator) end() {
 
 // run gives a command in the background.
 func (o *operator) run(m *machine, what string, body any, after func()) {
-	o.w.tell("operator: %s at %s %+v", what, m.name, body)
+	o.w.tracef("operator: %s at %s %+v", what, m.name, body)
 	o.wg.Go(func() {
 		err := m.command(what, body, nil)
-		o.w.tell("operator: %s at %s: %v", what, m.name, err)
+		o.w.tracef("operator: %s at %s: %v", what, m.name, err)
 		if after != nil {
 			after()
 		}
@@ -329,7 +329,7 @@ func (o *operator) obey() {
 			continue
 		}
 		delete(o.said, m)
-		o.w.tell("operator reads at %s: %s, %s; next: %s", m.name, st.State, st.Reason, st.Next)
+		o.w.tracef("operator reads at %s: %s, %s; next: %s", m.name, st.State, st.Reason, st.Next)
 		o.do(m, &st, &v)
 		o.finish()
 		return // one thing at a time
@@ -413,7 +413,7 @@ func (o *operator) replace(master, by *machine) {
 // letGo forgets a server, with the flag where the refusal names it and what that asserts is so.
 func (o *operator) letGo(at *machine, lost string) {
 	err := at.command("forget", client.ForgetRequest{Server: lost}, nil)
-	o.w.tell("operator: forget %s at %s: %v", lost, at.name, err)
+	o.w.tracef("operator: forget %s at %s: %v", lost, at.name, err)
 	if e, ok := errors.AsType[commandError](err); !ok || e.Needs != "--force" {
 		return
 	}
@@ -422,7 +422,7 @@ func (o *operator) letGo(at *machine, lost string) {
 	}
 	o.bar(o.w.machine(lost))
 	err = at.command("forget", client.ForgetRequest{Server: lost, Force: true}, nil)
-	o.w.tell("operator: forget %s at %s --force: %v", lost, at.name, err)
+	o.w.tracef("operator: forget %s at %s --force: %v", lost, at.name, err)
 }
 
 // deciding reports whether the servers may still get on by themselves.

@@ -110,7 +110,7 @@ func TestSlaveWithAFailedDiskLeavesAndSaysWhy(t *testing.T) {
 					st, ok := b.status()
 					return ok && st.State == client.StateFailed && st.Durable == durable
 				})
-				w.tell("open %d", len(open))
+				w.tracef("open %d", len(open))
 				if st, _ := a.status(); len(st.InSync) == 3 {
 					w.forget(a, b)
 				}
@@ -175,7 +175,7 @@ func TestEachCallOfADiskMayFail(t *testing.T) {
 						}
 					}
 					if d.hits(ft) == 0 {
-						w.tell("the call never came")
+						w.tracef("the call never came")
 					}
 					if b.is(client.StateFailed) || d.hits(ft) > 0 {
 						b.crash(100)

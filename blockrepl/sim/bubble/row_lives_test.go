@@ -93,14 +93,14 @@ func (w *world) changeVolume(p *process, r *rand.Rand, name, to string) {
 		}
 	case 1:
 		what, do = "remove", func(ctx context.Context) error {
-			_, err := p.srv.Lives().Remove(ctx, name, true)
+			_, err := p.srv.Lifecycle().Remove(ctx, name, true)
 			return err
 		}
 	}
 	p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
-		w.tell("%s: %s %s: %v", p.m.name, name, what, do(ctx))
+		w.tracef("%s: %s %s: %v", p.m.name, name, what, do(ctx))
 	})
 }
 
@@ -116,13 +116,13 @@ func (w *world) removeOthers() {
 			if v.Name() == volumeName {
 				continue
 			}
-			if _, err := s.Lives().Remove(context.Background(), v.Name(), true); err != nil {
+			if _, err := s.Lifecycle().Remove(context.Background(), v.Name(), true); err != nil {
 				w.errorf("remove %s: %v", v.Name(), err)
 			}
 		}
 	}
 	for _, s := range servers {
-		s.Lives().Expire(context.Background(), lifecycle.RemovedKept)
+		s.Lifecycle().Expire(context.Background(), lifecycle.RemovedKept)
 	}
 	time.Sleep(10 * time.Second) // for words that are still to be heard
 }

@@ -282,7 +282,7 @@ func TestDamagedFramesCloseTheLinkAndNothingElse(t *testing.T) {
 				flaps += int(p.LinkFlaps)
 			}
 		}
-		w.tell("%d flips, %d links down, %d flaps", flips, downs, flaps)
+		w.tracef("%d flips, %d links down, %d flaps", flips, downs, flaps)
 		if flips < 5 || max(downs, flaps) < flips/2 { // of the log's lines some may be left out
 			w.errorf("%d bits were flipped and %d links closed, %d soon after they were up", flips, downs, flaps)
 		}
@@ -337,7 +337,7 @@ func TestAThousandConnectsAMinuteFromAStrangerCostNoLogLine(t *testing.T) {
 				w.fatalf("dial %d: %v", i, err)
 			}
 			if _, err := conn.Write([]byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")); err != nil {
-				w.tell("write %d: %v", i, err)
+				w.tracef("write %d: %v", i, err)
 			}
 			time.Sleep(60 * time.Millisecond)
 			if err := conn.Close(); err != nil {

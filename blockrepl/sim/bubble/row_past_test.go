@@ -101,7 +101,7 @@ func TestServerWithoutItsPastIsResynced(t *testing.T) {
 				w.stays("b is not believed", 5*time.Second, func() bool {
 					st, _ := a.status()
 					own, ok := b.status()
-					w.tell("b is %s: %s; a says: %s", own.State, own.Reason, st.Reason)
+					w.tracef("b is %s: %s; a says: %s", own.State, own.Reason, st.Reason)
 					return ok && own.State == lost.itself && st.State == client.StateSuspended &&
 						strings.Contains(st.Reason, lost.why) && strings.Contains(st.Next, "forget vol0 b")
 				})
@@ -325,7 +325,7 @@ func TestTailThatVanishedSilentlyIsFoundOut(t *testing.T) {
 				damage(w, a, record.Seq(st.Last))
 				for _, m := range w.machines {
 					if err := m.boot(); err != nil {
-						w.tell("%s refuses to start: %v", m.name, err)
+						w.tracef("%s refuses to start: %v", m.name, err)
 					}
 				}
 				if a.process() == nil {

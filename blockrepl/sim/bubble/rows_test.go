@@ -114,7 +114,7 @@ func (w *world) stays(what string, d time.Duration, ok func() bool) {
 
 // order gives a command that must succeed.
 func (w *world) order(m *machine, what string, body, answer any) {
-	w.tell("operator: %s at %s %+v", what, m.name, body)
+	w.tracef("operator: %s at %s %+v", what, m.name, body)
 	if err := m.command(what, body, answer); err != nil {
 		w.describe()
 		w.fatalf("%s at %s: %v", what, m.name, err)

@@ -257,7 +257,7 @@ func (s *schedule) profile() {
 		s.names = append(s.names, stranded, stranded)
 	}
 	s.mark()
-	w.tell("witness %t, bookmarks %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.marked, len(w.machines), w.volume.Shared,
+	w.tracef("witness %t, bookmarks %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.marked, len(w.machines), w.volume.Shared,
 		w.volume.OnDegraded, w.slow, w.memTable, w.large, w.volume.Keep, w.net.delay, s.patient, s.op.careless, s.names)
 }
 
@@ -284,7 +284,7 @@ func (s *schedule) faults() {
 // calm ends the faults and has the operator do what status says until all are healthy.
 func (s *schedule) calm() {
 	w := s.w
-	w.tell("calm")
+	w.tracef("calm")
 	w.net.heal()
 	w.net.setDelay(time.Millisecond)
 	for _, m := range w.machines {

@@ -27,7 +27,7 @@ func (s *schedule) strand(m *machine, long time.Duration) {
 		said = ""
 		turn++
 		list := sim.Here(v.Next)
-		w.tell("who is cut off with %s reads: %s, %s; next: %s", m.name, st.State, st.Reason, st.Next)
+		w.tracef("who is cut off with %s reads: %s, %s; next: %s", m.name, st.State, st.Reason, st.Next)
 		s.hit("obeyed where cut off", 1)
 		if k := turn % (len(list) + 1); k < len(list) {
 			s.op.literally(m, &list[k])

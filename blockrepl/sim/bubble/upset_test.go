@@ -49,7 +49,7 @@ func (s *schedule) upset(name string, m *machine) {
 		return // verify mends a slave's
 	}
 	s.met(name, m)
-	w.tell("fault: %s at %s", name, m.name)
+	w.tracef("fault: %s at %s", name, m.name)
 	switch name {
 	case "data lost":
 		m.crash(r.IntN(100))
@@ -83,7 +83,7 @@ func (s *schedule) start(m *machine) {
 	if err == nil {
 		return
 	}
-	s.w.tell("%s begins anew", m.name)
+	s.w.tracef("%s begins anew", m.name)
 	m.forgets(vfs.NewCrashableMem())
 	if err := m.boot(); err != nil {
 		s.w.fatalf("%s does not start on an empty disk: %v", m.name, err)
@@ -143,7 +143,7 @@ func (s *schedule) rotJournal(m *machine, r *rand.Rand) {
 	seq := record.Seq(st.Last - uint64(r.IntN(int(min(st.Last-first, 40)))))
 	m.damaged.Store(true)
 	if err := flipRecord(s.w, m, seq, ".log"); err != nil {
-		s.w.tell("no bit of record %d flips: %v", seq, err)
+		s.w.tracef("no bit of record %d flips: %v", seq, err)
 		return
 	}
 	m.rotten = append(m.rotten, seq)
@@ -172,14 +172,14 @@ func (s *schedule) rotImage(m *machine, r *rand.Rand) {
 	for range 1 + r.IntN(3) {
 		at := r.Int64N(sectors * sector)
 		if n, err := f.ReadAt(b[:], at); n == 0 {
-			w.tell("nothing to flip at %d: %v", at, err)
+			w.tracef("nothing to flip at %d: %v", at, err)
 			continue
 		}
 		b[0] ^= 1 << r.IntN(8)
 		if _, err := f.WriteAt(b[:], at); err != nil {
 			w.fatalf("%v", err)
 		}
-		w.tell("a bit of the image of %s flips at %d", m.name, at)
+		w.tracef("a bit of the image of %s flips at %d", m.name, at)
 	}
 	if err := f.Close(); err != nil {
 		w.fatalf("%v", err)
@@ -190,7 +190,7 @@ func (s *schedule) rotImage(m *machine, r *rand.Rand) {
 		st, ok := m.status()
 		if ok && st.Role == "slave" && (st.State == client.StateHealthy || st.State == client.StateDegraded) {
 			err := m.command("verify", client.VerifyRequest{Repair: true}, &rep)
-			w.tell("operator: verify at %s: %v, %d bytes differ", m.name, err, rep.DifferentBytes)
+			w.tracef("operator: verify at %s: %v, %d bytes differ", m.name, err, rep.DifferentBytes)
 			if err == nil {
 				return true
 			}
@@ -231,7 +231,7 @@ func flipRecord(w *world, m *machine, seq record.Seq, ext string) error {
 		if _, err := f.WriteAt([]byte{b[at] ^ 4}, int64(at)); err != nil {
 			return err
 		}
-		w.tell("a bit of record %d flipped in %s of %s", seq, name, m.name)
+		w.tracef("a bit of record %d flipped in %s of %s", seq, name, m.name)
 		return f.Close()
 	}
 	return fmt.Errorf("record %d is in no file of %s: %w", seq, m.name, fs.ErrNotExist)

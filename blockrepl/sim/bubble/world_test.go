@@ -108,7 +108,7 @@ var errGiveUp = errors.New("give up")
 
 func (w *world) errorf(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	w.tell("FAILED: %s", text)
+	w.tracef("FAILED: %s", text)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.failed = append(w.failed, text)
@@ -133,8 +133,8 @@ func (w *world) report(t *testing.T) {
 	t.Errorf("seed %d:\n%s\n--- what happened last\n%s", w.seed, strings.Join(w.failed, "\n"), strings.Join(shown, "\n"))
 }
 
-// tell notes what happened.
-func (w *world) tell(format string, args ...any) {
+// tracef notes what happened.
+func (w *world) tracef(format string, args ...any) {
 	line := fmt.Sprintf("%12.6f ", time.Since(w.begin).Seconds()) + fmt.Sprintf(format, args...)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -163,7 +163,7 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 		fmt.Fprintf(&b, " %s=%v", a.Key, a.Value)
 		return true
 	})
-	h.w.tell("%s", b.String())
+	h.w.tracef("%s", b.String())
 	h.w.mu.Lock()
 	defer h.w.mu.Unlock()
 	h.w.logs[h.name+": "+r.Message]++
@@ -277,14 +277,14 @@ func (w *world) describe() {
 	for _, m := range w.machines {
 		st, ok := m.status()
 		if !ok {
-			w.tell("%s: off", m.name)
+			w.tracef("%s: off", m.name)
 			continue
 		}
-		w.tell("%s: %s %s: %s; next: %s", m.name, st.Role, st.State, st.Reason, st.Next)
-		w.tell("%s: epoch %s master %s in sync %v, first %d checkpoint %d applied %d committed %d durable %d last %d",
+		w.tracef("%s: %s %s: %s; next: %s", m.name, st.Role, st.State, st.Reason, st.Next)
+		w.tracef("%s: epoch %s master %s in sync %v, first %d checkpoint %d applied %d committed %d durable %d last %d",
 			m.name, st.Epoch, st.Master, st.InSync, st.FirstKept, st.Checkpoint, st.Applied, st.Committed, st.Durable, st.Last)
 		for _, p := range st.Peers {
-			w.tell("%s:   peer %s %s: %s; durable %d applied %d", m.name, p.Server, p.State, p.Reason, p.Durable, p.Applied)
+			w.tracef("%s:   peer %s %s: %s; durable %d applied %d", m.name, p.Server, p.State, p.Reason, p.Durable, p.Applied)
 		}
 	}
 }
@@ -310,7 +310,7 @@ func (w *world) equal() {
 			w.errorf("read the image of %s: %v", m.name, err)
 			continue
 		}
-		b = append(b, make([]byte, max(0, sectorsMost*sector-len(b)))...)
+		b = append(b, make([]byte, max(0, sectorsMost*sector-len(b), int(w.volume.Size)-len(b)))...)
 		if first == nil {
 			first = b
 		}
