@@ -2,7 +2,6 @@ package overview
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -16,7 +15,7 @@ func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus
 		list = append(list, reports[i].Server)
 		answers[reports[i].Server.Server] = true
 	}
-	slices.SortFunc(list, func(a, b client.ServerStatus) int { return strings.Compare(a.Server, b.Server) })
+	slices.SortFunc(list, func(a, b client.ServerStatus) int { return client.ByNumber(a.Server, b.Server) })
 	reported := map[[2]string]bool{}
 	for i := range list {
 		s := &list[i]

@@ -15,7 +15,7 @@ func statusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",
 		Usage:     "show all servers and volumes, and what to do",
-		UsageText: "blockrepl status [VOLUME] [--admin ADDR] [--watch] [--json]",
+		UsageText: "blockrepl status [VOLUME] [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--watch] [--json]",
 		Description: `Prints a line for each server and each volume of the cluster, whichever server is asked.
 What needs you comes first, with the reason and the next command. CLIENTS names who may
 write, or counts connections. SLOWEST is the server for which writes waited longest in the
@@ -23,6 +23,9 @@ last minute, and half of them for how long.
 
 With a VOLUME it prints all that the volume's master knows, such as how far others are behind.
 With --server ID it prints what that server sees of its volumes.
+
+` + filterHelp + `
+The exit status covers the selected volumes.
 
 Volume states: healthy; degraded (clients are served, but a member is missing, or verify
 found damage in an image); catching-up (the server lacks records); resyncing (its image is
@@ -35,16 +38,17 @@ being copied); suspended (writes wait); diverged; split-brain; failed.
 EXAMPLES:
    blockrepl status
    blockrepl status vol0
+   blockrepl status --on c --state unhealthy
    blockrepl status --watch
    blockrepl status --json | jq -r '.cluster_volumes[] | .name + " " + .state'
 
 EXIT STATUS:
    0 all volumes are healthy   4 one is not   5 one is in split brain
    1 an error, or no such volume   6 the server does not answer`,
-		Flags: adminFlags(
+		Flags: adminFlags(append(filterFlags(),
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
-		),
+		)...),
 		Action: status,
 	}
 }
@@ -52,6 +56,11 @@ EXIT STATUS:
 func status(c *cli.Context) error {
 	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
 		return err
+	}
+	if sel, err := selectionOf(c); err != nil {
+		return err
+	} else if sel.filters() && c.NArg() > 0 {
+		return term.Usagef("status: name a VOLUME, or select several with --on, --state and --name, but not both")
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -73,6 +82,7 @@ func status(c *cli.Context) error {
 // statusView is a status response, for the cluster or for one server.
 type statusView struct {
 	client.ClusterStatus
+	selection
 	volume string // the requested volume; "" for all
 }
 
@@ -85,15 +95,22 @@ func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *status
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	s = &statusView{volume: c.Args().First()}
+	if s.selection, err = selectionOf(c); err != nil {
+		return s, err
+	}
 	if a.Server != "" {
 		s.Status, err = a.Status(ctx)
 	} else {
 		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume)
 	}
-	if err != nil || s.volume == "" {
+	switch {
+	case err != nil:
 		return s, err
+	case s.volume != "":
+		return s, s.narrow()
 	}
-	return s, s.narrow()
+	s.ClusterStatus = s.Select(s.filter)
+	return s, s.checkServer(s.Servers)
 }
 
 // narrow drops all volumes but the one that was asked for.

@@ -65,6 +65,11 @@ func serverLines(st *client.Status, p *page) []string {
 // head renders the summary and the table of servers.
 func (s *statusView) head(p *page) []string {
 	list := slices.Clone(s.Servers)
+	if len(list) > smallCluster && !s.all {
+		list = slices.DeleteFunc(list, func(v client.ServerStatus) bool {
+			return serverColour(&v) == term.Green && !v.Draining && v.Server != s.filter.Server
+		})
+	}
 	slices.SortStableFunc(list, func(a, b client.ServerStatus) int {
 		return cmp.Compare(serverBadness(&a), serverBadness(&b))
 	})
@@ -77,11 +82,17 @@ func (s *statusView) head(p *page) []string {
 		}
 	}
 	rows := t.Lines()
-	lines := []string{p.paint(s.summary(), term.Bold), rows[0]}
+	lines := []string{p.paint(s.summary(), term.Bold)}
+	if len(list) > 0 {
+		lines = append(lines, rows[0])
+	}
 	for i, v := range list {
 		lines = append(lines, rows[i+1])
 		lines = append(lines, p.note("  ! ", v.Reason, serverColour(&v))...)
 		lines = append(lines, p.note("    next: ", v.Next, term.Bold)...)
+	}
+	if n := len(s.Servers) - len(list); n > 0 {
+		lines = append(lines, term.Count(uint64(n), "healthy server")+"; to list them: blockrepl server list")
 	}
 	return lines
 }
@@ -95,17 +106,26 @@ func badness(s client.VolumeState) int { return slices.Index(worstFirst, volumeC
 var worstFirst = []string{term.Red, term.Yellow, term.Green}
 
 func serverRow(v *client.ServerStatus) []string {
+	if !v.Answers {
+		return []string{v.Server, serverState(v), "", "", ""}
+	}
+	return []string{v.Server, serverState(v), v.Version, freeText(v), fmt.Sprintf("%d of %d", v.Leads, v.Volumes)}
+}
+
+func serverState(v *client.ServerStatus) string {
 	switch {
 	case v.Linked:
-		return []string{v.Server, "not asked", "", "", ""}
+		return "not asked"
 	case !v.Answers:
-		return []string{v.Server, "no answer", "", "", ""}
+		return "no answer"
+	case v.Draining && v.Volumes == 0:
+		return "drained"
+	case v.Draining:
+		return "draining"
+	case v.UpSeconds == 0: // older versions do not report it
+		return "up"
 	}
-	state := "up"
-	if v.UpSeconds > 0 { // older versions do not report it
-		state += " " + term.Uptime(v.UpSeconds)
-	}
-	return []string{v.Server, state, v.Version, freeText(v), fmt.Sprintf("%d of %d", v.Leads, v.Volumes)}
+	return "up " + term.Uptime(v.UpSeconds)
 }
 
 func serverColour(v *client.ServerStatus) string {
@@ -147,6 +167,9 @@ func (s *statusView) summary() string {
 	default:
 		volumes = fmt.Sprintf("%d of %s are not healthy", ill, volumes)
 	}
+	if s.filters() {
+		return fmt.Sprintf("cluster %s: %s; selected: %s", s.Cluster, servers, volumes)
+	}
 	return fmt.Sprintf("cluster %s: %s, %s", s.Cluster, servers, volumes)
 }
 
@@ -160,13 +183,13 @@ func freeText(v *client.ServerStatus) string {
 // volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
 func (s *statusView) volumes(p *page) (lines []string) {
 	if len(s.ClusterVolumes) == 0 {
-		return []string{"to make a volume: blockrepl volume create NAME SIZE"}
+		return []string{s.noVolumes("to make a volume: blockrepl volume create NAME SIZE")}
 	}
 	groups := s.Groups(p.rates != nil)
 	t := term.NewTable(nil)
 	t.Row(p.titles()...)
 	for _, g := range groups {
-		for _, v := range g.Volumes {
+		for _, v := range g.Volumes[:s.shown(p, &g)] {
 			t.Row(p.row(v)...)
 			if p.colour {
 				t.Paint(1, volumeColour(v.State))
@@ -174,13 +197,32 @@ func (s *statusView) volumes(p *page) (lines []string) {
 		}
 	}
 	rows := t.Lines()
-	lines, rows = append(lines, rows[0]), rows[1:]
+	if len(rows) > 1 {
+		lines, rows = append(lines, rows[0]), rows[1:]
+	}
 	for _, g := range groups {
-		n := len(g.Volumes)
-		lines = append(append(lines, rows[:n]...), p.notes(&g)...)
-		rows = rows[n:]
+		n := s.shown(p, &g)
+		lines, rows = append(lines, rows[:n]...), rows[n:]
+		if n < len(g.Volumes) {
+			lines = append(lines, foldedLine(n, len(g.Volumes), g.Volumes[0].State))
+		}
+		lines = append(lines, p.notes(&g)...)
 	}
 	return lines
+}
+
+// shown returns how many volumes of a group get a row.
+func (s *statusView) shown(p *page, g *client.VolumeGroup) int {
+	n := len(g.Volumes)
+	switch {
+	case p.rates != nil: // the live view shows each volume's traffic, as far as the screen reaches
+		return n
+	case !s.foldsVolumes(len(s.ClusterVolumes), len(s.Servers), p.width), n <= rowsOfAProblem+1:
+		return n
+	case g.Reason != "" || g.Volumes[0].State != client.StateHealthy:
+		return rowsOfAProblem
+	}
+	return 0
 }
 
 // notesMax bounds the extra notes below a group of volumes.
