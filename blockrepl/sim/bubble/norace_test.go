@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// coverSeeds is how many seeds TestCoverage plays.
+	// coverSeeds is the most seeds that TestCoverage plays.
 	coverSeeds = 250
 
 	schedulesMax time.Duration = math.MaxInt64

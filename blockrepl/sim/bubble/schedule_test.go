@@ -69,6 +69,9 @@ func TestCoverage(t *testing.T) {
 	c := &campaign{t: t, began: time.Now(), hits: map[string]int{}, cover: cover{}}
 	for seed := uint64(1); seed <= coverSeeds && !t.Failed(); seed++ {
 		c.play(seed)
+		if seed >= coverSeeds/3 && len(c.cover.missing()) == 0 {
+			break // further seeds are the job of TestSchedules
+		}
 	}
 	c.end()
 	for _, name := range c.cover.missing() {
