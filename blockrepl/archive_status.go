@@ -25,10 +25,13 @@ func (v *Volume) Archived() *client.ArchiveStatus {
 	if log := v.log.Load(); log != nil {
 		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
 	}
-	end, seen := a.up.End()
+	line, seen := a.up.Line()
+	end := line.To
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st := a.status
+	st.BehindGap = st.Bases > 0 && !a.coversLocked(line)
+	st.BaseElsewhere = st.BaseElsewhere && !a.baseless.IsZero()
 	if st.Failure == "" && a.waits != "" {
 		st.Failure = "there is no new base: " + a.waits
 	}
@@ -57,16 +60,26 @@ func (a *archiver) lag(now time.Time) time.Duration {
 	if !a.used.Load() {
 		return 0
 	}
-	end, _ := a.up.End()
+	line, _ := a.up.Line()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case a.status.Bases > 0:
+	case a.coversLocked(line):
 		a.baseless = time.Time{}
 	case a.baseless.IsZero():
 		a.baseless = now
 	}
-	return a.late.update(end.Seq, archived{a.v}.Committed(), now)
+	return a.late.update(line.To.Seq, archived{a.v}.Committed(), now)
+}
+
+// baselessFor returns how long the newest records have had no usable base.
+func (a *archiver) baselessFor(now time.Time) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.baseless.IsZero() {
+		return 0
+	}
+	return now.Sub(a.baseless)
 }
 
 // resetLag resets the timers of a server that is out of sync.

@@ -64,6 +64,16 @@ type archiving struct {
 	bases chan struct{} // held while copying a base
 }
 
+// acquire waits for a turn to send or audit.
+func (s *archiving) acquire(ctx context.Context) (release func(), err error) {
+	select {
+	case s.sends <- struct{}{}:
+		return func() { <-s.sends }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 // archiver archives one volume. Its goroutine owns all fields that are neither atomic nor guarded by mu.
 type archiver struct {
 	v  *Volume
@@ -75,17 +85,15 @@ type archiver struct {
 	wanted atomic.Uint64 // trim point that the loop deferred; 0 if none
 	used   atomic.Bool   // the volume has been written to
 
-	next     time.Time  // of the next round
-	recorded int64      // Volume.recorded at the last round
-	failures int        // consecutive failed rounds
-	sends    bool       // as shown
-	had      record.Seq // the last number in the archive when bases were listed
-	listed   time.Time  // time of the last audit
+	next     time.Time // of the next round
+	recorded int64     // Volume.recorded at the last round
+	failures int       // consecutive failed rounds
+	audited  auditState
 	base     baseWork
-	bases    []archive.BaseName // as listed
 
 	mu       sync.Mutex // guards the fields below
 	status   client.ArchiveStatus
+	usable   *archive.BaseName // the last base that passed an audit; nil if objects were lost since
 	late     archiveLate
 	baseless time.Time // since when the newest records have had no usable base; zero if they have one
 	copies   bool      // a base is in progress
@@ -207,25 +215,19 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: view.Config.UUID}
 	commit := archived{a.v}.Committed()
 	end, seen := a.up.End()
-	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.listDue(now) {
+	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {
 		return nil
 	}
 	if err := a.up.Refresh(ctx); err != nil {
 		return err
 	}
-	if _, ok := a.up.Newest(a.bases); !ok {
-		a.base.newest = 0 // another server has begun a line
+	sends := a.lag(now) >= time.Duration(rank)*(archivePatience+2*a.o.Every) || a.base.copy != nil
+	a.setSending(sends)
+	// A standby also steps in if the servers before it send records but fail to make a base.
+	if !sends && (a.baselessFor(now) < time.Duration(rank)*baseRetry || !a.baseDue(now)) {
+		return a.audit(ctx, now)
 	}
-	late := a.lag(now)
-	if rank > 0 && late < time.Duration(rank)*(archivePatience+2*a.o.Every) && a.base.copy == nil {
-		a.setSending(false)
-		return a.list(ctx, now)
-	}
-	a.setSending(true)
-	if err := a.send(ctx, now); err != nil {
-		return err
-	}
-	if err := a.list(ctx, now); err != nil {
+	if err := cmp.Or(a.send(ctx, now), a.audit(ctx, now)); err != nil {
 		return err
 	}
 	return a.makeBase(ctx, now)
@@ -246,18 +248,17 @@ func (a *archiver) isUsed(ctx context.Context) bool {
 
 // send uploads all committed records.
 func (a *archiver) send(ctx context.Context, now time.Time) error {
-	select {
-	case a.v.s.archiving.sends <- struct{}{}:
-		defer func() { <-a.v.s.archiving.sends }()
-	case <-ctx.Done():
-		return ctx.Err()
+	release, err := a.v.s.archiving.acquire(ctx)
+	if err != nil {
+		return err
 	}
+	defer release()
 	gap, err := a.up.Send(ctx)
 	if gap != "" {
-		a.base.due, a.base.forced = now, true
+		a.base.notBefore = now
 		a.mu.Lock()
 		a.status.Gaps++
-		a.status.Gap, a.status.BehindGap = gap, true
+		a.status.Gap, a.usable = gap, nil
 		a.mu.Unlock()
 		a.v.PostNote(&replica.Note{Text: "the archive has a gap; a new base ends it", Args: []any{"reason", gap}, Warn: true})
 	}
@@ -265,63 +266,7 @@ func (a *archiver) send(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// list finds out which bases there are, now and then.
-func (a *archiver) list(ctx context.Context, now time.Time) error {
-	if !a.listDue(now) {
-		return nil
-	}
-	bases, err := a.up.Archive.Bases(ctx)
-	if err != nil {
-		return err
-	}
-	if a.listed = now; now.Sub(a.base.madeAt) < archiveSlowList && !slices.Contains(bases, a.base.made) {
-		bases = append(bases, a.base.made)
-	}
-	a.bases = bases
-	newest, ok := a.up.Newest(bases)
-	a.base.newest, a.base.name = newest.At.Seq, newest
-	linked, err := a.isLinked(ctx, newest, ok)
-	if err != nil {
-		return err
-	}
-	if !linked {
-		a.v.logLimited(slog.LevelWarn, "the archive has lost records; a new base makes up for them", "archive", a.o.Store.String(), "behind", uint64(newest.At.Seq))
-		a.base.due, a.base.forced = now, true
-	}
-	if a.base.due.IsZero() || ok && !a.base.forced {
-		a.base.due = time.Unix(0, newest.Time).Add(a.o.Bases) // where there is none it is past
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.status.Bases, a.status.Oldest, a.status.BehindGap = len(bases), time.Time{}, len(bases) > 0 && !(ok && linked)
-	for _, b := range bases {
-		if at := time.Unix(0, b.Time).UTC(); a.status.Oldest.IsZero() || at.Before(a.status.Oldest) {
-			a.status.Oldest = at
-		}
-	}
-	return nil
-}
-
-// isLinked reports whether what was the newest state at the last look can be restored from the newest base. The server
-// that sends looks.
-func (a *archiver) isLinked(ctx context.Context, newest archive.BaseName, ok bool) (bool, error) {
-	upto := a.had
-	end, _ := a.up.End()
-	a.had = end.Seq
-	if !ok || !a.sends || upto <= newest.At.Seq || upto > end.Seq {
-		return true, nil
-	}
-	return a.up.Archive.IsLinked(ctx, newest, upto)
-}
-
-func (a *archiver) listDue(now time.Time) bool {
-	return a.base.newest == 0 || now.Sub(a.listed) >= min(cmp.Or(a.o.audit, archiveAudit), a.o.Bases)
-}
-
-func (a *archiver) baseDue(now time.Time) bool { return a.base.due.IsZero() || !now.Before(a.base.due) }
-
 func (a *archiver) setSending(sends bool) {
-	a.sends = sends
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.status.Sends = sends

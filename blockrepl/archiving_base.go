@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/archive"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: each round of the sending server. Does: makes a base in the background when one is due. Goes
@@ -14,20 +13,27 @@ import (
 
 // baseWork is the schedule and state of a volume's bases.
 type baseWork struct {
-	due    time.Time  // zero if unknown
-	forced bool       // whenever the last one was: what the archive had was no longer of the volume's past
-	newest record.Seq // the last number of which there is one; 0: list them
-	name   archive.BaseName
-	made   archive.BaseName // by this server
-	madeAt time.Time
-	mixed  uint64 // Volume.mixed at this server's last base
-	known  bool   // mixed is valid
-	began  uint64 // Volume.mixed at the start of the base in progress
-	copy   *archive.Copy
-	copied chan error         // capacity 1; nil after the result is received
-	cancel context.CancelFunc // stops the copy
-	failed error              // error of the last attempt
-	tries  int                // consecutive failed attempts
+	notBefore time.Time        // end of the backoff
+	made      archive.BaseName // by this server
+	madeAt    time.Time
+	mixed     uint64 // Volume.mixed at this server's last base
+	known     bool   // mixed is valid
+	began     uint64 // Volume.mixed at the start of the base in progress
+	copy      *archive.Copy
+	copied    chan error         // capacity 1; nil after the result is received
+	cancel    context.CancelFunc // stops the copy
+	failed    error              // error of the last attempt
+	tries     int                // consecutive failed attempts
+}
+
+// baseDue reports whether the newest records have no usable base, or only an old one.
+func (a *archiver) baseDue(now time.Time) bool {
+	if s := a.audited.suspect; now.Before(a.base.notBefore) || s != nil && !s.confirmed {
+		return false
+	}
+	base, ok := a.usableBase()
+	end, _ := a.up.End()
+	return !ok || end.Pos != base.At && now.Sub(time.Unix(0, base.Time)) >= a.o.Bases
 }
 
 // makeBase starts a base that is due, or publishes one whose copy has finished.
@@ -37,13 +43,9 @@ func (a *archiver) makeBase(ctx context.Context, now time.Time) error {
 		if !a.baseDue(now) {
 			return nil
 		}
-		a.base.newest = 0
-		if err := a.list(ctx, now); err != nil || !a.baseDue(now) { // another server has made one
-			return err
-		}
-		if end, _ := a.up.End(); end.Seq == b.newest && !b.forced { // nothing has changed since
-			if whole, err := a.up.Archive.IsWhole(ctx, b.name); whole || err != nil {
-				b.due = now.Add(a.o.Bases)
+		if !a.audited.time.Equal(now) {
+			a.audited.time = time.Time{}
+			if err := a.audit(ctx, now); err != nil || !a.baseDue(now) { // another server has made one
 				return err
 			}
 		}
@@ -70,8 +72,8 @@ func (a *archiver) makeBase(ctx context.Context, now time.Time) error {
 	b.mixed, b.known, b.made, b.madeAt = b.began, true, base.BaseName, now
 	a.v.logr.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
 	_ = a.endBase(now, nil)
-	b.newest, b.forced = 0, false
-	return errors.Join(err, a.list(ctx, now))
+	a.audited = auditState{}
+	return errors.Join(err, a.audit(ctx, now))
 }
 
 func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
@@ -82,10 +84,13 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 	}
 	b := &a.base
 	c, err := a.up.BeginCopy(ctx, a.waitsFor)
+	a.mu.Lock()
+	a.status.BaseElsewhere = errors.Is(err, archive.ErrLocked)
+	a.mu.Unlock()
 	if err != nil {
 		<-a.v.s.archiving.bases
 		if errors.Is(err, archive.ErrLocked) {
-			b.due = now.Add(baseRetry)
+			b.notBefore = now.Add(baseRetry)
 			return nil
 		}
 		a.retryBase(now)
@@ -132,7 +137,7 @@ func (a *archiver) endBase(now time.Time, err error) error {
 // retryBase schedules a retry with backoff. It starts short, because nothing is restorable without a base.
 func (a *archiver) retryBase(now time.Time) {
 	a.base.tries++
-	a.base.due = now.Add(min(baseRetry, a.o.Every<<min(a.base.tries, 6)))
+	a.base.notBefore = now.Add(min(baseRetry, a.o.Every<<min(a.base.tries, 6)))
 }
 
 // copying marks a base as in progress.

@@ -34,7 +34,9 @@ type Base struct {
 	Version  int    `json:"version"`
 	Name     string `json:"name"`       // the volume's name at the time
 	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
-	chunks   []chunk
+	// Epoch is that of record At. Earlier versions did not write it.
+	Epoch  record.Epoch `json:"epoch,omitzero"`
+	chunks []chunk
 }
 
 // chunk is an entry of a base. Entries are sorted by index, and all-zero chunks have none.
@@ -93,11 +95,8 @@ func (a *Archive) PutBase(ctx context.Context, b *Base) error {
 		return err
 	}
 	name := join(a.dir(basesDir), b.name())
-	err = a.Store.Put(ctx, name, a.Key.seal(kindBase, name, record.CodecNone, content, len(content)), true)
-	if errors.Is(err, ErrExists) {
-		return nil
-	}
-	return err
+	// A base of the same name is equivalent, but may be the damaged one that b replaces.
+	return a.Store.Put(ctx, name, a.Key.seal(kindBase, name, record.CodecNone, content, len(content)), false)
 }
 
 // encodeChunks encodes a u32 length, a JSON header of that length, and the chunk list.

@@ -108,19 +108,6 @@ func (s *stored) missing(b *Base) error {
 	return nil
 }
 
-// IsWhole reports whether the store has all that a base needs.
-func (a *Archive) IsWhole(ctx context.Context, n BaseName) (bool, error) {
-	b, err := a.Base(ctx, n)
-	if damaged(err) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	present, err := a.stored(ctx)
-	return err == nil && present.missing(b) == nil, err
-}
-
 // chunker stores the chunks of one base.
 type chunker struct {
 	a     *Archive

@@ -177,12 +177,17 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	}
 	c.base.BaseName = BaseName{At: line.To.Pos, From: c.from, Time: line.To.Time}
 	c.base.Name = u.head.Name
+	for _, e := range u.head.Epochs {
+		if e.First <= line.To.Seq {
+			c.base.Epoch = e.Epoch
+		}
+	}
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
 	u.touched, u.touchedNext = u.touchedNext, touched{}
 	err = u.Archive.dropStretches(ctx)
-	if err == nil && keep.Age > 0 { // a stale head could end before the pruned parts, which would look like lost records
+	if err == nil { // a stale head could end before the pruned parts, which would look like lost records
 		u.stored = nil
 		err = u.write(ctx, u.head)
 	}

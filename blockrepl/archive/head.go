@@ -53,6 +53,11 @@ type Line struct {
 	hole bool
 }
 
+// Contains reports whether b lies on l, as far as its name shows.
+func (l Line) Contains(b BaseName) bool {
+	return b.From.Seq >= l.From.Seq && b.At.Seq <= l.To.Seq && (b.At.Seq < l.To.Seq || b.At == l.To.Pos)
+}
+
 // Place is a position in the volume's history together with its time.
 type Place struct {
 	record.Pos

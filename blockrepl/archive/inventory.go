@@ -43,7 +43,33 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 	if h.Bases, err = a.Bases(ctx); err != nil {
 		return nil, err
 	}
-	return h, a.reconcile(ctx, head, h.Parts, abandoned{})
+	if err := a.reconcile(ctx, head, h.Parts, abandoned{}); err != nil {
+		return nil, err
+	}
+	return h, a.addLoneBases(ctx, head, h.Bases)
+}
+
+// addLoneBases adds a line for each base beyond the end of h that needs no records. No part leads to such a base
+// after a gap or pruning, so a stale or rebuilt head would hide it.
+func (a *Archive) addLoneBases(ctx context.Context, h *Head, bases []BaseName) error {
+	for _, name := range bases {
+		if name.From != name.At || len(h.Lines) > 0 && name.At.Seq <= h.End().Seq {
+			continue
+		}
+		b, err := a.Base(ctx, name)
+		if damaged(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		var last record.Record
+		last.Epoch, last.Seq = b.Epoch, name.At.Seq
+		if h.InHistory(&last) || h.newer(&last) {
+			h.Begin(Place{name.At, name.Time})
+		}
+	}
+	return nil
 }
 
 // abandoned caches the ends of parts that are not in the volume's history, so that they are read only once.

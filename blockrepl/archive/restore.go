@@ -192,8 +192,8 @@ func (a *Archive) onChain(ctx context.Context, chain []Part, line Line, b BaseNa
 	if b.At.Seq > line.To.Seq {
 		return false, nil
 	}
-	if line.To == line.From {
-		return b.At == line.From.Pos && b.From == b.At, nil
+	if b.From == line.To.Pos { // it needs no records, and all of them may have been pruned
+		return b.From == b.At, nil
 	}
 	for _, at := range []record.Pos{b.From, b.At} {
 		if ok, err := a.passes(ctx, chain, at); !ok || err != nil {

@@ -84,6 +84,36 @@ func hasBaseBelow(bases []BaseName, line Line, reached record.Seq) bool {
 	return slices.ContainsFunc(bases, func(b BaseName) bool { return b.From.Seq >= line.From.Seq && b.From.Seq < reached })
 }
 
+// Audit checks that the store lists everything needed to restore the place end from a base. damage describes the
+// first missing object, and err is a failure of the store.
+func (a *Archive) Audit(ctx context.Context, name BaseName, end Place) (damage, err error) {
+	if err = a.audit(ctx, name, end); damaged(err) {
+		return err, nil
+	}
+	return nil, err
+}
+
+func (a *Archive) audit(ctx context.Context, name BaseName, end Place) error {
+	parts, err := a.parts(ctx, name.From.Seq)
+	if err != nil {
+		return err
+	}
+	if ok, err := a.onChain(ctx, index(parts).to(end.Pos, name.From.Seq), Line{To: end}, name); err != nil {
+		return err
+	} else if !ok {
+		return fmt.Errorf("records between numbers %d and %d: %w", name.From.Seq+1, end.Seq, ErrMissing)
+	}
+	base, err := a.Base(ctx, name)
+	if err != nil {
+		return err
+	}
+	present, err := a.stored(ctx)
+	if err != nil {
+		return err
+	}
+	return present.missing(base)
+}
+
 // Checked is the result of Verify.
 type Checked struct {
 	Parts, Bases, Chunks int

@@ -39,7 +39,7 @@ type Journal interface {
 // ErrTrimmed means that no server has the records any longer.
 var ErrTrimmed = errors.New("no server has these records any more")
 
-// Uploader sends a volume's records to its archive. Only End is safe for concurrent use.
+// Uploader sends a volume's records to its archive. Only End and Line are safe for concurrent use.
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
@@ -60,7 +60,7 @@ type Uploader struct {
 	lacking     time.Time // start of the wait for an unreachable peer that may have missing records
 
 	mu   sync.Mutex // guards the fields below
-	end  Place
+	line Line       // the newest
 	seen bool
 }
 
@@ -140,9 +140,9 @@ func (u *Uploader) take(h *Head) {
 	u.head = h
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.seen, u.end = true, Place{}
+	u.seen, u.line = true, Line{}
 	if len(h.Lines) > 0 {
-		u.end = h.End()
+		u.line = h.Lines[len(h.Lines)-1]
 	}
 }
 
@@ -152,9 +152,15 @@ func (u *Uploader) HasName(name string) bool { return u.head != nil && u.head.Na
 // End returns the last record known to be archived, which is zero for an empty archive. It returns false
 // before the first successful Refresh.
 func (u *Uploader) End() (Place, bool) {
+	line, seen := u.Line()
+	return line.To, seen
+}
+
+// Line is like End, but returns the whole newest line.
+func (u *Uploader) Line() (Line, bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.end, u.seen
+	return u.line, u.seen
 }
 
 // Newest returns the newest base on the newest line as of the last Refresh, or false if there is none.
@@ -164,23 +170,11 @@ func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
 	}
 	line := u.head.Lines[len(u.head.Lines)-1]
 	for _, b := range bases {
-		if b.From.Seq >= line.From.Seq && b.At.Seq <= line.To.Seq && b.At.Seq >= newest.At.Seq {
+		if line.Contains(b) && b.At.Seq >= newest.At.Seq {
 			newest, ok = b, true
 		}
 	}
 	return newest, ok
-}
-
-// IsLinked reports whether the store lists all records behind a base through a number.
-func (a *Archive) IsLinked(ctx context.Context, b BaseName, upto record.Seq) (bool, error) {
-	parts, err := a.parts(ctx, b.From.Seq)
-	at := b.From.Seq
-	for _, p := range parts {
-		if p.From.Seq <= at {
-			at = max(at, p.To.Seq)
-		}
-	}
-	return at >= upto, err
 }
 
 // Send uploads the committed records that the archive lacks. Refresh must precede it. If Send had to skip or

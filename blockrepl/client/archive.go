@@ -28,6 +28,8 @@ type ArchiveStatus struct {
 	// BehindGap is set if the newest records follow a gap or depend on lost objects. They cannot be restored
 	// until the next base is complete.
 	BehindGap bool `json:"behind_gap,omitempty"`
+	// BaseElsewhere is set if a base is needed and another server was found to be making it.
+	BaseElsewhere bool `json:"base_elsewhere,omitempty"`
 	// BaselessSeconds is how long the newest records have had no usable base. It is 0 while a base is making
 	// progress.
 	BaselessSeconds float64 `json:"baseless_seconds"`
