@@ -59,6 +59,7 @@ ci: deps fmt vet lint cross build alerts s3 uml
 ## campaign: searches for rare faults for an hour or more. Run it before a release, and after a change to
 ## elections, durability or the wire. For a longer run: make campaign SIMTIME=20m BUBBLETIME=20m
 campaign: deps fuzz mutants schedules race
+	go test -count=1 -timeout $(TESTTIME) ./blockrepl -run TestArchiveHistories -archive-histories 1000
 	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
 	$(MAKE) kernel
 

@@ -84,7 +84,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 		Key: oneOf(r, nil, noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
 	h.cluster, h.disks = memCluster(t, 3, func(o *Options) {
 		opt := h.opt
-		opt.Store = archive.Patient(simStore{h.bucket, int(o.ID[0] - 'a')}, 5*time.Second, nil)
+		opt.Store = archive.WithRetries(simStore{h.bucket, int(o.ID[0] - 'a')}, 5*time.Second, nil)
 		o.Archive, o.Rand, o.RingBytes = &opt, rand.Uint64, 64<<10
 		o.PeerTimeout = 20 * time.Second // heartbeats dominate the cost of virtual time
 	})

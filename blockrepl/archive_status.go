@@ -1,10 +1,15 @@
 package blockrepl
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -15,7 +20,7 @@ import (
 // by.
 func (v *Volume) Archived() *client.ArchiveStatus {
 	a := v.archiver
-	if a == nil || !a.keeps.Load() {
+	if a == nil || !a.keeps.Load() || v.isScratch() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), archiveTick)
@@ -104,4 +109,31 @@ func (l *archiveLate) update(end, commit record.Seq, now time.Time) time.Duratio
 		*l = archiveLate{commit, now}
 	}
 	return max(0, now.Sub(l.since))
+}
+
+// archiveWait, plus three intervals, bounds AwaitArchived. It leaves time for a standby to step in.
+const archiveWait = 5 * time.Minute
+
+// AwaitArchived waits until the records up to number can be restored from the archive.
+func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
+	for began := time.Now(); ; {
+		st, waited := v.Archived(), time.Since(began).Round(time.Second)
+		switch {
+		case st == nil:
+			return fmt.Errorf("server %s does not archive %s", v.s.opt.ID, v.Name())
+		case st.Has(number):
+			return nil
+		case waited >= archiveWait+3*v.archiver.o.Every:
+			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, "the archive lacks records or a base"))
+		case !clock.Sleep(ctx, archiveTick):
+			return ctx.Err()
+		}
+	}
+}
+
+// isScratch reports whether v is the scratch volume of a drill, which must not be archived itself.
+func (v *Volume) isScratch() bool {
+	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
+	var id record.VolumeID
+	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.s.all(), func(source *Volume) bool { return source.UUID() == id })
 }

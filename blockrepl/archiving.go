@@ -200,6 +200,7 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 		return err
 	}
 	rank, ok := archiveRank(&view, a.v.finding.Now() != nil)
+	ok = ok && !a.v.isScratch()
 	a.keeps.Store(ok)
 	a.keep.Store(view.Config.Keep)
 	if !ok || !a.v.stale.Load() {

@@ -91,7 +91,7 @@ func (a *archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 		a.audited.suspect = nil
 		return &name, nil
 	}
-	a.audited.suspect = &suspectBase{name, end, now.Add(min(archiveSlowList, a.o.Bases)), again}
+	a.audited.suspect = &suspectBase{name, end, now.Add(min(archiveSlowList, a.o.Bases/4)), again}
 	if !again {
 		return a.usable, nil
 	}

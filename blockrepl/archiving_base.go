@@ -28,10 +28,13 @@ type baseWork struct {
 
 // baseDue reports whether the newest records have no usable base, or only an old one.
 func (a *archiver) baseDue(now time.Time) bool {
-	if s := a.audited.suspect; now.Before(a.base.notBefore) || s != nil && !s.confirmed {
+	if now.Before(a.base.notBefore) {
 		return false
 	}
 	base, ok := a.usableBase()
+	if s := a.audited.suspect; s != nil && !s.confirmed && s.name != base {
+		return false // a newer base may just not be fully listed yet
+	}
 	end, _ := a.up.End()
 	return !ok || end.Pos != base.At && now.Sub(time.Unix(0, base.Time)) >= a.o.Bases
 }

@@ -105,7 +105,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 	if store == nil {
 		return nil, nil, fmt.Errorf("%w: this server's configuration has no archive: name one with --from URL", ErrBadRequest)
 	}
-	return archive.Patient(store, archive.PersonPatience, nil), key, nil
+	return archive.WithRetries(store, archive.CommandPatience, nil), key, nil
 }
 
 // UUID returns the volume's uuid, or zero before the volume has been created.

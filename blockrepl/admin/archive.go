@@ -20,6 +20,7 @@ func (d *Door) archiveCommands() {
 	command(d, "from-archive", func(ctx context.Context, v *blockrepl.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 		return d.refill.FromArchive(ctx, v, q)
 	})
+	command(d, "drill", d.refill.Drill)
 	cluster(d, "plan-restore", func(ctx context.Context, name string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 		return d.refill.PlanRestore(ctx, name, &q)
 	}, nil)

@@ -109,7 +109,7 @@ func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHT
 
 // anywhere lists the commands that any server accepts, even without the volume. The others act on the server
 // that receives them.
-var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback"}
+var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill"}
 
 // command registers do as the handler of POST /v1/volumes/{name}/what.
 func command[Request, Report any](d *Door, what string, do func(context.Context, *blockrepl.Volume, Request) (Report, error)) {

@@ -73,6 +73,7 @@ func diagnose(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View
 	}
 	if why := archiveTrouble(st.Archive); why != "" {
 		t.add(say.Text("{at}%s", why), "blockrepl archive status")
+		st.Archive.Late = true
 	}
 	st.Reason, st.Next, st.LocalReason = t.Words.Reason(), t.Words.Next, strings.Join(t.Local, "; ")
 	return t.Words
@@ -89,7 +90,9 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 	switch {
 	case a.Unseen && late(a.LagSeconds):
 		return fmt.Sprintf("the archive could not be read for %v", long(a.LagSeconds))
-	case late(a.BaselessSeconds):
+	case late(a.BaselessSeconds) && !a.BaseElsewhere && a.BehindGap:
+		return fmt.Sprintf("the newest state cannot be restored from the archive; it has needed a new base for %v", long(a.BaselessSeconds))
+	case late(a.BaselessSeconds) && !a.BaseElsewhere:
 		return fmt.Sprintf("nothing can be restored from the archive; it has lacked a base for %v", long(a.BaselessSeconds))
 	case late(a.LagSeconds):
 		return fmt.Sprintf("the archive has lacked records for %v", long(a.LagSeconds))

@@ -37,7 +37,7 @@ func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, er
 		return nil, err
 	}
 	a := *u.Archive
-	a.Store = Patient(a.Store, workPatience, notify)
+	a.Store = WithRetries(a.Store, workPatience, notify)
 	c := &Copy{u: u, a: &a, lock: lock, from: u.head.End().Pos, end: u.head.End().Pos, breaks: u.breaks, same: u.touched.clone()}
 	if err := c.prepare(ctx); err != nil {
 		return nil, errors.Join(err, lock.Release(ctx))

@@ -180,7 +180,7 @@ func TestWrongClocksCostNoBases(t *testing.T) {
 func TestRetriesHonorRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, calls := time.Now(), 0
-		p := Patient(nil, workPatience, nil).(*retrying)
+		p := WithRetries(nil, workPatience, nil).(*retrying)
 		err := p.retry(t.Context(), func(ctx context.Context) error {
 			if calls++; calls < 3 {
 				ctx.Value(pauseKey{}).(interface{ Store(int64) }).Store(int64(time.Minute))
@@ -191,14 +191,14 @@ func TestRetriesHonorRetryAfter(t *testing.T) {
 		if took := time.Since(began); err != nil || calls != 3 || took != 2*time.Minute {
 			t.Errorf("%d calls in %v, %v; want 3 in 2 minutes", calls, took, err)
 		}
-		p = Patient(nil, PersonPatience, nil).(*retrying)
+		p = WithRetries(nil, CommandPatience, nil).(*retrying)
 		for _, err := range []error{unreached{errStore}, errUnmounted} { // the address may be wrong
 			began = time.Now()
 			if got := p.retry(t.Context(), func(context.Context) error { return err }); got != err || time.Since(began) > callPatience {
 				t.Errorf("%v: %v after %v", err, got, time.Since(began))
 			}
 		}
-		p = Patient(nil, workPatience, nil).(*retrying)
+		p = WithRetries(nil, workPatience, nil).(*retrying)
 		for err, want := range map[error]bool{errStore: true, ErrMissing: false, ErrExists: false, refusal{errStore}: false, fmt.Errorf("x: %w", syscall.ENOSPC): false} {
 			began, calls = time.Now(), 0
 			got := p.retry(t.Context(), func(context.Context) error {

@@ -44,7 +44,7 @@ var ErrGap = errors.New("the archive has a gap")
 // Plan plans the restore of the newest state that until includes. Plan and Restore both ride out store
 // outages of up to workPatience.
 func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
-	a = &Archive{Store: Patient(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume}
+	a = &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume}
 	inv, err := a.Inventory(ctx)
 	if err != nil {
 		return nil, err
@@ -245,7 +245,7 @@ func (p *Plan) Steps() int { return len(p.Base.chunks) + len(p.parts) }
 // Restore writes the volume to a zeroed sink and returns the moment restored. progress receives the number of
 // steps done.
 func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at Place, err error) {
-	p.a.Store = Patient(p.a.Store, workPatience, p.Waits)
+	p.a.Store = WithRetries(p.a.Store, workPatience, p.Waits)
 	if err := to.Resize(p.Base.Size); err != nil {
 		return at, err
 	}

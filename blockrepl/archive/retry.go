@@ -18,7 +18,7 @@ const (
 	callPatience = 5 * time.Second
 	// CommandPatience is how long to retry for an operator's command. An unreachable store gets only
 	// callPatience, because its address may be wrong.
-	PersonPatience = time.Minute
+	CommandPatience = time.Minute
 	// workPatience is how long to retry for a base or a restore, where giving up wastes much work.
 	workPatience = 10 * time.Minute
 	// pauseMin is the first backoff, which doubles up to pauseMax. A store may request up to askedMax.
@@ -47,7 +47,7 @@ var errUnreached = errors.New("it cannot be reached")
 
 // WithRetries returns a Store that retries each call for up to wait. If notify is not nil, it receives every
 // error that is retried, and nil once the call succeeds.
-func Patient(s Store, wait time.Duration, notify func(error)) Store {
+func WithRetries(s Store, wait time.Duration, notify func(error)) Store {
 	if p, ok := s.(*retrying); ok {
 		s = p.Store
 	}

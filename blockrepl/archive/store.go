@@ -73,13 +73,13 @@ func Open(address string) (Store, error) {
 		if u.Host != "" || !filepath.IsAbs(u.Path) {
 			return nil, fmt.Errorf("archive: %q: want file:///path", address)
 		}
-		return Patient(&files{root: filepath.Clean(u.Path)}, callPatience, nil), nil
+		return WithRetries(&files{root: filepath.Clean(u.Path)}, callPatience, nil), nil
 	case "s3":
 		s, err := openS3(u)
 		if err != nil {
 			return nil, err
 		}
-		return Patient(s, callPatience, nil), nil
+		return WithRetries(s, callPatience, nil), nil
 	}
 	return nil, fmt.Errorf("archive: %q: want file:///path or s3://bucket/prefix", address)
 }

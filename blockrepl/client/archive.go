@@ -17,7 +17,9 @@ type ArchiveStatus struct {
 	Newest     time.Time `json:"newest"`
 	LagRecords uint64    `json:"lag_records"`
 	LagSeconds float64   `json:"lag_seconds"` // how long records have been waiting
-	// Unused is set if the volume needs no archive, as when it has never been written to.
+	// Late is set if this server reports the archive in the volume's Reason.
+	Late bool `json:"late,omitempty"`
+	// Unused is set if the volume has never been written to, and so needs no archive.
 	Unused bool `json:"unused,omitempty"`
 	// Unseen is set if this server has not read the archive since it started. Number, Oldest and Bases are
 	// then meaningless.
@@ -162,3 +164,37 @@ func (c *Client) PlanRestore(ctx context.Context, volume string, q FromArchiveRe
 func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRequest) (FromArchiveReport, error) {
 	return command[FromArchiveReport](ctx, c, volume, "from-archive", q)
 }
+
+// DrillRequest is the body of POST /v1/volumes/{name}/drill.
+type DrillRequest struct {
+	// Force creates the scratch volume even if a file system lacks space for its full size.
+	Force bool `json:"force,omitempty"`
+}
+
+// DrillReport is the answer to a DrillRequest.
+type DrillReport struct {
+	Volume string `json:"volume"`
+	// Passed is set if the restored volume was identical. Otherwise Failure has the reason.
+	Passed  bool   `json:"passed"`
+	Failure string `json:"failure,omitempty"`
+	// Number, Time and SizeBytes describe the moment that was restored.
+	Number       uint64    `json:"number"`
+	Time         time.Time `json:"time"`
+	SizeBytes    int64     `json:"size_bytes"`
+	Servers      []string  `json:"servers,omitempty"` // of the scratch volume
+	WrittenBytes int64     `json:"written_bytes"`
+	// RestoreSeconds is the duration of the restore alone, and Seconds that of the whole drill.
+	RestoreSeconds float64 `json:"restore_seconds"`
+	Seconds        float64 `json:"seconds"`
+	// CleanupError is set if the scratch volume or the bookmark remains. The next drill removes them.
+	CleanupError string `json:"cleanup_error,omitempty"`
+}
+
+// Drill restores a volume's current state from its archive into a scratch volume, compares the two, and deletes
+// the scratch volume. The server cleans up even if ctx ends first.
+func (c *Client) Drill(ctx context.Context, volume string, q DrillRequest) (DrillReport, error) {
+	return command[DrillReport](ctx, c, volume, "drill", q)
+}
+
+// DrillName returns the name of the scratch volume and the bookmark for a drill of the volume with this UUID.
+func DrillName(uuid string) string { return "drill-" + uuid }

@@ -65,6 +65,8 @@ type ClusterVolume struct {
 	Resyncs     []ServerResync     `json:"resyncs,omitempty"`
 	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
 	Served      []ServedStatus     `json:"served"` // by each server that answers and holds a copy
+	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
+	ArchiveLate bool `json:"archive_late,omitempty"`
 	// Detail is Server's full status of the volume. It is set only for the requested volume.
 	Detail *VolumeStatus `json:"detail,omitempty"`
 }

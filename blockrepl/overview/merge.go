@@ -109,6 +109,7 @@ func merge(all []view) client.ClusterVolume {
 	for i := range all {
 		w := &all[i]
 		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness reports 0
+		v.ArchiveLate = v.ArchiveLate || w.ArchiveLate
 		if w.Resync != nil {
 			v.Resyncs = append(v.Resyncs, client.ServerResync{Server: w.by, ResyncStatus: *w.Resync})
 		}

@@ -44,6 +44,7 @@ type Word struct {
 	Lags        []client.ServerLag        `json:"lags,omitempty"`
 	Resync      *client.ResyncStatus      `json:"resync,omitempty"`
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
+	ArchiveLate bool                      `json:"archive_late,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
 }
 
@@ -75,7 +76,7 @@ func word(v *client.VolumeStatus, server string) Word {
 	return Word{
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder,
-		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Quarantines: v.Quarantines,
+		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)},
 	}
 }

@@ -1,5 +1,5 @@
 // Package refill replaces the content of a volume with that of a bookmark (clone.go,
-// rollback.go), an archive (restore.go) or a file (init.go).
+// rollback.go), an archive (restore.go) or a file (init.go). drill.go rehearses a restore.
 //
 // It connects to the volume as an ordinary client (writer.go), so its writes are numbered,
 // replicated and fenced like any others. The exception is a volume that has not been created
@@ -12,6 +12,7 @@ package refill
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
@@ -24,12 +25,13 @@ import (
 type Service struct {
 	server  *blockrepl.Server
 	limiter *rate.Limiter // shared by all clones and restores
+	drills  sync.Map      // names of the running drills
 }
 
 // New returns the Service of a server, and registers it to carry out the server's rollbacks.
 func New(server *blockrepl.Server) *Service {
 	server.OnRollback(runRollback)
-	return &Service{server, rate.NewLimiter(busyRate, chunkBytes)}
+	return &Service{server: server, limiter: rate.NewLimiter(busyRate, chunkBytes)}
 }
 
 const (

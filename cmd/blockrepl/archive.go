@@ -21,29 +21,29 @@ func archiveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "archive",
 		Usage:     "look at the volumes' archive outside the cluster",
-		UsageText: "blockrepl archive status | list [VOLUME] | verify VOLUME | wait VOLUME",
+		UsageText: "blockrepl archive status | list [VOLUME] | verify VOLUME | wait VOLUME | drill VOLUME",
 		Description: `With an [archive] in the configuration, the servers send all records of their volumes there, and
 each day the content. "blockrepl restore" makes a volume again as it was at any moment.
 See docs/archive.md.
 ` + archiveExits,
-		Subcommands: []*cli.Command{archiveStatusCommand(), archiveListCommand(), archiveVerifyCommand(), archiveWaitCommand()},
+		Subcommands: []*cli.Command{archiveStatusCommand(), archiveListCommand(), archiveVerifyCommand(), archiveWaitCommand(), archiveDrillCommand()},
 		Action: func(c *cli.Context) error {
 			switch word := c.Args().First(); word {
 			case "":
-				return term.Usagef("archive: wants status, list, verify or wait; see `blockrepl archive --help`")
+				return term.Usagef("archive: wants status, list, verify, wait or drill; see `blockrepl archive --help`")
 			case "restore":
 				return term.Usagef("archive: no command \"restore\"; to make a volume from an archive: blockrepl restore VOLUME")
 			default:
-				return term.Usagef("archive: no command %q%s", word, term.DidYouMean(word, []string{"status", "list", "verify", "wait"}))
+				return term.Usagef("archive: no command %q%s", word, term.DidYouMean(word, []string{"status", "list", "verify", "wait", "drill"}))
 			}
 		},
 	}
 }
 
-// momentFormat names the zone: a moment comes twice when the clock goes back.
+// momentFormat includes the zone, because local times repeat when daylight saving ends.
 const momentFormat = "2006-01-02 15:04:05 MST"
 
-// placeFlags name an archive that is not the configuration's.
+// placeFlags returns the flags that select an archive other than the configured one.
 func placeFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "from", Usage: "the archive at `URL`: file:///path or s3://bucket/prefix?endpoint=https://host (default: the server's own)"},
@@ -64,7 +64,7 @@ func archiveStatusCommand() *cli.Command {
 		Name:      "status",
 		Usage:     "how far the archive is, volume by volume",
 		UsageText: "blockrepl archive status [options]",
-		Description: `Says for each volume of the server that you ask how far the archive is, and which moments it can
+		Description: `Shows for each of the server's volumes how current the archive is, and which moments it can
 restore.
 
 EXAMPLES:
@@ -90,7 +90,7 @@ EXAMPLES:
 	}
 }
 
-// archiveTooLate is a lag that people should hear of, and how long a first base may take to begin.
+// archiveTooLate is how long records or a base may be missing before `archive status` fails.
 const archiveTooLate = time.Minute
 
 func showArchives(c *cli.Context, s *client.Status) error {
@@ -103,7 +103,7 @@ func showArchives(c *cli.Context, s *client.Status) error {
 			continue
 		}
 		found[v.Name] = v.Archive
-		t.Row(v.Name, archiveLag(v.Archive), archiveReach(v.Archive), archivePart(v.Archive))
+		t.Row(v.Name, archiveLag(v.Archive), archiveReach(v.Archive), archiveSender(v.Archive))
 		if v.Archive.Failure != "" {
 			t.Line("  ! " + v.Archive.Failure)
 		}
@@ -124,7 +124,7 @@ func showArchives(c *cli.Context, s *client.Status) error {
 	return nil
 }
 
-// isArchived reports whether the volume could be restored much as it is now, or soon can.
+// isArchived reports whether a recent state of the volume is restorable, or soon will be.
 func isArchived(a *client.ArchiveStatus) bool {
 	return a.Unused || !a.BehindGap && max(a.LagSeconds, a.BaselessSeconds) <= archiveTooLate.Seconds()
 }
@@ -157,9 +157,9 @@ func archiveReach(a *client.ArchiveStatus) string {
 	return "back to " + a.Oldest.Local().Format(momentFormat)
 }
 
-func archivePart(a *client.ArchiveStatus) string {
+func archiveSender(a *client.ArchiveStatus) string {
 	switch {
-	case a.Unused:
+	case a.Unused || a.Unseen:
 		return ""
 	case a.Sends:
 		return "sent from here"
@@ -237,10 +237,10 @@ func printArchives(w io.Writer, list *client.ArchiveList) {
 func archiveVerifyCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "verify",
-		Usage:     "look whether an archive has all that a restore needs",
+		Usage:     "check that an archive has everything a restore needs",
 		UsageText: "blockrepl archive verify VOLUME [--data] [--from URL] [options]",
-		Description: `Looks whether all objects are there that the restore of any moment needs. --data reads each
-of them, too, and checks its sum: that moves as much data as the archive has.
+		Description: `Checks that every object needed to restore any moment exists. --data also downloads each one
+and verifies its checksum.
 
 EXAMPLES:
    blockrepl archive verify vol0

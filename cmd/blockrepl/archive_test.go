@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
 func TestArchiveHasEverythingOnlyIfItCanBeRestored(t *testing.T) {
@@ -26,8 +27,23 @@ func TestArchiveHasEverythingOnlyIfItCanBeRestored(t *testing.T) {
 		{client.ArchiveStatus{LagRecords: 5}, "has nothing yet", true, false},
 		{client.ArchiveStatus{Unused: true}, "nobody has written to it", true, true},
 	} {
-		if says, archived, has := archiveLag(&c.st), isArchived(&c.st), hasUpto(&c.st, 5); says != c.says || archived != c.archived || has != c.hasFive {
+		if says, archived, has := archiveLag(&c.st), isArchived(&c.st), c.st.Has(5); says != c.says || archived != c.archived || has != c.hasFive {
 			t.Errorf("%+v: %q %v %v, want %q %v %v", c.st, says, archived, has, c.says, c.archived, c.hasFive)
 		}
+	}
+}
+
+func TestArchiveTroubleSetsTheExitStatus(t *testing.T) {
+	var cluster, server statusView
+	cluster.Servers = []client.ServerStatus{}
+	cluster.ClusterVolumes = []client.ClusterVolume{{State: client.StateHealthy, ArchiveLate: true}}
+	server.Volumes = []client.VolumeStatus{{State: client.StateHealthy, Archive: &client.ArchiveStatus{Late: true}}}
+	for what, err := range map[string]error{"status": cluster.exit(), "status --server": server.exit(), "drill": drillExit(&client.DrillReport{Failure: "differs"})} {
+		if err == nil || asFailure(err).Code != term.ExitUnhealthy {
+			t.Errorf("%s: got %v, want exit status 4", what, err)
+		}
+	}
+	if cluster.ignoreArchive = true; cluster.exit() != nil {
+		t.Error("status --ignore-archive fails because of the archive")
 	}
 }

@@ -16,9 +16,9 @@ func archiveWaitCommand() *cli.Command {
 		Name:      "wait",
 		Usage:     "wait until an archive has everything written until now",
 		UsageText: "blockrepl archive wait VOLUME [options]",
-		Description: `Ends when all that clients have written to VOLUME until now can be restored from the archive.
-Use it before you switch a cluster off: first stop the clients, for what they still have in
-their memory is not written yet.
+		Description: `Returns when everything written to VOLUME so far can be restored from the archive.
+Use it before you switch a cluster off: stop the clients first, so that they flush their
+caches.
 
 EXAMPLES:
    blockrepl archive wait vol0
@@ -29,8 +29,8 @@ EXAMPLES:
 	}
 }
 
-// archiveAsk is how often the server is asked how far the archive is.
-const archiveAsk = time.Second
+// archiveAsk is the polling interval.
+const archivePoll = time.Second
 
 func archiveWait(c *cli.Context) error {
 	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
@@ -45,11 +45,12 @@ func archiveWait(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	volume := c.Args().First()
-	upto, master, err := written(ctx, a, volume)
+	leader, err := masterStatus(ctx, a, volume)
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(archiveAsk)
+	upto, master := leader.Last, leader.Master // covers every acknowledged write
+	tick := time.NewTicker(archivePoll)
 	defer tick.Stop()
 	var seen *client.ArchiveStatus
 	for {
@@ -60,12 +61,12 @@ func archiveWait(c *cli.Context) error {
 		if err == nil {
 			v := s.Volume(volume)
 			if lacks := v == nil || v.Archive == nil; lacks && a.Server == "" && s.Server != master {
-				a.Server = master // the asked one has no copy
+				a.Server = master // the first server has no copy
 				continue
 			} else if lacks {
 				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), Next: "see blockrepl status " + volume + ", and docs/archive.md"}
 			}
-			if seen = v.Archive; hasUpto(seen, upto) {
+			if seen = v.Archive; seen.Has(upto) {
 				return showWaited(c, volume, seen)
 			}
 		}
@@ -77,11 +78,11 @@ func archiveWait(c *cli.Context) error {
 	}
 }
 
-// written is the last number that clients may have been told to be safe. The master knows.
-func written(ctx context.Context, a *client.Client, volume string) (upto uint64, master string, err error) {
+// masterStatus returns the status of a volume as its master sees it.
+func masterStatus(ctx context.Context, a *client.Client, volume string) (*client.VolumeStatus, error) {
 	list, err := a.Volumes(ctx)
 	if err != nil {
-		return 0, "", err
+		return nil, err
 	}
 	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
 	if i < 0 {
@@ -89,25 +90,20 @@ func written(ctx context.Context, a *client.Client, volume string) (upto uint64,
 		for _, v := range list.Volumes {
 			names = append(names, v.Name)
 		}
-		return 0, "", noVolume("the cluster", volume, names)
+		return nil, noVolume("the cluster", volume, names)
 	}
 	asked := a.Server
 	defer func() { a.Server = asked }()
 	a.Server = list.Volumes[i].Master
 	s, err := a.Status(ctx)
 	if err != nil {
-		return 0, "", err
+		return nil, err
 	}
 	v := s.Volume(volume)
 	if v == nil {
-		return 0, "", noVolume("server "+s.Server, volume, nil)
+		return nil, noVolume("server "+s.Server, volume, nil)
 	}
-	return v.Last, v.Master, nil
-}
-
-// hasUpto reports whether a restore would give all records through a number.
-func hasUpto(a *client.ArchiveStatus, upto uint64) bool {
-	return a.Unused || !a.Unseen && a.Number >= upto && !a.Oldest.IsZero() && !a.BehindGap
+	return v, nil
 }
 
 func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {

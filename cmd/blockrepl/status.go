@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -43,9 +44,10 @@ EXAMPLES:
    blockrepl status --json | jq -r '.cluster_volumes[] | .name + " " + .state'
 
 EXIT STATUS:
-   0 all volumes are healthy   4 one is not   5 one is in split brain
+   0 all volumes are healthy   4 one is not, or its archive is late   5 one is in split brain
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(append(filterFlags(),
+			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late, as a rolling restart needs"},
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
 		)...),
@@ -83,7 +85,8 @@ func status(c *cli.Context) error {
 type statusView struct {
 	client.ClusterStatus
 	selection
-	volume string // the requested volume; "" for all
+	volume        string // the requested volume; "" for all
+	ignoreArchive bool   // for the exit status
 }
 
 // isCluster reports whether s covers the cluster. With --server, or from an older version, it covers one
@@ -94,7 +97,7 @@ func (s *statusView) isCluster() bool { return s.Servers != nil }
 func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusView, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
-	s = &statusView{volume: c.Args().First()}
+	s = &statusView{volume: c.Args().First(), ignoreArchive: c.Bool("ignore-archive")}
 	if s.selection, err = selectionOf(c); err != nil {
 		return s, err
 	}
@@ -172,6 +175,9 @@ func (s *statusView) exit() error {
 		}
 	}
 	code := term.ExitOK
+	if s.archiveLate() && !s.ignoreArchive {
+		code = term.ExitUnhealthy
+	}
 	for _, state := range states {
 		switch state {
 		case client.StateHealthy:
@@ -185,4 +191,10 @@ func (s *statusView) exit() error {
 		return nil
 	}
 	return term.QuietExit(code)
+}
+
+// archiveLate reports whether the archive of a displayed volume needs attention.
+func (s *statusView) archiveLate() bool {
+	return slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.ArchiveLate }) ||
+		!s.isCluster() && slices.ContainsFunc(s.Volumes, func(v client.VolumeStatus) bool { return v.Archive != nil && v.Archive.Late })
 }

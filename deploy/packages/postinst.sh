@@ -64,7 +64,7 @@ fi
 # other without a pause, and at most one of them is away.
 if systemctl -q is-active blockrepl.service; then
 	tries=${BLOCKREPL_UPGRADE_TRIES:-60}
-	until blockrepl status >/dev/null 2>&1; do
+	until blockrepl status --ignore-archive >/dev/null 2>&1; do
 		tries=$((tries - 1))
 		if [ "$tries" -le 0 ]; then
 			echo "blockrepl: not every volume is healthy, so the old version goes on running; see: blockrepl status"

@@ -38,7 +38,7 @@
     state: started
 
 - name: Wait until all volumes are healthy
-  ansible.builtin.command: blockrepl status
+  ansible.builtin.command: blockrepl status --ignore-archive
   register: blockrepl_status
   until: blockrepl_status.rc == 0
   retries: 60
