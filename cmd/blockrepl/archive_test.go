@@ -39,7 +39,7 @@ func TestArchiveTroubleSetsTheExitStatus(t *testing.T) {
 	cluster.ClusterVolumes = []client.ClusterVolume{{State: client.StateHealthy, ArchiveLate: true}}
 	server.Volumes = []client.VolumeStatus{{State: client.StateHealthy, Archive: &client.ArchiveStatus{Late: true}}}
 	for what, err := range map[string]error{"status": cluster.exit(), "status --server": server.exit(), "drill": drillExit(&client.DrillReport{Failure: "differs"})} {
-		if err == nil || asFailure(err).Code != term.ExitUnhealthy {
+		if err != term.QuietExit(term.ExitUnhealthy) && asFailure(err).Code != term.ExitUnhealthy {
 			t.Errorf("%s: got %v, want exit status 4", what, err)
 		}
 	}

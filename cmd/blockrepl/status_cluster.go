@@ -167,6 +167,9 @@ func (s *statusView) summary() string {
 	default:
 		volumes = fmt.Sprintf("%d of %s are not healthy", ill, volumes)
 	}
+	if s.archiveLate() {
+		volumes += "; the archive is late"
+	}
 	if s.filters() {
 		return fmt.Sprintf("cluster %s: %s; selected: %s", s.Cluster, servers, volumes)
 	}
