@@ -1,0 +1,256 @@
+// Package placement chooses the servers for a volume's copies and witnesses. It is pure: the caller supplies
+// the servers, the volume's constraints and the random numbers.
+//
+// A server must have the volume's tags, room for its data, and, if the volume is to be kept apart by a label,
+// a value of that label that no other member has. Among such servers the preferences are, in order:
+//
+//  1. a zone with fewer of the volume's members, then a rack with fewer;
+//  2. a less full disk, in steps of 5%, counting thin volumes at their full size;
+//  3. fewer volumes, then fewer masters.
+//
+// One of the best three is drawn at random, so that masters that choose at the same time spread out. The draw
+// never compromises the first preference.
+//
+//	placement.go  Choose: one more member; Initial: all members of a new volume
+//	plan.go       Drain and Level: the moves for many volumes
+//	labels.go     the syntax of places and tags
+package placement
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+const (
+	// fullnessSteps is the resolution at which disks are compared. Smaller differences are noise, and would
+	// hide the number of volumes.
+	fullnessSteps = 20
+	// shortlist is the number of servers in the random draw.
+	shortlist = 3
+	// namesMax bounds the servers that an error names for each reason.
+	namesMax = 3
+)
+
+// ErrBusy is returned if the best servers are all receiving as many copies as they may. A later try can succeed.
+var ErrBusy = errors.New("the suitable servers are busy with other copies")
+
+// Server is a candidate, or a member of the volume.
+type Server struct {
+	ID    string
+	Place map[string]string
+	Tags  []string
+	Load
+	// Unfit is why the server accepts nothing, such as "draining", or "". Its place still counts.
+	Unfit  string
+	NoCopy bool // it can only be a witness
+}
+
+// Load is how much a server holds. Servers exchange it as JSON.
+type Load struct {
+	TotalBytes int64 `json:"total_bytes"` // of the file system for images; 0: unknown, which ranks as full
+	FreeBytes  int64 `json:"free_bytes"`  // less the reserve and the room promised to incoming copies
+	SizeBytes  int64 `json:"size_bytes"`  // the full sizes of its copies
+	Volumes    int   `json:"volumes"`
+	Masters    int   `json:"masters"`
+	Busy       bool  `json:"busy,omitempty"` // it accepts no further incoming copy for now
+}
+
+// fullness returns the used or provisioned share of the disk, whichever is larger, in steps.
+func (l *Load) fullness() int {
+	if l.TotalBytes <= 0 {
+		return fullnessSteps
+	}
+	return int(fullnessSteps * float64(max(l.TotalBytes-l.FreeBytes, l.SizeBytes)) / float64(l.TotalBytes))
+}
+
+// Request describes the member to place.
+type Request struct {
+	Tags    []string
+	Apart   string // a label of Server.Place in which all members must differ, or ""
+	Bytes   int64  // the data that a copy must hold now
+	Witness bool   // a witness needs neither tags nor room
+	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
+	Members []string
+	Leaving string
+}
+
+// Choose returns the server for one more member. The error explains in one sentence why there is none.
+func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
+	best, err := candidates(servers, &q)
+	if err != nil {
+		return "", err
+	}
+	if best = slices.DeleteFunc(best, func(s *Server) bool { return s.Busy }); len(best) == 0 {
+		return "", ErrBusy
+	}
+	fullness := func(s *Server) int {
+		if q.Witness {
+			return 0
+		}
+		return s.fullness()
+	}
+	rng.Shuffle(len(best), func(i, j int) { best[i], best[j] = best[j], best[i] }) // ties must not go by name
+	slices.SortStableFunc(best, func(a, b *Server) int {
+		return cmp.Or(cmp.Compare(fullness(a), fullness(b)), cmp.Compare(a.Volumes, b.Volumes), cmp.Compare(a.Masters, b.Masters))
+	})
+	n := min(shortlist, len(best))
+	for fullness(best[n-1]) > fullness(best[0])+1 { // in a small cluster the third best may be nearly full
+		n--
+	}
+	return best[rng.IntN(n)].ID, nil
+}
+
+// Possible returns the error that Choose would return for a reason other than load.
+func Possible(servers []Server, q Request) error {
+	q.Bytes = 0
+	_, err := candidates(servers, &q)
+	return err
+}
+
+// Initial returns the servers for a new volume: the copies, then the witnesses. The first is the copy with the
+// fewest masters.
+func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand) ([]string, error) {
+	servers, q.Members = idle(servers), nil
+	for i := range copies + witnesses {
+		q.Witness = i >= copies
+		id, err := Choose(servers, q, rng)
+		if err != nil {
+			return q.Members, err
+		}
+		q.Members = append(q.Members, id)
+	}
+	slices.SortFunc(q.Members[:copies], func(a, b string) int {
+		return cmp.Or(cmp.Compare(Find(servers, a).Masters, Find(servers, b).Masters), cmp.Compare(a, b))
+	})
+	return q.Members, nil
+}
+
+// idle returns a copy of servers in which none is busy, for choices that start no copying now.
+func idle(servers []Server) []Server {
+	servers = slices.Clone(servers)
+	for i := range servers {
+		servers[i].Busy = false
+	}
+	return servers
+}
+
+// Find returns the server with that id, or nil.
+func Find(servers []Server, id string) *Server {
+	for i := range servers {
+		if servers[i].ID == id {
+			return &servers[i]
+		}
+	}
+	return nil
+}
+
+// candidates returns the eligible servers that are farthest from the remaining members.
+func candidates(servers []Server, q *Request) (best []*Server, err error) {
+	staying, least := q.staying(servers), 0
+	var rejected rejections
+	for i := range servers {
+		s := &servers[i]
+		if slices.Contains(q.Members, s.ID) {
+			continue
+		}
+		if why := q.rejects(s, staying); why != "" {
+			rejected.add(why, s.ID)
+			continue
+		}
+		if n := closeness(s, staying); len(best) == 0 || n < least {
+			best, least = append(best[:0], s), n
+		} else if n == least {
+			best = append(best, s)
+		}
+	}
+	if len(best) == 0 {
+		return nil, rejected.err()
+	}
+	return best, nil
+}
+
+func (q *Request) staying(servers []Server) (list []*Server) {
+	for _, id := range q.Members {
+		if s := Find(servers, id); s != nil && id != q.Leaving {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// rejects returns why s cannot become the member, or "".
+func (q *Request) rejects(s *Server, staying []*Server) string {
+	if why := cmp.Or(s.Unfit, q.violation(s, staying)); why != "" {
+		return why
+	}
+	if !q.Witness && (s.NoCopy || s.FreeBytes < q.Bytes) {
+		return "too little room"
+	}
+	return ""
+}
+
+// violation returns the constraint of the volume that a member on s breaks, or "".
+func (q *Request) violation(s *Server, staying []*Server) string {
+	for _, tag := range q.Tags {
+		if !q.Witness && !slices.Contains(s.Tags, tag) {
+			return "no tag " + tag
+		}
+	}
+	switch value := s.Place[q.Apart]; {
+	case q.Apart == "":
+	case value == "":
+		return "no " + q.Apart + " configured"
+	case slices.ContainsFunc(staying, func(m *Server) bool { return m.Place[q.Apart] == value }):
+		return "same " + q.Apart + " as another member"
+	}
+	return ""
+}
+
+// closeness weighs the members that share a zone or a rack with s. A missing label is a value like any other,
+// and rack names are local to their zone.
+func closeness(s *Server, members []*Server) (n int) {
+	for _, m := range members {
+		if m.Place[Zone] == s.Place[Zone] {
+			n += len(members) + 1 // outweighs all racks
+			if m.Place[Rack] == s.Place[Rack] {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// rejections groups the ineligible servers by reason.
+type rejections []rejection
+
+type rejection struct {
+	why string
+	ids []string
+}
+
+func (r *rejections) add(why, id string) {
+	i := slices.IndexFunc(*r, func(o rejection) bool { return o.why == why })
+	if i < 0 {
+		i, *r = len(*r), append(*r, rejection{why: why})
+	}
+	(*r)[i].ids = append((*r)[i].ids, id)
+}
+
+func (r rejections) err() error {
+	if len(r) == 0 {
+		return errors.New("the cluster has no other server")
+	}
+	var parts []string
+	for _, g := range r {
+		names := strings.Join(g.ids[:min(namesMax, len(g.ids))], ", ")
+		if more := len(g.ids) - namesMax; more > 0 {
+			names += fmt.Sprintf(" and %d more", more)
+		}
+		parts = append(parts, fmt.Sprintf("%s (%s)", g.why, names))
+	}
+	return fmt.Errorf("no other server fits: %s", strings.Join(parts, ", "))
+}
