@@ -49,17 +49,16 @@ func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) 
 	if err := some.check(s.known()); err != nil {
 		return o, fmt.Errorf("%w: volume %q: %w", ErrBadRequest, o.Name, err)
 	}
-	if len(o.Servers) == 0 {
-		var err error
-		if o.Servers, err = s.lifecycle.Place(ctx, s.entryOf(&some), force); err != nil {
-			return o, err
-		}
+	if err := s.place(ctx, &o, s.entryOf(&some), force); err != nil {
+		return o, err
 	}
 	if o.OnDegraded == 0 {
 		o.OnDegraded = policyFor(&o)
 	}
 	o = s.opt.withDefaults([]VolumeOptions{o})[0]
-	return o, s.lifecycle.Create(ctx, s.entryOf(&o), force)
+	e := s.entryOf(&o)
+	e.Placement = o.Placement
+	return o, s.lifecycle.Create(ctx, e, force)
 }
 
 // RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can
@@ -371,7 +370,7 @@ func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
 		return false, ""
 	}
 	self, _ := g.State.Member(s.opt.ID)
-	m := lifecycle.Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Table: wire.Tag(g.Name) == tag, Joined: true}
+	m := lifecycle.Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, Table: wire.Tag(g.Name) == tag, Joined: true}
 	if was := s.lastRoster(g.UUID); was != nil {
 		_, member := was.Member(s.opt.ID)
 		m.Joined = !member && was.Compare(&g.State.Roster) < 0
@@ -398,5 +397,13 @@ func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
 // Invite asks a peer to add this volume so that it can become a member. The peer drops the volume again if it
 // does not become one.
 func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Role) error {
-	return v.s.lifecycle.Invite(ctx, lifecycleVolume{v}.Entry(), id, role)
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return err
+	}
+	e := lifecycleVolume{v}.Entry()
+	if v.inDataDir() {
+		e.Image = "" // after a rename it holds the path in this server's data directory
+	}
+	return v.s.lifecycle.Invite(ctx, e, &view.Config.Roster, id, role)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
@@ -51,6 +52,7 @@ type Options struct {
 	Guest func(net.Conn)
 
 	Archive *ArchiveOptions // nil disables archiving
+	Fleet   heal.Settings
 
 	Logger  *slog.Logger
 	Version string
@@ -88,6 +90,10 @@ type VolumeOptions struct {
 	table bool // created by a [[volume]] table, although UUID is set
 	// former and also are earlier names, as in datadir.Entry.
 	former, also []string
+
+	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
+	Copies    int
+	Placement roster.Placement
 }
 
 // Net opens the links between servers.
@@ -178,7 +184,7 @@ func (o *Options) Check() error {
 	if len(o.Volumes) > datadir.VolumesMax {
 		return fmt.Errorf("%d volumes, at most %d are allowed", len(o.Volumes), datadir.VolumesMax)
 	}
-	if err := o.checkPlain(); err != nil {
+	if err := cmp.Or(o.checkPlain(), o.Fleet.Check()); err != nil {
 		return err
 	}
 	known := map[record.ServerID]bool{}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
 )
 
 // longDoor is a server's door of commands that last.
@@ -15,6 +17,10 @@ type longDoor struct {
 }
 
 func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == heal.Path { // a peer announces itself
+		_, _ = w.Write([]byte("{}"))
+		return
+	}
 	select {
 	case <-time.After(d.lasts):
 		_, _ = w.Write([]byte(r.Method + " " + r.URL.RequestURI()))

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/events"
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/relay"
@@ -46,6 +47,7 @@ type Server struct {
 	logMerger logMerger   // warnings of volumes
 	full      fullDisks
 	lifecycle *lifecycle.Volumes
+	healer    *heal.Healer
 	logs      atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables    atomic.Pointer[tables]
 	set       atomic.Pointer[volumeSet] // changed by links.Exchange only
@@ -112,6 +114,7 @@ func (s *Server) start(ctx context.Context) error {
 	}
 	s.loadJoined()
 	s.links = s.newLinks()
+	s.healer = s.newHealer()
 	run, cancel := context.WithCancel(context.Background())
 	s.quit = cancel
 	s.running, s.stopRunning = context.WithCancel(run)
@@ -127,6 +130,7 @@ func (s *Server) start(ctx context.Context) error {
 		s.links.Seek()
 	}
 	s.lifecycle.Start()
+	s.background.Go(func() { s.healer.Run(s.running) })
 	s.background.Go(func() { s.runGossip(s.running) })
 	for _, v := range s.all() {
 		if v.openErr.Load() != nil {

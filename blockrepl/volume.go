@@ -137,6 +137,7 @@ func (v *Volume) assemble(saved saved.Start) {
 			Roster: roster.Roster{
 				Members: opt.members(),
 				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep},
+				Healing: roster.Healing{Placement: opt.Placement},
 			},
 			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, record.VolumeID(draw16(s.opt.Rand))),
 		},

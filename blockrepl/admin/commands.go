@@ -85,6 +85,9 @@ func (d *Door) member(ctx context.Context, v *blockrepl.Volume, q client.MemberR
 		if err := d.server.CheckReach(id); err != nil {
 			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 		}
+		if err := d.checkNewMember(ctx, v, id); err != nil {
+			return out, err
+		}
 		if !q.DryRun {
 			if err := v.Invite(ctx, id, role); err != nil {
 				return out, err
@@ -110,9 +113,14 @@ func (d *Door) set(ctx context.Context, v *blockrepl.Volume, q client.SetRequest
 	if q.KeepBytes < 0 {
 		return out, fmt.Errorf("%w: keep of %d bytes", blockrepl.ErrBadRequest, q.KeepBytes)
 	}
-	if q.HistorySeconds == nil || q.OnDegraded != "" || q.KeepBytes != 0 {
+	change := replica.SetOptions{OnDegraded: policy, Keep: q.KeepBytes}
+	if err := d.setPlacement(ctx, v, &change, &q); err != nil {
+		return out, err
+	}
+	if q.HistorySeconds == nil || change != (replica.SetOptions{}) {
 		if _, err = v.Command(ctx, func(id uint64) replica.Event {
-			return replica.SetOptions{ID: id, OnDegraded: policy, Keep: q.KeepBytes}
+			change.ID = id
+			return change
 		}); err != nil {
 			return out, err
 		}
@@ -125,6 +133,7 @@ func (d *Door) set(ctx context.Context, v *blockrepl.Volume, q client.SetRequest
 	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the view times out
 	if view, err := v.ViewSoon(ctx); err == nil {
 		out.OnDegraded, out.KeepBytes = view.Config.OnDegraded.String(), view.Config.Keep
+		out.Placement = placementOf(view.Config.Placement)
 	}
 	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {
 		if h := v.History(); h != nil {

@@ -91,6 +91,7 @@ func New(s *blockrepl.Server, o Options) *Door {
 	d.mux.Handle("GET "+web.Path, page)
 	d.volumeCommands()
 	d.serverCommands()
+	d.fleetCommands()
 	d.archiveCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
 	if o.Pprof {

@@ -56,6 +56,8 @@ func (d *Door) report(ctx context.Context) (client.Status, overview.Report) {
 	for i := range r.Volumes {
 		r.Volumes[i].Away = &words[i]
 	}
+	profile := d.server.Healer().Profile(d.server.ID())
+	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
 	use := d.server.Usage()
 	r.Server.Volumes = len(volumes)
 	r.Server.UpSeconds, r.Server.FreeBytes, r.Server.Links = int64(use.Up.Seconds()), use.DataFree, d.server.Links()
@@ -142,6 +144,7 @@ func (d *Door) inspect(ctx context.Context, v *blockrepl.Volume) (client.VolumeS
 		st.Resync = v.Resyncing()
 	}
 	st.Archive = v.Archived()
+	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
 	there := st
 	words := diagnose(&there, &here, &view, away)
 	diagnose(&st, &here, &view, say)

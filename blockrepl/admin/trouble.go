@@ -47,6 +47,7 @@ func diagnose(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View
 	if slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
 		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // the volume need not come from a table in the configuration
 	}
+	t.move(st.Move)
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // other states already carry advice
 	if fine && here.JournalFull {
 		t.instead(client.StateSuspended, say.Text(journalFull), t.room(here, here.DataDir))

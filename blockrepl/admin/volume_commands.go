@@ -111,6 +111,9 @@ func refuseVolume(w http.ResponseWriter, err error) {
 func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) (out client.CreateReport, err error) {
 	o, err := volumeOptions(name, &q)
 	if err == nil {
+		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
+	}
+	if err == nil {
 		o, err = d.server.CreateVolume(ctx, o, q.Force)
 	}
 	if err != nil {
@@ -123,7 +126,7 @@ func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) 
 	}
 	return client.CreateReport{
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
-		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async),
+		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: placementOf(o.Placement),
 	}, nil
 }
 

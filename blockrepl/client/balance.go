@@ -36,6 +36,11 @@ func (s *ClusterStatus) Leads() map[string]int {
 // result is deterministic.
 func (s *ClusterStatus) Moves() []Move {
 	b := balance{leads: s.Leads(), master: map[string]string{}, able: map[string][]string{}}
+	for i := range s.Servers {
+		if s.Servers[i].Draining { // it hands its volumes over by itself, and accepts none
+			delete(b.leads, s.Servers[i].Server)
+		}
+	}
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		if _, answers := b.leads[v.Master]; answers && v.State == StateHealthy {

@@ -69,6 +69,7 @@ type ClusterVolume struct {
 	ArchiveLate bool `json:"archive_late,omitempty"`
 	// Detail is Server's full status of the volume. It is set only for the requested volume.
 	Detail *VolumeStatus `json:"detail,omitempty"`
+	Move   *CopyMove     `json:"move,omitempty"` // the replacement of a member that is due or under way
 }
 
 // Runs reports whether the server is known to run.

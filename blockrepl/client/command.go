@@ -107,6 +107,10 @@ type SetRequest struct {
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
+	// The options of Placement. nil leaves one unchanged; a pointer to 0, an empty list or "" turns it off.
+	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
+	Tags             *[]string `json:"tags,omitzero"`
+	Apart            *string   `json:"apart,omitempty"`
 }
 
 // SetReport holds the options now in force. If reading them timed out, the unchanged ones are zero.
@@ -115,7 +119,8 @@ type SetReport struct {
 	OnDegraded string `json:"on_degraded"`
 	KeepBytes  int64  `json:"keep_bytes"`
 	// HistorySeconds is set if history is enabled or was just changed.
-	HistorySeconds *int64 `json:"history_seconds,omitempty"`
+	HistorySeconds *int64     `json:"history_seconds,omitempty"`
+	Placement      *Placement `json:"placement,omitempty"` // nil if none of its options is set
 }
 
 // Set changes the options of a volume that exists.

@@ -71,6 +71,14 @@ const (
 	EventBookmarkGone EventKind = "bookmark-gone"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
+
+	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)
+	EventMove         EventKind = "move"          // a server began to replace a member (from, to, cause, reason)
+	EventMoveCanceled EventKind = "move-canceled" // that was called off (from, to, cause, reason)
+	EventMoveBlocked  EventKind = "move-blocked"  // a member is due for replacement, but stays (from, cause, reason)
+	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because it was replaced
+	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
+	EventUndrained    EventKind = "undrained"     // it accepts volumes again
 )
 
 // EventKinds are all kinds.
@@ -79,6 +87,7 @@ var EventKinds = []EventKind{
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventRolledBack, EventBookmarkGone, EventArchiveGap,
+	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 }
 
 // Events returns the server's recent notes, oldest first. They include details, but do not survive a restart;

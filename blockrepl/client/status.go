@@ -95,6 +95,9 @@ type VolumeStatus struct {
 	Counters map[string]uint64 `json:"counters"` // requests_sent, requests_served, records_early, records_duplicate, forwards, resync_bytes, …
 	Clients  []ClientStatus    `json:"clients"`
 	Peers    []PeerStatus      `json:"peers"`
+
+	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
+	Move      *CopyMove  `json:"move,omitempty"`      // the replacement of a member that is due or under way
 }
 
 // MemberStatus is one server of a volume.

@@ -22,6 +22,13 @@ type CreateRequest struct {
 	Image          string `json:"image,omitempty"` // the same path on every server; "": below its data directory
 	// Force proceeds even if a server lacks the disk space for the full size.
 	Force bool `json:"force,omitempty"`
+	// Copies, Tags and Apart guide the choice of servers if Servers is empty; see Placement. The default is three
+	// copies. Two copies get a witness.
+	Copies int      `json:"copies,omitempty"`
+	Tags   []string `json:"tags,omitempty"`
+	Apart  string   `json:"apart,omitempty"`
+	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
+	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
 }
 
 // CreateReport describes the new volume, which is ready for use.
@@ -33,6 +40,8 @@ type CreateReport struct {
 	Witnesses  []string `json:"witnesses"`
 	Async      []string `json:"async"`
 	OnDegraded string   `json:"on_degraded"`
+
+	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
 }
 
 // Create creates a volume and returns once clients can use it. A refusal leaves nothing behind on any server.

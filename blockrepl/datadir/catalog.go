@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
 )
@@ -36,6 +37,8 @@ type Entry struct {
 	Keep       int64             `json:"keep"`
 	Shared     bool              `json:"shared,omitempty"`
 	Image      string            `json:"image,omitempty"` // absolute, or relative to DATA/images; "" means NAME.img
+	// Placement is kept only while the entry is new, because older versions could not verify its sum.
+	Placement roster.Placement `json:"placement,omitzero"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
 	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,

@@ -9,6 +9,7 @@
 //	DATA/events        what happened lately, and before that in events.old (events.go)
 //	DATA/volumes/      what was created or removed by command, a file a volume (catalog.go)
 //	DATA/servers       those that joined or left the cluster by command (servers.go)
+//	DATA/fleet         whether the server is draining, and the places of its peers (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)
 //	DATA/images/N.img  the volume N, unless it was given another file
 //

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -111,6 +112,10 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 		}
 		s.members(old, st, add)
 		s.inSync(old, st, heard, add)
+		if p := st.Placement; p != old.Placement {
+			add(client.EventPlacement, false, "placement", fmt.Sprint(p), placementText(p),
+				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
+		}
 		if old.Options != st.Options {
 			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)
 			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, Size(st.Keep)),
@@ -220,4 +225,12 @@ func Size(n int64) string {
 		size /= 1024
 	}
 	return strconv.FormatFloat(math.Round(size*10)/10, 'f', -1, 64) + " " + units[unit]
+}
+
+func placementText(p roster.Placement) string {
+	after := "off"
+	if p.HealAfter != 0 {
+		after = p.HealAfter.String()
+	}
+	return fmt.Sprintf("heal_after is %s, tags are %s, apart is %s", after, cmp.Or(p.Tags, "off"), cmp.Or(p.Apart, "off"))
 }

@@ -16,7 +16,7 @@
 //	part.go     requests between servers
 //	locate.go   finds a volume on other servers, and keeps its name unique
 //	create.go   Create: all servers examine the new volume, then add it
-//	place.go    choosing servers if the operator names none
+//	place.go    choosing servers if the operator names none; evicting a replaced copy
 //	birth.go    a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid
 //	table.go    volumes that a table of the configuration makes

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/placement"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -356,17 +357,26 @@ func TestPartOfARefusedCreationIsNotInTheWay(t *testing.T) {
 	})
 }
 
-func TestVolumesAreSpreadOverRoomAndMasters(t *testing.T) {
+func TestPlaceSkipsServersThatRefuse(t *testing.T) {
 	inWorld(t, 1, 5, func(t *testing.T, w *world) {
-		for i, about := range []struct {
-			free  int64
-			leads int
-		}{{9, 3}, {5, 0}, {8, 1}, {7, 2}, {1, 0}} {
-			w.at(i).free, w.at(i).leads = about.free<<30, about.leads
+		place := func() (datadir.Entry, error) {
+			var servers []placement.Server
+			for i := range 5 {
+				servers = append(servers, placement.Server{ID: w.at(i).id.String(), Load: placement.Load{Masters: i}})
+			}
+			e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, OnDegraded: "suspend"}
+			err := w.at(4).manager().Place(t.Context(), &e, 0, false, servers, rand.New(rand.NewPCG(1, 1)))
+			return e, err
 		}
-		got, err := w.at(0).manager().Place(t.Context(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, OnDegraded: "suspend"}, false)
-		if want := []record.ServerID{w.at(2).id, w.at(3).id, w.at(0).id}; err != nil || !slices.Equal(got, want) {
-			t.Errorf("placed on %v, want those with the most room, the least busy master first: %v; %v", got, want, err)
+		w.at(0).kill()
+		w.at(1).kill()
+		e, err := place()
+		if want := []record.ServerID{w.at(2).id, w.at(3).id, w.at(4).id}; err != nil || !slices.Equal(e.Servers, want) {
+			t.Errorf("placed on %v, want %v; %v", e.Servers, want, err)
+		}
+		w.at(2).kill()
+		if _, err := place(); err == nil || !strings.Contains(err.Error(), "needs 3 servers, but only 2") {
+			t.Errorf("with two servers left: %v", err)
 		}
 	})
 }

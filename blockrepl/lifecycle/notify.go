@@ -53,6 +53,9 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry) (a Answer, 
 	if now, ok := l.Entry(e.UUID); ok { // it may have changed meanwhile
 		own = now
 	}
+	if own.IsRemoved() && len(own.Members) == 0 && !e.IsRemoved() {
+		return Answer{Entry: e}, nil // a former member's copy neither follows a rename nor overrules it
+	}
 	if !newer(e, &own) {
 		return a, nil
 	}

@@ -39,7 +39,8 @@ const (
 	partFind     = "find"     // is there one of this name, living or removed?
 )
 
-// Answer is the reply to a Request. Fields that do not apply to the request are zero.
+// Answer is the reply to a Request. Fields that do not apply to the request are zero. Only older versions
+// place volumes by FreeBytes and Leads.
 type Answer struct {
 	FreeBytes int64          `json:"free_bytes,omitempty"` // where the image would be
 	Leads     int            `json:"leads,omitempty"`      // volumes of which the server is master

@@ -22,6 +22,7 @@ type Membership struct {
 	ID      record.VolumeID
 	Members []record.ServerID
 	Role    roster.Role
+	Roster  roster.Roster // the peer's; zero if unknown
 	// Table is set if a table in the configuration created the volume.
 	Table bool
 	// Joined is set if the membership is new according to this server's stored state: it never had the
@@ -96,6 +97,9 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 				l.Server.GiveWay(name)
 			}
 		}
+		if len(m.Roster.Evicted) > 0 { // it has moved since the entry was written
+			setMembers(&e, &m.Roster)
+		}
 		if !slices.Contains(serversOf(&e), l.ID) {
 			addServer(&e, l.ID, m.Role)
 		}
@@ -146,7 +150,7 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 // Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
 // volume again. A server with its own table for the volume needs no invitation, and a server that is down
 // adds the volume when it returns (see Rejoin).
-func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, id record.ServerID, role roster.Role) error {
+func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
 	if id != l.ID && !l.Server.Linked(id) {
 		return nil
 	}
@@ -155,6 +159,10 @@ func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, id record.ServerI
 			return nil
 		}
 	}
+	if own, ok := l.Entry(e.UUID); ok {
+		e.Change = own.Change
+	}
+	setMembers(&e, now)
 	for _, list := range []*[]record.ServerID{&e.Servers, &e.Witnesses, &e.Async} {
 		*list = without(*list, id)
 	}
@@ -172,7 +180,7 @@ func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, id record.ServerI
 // path, which may hold something else on another host.
 func asCreated(e *datadir.Entry) datadir.Entry {
 	c := datadir.Entry{Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
-		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, Table: e.Table, Former: e.Former, Also: e.Also, Change: e.Change}
+		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, Table: e.Table, Former: e.Former, Also: e.Also, Change: e.Change, Placement: e.Placement}
 	if filepath.IsAbs(e.Image) && !e.Table { // other paths are local to that server
 		c.Image = e.Image
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -246,6 +247,9 @@ func (l *Volumes) in(state datadir.EntryState) (list []datadir.Entry) {
 
 // Keep writes an entry.
 func (l *Volumes) Keep(e datadir.Entry) error {
+	if e.State != datadir.EntryNew {
+		e.Placement = roster.Placement{} // the roster has it now
+	}
 	if err := l.Catalog.Put(e); err != nil {
 		return err
 	}

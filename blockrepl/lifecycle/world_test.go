@@ -47,8 +47,6 @@ type node struct {
 	files   map[string]string
 	records map[record.VolumeID]bool
 	run     *run // nil: it is dead
-	free    int64
-	leads   int
 	hung    bool // it answers no request
 	asked   int  // requests sent to it
 }
@@ -240,10 +238,10 @@ func (r *run) MayAdd(e *datadir.Entry, _ bool) error {
 	return nil
 }
 
-func (r *run) Room(*datadir.Entry) (int64, error) { return r.n.free, nil }
+func (r *run) Room(*datadir.Entry) (int64, error) { return 0, nil }
 func (r *run) Untabled() []datadir.Entry          { return nil }
 func (r *run) ImageOf(string) string              { return "" } // all have entries
-func (r *run) Leads() int                         { return r.n.leads }
+func (r *run) Leads() int                         { return 0 }
 
 func (r *run) Start(e *datadir.Entry) error {
 	return r.op(func() error {

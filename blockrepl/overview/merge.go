@@ -96,7 +96,7 @@ func merge(all []view) client.ClusterVolume {
 	v := client.ClusterVolume{
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
 		InSync: first.InSync, Roster: first.Roster, Shared: first.Shared, Holder: first.Holder, Slowest: first.Slowest, Lags: first.Lags,
-		Served: []client.ServedStatus{},
+		Served: []client.ServedStatus{}, Move: first.Move,
 	}
 	words := first.words()
 	if other := rival(all); other != nil {

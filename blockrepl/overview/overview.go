@@ -46,6 +46,7 @@ type Word struct {
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
+	Move        *client.CopyMove          `json:"move,omitempty"`
 }
 
 // Words explains a volume's state and what the operator can do.
@@ -77,7 +78,7 @@ func word(v *client.VolumeStatus, server string) Word {
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
-		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)},
+		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move,
 	}
 }
 

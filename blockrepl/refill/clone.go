@@ -104,6 +104,8 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 		return r, err
 	}
 	if len(o.Servers) == 0 {
+		view.Config.Roster = view.Config.Appoint(view.Config.Move.To, 0) // a move adds a member only for a while
+		o.Placement = view.Config.Placement
 		placeLike(&o, &view, r.Bookmark.Servers)
 	}
 	o.Keep, o.Shared = view.Config.Keep, view.Config.Shared

@@ -42,6 +42,9 @@ type Placement struct {
 	Apart     string        // the label in which the places of all members must differ, or ""
 }
 
+// HealAfterMax bounds Placement.HealAfter.
+const HealAfterMax = 365 * 24 * time.Hour
+
 // Move is a replacement in progress. The zero value means none.
 //
 // Invariant: From and To are members with the same role.

@@ -50,3 +50,6 @@ const (
 	// keepBuffers is how many slice headers a Writer keeps between batches.
 	keepBuffers = 4096
 )
+
+// HealingSince is the first protocol version that carries roster.Healing.
+const HealingSince = 4

@@ -17,8 +17,8 @@ import (
 func balanceCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "balance",
-		Usage:     "spread the masters of volumes over the servers",
-		UsageText: "blockrepl balance [--dry-run] [--admin ADDR] [--json]",
+		Usage:     "spread the masters or the copies of volumes over the servers",
+		UsageText: "blockrepl balance [--copies] [--dry-run] [--admin ADDR] [--json]",
 		Description: `Moves masters until each server leads about as many volumes as the others. Each volume
 counts the same. A master hands over in order, one volume after the other; nothing is lost,
 and clients wait a few milliseconds. It stops at the first error; what has moved stays.
@@ -29,17 +29,30 @@ server can be asked.
 With balance = "auto" in the configuration of the servers they do so by themselves, once a
 server has returned and all volumes are healthy again.
 
+With --copies it moves data instead: first members that break their volume's tags or apart or
+share a zone needlessly, then copies from the fullest servers to the emptiest. A copy at which
+clients are attached stays. Each run moves at most one member of a volume. The servers carry
+on if you interrupt the command.
+
 EXAMPLES:
+   blockrepl balance --copies --dry-run
    blockrepl balance --dry-run
    blockrepl balance
 
 EXIT STATUS:
    0 done, or nothing to do   1 an error   3 a server refused a move, the message says why
    6 the server does not answer`,
-		Flags: adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print the moves"}),
+		Flags: adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print the moves"},
+			&cli.BoolFlag{Name: "copies", Usage: "move copies instead of masters"}, noWaitFlag()),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 				return err
+			}
+			if c.Bool("copies") {
+				return levelCopies(c)
+			}
+			if c.Bool("no-wait") {
+				return term.Usagef("balance: --no-wait needs --copies")
 			}
 			return spreadMasters(c)
 		},
@@ -132,4 +145,37 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 		text = "volumes that each server would lead: "
 	}
 	fmt.Fprintln(w, text+strings.Join(leads, ", "))
+}
+
+func levelCopies(c *cli.Context) error {
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	plan, err := askOnce(c, a.Level, client.LevelRequest{DryRun: c.Bool("dry-run")})
+	if err != nil {
+		return err
+	}
+	if err := printPlan(c, &plan); err != nil || c.Bool("dry-run") || c.Bool("no-wait") || len(plan.Moves) == 0 {
+		return err
+	}
+	if _, err := followMoves(c, a, "", func(m *client.CopyMove) bool { return m.Cause == "balance" }); err != nil {
+		return err
+	}
+	st, err := askOnce(c, a.ClusterStatus, "")
+	if err != nil {
+		return err
+	}
+	left := slices.DeleteFunc(plan.Moves, func(m client.CopyMove) bool {
+		v := st.ClusterVolume(m.Volume)
+		return v == nil || !slices.ContainsFunc(v.Roster, func(o client.MemberStatus) bool { return o.Server == m.From })
+	})
+	if len(left) > 0 {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s did not move, such as %s", term.Count(uint64(len(left)), "volume"), left[0].Volume),
+			Next: "see `blockrepl events`, then repeat the command"}
+	}
+	if !c.Bool("json") {
+		fmt.Fprintln(c.App.Writer, "all moves are done")
+	}
+	return nil
 }

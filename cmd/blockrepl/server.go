@@ -8,7 +8,7 @@ import (
 )
 
 func serverCommand() *cli.Command {
-	commands := []*cli.Command{serverListCommand()}
+	commands := []*cli.Command{serverListCommand(), serverDrainCommand(), serverUndrainCommand()}
 	var names []string
 	for _, c := range commands {
 		names = append(names, c.Name)
@@ -21,6 +21,7 @@ func serverCommand() *cli.Command {
 
 EXAMPLES:
    blockrepl server list
+   blockrepl server drain c
 ` + volumeExits,
 		Subcommands: commands,
 		Action: func(c *cli.Context) error {

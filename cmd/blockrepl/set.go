@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -17,7 +19,7 @@ func setCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "set",
 		Usage:     "change options of a volume",
-		UsageText: "blockrepl set VOLUME [on_degraded=suspend|continue|majority] [keep=SIZE] [history=TIME] [--admin ADDR]",
+		UsageText: "blockrepl set VOLUME KEY=VALUE... [--admin ADDR]",
 		Description: `Asks the master of VOLUME to change its options, on all servers at once. The options in the
 configuration count only when a volume is created.
 
@@ -33,6 +35,12 @@ configuration count only when a volume is created.
   history      for how long one can go back to any moment, such as 24h or 7d; off: not at all,
                and what was kept for it goes. See docs/bookmarks.md for what it costs
 
+  heal_after   how long a member may be away before another server replaces it, such as 1h,
+               or off. See docs/fleet.md
+  tags         the tags that a server needs to receive a copy, as ssd,fast, or off
+  apart        the label of place in which all members must differ, such as zone, or off.
+               Existing members follow tags and apart at the next "blockrepl balance --copies"
+
 Every server in sync must answer, and more than half of all. With on_degraded=majority a
 silent one is left out first.
 
@@ -40,6 +48,7 @@ EXAMPLES:
    blockrepl set vol0 on_degraded=majority
    blockrepl set vol0 keep=32GiB --admin 127.0.0.1:10821
    blockrepl set vol0 history=24h
+   blockrepl set vol0 heal_after=30m apart=zone
 
 EXIT STATUS:
    0 done   1 an error   2 not an option   3 refused   6 the server does not answer`,
@@ -48,7 +57,7 @@ EXIT STATUS:
 	}
 }
 
-var setKeys = []string{"on_degraded", "keep", "history"}
+var setKeys = []string{"on_degraded", "keep", "history", "heal_after", "tags", "apart"}
 
 func set(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
@@ -73,6 +82,9 @@ func set(c *cli.Context) error {
 		}
 		if r.HistorySeconds != nil {
 			now = append(now, "history "+config.HistoryOf(*r.HistorySeconds).String())
+		}
+		if r.Placement != nil || request.HealAfterSeconds != nil {
+			now = append(now, placementText(r.Placement))
 		}
 		fmt.Fprintf(w, "%s: %s\n", r.Volume, strings.Join(now, ", "))
 	})
@@ -113,9 +125,54 @@ func parseSet(words []string) (client.SetRequest, error) {
 			}
 			seconds := int64(time.Duration(h).Seconds())
 			q.HistorySeconds = &seconds
+		case "heal_after", "tags", "apart":
+			if err := setPlacement(&q, key, value); err != nil {
+				return q, term.Usagef("set: %w", err)
+			}
 		default:
 			return q, term.Usagef("set: unknown option %q%s; you can set: %s", key, term.DidYouMean(key, setKeys), strings.Join(setKeys, ", "))
 		}
 	}
 	return q, nil
+}
+
+func setPlacement(q *client.SetRequest, key, value string) (err error) {
+	switch {
+	case key == "heal_after":
+		q.HealAfterSeconds, err = parseHealAfter(value)
+	case key == "tags" && value == "off":
+		q.Tags = &[]string{}
+	case key == "tags":
+		q.Tags = new(strings.Split(value, ","))
+		err = placement.CheckTags(*q.Tags)
+	case value == "off":
+		q.Apart = new("")
+	default:
+		q.Apart, err = &value, placement.CheckWord(key, value)
+	}
+	return err
+}
+
+func parseHealAfter(text string) (seconds *int64, err error) {
+	if text == "off" {
+		return new(int64), nil
+	}
+	d, err := config.ParseDays(text)
+	if err != nil || d == 0 || d > roster.HealAfterMax {
+		return nil, fmt.Errorf("heal_after %q: want a time from 1s to 365d, such as 30m, or off", text)
+	}
+	return new(int64(d.Seconds())), nil
+}
+
+// placementText formats a volume's placement options. p may be nil.
+func placementText(p *client.Placement) string {
+	p = cmp.Or(p, &client.Placement{})
+	text := "heal_after " + config.HistoryOf(p.HealAfterSeconds).String()
+	if len(p.Tags) > 0 {
+		text += ", tags " + strings.Join(p.Tags, ",")
+	}
+	if p.Apart != "" {
+		text += ", apart " + p.Apart
+	}
+	return text
 }

@@ -42,6 +42,9 @@ metrics = "{{.Self.At "10812"}}" # status for monitoring, read-only
 {{- if .PeerTimeout}}
 peer_timeout = "{{.PeerTimeout}}" # the same on every server
 {{- end}}
+{{- with .Shared.Moves}}
+moves_per_cluster = {{.}}
+{{- end}}
 {{- with .Shared.Balance}}
 balance = "{{.}}"
 {{- end}}

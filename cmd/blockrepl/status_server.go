@@ -61,6 +61,9 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	if v.Work != nil {
 		line("  ", workText(v.Work), "")
 	}
+	if v.Placement != nil {
+		line("  ", "placement: "+placementText(v.Placement), "")
+	}
 	if v.History != nil {
 		line("  ", "history: "+historyText(v.History), "")
 	}

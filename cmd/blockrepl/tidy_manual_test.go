@@ -93,9 +93,9 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 	}
 }
 
-// What a page quotes with an underscore is a key of the configuration.
+// What a page quotes with an underscore is a key of the configuration or of the set command.
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
-	var keys []string
+	keys := slices.Clone(setKeys)
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"server"}, {"volume"}} {
 		keys = append(keys, config.Keys(table)...)
 	}

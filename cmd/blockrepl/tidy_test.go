@@ -62,7 +62,9 @@ var layers = map[string][]string{
 	"deploy":              {},
 
 	"blockrepl/replica/":  {"journal/record", "blockrepl/replica/", "blockrepl/roster", "blockrepl/wire"}, // parts of replica that need no volume, nor replica itself
-	"blockrepl/lifecycle": {"journal/record", "blockrepl/clock", "blockrepl/datadir", "blockrepl/roster"},
+	"blockrepl/placement": {},
+	"blockrepl/heal":      {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/lifecycle", "blockrepl/placement", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster"},
+	"blockrepl/lifecycle": {"journal/record", "blockrepl/placement", "blockrepl/clock", "blockrepl/datadir", "blockrepl/roster"},
 	"blockrepl/archive":   {"journal/record"},                                          // knows no server: a program can read archives with it
 	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // what servers say, in one picture
 

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -9,6 +11,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -24,15 +28,23 @@ func volumeCreateCommand() *cli.Command {
 the command ends. Any server can be asked. All that are to have the volume must run: if one
 cannot have it, the message says which and why, and nothing of the volume is left.
 
+Without --servers, the copies go to the emptiest servers, in different zones and racks where
+possible, and a member that stays away for an hour is replaced. See docs/fleet.md.
+
 The volume keeps its options; "blockrepl set", "resize" and "member" change them.
 
 EXAMPLES:
    blockrepl volume create vol1 10GiB
+   blockrepl volume create fast 10GiB --copies 2 --tag ssd --apart zone
    blockrepl volume create vol2 10GiB --servers a,b --witness w --on-degraded majority
    blockrepl volume create db 1TiB --image /dev/vg0/db
 ` + volumeExits,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: the three with the most room)"},
+			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness (default: 3)"},
+			&cli.StringSliceFlag{Name: "tag", Usage: "put copies only on servers with `TAG` (repeat for more)"},
+			&cli.StringFlag{Name: "apart", Usage: "never put two members in the same `LABEL` of place, such as zone or rack"},
+			&cli.StringFlag{Name: "heal-after", Usage: "replace a member that is away for `TIME`, or off (default: 1h; off with --servers or --image)"},
+			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: chosen automatically)"},
 			&cli.StringFlag{Name: "witness", Usage: "these `IDS` vote and hold no data"},
 			&cli.StringFlag{Name: "async", Usage: "a copy on these `IDS`, too, for which no write waits"},
 			&cli.StringFlag{Name: "on-degraded", Usage: "what happens when a server is silent: `POLICY` suspend, continue or majority (default: majority where three servers vote, else suspend)"},
@@ -81,10 +93,34 @@ func volumeCreate(c *cli.Context) error {
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async")),
 		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: c.Bool("force"),
 	}
+	if err := placementFlags(c, &q); err != nil {
+		return term.Usagef("volume create: %w", err)
+	}
 	var r client.CreateReport
 	return command(c, a.Create, v.Name, q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, term.HumanBytes(int64(v.Size)), strings.Join(slices.Concat(r.Servers, r.Async), " "), toUse(c, r.Volume, r.Servers...))
+		on := strings.Join(slices.Concat(r.Servers, r.Async), " ")
+		if len(q.Witnesses) == 0 && len(r.Witnesses) > 0 {
+			on += " and a witness on " + strings.Join(r.Witnesses, " ")
+		}
+		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, term.HumanBytes(int64(v.Size)), on, toUse(c, r.Volume, r.Servers...))
 	})
+}
+
+// placementFlags copies the flags for automatic placement to q.
+func placementFlags(c *cli.Context, q *client.CreateRequest) (err error) {
+	q.Copies, q.Tags, q.Apart = c.Int("copies"), placement.Split(strings.Join(c.StringSlice("tag"), ",")), c.String("apart")
+	switch {
+	case c.IsSet("copies") && (q.Copies < 1 || q.Copies > replica.MembersMax):
+		return fmt.Errorf("--copies %d: want 1 to %d", q.Copies, replica.MembersMax)
+	case len(q.Servers) > 0 && (q.Copies != 0 || len(q.Tags) > 0 || q.Apart != ""):
+		return errors.New("--servers excludes --copies, --tag and --apart, which choose the servers")
+	case c.IsSet("heal-after"):
+		q.HealAfterSeconds, err = parseHealAfter(c.String("heal-after"))
+	}
+	if err == nil && q.Apart != "" {
+		err = placement.CheckWord("--apart", q.Apart)
+	}
+	return cmp.Or(err, placement.CheckTags(q.Tags))
 }
 
 // splitIDs splits a list such as "a,b,c".

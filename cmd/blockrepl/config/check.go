@@ -263,6 +263,11 @@ func (c *Config) checkRest(p *problems) {
 	if _, err := ParseLogLevel(c.LogLevel); err != nil {
 		p.add(err)
 	}
+	if c.MovesPerServer < 1 || c.MovesPerCluster < 1 {
+		p.addf("moves_per_server %d, moves_per_cluster %d: want at least 1 each", c.MovesPerServer, c.MovesPerCluster)
+	} else if err := c.Fleet().Check(); err != nil {
+		p.addf("%v", err)
+	}
 	if c.Balance != balanceOff && c.Balance != BalanceAuto {
 		p.addf("balance %q: want off or auto", c.Balance)
 	}

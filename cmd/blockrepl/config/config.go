@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/hook"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -30,6 +31,12 @@ type Config struct {
 	Balance     string        `toml:"balance"` // off, auto: masters are spread after a server has returned
 	PeerTimeout term.Duration `toml:"peer_timeout"`
 	IOTimeout   term.Duration `toml:"io_timeout"`
+
+	// These guide the placement and healing of volumes; see heal.Settings.
+	Place           map[string]string `toml:"place"`
+	Tags            []string          `toml:"tags"`
+	MovesPerServer  int               `toml:"moves_per_server"`
+	MovesPerCluster int               `toml:"moves_per_cluster"`
 
 	NBDTLS    NBDTLS   `toml:"nbd_tls"`
 	PeerTLS   PeerTLS  `toml:"peer_tls"`
@@ -114,11 +121,15 @@ type Hook struct {
 // Default returns the default configuration.
 func Default() *Config {
 	return &Config{
-		Data:        "/var/lib/blockrepl",
-		Admin:       "127.0.0.1:10811",
-		Log:         "text",
-		LogLevel:    "info",
-		Balance:     balanceOff,
+		Data:     "/var/lib/blockrepl",
+		Admin:    "127.0.0.1:10811",
+		Log:      "text",
+		LogLevel: "info",
+		Balance:  balanceOff,
+
+		MovesPerServer:  heal.DefaultMovesPerServer,
+		MovesPerCluster: heal.DefaultMovesPerCluster,
+
 		PeerTimeout: term.Duration(2 * time.Second),
 		IOTimeout:   term.Duration(60 * time.Second),
 		NBDTLS:      NBDTLS{Mode: "off"},

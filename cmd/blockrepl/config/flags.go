@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/placement"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -36,6 +37,8 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "metrics", EnvVars: Env("METRICS"), Usage: "also serve metrics and status, read-only, at `ADDR`"},
 		&cli.StringSliceFlag{Name: "server", EnvVars: Env("SERVERS"), Usage: "a server as `ID=HOST:PORT` (repeat; this one too)"},
 		&cli.StringSliceFlag{Name: "volume", EnvVars: Env("VOLUMES"), Usage: "a volume as `'NAME size=1GiB servers=a,b,c keep=4GiB'` (repeat)"},
+		&cli.StringFlag{Name: "place", EnvVars: Env("PLACE"), Usage: "where this server stands, as `zone=north,rack=r7`; copies are kept apart by it"},
+		&cli.StringFlag{Name: "tags", EnvVars: Env("TAGS"), Usage: "`TAGS` that volumes can ask for, as ssd,fast"},
 		&cli.StringFlag{Name: "log", EnvVars: Env("LOG"), Usage: "log as `text` or json (default: text)"},
 		&cli.StringFlag{Name: "log-level", EnvVars: Env("LOG_LEVEL"), Usage: "`debug`, info, warn or error (default: info)"},
 		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s)"}},
@@ -79,6 +82,16 @@ func (c *Config) override(ctx *cli.Context) error {
 }
 
 func (c *Config) overrideLists(ctx *cli.Context) error {
+	if text := ctx.String("place"); text != "" {
+		place, err := placement.ParsePlace(text)
+		if err != nil {
+			return term.Usagef("--%w", err)
+		}
+		c.Place = place
+	}
+	if text := ctx.String("tags"); text != "" {
+		c.Tags = placement.Split(text)
+	}
 	if list := values(ctx, "nbd"); len(list) > 0 {
 		c.NBD = nil
 		for _, s := range list {

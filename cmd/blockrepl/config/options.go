@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,6 +25,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 		TLS:         peers,
 		Insecure:    c.Insecure,
 		Logger:      log,
+		Fleet:       c.Fleet(),
 	}
 	o.Servers = ServerAddrs(c.Servers)
 	own := c.LocalVolumes()
@@ -38,6 +40,11 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 		}
 	}
 	return o
+}
+
+// Fleet returns the settings for placement and healing.
+func (c *Config) Fleet() heal.Settings {
+	return heal.Settings{Place: c.Place, Tags: c.Tags, MovesPerServer: c.MovesPerServer, MovesPerCluster: c.MovesPerCluster}
 }
 
 // ServerAddrs converts validated servers for package blockrepl.

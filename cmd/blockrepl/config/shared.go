@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
 )
 
 // Comes from: the inviting server's configuration. Does: extracts the cluster-wide settings. Goes to: the new
@@ -16,6 +17,7 @@ import (
 // Shared holds the settings that a joining server inherits.
 type Shared struct {
 	Balance string       `toml:"balance,omitempty"`
+	Moves   int          `toml:"moves_per_cluster,omitzero"`
 	Mode    string       `toml:"nbd_tls_mode,omitempty"`
 	CA      string       `toml:"nbd_tls_ca,omitempty"` // a path or SharedCA; "": no client needs a certificate
 	Clients []Permission `toml:"client,omitempty"`
@@ -31,6 +33,9 @@ func (c *Config) Shared() (string, error) {
 	s := Shared{}
 	if c.Balance != balanceOff {
 		s.Balance = c.Balance
+	}
+	if c.MovesPerCluster != heal.DefaultMovesPerCluster {
+		s.Moves = c.MovesPerCluster
 	}
 	if c.NBDTLS.Mode != "off" {
 		s.Mode, s.CA, s.Clients = c.NBDTLS.Mode, c.NBDTLS.CA, c.NBDTLS.Clients

@@ -226,6 +226,11 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		changed = append(changed, "hook")
 		now.Hook = next.Hook
 	}
+	if !reflect.DeepEqual(next.Fleet(), now.Fleet()) {
+		r.server.Healer().Configure(next.Fleet())
+		changed = append(changed, "placement")
+		now.Place, now.Tags, now.MovesPerServer, now.MovesPerCluster = next.Place, next.Tags, next.MovesPerServer, next.MovesPerCluster
+	}
 	if next.Balance != now.Balance {
 		r.keeper.Set(next.Balance == config.BalanceAuto)
 		changed = append(changed, "balance")

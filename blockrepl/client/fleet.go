@@ -1,0 +1,93 @@
+package client
+
+import (
+	"context"
+	"net/url"
+)
+
+// Placing, healing, draining and leveling. Any server accepts these requests.
+
+// Placement holds a volume's options for choosing and replacing its servers.
+type Placement struct {
+	HealAfterSeconds int64    `json:"heal_after_seconds"` // how long a member may be away before it is replaced; 0: off
+	Tags             []string `json:"tags,omitempty"`     // a server needs all of them to receive a copy
+	Apart            string   `json:"apart,omitempty"`    // the label of place in which all members must differ
+}
+
+// CopyMove is the replacement of one member of a volume: planned, waiting or under way.
+type CopyMove struct {
+	Volume    string    `json:"volume"`
+	From      string    `json:"from"`
+	To        string    `json:"to,omitempty"` // "" until a server is chosen
+	Cause     string    `json:"cause"`        // heal, drain or balance
+	State     MoveState `json:"state"`
+	Reason    string    `json:"reason,omitempty"` // why it waits or is blocked
+	Next      string    `json:"next,omitempty"`   // what the operator can do about that
+	DataBytes int64     `json:"data_bytes"`       // to copy; 0 for a witness
+	// LeftSeconds is the time until heal_after runs out or, for a running move in a MoveReport, until its
+	// copying ends. It is 0 if unknown.
+	LeftSeconds int64 `json:"left_seconds,omitempty"`
+}
+
+// MoveState is how far a CopyMove has progressed.
+type MoveState string
+
+// The states of a move.
+const (
+	MovePlanned MoveState = "planned" // by a dry run
+	MoveWaiting MoveState = "waiting" // for heal_after or for its turn
+	MoveBlocked MoveState = "blocked" // until the cluster changes or the operator acts
+	MoveRunning MoveState = "running"
+)
+
+// MoveReport lists moves, by volume.
+type MoveReport struct {
+	Moves []CopyMove `json:"moves"`
+	// Silent lists the connected servers that did not answer. The moves of the volumes they lead are missing.
+	Silent []string `json:"silent,omitempty"`
+}
+
+// CopyMoves returns the cluster's unfinished moves. If from names a server, it instead returns one entry for
+// each volume that the server still holds.
+func (c *Client) CopyMoves(ctx context.Context, from string) (MoveReport, error) {
+	return get[MoveReport](ctx, c, "/v1/moves?"+url.Values{"from": {from}}.Encode())
+}
+
+// DrainRequest is the body of POST /v1/drain.
+type DrainRequest struct {
+	Server string `json:"server"`
+	DryRun bool   `json:"dry_run,omitempty"`
+	Undo   bool   `json:"undo,omitempty"` // the server accepts volumes again
+}
+
+// Drain starts moving all volumes off a server, and returns without waiting. Only a dry run reports moves.
+func (c *Client) Drain(ctx context.Context, q DrainRequest) (MoveReport, error) {
+	return post[MoveReport](ctx, c, "/v1/drain", q)
+}
+
+// HealRequest is the body of POST /v1/heal.
+type HealRequest struct {
+	Servers    []string `json:"servers,omitempty"`     // empty: all that are away
+	AllVolumes bool     `json:"all_volumes,omitempty"` // including those with heal_after off
+}
+
+// HealReport is the response to a HealRequest.
+type HealReport struct {
+	Servers []string `json:"servers"`          // these are being replaced
+	Silent  []string `json:"silent,omitempty"` // connected servers that did not take the order
+}
+
+// Heal replaces servers that are away at once, even after a mass outage. It returns without waiting.
+func (c *Client) Heal(ctx context.Context, q HealRequest) (HealReport, error) {
+	return post[HealReport](ctx, c, "/v1/heal", q)
+}
+
+// LevelRequest is the body of POST /v1/level.
+type LevelRequest struct {
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// Level starts moving copies from the fullest servers to the emptiest, and returns without waiting.
+func (c *Client) Level(ctx context.Context, q LevelRequest) (MoveReport, error) {
+	return post[MoveReport](ctx, c, "/v1/level", q)
+}

@@ -1,0 +1,29 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+)
+
+// fleetFile is DATA/fleet: whether this server is draining, and what it last learned about its peers. It is
+// encoded like the values of persist.go, and package heal defines its content.
+const fleetFile = "fleet"
+
+// LoadFleet reads the file into v. A missing file leaves v unchanged.
+func LoadFleet(data string, files Files, v any) error {
+	path := filepath.Join(data, fleetFile)
+	b, err := readFile(files, path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return decodeMeta(path, b, v)
+}
+
+// KeepFleet replaces the file, durably.
+func KeepFleet(data string, files Files, v any) error {
+	return writeFile(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
+}

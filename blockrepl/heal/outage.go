@@ -1,0 +1,51 @@
+package heal
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// presence is whether a server that can hold volumes is connected.
+type presence struct {
+	id   record.ServerID
+	zone string
+	away bool
+	left time.Duration // when it went away
+}
+
+// outages returns, for each server that left in a mass outage, a description of that outage. More than a
+// quarter of the servers, or a whole zone, leaving within outageWindow points to a switch or a power line, and
+// their data is likely to return before it could be copied. A single server is never a mass outage.
+func outages(servers []presence) map[record.ServerID]string {
+	found, zoneSize := map[record.ServerID]string{}, map[string]int{}
+	for _, s := range servers {
+		zoneSize[s.zone]++
+	}
+	largest := map[record.ServerID]int{}
+	for _, first := range servers {
+		if !first.away {
+			continue
+		}
+		var together []presence
+		inZone := map[string]int{}
+		for _, s := range servers {
+			if s.away && s.left >= first.left && s.left-first.left <= outageWindow {
+				together = append(together, s)
+				inZone[s.zone]++
+			}
+		}
+		n := len(together)
+		for _, s := range together {
+			switch {
+			case n <= max(1, largest[s.id]):
+			case s.zone != "" && inZone[s.zone] > 1 && inZone[s.zone] == zoneSize[s.zone]:
+				found[s.id], largest[s.id] = fmt.Sprintf("all servers of zone %s went away together", s.zone), n
+			case 4*n > len(servers):
+				found[s.id], largest[s.id] = fmt.Sprintf("%d of %d servers went away together", n, len(servers)), n
+			}
+		}
+	}
+	return found
+}

@@ -1,0 +1,302 @@
+package bubble
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
+)
+
+const (
+	fleetHealAfter = 12 * time.Second
+	fleetSectors   = 32 // of each volume
+	fleetSettleMax = 5 * time.Minute
+)
+
+// fleet is a world whose volumes place and heal themselves. Each volume has a client that verifies what it
+// reads, and a watcher checks the rosters throughout.
+type fleet struct {
+	*world
+	limit   int // moves per cluster
+	ctx     context.Context
+	running sync.WaitGroup
+
+	guard   sync.Mutex
+	volumes []*fleetVolume
+	events  []client.StateChange
+}
+
+type fleetVolume struct {
+	name              string
+	copies, witnesses int
+	verified          atomic.Int64 // rounds of its client
+}
+
+// inFleet runs body with n running servers, which are dealt into three zones.
+func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
+	t.Helper()
+	inBubble(t, seed, n, func(w *world) {
+		ctx, cancel := context.WithCancel(context.Background())
+		f := &fleet{world: w, limit: limit, ctx: ctx}
+		defer f.running.Wait()
+		defer cancel()
+		w.change = func(m *machine, o *blockrepl.Options) {
+			o.Volumes = nil
+			o.Fleet = heal.Settings{Place: map[string]string{"zone": fmt.Sprint("z", m.i%3)}, MovesPerCluster: limit}
+			o.OnEvent = func(e client.StateChange) {
+				f.guard.Lock()
+				defer f.guard.Unlock()
+				f.events = append(f.events, e)
+			}
+		}
+		w.bootAll()
+		time.Sleep(3 * peerTimeout)
+		f.running.Go(f.watch)
+		body(f)
+	})
+}
+
+func (f *fleet) host(name string) *machine { return f.machines[name[0]-'a'] }
+
+func (f *fleet) all() []*fleetVolume {
+	f.guard.Lock()
+	defer f.guard.Unlock()
+	return slices.Clone(f.volumes)
+}
+
+func (f *fleet) eventsOf(kind client.EventKind) []client.StateChange {
+	f.guard.Lock()
+	defer f.guard.Unlock()
+	return slices.DeleteFunc(slices.Clone(f.events), func(e client.StateChange) bool { return e.Kind != kind })
+}
+
+// try sends a command to the first running server.
+func (f *fleet) try(path string, request, report any) (err error) {
+	for _, m := range f.machines {
+		p := m.process()
+		if p.use(func(ctx context.Context) { err = p.srv.Post(ctx, m.id, path, request, report) }) {
+			f.tracef("%s: %s %+v: %v", m.name, path, request, err)
+			return err
+		}
+	}
+	return errOff
+}
+
+func (f *fleet) must(path string, request any) {
+	if err := f.try(path, request, new(any)); err != nil {
+		f.fatalf("%s: %v", path, err)
+	}
+}
+
+// create creates a volume and starts its client.
+func (f *fleet) create(name string, q client.CreateRequest) {
+	if q.SizeBytes = fleetSectors * sector; q.HealAfterSeconds == nil {
+		q.HealAfterSeconds = new(int64(fleetHealAfter.Seconds()))
+	}
+	var r client.CreateReport
+	if err := f.try("/v1/volumes/"+name+"/create", q, &r); err != nil {
+		f.fatalf("create %s: %v", name, err)
+	}
+	v := &fleetVolume{name: name, copies: len(r.Servers), witnesses: len(r.Witnesses)}
+	f.guard.Lock()
+	f.volumes = append(f.volumes, v)
+	c := &fleetClient{fleetVolume: v, f: f, rng: f.rand('v'<<8 | uint64(len(f.volumes)))}
+	f.guard.Unlock()
+	f.running.Go(c.run)
+}
+
+// views returns the view of each running server that has the volume.
+func (f *fleet) views(name string) (list []replica.View) {
+	for _, m := range f.machines {
+		p := m.process()
+		p.use(func(ctx context.Context) {
+			if v := p.srv.Volume(name); v != nil {
+				if view, err := v.ViewSoon(ctx); err == nil {
+					list = append(list, view)
+				}
+			}
+		})
+	}
+	return list
+}
+
+// lead returns the view of the newest serving master, or a zero view.
+func (f *fleet) lead(name string) (newest replica.View) {
+	for _, v := range f.views(name) {
+		if v.Serving && newest.Epoch.Less(v.Epoch) {
+			newest = v
+		}
+	}
+	return newest
+}
+
+func (f *fleet) members(name string) string {
+	v := f.lead(name)
+	return roster.Names(v.Config.MemberIDs())
+}
+
+// watch checks that no volume loses a member, and that the moves stay within their limits.
+func (f *fleet) watch() {
+	for ; f.ctx.Err() == nil; sleep(f.ctx, peerTimeout/5) {
+		moves := 0
+		for _, v := range f.all() {
+			view := f.lead(v.name)
+			r := &view.Config.Roster
+			if view.Serving && (r.Count(roster.Copy) < v.copies || r.Count(roster.Witness) < v.witnesses) {
+				f.errorf("%s has lost a member: %+v", v.name, r)
+				return
+			}
+			if r.Move.Cause != 0 && slices.ContainsFunc(view.Peers, func(p replica.PeerView) bool { return p.Server == r.Move.To && p.State != health.Live }) {
+				moves++
+			}
+		}
+		if moves > f.limit {
+			f.errorf("%d copies are under way, the limit is %d", moves, f.limit)
+			return
+		}
+	}
+}
+
+// until waits until missing returns "".
+func (f *fleet) until(every time.Duration, missing func() string) {
+	for began := time.Now(); missing() != ""; time.Sleep(every) {
+		if time.Since(began) > fleetSettleMax {
+			f.fatalf("after %v: %s", fleetSettleMax, missing())
+		}
+	}
+}
+
+// settle waits until every volume is healthy, has its number of members, runs nowhere else and has left the
+// given servers. Then every client must complete a further round.
+func (f *fleet) settle(without ...*machine) {
+	f.until(peerTimeout/2, func() string {
+		for _, v := range f.all() {
+			view, running := f.lead(v.name), f.views(v.name)
+			ids := view.Config.MemberIDs()
+			stays := slices.ContainsFunc(without, func(m *machine) bool { return slices.Contains(ids, m.id) })
+			if n := v.copies + v.witnesses; stays || view.State != health.Healthy || len(view.Config.Voters()) != n || len(ids) != n || len(running) != n {
+				text := v.name + " has not settled"
+				for _, o := range running {
+					text += fmt.Sprintf("\n%s: %s %v, members %v, %+v, %+v", o.Self, o.State, o.Reasons, o.Config.MemberIDs(), o.Config.Healing, f.moveAt(&o))
+				}
+				return text
+			}
+		}
+		return ""
+	})
+	rounds := map[*fleetVolume]int64{}
+	for _, v := range f.all() {
+		rounds[v] = v.verified.Load()
+	}
+	f.until(peerTimeout/2, func() string {
+		for v, n := range rounds {
+			if v.verified.Load() == n {
+				return "the client of " + v.name + " is stuck"
+			}
+		}
+		return ""
+	})
+}
+
+// moveAt returns the move that a server's status shows.
+func (f *fleet) moveAt(view *replica.View) (m client.CopyMove) {
+	p := f.host(view.Self.String()).process()
+	p.use(func(ctx context.Context) {
+		if st, _ := p.door.Volume(ctx, view.Name); st.Move != nil {
+			m = *st.Move
+		}
+	})
+	return m
+}
+
+// wantSilence fails if the Healers exchange any message.
+func (f *fleet) wantSilence() {
+	time.Sleep(5 * peerTimeout)
+	var requests atomic.Int64
+	for _, m := range f.machines {
+		if p := m.process(); p != nil {
+			p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == heal.Path {
+					requests.Add(1)
+				}
+				p.door.ServeHTTP(w, r)
+			}))
+		}
+	}
+	if time.Sleep(2 * fleetHealAfter); requests.Load() > 0 {
+		f.errorf("%d requests between Healers at rest", requests.Load())
+	}
+}
+
+// fleetClient is the only writer of a volume. It repeats a write until it is acknowledged, so it always knows
+// the exact content.
+type fleetClient struct {
+	*fleetVolume
+	f       *fleet
+	rng     *rand.Rand
+	content [fleetSectors * sector]byte
+	off     int // of the write in progress
+	token   uint64
+}
+
+func (c *fleetClient) run() {
+	for ; c.f.ctx.Err() == nil; sleep(c.f.ctx, peerTimeout/10) {
+		p := c.f.machines[c.rng.IntN(len(c.f.machines))].process()
+		p.use(func(ctx context.Context) {
+			if v := p.srv.Volume(c.name); v != nil && v.Exported() {
+				_ = c.session(ctx, p, v) // it goes on at another server
+			}
+		})
+	}
+}
+
+// session writes and verifies through one server for a few seconds.
+func (c *fleetClient) session(ctx context.Context, p *process, v *blockrepl.Volume) error {
+	ctx, cancel := context.WithTimeout(ctx, 4*peerTimeout)
+	defer cancel()
+	c.token++
+	conn, err := v.Connect(ctx, blockrepl.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})
+	if err != nil {
+		return err
+	}
+	for got := make([]byte, len(c.content)); ; sleep(ctx, peerTimeout/3) {
+		if err := c.write(ctx, conn); err != nil {
+			return err
+		}
+		if err := conn.ReadAt(ctx, got, 0); err != nil || p.dead() {
+			return errors.Join(err, errOff)
+		}
+		if !bytes.Equal(got, c.content[:]) {
+			c.f.errorf("%s on %s differs from the acknowledged writes", c.name, p.m.name)
+		}
+		c.off = c.rng.IntN(fleetSectors) * sector
+		copy(c.content[c.off:], fmt.Sprintf("write %12d", c.verified.Add(1)))
+	}
+}
+
+func (c *fleetClient) write(ctx context.Context, conn *blockrepl.Conn) error {
+	done := make(chan error, 1)
+	w := &blockrepl.Write{Kind: blockrepl.OpWrite, Off: int64(c.off), Len: sector, Data: conn.Alloc(sector), Done: func(err error) { done <- err }}
+	copy(w.Data, c.content[c.off:])
+	conn.Submit(ctx, w)
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

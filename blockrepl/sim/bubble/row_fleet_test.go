@@ -1,0 +1,206 @@
+package bubble
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
+)
+
+func on(servers string) client.CreateRequest {
+	return client.CreateRequest{Servers: strings.Fields(servers)}
+}
+
+func (f *fleet) wantMembers(name, want string) {
+	if got := f.members(name); got != want {
+		f.fatalf("%s has the members %q, want %q", name, got, want)
+	}
+}
+
+func (f *fleet) awaitBlocked(name, reason string) {
+	f.until(peerTimeout, func() string {
+		if view := f.lead(name); view.Serving && strings.Contains(f.moveAt(&view).Reason, reason) {
+			return ""
+		}
+		return fmt.Sprintf("%s is not blocked by %q", name, reason)
+	})
+}
+
+// holdMove waits for the next move, and keeps its new member from catching up until the network heals.
+func (f *fleet) holdMove(master string) {
+	name, move := f.nextMove(fleetSettleMax)
+	if name == "" {
+		f.fatalf("no move has started")
+	}
+	f.net.block(move.To.String(), master, true)
+}
+
+func TestLostZoneWaitsForTheOperator(t *testing.T) {
+	inFleet(t, seedOf(), 8, 2, func(f *fleet) { // two of eight are not more than a quarter
+		f.create("v", on("a b c"))
+		f.host("c").crash(0)
+		f.host("f").crash(0)
+		time.Sleep(4 * peerTimeout)
+		for _, name := range []string{"a", "b"} { // they must remember the zones
+			f.host(name).crash(0)
+			f.restart(f.host(name))
+		}
+		time.Sleep(3 * fleetHealAfter)
+		f.wantMembers("v", "a b c")
+		f.awaitBlocked("v", "zone z2")
+		if n := len(f.eventsOf(client.EventMoveBlocked)); n != 1 {
+			f.errorf("%d events about the outage, want 1", n)
+		}
+		f.must("/v1/heal", client.HealRequest{})
+		f.settle(f.host("c"))
+	})
+}
+
+func TestMemberThatReturnsDuringItsReplacementStays(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.host("c").crash(0)
+		f.holdMove("a")
+		f.restart(f.host("c"))
+		time.Sleep(fleetHealAfter / 2)
+		f.net.heal()
+		f.settle()
+		f.wantMembers("v", "a b c")
+		if list := f.eventsOf(client.EventMoveCanceled); len(list) != 1 || list[0].Args["reason"] != "c is back" {
+			f.errorf("events: %+v", list)
+		}
+	})
+}
+
+func TestNextMasterResumesAMove(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.host("c").crash(0)
+		f.holdMove("a")
+		f.must("/v1/servers/b/volumes/v/promote", client.PromoteRequest{})
+		f.settle(f.host("c"))
+		if n := len(f.eventsOf(client.EventMove)); n != 1 {
+			f.errorf("%d moves, want 1", n)
+		}
+	})
+}
+
+// The return of c would cancel the move, but the operator has claimed its new member.
+func TestMemberThatTheOperatorAddsStays(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.host("c").crash(0)
+		f.holdMove("a")
+		f.net.reset("a", "d")
+		time.Sleep(peerTimeout)
+		f.must("/v1/volumes/v/member", client.MemberRequest{Server: "d", Role: client.RoleCopy})
+		f.restart(f.host("c"))
+		f.net.heal()
+		time.Sleep(2 * fleetHealAfter)
+		f.wantMembers("v", "a b c d")
+	})
+}
+
+// c returns when none of the members that it knows has the volume any more.
+func TestLateReturnerSetsItsCopyAside(t *testing.T) {
+	inFleet(t, seedOf(), 6, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.settle()
+		c := f.host("c")
+		c.crash(0)
+		f.settle(c)
+		f.must("/v1/drain", client.DrainRequest{Server: "a"})
+		f.must("/v1/drain", client.DrainRequest{Server: "b"})
+		f.host("b").crash(0) // a drain outlasts a restart
+		f.restart(f.host("b"))
+		f.settle(f.machines[:3]...)
+		f.restart(c)
+		f.settle()
+		kept := c.process().srv.Lifecycle()
+		if list := kept.Removed(); len(list) != 1 || list[0].Left != lifecycle.RemovedKept {
+			f.errorf("c keeps %+v", list)
+		}
+		kept.Expire(f.ctx, lifecycle.RemovedKept)
+		time.Sleep(peerTimeout)
+		c.crash(100)
+		if left := c.traces(); len(left) > 0 {
+			f.errorf("after seven days c has %q", left)
+		}
+		f.wantMembers("v", "d e f")
+	})
+}
+
+func TestLastCopiesHealFirst(t *testing.T) {
+	inFleet(t, seedOf(), 5, 1, func(f *fleet) {
+		for i := range 3 {
+			f.create(fmt.Sprint("three", i), on("a b c"))
+			f.create(fmt.Sprint("two", i), client.CreateRequest{Servers: []string{"b", "c"}, Witnesses: []string{"a"}})
+		}
+		f.host("c").crash(100)
+		f.settle(f.host("c"))
+		var order []string
+		for _, e := range f.eventsOf(client.EventMove) {
+			order = append(order, e.Volume)
+		}
+		if !slices.Equal(order[:3], []string{"two0", "two1", "two2"}) {
+			f.errorf("healed in the order %v", order)
+		}
+	})
+}
+
+func TestFailedAndFullDisksAreReplaced(t *testing.T) {
+	inFleet(t, seedOf(), 5, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.host("c").process().disk.arm(&fault{place: "images", err: syscall.EIO})
+		f.settle(f.host("c"))
+		f.host("b").process().disk.leave(0)
+		f.settle(f.host("b"))
+		if list := f.eventsOf(client.EventMove); len(list) != 2 || !strings.Contains(list[0].Text, "failed disk") || !strings.Contains(list[1].Text, "full disk") {
+			f.errorf("events: %+v", list)
+		}
+	})
+}
+
+func TestHealingOffMovesNothingUnasked(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.must("/v1/volumes/v/set", client.SetRequest{HealAfterSeconds: new(int64)})
+		f.host("c").crash(100)
+		time.Sleep(3 * peerTimeout)
+		f.must("/v1/heal", client.HealRequest{})
+		f.wantSilence()
+		f.wantMembers("v", "a b c")
+		f.must("/v1/heal", client.HealRequest{Servers: []string{"c"}, AllVolumes: true})
+		f.settle(f.host("c"))
+	})
+}
+
+func TestDrainKeepsTheLastContentOfABookmark(t *testing.T) {
+	inFleet(t, seedOf(), 2, 2, func(f *fleet) {
+		f.create("v", on("a"))
+		f.settle()
+		f.must("/v1/volumes/v/bookmark", client.BookmarkRequest{Name: "before"})
+		f.must("/v1/drain", client.DrainRequest{Server: "a"})
+		f.awaitBlocked("v", "bookmark before")
+		f.must("/v1/volumes/v/bookmark", client.BookmarkRequest{Name: "before", Remove: true})
+		f.settle(f.host("a"))
+	})
+}
+
+// More servers have had the volume than it may have members, and some of them get it a second time.
+func TestVolumeMovesAgainAndAgain(t *testing.T) {
+	inFleet(t, seedOf(), 9, 2, func(f *fleet) {
+		f.create("v", client.CreateRequest{Copies: 2})
+		for i := range 12 {
+			m := f.host(strings.Fields(f.members("v"))[i%3])
+			f.must("/v1/drain", client.DrainRequest{Server: m.name})
+			f.settle(m)
+			f.must("/v1/drain", client.DrainRequest{Server: m.name, Undo: true})
+		}
+	})
+}
