@@ -169,7 +169,7 @@ func TestJournalEndpointListsRecords(t *testing.T) {
 
 func TestCommandsAreAnsweredOrRefusedWithTheWayOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// Who does not answer in time is left out of a promotion; but its lease is waited for.
+		// A promotion leaves out a server that does not answer in time, but waits for its lease.
 		c := newMemCluster(t, 3, func(o *Options) { o.PeerTimeout = 4 * time.Second })
 		c.start(0, 1, 2)
 		c.connect(0, "client").write(0, []byte("x"))
@@ -208,7 +208,7 @@ func TestCommandsAreAnsweredOrRefusedWithTheWayOut(t *testing.T) {
 	})
 }
 
-// Bug: a script that promotes who is the master already was refused.
+// Bug: promoting the current master was refused, which broke scripts.
 func TestPromoteOfTheMasterIsAnsweredByTheReport(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.start(0, 1, 2)

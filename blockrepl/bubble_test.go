@@ -89,7 +89,7 @@ func inMemory(o *Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 	}
 	o.OpenImage = func(i image.Options) (*image.Image, error) {
 		i.OpenFile = func() (image.File, error) { return files.image(i.Path) }
-		i.Size = max(i.Size, 512) // a file of the host tells its own
+		i.Size = max(i.Size, 512) // a real file reports its own size
 		return image.Open(i)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// second calls f where its user asks it for a deadline the second time: between the
-// outcome of a command and the question for the state that is told with it.
+// second calls f on the second call of Deadline: after a command's outcome, and before the status query for
+// its report.
 type second struct {
 	context.Context
 	n atomic.Int64
@@ -28,10 +28,9 @@ func (s *second) Deadline() (time.Time, bool) {
 	return s.Context.Deadline()
 }
 
-// forget had been carried out, and the loop then took longer than the status may: the
-// answer was an error, and the operator never read which server must not be promoted
-// now, which is told on the spot only.
-func TestForgetTellsItsWarningBesideASlowLoop(t *testing.T) {
+// Bug: if the loop was slow after forget, the reply was an error. The operator then missed the one-time
+// warning about which server must not be promoted.
+func TestForgetReportsItsWarningBesideASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
@@ -54,7 +53,7 @@ func TestForgetTellsItsWarningBesideASlowLoop(t *testing.T) {
 	})
 }
 
-// With two of three servers away forget says what it takes, and then whom it leaves out.
+// With two of three servers away, forget first names the flag it needs, then the servers it excludes.
 func TestForgetWithoutAMajoritySaysWhatItTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
@@ -84,7 +83,7 @@ func TestForgetWithoutAMajoritySaysWhatItTakes(t *testing.T) {
 }
 
 // The same of set: what was asked for is in force.
-func TestSetTellsWhatIsInForceBesideASlowLoop(t *testing.T) {
+func TestSetReportsWhatIsInForceBesideASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

@@ -253,8 +253,7 @@ func TestResizeReachesEveryServer(t *testing.T) {
 	})
 }
 
-// A size that no image can have, as a TiB typed for a GiB, was numbered: every server
-// failed to take it, at each restart anew.
+// Bug: an impossible size, such as TiB typed for GiB, was numbered and failed every server at every restart.
 func TestResizeBeyondTheFileSystemIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
@@ -307,9 +306,8 @@ func TestWaitingWriteOfADepartedClientIsDroppedAfterASleep(t *testing.T) {
 	})
 }
 
-// Whatever the state machine may come to say: only an error that a client's
-// protocol knows is told.
-func TestErrorWithoutANumberIsNotTold(t *testing.T) {
+// A client receives only errors that have an errno, whatever the state machine returns.
+func TestErrorWithoutANumberIsNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// Every server tells the others how its disk is filled.
-func TestServersHearOfEachOthersDisks(t *testing.T) {
+// Every server reports its disk usage to its peers.
+func TestServersLearnOfEachOthersDisks(t *testing.T) {
 	c := newCluster(t, 2, patient)
 	c.start(1)
 	c.await(1, "a look at its own disk", func(VolumeStatus) bool {

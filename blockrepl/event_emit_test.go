@@ -13,8 +13,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-// tells waits until server i tells an event of that kind that is about about, "" for anything, and gives it.
-func (c *cluster) tells(i int, kind client.EventKind, about string) (found client.StateChange) {
+// awaitEvent waits for server i to emit an event of that kind and subject, and returns it. An empty about
+// matches any subject.
+func (c *cluster) awaitEvent(i int, kind client.EventKind, about string) (found client.StateChange) {
 	c.t.Helper()
 	c.await(i, "the event "+string(kind), func(VolumeStatus) bool {
 		list, _ := c.servers[i].log.Read(&client.EventQuery{})
@@ -29,23 +30,23 @@ func (c *cluster) tells(i int, kind client.EventKind, about string) (found clien
 	return found
 }
 
-func TestEachServerTellsWhoLeadsAndWhoIsExcluded(t *testing.T) {
+func TestEachServerReportsMasterAndExclusions(t *testing.T) {
 	inBubble(t, 3, func(o *Options) { o.Volumes[0].OnDegraded = roster.Majority }, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
 		for i := range 3 {
 			c.awaitHealthy(i)
-			if e := c.tells(i, client.EventCreated, "a"); e.Heard != (i > 0) || e.Volume != "vol0" || e.Server != c.servers[i].opt.ID.String() {
+			if e := c.awaitEvent(i, client.EventCreated, "a"); e.Heard != (i > 0) || e.Volume != "vol0" || e.Server != c.servers[i].opt.ID.String() {
 				t.Errorf("server %d: %+v", i, e)
 			}
 		}
 		c.kill(0)
-		own, heard := c.tells(1, client.EventExcluded, "a"), c.tells(2, client.EventExcluded, "a")
+		own, heard := c.awaitEvent(1, client.EventExcluded, "a"), c.awaitEvent(2, client.EventExcluded, "a")
 		if own.Heard == heard.Heard || own.Fact != heard.Fact || own.Order != heard.Order {
 			t.Errorf("one fact is told as two:\n%+v\n%+v", own, heard)
 		}
 		c.start(0)
-		c.tells(0, client.EventInSync, "a")
-		if e := c.tells(0, client.EventCreated, ""); e.Time.After(own.Time) {
+		c.awaitEvent(0, client.EventInSync, "a")
+		if e := c.awaitEvent(0, client.EventCreated, ""); e.Time.After(own.Time) {
 			t.Errorf("the log has lost its beginning: %+v", e)
 		}
 		// Whichever is asked, all are read.
@@ -61,32 +62,32 @@ func TestEachServerTellsWhoLeadsAndWhoIsExcluded(t *testing.T) {
 	})
 }
 
-// A slave that dies is no event of the roster where people want writes to wait for it.
-func TestWritesThatWaitAreTold(t *testing.T) {
+// Under the suspend policy, a slave's death does not change the roster.
+func TestWritesThatWaitAreReported(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
 		c.awaitHealthy(0)
 		c.awaitHealthy(1)
 		c.kill(2)
 		time.Sleep(time.Minute)
-		e := c.tells(0, client.EventWaiting, "")
+		e := c.awaitEvent(0, client.EventWaiting, "")
 		if !e.Warn || e.Heard || !strings.HasPrefix(e.Text, "writes wait: ") || !strings.Contains(e.Args["reason"], "c") {
 			t.Errorf("told %+v", e)
 		}
 		c.start(2)
 		c.awaitHealthy(0)
-		if over := c.tells(0, client.EventWaitOver, ""); over.ID < e.ID {
+		if over := c.awaitEvent(0, client.EventWaitOver, ""); over.ID < e.ID {
 			t.Errorf("told %+v before %+v", over, e)
 		}
-		c.kill(0) // nobody leads; b tells it, and c has heard it
+		c.kill(0) // no master; b reports it, and c marks its event as second-hand
 		time.Sleep(time.Minute)
-		if b, c := c.tells(1, client.EventWaiting, ""), c.tells(2, client.EventWaiting, ""); b.Heard || !c.Heard || b.Fact != c.Fact {
+		if b, c := c.awaitEvent(1, client.EventWaiting, ""), c.awaitEvent(2, client.EventWaiting, ""); b.Heard || !c.Heard || b.Fact != c.Fact {
 			t.Errorf("told\n%+v\n%+v", b, c)
 		}
 	})
 }
 
-func TestDiskIsToldFullOnceAndOnceToHaveRoom(t *testing.T) {
+func TestDiskIsReportedFullOnceAndOnceToHaveRoom(t *testing.T) {
 	inBubble(t, 1, nil, toldFull) // where no look at the true disk comes between
 }
 
@@ -114,7 +115,7 @@ func toldFull(t *testing.T, c *cluster) {
 	}
 }
 
-func TestOrderlyStopIsToldAndACrashToo(t *testing.T) {
+func TestOrderlyStopIsReportedAndACrashToo(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	last := func() client.StateChange {
 		list, _ := c.servers[0].log.Read(&client.EventQuery{})

@@ -248,7 +248,7 @@ func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
 			cl := c.connect(0, "client")
 			one := bytes.Repeat([]byte("1"), 4096)
 			cl.write(0, one)
-			for mib := range 2 { // how much is free is told below the reserve, too
+			for mib := range 2 { // free space is reported below the reserve too
 				free.Store(int64(12-mib) << 20)
 				for at := range 2 { // both the master's status and its own name it
 					c.await([]int{0, i}[at], "suspended", func(s VolumeStatus) bool {
@@ -292,10 +292,10 @@ func TestWriteThatWaitsForRoomIsNotAnsweredInTheEnd(t *testing.T) {
 	if err := c.connect(0, "client").change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
 		t.Errorf("told %v, want ErrAborted", err)
 	}
-	full := c.tells(0, client.EventDiskFull, "")
+	full := c.awaitEvent(0, client.EventDiskFull, "")
 	free.Store(1 << 40)
 	c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(OpWrite, 4096, one, 0) == nil })
-	if room := c.tells(0, client.EventDiskRoom, ""); room.Args["path"] != full.Args["path"] || room.ID < full.ID {
+	if room := c.awaitEvent(0, client.EventDiskRoom, ""); room.Args["path"] != full.Args["path"] || room.ID < full.ID {
 		t.Errorf("told %+v, then %+v", full, room)
 	}
 }

@@ -46,7 +46,7 @@ func (c *cluster) traces(i int) (files []string, ids []record.VolumeID) {
 			c.t.Fatal(err)
 		}
 		for _, f := range list {
-			if !strings.HasSuffix(f.Name(), ".new") { // a file that is just being written anew
+			if !strings.HasSuffix(f.Name(), ".new") { // a file that is being rewritten
 				files = append(files, f.Name())
 			}
 		}
@@ -263,7 +263,7 @@ func TestServerThatWasAwayFollowsWhatBecameOfAVolume(t *testing.T) {
 		t.Fatal(kept, err)
 	}
 	there(1, false)
-	c.kill(0) // who has asked for it
+	c.kill(0) // the server that ran the command
 	c.start(2)
 	there(2, false)
 	if _, err := c.servers[1].lifecycle.Restore(t.Context(), "vol1"); err != nil {
@@ -433,7 +433,7 @@ func TestServerComesBackToAVolumeWhoseTableIsGone(t *testing.T) {
 	}
 }
 
-// A new machine in the place of a server has no table of such a volume, and gets it all the same.
+// A replacement machine receives such a volume although it has no table for it.
 func TestServerWithAnEmptyDataDirectoryGetsCreatedVolumesBack(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.start(0, 1, 2)

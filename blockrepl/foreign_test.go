@@ -22,8 +22,8 @@ func countLines(o *Options, id, text string, n *atomic.Int64) {
 	}), nil))
 }
 
-// What was said of a volume that a server does not have was dropped without a word: the
-// others took it for silent, and nothing told anyone why.
+// Bug: a server silently dropped messages about a volume it lacked, so its peers saw it as unresponsive
+// without a reason.
 func TestServerThatLacksAVolumeSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told atomic.Int64
@@ -98,8 +98,7 @@ func TestServerThatIsNotCountedOnSaysNothing(t *testing.T) {
 	})
 }
 
-// A data directory of another volume of the same name, as of a cluster that was made
-// anew: neither takes anything from the other.
+// Different volumes with the same name, as after recreating a cluster, exchange no data.
 func TestAnotherVolumeOfTheNameIsNamedAndLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
@@ -156,7 +155,7 @@ func TestAnotherVolumeOfTheNameIsNamedAndLeftAlone(t *testing.T) {
 
 // The size in the configuration is that of the creation. Another one later changed
 // nothing, and nothing said so.
-func TestAnotherSizeInTheConfigurationIsToldAndChangesNothing(t *testing.T) {
+func TestAnotherSizeInTheConfigurationIsReportedAndChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told atomic.Int64
 		c := newMemCluster(t, 2, nil)

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// stuck is an asker who reads the first line and then no more, until it is let go.
+// stuck is an HTTP client that reads one line and then blocks until released.
 type stuck struct {
 	*httptest.ResponseRecorder
 	once    sync.Once
@@ -27,7 +27,7 @@ func (s *stuck) Write(p []byte) (int, error) {
 
 // The program stops the server before its admin address. A journal show that was under
 // way then held an iterator of the database that was closed, which panics.
-func TestStopBesideAnAskerWhoReadsTheJournal(t *testing.T) {
+func TestStopBesideAClientThatReadsTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
@@ -66,8 +66,7 @@ func TestStopBesideAnAskerWhoReadsTheJournal(t *testing.T) {
 	})
 }
 
-// A running server gave the records of a quarantine from the first one that was asked for
-// to the end, also to who wanted one.
+// Bug: a running server ignored the end of the requested range of a quarantine.
 func TestRangeOfAQuarantineIsGiven(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)

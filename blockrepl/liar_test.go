@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A server that lies is cut off with the reason, and nothing of what it said is taken.
-// The lies go over the real link of the server that tells them; b is the slave of a.
+// A lying peer is disconnected with a reason, and its messages have no effect. The lies use that peer's real
+// link; b is the slave of a.
 func TestServerThatLiesIsCutOffWithTheReason(t *testing.T) {
 	const master, slave = 0, 1
 	next := func(v *Volume, rec *record.Record) *record.Record { // the record behind the last one of all

@@ -146,9 +146,8 @@ func TestWritesAfterAnAcceptedLossReachAnImageAheadOfItsJournal(t *testing.T) {
 	})
 }
 
-// A disk that was mounted late left an image of zeroes in the directory below, and its
-// server was not believed for good, also when the disk was there again. Nothing is made
-// where an image is missing; who wants a new one says so with an empty file.
+// Bug: a late mount left an image of zeroes under the mount point, and the server stayed distrusted after the
+// disk returned. A missing image is not recreated; the operator requests that with an empty file.
 func TestMissingImageIsWaitedForAndAnEmptyOneIsFilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
@@ -205,9 +204,8 @@ func TestImageWithContentIsNotABlankServer(t *testing.T) {
 	})
 }
 
-// An empty image was made anew, and then the start failed for another reason. The
-// next start found an image, of the right size and with the zeroes that had been
-// written last, and believed it.
+// Bug: startup failed after recreating an empty image. The next start trusted that image, because its size
+// and the last written zeroes matched.
 func TestEmptyImageIsNotForgottenByAFailedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
@@ -286,7 +284,7 @@ func TestKeptImageIsDurableBeforeTheVolumeExists(t *testing.T) {
 	})
 }
 
-// An init that was told to copy the image onto itself zeroed it first.
+// Bug: init from the image itself zeroed it first.
 func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)

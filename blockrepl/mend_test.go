@@ -230,7 +230,7 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 	})
 }
 
-// The marks may not have heard yet of what a damaged end takes away.
+// The marks may not cover the records lost with a damaged end yet.
 func TestDamagedJournalEndIsNoticedWithoutMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
@@ -257,9 +257,8 @@ func TestDamagedJournalEndIsNoticedWithoutMarks(t *testing.T) {
 	})
 }
 
-// The sum of a record that is damaged with the next one is what a returning slave is
-// compared by. It was told that the record is no longer kept, and copied its image
-// again, with a third server there that had both.
+// Bug: a returning slave was compared by the sum of a record that was damaged along with the next one. The
+// master reported it as trimmed and resynced the slave, although a third server had both records.
 func TestDamagedPastOfAReturningSlaveIsFetchedFromAPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)

@@ -19,9 +19,8 @@ import (
 
 var namesSeed = flag.Uint64("names.seed", 0, "the first seed of the histories of names, to play them again")
 
-// Names are used again and again, by commands and by tables of the configuration, in files that nobody has
-// corrected. A volume is what its id says: whoever has started or read its file since, each living volume holds
-// what was written to it, at each of its servers, and so does each removed one when it comes back.
+// Commands and outdated configuration tables keep reusing names. A volume is identified by its id: after any
+// restart or reload, every live or restored volume holds its own data on all its servers.
 func TestNamesThatAreUsedAgainLoseNoVolume(t *testing.T) {
 	seed := *namesSeed
 	if seed == 0 {
@@ -50,7 +49,7 @@ func TestNamesThatAreUsedAgainLoseNoVolume(t *testing.T) {
 	}
 }
 
-// history is a cluster with what its people know of it.
+// history is a cluster together with the operator's model of it.
 type history struct {
 	t      *testing.T
 	r      *rand.Rand
@@ -61,7 +60,7 @@ type history struct {
 	drawn  int               // names of contents
 }
 
-// being is a volume as people know it: by what they have written to it.
+// being models a volume by the data written to it.
 type being struct {
 	id   string
 	has  string
@@ -337,9 +336,9 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 	})
 }
 
-// Its only volume was gone for people, too, once nobody's table named it: all was well, and they were told to create
-// one. It can be removed for good as well, with what the other server has of it.
-func TestServerTellsOfAVolumeThatNoTableNames(t *testing.T) {
+// Bug: once no table named a server's only volume, status looked healthy and advised creating one. Such a
+// volume can also be removed for good, including the peer's copy.
+func TestServerReportsAVolumeThatNoTableNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := false
 		c := newMemCluster(t, 2, func(o *Options) {

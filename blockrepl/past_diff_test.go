@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Every server tells the same, also one that has no past and has to ask another.
-func TestAnyServerTellsWhatChangedBetweenBookmarks(t *testing.T) {
+// Every server reports the same changes, even one that must query a peer.
+func TestAnyServerReportsWhatChangedBetweenBookmarks(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		r := seeded(t)
 		c.start(0, 1, 2)

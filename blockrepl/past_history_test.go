@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// The servers take bookmarks by themselves, and keep the records between. Who leads next goes on with it.
+// The servers take automatic bookmarks and retain the records between them. The next master continues.
 func TestHistoryShowsEachMomentOfItsTime(t *testing.T) {
 	inBubble(t, 3, patient, func(t *testing.T, c *cluster) {
 		c.volume.History = 20 * time.Minute

@@ -32,8 +32,8 @@ func (c *cluster) wantMoment(i int, at string, want *state, name string) {
 	}
 }
 
-// Whoever looks behind a bookmark has the records kept from there on: each moment since can be shown,
-// until nobody looks any more.
+// An open view after a bookmark retains the records from there on, so every later moment stays readable until
+// the last view closes.
 func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		r := seeded(t)

@@ -147,7 +147,7 @@ func TestVolumeThatCannotComeAtOnceComesLater(t *testing.T) {
 	})
 }
 
-// Nor does its copy come back that people have removed.
+// A copy that the operator has removed does not come back either.
 func TestServerThatWasTakenOutOfAVolumeStaysOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)

@@ -52,7 +52,7 @@ func TestServerPassesACommandOn(t *testing.T) {
 	})
 }
 
-// People need not know who leads: a command for the master comes there from any server.
+// Any server forwards a command to the master, so the operator need not know which one leads.
 func TestAnyServerTakesACommandForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, patient)

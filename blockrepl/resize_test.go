@@ -206,8 +206,8 @@ func TestResizeDoesNotWaitForAServerThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-// A slave that was behind a resize offered the size of before it to new clients. One that
-// is connected may use the new size as soon as it heard of it anywhere.
+// Bug: a lagging slave offered new clients the size from before a resize. A connected client may use the new
+// size as soon as it learns it from any server.
 func TestClientOfASlaveThatIsBehindWaitsForTheSize(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	var on atomic.Bool

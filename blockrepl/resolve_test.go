@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 )
 
-// A client that moved to the other side of a split brain found a disk without its last writes below its file
-// system, and people could give up a side on which clients were writing.
+// Bug: a client that moved across a split brain found its last writes missing, and the operator could discard
+// a side on which clients were writing.
 func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)

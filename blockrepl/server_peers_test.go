@@ -18,7 +18,7 @@ func (c *cluster) others(i int) string {
 	return fmt.Sprint(ids)
 }
 
-// Whoever was away, or starts again, knows who joined and who left.
+// A server that was away or restarted learns of all joins and departures.
 func TestAllServersLearnWhoJoinsAndLeaves(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		ctx, d, e := t.Context(), mustID("d"), mustID("e")

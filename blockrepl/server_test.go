@@ -229,8 +229,8 @@ func TestStopMayBeCalledAgainAndAtOnce(t *testing.T) {
 	})
 }
 
-// A resync was slowed down for clients who did not write: the master's own records,
-// such as that the in-sync set changed, were taken for theirs.
+// Bug: the master's own records, such as changes of the in-sync set, counted as client writes and throttled a
+// resync.
 func TestOwnRecordsAreNoClientsWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Door is what people see of a server. Package admin, which makes it, stands above this one, so
-// that NewDoor is set from outside (door_test.go).
+// Door is a server's admin handler. Package admin imports this one, so an external test sets NewDoor
+// (door_test.go).
 type Door interface {
 	http.Handler
 	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)

@@ -70,7 +70,7 @@ func (c *cluster) awaitOf(v *Volume, what string, ok func(VolumeStatus) bool) {
 	c.t.Fatalf("volume %s of server %s never got to: %s; it is %+v", v.Name(), v.s.opt.ID, what, statusOf(v))
 }
 
-// has waits until server i has a volume, which it may hear of from others.
+// has waits until server i has a volume, which it may learn of from a peer.
 func (c *cluster) has(i int, name string) *Volume {
 	c.t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)

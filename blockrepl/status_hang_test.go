@@ -86,7 +86,7 @@ func TestMasterNamesTheServerWhoseHangingImageWritesWaitFor(t *testing.T) {
 		free.Store(replica.SpaceReserve + space.ImageReserve(0) + 2<<20)
 		one, done, sent := bytes.Repeat([]byte("1"), 64<<10), make(chan error, 64), 0
 		st := c.await(0, "not healthy, and why", func(s VolumeStatus) bool {
-			if sent < cap(done) { // not at once: the master has to hear of the room
+			if sent < cap(done) { // the master must first learn of the free space
 				w := &Write{Kind: OpWrite, Off: int64(sent) << 16, Len: int64(len(one)), Data: cl.Alloc(len(one)), Done: func(err error) { done <- err }}
 				copy(w.Data, one)
 				cl.Submit(t.Context(), w)

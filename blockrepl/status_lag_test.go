@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// The lag in seconds was the time since the server was last heard: 3 s after a master had
-// written nothing for a day, and 3 s after a slave had lacked writes for an hour.
+// Bug: the lag in seconds was the time since the last contact. It showed 3 s both after an idle day and for a
+// slave that was an hour behind.
 func TestLagIsTheAgeOfTheOldestRecordThatAServerLacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var later atomic.Int64

@@ -31,7 +31,7 @@ func TestPromotionOfAnAsynchronousCopySaysWhatWouldBeLost(t *testing.T) {
 		if err == nil || rep.Needs != "--accept-loss" || rep.MissingSeconds < 1 || rep.MissingSeconds > testTimeout.Seconds() {
 			t.Errorf("%v, %+v, want a loss of some seconds", err, rep)
 		}
-		// The master had told of ten more records.
+		// The master had announced ten more records.
 		last := record.Seq(c.status(1).Last)
 		since, bytes := c.vol(1).Loss(&promotion.Report{MissingFirst: last + 1, MissingLast: last + 10, SilentFor: 1})
 		if since < time.Millisecond || bytes < 10*1000 || bytes > 10*8192 {

@@ -79,7 +79,7 @@ func (n apart) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return n.tcpNet.Dial(ctx, addr)
 }
 
-// A server that the asked one cannot reach is asked through another, and the missing link is told.
+// An unreachable server is queried through a third one, and the missing link is reported.
 func TestServerIsAskedThroughAnother(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.volume.Servers = c.volume.Servers[:2]

@@ -7,11 +7,9 @@ import (
 	"testing/synctest"
 )
 
-// The attachment table held up to 4096 identities of 256 bytes, a value of the
-// journal 1 MiB, and the table is written as JSON, which makes six bytes of one "<".
-// Whoever may write ended the volume with the names that the NBD door takes (up to 128
-// printable characters), on all servers and for good: the marks that filled the table were
-// redone at each start.
+// Bug: the attachment table held up to 4096 identities of 256 bytes as JSON, where "<" takes six bytes, but a
+// journal value is limited to 1 MiB. With valid NBD names (up to 128 printable characters) any writer could
+// fail the volume on all servers, permanently, because the attachments were redone at each start.
 func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)

@@ -134,7 +134,7 @@ func TestMetricsSayWhereTheTimeGoes(t *testing.T) {
 
 // A witness holds no records and a slave knows nothing of the others: an alarm on what they
 // lack would never end.
-func TestOnlyTheMasterTellsWhatCopiesLack(t *testing.T) {
+func TestOnlyTheMasterReportsWhatCopiesLack(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.volume.Servers, c.volume.Witnesses = c.volume.Servers[:2], []record.ServerID{mustID("c")}
 	c.start(0, 1, 2)

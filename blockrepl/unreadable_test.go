@@ -72,8 +72,7 @@ func TestUnreadableSectorOfAJournalDoesNotKeepASlaveAway(t *testing.T) {
 	})
 }
 
-// The same with a flipped bit, in a record that no other server had: the slave that
-// lacked it was the only one who could be asked.
+// The same with a flipped bit in a record that no peer had: the only peer was the slave that lacked it.
 func TestDamagedRecordThatNobodyElseHasDoesNotKeepASlaveAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
@@ -132,7 +131,7 @@ func TestDamagedRecordThatASlavesImageLacksLeadsToAResync(t *testing.T) {
 	})
 }
 
-// Its master failed as before: whoever has the record may come back.
+// The master fails as before, since a server with the record may return.
 func TestDamagedRecordThatTheOnlyImageLacksFailsTheServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
@@ -152,7 +151,7 @@ func TestDamagedRecordThatTheOnlyImageLacksFailsTheServer(t *testing.T) {
 
 // A resize that the start could not read changed the image, when another server had
 // given it, and not what is said and compared of the volume.
-func TestDamagedResizeIsHeardOfWhenItIsApplied(t *testing.T) {
+func TestDamagedResizeIsNoticedWhenItIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.roomy("ab", func() {})

@@ -142,7 +142,7 @@ func TestMasterNamesWhatVerifyFoundWhenItWasASlave(t *testing.T) {
 
 // Bug: a flipped bit in what verify had found, which is for status only, kept the server
 // out of the volume.
-func TestDamagedFindingIsToldAndCostsNothingElse(t *testing.T) {
+func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		warned := make(chan struct{}, 10)

@@ -49,17 +49,17 @@ func TestVerifyCallsNothingRepairedThatIsNotOnDisk(t *testing.T) {
 	})
 }
 
-// toldMaster is a link to a master that answers as told.
-type toldMaster struct {
+// fakeMaster is a link to a master with scripted answers.
+type fakeMaster struct {
 	v      *Volume
 	answer func(*wire.HashQuery) *wire.ExtentData
 }
 
-func (toldMaster) Peer() record.ServerID { return mustID("a") }
-func (toldMaster) Close(string)          {}
-func (toldMaster) Done() <-chan struct{} { return nil }
+func (fakeMaster) Peer() record.ServerID { return mustID("a") }
+func (fakeMaster) Close(string)          {}
+func (fakeMaster) Done() <-chan struct{} { return nil }
 
-func (l toldMaster) Send(_ uint64, msg wire.Message) {
+func (l fakeMaster) Send(_ uint64, msg wire.Message) {
 	m := l.answer(msg.(*wire.HashQuery))
 	l.v.extents.Deliver(m.ID, m)
 }
@@ -75,7 +75,7 @@ func TestVerifyRepairsNothingAcrossAnAcceptedLoss(t *testing.T) {
 		c.awaitHealthy(0, 1)
 		v := c.vol(1)
 		c.await(1, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		l := toldMaster{v, func(q *wire.HashQuery) *wire.ExtentData {
+		l := fakeMaster{v, func(q *wire.HashQuery) *wire.ExtentData {
 			lost := record.Seq(c.status(1).Last + 1) // the master went on without this server, and dies
 			c.kill(0)
 			if _, err := c.promote(1, replica.Promote{OldMasterDead: true, AcceptLoss: true}); err != nil {

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 )
 
-// Every new device was called diverged and one with content, and wanted an init: nothing but
-// its bytes tells that it is blank.
+// Bug: every new device was reported as diverged and required an init. Only reading it shows that it is
+// blank.
 func TestImageThatReadsAsZeroesIsBlank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)

@@ -13,7 +13,7 @@ import (
 
 // A volume that was given another name in the configuration was gone, and a new one of that
 // name came into being: empty, and healthy.
-func TestRenamedVolumeDoesNotComeIntoBeingAnew(t *testing.T) {
+func TestRenamedVolumeIsNotCreatedAgain(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	c.start(0, 1)
 	cl := c.connect(0, "client")

@@ -332,3 +332,6 @@ func TestUnreadableBlockIsMissingAlone(t *testing.T) {
 		}
 	}
 }
+
+// Look opens the volume as it was at a bookmark. The caller must close the View.
+func (p *Past) Look(b Bookmark) (*View, error) { return p.LookAt(b, b.Seq) }

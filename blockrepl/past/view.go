@@ -48,9 +48,6 @@ type View struct {
 	dropOnce sync.Once
 }
 
-// Look opens the volume as it was at a bookmark. The caller must close the View.
-func (p *Past) Look(b Bookmark) (*View, error) { return p.LookAt(b, b.Seq) }
-
 // join returns the existing view of seq, which may still be opening, or registers a new one.
 func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()

@@ -28,7 +28,7 @@ func (o *operator) sober() {
 	clear(o.warned)
 }
 
-// acceptLoss promotes m whoever else holds what.
+// acceptLoss promotes m regardless of the other servers' data.
 func (o *operator) acceptLoss(m *machine, dead bool) {
 	o.rash()
 	o.run(m, "promote", client.PromoteRequest{AcceptLoss: true, OldMasterDead: dead}, nil)

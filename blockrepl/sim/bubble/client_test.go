@@ -38,7 +38,7 @@ const pendingMax = 6
 // zombieMax is how long a connection that the client has left may stay open.
 const zombieMax = 10 * time.Second
 
-// attached is one connection. What comes over it after it ended is not heard.
+// attached is one connection. Replies after its end are ignored.
 type attached struct {
 	c      *nbdClient
 	p      *process
@@ -94,8 +94,8 @@ func (c *nbdClient) run(stop chan struct{}, ctx context.Context) {
 			oldest = time.Now()
 		}
 		if conn.p.dead() || !c.patient && (time.Since(oldest) > c.patience || !draining && c.rng.IntN(400) == 0) {
-			// Half of the time the server does not hear of it: the first copy of a
-			// request lies there while the client sends it again elsewhere.
+			// Half of the time the server does not notice, and keeps the first copy of a request while the
+			// client resends it elsewhere.
 			c.leave(c.rng.IntN(2) == 0)
 			continue
 		}
@@ -192,7 +192,7 @@ func (c *nbdClient) leave(zombie bool) {
 	}
 }
 
-// ended hears that the server closed the connection.
+// ended is called when the server closes the connection.
 func (a *attached) ended() {
 	a.cancel()
 	c := a.c
@@ -271,7 +271,7 @@ func (a *attached) submit(o *operation) {
 	a.p.whenAwake(func() { a.conn.Submit(a.ctx, w) })
 }
 
-// answer hears the outcome of one copy of a request.
+// answer receives the outcome of one copy of a request.
 func (a *attached) answer(o *operation, err error) {
 	c := a.c
 	c.mu.Lock()
@@ -311,7 +311,7 @@ func (a *attached) read(lo, n int) {
 	if !done && err == nil {
 		err = a.conn.ReadAt(a.ctx, p, int64(lo*sector))
 	}
-	a.p.awake() // what it has read it tells afterwards
+	a.p.awake() // a paused server replies only after waking
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	a.reads--

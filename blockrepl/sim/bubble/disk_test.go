@@ -177,9 +177,8 @@ func (d *disk) inject(op errorfs.Op) error {
 	return err
 }
 
-// closingWAL reports whether pebble ends a WAL, which it does under the mutex that each
-// write needs. Whoever waits for a mutex is not at rest for a bubble, so that its time
-// would stand still, and the sleep under the mutex would never end.
+// closingWAL reports whether pebble is closing a WAL, under the mutex that every write needs. A goroutine
+// waiting for a mutex is not durably blocked, so a sleep here would stop virtual time forever.
 func closingWAL() bool {
 	pcs := make([]uintptr, 32)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])

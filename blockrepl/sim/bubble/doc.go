@@ -5,11 +5,9 @@
 //
 // # Promise
 //
-// A schedule is drawn from a seed, which a failure prints together with the last
-// things that happened. Faults, delays, damage and losses come from generators
-// that depend on the seed alone; goroutines of the servers that run at one instant
-// of virtual time may still take turns differently, so a seed tells what was tried
-// and nearly always, but not surely, repeats it.
+// A schedule is generated from a seed, which a failure prints with the end of the trace. Faults, delays,
+// damage and losses depend on the seed alone. Goroutines at the same virtual instant may still interleave
+// differently, so a seed usually, but not always, reproduces a failure.
 //
 // # Shape
 //
@@ -34,9 +32,8 @@
 //
 // # Rules that make a bubble work
 //
-// Nothing that holds a mutex may sleep: whoever waits for that mutex is not
-// durably blocked, so virtual time stands still for ever. Slow disks therefore
-// sleep only in the fsyncs of the journal's log file and of the marks, which hold
-// none. The driver releases one delivery, waits until every goroutine is blocked,
-// collects all that was sent meanwhile, sorts it, and only then draws its delays.
+// No goroutine may sleep while holding a mutex: its waiters are not durably blocked, so virtual time would
+// stop. Slow disks therefore sleep only in the fsyncs of the journal's log file and of the marks, which hold
+// none. The driver releases one delivery, waits until every goroutine is blocked, sorts the messages sent
+// meanwhile, and only then draws their delays.
 package bubble

@@ -223,8 +223,8 @@ func (s *schedule) fault(name string) {
 	case "pause":
 		s.pause(m, 0)
 	case "usurp":
-		// The master sleeps; somebody else is promoted; it wakes up, with requests of
-		// clients who have not left, and believes in itself.
+		// Another server is promoted while the master is paused. The master wakes with its clients' requests
+		// still queued, unaware that it was replaced.
 		s.pause(m, time.Second)
 		wait := time.Duration(r.ExpFloat64() * float64(time.Second))
 		s.later.Go(func() {

@@ -58,7 +58,7 @@ type operation struct {
 	call   []int64  // of each copy
 	ret    int64    // 0: the outcome is not known
 	got    []uint64 // by a read
-	where  string   // who answered
+	where  string   // the server that answered
 
 	done chan struct{} // of a row's request: closed with the answer
 	err  error         // set before

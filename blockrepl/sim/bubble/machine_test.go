@@ -54,16 +54,15 @@ type process struct {
 	srv  *blockrepl.Server
 	door *admin.Door
 
-	// Who asks status or gives a command uses the process; it is not closed before
-	// they have left.
+	// Status queries and commands in progress keep the process from being closed.
 	ctx    context.Context
 	cancel context.CancelFunc
 	using  sync.Mutex
 	idle   sync.Cond // on using
 	users  int
 
-	// closing is taken by who closes the server. Server's own lock for it is a
-	// sync.Once, on which a bubble cannot wait.
+	// closing is held while the server is closed. Server itself uses a sync.Once, on which a bubble cannot
+	// wait.
 	closing chan struct{}
 
 	paused atomic.Pointer[pause] // nil: it runs
@@ -199,8 +198,7 @@ func (p *process) die(keep int, silent bool) {
 	})
 }
 
-// use lets f work with the process, unless it is dead or being closed. A paused one
-// neither hears nor answers before it goes on.
+// use runs f unless the process is dead or closing. A paused process delays both the call and its return.
 func (p *process) use(f func(ctx context.Context)) bool {
 	if p == nil {
 		return false
@@ -357,8 +355,7 @@ func (m *machine) command(what string, body, answer any) error {
 	return json.Unmarshal(rec.Body.Bytes(), answer)
 }
 
-// hard is what the machine's disk says of the volume, as an operator would find
-// it out who carries the disk to another machine. A running one is looked at, too.
+// hard reads the volume's saved state from the machine's disk, even while it is running.
 func (m *machine) hard() (h saved.Hard, ok bool, err error) {
 	m.mu.Lock()
 	mem := m.mem

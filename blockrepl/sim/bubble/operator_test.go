@@ -126,7 +126,7 @@ func (o *operator) run(m *machine, what string, body any, after func()) {
 	})
 }
 
-// barred reports whether m must not be promoted: a command was told so, or asserted it.
+// barred reports whether a command's warning or assertion forbids promoting m.
 func (o *operator) barred(m *machine) bool {
 	o.mu.Lock()
 	warned := o.warned[m]
@@ -213,8 +213,8 @@ func (o *operator) stopped() bool {
 // finish waits for the commands under way.
 func (o *operator) finish() { o.wg.Wait() }
 
-// newest is the newest roster that is in force as far as disks tell, and a newer one that somebody has
-// accepted; false when a disk cannot be read.
+// newest returns the newest roster in force according to the disks, and any newer accepted one. It returns
+// false if a disk is unreadable.
 func (o *operator) newest() (st, proposed *wire.State, ok bool) {
 	all := map[record.ServerID]*wire.State{}
 	for _, m := range o.w.machines {
@@ -388,8 +388,8 @@ func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.View) {
 	}
 }
 
-// runs reports whether one of those that an advice wants to be off is not: it may even be the master
-// by our own command.
+// runs reports whether a server that the advice requires to be off is running. Our own command may even have
+// made it master.
 func (o *operator) runs(off []record.ServerID) bool {
 	return slices.ContainsFunc(off, func(id record.ServerID) bool {
 		_, up := o.w.machine(id.String()).status()

@@ -9,12 +9,10 @@ import (
 // a server: nothing of it goes on, its sockets fill, and when it wakes up it finds that
 // time has passed, and acts on what it held for true.
 //
-// A bubble cannot stop a goroutine. So everything stands still that a paused process
-// could be told from a running one by: bytes to and from it wait, requests reach it and
-// its answers leave it only afterwards, no fsync of its log ends, its boot-time clock
-// hardly moves, and jumps in the end. What it is not: its own timers fire meanwhile (and
-// find, by that clock, that nothing is due), it applies what was committed before, and it
-// always stops where its goroutines rest, never between two instructions.
+// A bubble cannot stop a goroutine, so a pause freezes everything observable instead: network traffic,
+// requests, replies and log fsyncs wait, and the boot-time clock barely moves and then jumps. Unlike in a
+// real pause, timers still fire (and find nothing due), committed records are still applied, and goroutines
+// stop only where they block.
 
 // pause is one of a process.
 type pause struct {

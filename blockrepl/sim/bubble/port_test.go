@@ -26,8 +26,8 @@ type port struct {
 
 func (n *network) port(name string) *port { return &port{n: n, name: name, all: map[*conn]bool{}} }
 
-// kill ends what the process says, at once. With silent, as when the power fails,
-// its peers hear nothing of it; else their connections are reset.
+// kill stops the process's traffic immediately. If silent, as in a power failure, the peers do not notice;
+// otherwise their connections are reset.
 func (p *port) kill(silent bool) {
 	n := p.n
 	n.mu.Lock()

@@ -21,7 +21,8 @@ import (
 
 var refills = flag.Int("refills", 4, "how many schedules with clones and rollbacks run")
 
-// refillFaults leave the bookmarks intact and need no operator, who would attend to the first volume only.
+// refillFaults leave the bookmarks intact and heal by themselves. The simulated operator does not repair
+// clones.
 var refillFaults = []string{"kill", "power", "power all", "kill in a call", "one way", "both ways", "isolate", "reset",
 	"damage", "promote", "stop"}
 

@@ -48,7 +48,7 @@ func TestLinkThatBreaksAThousandTimesIsAFewLogLines(t *testing.T) {
 		}
 		minutes := int(took/time.Minute) + 1
 		for _, m := range w.machines {
-			// The first ones are told, then what lasts.
+			// The first changes are logged, then only the lasting state.
 			if n := w.linesOf(m) - before[m]; n > 40+5*minutes {
 				w.errorf("%s wrote %d lines in %d minutes", m.name, n, minutes)
 			}

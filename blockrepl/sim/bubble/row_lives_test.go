@@ -68,7 +68,7 @@ func (w *world) cutPower(stop <-chan struct{}) {
 	}
 }
 
-// useVolumes is a user with volumes of its own. What it is refused may be done all the same.
+// useVolumes simulates a user with their own volumes. A failed command may still take effect.
 func (w *world) useVolumes(i int) {
 	r := w.rand('u'<<8 | uint64(i))
 	for range 25 {
@@ -124,7 +124,7 @@ func (w *world) removeOthers() {
 	for _, s := range servers {
 		s.Lifecycle().Expire(context.Background(), lifecycle.RemovedKept)
 	}
-	time.Sleep(10 * time.Second) // for words that are still to be heard
+	time.Sleep(10 * time.Second) // for messages in flight
 }
 
 // traces are what a machine that is off has of other volumes than the cluster's.
@@ -132,7 +132,7 @@ func (m *machine) traces() (left []string) {
 	for _, dir := range []string{"images", "volumes"} {
 		names, _ := m.mem.List(path.Join(dataDir, dir)) // there may be none
 		for _, name := range names {
-			if name != volumeName+".img" && !strings.HasSuffix(name, ".new") { // writeFile makes that anew
+			if name != volumeName+".img" && !strings.HasSuffix(name, ".new") { // writeFile recreates it
 				left = append(left, dir+"/"+name)
 			}
 		}

@@ -97,8 +97,7 @@ func TestHungMasterIsReplacedAndItsStaleWriteNeverWins(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		w.isolate(a, true)
 		stalled := cl.begin(3, 2)
-		// Another client goes on reading at the hung master. What it is told must be
-		// true all the same; it may have to wait.
+		// Another client keeps reading at the hung master. Its reads may wait, but must be correct.
 		reader := w.client(1, "db2")
 		reader.readOnly = true
 		defer reader.leave(false)
@@ -213,7 +212,7 @@ func TestForwardStalledInASlaveNeverRevertsNewerWrites(t *testing.T) {
 		old := cl.begin(3, 2)
 		time.Sleep(3 * peerTimeout / 2)
 		w.forget(a, c) // its acknowledgements do not arrive either
-		cl.moveTo(b)   // sends it again, with a newer token; c has not heard of it
+		cl.moveTo(b)   // resends it with a newer token, which c has not seen
 		cl.answered(old)
 		for range 5 {
 			cl.must(3, 2)
@@ -396,8 +395,7 @@ func TestStopWithHandoverLosesNothing(t *testing.T) {
 	})
 }
 
-// The holder of a volume leaves a slave: the master hears of it at once, and another
-// client may write.
+// When the holder detaches from a slave, the master learns of it immediately and another client may write.
 func TestHolderThatLeavesASlaveFreesTheVolume(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		cl.moveTo(b)

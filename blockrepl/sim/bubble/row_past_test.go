@@ -235,7 +235,7 @@ func TestServerOfAnotherClusterIsRefusedWithTheReason(t *testing.T) {
 			}
 		}
 		w.bootAll()
-		w.await("c's cluster is named at a", answerMax, func() bool { return w.told("a", "other") && w.told("c", "lab") })
+		w.await("c's cluster is named at a", answerMax, func() bool { return w.warned("a", "other") && w.warned("c", "lab") })
 		before := w.warnings("a", "peer=c")
 		time.Sleep(time.Minute)
 		if n := w.warnings("a", "peer=c"); n != before || n > 2 {
@@ -249,8 +249,8 @@ func TestServerOfAnotherClusterIsRefusedWithTheReason(t *testing.T) {
 	})
 }
 
-// told reports whether a server logged a warning with this text.
-func (w *world) told(name, text string) bool { return w.warnings(name, text) > 0 }
+// warned reports whether a server logged a warning with this text.
+func (w *world) warned(name, text string) bool { return w.warnings(name, text) > 0 }
 
 // warnings counts them.
 func (w *world) warnings(name, text string) int { return w.lines(name, "WARN", text) }
@@ -267,8 +267,7 @@ func (w *world) lines(name, level, text string) (n int) {
 	return n
 }
 
-// Two machines run with one id: the second is refused while the first is linked, and
-// whoever refuses says so, once.
+// Two machines run with one id. Each peer rejects the second while the first is linked, and logs that once.
 func TestTwoServersWithOneIDAreNamed(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		twin := &machine{w: w, i: 3, id: a.id, name: "a2", mem: vfs.NewCrashableMem()}
@@ -289,7 +288,7 @@ func TestTwoServersWithOneIDAreNamed(t *testing.T) {
 				w.errorf("%s warns %d times of two servers called a", name, n)
 			}
 		}
-		// The twin is told why, once for each of the others, and not at each attempt.
+		// The twin logs the reason once per peer, not per attempt.
 		if n := w.warnings("a2", "two servers are called a"); n < 1 || n > 4 {
 			w.errorf("the twin warns %d times that there are two servers called a", n)
 		}

@@ -7,8 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 )
 
-// A server missed much, and its link carries less than clients write: it comes back all the same,
-// and they go on meanwhile.
+// A server that is far behind catches up over a link slower than the clients' writes, without stopping them.
 func TestServerBehindANarrowLinkComesBackWhileClientsWrite(t *testing.T) {
 	inBubble(t, seedOf(), 2, func(w *world) {
 		w.volume.OnDegraded = roster.Continue

@@ -28,8 +28,8 @@ var (
 	showAll   = flag.Bool("trace", false, "a failure shows all that happened")
 )
 
-// refuse hears of an error that a client got for a change. There are none, not for a full
-// disk either, since an error reply aborts a file system's journal.
+// refuse fails the test for an error reply to a change. Even a full disk must not cause one, since it would
+// abort a file system's journal.
 func (w *world) refuse(err error) { w.errorf("a client was told an error: %v", err) }
 
 // TestSchedules: clients write, read and move while servers, disks and links fail;
@@ -96,7 +96,7 @@ const (
 	undecidedLeast = 30
 )
 
-// end tells what was played.
+// end logs the campaign's statistics.
 func (c *campaign) end() {
 	c.t.Log(c)
 	if n := c.hits["undecided sectors"]; c.played >= undecidedLeast && n > undecidedMost*c.played {
@@ -250,7 +250,7 @@ func (s *schedule) profile() {
 	s.patient = r.IntN(3) == 0
 	if len(w.machines) > 2 && !s.op.careless && w.volume.OnDegraded != roster.Continue && w.rand('m').IntN(2) == 0 {
 		w.volume.OnDegraded, s.op.majority = roster.Majority, true
-		s.names = slices.DeleteFunc(s.names, func(name string) bool { return name == "old copy" }) // the operator looks whom he promotes
+		s.names = slices.DeleteFunc(s.names, func(name string) bool { return name == "old copy" }) // it needs an operator to choose the new master
 	}
 	if len(w.machines) > 2 && !s.op.careless && w.rand('w').IntN(3) == 0 {
 		w.witness = w.machines[2]

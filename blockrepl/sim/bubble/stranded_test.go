@@ -9,10 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim"
 )
 
-// strand cuts a machine off together with an operator, who sees and reaches that one only:
-// what its status says he does to the letter, with every flag that it names. The others go on
-// and have an operator of their own. Nothing that comes of it is excused: where a write is
-// lost, or two masters go on, the advice was wrong.
+// strand isolates a machine together with an operator who follows its status advice literally, including
+// every flag. The other servers continue with their own operator. A lost write or a second master means that
+// the advice was wrong.
 func (s *schedule) strand(m *machine, long time.Duration) {
 	w, turn, said := s.w, 0, ""
 	w.isolate(m, true)

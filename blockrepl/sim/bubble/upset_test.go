@@ -15,14 +15,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: fault_test.go. Does: takes from one disk what it had called durable, where
-// the promises say that nothing is lost by it: all others are healthy, and are there to
-// tell. Goes to: a start on what is left, and the operator, who does what status says.
+// Comes from: fault_test.go. Does: destroys durable data on one disk while all other servers are healthy, so
+// nothing may be lost. Goes to: a restart, and the operator, following the status advice.
 
 const (
 	quietMax = time.Minute // how long a schedule waits for all to be healthy first
-	// toldFor is how long all others stay, after which whoever must know of it does.
-	toldFor = 3 * peerTimeout
+	// detectWithin is how long the other servers stay up so that the loss is detected.
+	detectWithin = 3 * peerTimeout
 )
 
 // upset inflicts one of loneFaults on m.
@@ -66,7 +65,7 @@ func (s *schedule) upset(name string, m *machine) {
 		return
 	}
 	s.start(m)
-	time.Sleep(toldFor)
+	time.Sleep(detectWithin)
 }
 
 // forgets gives a machine that is off another disk.
@@ -147,16 +146,15 @@ func (s *schedule) rotJournal(m *machine, r *rand.Rand) {
 		return
 	}
 	m.rotten = append(m.rotten, seq)
-	if !begunWithOthers(m, m.mem) { // its end is lost, and with it who else is in sync
+	if !begunWithOthers(m, m.mem) { // the lost end included the in-sync set
 		m.forgets(vfs.NewCrashableMem())
 	}
 }
 
-// rotImage flips bits of a slave's image, which has no sums: a client that read there
-// would be told what nobody wrote, and no promise says otherwise. So clients stay away
-// until verify has found and repaired it, and nobody is promoted or copied from there
-// meanwhile. They are still, too: all write to one block here, and verify decides about
-// none that changes in each round trip.
+// rotImage flips bits in a slave's image. Images have no checksums, so a read there would legitimately return
+// garbage. Until verify has repaired it, clients avoid that server, and it is neither promoted nor used as a
+// source. Clients also pause: all write to one block here, and verify cannot judge a block that changes in
+// every round trip.
 func (s *schedule) rotImage(m *machine, r *rand.Rand) {
 	w := s.w
 	m.shunned.Store(true)

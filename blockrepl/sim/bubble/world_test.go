@@ -246,7 +246,7 @@ func (w *world) applied(all *record.Seq) bool {
 		}
 		least, most = min(least, v.Applied), max(most, v.Committed)
 	}
-	if *all == 0 || most < *all { // people gave some up
+	if *all == 0 || most < *all { // the operator accepted a loss
 		*all = most
 	}
 	return least >= *all
