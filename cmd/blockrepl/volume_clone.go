@@ -71,12 +71,12 @@ func volumeClone(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	progress := func(client.WorkStatus) {}
-	if w := c.App.ErrWriter; term.IsTerminal(w) {
-		progress = func(s client.WorkStatus) { fmt.Fprint(w, eraseLine+workText(&s)) }
-		defer fmt.Fprint(w, eraseLine)
-	}
 	clone := func(ctx context.Context, volume string, q client.CloneRequest) (client.CloneReport, error) {
+		progress := func(client.WorkStatus) {}
+		if w := c.App.ErrWriter; term.IsTerminal(w) {
+			progress = func(s client.WorkStatus) { fmt.Fprint(w, eraseLine+workText(&s)) }
+			defer fmt.Fprint(w, eraseLine)
+		}
 		return a.Clone(ctx, volume, q, progress)
 	}
 	var r client.CloneReport
