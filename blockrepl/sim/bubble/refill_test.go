@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -49,6 +50,7 @@ func TestClonesAndRollbacksUnderFaults(t *testing.T) {
 			var user sync.WaitGroup
 			defer user.Wait()
 			user.Go(func() { u.run(faulty) })
+			s.crashWriter()
 			s.faults()
 			stop()
 			s.later.Wait()
@@ -64,6 +66,24 @@ func TestClonesAndRollbacksUnderFaults(t *testing.T) {
 		})
 	}
 	t.Log(hits)
+}
+
+// crashWriter cuts the power of the server that writes the first clone or rollback. Writing is a
+// small part of either command, so random faults rarely interrupt it.
+func (s *schedule) crashWriter() {
+	s.rng = s.w.rand('c')
+	name := []string{volumeName, "clone0" + client.PartialSuffix}[s.rng.IntN(2)]
+	for began := time.Now(); time.Since(began) < commandTimeout; time.Sleep(5 * time.Millisecond) {
+		for _, m := range s.w.machines {
+			p := m.process()
+			if v := p.srv.Volume(name); v != nil && slices.ContainsFunc(v.Local().Clients, func(c client.ClientStatus) bool { return c.Writes > 0 }) {
+				s.hit("crashes while writing "+name, 1)
+				s.back(m)
+				p.die(s.rng.IntN(100), true)
+				return
+			}
+		}
+	}
 }
 
 type refillUser struct {
