@@ -16,6 +16,7 @@ import (
 type attachment struct {
 	identity string
 	token    uint64
+	route    uint64
 	takeover bool
 	gen      uint64 // number of its attach record; 0 until that is applied here
 	asking   bool   // its attach record is in flight
@@ -30,10 +31,12 @@ type attachment struct {
 // volume only with its first write.
 func (r *Replica) open(ev Open) {
 	id := writers.Identity(ev.Identity)
-	i := slices.IndexFunc(r.atts, func(a *attachment) bool { return a.identity == id && a.token == ev.Token && !a.ended })
+	i := slices.IndexFunc(r.atts, func(a *attachment) bool {
+		return a.identity == id && a.token == ev.Token && a.route == ev.Route && !a.ended
+	})
 	if i < 0 {
 		i = len(r.atts)
-		r.atts = append(r.atts, &attachment{identity: id, token: ev.Token})
+		r.atts = append(r.atts, &attachment{identity: id, token: ev.Token, route: ev.Route})
 	}
 	a := r.atts[i]
 	a.takeover = a.takeover || ev.Takeover
@@ -86,10 +89,10 @@ func (r *Replica) mark(m writers.Mark, a *attachment, gen uint64) *Op {
 }
 
 // attach asks for the attachment's generation.
-func (r *Replica) attach(a *attachment) {
+func (r *Replica) attach(a *attachment, fence record.Seq) {
 	if !a.asking {
 		a.asking = true
-		r.route(r.mark(writers.Mark{Identity: a.identity, Token: a.token, Takeover: a.takeover}, a, 0))
+		r.route(r.mark(writers.Mark{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence}, a, 0))
 	}
 }
 
@@ -108,8 +111,35 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 	ops := a.waiting
 	a.waiting = nil
 	for _, op := range ops {
-		r.route(r.own(op, a.gen))
+		r.dispatch(op)
 	}
+}
+
+// dispatch routes an operation whose attachment has a generation. A claim is complete at that point.
+func (r *Replica) dispatch(op *Op) {
+	if op.Fence != 0 {
+		r.out.Complete = append(r.out.Complete, Completion{Op: op})
+		return
+	}
+	r.route(r.own(op, op.att.gen))
+}
+
+// Generation returns the generation of a connection, or 0 if it has none.
+func (r *Replica) Generation(conn uint64) record.Seq {
+	if a := r.attachmentOf(conn); a != nil {
+		return record.Seq(a.gen)
+	}
+	return 0
+}
+
+// Rival returns the newest attachment that competes with identity; see writers.Table.Rival.
+func (r *Replica) Rival(identity string) writers.Entry {
+	return r.tables.Numbered.Rival(writers.Identity(identity), r.hard.State.Shared)
+}
+
+// LastAttached returns the generation of identity's newest attachment, or 0.
+func (r *Replica) LastAttached(identity string) record.Seq {
+	return r.tables.Numbered.Rival(identity, true).Gen
 }
 
 // changeTable applies a change to the writer table and closes the local connections whose generation it ends.

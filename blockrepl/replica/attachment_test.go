@@ -88,3 +88,25 @@ func TestRefusalForAnUnknownReasonSendsTheClientAway(t *testing.T) {
 		t.Error("the client was not sent away")
 	}
 }
+
+func TestDelayedClaimDoesNotDisplaceItsSuccessor(t *testing.T) {
+	c := three(t, roster.Suspend)
+	a, b := c.node("a"), c.node("b")
+	claim := func(fence record.Seq) bool {
+		op := &Op{Conn: b.open("db1", 0), Fence: fence, Rec: new(record.Record)} // the rig files completions by record
+		b.step(Submit{Ops: []*Op{op}})
+		c.pass(50 * time.Millisecond)
+		ok, err := b.completed(op)
+		return ok && err == nil
+	}
+	delayed := b.r.Rival("db1").Gen + 1
+	successor := a.open("db1", 0)
+	a.mustComplete(a.write(successor, 0, "newer"))
+	if claim(delayed) {
+		t.Fatal("a claim succeeded although the client has attached since")
+	}
+	a.mustComplete(a.write(successor, 0, "still attached"))
+	if !claim(b.r.Rival("db1").Gen + 1) {
+		t.Fatal("a current claim failed")
+	}
+}

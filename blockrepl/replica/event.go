@@ -62,6 +62,8 @@ type Open struct {
 	Token    uint64 // 0: none; else a newer one is greater
 	Takeover bool
 	Own      bool // the client is this server itself, with no file system that could move between servers
+	// Route separates the attachments that a door makes for one client; 0 without a door.
+	Route uint64
 }
 
 // Gone: a client's connection ended. Its operations that are not numbered or

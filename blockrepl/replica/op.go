@@ -10,6 +10,9 @@ type Op struct {
 	// ZeroAt is set for a trim whose extent read as zeroes in an image that held everything
 	// through this number; 0: not known.
 	ZeroAt record.Seq
+	// Fence, if not 0, makes the operation a claim: it has no record, and completes once its connection has a
+	// generation. See writers.Mark.Fence.
+	Fence record.Seq
 
 	att    *attachment // nil for the server's own operations
 	seq    record.Seq  // 0: not numbered as far as this server knows

@@ -29,11 +29,11 @@ func (r *Replica) submit(ops []*Op) {
 		case a.ended:
 			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyNewerClient)})
 		case a.gen != 0:
-			r.route(r.own(op, a.gen))
+			r.dispatch(op)
 		default:
 			op.ZeroAt = 0
 			a.waiting = append(a.waiting, op)
-			r.attach(a)
+			r.attach(a, op.Fence)
 		}
 	}
 }
@@ -169,6 +169,9 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	}
 	if newest := r.tables.Numbered.Token(m.Identity); m.Token != 0 && m.Token < newest {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOldToken, m.Token, newest)
+	}
+	if m.Fence != 0 && r.Rival(m.Identity).Gen >= m.Fence {
+		return wire.CodeOldGeneration, health.Fact(health.WhyNewerClient)
 	}
 	if r.hard.State.Shared || m.Takeover {
 		return 0, health.Reason{}

@@ -53,6 +53,28 @@ func Knows(h []wire.EpochStart, e record.Epoch) bool {
 	return e.IsZero() || BeforeAll(h, e) || slices.ContainsFunc(h, func(l wire.EpochStart) bool { return l.Epoch == e })
 }
 
+// Point names one record, on any side of a split brain.
+type Point struct {
+	Epoch record.Epoch `json:",omitzero"` // zero if unknown
+	Seq   record.Seq
+}
+
+// At returns the point of record seq in history h.
+func At(h []wire.EpochStart, seq record.Seq) Point {
+	for i := len(h) - 1; i >= 0; i-- {
+		if h[i].First.Seq <= seq {
+			return Point{h[i].Epoch, seq}
+		}
+	}
+	return Point{Seq: seq}
+}
+
+// Includes reports whether the journal continues from p. A point in a pruned epoch is judged by its number.
+func (j Journal) Includes(p Point) bool {
+	own := At(j.History, p.Seq)
+	return p.Seq <= j.Last && (own == p || own.Epoch.IsZero() || p.Epoch.IsZero())
+}
+
 // BeforeAll reports whether h has been pruned and e is older than all remaining entries.
 func BeforeAll(h []wire.EpochStart, e record.Epoch) bool { return shortened(h) && e.Less(h[0].Epoch) }
 

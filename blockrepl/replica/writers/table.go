@@ -74,6 +74,9 @@ type Mark struct {
 	Identity string `json:"identity,omitempty"`
 	Token    uint64 `json:"token,omitempty"`
 	Takeover bool   `json:"takeover,omitempty"`
+	// Fence, if not 0, makes the attachment conditional: the master rejects it if a rival (Table.Rival) has this
+	// generation or a later one. A delayed request therefore cannot displace its successor.
+	Fence record.Seq `json:"fence,omitempty"`
 	// Bookmark is sent with Detach set and no attachment, so that servers without bookmark support treat the
 	// mark as a no-op.
 	Bookmark *Bookmark `json:"bookmark,omitempty"`
@@ -167,6 +170,17 @@ func (t *Table) Token(identity string) uint64 {
 		return t.Entries[i].Token
 	}
 	return 0
+}
+
+// Rival returns the newest attachment, ended or not, that would supersede an earlier one of identity: its own on
+// a shared volume, and any client's otherwise. It returns the zero Entry if there is none.
+func (t *Table) Rival(identity string, shared bool) (newest Entry) {
+	for _, e := range t.Entries {
+		if e.Gen > newest.Gen && (!shared || e.Identity == identity) {
+			newest = e
+		}
+	}
+	return newest
 }
 
 // Live reports whether gen is the current generation of its identity.
