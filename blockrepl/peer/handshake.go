@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"time"
 
@@ -42,7 +43,13 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	if t, ok := conn.(*tls.Conn); ok && p == nil && t.ConnectionState().NegotiatedProtocol != "" {
 		return nil, ls.receive(raw, conn)
 	}
-	theirs, version, err := shake(conn, &side)
+	var greeting io.ReadWriter = conn
+	if p == nil {
+		if greeting, err = ls.divertTunnel(raw, conn); err != nil {
+			return nil, err
+		}
+	}
+	theirs, version, err := shake(greeting, &side)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +68,7 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	return p.install(ls, &Link{raw: raw, conn: conn, inc: theirs.Incarnation, version: version})
 }
 
-// errGuest means that the connection is not a link and was passed to Config.Guest.
+// errGuest means that the connection is not a link and was passed to Config.Guest or Config.Tunnel.
 var errGuest = errors.New("the connection is a guest's")
 
 // receive passes a connection that is not a link to Config.Guest.

@@ -61,11 +61,13 @@ func (l *Link) Version() uint16 { return l.version }
 func (l *Link) Since() replica.Time { return l.up }
 
 // Private reports whether the link is safe from forgery over the network: it uses TLS or stays on this host.
-func (l *Link) Private() bool {
-	if _, ok := l.conn.(*tls.Conn); ok {
+func (l *Link) Private() bool { return private(l.conn) }
+
+func private(conn net.Conn) bool {
+	if _, ok := conn.(*tls.Conn); ok {
 		return true
 	}
-	tcp, ok := l.conn.RemoteAddr().(*net.TCPAddr)
+	tcp, ok := conn.RemoteAddr().(*net.TCPAddr)
 	return !ok || tcp.IP.IsLoopback() // other transports are local
 }
 

@@ -4,6 +4,7 @@
 //	listen.go            the address for other servers
 //	dial.go, accept.go   open a link, from either side
 //	handshake.go         both servers identify themselves; TLS
+//	tunnel.go            further connections to a peer, for the clients of a door
 //	server.go            peer state that outlasts a link
 //	link.go              a running link: its reader and its watchdog
 //	outbox.go, writer.go the send queue and its writer
@@ -48,6 +49,8 @@ type Config struct {
 	// Guest receives connections that negotiated another application protocol in the TLS handshake. It is nil
 	// if TLS offers none.
 	Guest func(net.Conn)
+	// Tunnel serves the connections that peers open with DialTunnel. If it is nil, they are rejected.
+	Tunnel TunnelFunc
 
 	Relay   func(*Link, wire.Message) // handles Ask and Answer, which belong to no volume
 	Volumes func() []Volume           // the current volumes

@@ -1,0 +1,111 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A tunnel is a connection of its own to a peer's address, so that a client's data never delays replication on
+// the link. After the TLS handshake the dialler sends
+//
+//	"BRTU" | its id (8) | the id that it dialled (8)
+//
+// and the rest belongs to the caller.
+const (
+	tunnelMagic = "BRTU"
+	tunnelSince = 4 // the first wire version whose servers accept tunnels
+)
+
+// TunnelFunc serves a tunnel until it or ctx ends. certified reports whether the peer presented its server
+// certificate; otherwise it connected over loopback in a cluster without TLS.
+type TunnelFunc func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool)
+
+// tunnel closes without a TLS goodbye, which would block while the peer hangs.
+type tunnel struct {
+	net.Conn
+	raw net.Conn
+}
+
+func (t tunnel) Close() error { return t.raw.Close() }
+
+// CheckTunnel returns why a peer cannot accept a tunnel now, or nil.
+func (ls *Links) CheckTunnel(to record.ServerID) error {
+	switch l := ls.To(to); {
+	case l == nil:
+		return errors.New("no link to it")
+	case l.version < tunnelSince:
+		return errors.New("its version serves no doors: upgrade it")
+	case !l.Private():
+		return errors.New("doors need TLS between servers: configure [peer_tls]")
+	}
+	return nil
+}
+
+// DialTunnel opens a tunnel to a peer.
+func (ls *Links) DialTunnel(ctx context.Context, to record.ServerID) (_ net.Conn, err error) {
+	p := ls.others()[to]
+	if p == nil {
+		return nil, errLeft
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	raw, err := ls.cfg.Net.Dial(ctx, p.addr())
+	if err != nil {
+		return nil, dialError{err}
+	}
+	unpace(raw)
+	conn, err := ls.secure(ctx, raw, to)
+	if err == nil {
+		err = certified(conn, to)
+	}
+	if err == nil {
+		_, err = conn.Write(append(append([]byte(tunnelMagic), ls.cfg.Self[:]...), to[:]...))
+	}
+	if err != nil {
+		raw.Close()
+		return nil, err
+	}
+	return tunnel{conn, raw}, nil
+}
+
+// divertTunnel serves an accepted connection to its end if it is a tunnel, and then returns errGuest. Otherwise
+// it returns the unread connection for the link's handshake.
+func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
+	magic := make([]byte, len(tunnelMagic))
+	if _, err := io.ReadFull(conn, magic); err != nil {
+		return nil, fmt.Errorf("receive hello: %w", err)
+	}
+	if string(magic) != tunnelMagic || ls.cfg.Tunnel == nil {
+		return struct {
+			io.Reader
+			io.Writer
+		}{io.MultiReader(bytes.NewReader(magic), conn), conn}, nil
+	}
+	var ids [16]byte
+	if _, err := io.ReadFull(conn, ids[:]); err != nil {
+		return nil, fmt.Errorf("accept a tunnel: %w", err)
+	}
+	from, to := record.ServerID(ids[:8]), record.ServerID(ids[8:])
+	switch {
+	case to != ls.cfg.Self || ls.others()[from] == nil:
+		return nil, fmt.Errorf("accept a tunnel from %q to %q: not from a peer to this server", from, to)
+	case !private(conn):
+		return nil, fmt.Errorf("accept a tunnel from %s: it has no TLS", from)
+	}
+	if err := errors.Join(certified(conn, from), conn.SetDeadline(time.Time{})); err != nil {
+		return nil, fmt.Errorf("accept a tunnel: %w", err)
+	}
+	ls.handshakes.leave(raw)
+	defer raw.Close()
+	_, secure := conn.(*tls.Conn)
+	ls.cfg.Tunnel(ls.ctx, tunnel{conn, raw}, from, secure)
+	return nil, errGuest
+}

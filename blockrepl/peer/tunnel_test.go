@@ -1,0 +1,34 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/peer/peertest"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func TestTunnelNeedsThePeersOwnCertificate(t *testing.T) {
+	for name, want := range map[string]string{"a": "a true", "db1": ""} {
+		inBubble(t, func(t *testing.T, n *peertest.Net) {
+			keys := newTestKeys(t)
+			newSide(t, n, "b", func(c *Config) {
+				c.TLS = keys.config("b")
+				c.Tunnel = func(_ context.Context, conn net.Conn, from record.ServerID, certified bool) {
+					fmt.Fprint(conn, from, " ", certified)
+				}
+			}).start()
+			conn, err := newSide(t, n, "a", withKeys(keys.config(name))).DialTunnel(t.Context(), mustID("b"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			if got, _ := io.ReadAll(conn); string(got) != want {
+				t.Errorf("with the certificate of %s: got %q, want %q", name, got, want)
+			}
+		})
+	}
+}
