@@ -82,6 +82,9 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	s.mu.Lock()
 	first, size := !s.failover.open, s.size
 	s.mu.Unlock()
+	if first {
+		s.known.Ask(h, s.volume)
+	}
 	if !first && !s.as.ReadOnly {
 		// A token newer than our last belongs to a program that has replaced us. Attaching with a fresh token
 		// would steal the volume back.
@@ -134,7 +137,7 @@ func (s *session) askSize(ctx context.Context) (int64, error) {
 	s.mu.Unlock()
 	for {
 		conn, err := s.as.dial(ctx, search.server(), search.patience(), func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
-			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, At: s.as.At}.String())
+			return h.Go(ExportName{Volume: s.volume, ReadOnly: true, At: s.as.At, ID: s.known.ID(search.server(), s.given)}.String())
 		})
 		if err == nil {
 			size := conn.Export.Size

@@ -19,6 +19,8 @@ type ExportName struct {
 	ReadOnly bool   // readonly: never write
 	Stale    bool   // stale=ok: read-only, answers at once from this server's own prefix
 	At       string // at=NAME: read-only, what the volume held at a bookmark (BookmarkList.Find)
+	ID       string // id=UUID: refuse if the name belongs to another volume
+	Servers  bool   // servers: NBD_OPT_INFO describes the export with a Directory
 }
 
 // ClientMax bounds a client's name, in bytes: it is carried in records and in status.
@@ -43,6 +45,8 @@ func (n ExportName) String() string {
 	add(n.ReadOnly, "readonly")
 	add(n.Stale, "stale=ok")
 	add(n.At != "", "at="+strings.ReplaceAll(url.QueryEscape(n.At), "+", "%20"))
+	add(n.ID != "", "id="+n.ID)
+	add(n.Servers, "servers")
 	if len(options) == 0 {
 		return n.Volume
 	}

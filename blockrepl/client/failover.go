@@ -53,6 +53,24 @@ func newFailover(servers []Addr, at int, silence time.Duration) failover {
 	return failover{servers: servers, silence: silence, at: at, why: make([]error, len(servers))}
 }
 
+// use replaces the list of servers. It keeps the current one, and the errors of those that stay.
+func (c *failover) use(servers []Addr) {
+	if slices.Equal(servers, c.servers) {
+		return
+	}
+	current := c.server()
+	if !slices.Contains(servers, current) {
+		servers = append(slices.Clone(servers), current)
+	}
+	why := make([]error, len(servers))
+	for i, a := range servers {
+		if old := slices.Index(c.servers, a); old >= 0 {
+			why[i] = c.why[old]
+		}
+	}
+	c.servers, c.why, c.at = servers, why, slices.Index(servers, current)
+}
+
 // server returns the server in use, or the next to try.
 func (c *failover) server() Addr { return c.servers[c.at] }
 

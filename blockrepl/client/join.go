@@ -119,6 +119,8 @@ type JoinReport struct {
 	// Shared holds the other cluster-wide settings as TOML, which the blockrepl command writes and reads. It
 	// has file names but no secrets.
 	Shared string `json:"shared,omitempty"`
+	// LocalNBD is set if the inviting server accepts NBD clients only from its own host.
+	LocalNBD bool `json:"local_nbd,omitempty"`
 }
 
 // ServerAddress is where a server listens for the others.

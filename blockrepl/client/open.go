@@ -55,8 +55,9 @@ var (
 	ErrReadOnly = errors.New("opened for reading only")
 )
 
-// Open opens a volume for reading and writing. addrs are the NBD addresses of its servers (configuration key
-// nbd), such as 10.0.0.1:10809. See Opener for options.
+// Open opens a volume for reading and writing. addrs are NBD addresses (configuration key nbd) of any of the
+// cluster's servers, such as 10.0.0.1:10809. One is enough: the disk learns those of the volume's copies. See
+// Opener for options.
 func Open(ctx context.Context, volume string, addrs ...Addr) (*Disk, error) {
 	return new(Opener).Open(ctx, volume, addrs...)
 }
@@ -123,6 +124,7 @@ func start(name string) string { return strings.ToValidUTF8(name[:min(len(name),
 // exportName returns the export name for a new connection.
 func (s *session) exportName(token uint64, takeover bool) string {
 	n := ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, At: s.as.At}
+	n.ID = s.known.ID(s.failover.server(), s.given) // only run, the caller, changes the server
 	if !n.ReadOnly {
 		n.Token, n.Takeover = token, takeover
 	}

@@ -35,6 +35,8 @@ const (
 type session struct {
 	as     Opener
 	volume string
+	given  []Addr
+	known  ServerList
 
 	ctx    context.Context // ends with close
 	stop   context.CancelFunc
@@ -70,9 +72,9 @@ func newSession(o Opener, volume string, addrs []Addr) *session {
 	if m, err := ParseMoment(o.At, time.Now()); err == nil {
 		o.At = m.String() // pin a relative time, so that reconnects see the same moment
 	}
-	s := &session{as: o, volume: volume, opened: make(chan struct{}), ended: make(chan struct{}), room: make(chan struct{}, requestsMax),
+	s := &session{as: o, volume: volume, given: addrs, opened: make(chan struct{}), ended: make(chan struct{}), room: make(chan struct{}, requestsMax),
 		wake: make(chan struct{}, 1), failover: newFailover(addrs, 0, o.Silence)}
-	s.lookout = Lookout{As: o, Volume: volume, Servers: addrs}
+	s.lookout = Lookout{As: o, Volume: volume}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	go s.run()
 	return s
@@ -162,6 +164,7 @@ func (s *session) run() {
 			return
 		}
 		s.mu.Lock()
+		s.failover.use(s.known.With(s.given))
 		served := s.failover.serving
 		wait, final := s.failover.lost(time.Now(), why, rand.Float64())
 		reason := s.failover.reason().Error()
@@ -209,6 +212,8 @@ func (s *session) serveAt(server Addr, patience time.Duration) error {
 		close(s.opened)
 	}
 	s.as.Log.Info("volume is attached", "addr", server, "client", s.as.Client)
+	s.known.Follow(&s.as, s.volume, server)
+	defer s.known.Close()
 
 	quit, ends := make(chan struct{}), make(chan error, 2)
 	var both sync.WaitGroup
@@ -255,6 +260,7 @@ func (s *session) watch(server Addr, ends <-chan error) error {
 		if silent {
 			return fmt.Errorf("%w to a request", errSilent)
 		}
+		s.lookout.Servers = s.known.With(s.given)
 		if next := s.lookout.Look(now, server, waits, served); next != "" && next != server {
 			s.mu.Lock()
 			s.failover.prefer = next

@@ -119,11 +119,11 @@ func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next 
 		if ask && l.found == nil {
 			var ctx context.Context
 			ctx, l.stop = context.WithCancel(context.Background())
-			found, answered, as, token := make(chan Addr, 1), make(chan struct{}), l.As, l.Token
+			found, answered, as, token, servers := make(chan Addr, 1), make(chan struct{}), l.As, l.Token, l.Servers
 			l.found, l.answered = found, answered
 			go func() {
 				defer close(answered)
-				found <- as.serving(ctx, l.Volume, at, l.Servers, token)
+				found <- as.serving(ctx, l.Volume, at, servers, token)
 			}()
 		}
 	}

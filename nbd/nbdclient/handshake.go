@@ -62,6 +62,8 @@ type Export struct {
 	Name  string // the server's name for it, or ""
 	Size  int64  // bytes
 	Flags uint16 // transmission flags, as the kernel's driver takes them
+
+	Description string // free text; "" if the server has none
 }
 
 // ReadOnly reports whether the server refuses writes.
@@ -138,7 +140,8 @@ func (h *Handshake) Go(name string) (*Conn, error) {
 func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	data := binary.BigEndian.AppendUint32(nil, uint32(len(name)))
 	data = append(data, name...)
-	data = binary.BigEndian.AppendUint16(data, 1) // one information request
+	data = binary.BigEndian.AppendUint16(data, 2) // items requested beside the mandatory one
+	data = binary.BigEndian.AppendUint16(data, proto.InfoDescription)
 	data = binary.BigEndian.AppendUint16(data, proto.InfoName)
 	told := false
 	err = h.option(option, data, func(kind uint32, data []byte) error {
@@ -147,6 +150,9 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 		}
 		switch binary.BigEndian.Uint16(data) {
 		case proto.InfoExport:
+		case proto.InfoDescription:
+			e.Description = string(data[2:])
+			return nil
 		case proto.InfoName:
 			e.Name = string(data[2:])
 			return nil

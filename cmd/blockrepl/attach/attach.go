@@ -111,9 +111,10 @@ func (a *attachment) check() (err error) {
 }
 
 // exportName returns the export name to request on a new connection.
-func (a *attachment) exportName() string {
+func (a *attachment) exportName(server client.Addr) string {
+	id := a.known.ID(server, a.Servers)
 	if a.At != "" {
-		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At}.String()
+		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}.String()
 	}
-	return client.ExportName{Volume: a.Volume, Client: a.Client, Token: a.token, Takeover: a.Takeover, ReadOnly: a.ReadOnly}.String()
+	return client.ExportName{Volume: a.Volume, Client: a.Client, Token: a.token, Takeover: a.Takeover, ReadOnly: a.ReadOnly, ID: id}.String()
 }

@@ -40,7 +40,8 @@ type attachment struct {
 	token       uint64
 	admitted    bool // a server has accepted this process at least once
 	ours        bool // the device was attached by this process or its predecessor
-	next        int  // index in Servers to try first
+	next        int  // index in servers to try first, modulo their number
+	known       client.ServerList
 	// The kernel's current connection. Both are zero if an earlier process made it.
 	socket  *os.File
 	server  client.Addr
@@ -65,6 +66,7 @@ func (a *attachment) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer a.known.Close()
 	if err := a.start(ctx); err != nil {
 		if ctx.Err() == nil {
 			return err
@@ -76,7 +78,7 @@ func (a *attachment) run(ctx context.Context) error {
 	// Mounts ordered after the unit wait for this. An error only means that systemd is not listening.
 	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
 	larger := a.followSize(ctx)
-	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume, Servers: a.Servers}
+	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
 	defer a.lookout.Close()
 	silent := time.NewTicker(silencePoll)
 	defer silent.Stop()
@@ -180,6 +182,7 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 
 // keep records conn as current if the kernel adopted it, and closes it otherwise.
 func (a *attachment) keep(conn *nbdConn, taken bool) {
+	a.known.Follow(new(client.Opener), a.Volume, conn.server)
 	if !taken {
 		conn.socket.Close()
 		return

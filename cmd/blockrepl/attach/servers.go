@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
+
+// servers returns the addresses from the command line, followed by those learned since.
+func (a *attachment) servers() []client.Addr { return a.known.With(a.Servers) }
 
 // dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume.
 // With once it fails after the first round, so that an interactive user sees the reasons.
@@ -17,9 +22,11 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	for wait := retryMin; ; wait = min(2*wait, retryMax) {
 		var errs []error
 		var why []string
-		for range a.Servers {
-			server := a.Servers[a.next]
-			a.next = (a.next + 1) % len(a.Servers)
+		servers := a.servers()
+		for range servers {
+			a.next %= len(servers)
+			server := servers[a.next]
+			a.next++
 			conn, err := a.dial(ctx, server)
 			if err == nil {
 				a.admitted, a.waitReason = true, ""
@@ -76,12 +83,12 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	if a.admitted {
 		// Probe with our previous token first. If it is outdated, another process has taken over, and a fresh
 		// token would steal the volume back.
-		last = a.exportName()
+		last = a.exportName(server)
 	}
 	a.nextToken()
-	conn, err := dialNBD(ctx, server, last, a.exportName(), a.Silence)
+	conn, err := dialNBD(ctx, server, last, a.exportName(server), a.Silence)
 	if a.raiseToken(err) {
-		conn, err = dialNBD(ctx, server, "", a.exportName(), a.Silence)
+		conn, err = dialNBD(ctx, server, "", a.exportName(server), a.Silence)
 	}
 	if err != nil {
 		return nil, err
@@ -98,6 +105,9 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		return nil, errors.Join(err, conn.socket.Close())
 	}
 	a.export = conn.info.Name
+	if !a.admitted { // best effort; Follow asks again
+		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
+	}
 	if a.size == 0 {
 		a.size = conn.info.Size
 	}

@@ -65,6 +65,7 @@ func (a *attachment) leaveSilent(now time.Time) {
 	if a.lookout.Token = a.token; a.At != "" || a.ReadOnly {
 		a.lookout.Token = 0
 	}
+	a.lookout.Servers = a.servers()
 	next := a.lookout.Look(now, a.server, open > 0, done)
 	switch {
 	case next == "":
@@ -76,7 +77,7 @@ func (a *attachment) leaveSilent(now time.Time) {
 	default:
 		return // the server is only slow
 	}
-	a.next = max(0, slices.Index(a.Servers, next))
+	a.next = max(0, slices.Index(a.lookout.Servers, next))
 	_ = unix.Shutdown(int(a.socket.Fd()), unix.SHUT_RDWR) // it may already be closed
 }
 

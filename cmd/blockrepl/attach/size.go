@@ -68,7 +68,8 @@ func (a *attachment) followSize(ctx context.Context) <-chan sizeOffer {
 // askSize queries one server, chosen round-robin, for the volume's size. If the volume has grown, it checks
 // that every server supports growing, because the server of an adopted connection is unknown.
 func (a *attachment) askSize(ctx context.Context, turn int) (offer sizeOffer, larger bool) {
-	info, err := a.ask(ctx, a.Servers[turn%len(a.Servers)], "")
+	servers := a.servers()
+	info, err := a.ask(ctx, servers[turn%len(servers)], "")
 	have := a.device.size()
 	if err != nil || have == 0 || info.Size <= have {
 		return offer, false
@@ -86,7 +87,7 @@ func (a *attachment) askSize(ctx context.Context, turn int) (offer sizeOffer, la
 func (a *attachment) ask(ctx context.Context, server client.Addr, options string) (nbdclient.Export, error) {
 	ctx, cancel := context.WithTimeout(ctx, sizeAskWait)
 	defer cancel()
-	return askNBD(ctx, server, client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At}.String()+options)
+	return askNBD(ctx, server, client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}.String()+options)
 }
 
 // grow resizes the device, but only while its requests are completing (see nbdKernel.resize). Otherwise it

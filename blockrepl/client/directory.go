@@ -1,0 +1,103 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+)
+
+const (
+	// discoverEvery is how often a client asks where its volume is.
+	discoverEvery = 10 * time.Second
+	// learnedMax bounds the addresses that a client remembers; those not reported for longest are dropped.
+	learnedMax = 16
+)
+
+// Directory is the description, as JSON, of an export with the option "servers".
+type Directory struct {
+	ID      string `json:"id"`
+	Servers []Addr `json:"servers"` // the NBD addresses of the copies that answered
+}
+
+// ServerList holds the addresses of a volume's servers that a client has learned beyond those it was given. The
+// zero value is empty. It is safe for concurrent use.
+type ServerList struct {
+	mu      sync.Mutex
+	id      string
+	learned []Addr // most recently reported first
+
+	stop func() // ends the goroutine of Follow; used only by its caller
+}
+
+// With returns the given addresses, followed by the other learned ones.
+func (l *ServerList) With(given []Addr) []Addr {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Concat(given, slices.DeleteFunc(slices.Clone(l.learned), func(a Addr) bool { return slices.Contains(given, a) }))
+}
+
+// ID returns the ExportName.ID to use at a server. A learned address needs one, because from the client's
+// network it may lead to another cluster. A given server may be too old to know the option.
+func (l *ServerList) ID(server Addr, given []Addr) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if slices.Contains(given, server) {
+		return ""
+	}
+	return l.id
+}
+
+// Ask learns the volume's addresses during a negotiation. A failure leaves the list as it is.
+func (l *ServerList) Ask(h *nbdclient.Handshake, volume string) {
+	var d Directory
+	export, err := h.Info(ExportName{Volume: volume, ReadOnly: true, Servers: true}.String())
+	if err == nil && json.Unmarshal([]byte(export.Description), &d) == nil {
+		l.learn(d)
+	}
+}
+
+// Follow asks a server periodically, until the next Follow or Close. It uses
+// o's TLS. One goroutine at a time may call these two methods.
+func (l *ServerList) Follow(o *Opener, volume string, server Addr) {
+	l.Close()
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	l.stop = func() { cancel(); wg.Wait() }
+	wg.Go(func() {
+		for pause(ctx, discoverEvery); ctx.Err() == nil; pause(ctx, discoverEvery) {
+			_, _ = o.dial(ctx, server, probeTimeout, func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
+				l.Ask(h, volume)
+				return nil, net.ErrClosed // so that dial closes the connection
+			})
+		}
+	})
+}
+
+// Close stops Follow and waits for it.
+func (l *ServerList) Close() {
+	if l.stop != nil {
+		l.stop()
+	}
+}
+
+// learn merges a directory into the list. Earlier addresses stay: a server that is down now may return, and one
+// that has lost its copy still exports the volume.
+func (l *ServerList) learn(d Directory) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if d.ID == "" || l.id != "" && l.id != d.ID {
+		return
+	}
+	var learned []Addr
+	for _, a := range slices.Concat(d.Servers, l.learned) {
+		if a.Network() == "tcp" && a.Check() == nil && !slices.Contains(learned, a) && len(learned) < learnedMax {
+			learned = append(learned, a)
+		}
+	}
+	l.id, l.learned = d.ID, learned
+}
