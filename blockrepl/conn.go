@@ -51,6 +51,10 @@ type ClientInfo struct {
 	ReadOnly bool
 	StaleOK  bool // answer reads at once, from this server's own prefix; read-only
 	rollback bool // the server's own connection for a rollback
+	// Route is set by a door. Connections share an attachment only if their routes are equal.
+	Route uint64
+	// Resumed marks a client that was admitted earlier, so it stays writable while another holds the volume.
+	Resumed bool
 	// Gone reports whether the client has closed the socket. It may be nil.
 	Gone func() bool
 	// Abort closes the connection at once, without a reply. It must not block.
@@ -77,6 +81,11 @@ type Write struct {
 	// error means that the change is fsynced in the journal of every in-sync server and visible to all later
 	// reads. After ErrAborted the caller must not reply. Other errors wrap a syscall.Errno.
 	Done func(error)
+
+	// The payload as the record stores it, once Submit has consumed Data; see Payload.
+	drafted bool
+	codec   record.Codec
+	stored  []byte
 }
 
 // Conn is one connection of a client to a volume. Its methods are safe for
@@ -268,7 +277,7 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 	switch {
 	case info.ReadOnly, info.StaleOK:
 		return true, "", nil
-	case info.Takeover:
+	case info.Takeover, info.Resumed:
 		return false, "", v.checkToken(ctx, info)
 	}
 	view, err := v.View(ctx)
@@ -317,17 +326,22 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		c.firstWrite.CompareAndSwap(0, int64(o.at))
 	}
 	if err := c.v.clients.room.Acquire(ctx, o.cost); err != nil {
-		record.Free(w.Data)
-		w.Done(ErrAborted)
+		w.Done(ErrAborted) // Data stays valid, for Payload
 		return
 	}
 	o.Conn, o.Rec = c.id, c.draftOf(w)
+	w.drafted, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
 	if w.Kind == OpHole {
 		o.ZeroAt, o.mixed = c.zeroAt(w.Off, w.Len)
 	}
+	c.enqueue(o)
+}
+
+// enqueue passes an operation to the volume's loop.
+func (c *Conn) enqueue(o *op) {
 	if !c.push(o) {
 		c.v.clients.room.Release(o.cost)
-		w.Done(ErrAborted)
+		o.done(ErrAborted)
 		return
 	}
 	if !c.v.in.submit(o) {

@@ -35,7 +35,7 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
-		ID: o.ID, Host: healHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		ID: o.ID, Door: o.Door, Host: healHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 	}, o.Fleet)
 }

@@ -149,6 +149,9 @@ func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecyc
 
 func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	s := h.s
+	if s.opt.Door {
+		return fmt.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.opt.ID)
+	}
 	for _, t := range s.tables.Load().unlisted {
 		of := s.lifecycle.TableOf(t.Name)
 		if e.Table && t.Name == e.Name && t.Image != datadir.ImageFile(s.opt.DataDir, t.Name) && (of == nil || of.UUID == e.UUID) {

@@ -347,7 +347,7 @@ func (cs *clients) complete(done replica.Completion) {
 	}
 	o := opOf(done.Op)
 	if err, ok := cs.errno(done.Err); ok {
-		if err == nil {
+		if err == nil && o.Fence == 0 {
 			cs.v.times.answered(o.kind, o.cost-opCost, cs.v.s.opt.Clock().Sub(o.at))
 		}
 		cs.finish(o, err)

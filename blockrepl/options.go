@@ -50,6 +50,10 @@ type Options struct {
 	// Guest, if not nil, receives connections to Peers that negotiate a TLS protocol other than the servers'
 	// own; remote admins use this. It must not block.
 	Guest func(net.Conn)
+	// Door makes the server refuse every volume, so that it only serves the clients of its host.
+	Door bool
+	// Tunnel, if not nil, serves the connections that peers open with Server.DialTunnel.
+	Tunnel peer.TunnelFunc
 
 	Archive *ArchiveOptions // nil disables archiving
 	Fleet   heal.Settings

@@ -62,6 +62,7 @@ func New(s *blockrepl.Server, o Options) *Door {
 		answer(w, report)
 	})
 	d.mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Events()) })
+	d.mux.HandleFunc("GET "+blockrepl.ExportsPath, func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Exports()) })
 	d.mux.HandleFunc("GET /v1/events/log", d.eventLog)
 	metrics := sync.OnceValue(d.metrics)
 	d.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) })

@@ -32,6 +32,9 @@ in all: the servers' addresses, cluster, peer_timeout, and the volumes with thei
 With --reload it says what "systemctl reload" would refuse, and what the running server
 would need a restart or a command for.
 
+With --restart it only asks the running server for clients on its host that a restart would
+cut off, unless they reconnect by themselves. Upgrades of the package use it.
+
 With --online it also tries the archive with the server's credentials and key. Run it as the
 server's user, with the environment that the server has.
 
@@ -42,9 +45,11 @@ EXAMPLES:
    blockrepl check a.toml b.toml c.toml
 
 EXIT STATUS:
-   0 the configuration is good   2 it is not: a line for each mistake`,
+   0 the configuration is good   2 it is not: a line for each mistake
+   with --restart:   0 there is no such client   3 there is one`,
 		Flags: append(config.Flags(),
 			&cli.BoolFlag{Name: "reload", Usage: "check what a reload of the running server would do"},
+			&cli.BoolFlag{Name: "restart", Usage: "check whether a restart of the running server would cut off clients"},
 			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: store an object there, read and delete it"},
 			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"}),
 		Action: check,
@@ -74,6 +79,12 @@ func check(c *cli.Context) error {
 	}
 	if len(bad) > 0 {
 		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(bad...)}
+	}
+	if c.Bool("restart") {
+		if len(configs) > 1 {
+			return term.Usagef("check: --restart needs one configuration")
+		}
+		return daemon.CheckRestart(c.Context, configs[0].Admin)
 	}
 	if problems := config.Compare(configs); len(problems) > 0 {
 		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(problems...)}

@@ -52,6 +52,7 @@ var layers = map[string][]string{
 	"blockrepl/hook":      {"blockrepl/client", "blockrepl/clock", "blockrepl/loglimit"},
 	"blockrepl/events":    {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/roster", "blockrepl/loglimit", "blockrepl/wire"},
 	"blockrepl/peer":      {"journal/record", "blockrepl/clock", "blockrepl/replica", "blockrepl/loglimit", "blockrepl/wire"},
+	"blockrepl/door":      {"nbd", "journal/record", "blockrepl", "blockrepl/client", "blockrepl/clock", "blockrepl/replica/epochs"},
 	"blockrepl/refill":    {"journal/record", "blockrepl", "blockrepl/"},
 	"blockrepl/relay":     {"journal/record", "blockrepl/client", "blockrepl/clock", "blockrepl/peer", "blockrepl/pending", "blockrepl/replica", "blockrepl/wire"},
 	"blockrepl/peer/":     {},

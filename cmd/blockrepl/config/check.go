@@ -189,6 +189,9 @@ func (c *Config) checkVolumes(p *problems) {
 		names[v.Name] = true
 		p.add(v.CheckSizes())
 		c.checkMembers(p, v)
+		if c.Door && slices.Contains(v.all(), c.ID) {
+			p.addf("volume %q would be on this server, which is a door: name its servers with `servers`, on every server", v.Name)
+		}
 		if n := len(v.all()); n > replica.MembersMax {
 			p.addf("volume %q would be on %d servers, and at most %d are allowed: name its servers with `servers`", v.Name, n, replica.MembersMax)
 		}

@@ -23,6 +23,7 @@ type Config struct {
 	Log      string        `toml:"log"`
 	LogLevel string        `toml:"log_level"`
 	Insecure bool          `toml:"insecure"`
+	Door     bool          `toml:"door"` // hold no volumes, and only serve clients
 	Pprof    bool          `toml:"pprof"`
 	// Host and Certificates configure the commands run on this host, not the server.
 	Host         string `toml:"host"`

@@ -47,6 +47,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "nbd-tls-certificates", EnvVars: Env("NBD_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem"},
 		&cli.StringFlag{Name: "peer-tls-certificates", EnvVars: Env("PEER_TLS_CERTIFICATES"), Usage: "the same `DIR` layout, for TLS between servers"},
 		&cli.BoolFlag{Name: "insecure", EnvVars: Env("INSECURE"), Usage: "allow peers and commands off loopback without TLS: the network is trusted (default: refused)"},
+		&cli.BoolFlag{Name: "door", EnvVars: Env("DOOR"), Usage: "hold no volumes, and only serve those of the other servers (default: off)"},
 		&cli.BoolFlag{Name: "pprof", EnvVars: Env("PPROF"), Usage: "serve Go profiles at the admin address (default: off)"},
 	}
 }
@@ -67,7 +68,7 @@ func (c *Config) override(ctx *cli.Context) error {
 			*field = term.Duration(ctx.Duration(name))
 		}
 	}
-	for name, field := range map[string]*bool{"insecure": &c.Insecure, "pprof": &c.Pprof} {
+	for name, field := range map[string]*bool{"insecure": &c.Insecure, "door": &c.Door, "pprof": &c.Pprof} {
 		if ctx.IsSet(name) {
 			*field = ctx.Bool(name)
 		}

@@ -23,6 +23,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 		PeerTimeout: time.Duration(c.PeerTimeout),
 		IOTimeout:   time.Duration(c.IOTimeout),
 		TLS:         peers,
+		Door:        c.Door,
 		Insecure:    c.Insecure,
 		Logger:      log,
 		Fleet:       c.Fleet(),

@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/hook"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/lmittmann/tint"
@@ -84,14 +85,15 @@ type process struct {
 	reloads  *reloader
 	hups     <-chan os.Signal
 
-	server *blockrepl.Server
-	door   *admin.Door
-	remote *remoteListener // nil without TLS between servers
-	nbd    *nbd.Server
-	hook   *hook.Runner
-	http   map[string]*http.Server // by service: admin, metrics and, with peer TLS, remote
-	wg     sync.WaitGroup          // one per listener
-	failed chan error              // the first listener that failed; capacity 1
+	server  *blockrepl.Server
+	door    *admin.Door
+	remote  *remoteListener // nil without TLS between servers
+	nbd     *nbd.Server
+	exports *exports
+	hook    *hook.Runner
+	http    map[string]*http.Server // by service: admin, metrics and, with peer TLS, remote
+	wg      sync.WaitGroup          // one per listener
+	failed  chan error              // the first listener that failed; capacity 1
 }
 
 func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
@@ -114,9 +116,13 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	defer d.endHook(0) // for the paths that do not reach stop
 	d.hook.Set(d.cfg.Hook.Options())
 	options.OnEvent, d.reloads.hook = d.hook.Tell, d.hook
+	options.Tunnel = func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
+		d.exports.door.Serve(ctx, conn, from, certified)
+	}
 	if d.server, err = blockrepl.NewServer(options); err != nil {
 		return err
 	}
+	d.exports = newExports(d.server, d.reloads.admission, d.reloads.cfg.Load, d.log)
 	if err := d.server.Start(ctx); err != nil {
 		return err
 	}
@@ -155,7 +161,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 
 // startServing starts the NBD and HTTP servers.
 func (d *process) startServing(ctx context.Context, open *listeners) (err error) {
-	if d.nbd, err = newNBDServer(d.cfg, d.server, d.reloads, d.log); err != nil {
+	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
 	d.door = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof,
@@ -267,8 +273,7 @@ func addresses(ls []listener) (out []string) {
 }
 
 // newNBDServer returns an NBD server that exports the server's volumes.
-func newNBDServer(cfg *config.Config, server *blockrepl.Server, r *reloader, log *slog.Logger) (*nbd.Server, error) {
-	e := &exports{server: server, admission: r.admission, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}
+func newNBDServer(cfg *config.Config, e *exports, r *reloader, log *slog.Logger) (*nbd.Server, error) {
 	mode := map[string]nbd.TLSMode{"off": nbd.TLSOff, "allow": nbd.TLSAllow, "require": nbd.TLSRequire}[cfg.NBDTLS.Mode]
 	return nbd.NewServer(nbd.Options{
 		Exports: e, Logger: log, TLSMode: mode, TLS: r.keys.clients,

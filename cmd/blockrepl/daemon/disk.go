@@ -2,19 +2,24 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/door"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// disk adapts a volume connection to nbd.Disk. FUA needs no handling, because every write is durable on all
-// in-sync servers before it completes.
+// disk adapts a volume connection to nbd.Disk and door.Link. FUA needs no handling, because every write is
+// durable on all in-sync servers before it completes.
 type disk struct {
-	conn      *blockrepl.Conn
-	admission *admission
-	dirty     dirty
+	conn    *blockrepl.Conn
+	volume  *blockrepl.Volume
+	resends bool // the caller resends aborted writes, and needs their data back
+	dirty   dirty
 }
 
 var (
@@ -50,7 +55,8 @@ func (d *disk) Free(p []byte) { d.conn.Free(p) }
 // write carries an NBD write to the volume. It is pooled, so that requests do not allocate in steady state.
 type write struct {
 	blockrepl.Write
-	done func(error) // of the NBD request
+	request *nbd.Write
+	resends bool
 }
 
 var writes sync.Pool
@@ -66,16 +72,19 @@ func newWrite() *write {
 
 // finish returns w to the pool and completes the request.
 func (w *write) finish(err error) {
-	done := w.done
-	w.done, w.Data = nil, nil
+	r := w.request
+	if err != nil && w.resends && errors.Is(err, blockrepl.ErrAborted) {
+		r.Data = w.Payload()
+	}
+	*w = write{Write: blockrepl.Write{Done: w.Done}}
 	writes.Put(w)
-	done(clientError(err))
+	r.Done(clientError(err))
 }
 
 // Submit implements nbd.Disk.
 func (d *disk) Submit(ctx context.Context, r *nbd.Write) {
 	w := newWrite()
-	w.Kind, w.Off, w.Len, w.Data, w.done = opKind(r), r.Off, r.Len, r.Data, r.Done
+	w.Kind, w.Off, w.Len, w.Data, w.request, w.resends = opKind(r), r.Off, r.Len, r.Data, r, d.resends
 	d.conn.Submit(ctx, &w.Write)
 }
 
@@ -126,7 +135,16 @@ func extentsOf(segments []image.Segment, err error) ([]nbd.Extent, error) {
 func (d *disk) Leave() { d.conn.Leave() }
 
 // Close implements nbd.Disk.
-func (d *disk) Close() error {
-	d.admission.leave(d)
-	return d.conn.Close()
+func (d *disk) Close() error { return d.conn.Close() }
+
+// Claim implements door.Link.
+func (d *disk) Claim(ctx context.Context, t blockrepl.Trail) (record.Seq, error) {
+	gen, err := d.conn.Claim(ctx, t)
+	return gen, clientError(err)
 }
+
+// Position implements door.Link.
+func (d *disk) Position() epochs.Point { return d.volume.Position() }
+
+// Layout implements door.Link.
+func (d *disk) Layout(ctx context.Context) (door.Layout, error) { return currentLayout(ctx, d.volume) }

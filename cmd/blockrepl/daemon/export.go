@@ -2,172 +2,227 @@ package daemon
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: an NBD client's negotiation. Does: parses the export name, resolves volume, identity and
-// permission, and connects. Goes to: disk.go.
+// Comes from: an NBD client's negotiation. Does: parses the export name, and resolves identity, permission and
+// the volume's place in the cluster. Goes to: package door, or straight to member.go.
 
-// exports shows the server's volumes to NBD clients.
+const (
+	// linksWait is how long after its start a server keeps looking for a volume, because its links may not be up.
+	linksWait = 3 * time.Second
+	linksPoll = 50 * time.Millisecond
+)
+
+// exports shows the cluster's volumes to NBD clients.
 type exports struct {
-	server    *blockrepl.Server
-	admission *admission
-	about     string // "cluster lab, server a"
+	*member
+	door    *door.Door
+	started time.Time
 }
 
 var _ nbd.Exports = (*exports)(nil)
 
-// List returns the volumes that the client may open.
-func (e *exports) List(_ context.Context, c *nbd.Client) ([]string, error) {
-	var names []string
-	for _, v := range e.server.Volumes() {
-		if _, ok := e.admission.access(c.TLSName, v.Name()); ok && v.Exported() {
-			names = append(names, v.Name())
-		}
-	}
-	return names, nil
+func newExports(server *blockrepl.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
+	cfg := active()
+	e := &exports{member: &member{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
+	e.door = door.New(door.Config{Self: server.ID(), Member: e.member, Peers: server, Logger: log,
+		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout),
+		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) }})
+	return e
 }
 
-// Describe returns the same information as Open without waiting, so a lagging server may report the size from
-// before a resize.
+// List returns the volumes that the client may open.
+func (e *exports) List(ctx context.Context, c *nbd.Client) ([]string, error) {
+	return slices.DeleteFunc(e.server.ClusterExports(ctx), func(name string) bool {
+		_, ok := e.admission.access(c.TLSName, name)
+		return !ok
+	}), nil
+}
+
+// Describe returns the same information as Open without opening the export.
 func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
-	want, v, err := e.find(c, name)
+	t, err := e.resolve(ctx, c, name)
 	if err != nil {
 		return nbd.Info{}, err
 	}
-	if want.At != "" {
-		return e.describePast(ctx, &want, v)
+	a, err := e.query(ctx, t, door.AskInfo)
+	if err != nil || !t.Export.Servers {
+		return a.Info, err
 	}
-	readOnly, _, err := v.Offers(ctx, clientInfo(c, &want))
-	if err != nil {
-		return nbd.Info{}, clientError(err)
-	}
-	return e.info(v, v.Size(), readOnly, want.Stale), nil
+	addrs := slices.DeleteFunc(e.door.Addresses(ctx, &t.Request, t.layout), func(a client.Addr) bool { return a.Local() && !onThisHost(c.Addr) })
+	text, err := json.Marshal(client.Directory{ID: t.ID.String(), Servers: addrs})
+	a.Info.Description = string(text)
+	return a.Info, err
 }
 
-// Open connects the client. It waits until the volume has been created.
-func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
-	want, v, err := e.find(c, name)
-	if err != nil {
-		return nil, nbd.Info{}, err
+func (e *exports) query(ctx context.Context, t *target, q door.Question) (door.Answer, error) {
+	if t.here {
+		return e.Query(ctx, &t.Request, q)
 	}
-	if want.At != "" {
-		return e.openPast(ctx, c, &want, v)
-	}
-	conn, err := v.Connect(ctx, clientInfo(c, &want))
-	if err != nil {
-		return nil, nbd.Info{}, clientError(err)
-	}
-	d := &disk{conn: conn, admission: e.admission, dirty: dirty{volume: v}}
-	if !e.admission.enter(d, session{client: c, volume: want.Volume, writes: !conn.ReadOnly()}) {
-		return nil, nbd.Info{}, errors.Join(fmt.Errorf("%w: %w", nbd.ErrHang, errRevoked), conn.Close())
-	}
-	return d, e.info(v, conn.Size(), conn.ReadOnly(), want.Stale), nil
+	return e.door.Query(ctx, &t.Request, t.layout, q)
 }
 
-// clientInfo converts an NBD client for package blockrepl.
-func clientInfo(c *nbd.Client, want *exportName) blockrepl.ClientInfo {
-	return blockrepl.ClientInfo{
-		Addr:     c.Addr,
-		Export:   want.Volume,
-		Identity: want.identity(c.TLSName, c.Addr),
-		Unnamed:  c.TLSName == "" && want.Client == "",
-		Token:    want.Token,
-		Takeover: want.Takeover,
-		ReadOnly: want.ReadOnly,
-		StaleOK:  want.Stale,
-		Gone:     c.Gone,
-		Abort:    c.Abort,
+// Open connects the client. At a copy it waits until the volume has been created.
+func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (d nbd.Disk, info nbd.Info, err error) {
+	t, err := e.resolve(ctx, c, name)
+	if err != nil {
+		return nil, info, err
 	}
+	if t.here && t.Export.Token != 0 && t.Export.At == "" { // such a client fails over by itself
+		d, info, err = e.open(ctx, &t.Request, c)
+	} else {
+		d, info, err = e.openDoor(ctx, t, c)
+	}
+	if err != nil {
+		return nil, info, err
+	}
+	if err := e.admission.enter(ctx, &session{&t.Request, c, !info.ReadOnly}); err != nil {
+		return nil, info, errors.Join(err, d.Close())
+	}
+	return d, info, nil
 }
 
-// find parses the export name and checks the client's permission. A forbidden volume is reported as unknown.
-func (e *exports) find(c *nbd.Client, name string) (exportName, *blockrepl.Volume, error) {
+func (e *exports) openDoor(ctx context.Context, t *target, c *nbd.Client) (*door.Disk, nbd.Info, error) {
+	if t.ID.IsZero() { // the door needs the id, which the volume has once it admits a client
+		first, _, err := e.open(ctx, &t.Request, c)
+		if err != nil {
+			return nil, nbd.Info{}, err
+		}
+		first.Leave()
+		first.Close()
+		t.layout.ID = first.volume.UUID()
+	}
+	return e.door.Open(ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here, Patient: onThisHost(c.Addr)})
+}
+
+// onThisHost reports whether an nbd.Client's Addr is a unix socket or loopback.
+func onThisHost(addr string) bool {
+	ip, _ := netip.ParseAddr(addr) // the zero value is not loopback
+	return ip.IsLoopback() || strings.HasPrefix(addr, "unix")
+}
+
+// target is a resolved export name.
+type target struct {
+	door.Request
+	layout door.Layout
+	here   bool   // this server's own copy serves it
+	holder string // of the volume, if this server has a copy
+}
+
+// resolve parses the export name, checks the client's permission, and finds the volume. A forbidden volume is
+// reported as unknown.
+func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*target, error) {
 	want, err := parseExportName(name)
 	if err != nil {
-		return want, nil, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+		return nil, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
 	}
 	if want.Volume == "" {
-		all := e.server.Volumes()
-		if len(all) != 1 {
-			return want, nil, fmt.Errorf("%w: an empty name means the only volume, but there are %d", nbd.ErrUnknownExport, len(all))
+		all := e.server.Exports()
+		if len(all) == 0 {
+			all = e.server.ClusterExports(ctx)
 		}
-		want.Volume = all[0].Name()
+		if len(all) != 1 {
+			return nil, fmt.Errorf("%w: an empty name means the only volume, but there are %d", nbd.ErrUnknownExport, len(all))
+		}
+		want.Volume = all[0]
 	}
 	writes, ok := e.admission.access(c.TLSName, want.Volume)
-	v := e.server.Volume(want.Volume)
-	if !ok || v == nil || !v.Exported() {
-		return want, nil, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
+	if !ok {
+		return nil, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	}
 	want.ReadOnly = want.ReadOnly || !writes
-	return want, v, nil
+	t := &target{Request: door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName,
+		Identity: want.identity(c.TLSName, c.Addr), Unnamed: c.TLSName == "" && want.Client == ""}}
+	if err := e.place(ctx, t); err != nil {
+		return nil, err
+	}
+	if t.ID = t.layout.ID; want.ID != "" && want.ID != t.ID.String() {
+		return nil, fmt.Errorf("%w: %q has another id than %s", nbd.ErrUnknownExport, want.Volume, want.ID)
+	}
+	// Every host has a loopback address and a uid 0, so these need the server's id to identify a client. A holder
+	// that attached under an earlier version keeps its name.
+	if t.Unnamed && onThisHost(c.Addr) && !ownAddr(e.config()).Local() && t.holder != t.Identity {
+		t.Identity += "@" + e.server.ID().String()
+	}
+	return t, nil
 }
 
-func (e *exports) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd.Info {
-	return nbd.Info{
-		Name:        v.Name(),
-		Description: "blockrepl volume " + v.Name() + ", " + e.about,
-		Size:        size,
-		ReadOnly:    readOnly,
-		// Completed writes are durable and visible on every connection to any server, so one flush covers
-		// all. Only a stale=ok connection may read older data.
-		MultiConn: !stale,
-		// A zero is a record without payload, so its speed depends only on the local image.
-		FastZero: v.FastZero(),
-		AsksGone: true, // the volume checks liveness once per batch
-	}
-}
-
-// clientError translates errors of package blockrepl into those of package nbd.
-func clientError(err error) error {
-	if errors.Is(err, blockrepl.ErrAborted) || errors.Is(err, blockrepl.ErrStopped) {
-		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
-	}
-	var old *blockrepl.OldTokenError
-	if errors.As(err, &old) {
-		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, oldTokenRefusal(old))
-	}
-	return err
-}
-
-// permissions maps certificate names to their access. A nil map allows everything.
-type permissions map[string]config.Permission
-
-func newPermissions(list []config.Permission) permissions {
-	if len(list) == 0 {
-		return nil
-	}
-	p := permissions{}
-	for _, c := range list {
-		p[c.Name] = c
-	}
-	return p
-}
-
-// access reports whether the named client may open the volume, and write to it.
-func (p permissions) access(tlsName, volume string) (writes, ok bool) {
-	if p == nil {
-		return true, true
-	}
-	c, ok := p[tlsName]
-	if !ok || tlsName == "" {
-		return false, false
-	}
-	for _, v := range c.Volumes {
-		if v == volume {
-			return c.Access == config.AccessReadWrite, true
+// place decides between this server's copy and the others. A copy that cannot serve now is used only if no
+// other member can be reached.
+func (e *exports) place(ctx context.Context, t *target) error {
+	v := e.server.Volume(t.Export.Volume)
+	if t.here = v != nil && v.Exported(); t.here {
+		usable := v.Serves() && (t.Export.Stale || e.ready(ctx, v))
+		view, err := v.ViewSoon(ctx)
+		t.layout, t.holder = layoutOf(&view), view.Holder
+		t.layout.ID = v.UUID()
+		if usable && (t.Export.Stale || err == nil && view.Resync == nil) {
+			return nil
 		}
 	}
-	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0
+	layout, err := e.locateElsewhere(ctx, t.Export.Volume, t.layout.ID)
+	for err != nil && !t.here && len(e.config().Servers) > 1 && time.Since(e.started) < linksWait && clock.Sleep(ctx, linksPoll) {
+		layout, err = e.locateElsewhere(ctx, t.Export.Volume, t.layout.ID)
+	}
+	if err == nil {
+		t.layout, t.here = layout, false
+	} else if !t.here {
+		return err
+	}
+	return nil
 }
 
-// oldTokenRefusal formats the refusal that the server logs and sends to the client.
-func oldTokenRefusal(old *blockrepl.OldTokenError) error {
-	return fmt.Errorf(client.OldTokenText+", with which client %q has written already", old.Token, old.Newest, old.Identity)
+// ready waits up to the peer timeout for a copy that is starting.
+func (e *exports) ready(ctx context.Context, v *blockrepl.Volume) bool {
+	select {
+	case <-v.Ready():
+		return true
+	case <-ctx.Done():
+	case <-time.After(time.Duration(e.config().PeerTimeout)):
+	}
+	return false
+}
+
+// locateElsewhere returns a volume's other members, at least one of which accepts a tunnel.
+func (e *exports) locateElsewhere(ctx context.Context, name string, id record.VolumeID) (door.Layout, error) {
+	l, err := e.locate(ctx, name, id)
+	if err != nil {
+		return l, err
+	}
+	l.Copies = slices.DeleteFunc(l.Copies, func(id record.ServerID) bool { return id == e.server.ID() })
+	why := "it has not been created yet"
+	for _, id := range l.Copies {
+		if err := e.server.CheckTunnel(id); err != nil {
+			why = fmt.Sprintf("server %s: %v", id, err)
+		} else if !l.ID.IsZero() {
+			return l, nil
+		}
+	}
+	return l, fmt.Errorf("%w: this server has no copy of %q, and reaches none (%s)", nbd.ErrUnknownExport, name, why)
+}
+
+// locate asks the cluster for a volume. The result counts witnesses as copies; they refuse a client at once.
+func (e *exports) locate(ctx context.Context, name string, id record.VolumeID) (door.Layout, error) {
+	at, err := e.server.Lifecycle().Locate(ctx, name, id)
+	if errors.Is(err, lifecycle.ErrNotFound) {
+		err = fmt.Errorf("%w: %q", nbd.ErrUnknownExport, name)
+	}
+	return door.Layout{ID: at.ID, Master: at.Master, Copies: slices.Clone(at.Members)}, err
 }

@@ -1,9 +1,15 @@
 package daemon
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -18,19 +24,19 @@ var errRevoked = errors.New("the client lost its permission")
 type admission struct {
 	mu    sync.Mutex // guards the fields below; no callbacks under it
 	rules permissions
-	// Invariant: rules allow every session. Bounded by limits.connections.
-	sessions map[nbd.Disk]session
+	// Invariant: rules allow every session. Bounded by limits.connections and the number of tunnels.
+	sessions map[*session]bool
 }
 
 // session is one open export of one connection.
 type session struct {
-	client *nbd.Client
-	volume string // the name that the client requested, which the rules refer to
-	writes bool
+	*door.Request // the rules refer to the name in Export, even after a rename
+	client        door.Client
+	writes        bool
 }
 
 func newAdmission(rules permissions) *admission {
-	return &admission{rules: rules, sessions: map[nbd.Disk]session{}}
+	return &admission{rules: rules, sessions: map[*session]bool{}}
 }
 
 // access checks the current rules.
@@ -40,41 +46,76 @@ func (a *admission) access(tlsName, volume string) (writes, ok bool) {
 	return a.rules.access(tlsName, volume)
 }
 
-// enter registers a session until leave. It returns false if a reload revoked the permission after the call
-// to access.
-func (a *admission) enter(d nbd.Disk, v session) bool {
+// enter registers a session until ctx ends. It fails if a reload revoked the permission after the call to access.
+func (a *admission) enter(ctx context.Context, v *session) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.rules.allow(v) {
-		return false
+		return fmt.Errorf("%w: %w", nbd.ErrHang, errRevoked)
 	}
-	a.sessions[d] = v
-	return true
+	a.sessions[v] = true
+	context.AfterFunc(ctx, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.sessions, v)
+	})
+	return nil
 }
 
-func (a *admission) leave(d nbd.Disk) {
+func (a *admission) list() []*session {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.sessions, d)
+	return slices.Collect(maps.Keys(a.sessions))
 }
 
 // change replaces the rules and returns the sessions that they forbid. The caller must close those.
-func (a *admission) change(rules permissions) []session {
+func (a *admission) change(rules permissions) []*session {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.rules = rules
-	var revoked []session
-	for d, v := range a.sessions {
+	var revoked []*session
+	for v := range a.sessions {
 		if !rules.allow(v) {
 			revoked = append(revoked, v)
-			delete(a.sessions, d)
+			delete(a.sessions, v)
 		}
 	}
 	return revoked
 }
 
 // allow reports whether the session is permitted.
-func (p permissions) allow(v session) bool {
-	writes, ok := p.access(v.client.TLSName, v.volume)
+func (p permissions) allow(v *session) bool {
+	writes, ok := p.access(v.TLSName, v.Export.Volume)
 	return ok && (writes || !v.writes)
+}
+
+// permissions maps certificate names to their access. A nil map allows everything.
+type permissions map[string]config.Permission
+
+func newPermissions(list []config.Permission) permissions {
+	if len(list) == 0 {
+		return nil
+	}
+	p := permissions{}
+	for _, c := range list {
+		p[c.Name] = c
+	}
+	return p
+}
+
+// access reports whether the named client may open the volume, and write to it.
+func (p permissions) access(tlsName, volume string) (writes, ok bool) {
+	if p == nil {
+		return true, true
+	}
+	c, ok := p[tlsName]
+	if !ok || tlsName == "" {
+		return false, false
+	}
+	for _, v := range c.Volumes {
+		if v == volume {
+			return c.Access == config.AccessReadWrite, true
+		}
+	}
+	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/door"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -23,10 +24,16 @@ var (
 
 // ListMeta implements nbd.MetaLister.
 func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]string, error) {
-	_, v, err := e.find(c, name)
+	t, err := e.resolve(ctx, c, name)
 	if err != nil {
 		return nil, err
 	}
+	a, err := e.query(ctx, t, door.AskContexts)
+	return a.Contexts, err
+}
+
+// dirtyBitmaps returns the names of a volume's contexts.
+func dirtyBitmaps(ctx context.Context, v *blockrepl.Volume) []string {
 	list, _ := v.AllBookmarks(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
@@ -34,7 +41,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 			names = append(names, dirtyBitmap+b.Name)
 		}
 	}
-	return names, nil
+	return names
 }
 
 // ReadMeta implements nbd.MetaReader.

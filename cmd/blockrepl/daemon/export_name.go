@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // exportName is a parsed export name. An empty volume selects the server's only one. Unknown options are
@@ -71,6 +72,14 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		if n.At = value; value == "" {
 			return errors.New("at: want the name of a bookmark, a time or a number, such as at=-15m")
 		}
+	case "id":
+		var id record.VolumeID
+		if id.UnmarshalText([]byte(value)) != nil {
+			return fmt.Errorf("id %q: want a volume's UUID", value)
+		}
+		n.ID = id.String()
+	case "servers":
+		n.Servers, err = switchOption(key, value, hasValue)
 	case "grows":
 		_, err = switchOption(key, value, hasValue)
 	default:

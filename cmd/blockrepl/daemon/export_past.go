@@ -2,94 +2,102 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: export.go, for a client that asked for VOLUME?at=…. Does: serves what the volume held
+// Comes from: member.go, for a client that asked for VOLUME?at=…. Does: serves what the volume held
 // then, read-only. Goes to: blockrepl.LookBack.
 
 // pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {
 	*blockrepl.LookBack
-	admission *admission
-	dirty     dirty
+	volume *blockrepl.Volume
+	dirty  dirty
 }
 
-var _ nbd.Disk = (*pastDisk)(nil)
+var errPastReadOnly = fmt.Errorf("the past is read-only: %w", syscall.EPERM)
 
-// ReadAt implements nbd.Disk.
+// ReadAt implements door.Link. The content may come from a peer, whose loss is no error of the client's.
 func (d *pastDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
-	return clientError(d.LookBack.ReadAt(ctx, p, off))
+	err := d.LookBack.ReadAt(ctx, p, off)
+	_, unreachable := errors.AsType[*relay.UnreachableError](err)
+	_, silent := errors.AsType[*relay.NoReplyError](err)
+	if unreachable || silent || err != nil && !d.volume.Serves() {
+		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	}
+	return clientError(err)
 }
 
-// Alloc implements nbd.Disk.
-func (d *pastDisk) Alloc(n int) []byte { return record.Alloc(n) }
-
-// Free implements nbd.Disk.
-func (d *pastDisk) Free(p []byte) { record.Free(p) }
-
-// Submit implements nbd.Disk.
-func (d *pastDisk) Submit(_ context.Context, r *nbd.Write) {
-	record.Free(r.Data)
-	r.Done(fmt.Errorf("write to the volume as it was at %s: the past is read-only: %w", d.Name, syscall.EPERM))
-}
-
-// Flush implements nbd.Disk.
-func (d *pastDisk) Flush(context.Context) error { return nil }
-
-// Cache implements nbd.Disk.
-func (d *pastDisk) Cache(context.Context, int64, int64) error { return nil }
-
-// Extents implements nbd.Disk.
+// Extents implements door.Link.
 func (d *pastDisk) Extents(_ context.Context, off, n int64, limit int) ([]nbd.Extent, error) {
 	return extentsOf(d.LookBack.Extents(off, n, limit))
 }
 
-// Close implements nbd.Disk.
+// Position implements door.Link. It pins the state, because a bookmark's name may be reused.
+func (d *pastDisk) Position() epochs.Point { return epochs.Point{Seq: record.Seq(d.Seq)} }
+
+func (d *pastDisk) Layout(ctx context.Context) (door.Layout, error) {
+	return currentLayout(ctx, d.volume)
+}
+func (d *pastDisk) SizeNow(context.Context) (int64, error) { return d.SizeBytes, nil }
+func (d *pastDisk) Submit(_ context.Context, r *nbd.Write) { r.Done(errPastReadOnly) }
+func (d *pastDisk) Leave()                                 {}
+
+func (d *pastDisk) Claim(context.Context, blockrepl.Trail) (record.Seq, error) {
+	return 0, errPastReadOnly
+}
+
 func (d *pastDisk) Close() error {
-	d.admission.leave(d)
 	d.LookBack.Close()
 	return nil
 }
 
 // openPast connects a client to the volume as it was.
-func (e *exports) openPast(ctx context.Context, c *nbd.Client, want *exportName, v *blockrepl.Volume) (nbd.Disk, nbd.Info, error) {
-	back, err := v.LookBack(ctx, want.At)
+func (m *member) openPast(ctx context.Context, r *door.Request) (*pastDisk, door.Opened, error) {
+	v, _, err := m.find(r)
 	if err != nil {
-		return nil, nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // this error's text is sent to the client
+		return nil, door.Opened{}, err
 	}
-	d := &pastDisk{LookBack: back, admission: e.admission, dirty: dirty{volume: v, at: back.Name}}
-	if !e.admission.enter(d, session{client: c, volume: want.Volume}) {
+	back, err := v.LookBack(ctx, r.Export.At)
+	if err != nil {
+		return nil, door.Opened{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // this error's text is sent to the client
+	}
+	d := &pastDisk{LookBack: back, volume: v, dirty: dirty{volume: v, at: back.Name}}
+	if r.Resume != nil && r.Resume.Seen != d.Position() {
 		back.Close()
-		return nil, nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrHang, errRevoked)
+		return nil, door.Opened{}, fmt.Errorf("%w: %s names another state now", nbd.ErrNotPermitted, r.Export.At)
 	}
-	return d, e.pastInfo(v, &back.Bookmark), nil
+	return d, door.Opened{Info: m.pastInfo(v, &back.Bookmark), At: back.Name}, nil
 }
 
 // describePast returns the same information as openPast without opening the export.
-func (e *exports) describePast(ctx context.Context, want *exportName, v *blockrepl.Volume) (nbd.Info, error) {
-	b, _, err := v.FindMoment(ctx, want.At)
+func (m *member) describePast(ctx context.Context, at string, v *blockrepl.Volume) (nbd.Info, error) {
+	b, _, err := v.FindMoment(ctx, at)
 	if err != nil {
 		return nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err))
 	}
-	return e.pastInfo(v, &b), nil
+	return m.pastInfo(v, &b), nil
 }
 
-func (e *exports) pastInfo(v *blockrepl.Volume, b *client.Bookmark) nbd.Info {
+func (m *member) pastInfo(v *blockrepl.Volume, b *client.Bookmark) nbd.Info {
 	what := "bookmark"
 	if !client.ValidBookmark(b.Name) {
 		what = "number"
 	}
 	return nbd.Info{
 		Name:        v.Name() + "?at=" + b.Name,
-		Description: fmt.Sprintf("blockrepl volume %s as it was at %s (%s %s), %s", v.Name(), b.Time.Local().Format(time.DateTime), what, b.Name, e.about),
+		Description: fmt.Sprintf("blockrepl volume %s as it was at %s (%s %s), %s", v.Name(), b.Time.Local().Format(time.DateTime), what, b.Name, m.about),
 		Size:        b.SizeBytes,
 		ReadOnly:    true,
 		MultiConn:   true,

@@ -24,7 +24,7 @@ func TestDescriptionOfAHeldVolumeIsThatOfItsOpening(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
-	e := &exports{server: server, admission: newAdmission(nil)}
+	e := newExports(server, newAdmission(nil), func() *config.Config { return cfg }, slog.New(slog.DiscardHandler))
 	open := func(client *nbd.Client, name string) nbd.Disk {
 		d, opened, err := e.Open(t.Context(), client, name)
 		if err != nil {

@@ -165,6 +165,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	}
 	cfg := r.cfg.Load()
 	out := client.JoinReport{Cluster: cfg.Cluster, PeerTimeoutMS: time.Duration(cfg.PeerTimeout).Milliseconds()}
+	out.LocalNBD = !slices.ContainsFunc(cfg.NBD, func(a client.Addr) bool { return !a.Local() })
 	shared, err := cfg.Shared()
 	if err != nil {
 		r.log.Warn("cannot send the cluster-wide settings to the new server", "err", err)

@@ -278,8 +278,8 @@ func (r *reloader) changeClients(next *candidate) (changed []string) {
 		return changed
 	}
 	for _, v := range r.admission.change(rules) {
-		r.log.Warn("client lost its permission; its connection is closed", "name", v.client.TLSName, "addr", v.client.Addr,
-			"volume", v.volume, "writes", v.writes)
+		r.log.Warn("client lost its permission; its connection is closed", "name", v.TLSName, "addr", v.Addr,
+			"volume", v.Export.Volume, "writes", v.writes)
 		v.client.Abort(errRevoked)
 	}
 	return append(changed, "nbd_tls.client")

@@ -29,6 +29,7 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 			r.log.Warn("configuration not shown", "err", err)
 		}
 	})
+	mux.HandleFunc("GET "+restartPath, r.admission.serveRestart)
 	mux.HandleFunc("POST /v1/invite", r.invite)
 	mux.HandleFunc("POST "+client.JoinPath, r.join)
 	return mux

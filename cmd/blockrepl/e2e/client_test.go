@@ -5,6 +5,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
@@ -33,11 +34,17 @@ type nbdClient struct {
 	server *server
 }
 
+// connect dials the server's NBD address.
+func (s *server) connect() (net.Conn, error) {
+	addr := client.Addr(s.nbd)
+	return net.DialTimeout(addr.Network(), addr.Target(), dialWait)
+}
+
 // dial opens the volume at a server; query is what follows "?" in the export name.
 func dial(s *server, query string) (*nbdClient, error) { return dialWithin(s, query, openWait) }
 
 func dialWithin(s *server, query string, within time.Duration) (*nbdClient, error) {
-	conn, err := net.DialTimeout("tcp", s.nbd, dialWait)
+	conn, err := s.connect()
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,8 +21,9 @@ const volumeName = "vol0"
 // suspend, a peer timeout of one second.
 type setup struct {
 	servers     []string
-	witness     string // one more server, which votes and holds no data
-	async       string // one more server with an asynchronous copy
+	witness     string   // one more server, which votes and holds no data
+	async       string   // one more server with an asynchronous copy
+	doors       []string // further servers, which hold nothing
 	size        string
 	keep        string
 	onDegraded  string
@@ -47,7 +47,8 @@ type cluster struct {
 	t       *testing.T
 	dir     string
 	setup   setup
-	servers []*server
+	servers []*server // the volume's
+	doors   []*server
 }
 
 // newCluster writes the configurations but starts nothing. The test's cleanup kills the remaining servers and
@@ -73,7 +74,7 @@ func newCluster(t *testing.T, o setup) *cluster {
 		o.ioTimeout = time.Minute
 	}
 	c := &cluster{t: t, dir: t.TempDir(), setup: o}
-	for _, id := range append(slices.Clone(o.servers), o.witness, o.async) {
+	for _, id := range slices.Concat(o.servers, []string{o.witness, o.async}, o.doors) {
 		if id == "" {
 			continue
 		}
@@ -93,9 +94,14 @@ func newCluster(t *testing.T, o setup) *cluster {
 		if o.nbdPort != 0 {
 			s.nbd = fmt.Sprintf("%s:%d", host, o.nbdPort)
 		}
-		c.servers = append(c.servers, s)
+		if !slices.Contains(o.doors, id) {
+			c.servers = append(c.servers, s)
+			continue
+		}
+		s.nbd = "unix:" + filepath.Join(c.dir, id+".sock")
+		c.doors = append(c.doors, s)
 	}
-	for _, s := range c.servers {
+	for _, s := range c.all() {
 		if err := os.WriteFile(s.conf, []byte(c.toml(s)), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -104,6 +110,9 @@ func newCluster(t *testing.T, o setup) *cluster {
 	return c
 }
 
+// all returns the volume's servers and the doors.
+func (c *cluster) all() []*server { return slices.Concat(c.servers, c.doors) }
+
 // toml is a server's configuration file.
 func (c *cluster) toml(s *server) string {
 	var b strings.Builder
@@ -111,10 +120,13 @@ func (c *cluster) toml(s *server) string {
 	if !c.setup.defaults {
 		fmt.Fprintf(&b, "peer_timeout = %q\nio_timeout = %q\n", c.setup.peerTimeout, c.setup.ioTimeout)
 	}
+	if slices.Contains(c.doors, s) {
+		b.WriteString("door = true\n")
+	}
 	if c.setup.top != nil {
 		b.WriteString(c.setup.top(s))
 	}
-	for _, o := range c.servers {
+	for _, o := range c.all() {
 		fmt.Fprintf(&b, "\n[[server]]\nid = %q\naddr = %q\n", o.id, o.peers)
 	}
 	fmt.Fprintf(&b, "\n[[volume]]\nname = %q\nsize = %q\nservers = [\"%s\"]\non_degraded = %q\nkeep = %q\nshared = %t\n",
@@ -144,13 +156,13 @@ func startCluster(t *testing.T, o setup) *cluster {
 
 // end kills the remaining servers.
 func (c *cluster) end() {
-	for _, s := range c.servers {
+	for _, s := range c.all() {
 		if s.cmd != nil {
 			s.cmd.Process.Signal(syscall.SIGCONT) // a stopped process dies too, but its children may not
 			s.kill()
 		}
 	}
-	for _, s := range c.servers {
+	for _, s := range c.all() {
 		// A killed server has no useful exit status, so check its log.
 		if text, err := os.ReadFile(s.log); err == nil && (bytes.Contains(text, []byte("DATA RACE")) || bytes.Contains(text, []byte("\npanic: "))) {
 			c.t.Errorf("server %s: a data race or a panic, see its log:\n%s", s.id, s.tail(200))
@@ -159,7 +171,7 @@ func (c *cluster) end() {
 	if !c.t.Failed() {
 		return
 	}
-	for _, s := range c.servers {
+	for _, s := range c.all() {
 		c.t.Logf("the end of %s's log:\n%s", s.id, s.tail(40))
 	}
 }
@@ -247,7 +259,7 @@ func (c *cluster) awaitOr(within time.Duration, what string, ok func() bool, how
 func (c *cluster) awaitDoor(s *server) {
 	c.t.Helper()
 	c.await(soon, fmt.Sprintf("server %s takes clients", s.id), func() (bool, string) {
-		conn, err := net.DialTimeout("tcp", s.nbd, dialWait)
+		conn, err := s.connect()
 		if err != nil {
 			return false, err.Error()
 		}

@@ -40,6 +40,10 @@ func startRig(t *testing.T, kernel string, o setup) *rig {
 		r.disks[id] = smallDisk(t, rigDiskMiB)
 		cert = append(cert, "--server", id+"="+r.n.host(id))
 	}
+	for _, id := range o.doors { // it runs in the machine
+		r.n.hosts[id] = r.n.subnet + "101"
+		cert = append(cert, "--server", id+"="+r.n.host(id))
+	}
 	wantExit(t, cli(t, cert...), 0)
 	o.defaults, o.host, o.prefix = true, r.n.host, r.n.prefix
 	o.top = func(*server) string { return "insecure = true\n" } // the admin address

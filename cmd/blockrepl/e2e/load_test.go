@@ -44,6 +44,8 @@ type loadSetup struct {
 	roam bool
 	// only is the one identity of all clients; "" = one each.
 	only string
+	// plain clients have no token, and fail the test if their connection ends.
+	plain bool
 }
 
 // loadPause leaves some CPU to the servers. More writes would prove nothing more and slow down the final
@@ -178,7 +180,7 @@ func (w *worker) run() {
 		}
 		err := w.session(s)
 		var refused *errnoError
-		if errors.As(err, &refused) {
+		if errors.As(err, &refused) || w.setup.plain && !w.load.ended() {
 			w.load.t.Errorf("client %s at %s: %v", w.identity, s.id, err)
 			return
 		}
@@ -200,7 +202,11 @@ type badRead struct{ error }
 
 // session is one connection, from its opening until it breaks.
 func (w *worker) session(s *server) error {
-	c, err := dialWithin(s, fmt.Sprintf("client=%s&token=%d&takeover", w.identity, w.load.tokens.Add(1)), min(w.setup.wait, openWait))
+	query := "client=" + w.identity
+	if !w.setup.plain {
+		query += fmt.Sprintf("&token=%d&takeover", w.load.tokens.Add(1))
+	}
+	c, err := dialWithin(s, query, min(w.setup.wait, openWait))
 	if err != nil {
 		return err
 	}

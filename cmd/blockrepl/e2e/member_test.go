@@ -38,10 +38,7 @@ func TestTwoCopiesAndAWitnessFailOver(t *testing.T) {
 	if _, err := os.Stat(w.image()); err == nil {
 		t.Error("the witness has an image")
 	}
-	if conn, err := dialWithin(w, "", openWait); err == nil {
-		conn.close()
-		t.Error("the witness serves the volume to clients")
-	}
+	mustDial(t, w, "readonly").close() // as a door
 	c.goesOnWithoutEach(w,
 		upset{"is killed", (*server).kill, (*server).start},
 		upset{"hangs", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }})
@@ -133,10 +130,7 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 		return strings.Contains(v.Reason, "no longer one of the volume's servers")
 	})
 	wantExit(t, a.command("promote", volumeName, "--accept-loss"), 3, "no longer")
-	if conn, err := dialWithin(a, "", openWait); err == nil {
-		conn.close()
-		t.Error("a server that was removed serves the volume to clients")
-	}
+	mustDial(t, a, "readonly").close() // as a door
 	c.leave(a)
 	wantExit(t, b.command("member", "list", volumeName), 0, "b", "c", "d")
 	a.kill()

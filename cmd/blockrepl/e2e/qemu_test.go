@@ -28,6 +28,11 @@ func openQEMU(t *testing.T, host, port, hosts string) *qemuClient {
 		need(t, "unshare", "mount")
 		args = append([]string{"unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts}, args...)
 	}
+	return startQEMU(t, args...)
+}
+
+func startQEMU(t *testing.T, args ...string) *qemuClient {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), toolWait)
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	in, err := cmd.StdinPipe()

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -67,7 +66,7 @@ func dialTLS(t *testing.T, s *server, dir, query string) *nbdClient {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	conn, err := net.DialTimeout("tcp", s.nbd, dialWait)
+	conn, err := s.connect()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,61 @@
+package blockrepl
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func TestTrailDecidesWhetherAClientContinues(t *testing.T) {
+	a, b := mustID("a"), mustID("b")
+	first := record.Epoch{Counter: 1, Server: a}
+	j := epochs.Journal{Last: 30, History: []wire.EpochStart{{Epoch: first, First: record.Pos{Seq: 1}}, {Epoch: record.Epoch{Counter: 2, Server: b}, First: record.Pos{Seq: 20}}}}
+	for name, tt := range map[string]struct {
+		seen, gen, rolledBack record.Seq
+		rival                 writers.Entry
+		want                  error
+	}{
+		"nothing happened":      {19, 5, 3, writers.Entry{Identity: "vm", Gen: 5, Server: a}, nil},
+		"its own lost claim":    {19, 5, 0, writers.Entry{Identity: "vm", Gen: 25, Server: b}, nil},
+		"it has never written":  {19, 0, 0, writers.Entry{Identity: "vm", Gen: 25, Server: a}, nil},
+		"it went elsewhere":     {19, 5, 0, writers.Entry{Identity: "vm", Gen: 25, Server: a}, ErrSuperseded},
+		"another came and went": {19, 5, 0, writers.Entry{Identity: "db", Gen: 25, Server: b}, ErrSuperseded},
+		"rolled back":           {19, 0, 25, writers.Entry{}, ErrSuperseded},
+		"the other side":        {20, 5, 0, writers.Entry{Identity: "db", Gen: 25, Server: b}, ErrDiverged},
+	} {
+		trail := Trail{Seen: epochs.Point{Epoch: first, Seq: tt.seen}, Gen: tt.gen, Unsure: []record.ServerID{b}}
+		if got := trail.check("vm", j, tt.rival, tt.rolledBack); !errors.Is(got, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
+func TestAbortedWriteReturnsItsPayload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		conn, rng := c.connect(0, "vm"), seeded(t)
+		conn.write(0, noise(rng, 512))
+		c.kill(1) // writes are numbered, and then wait
+		for i, data := range [][]byte{noise(rng, 4096), text(rng, 1<<20), make([]byte, 4096)} {
+			w := &Write{Kind: OpWrite, Len: int64(len(data)), Data: append(conn.Alloc(len(data))[:0], data...)}
+			var got []byte
+			w.Done = func(error) { got = slices.Clone(w.Payload()) }
+			conn.Submit(t.Context(), w)
+			defer func() {
+				if !bytes.Equal(got, data) {
+					t.Errorf("payload %d came back changed", i)
+				}
+			}()
+		}
+		synctest.Wait()
+		conn.Close()
+	})
+}

@@ -1,0 +1,31 @@
+// Package door keeps an NBD client connected to a volume while the volume's servers fail and change.
+//
+// A [Disk] stands between one NBD connection and one [Link] to a member: this server's own copy, called
+// directly, or another server's, through a tunnel. When the link ends or stalls, the Disk opens another and
+// resends the unanswered requests. The client sees a pause and never an error.
+//
+//	disk.go      the client's requests, and the writes that wait for a link
+//	failover.go  replaces the link, and claims the volume on the new one
+//	group.go     the connections of one client, which move together
+//	search.go    chooses a member
+//	watch.go     leaves a member that stalls, or that is no longer the nearest
+//	remote.go    the door's end of a tunnel; serve.go the member's end; frame.go the bytes
+//
+// # A stale write never wins
+//
+// A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
+// elsewhere and is overwritten. Three rules keep the first copy from taking effect:
+//
+//  1. A door sends no write over a link before it has claimed a generation there. Every write is thus bound to a
+//     generation that any later attachment ends.
+//  2. Between the claim and the writes, the door asks the kernel whether its client is still connected. A client
+//     that moves on after that check attaches later than the claim.
+//  3. A claim names the door's previous generation, and fails if anyone has attached since. The door then closes
+//     the client's connection, even if it has not seen the client leave.
+//
+// The client's token passes through unchanged. Tokens invented by the door were rejected: they would lock out the
+// client's own next token, and the target of a live migration, which connects long before it writes.
+//
+// A door resumes by the volume's id, and only at a member whose journal includes the client's last completed
+// write. So it follows neither a reused name nor the other side of a split brain.
+package door

@@ -1,0 +1,245 @@
+package door
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+var idA, idB, idDoor = record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("d")
+
+// world is scripted members a and b, with real tunnels to them. Package e2e uses real members.
+type world struct {
+	t    *testing.T
+	door *Door
+
+	mu      sync.Mutex
+	layout  Layout
+	frozen  map[record.ServerID]bool
+	slow    bool // writes never complete, although reads would
+	onClaim func()
+	calls   []string
+}
+
+func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, frozen: map[record.ServerID]bool{}, layout: Layout{Master: idA, Copies: []record.ServerID{idA, idB}}}
+		w.door = w.newDoor(self)
+		f(t, w)
+	})
+}
+
+func (w *world) newDoor(id record.ServerID) *Door {
+	m := &fakeMember{world: w, id: id}
+	return New(Config{Self: id, Member: m, Peers: w, IOTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
+		Locate: func(ctx context.Context, _ record.VolumeID) (Layout, error) { return m.Layout(ctx) }})
+}
+
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func (w *world) CheckTunnel(record.ServerID) error { return nil }
+
+func (w *world) DialTunnel(_ context.Context, to record.ServerID) (net.Conn, error) {
+	near, far := net.Pipe()
+	go w.newDoor(to).Serve(w.t.Context(), far, idDoor, false)
+	return near, nil
+}
+
+// expect checks the members' claims and writes during the next d.
+func (w *world) expect(d time.Duration, want ...string) {
+	w.t.Helper()
+	time.Sleep(d)
+	var got []string
+	w.locked(func() { got, w.calls = w.calls, nil })
+	if !slices.Equal(got, want) {
+		w.t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+type fakeMember struct {
+	Link
+	*world
+	id record.ServerID
+}
+
+func (m *fakeMember) Connect(ctx context.Context, _ *Request, _ Client) (Link, Opened, error) {
+	var frozen bool
+	if m.locked(func() { frozen = m.frozen[m.id] }); frozen {
+		<-ctx.Done()
+	}
+	layout, _ := m.Layout(ctx)
+	return m, Opened{Layout: layout}, ctx.Err()
+}
+
+func (m *fakeMember) Query(_ context.Context, r *Request, _ Question) (Answer, error) {
+	return Answer{Contexts: []string{r.Identity, r.TLSName}}, nil
+}
+
+func (m *fakeMember) Claim(context.Context, blockrepl.Trail) (record.Seq, error) {
+	m.locked(func() { m.calls = append(m.calls, m.id.String()+" claim") })
+	if m.onClaim != nil {
+		m.onClaim()
+	}
+	return 1, nil
+}
+
+func (m *fakeMember) Submit(ctx context.Context, w *nbd.Write) {
+	m.locked(func() {
+		if m.frozen[m.id] || m.slow {
+			context.AfterFunc(ctx, func() { w.Done(nbd.ErrHang) })
+			return
+		}
+		m.calls = append(m.calls, m.id.String()+" "+string(w.Data))
+		w.Done(nil)
+	})
+}
+
+func (m *fakeMember) Layout(context.Context) (l Layout, _ error) {
+	m.locked(func() { l = m.layout })
+	return l, nil
+}
+
+func (m *fakeMember) Position() epochs.Point { return epochs.Point{} }
+func (m *fakeMember) Leave()                 {}
+func (m *fakeMember) Close() error           { return nil }
+
+type fakeClient struct {
+	*Disk
+	gone atomic.Bool
+}
+
+func (c *fakeClient) Gone() bool  { return c.gone.Load() }
+func (c *fakeClient) Abort(error) { c.gone.Store(true) }
+
+func (w *world) open(patient bool) *fakeClient {
+	c := new(fakeClient)
+	var err error
+	if c.Disk, _, err = w.door.Open(w.t.Context(), Request{Identity: "vm"}, c, Options{Layout: w.layout, Patient: patient}); err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() { c.Close() })
+	return c
+}
+
+func (w *world) write(c *fakeClient, text string) {
+	c.Submit(w.t.Context(), &nbd.Write{Op: nbd.OpWrite, Len: int64(len(text)), Data: []byte(text), Done: func(err error) {
+		if err != nil && !errors.Is(err, nbd.ErrHang) {
+			w.t.Errorf("error reply: %v", err)
+		}
+	}})
+}
+
+func TestDiskLeavesAFrozenMemberButNotASlowOne(t *testing.T) {
+	for _, self := range []record.ServerID{idDoor, idA} { // a's own copy stalls during a resync
+		inWorld(t, self, func(t *testing.T, w *world) {
+			c := w.open(true)
+			w.write(c, "one")
+			w.expect(time.Second, "a claim", "a one")
+			w.locked(func() { w.slow = true })
+			w.write(c, "two")
+			w.expect(time.Minute)
+			w.locked(func() { w.slow, w.frozen[idA] = false, true })
+			w.expect(stallMax+time.Second, "b claim", "b two")
+			w.locked(func() { w.frozen[idA] = false })
+			w.expect(time.Minute, "a claim")
+		})
+	}
+}
+
+func TestWriteOfAClientThatLeftDuringTheClaimIsDropped(t *testing.T) {
+	for _, self := range []record.ServerID{idDoor, idA} {
+		inWorld(t, self, func(t *testing.T, w *world) {
+			c := w.open(true)
+			w.onClaim = func() { c.gone.Store(true) }
+			w.write(c, "stale")
+			w.expect(time.Minute, "a claim")
+		})
+	}
+}
+
+func TestAbandonedWriteEndsTheGenerationOfAllConnections(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		first, second := w.open(true), w.open(true)
+		route := first.link.Load().route
+		if second.link.Load().route != route {
+			t.Error("two connections of one client do not share a route")
+		}
+		w.locked(func() { w.slow = true })
+		w.write(first, "stale")
+		synctest.Wait()
+		first.gone.Store(true)
+		if w.open(true).link.Load().route == route {
+			t.Error("a new connection shares the generation of an abandoned write")
+		}
+	})
+}
+
+func TestOnlyAPatientClientOutlastsAnOutage(t *testing.T) {
+	for patient, want := range map[bool][]string{true: {"c claim", "c data"}, false: nil} {
+		inWorld(t, idDoor, func(t *testing.T, w *world) {
+			c := w.open(patient)
+			w.locked(func() { w.frozen[idA], w.frozen[idB] = true, true })
+			w.write(c, "data")
+			w.expect(5*time.Minute, "a claim")
+			w.locked(func() { w.layout = Layout{Copies: []record.ServerID{record.MustServerID("c")}} })
+			w.expect(time.Minute, want...)
+			if c.Gone() == patient {
+				t.Errorf("patient %v: disconnected %v", patient, c.Gone())
+			}
+		})
+	}
+}
+
+func TestCertificateNameCountsOnlyFromACertifiedDoor(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		a, err := w.door.Query(t.Context(), &Request{Identity: "vm", TLS: true, TLSName: "db1"}, w.layout, AskContexts)
+		if err != nil || !slices.Equal(a.Contexts, []string{"vm", ""}) {
+			t.Errorf("the member saw %q, %v", a.Contexts, err)
+		}
+	})
+}
+
+func TestHeaderKeepsItsLayout(t *testing.T) {
+	h := header{op: opZero, status: 2, flags: flagNoHole, size: 3, id: 4, off: 5, n: 6, at: epochs.Point{Epoch: record.Epoch{Counter: 7, Server: idA}, Seq: 8}}
+	const want = "0108020103000000" + "040000000000000005000000000000000600000000000000" + "070000000000000061000000000000000800000000000000"
+	b := h.append(nil)
+	if back, err := parseHeader(b); hex.EncodeToString(b) != want || back != h || err != nil {
+		t.Errorf("got %x, parsed as %+v, %v", b, back, err)
+	}
+}
+
+func TestMalformedRequestClosesTheTunnel(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		for name, b := range map[string][]byte{
+			"no version":     make([]byte, headerBytes),
+			"huge payload":   (&header{op: opConnect, size: 1 << 30}).append(nil),
+			"before connect": (&header{op: opRead, n: 512}).append(nil),
+			"no request":     append((&header{op: opConnect, size: 2}).append(nil), "{}"...),
+		} {
+			conn, _ := w.DialTunnel(t.Context(), idA)
+			conn.Write(b)
+			if n, err := conn.Read(make([]byte, 1)); err != io.EOF {
+				t.Errorf("%s: got %d bytes, %v, want the end", name, n, err)
+			}
+			conn.Close()
+		}
+	})
+}

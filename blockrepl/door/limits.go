@@ -1,0 +1,47 @@
+package door
+
+import "time"
+
+const (
+	// stagger is the head start of each member over the next in a search.
+	stagger = 200 * time.Millisecond
+	// grace is how long a search waits for the preferred member after another has answered. When a new master
+	// takes over, all members answer at almost the same moment.
+	grace = 300 * time.Millisecond
+	// roundTimeout, plus the peer timeout, bounds one search over all members.
+	roundTimeout = 5 * time.Second
+	// pauseMin and pauseMax bound the exponential backoff between searches.
+	pauseMin = 25 * time.Millisecond
+	pauseMax = time.Second
+	// refusedFor is how long all members must refuse a client before its connection is closed. A lagging
+	// server may answer from stale state.
+	refusedFor = 10 * time.Second
+	// addressTimeout bounds how long a frozen member delays a client that asks for the addresses.
+	addressTimeout = 500 * time.Millisecond
+	// openTimeout bounds how long a new client waits for a member; then its connection is closed.
+	openTimeout = 30 * time.Second
+
+	// watchEvery is the interval at which a Disk checks its progress.
+	watchEvery = 250 * time.Millisecond
+	// stallMin is how long requests may go without any reply before the members are probed. The interval doubles
+	// up to stallMax while the current member passes the probe.
+	stallMin = 750 * time.Millisecond
+	stallMax = 8 * time.Second
+	// refreshEvery is the interval at which a Disk refreshes the list of members and looks for a nearer one.
+	refreshEvery = 5 * time.Second
+
+	// pingEvery is the interval of keep-alives in a tunnel. After silenceMax without a byte it is closed, which
+	// releases the volume of a door whose host has died.
+	pingEvery  = 10 * time.Second
+	silenceMax = time.Minute
+	// leaveTimeout bounds the wait for a member to confirm a clean disconnect.
+	leaveTimeout = 200 * time.Millisecond
+	// bufferBytes is the size of a tunnel's read buffer and of its write buffer.
+	bufferBytes = 64 << 10
+	// tunnelsMax bounds the tunnels that a member serves; a further one is closed.
+	tunnelsMax = 4096
+	// tunnelBytes bounds the requests in flight in one tunnel, each at its length plus requestCost. Beyond it the
+	// member stops reading. It exceeds what package nbd admits for one connection.
+	tunnelBytes = 80 << 20
+	requestCost = 16 << 10
+)

@@ -1,0 +1,175 @@
+package door
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+	"golang.org/x/sync/semaphore"
+)
+
+// Comes from: remote.go on another server, authenticated by package peer. Does: carries out the requests of
+// that door's client. Goes to: this server's Member.
+
+// inbound is the member's end of a tunnel.
+type inbound struct {
+	*stream
+	member    Member
+	from      record.ServerID
+	certified bool
+
+	ctx    context.Context // the tunnel's lifetime
+	cancel context.CancelCauseFunc
+	room   *semaphore.Weighted
+	wg     sync.WaitGroup       // the sender, and requests that may block
+	link   atomic.Pointer[Link] // nil until opConnect has succeeded
+}
+
+// Serve serves a tunnel until it or ctx ends. It is a peer.TunnelFunc.
+func (d *Door) Serve(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
+	defer conn.Close()
+	defer d.tunnels.Add(-1)
+	if d.tunnels.Add(1) > tunnelsMax {
+		return
+	}
+	t := &inbound{stream: newStream(conn), member: d.cfg.Member, from: from, certified: certified, room: semaphore.NewWeighted(tunnelBytes)}
+	t.ctx, t.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(t.ctx, func() { conn.Close() })
+	t.wg.Go(func() {
+		t.cancel(t.runSender(t.ctx, nil, func(f *frame) {
+			record.Free(f.payload)
+			t.room.Release(f.cost)
+		}))
+	})
+	err := t.serveNext(true)
+	for err == nil {
+		err = t.serveNext(false)
+	}
+	t.cancel(err)
+	t.wg.Wait()
+	if l := t.link.Load(); l != nil {
+		(*l).Close()
+	}
+	if errors.Is(err, errProtocol) {
+		d.cfg.Logger.Warn("tunnel closed", "peer", from.String(), "err", err)
+	}
+}
+
+func (t *inbound) Gone() bool      { return t.ctx.Err() != nil }
+func (t *inbound) Abort(err error) { t.cancel(err) }
+
+// serveNext reads one request and starts it.
+func (t *inbound) serveNext(first bool) error {
+	h, err := t.receive()
+	if err != nil {
+		return err
+	}
+	link := t.link.Load()
+	if first != (h.op == opConnect || h.op == opQuery) || !first && link == nil {
+		return fmt.Errorf("%w: request %d is out of order", errProtocol, h.op)
+	}
+	id, cost := h.id, requestCost+int64(h.size)
+	if h.op == opRead {
+		cost += h.n
+	}
+	if err := t.room.Acquire(t.ctx, cost); err != nil {
+		return err
+	}
+	var payload []byte
+	if h.size > 0 {
+		payload = record.Alloc(h.size)
+		if _, err := io.ReadFull(t.in, payload); err != nil {
+			return err
+		}
+	}
+	switch {
+	case h.op == opRead:
+		t.read(*link, id, cost, record.Alloc(int(h.n)), h.off)
+	case changes[h.op] != 0:
+		(*link).Submit(t.ctx, &nbd.Write{Op: changes[h.op], Off: h.off, Len: h.n, Data: payload, NoHole: h.flags&flagNoHole != 0,
+			Done: func(err error) { t.reply(id, cost, nil, err) }})
+	default:
+		var args arguments
+		if json.Unmarshal(payload, &args) != nil || first && args.Request == nil {
+			return fmt.Errorf("%w: request %d has malformed arguments", errProtocol, h.op)
+		}
+		t.wg.Go(func() {
+			var text []byte
+			answer, err := t.answer(h, &args)
+			if err == nil {
+				text, err = json.Marshal(answer)
+			}
+			t.reply(id, cost, text, err)
+		})
+	}
+	return nil
+}
+
+// read answers from the receiving goroutine if that needs no waiting.
+func (t *inbound) read(link Link, id uint64, cost int64, p []byte, off int64) {
+	if now, ok := link.(nbd.NowReader); ok {
+		if done, err := now.ReadNow(p, off); done || err != nil {
+			t.reply(id, cost, p, err)
+			return
+		}
+	}
+	t.wg.Go(func() { t.reply(id, cost, p, link.ReadAt(t.ctx, p, off)) })
+}
+
+func (t *inbound) answer(h header, args *arguments) (any, error) {
+	if h.op == opConnect || h.op == opQuery {
+		return t.begin(h.op, args)
+	}
+	switch link := *t.link.Load(); h.op {
+	case opExtents:
+		return link.Extents(t.ctx, h.off, h.n, max(1, args.Limit))
+	case opMeta:
+		return link.ReadMeta(t.ctx, args.Context, h.off, h.n, max(1, args.Limit))
+	case opSize:
+		return link.SizeNow(t.ctx)
+	case opClaim:
+		return link.Claim(t.ctx, args.Trail)
+	case opLayout:
+		return link.Layout(t.ctx)
+	case opLeave:
+		link.Leave()
+		return nil, nil
+	}
+	return nil, fmt.Errorf("%w: unknown request %d", nbd.ErrHang, h.op)
+}
+
+// begin answers a tunnel's first request.
+func (t *inbound) begin(op op, args *arguments) (any, error) {
+	r := args.Request
+	r.Via = t.from
+	if !t.certified { // any local user could have opened the tunnel
+		r.TLS, r.TLSName = false, ""
+	}
+	if op == opQuery {
+		return t.member.Query(t.ctx, r, args.Question)
+	}
+	link, opened, err := t.member.Connect(t.ctx, r, t)
+	if err == nil {
+		t.link.Store(&link)
+	}
+	return opened, err
+}
+
+// reply queues a reply. It never blocks.
+func (t *inbound) reply(id uint64, cost int64, payload []byte, err error) {
+	f := frame{header: header{op: opReply, id: id}, payload: payload, cost: cost}
+	if err != nil {
+		record.Free(payload)
+		f.status, f.payload = statusOf(err), []byte(err.Error())
+	} else if l := t.link.Load(); l != nil {
+		f.at = (*l).Position()
+	}
+	t.send(&f)
+}

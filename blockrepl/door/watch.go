@@ -1,0 +1,122 @@
+package door
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a ticker for each Disk. Does: notices a member that is frozen, cut off or being resynced, none of
+// which closes a link, and a volume that has moved. Goes to: failover.go, by ending the route.
+
+// progress decides when unanswered requests justify a probe. It has no clock and no I/O.
+type progress struct {
+	finished uint64
+	since    time.Time     // when a request was last answered, or none was pending
+	probeAt  time.Duration // length of the stall at which to probe next
+}
+
+// observe returns how long requests have stalled, and whether to probe now.
+func (p *progress) observe(now time.Time, finished uint64, busy bool) (stalled time.Duration, probe bool) {
+	if !busy || finished != p.finished || p.since.IsZero() {
+		*p = progress{finished, now, stallMin}
+	}
+	if stalled = now.Sub(p.since); stalled < p.probeAt {
+		return stalled, false
+	}
+	p.probeAt += min(p.probeAt, stallMax)
+	return stalled, true
+}
+
+// better returns the member that a healthy client of server self should use in place of current, which may be
+// current itself. Writers of a shared volume stay, because a move can apply a write twice.
+func (l *Layout) better(self, current record.ServerID) record.ServerID {
+	if slices.Contains(l.Copies, current) && (current == self || l.Shared) || l.Master.IsZero() {
+		return current
+	}
+	return l.nearest(self)
+}
+
+// watch runs until the Disk ends.
+func (d *Disk) watch() {
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	var p progress
+	for refreshed := time.Now(); ; {
+		select {
+		case <-d.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		l := d.link.Load()
+		switch stalled, probe := p.observe(time.Now(), d.finished.Load(), d.busy()); {
+		case stalled > d.door.cfg.IOTimeout && !d.patient:
+			d.cancel(fmt.Errorf("a request has waited for %v", stalled.Round(time.Second)))
+		case l.ctx.Err() != nil:
+		case probe:
+			_, layout := d.group.snapshot()
+			if to := d.probe(l, layout.order(l.route.member, record.ServerID{})); d.finished.Load() == p.finished {
+				d.move(l, to, "does not answer")
+			}
+		case time.Since(refreshed) >= refreshEvery:
+			d.refresh(l)
+			refreshed = time.Now()
+		}
+	}
+}
+
+// refresh updates the list of members, and moves the client to a nearer one.
+func (d *Disk) refresh(l *link) {
+	ctx, cancel := context.WithTimeout(l.ctx, stallMin)
+	defer cancel()
+	layout, err := l.Layout(ctx)
+	if err != nil {
+		return
+	}
+	d.group.setLayout(layout)
+	if to := layout.better(d.door.cfg.Self, l.route.member); to != l.route.member {
+		d.move(l, d.probe(l, []record.ServerID{to}), "is not the nearest copy")
+	}
+}
+
+// probe returns one of the members that can serve reads. It favours l's member, which may merely be slow, and
+// also returns it if none can.
+func (d *Disk) probe(l *link, members []record.ServerID) record.ServerID {
+	current := l.route.member
+	ctx, cancel := d.door.round(l.ctx)
+	defer cancel()
+	r := d.request
+	r.Export.ReadOnly, r.Resume = true, d.seen()
+	found, err := search[*link]{members: members, final: superseded, discard: d.discard,
+		try:    func(ctx context.Context, id record.ServerID) (*link, error) { return d.open(ctx, r, newRoute(id)) },
+		prefer: func(*link) record.ServerID { return current },
+	}.run(ctx)
+	switch {
+	case err == nil:
+		d.discard(found)
+		return found.route.member
+	case superseded(err):
+		l.Abort(err)
+	case l.ctx.Err() == nil: // all copies may have moved while this member was silent
+		ctx, cancel := d.door.round(l.ctx)
+		defer cancel()
+		if layout, err := d.door.cfg.Locate(ctx, r.ID); err == nil {
+			d.group.setLayout(layout)
+		}
+	}
+	return current
+}
+
+// move ends l's route in favour of another member.
+func (d *Disk) move(l *link, to record.ServerID, why string) {
+	if to == l.route.member || l.ctx.Err() != nil {
+		return
+	}
+	d.group.mu.Lock()
+	d.group.next = to
+	d.group.mu.Unlock()
+	l.route.end(fmt.Errorf("server %s %s", l.route.member, why))
+}

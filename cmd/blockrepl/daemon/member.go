@@ -1,0 +1,194 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: a client of this server or of another server's door. Does: applies this server's permissions, and
+// connects the client to the local copy. Goes to: disk.go and export_past.go.
+
+// member serves this server's own copies.
+type member struct {
+	server    *blockrepl.Server
+	admission *admission
+	config    func() *config.Config // the active one
+	about     string                // "cluster lab, server a"
+}
+
+var _ door.Member = (*member)(nil)
+
+// find returns the requested volume and the client's access to it. A door's client must satisfy the same rules
+// as a direct one, so that a lax door cannot expose the volumes of strict members.
+func (m *member) find(r *door.Request) (*blockrepl.Volume, blockrepl.ClientInfo, error) {
+	want := &r.Export
+	writes, ok := m.admission.access(r.TLSName, want.Volume)
+	info := blockrepl.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
+		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Route: r.Route, Resumed: r.Resume != nil,
+		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
+	if !r.Via.IsZero() {
+		info.Addr += " via " + r.Via.String()
+	}
+	v := m.server.Volume(want.Volume)
+	if !r.ID.IsZero() {
+		v = m.server.VolumeByID(r.ID)
+	}
+	switch tls := &m.config().NBDTLS; {
+	case !r.Via.IsZero() && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
+		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door too", nbd.ErrNotPermitted, m.server.ID())
+	case !ok || v == nil || !v.Exported():
+		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
+	case info.Resumed && info.ReadOnly != want.ReadOnly:
+		return nil, info, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
+	}
+	return v, info, nil
+}
+
+// Query implements door.Member. It does not wait, so a lagging server may report the size from before a resize.
+func (m *member) Query(ctx context.Context, r *door.Request, q door.Question) (a door.Answer, err error) {
+	v, info, err := m.find(r)
+	switch {
+	case err != nil:
+	case q == door.AskAddresses:
+		a.Addresses = publicAddresses(m.config())
+	case q == door.AskContexts:
+		a.Contexts = dirtyBitmaps(ctx, v)
+	case q != door.AskInfo:
+		err = fmt.Errorf("unknown question %q", q)
+	case r.Export.At != "":
+		a.Info, err = m.describePast(ctx, r.Export.At, v)
+	default:
+		var readOnly bool
+		readOnly, _, err = v.Offers(ctx, info)
+		a.Info, err = m.info(v, v.Size(), readOnly, info.StaleOK), clientError(err)
+	}
+	return a, err
+}
+
+// Connect implements door.Member.
+func (m *member) Connect(ctx context.Context, r *door.Request, c door.Client) (link door.Link, opened door.Opened, err error) {
+	if r.Export.At != "" {
+		link, opened, err = m.openPast(ctx, r)
+	} else {
+		link, opened.Info, err = m.open(ctx, r, c)
+	}
+	if err != nil {
+		return nil, opened, err
+	}
+	opened.Layout, _ = link.Layout(ctx) // if the volume's loop hangs, the door keeps the layout that it has
+	if !r.Via.IsZero() {                // exports registers this server's own clients
+		if err := m.admission.enter(ctx, &session{r, c, !opened.Info.ReadOnly}); err != nil {
+			return nil, opened, errors.Join(err, link.Close())
+		}
+	}
+	return link, opened, nil
+}
+
+// open connects a client to the volume's present content. It waits until the volume has been created.
+func (m *member) open(ctx context.Context, r *door.Request, c door.Client) (*disk, nbd.Info, error) {
+	v, info, err := m.find(r)
+	if err != nil {
+		return nil, nbd.Info{}, err
+	}
+	info.Gone, info.Abort = c.Gone, c.Abort
+	conn, err := v.Connect(ctx, info)
+	if _, old := errors.AsType[*blockrepl.OldTokenError](err); old && info.Resumed {
+		err = fmt.Errorf("%w: %v", blockrepl.ErrSuperseded, err)
+	}
+	if err == nil && info.Resumed && !info.StaleOK {
+		if err = conn.Resume(ctx, *r.Resume); err != nil {
+			conn.Leave()
+			conn.Close()
+		}
+	}
+	if err != nil {
+		return nil, nbd.Info{}, clientError(err)
+	}
+	d := &disk{conn: conn, volume: v, resends: r.Route != 0 && r.Via.IsZero(), dirty: dirty{volume: v}}
+	return d, m.info(v, conn.Size(), conn.ReadOnly(), info.StaleOK), nil
+}
+
+// currentLayout returns where the volume is according to this server.
+func currentLayout(ctx context.Context, v *blockrepl.Volume) (door.Layout, error) {
+	view, err := v.ViewSoon(ctx)
+	return layoutOf(&view), clientError(err)
+}
+
+func layoutOf(view *replica.View) door.Layout {
+	state := &view.Config
+	l := door.Layout{ID: state.UUID, Master: state.Master(), Shared: state.Shared}
+	for _, m := range state.Members {
+		if m.Role != roster.Witness {
+			l.Copies = append(l.Copies, m.ID)
+		}
+	}
+	for _, s := range state.InSync {
+		l.InSync = append(l.InSync, s.ID)
+	}
+	return l
+}
+
+// ownAddr returns the address by which the other servers reach this one.
+func ownAddr(cfg *config.Config) client.Addr {
+	if self := cfg.Server(cfg.ID); self != nil {
+		return self.Addr
+	}
+	return cfg.Peers
+}
+
+// publicAddresses returns the NBD addresses that are reachable from the other servers' hosts.
+func publicAddresses(cfg *config.Config) (list []client.Addr) {
+	own := ownAddr(cfg)
+	host, _, _ := net.SplitHostPort(string(own)) // validated with the configuration
+	for _, addr := range cfg.NBD {
+		if _, port, err := net.SplitHostPort(string(addr)); err == nil && !addr.Reachable() {
+			addr = client.Addr(net.JoinHostPort(host, port))
+		}
+		if addr.Network() == "tcp" && addr.Reachable() && (own.Local() || !addr.Local()) {
+			list = append(list, addr)
+		}
+	}
+	return list
+}
+
+func (m *member) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd.Info {
+	return nbd.Info{
+		Name:        v.Name(),
+		Description: "blockrepl volume " + v.Name() + ", " + m.about,
+		Size:        size,
+		ReadOnly:    readOnly,
+		// Completed writes are durable and visible on every connection to any server, so one flush covers
+		// all. Only a stale=ok connection may read older data.
+		MultiConn: !stale,
+		// A zero is a record without payload, so its speed depends only on the local image.
+		FastZero: v.FastZero(),
+		AsksGone: true, // the volume checks liveness once per batch
+	}
+}
+
+// clientError translates errors of package blockrepl into those of package nbd.
+func clientError(err error) error {
+	if errors.Is(err, blockrepl.ErrAborted) || errors.Is(err, blockrepl.ErrStopped) {
+		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	}
+	var old *blockrepl.OldTokenError
+	if errors.As(err, &old) {
+		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, oldTokenRefusal(old))
+	}
+	return err
+}
+
+// oldTokenRefusal formats the refusal that the server logs and sends to the client.
+func oldTokenRefusal(old *blockrepl.OldTokenError) error {
+	return fmt.Errorf(client.OldTokenText+", with which client %q has written already", old.Token, old.Newest, old.Identity)
+}

@@ -1,0 +1,55 @@
+package daemon
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// Comes from: check --restart. Does: lists the clients that may depend on this process. Goes to: the operator,
+// and the package's upgrade script.
+
+const restartPath = "/v1/dependents"
+
+// serveRestart lists the clients on this host that have no token, which would show that they reconnect.
+func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
+	names := []string{}
+	for _, s := range a.list() {
+		if s.Via.IsZero() && onThisHost(s.Addr) && s.Export.Token == 0 {
+			names = append(names, s.Identity+" on "+s.Export.Volume)
+		}
+	}
+	slices.Sort(names)
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(slices.Compact(names)) // fails only if the caller has left
+}
+
+// CheckRestart returns a refusal if the server at admin has clients that may not survive its restart.
+func CheckRestart(ctx context.Context, admin client.Addr) error {
+	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
+	defer cancel()
+	body, err := client.New(admin).Get(ctx, restartPath)
+	if _, silent := errors.AsType[*client.NoAnswerError](err); silent {
+		return err
+	}
+	var names []string
+	if err == nil {
+		defer body.Close()
+		err = json.NewDecoder(body).Decode(&names)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("check: the running server does not list its clients, and may be an older version: %v", err)
+	case len(names) > 0:
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("check: a restart would disconnect clients that may not reconnect: %s", strings.Join(names, ", ")),
+			Next: "stop or migrate them first; QEMU with reconnect-delay survives a restart"}
+	}
+	return nil
+}
