@@ -36,6 +36,8 @@ type clusterOptions struct {
 	sizeBytes, keepBytes int64
 	volumes              int // named vol0, vol1, …
 	onDegraded           string
+	door                 *server // holds nothing, and listens on a unix socket
+	pki                  string  // the directory of `blockrepl cert`, for TLS between servers
 	far                  *server // is reached through relays, and is no member at first
 }
 
@@ -55,7 +57,7 @@ func (c cluster) up(o clusterOptions) {
 		s.start()
 	}
 	for _, s := range c {
-		if s != o.far {
+		if s != o.far && s != o.door {
 			s.await("healthy", healthy)
 		}
 	}
@@ -63,8 +65,16 @@ func (c cluster) up(o clusterOptions) {
 
 func (c cluster) toml(s *server, o clusterOptions) string {
 	var b strings.Builder
+	nbd := loopback(s.nbd)
+	if s == o.door {
+		nbd = "unix:" + s.socket()
+	}
 	fmt.Fprintf(&b, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\npprof = true\n",
-		s.id, s.dir, loopback(s.nbd), loopback(s.peer), loopback(s.admin))
+		s.id, s.dir, nbd, loopback(s.peer), loopback(s.admin))
+	if o.pki != "" {
+		dir := o.pki + "/server-" + s.id
+		fmt.Fprintf(&b, "[peer_tls]\ncert = %q\nkey = %q\nca = %q\n", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
+	}
 	var members []string
 	for _, m := range c {
 		addr := loopback(m.peer)
@@ -72,7 +82,7 @@ func (c cluster) toml(s *server, o clusterOptions) string {
 			addr = m.relay
 		}
 		fmt.Fprintf(&b, "[[server]]\nid = %q\naddr = %q\n", m.id, addr)
-		if m != o.far {
+		if m != o.far && m != o.door {
 			members = append(members, fmt.Sprintf("%q", m.id))
 		}
 	}
@@ -110,6 +120,8 @@ func (c cluster) settle() {
 func (s *server) start() {
 	s.proc = s.b.spawn(s.id, on(s.cpus, s.b.binary, "serve", "--config", s.config)...)
 }
+
+func (s *server) socket() string { return s.config + ".sock" }
 
 func (s *server) uri() string { return "nbd://" + loopback(s.nbd) + "/vol0" }
 

@@ -64,7 +64,7 @@ func (b *bench) parseFlags() {
 		peerNames += " " + k.name
 	}
 	flag.BoolVar(&b.quick, "quick", false, "run only the main jobs, briefly: about 3 minutes")
-	flag.TextVar(&b.jobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away far past scale")
+	flag.TextVar(&b.jobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past scale")
 	flag.TextVar(&b.peers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
 	flag.IntVar(&b.rounds, "rounds", 0, "rounds (default 3, quick 2)")
 	flag.Float64Var(&b.seconds, "seconds", 0, "seconds of one load (default 3, quick 1)")
@@ -119,6 +119,7 @@ func (b *bench) measureAll() {
 		run       func()
 	}{
 		{"away", "blockrepl-3", b.away},
+		{"door", "blockrepl-3", b.door},
 		{"far", "blockrepl-3", b.far},
 		{"past", "blockrepl-1", func() { b.past(1) }},
 		{"past", "blockrepl-2", func() { b.past(2) }},
