@@ -27,6 +27,10 @@ another one takes this client, it connects to the next server and hands the new 
 the kernel, which sends unanswered requests again. A mounted file system waits and sees no
 error. A server that is only slow is not left.
 
+One SERVER is enough, since every server exports every volume. The command learns the
+addresses of the volume's copies from it. Prefer the server or door on this host
+(127.0.0.1:10809 or unix:PATH): all traffic between hosts then runs over TLS.
+
 After "blockrepl resize" the device grows within seconds, even while it is mounted. Then
 grow the file system: resize2fs DEVICE, or xfs_growfs.
 
@@ -45,7 +49,7 @@ hold files that were synced before, and to replay it takes writes. The volume ne
 and they are gone when the device is detached. XFS also wants mount -o nouuid.
 
 It needs root, the nbd module (modprobe nbd) and Linux 5.14. The kernel speaks plain TCP:
-use a tunnel on networks that you do not trust. Without the driver use nbdfuse or QEMU,
+use a door on networks that you do not trust. Without the driver use nbdfuse or QEMU,
 which speak TLS.
 
 If no server serves the volume at the start, the command ends and gives the reasons. Under
@@ -53,6 +57,7 @@ systemd (Type=notify) it waits for one, and reports readiness when the device is
 deploy/systemd has the unit, and the line for /etc/fstab.
 
 EXAMPLES:
+   blockrepl attach /dev/nbd0 vol0 127.0.0.1:10809
    blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 host-c:10809
    blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 --client db1 --takeover
    blockrepl attach /dev/nbd1 vol0 host-a:10809 host-b:10809 --at before-upgrade --writable
@@ -113,7 +118,7 @@ func attachHere(c *cli.Context, volume string, ids ...string) string {
 		if _, err := toml.Decode(text, &at); err == nil && len(at.NBD) > 0 {
 			host, port, err := net.SplitHostPort(string(at.NBD[0]))
 			if err != nil || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
-				at.Server = nil // unreachable from other hosts
+				at.Server, servers = nil, string(at.NBD[0]) // each client uses the server on its own host
 			}
 			for _, s := range at.Server {
 				if host, _, err := net.SplitHostPort(string(s.Addr)); err == nil && s.Addr.Reachable() && (len(ids) == 0 || slices.Contains(ids, s.ID)) {

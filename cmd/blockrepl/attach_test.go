@@ -24,8 +24,8 @@ func TestHintToAttachCanBeTyped(t *testing.T) {
 	}{
 		{`nbd = ["0.0.0.0:10809"]` + servers, nil, "10.0.0.1:10809 [fd00::2]:10809"},
 		{`nbd = ["10.0.0.1:99"]` + servers, []string{"b", "d"}, "[fd00::2]:99"},
-		{`nbd = ["127.0.0.1:10809"]` + servers, nil, "SERVER…"},
-		{`nbd = ["unix:/run/nbd"]` + servers, nil, "SERVER…"},
+		{`nbd = ["127.0.0.1:10809"]` + servers, nil, "127.0.0.1:10809"},
+		{`nbd = ["unix:/run/nbd"]` + servers, nil, "unix:/run/nbd"},
 		{"", nil, "SERVER…"},
 	} {
 		path := filepath.Join(t.TempDir(), "blockrepl.toml")

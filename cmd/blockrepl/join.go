@@ -27,7 +27,7 @@ func joinCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "join",
 		Usage:     "make this host a server of a cluster that runs",
-		UsageText: "blockrepl join ADDRESS TOKEN [--dir DIR]",
+		UsageText: "blockrepl join ADDRESS TOKEN [--door] [--dir DIR]",
 		Description: `Type the line that "blockrepl invite" printed. It fetches this server's keys, and the
 addresses of the others, and writes its configuration. From then on the others know this
 server, also after a restart; nobody has to edit their files. It starts nothing, and prints
@@ -38,16 +38,22 @@ balance. Files that these name, such as the archive's key, stay where they are: 
 says which ones this host lacks, and how to copy them. A volume brings its own settings,
 history among them.
 
+With --door the server holds no volumes. It exports those of the cluster to the clients on
+this host, and hides the failures of other servers from them. Without --door it accepts NBD
+clients from other hosts if the inviting server does.
+
 TOKEN names the cluster's CA, so the command trusts no server but one of that cluster.
 Nothing is overwritten.
 
 EXAMPLES:
    blockrepl join 10.0.0.1:10810 TOKEN
+   blockrepl join 10.0.0.1:10810 TOKEN --door
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage, or something would be overwritten
    3 refused, as when TOKEN was used or has expired   6 the server does not answer`,
 		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "door", Usage: "hold no volumes, and only serve this host's clients"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		},
@@ -88,7 +94,7 @@ func join(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	text, shared, err := p.joined(&r)
+	text, shared, err := p.joined(&r, c.Bool("door"))
 	if err == nil {
 		err = install(p.Dir, text, []byte(r.Keys))
 	}
@@ -96,15 +102,20 @@ func join(c *cli.Context) error {
 		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
 	}
 	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
+	p.printClientNote(c.App.Writer, p.Hosts[0])
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
 	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
+	if c.Bool("door") {
+		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")
+		return nil
+	}
 	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl member add VOLUME %[1]s\n", r.Server)
 	return nil
 }
 
 // joined renders the joining server's configuration, including the cluster-wide settings.
-func (p *plan) joined(r *client.JoinReport) (text string, shared config.Shared, err error) {
+func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared config.Shared, err error) {
 	host, _, err := net.SplitHostPort(string(r.Addr))
 	if err == nil {
 		shared, err = config.ParseShared(r.Shared)
@@ -115,8 +126,8 @@ func (p *plan) joined(r *client.JoinReport) (text string, shared config.Shared, 
 	if shared.Mode == "" { // the other servers accept clients without TLS, so this one must too
 		shared.Mode, shared.CA = "allow", config.SharedCA
 	}
-	p.Cluster = r.Cluster
-	s := serverPlan{plan: p, Self: planHost{r.Server, host}, Shared: shared}
+	p.Cluster, p.OpenNBD, p.Hosts = r.Cluster, !r.LocalNBD, []planHost{{r.Server, host, door}}
+	s := serverPlan{plan: p, Self: p.Hosts[0], Shared: shared}
 	for _, o := range append(r.Servers, client.ServerAddress{Server: r.Server, Addr: r.Addr}) {
 		s.Servers = append(s.Servers, config.Server{ID: o.Server, Addr: o.Addr})
 	}

@@ -46,7 +46,7 @@ func TestJoinedServerIsConfiguredLikeTheOthers(t *testing.T) {
 			}
 			p := &plan{Dir: "/etc/blockrepl", Systemd: true}
 			text, shared, err := p.joined(&client.JoinReport{Cluster: "lab", Server: "d", Addr: "10.0.0.4:10810", PeerTimeoutMS: 2000, Shared: text,
-				Servers: []client.ServerAddress{{Server: "a", Addr: "10.0.0.1:10810"}}})
+				Servers: []client.ServerAddress{{Server: "a", Addr: "10.0.0.1:10810"}}}, false)
 			if err != nil {
 				t.Fatal(err)
 			}

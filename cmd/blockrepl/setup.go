@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -33,8 +34,10 @@ servers a, b, c and so on. For each other host it writes a file with that host's
 configuration and keys. "setup --from FILE" installs it there; "-" reads it from a pipe,
 such as ssh.
 
-Servers speak TLS with each other. Clients need not, since the kernel's driver cannot, so
-anyone who reaches port 10809 may write. The configuration says how to change that.
+Servers speak TLS with each other, and accept NBD clients only from their own host. Every
+server exports every volume. Name each host that only uses volumes with --door: its server
+stores nothing. For clients that cannot run a door, --open-nbd opens port 10809, and anyone
+who reaches it may write.
 
 Nothing is overwritten. With two servers, writes wait while one is away. With three or more,
 the others go on, and replace a dead master by themselves (on_degraded = "majority").
@@ -42,6 +45,7 @@ the others go on, and replace a dead master by themselves (on_degraded = "majori
 EXAMPLES:
    blockrepl setup
    blockrepl setup --size 100GiB 10.0.0.1 10.0.0.2 10.0.0.3
+   blockrepl setup --size 100GiB --door 10.0.0.9 10.0.0.1 10.0.0.2 10.0.0.3
    ssh root@10.0.0.2 blockrepl setup --from - </etc/blockrepl/certs/server-b.setup
 
 EXIT STATUS:
@@ -51,6 +55,8 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "volume", Value: "vol0", Usage: "the volume's `NAME`"},
 			&cli.StringFlag{Name: "cluster", Value: "main", Usage: "the cluster's `NAME`"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
+			&cli.StringSliceFlag{Name: "door", Usage: "add a server without volumes at `ADDRESS`, for the clients of that host"},
+			&cli.BoolFlag{Name: "open-nbd", Usage: "accept NBD clients from other hosts, on every server that is not a door"},
 			&cli.StringFlag{Name: "from", Usage: "take the `FILE` that the first host made for this one"},
 		},
 		Action: setup,
@@ -62,10 +68,14 @@ type plan struct {
 	Cluster, Volume, Size string
 	Dir                   string // of the configuration, on each host
 	Hosts                 []planHost
+	OpenNBD               bool // servers other than doors accept clients from the network
 	Systemd               bool
 }
 
-type planHost struct{ ID, Host string }
+type planHost struct {
+	ID, Host string
+	Door     bool
+}
 
 // At returns the host's address with a port. It is exported for the template.
 func (h planHost) At(port string) string { return net.JoinHostPort(h.Host, port) }
@@ -80,7 +90,7 @@ func setup(c *cli.Context) error {
 		}
 		return setupFrom(c.App.Writer, from)
 	}
-	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), Systemd: underSystemd()}
+	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: underSystemd()}
 	addresses := c.Args().Slice()
 	if (len(addresses) == 0 || p.Size == "") && term.IsTerminal(os.Stdin) {
 		q := term.NewPrompt(os.Stdin, c.App.Writer)
@@ -100,9 +110,16 @@ func setup(c *cli.Context) error {
 	if err := errors.Join(checkSetupHosts(strings.Join(addresses, " ")), checkSetupSize(p.Size), checkNewVolume(p.Volume)); err != nil {
 		return term.Usagef("setup: %w", err)
 	}
-	for i, text := range addresses {
+	all := slices.Concat(addresses, c.StringSlice("door"))
+	if len(all) > setupHostsMax {
+		return term.Usagef("setup: at most %d hosts are allowed; add more later with `blockrepl invite`", setupHostsMax)
+	}
+	if err := checkHosts(slices.Clone(all)); err != nil {
+		return term.Usagef("setup: --door: %w", err)
+	}
+	for i, text := range all {
 		host, _ := plainHost(text) // validated above
-		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), host})
+		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), host, i >= len(addresses)})
 	}
 	return p.write(c.App.Writer)
 }
@@ -110,12 +127,20 @@ func setup(c *cli.Context) error {
 // setupServersMax bounds the servers of the first volume. Further servers join later.
 const setupServersMax = 7
 
-// checkSetupHosts validates the servers' addresses. The first must belong to this host.
+// setupHostsMax bounds servers and doors together, whose ids are single letters.
+const setupHostsMax = 26
+
+// checkSetupHosts validates the addresses of the first volume's servers.
 func checkSetupHosts(text string) error {
 	hosts := strings.Fields(text)
 	if len(hosts) == 0 || len(hosts) > setupServersMax {
 		return fmt.Errorf("give the addresses of 1 to %d servers", setupServersMax)
 	}
+	return checkHosts(hosts)
+}
+
+// checkHosts validates and normalizes addresses. The first must belong to this host.
+func checkHosts(hosts []string) error {
 	seen := map[string]bool{}
 	for i, text := range hosts {
 		h, err := plainHost(text)
@@ -172,6 +197,7 @@ func (p *plan) printNextSteps(w io.Writer, configFile string) {
 	if len(p.Hosts) > 1 {
 		fmt.Fprintf(w, "note: %s has the keys of the CA and of all servers: once they run, move it to a safe place\n", p.certs())
 	}
+	p.printClientNote(w, p.Hosts[0])
 	fmt.Fprintln(w, "\nnext, here:")
 	for _, h := range p.Hosts[1:] {
 		there := "blockrepl setup --from -"
@@ -185,4 +211,16 @@ func (p *plan) printNextSteps(w io.Writer, configFile string) {
 		fmt.Fprintf(w, "on each other host:\n   %s\n", startCommand(configFile))
 	}
 	fmt.Fprintln(w, "once all of them run, wait until the volume is healthy:\n   blockrepl status --watch")
+}
+
+// printClientNote explains how clients reach the volumes, given the NBD addresses of host h.
+func (p *plan) printClientNote(w io.Writer, h planHost) {
+	if p.OpenNBD && !h.Door {
+		fmt.Fprintf(w, "note: anyone who reaches %s may write; [nbd_tls] in the configuration restricts that\n", h.At("10809"))
+		return
+	}
+	fmt.Fprintln(w, "note: clients connect to the server on their own host, at 127.0.0.1:10809, which exports every volume")
+	if !h.Door {
+		fmt.Fprintf(w, "note: another host needs a door (`blockrepl invite`, then `blockrepl join --door`); if it cannot run one, add %q to nbd in the configuration\n", h.At("10809"))
+	}
 }

@@ -17,7 +17,7 @@ import (
 func planOf(dir string, hosts ...string) *plan {
 	p := &plan{Cluster: "lab", Volume: "vol0", Size: "1GiB", Dir: dir}
 	for i, h := range hosts {
-		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), h})
+		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), h, false})
 	}
 	return p
 }

@@ -36,7 +36,12 @@ var setupConfig = template.Must(template.New("").Parse(`# Server {{.Self.ID}}, a
 cluster = "{{.Cluster}}"
 id      = "{{.Self.ID}}"
 data    = "/var/lib/blockrepl" # journal and images
-nbd     = ["{{.Self.At "10809"}}"{{if .Systemd}}, "unix:/run/blockrepl/nbd.sock"{{end}}]
+{{- if .Self.Door}}
+door    = true # holds no volumes, and serves those of the others
+{{- else if not .Open}}
+# To accept clients on hosts without a door, add "{{.Self.At "10809"}}". See [nbd_tls] first.
+{{- end}}
+nbd     = [{{if .Open}}"{{.Self.At "10809"}}", {{end}}"127.0.0.1:10809"{{if .Systemd}}, "unix:/run/blockrepl/nbd.sock"{{end}}]
 {{if .Systemd}}admin   = "unix:/run/blockrepl/admin.sock" # commands, for root{{else}}admin   = "127.0.0.1:10811" # commands, for every local user{{end}}
 metrics = "{{.Self.At "10812"}}" # status for monitoring, read-only
 {{- if .PeerTimeout}}
@@ -57,6 +62,9 @@ addr = "{{.Addr}}"
 [[volume]]
 name        = "{{.Volume}}"
 size        = "{{.Size}}" # later: blockrepl resize
+{{- with .Copies}}
+servers     = [{{.}}]
+{{- end}}
 on_degraded = "{{.OnDegraded}}" # when a server is away {{.Meaning}}; later: blockrepl set
 # To use a device instead of a file, on each server before the first start:
 # image     = "/dev/vg0/{{.Volume}}"
@@ -104,14 +112,29 @@ type serverPlan struct {
 	Self                planHost
 	Servers             []config.Server
 	PeerTimeout         string // "": the default
+	Copies              string // the volume's servers, quoted; "": all
 	OnDegraded, Meaning string
 	Shared              config.Shared // cluster-wide settings
+}
+
+// Open reports whether the server accepts NBD clients from other hosts, for the template.
+func (s *serverPlan) Open() bool {
+	return s.OpenNBD && !s.Self.Door && !client.Addr(s.Self.At("10809")).Local()
 }
 
 // config renders and validates a host's configuration.
 func (p *plan) config(self planHost) (string, error) {
 	s := serverPlan{plan: p, Self: self, OnDegraded: "suspend", Meaning: "writes wait", Shared: config.Shared{Mode: "allow", CA: config.SharedCA}}
-	if len(p.Hosts) > 2 {
+	var copies []string
+	for _, h := range p.Hosts {
+		if !h.Door {
+			copies = append(copies, strconv.Quote(h.ID))
+		}
+	}
+	if len(copies) < len(p.Hosts) {
+		s.Copies = strings.Join(copies, ", ")
+	}
+	if len(copies) > 2 {
 		s.OnDegraded, s.Meaning = "majority", "the others go on"
 	}
 	for _, h := range p.Hosts {

@@ -73,7 +73,13 @@ if systemctl -q is-active blockrepl.service; then
 		fi
 		sleep 2
 	done
-	if [ "$tries" -gt 0 ]; then
+	# Status 3: clients on this host depend on the running process.
+	code=0
+	why=$(blockrepl check --restart --config /etc/blockrepl/blockrepl.toml 2>&1) || code=$?
+	if [ "$code" = 3 ]; then
+		echo "$why"
+		echo "blockrepl: the old version goes on running; when those clients allow it: systemctl restart blockrepl"
+	elif [ "$tries" -gt 0 ]; then
 		systemctl try-restart blockrepl.service ||
 			echo "blockrepl: the server did not start again; see: journalctl -u blockrepl"
 	fi

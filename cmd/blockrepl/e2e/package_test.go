@@ -183,6 +183,11 @@ func TestPackageKeepsDataWhateverHappensToIt(t *testing.T) {
 	away.start()
 	c.awaitHealthy()
 	r.env = nil
+	plain := mustDial(t, c.server("a"), "client=vm1")
+	if said, asked = r.dpkg("--install", second); strings.Contains(asked, restart) || !strings.Contains(said, "vm1 on vol0") {
+		t.Error("an upgrade cuts off a client that may not reconnect")
+	}
+	plain.close()
 	if _, asked = r.dpkg("--install", second); strings.Count(asked, restart) != 1 {
 		t.Error("an upgrade beside healthy servers does not restart this one")
 	}

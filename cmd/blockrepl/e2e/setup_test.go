@@ -157,12 +157,12 @@ func section(t *testing.T, page, heading string) []string {
 }
 
 // TestPageSetsUpThreeBareHosts runs the commands of the page, and those that they print, on three empty
-// hosts. It mounts the volume, kills the master, and reads the file from another server.
+// hosts and a door. It mounts the volume at the door, kills the master, and keeps using the mount.
 func TestPageSetsUpThreeBareHosts(t *testing.T) {
 	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/fuse", "/dev/loop-control"), "root, /dev/fuse and /dev/loop-control")
 	need(t, "nbdfuse", "losetup", "mount", "fusermount3", "mkfs.ext4")
-	n := newNetwork(t, "a", "b", "c")
-	hosts := newBareHosts(t, n, "a", "b", "c")
+	n := newNetwork(t, "a", "b", "c", "d")
+	hosts := newBareHosts(t, n, "a", "b", "c", "d")
 	began := time.Now()
 	first := hosts[0]
 	c := &cluster{t: t}
@@ -191,34 +191,28 @@ func TestPageSetsUpThreeBareHosts(t *testing.T) {
 		}
 	}
 
-	at := func(h *bareHost, token int) string {
-		return fmt.Sprintf("nbd://%s/vol0%%3Fclient=db1&token=%d", n.host(h.id), token)
+	if conn, err := (&server{nbd: n.host("a") + ":10809"}).connect(); err == nil {
+		conn.Close()
+		t.Error("the NBD port is open to the network")
 	}
-	d := attachFuse(t, at(first, 1))
+	door := hosts[3]
+	socket := fmt.Sprintf("/proc/%d/root/run/blockrepl/nbd.sock", door.process)
+	c.awaitDoor(&server{id: door.id, nbd: "unix:" + socket})
+	d := attachFuse(t, "nbd+unix:///vol0?socket="+socket)
+	door.types(t, "blockrepl status")
 	tool(t, "mkfs.ext4", "-q", "-F", d.loop)
 	d.mount("rw")
 	tool(t, "sh", "-c", `echo "still here" >"$1/file" && sync "$1/file"`, "sh", d.dir)
 	first.kill()
-	var next *bareHost
-	c.await(soon, "another server leads", func() (bool, string) {
-		for _, h := range hosts[1:] {
-			if v := h.status(t, c); v.Role == "master" && v.State == client.StateDegraded {
-				next = h
-				return true, ""
-			}
-		}
-		return false, "none does"
-	})
-	d.detach()
-	d = attachFuse(t, at(next, 2))
+	d.unmount()
 	d.mount("rw")
 	if text, err := os.ReadFile(d.dir + "/file"); string(text) != "still here\n" {
-		t.Errorf("at server %s the file holds %q, %v", next.id, text, err)
+		t.Errorf("the file holds %q, %v", text, err)
 	}
 	d.unmount()
 	d.detach()
 	took := time.Since(began)
-	t.Logf("from bare hosts to a disk that was mounted at two of them: %v", took.Round(time.Second))
+	t.Logf("from bare hosts to a disk that has failed over: %v", took.Round(time.Second))
 	if took > setupWithin {
 		t.Errorf("it took %v, want at most %v", took, setupWithin)
 	}

@@ -7,7 +7,7 @@
 - name: Write configuration and certificates, on the first server
   ansible.builtin.command:
     argv: >-
-      {{ ['blockrepl', 'setup', '--cluster', blockrepl_cluster, '--volume', blockrepl_volume, '--size', blockrepl_size]
+      {{ ['blockrepl', 'setup', '--open-nbd', '--cluster', blockrepl_cluster, '--volume', blockrepl_volume, '--size', blockrepl_size]
          + blockrepl_addresses.split() }}
     creates: /etc/blockrepl/blockrepl.toml
   when: inventory_hostname == groups.blockrepl_servers[0]
