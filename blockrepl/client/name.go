@@ -14,3 +14,7 @@ func ValidName(s string) bool {
 	}
 	return true
 }
+
+// ReservedNames are subcommands that appear where a name could. The command line and the web pages reject them
+// as new names.
+var ReservedNames = []string{"list", "remove"}

@@ -12,9 +12,6 @@ import (
 // Comes from: commands that name something new. Does: rejects invalid names, and names that would be parsed
 // as a subcommand. Goes to: the command. Existing volumes keep such names; see isVolume.
 
-// reservedWords are subcommands that appear where a name could.
-var reservedWords = []string{"list", "remove"}
-
 func checkNewVolume(name string) error {
 	if !client.ValidName(name) {
 		return fmt.Errorf("volume name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", name)
@@ -23,7 +20,7 @@ func checkNewVolume(name string) error {
 }
 
 func checkWord(name string) error {
-	if slices.Contains(reservedWords, name) {
+	if slices.Contains(client.ReservedNames, name) {
 		return fmt.Errorf("name %q: commands take it for a word of their own; choose another name", name)
 	}
 	return nil

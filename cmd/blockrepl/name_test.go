@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -16,7 +17,7 @@ func TestNothingNewIsCalledLikeAWordOfTheCommandLine(t *testing.T) {
 		"volume create " + nobody + "%s 1GiB", "volume rename " + nobody + "vol0 %s", "volume clone " + nobody + "vol0@monday %s",
 		"bookmark " + nobody + "vol0 %s", "invite " + nobody + "%s 127.0.0.1", "setup --dir " + dir + "/etc --size 1GiB --volume %s 127.0.0.1",
 	} {
-		for _, word := range reservedWords {
+		for _, word := range client.ReservedNames {
 			code, _, errs := runHere(t, strings.Fields(strings.Replace(line, "%s", word, 1))...)
 			if code != term.ExitUsage || !strings.Contains(errs, `"`+word+`"`) || !strings.Contains(errs, "choose another name") {
 				t.Errorf("%s as %s: exit %d, %s", line, word, code, errs)

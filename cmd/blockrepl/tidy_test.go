@@ -40,7 +40,8 @@ var layers = map[string][]string{
 	"blockrepl/pending":   {},
 	"blockrepl/resync":    {"journal", "journal/record", "blockrepl/clock", "blockrepl/client", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/image", "blockrepl/pending", "blockrepl/wire"},
 	"blockrepl/admin":     {"journal", "journal/record", "blockrepl", "blockrepl/"},
-	"blockrepl/admin/web": {"blockrepl/client"},
+	"blockrepl/admin/web": {"blockrepl/client", "blockrepl/units"},
+	"blockrepl/units":     {},
 	"blockrepl/client":    {"nbd/nbdclient"},                     // what other programs import: no server code
 	"blockrepl":           {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
 	"blockrepl/datadir":   {"journal", "journal/record", "blockrepl/past", "blockrepl/replica/saved", "blockrepl/replica/writers", "blockrepl/roster", "blockrepl/wire"},
@@ -74,7 +75,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term"},
 	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
-	"cmd/blockrepl/term":   {},
+	"cmd/blockrepl/term":   {"blockrepl/units"},
 
 	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert"},
 }

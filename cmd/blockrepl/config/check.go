@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/units"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,9 +25,9 @@ import (
 
 // Bounds of a configuration.
 const (
-	maxSize      = Size(64) << 40       // bytes; the largest size tested
-	sector       = 512                  // bytes; the kernel's NBD client counts in these
-	minSize      = Size(1 << 20)        // bytes; below it no file system fits
+	maxSize      = Size(units.VolumeMax)
+	sector       = 512 // bytes; the kernel's NBD client counts in these
+	minSize      = Size(units.VolumeMin)
 	MinKeep      = Size(64 << 20)       // bytes; two of the largest records
 	minIOTimeout = 2 * time.Millisecond // io_timeout below this closes every connection
 )

@@ -3,10 +3,10 @@ package config
 import (
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/units"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -51,15 +51,7 @@ func HistoryOf(seconds int64) History { return History(time.Duration(seconds) * 
 
 // ParseDays parses a duration such as "12h" or "7d". It returns 0 for "".
 func ParseDays(text string) (time.Duration, error) {
-	if text == "" {
-		return 0, nil
-	}
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		if n, err := strconv.ParseUint(days, 10, 16); err == nil && n > 0 {
-			return time.Duration(n) * 24 * time.Hour, nil
-		}
-	}
-	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
+	if d, ok := units.ParseDays(text); ok {
 		return d, nil
 	}
 	return 0, term.Usagef("--keep %q: want a time such as 12h or 7d", text)

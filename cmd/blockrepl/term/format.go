@@ -5,20 +5,13 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/units"
 )
 
 // HumanBytes rounds n for display: "1.5 MiB".
-func HumanBytes(n int64) string {
-	for i, name := range []string{"TiB", "GiB", "MiB", "KiB"} {
-		if unit := int64(1) << (40 - 10*i); n >= unit {
-			text := strconv.FormatFloat(float64(n)/float64(unit), 'f', 1, 64)
-			return strings.TrimSuffix(text, ".0") + " " + name
-		}
-	}
-	return strconv.FormatInt(n, 10) + " B"
-}
+func HumanBytes(n int64) string { return units.Bytes(n) }
 
 // Count formats n with a noun: "1 record", "2 records".
 func Count(n uint64, what string) string {
@@ -41,18 +34,7 @@ func HumanDuration(d time.Duration) string {
 }
 
 // Uptime formats seconds with the two largest units: "3d 2h", "12m 5s".
-func Uptime(seconds int64) string {
-	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
-	switch {
-	case seconds >= day:
-		return fmt.Sprintf("%dd %dh", seconds/day, seconds%day/hour)
-	case seconds >= hour:
-		return fmt.Sprintf("%dh %dm", seconds/hour, seconds%hour/minute)
-	case seconds >= minute:
-		return fmt.Sprintf("%dm %ds", seconds/minute, seconds%minute)
-	}
-	return fmt.Sprintf("%ds", seconds)
-}
+func Uptime(seconds int64) string { return units.Uptime(seconds) }
 
 // Retention formats a remaining retention time. It rounds coarsely, so that "7 days" still reads the same a
 // few minutes later.

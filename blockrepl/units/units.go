@@ -1,0 +1,116 @@
+// Package units parses and formats sizes and durations, so that the command line and the web pages agree.
+package units
+
+import (
+	"fmt"
+	"math"
+	"math/big"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The sizes that an operator may choose for a volume, in bytes.
+const (
+	VolumeMin = 1 << 20  // below it no file system fits
+	VolumeMax = 64 << 40 // the largest size tested
+)
+
+const sector = 512 // bytes
+
+// sizeUnits lists the units, longest names first. They are case-insensitive.
+var sizeUnits = []struct {
+	name  string
+	bytes int64
+}{
+	{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10},
+	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"kB", 1e3},
+	{"Ti", 1 << 40}, {"Gi", 1 << 30}, {"Mi", 1 << 20}, {"Ki", 1 << 10},
+	{"T", 1 << 40}, {"G", 1 << 30}, {"M", 1 << 20}, {"K", 1 << 10}, {"B", 1},
+}
+
+// sizeNumber is the number before the unit; its digits are bounded.
+var sizeNumber = regexp.MustCompile(`^[0-9]{0,19}(\.[0-9]{1,19})?$`)
+
+// ParseSize parses a size such as 100GiB, 100g or 1.5TB. K to T and KiB to TiB are powers of 1024; kB to TB
+// are powers of 1000. Sizes of 1 MiB or more are rounded up to whole sectors, which 0.1T and 100MB are not. A
+// number without a unit is an exact byte count.
+func ParseSize(s string) (int64, error) {
+	number, unit := strings.TrimSpace(s), int64(0)
+	for _, u := range sizeUnits {
+		if n := len(number) - len(u.name); n > 0 && strings.EqualFold(number[n:], u.name) {
+			number, unit = strings.TrimSpace(number[:n]), u.bytes
+			break
+		}
+	}
+	if strings.HasPrefix(number, "+") { // lvextend's syntax
+		return 0, fmt.Errorf("size %q: type the whole size, not what is to be added", s)
+	}
+	whole, fraction, _ := strings.Cut(number, ".")
+	n, ok := new(big.Int).SetString(whole+fraction, 10)
+	if !ok || !sizeNumber.MatchString(number) || fraction != "" && unit <= 1 {
+		return 0, fmt.Errorf("size %q: use a number with a unit, such as \"100GiB\" or \"1.5T\"", s)
+	}
+	parts := new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(len(fraction))), nil)
+	n.Mul(n, big.NewInt(max(unit, 1))).Add(n, parts).Sub(n, big.NewInt(1)).Quo(n, parts) // round up to whole bytes
+	if !n.IsInt64() || n.Int64() > math.MaxInt64-sector {
+		return 0, fmt.Errorf("size %q is too large: at most %s", s, Exact(VolumeMax))
+	}
+	size := n.Int64()
+	if unit > 1 && size >= VolumeMin {
+		size = (size + sector - 1) / sector * sector
+	}
+	return size, nil
+}
+
+// Exact returns the shortest exact form of a size: "1GiB", "1000B".
+func Exact(s int64) string {
+	for _, u := range sizeUnits[:4] {
+		if s != 0 && s%u.bytes == 0 {
+			return strconv.FormatInt(s/u.bytes, 10) + u.name
+		}
+	}
+	return strconv.FormatInt(s, 10) + "B"
+}
+
+// Bytes rounds n for display: "1.5 MiB".
+func Bytes(n int64) string {
+	for i, name := range []string{"TiB", "GiB", "MiB", "KiB"} {
+		if unit := int64(1) << (40 - 10*i); n >= unit {
+			text := strconv.FormatFloat(float64(n)/float64(unit), 'f', 1, 64)
+			return strings.TrimSuffix(text, ".0") + " " + name
+		}
+	}
+	return strconv.FormatInt(n, 10) + " B"
+}
+
+// ParseDays parses a duration of at least a second, such as "12h" or "7d". It returns 0 for "".
+func ParseDays(text string) (time.Duration, bool) {
+	if text == "" {
+		return 0, true
+	}
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		if n, err := strconv.ParseUint(days, 10, 16); err == nil && n > 0 {
+			return time.Duration(n) * 24 * time.Hour, true
+		}
+	}
+	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
+		return d, true
+	}
+	return 0, false
+}
+
+// Uptime formats seconds with the two largest units: "3d 2h", "12m 5s".
+func Uptime(seconds int64) string {
+	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
+	switch {
+	case seconds >= day:
+		return fmt.Sprintf("%dd %dh", seconds/day, seconds%day/hour)
+	case seconds >= hour:
+		return fmt.Sprintf("%dh %dm", seconds/hour, seconds%hour/minute)
+	case seconds >= minute:
+		return fmt.Sprintf("%dm %ds", seconds/minute, seconds%minute)
+	}
+	return fmt.Sprintf("%ds", seconds)
+}
