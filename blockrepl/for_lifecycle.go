@@ -35,6 +35,16 @@ func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
 // servers and the policy if o omits them. force skips the free-space check. After an error the volume is
 // removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
+	return s.newVolume(ctx, o, force, s.lifecycle.Create)
+}
+
+// PlanVolume is the dry run of CreateVolume. A later call may choose other servers.
+func (s *Server) PlanVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
+	return s.newVolume(ctx, o, force, s.lifecycle.CheckCreate)
+}
+
+// newVolume validates and completes o, and passes the resulting entry to finish.
+func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, finish func(context.Context, datadir.Entry, bool) error) (VolumeOptions, error) {
 	o.UUID = record.VolumeID(draw16(s.opt.Rand))
 	if err := s.lifecycle.Free(o.Name, record.VolumeID{}); err != nil {
 		return o, err
@@ -58,7 +68,7 @@ func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) 
 	o = s.opt.withDefaults([]VolumeOptions{o})[0]
 	e := s.entryOf(&o)
 	e.Placement = o.Placement
-	return o, s.lifecycle.Create(ctx, e, force)
+	return o, finish(ctx, e, force)
 }
 
 // RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can

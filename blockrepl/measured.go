@@ -1,10 +1,14 @@
 package blockrepl
 
 import (
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,6 +31,23 @@ func (v *Volume) Traffic() (read, written, resynced uint64) {
 // Requests returns the number of completed reads and changes of local clients.
 func (v *Volume) Requests() (reads, writes uint64) {
 	return v.times.reads.Load(), v.times.writes.Load()
+}
+
+// Space returns the disk space of the local copy, or nil if there is none or it cannot be measured.
+func (v *Volume) Space() *client.SpaceStatus {
+	size, err := v.ImageSize()
+	if err != nil {
+		return nil
+	}
+	used, dir := size, v.s.opt.DataDir
+	if st, err := os.Stat(v.opt.Image); err == nil && st.Mode().IsRegular() {
+		used, dir = max(0, size-image.RoomOf(v.opt.Image, size).Left), filepath.Dir(v.opt.Image)
+	}
+	free, err := v.s.opt.Files.Free(dir)
+	if err != nil {
+		return nil
+	}
+	return &client.SpaceStatus{UsedBytes: used, FreeBytes: free}
 }
 
 // Usage is the resource usage of all volumes of a server.

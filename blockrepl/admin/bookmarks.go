@@ -45,6 +45,17 @@ func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookm
 	case !q.Remove && old != "":
 		return out, fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
 	}
+	if q.DryRun {
+		view, err := d.servingView(ctx, v)
+		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: view.Size, LeftSeconds: q.KeepSeconds}
+		for _, s := range view.Config.InSync {
+			b.Servers = append(b.Servers, s.ID.String())
+		}
+		if q.Remove {
+			b = list.Bookmarks[there]
+		}
+		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
+	}
 	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove}
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: order} }); err != nil {
 		return out, err

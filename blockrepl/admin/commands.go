@@ -157,6 +157,9 @@ func (d *Door) resize(ctx context.Context, v *blockrepl.Volume, q client.ResizeR
 	if err := blockrepl.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", blockrepl.ErrBadRequest, err)
 	}
+	if q.DryRun {
+		return d.planResize(ctx, v, q)
+	}
 	warning, err := mayResize(ctx, v, q.SizeBytes, q.Force)
 	if err != nil {
 		return out, err

@@ -89,6 +89,7 @@ func New(s *blockrepl.Server, o Options) *Door {
 	d.query("journal/verify", journalVerify)
 	page := web.New(d)
 	d.mux.Handle("GET /{$}", page)
+	d.mux.Handle("POST /{$}", page)
 	d.mux.Handle("GET "+web.Path, page)
 	d.volumeCommands()
 	d.serverCommands()
@@ -145,7 +146,7 @@ func command[Request, Report any](d *Door, what string, do func(context.Context,
 		}
 		if p, ok := any(report).(client.PromoteReport); ok && !p.Allowed {
 			log.Warn("command refused", "command", what, "err", p.Reason)
-		} else if !ok || p.Epoch != "" { // otherwise it was a dry run
+		} else if !isDryRun(body) {
 			log.Info("command done", "command", what)
 		}
 		answer(w, report)

@@ -27,6 +27,9 @@ func (d *Door) status(w http.ResponseWriter, r *http.Request) {
 	case q.Has("volume"):
 		st := d.about()
 		if v, ok := d.Volume(r.Context(), q.Get("volume")); ok {
+			if local := d.server.Volume(v.Name); local != nil && q.Has("space") && v.State != client.StateFailed { // its disk may hang
+				v.Space = local.Space()
+			}
 			st.Volumes = append(st.Volumes, v)
 		}
 		answer(w, st)

@@ -113,13 +113,16 @@ func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) 
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
 	}
-	if err == nil {
+	if err == nil && q.DryRun {
+		o, err = d.server.PlanVolume(ctx, o, q.Force)
+		o.UUID = record.VolumeID{}
+	} else if err == nil {
 		o, err = d.server.CreateVolume(ctx, o, q.Force)
 	}
 	if err != nil {
 		return out, err
 	}
-	if q.HistorySeconds != 0 {
+	if q.HistorySeconds != 0 && !q.DryRun {
 		if err := d.beginHistory(ctx, name, o.Servers[0], q.HistorySeconds); err != nil {
 			return out, fmt.Errorf("volume %s is created, but keeps no history: %w; try again: blockrepl set %s history=%v", name, err, name, time.Duration(q.HistorySeconds)*time.Second)
 		}
@@ -282,7 +285,8 @@ func (d *Door) volumeList(ctx context.Context) client.VolumeList {
 			InSync: []string{}, Members: names(u.State.MemberIDs())})
 	}
 	for _, e := range d.server.Lifecycle().Removed() {
-		list.Removed = append(list.Removed, client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds())})
+		list.Removed = append(list.Removed, client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()),
+			Servers: []string{d.server.ID().String()}})
 	}
 	sortVolumes(&list)
 	return list
@@ -339,17 +343,20 @@ func (d *Door) addOthers(ctx context.Context, list *client.VolumeList) {
 			}
 		}
 	}
+	keepers := map[string][]string{}
 	for _, v := range list.Removed {
-		removed[v.UUID] = true
+		removed[v.UUID], keepers[v.UUID] = true, v.Servers
 	}
 	for _, l := range theirs {
 		for _, v := range l.Removed {
+			keepers[v.UUID] = append(keepers[v.UUID], v.Servers...)
 			if !removed[v.UUID] {
 				removed[v.UUID], list.Removed = true, append(list.Removed, v)
 			}
 		}
 	}
 	for i := range list.Removed {
+		list.Removed[i].Servers = keepers[list.Removed[i].UUID]
 		list.Removed[i].Copy = living[list.Removed[i].UUID]
 	}
 	sortVolumes(list)

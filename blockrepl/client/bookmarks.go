@@ -41,6 +41,8 @@ type BookmarkRequest struct {
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
 	Remove      bool  `json:"remove,omitempty"` // remove the bookmark instead of taking it
+	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // BookmarkReport is the response to a BookmarkRequest.

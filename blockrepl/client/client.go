@@ -49,6 +49,11 @@ func New(addr Addr) *Client {
 	return &Client{addr: addr, http: &http.Client{Transport: &http.Transport{DialContext: dial}}}
 }
 
+// NewWithTransport returns a Client that sends its requests through t. addr only names the server in errors.
+func NewWithTransport(addr Addr, t http.RoundTripper) *Client {
+	return &Client{addr: addr, http: &http.Client{Transport: t}}
+}
+
 // Addr returns the server's address.
 func (c *Client) Addr() Addr { return c.addr }
 
@@ -155,6 +160,9 @@ func refusal(resp *http.Response) error {
 	if err := json.Unmarshal(text, e); err != nil || e.Text == "" {
 		return &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
 			Next: "is that a server's address for commands? at its `metrics` there are none"}
+	}
+	if e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "dry_run"`) {
+		return &CommandError{Text: "a server runs an older version, which has no dry run for this command; nothing was changed", Next: "upgrade it first", Code: CodeRefused}
 	}
 	return e
 }

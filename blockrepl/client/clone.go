@@ -25,6 +25,8 @@ type CloneRequest struct {
 	Force     bool     `json:"force,omitempty"` // skip the free-space check
 	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
+	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // CloneReport describes a clone.

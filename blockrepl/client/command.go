@@ -97,6 +97,8 @@ type ResizeRequest struct {
 	SizeBytes int64 `json:"size_bytes"`
 	// Force proceeds even if a server lacks the disk space for the full size, or is unreachable.
 	Force bool `json:"force"`
+	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // SetRequest is the body of POST /v1/volumes/{name}/set, handled by the master. Zero fields leave their

@@ -76,6 +76,8 @@ type VolumeStatus struct {
 	Shared       bool           `json:"shared"`
 	Holder       string         `json:"holder"`
 	JournalBytes int64          `json:"journal_bytes"`
+	// Space is set only for GET /v1/status?volume=NAME&space, and only on a server with a copy.
+	Space *SpaceStatus `json:"space,omitempty"`
 	// History is how far back this server's history reaches, or nil if it is disabled.
 	History *HistoryStatus `json:"history,omitempty"`
 	// Waits is how long writes waited for this server's own journal; nil unless it is the
@@ -98,6 +100,12 @@ type VolumeStatus struct {
 
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
 	Move      *CopyMove  `json:"move,omitempty"`      // the replacement of a member that is due or under way
+}
+
+// SpaceStatus is the disk space of one copy of a volume.
+type SpaceStatus struct {
+	UsedBytes int64 `json:"used_bytes"` // allocated to the image; the volume's size for a device
+	FreeBytes int64 `json:"free_bytes"` // in the image's file system; for a device, in that of the journal
 }
 
 // MemberStatus is one server of a volume.

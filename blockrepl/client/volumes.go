@@ -29,6 +29,8 @@ type CreateRequest struct {
 	Apart  string   `json:"apart,omitempty"`
 	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
+	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // CreateReport describes the new volume, which is ready for use.
@@ -125,6 +127,8 @@ type KeptVolume struct {
 	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
 	// Copy marks a former member's leftover copy of a volume that still exists. It cannot be restored.
 	Copy bool `json:"copy,omitempty"`
+	// Servers keep its data. Servers of older versions are missing.
+	Servers []string `json:"servers,omitempty"`
 }
 
 // Volumes lists the volumes.

@@ -39,6 +39,12 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 	return err
 }
 
+// CheckCreate asks all servers of a new volume whether they could add it.
+func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
+	_, err := l.askAll(ctx, serversOf(&e), Request{Do: partCheck, Entry: e, Force: force})
+	return err
+}
+
 // usable returns the servers that must be serving a new volume when the command returns: the master and the
 // server that received the command.
 func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {

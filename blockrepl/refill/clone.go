@@ -41,7 +41,7 @@ const (
 // older version. This server need not have either volume.
 func (s *Service) Clone(ctx context.Context, source string, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (r client.CloneReport, err error) {
 	self := s.server.ID().String()
-	if err := s.post(ctx, self, source, "clone", q, &r); err != nil { // served by CreatePartial
+	if err := s.post(ctx, self, source, "clone", q, &r); err != nil || q.DryRun { // served by CreatePartial
 		return r, err
 	}
 	if err = s.copyAll(ctx, &r, func(w client.WorkStatus) { progress(r, w) }); err == nil {
@@ -71,6 +71,9 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 	r = client.CloneReport{Volume: q.To, Source: v.Name(), Partial: q.To + client.PartialSuffix}
 	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
 		return r, fmt.Errorf("%w: name %q: %w; while it is copied, it is called %q", blockrepl.ErrBadRequest, q.To, blockrepl.ErrName, r.Partial)
+	}
+	if q.DryRun {
+		defer func() { r.Partial = "" }() // a client would begin to copy into it
 	}
 	back, err := v.LookBack(ctx, q.At)
 	if err != nil {
@@ -114,7 +117,11 @@ func (s *Service) CreatePartial(ctx context.Context, v *blockrepl.Volume, q *cli
 	}
 	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
 	o.Image = filepath.Base(datadir.ImageFile("", q.To)) // the rename does not move the file
-	o, err = s.server.CreateVolume(ctx, o, q.Force)
+	create := s.server.CreateVolume
+	if q.DryRun {
+		create = s.server.PlanVolume
+	}
+	o, err = create(ctx, o, q.Force)
 	for _, id := range slices.Concat(o.Servers, o.Async) {
 		r.Servers = append(r.Servers, id.String())
 	}

@@ -37,6 +37,10 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 	}, more...)
 }
 
+func dryRunFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "run the checks and print the outcome, but change nothing"}
+}
+
 func jsonFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "json", Usage: "print JSON for machines; its shape is stable"}
 }

@@ -46,6 +46,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "keep", Usage: "remove it after `TIME`, such as 12h or 7d; without it, it stays until it is removed"},
+			dryRunFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"},
 		),
 		Action: func(c *cli.Context) error {
@@ -86,13 +87,19 @@ func takeBookmark(c *cli.Context, a *client.Client) error {
 }
 
 func changeBookmark(c *cli.Context, a *client.Client, volume string, q client.BookmarkRequest) error {
+	q.DryRun = c.Bool("dry-run")
 	var r client.BookmarkReport
 	return command(c, a.Bookmark, volume, q, &r, func(w io.Writer) {
-		if q.Remove {
+		switch {
+		case q.DryRun && q.Remove:
+			fmt.Fprintf(w, "bookmark %s of %s would be removed\n", q.Name, volume)
+		case q.DryRun:
+			fmt.Fprintf(w, "bookmark %s of %s would be taken on %s\n", q.Name, volume, strings.Join(r.Bookmark.Servers, " "))
+		case q.Remove:
 			fmt.Fprintf(w, "bookmark %s of %s is removed\n", q.Name, volume)
-			return
+		default:
+			fmt.Fprintf(w, "bookmark %s of %s is taken; to look at it, on a client: %s --at %s --writable\n", q.Name, volume, attachHere(c, volume), q.Name)
 		}
-		fmt.Fprintf(w, "bookmark %s of %s is taken; to look at it, on a client: %s --at %s --writable\n", q.Name, volume, attachHere(c, volume), q.Name)
 	})
 }
 

@@ -14,7 +14,7 @@ func resizeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "resize",
 		Usage:     "make a volume larger",
-		UsageText: "blockrepl resize VOLUME SIZE [--admin ADDR] [--force]",
+		UsageText: "blockrepl resize VOLUME SIZE [--admin ADDR] [--dry-run] [--force]",
 		Description: `Gives VOLUME a new SIZE, such as 2GiB, on all its servers. Devices of "blockrepl attach"
 grow within seconds, mounted or not; other clients must attach again. Then grow the file
 system (resize2fs, xfs_growfs).
@@ -31,6 +31,7 @@ EXIT STATUS:
    0 done   1 an error   2 not a size   3 refused, the message may name the flag
    6 the server does not answer`,
 		Flags: append(adminFlags(),
+			dryRunFlag(),
 			&cli.BoolFlag{Name: "force", Usage: "go on although a file system lacks space, or a server does not answer"}),
 		Action: resize,
 	}
@@ -53,7 +54,14 @@ func resize(c *cli.Context) error {
 		return err
 	}
 	var r client.ResizeReport
-	return command(c, a.Resize, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force")}, &r, func(w io.Writer) {
+	return command(c, a.Resize, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+		if c.Bool("dry-run") {
+			fmt.Fprintf(w, "%s would have %s\n", v.Name, v.Size)
+			if r.Warning != "" {
+				fmt.Fprintln(w, "warning:", r.Warning)
+			}
+			return
+		}
 		fmt.Fprintf(w, "%s has %s now; devices of `blockrepl attach` grow within seconds, other clients must attach again\n", v.Name, v.Size)
 		if r.Warning != "" {
 			fmt.Fprintln(w, "warning: it was resized although", r.Warning)

@@ -37,6 +37,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "witness", Usage: "beside --servers: these `IDS` vote and hold no data"},
 			&cli.StringFlag{Name: "async", Usage: "beside --servers: a copy on these `IDS`, too, for which no write waits"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h, or off (default: as VOLUME)"},
+			dryRunFlag(),
 			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has less free space than its size"},
 		), 7*24*time.Hour),
 		Action: volumeClone,
@@ -51,7 +52,7 @@ func volumeClone(c *cli.Context) error {
 	if !ok || at == "" {
 		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a bookmark: blockrepl bookmark %s NAME", c.Args().First(), volume)
 	}
-	q := client.CloneRequest{At: momentHere(at), To: c.Args().Get(1), Force: c.Bool("force"),
+	q := client.CloneRequest{At: momentHere(at), To: c.Args().Get(1), Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async"))}
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
@@ -81,6 +82,11 @@ func volumeClone(c *cli.Context) error {
 	}
 	var r client.CloneReport
 	err = command(c, clone, volume, q, &r, func(w io.Writer) {
+		if q.DryRun {
+			fmt.Fprintf(w, "%s would hold what %s held at %s, with copies on %s\n", r.Volume, r.Source,
+				r.Bookmark.Time.Local().Format(time.DateTime), strings.Join(r.Servers, " "))
+			return
+		}
 		fmt.Fprintf(w, "%s holds what %s held at %s, with copies on %s; %s\n", r.Volume, r.Source,
 			r.Bookmark.Time.Local().Format(time.DateTime), strings.Join(r.Servers, " "), toUse(c, r.Volume, r.Servers...))
 	})

@@ -52,6 +52,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
 			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory)"},
+			dryRunFlag(),
 			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has too little free space for its full size"},
 		),
 		Action: volumeCreate,
@@ -91,7 +92,7 @@ func volumeCreate(c *cli.Context) error {
 	}
 	q := client.CreateRequest{
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async")),
-		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: c.Bool("force"),
+		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
 	}
 	if err := placementFlags(c, &q); err != nil {
 		return term.Usagef("volume create: %w", err)
@@ -101,6 +102,10 @@ func volumeCreate(c *cli.Context) error {
 		on := strings.Join(slices.Concat(r.Servers, r.Async), " ")
 		if len(q.Witnesses) == 0 && len(r.Witnesses) > 0 {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")
+		}
+		if q.DryRun {
+			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, term.HumanBytes(int64(v.Size)), on)
+			return
 		}
 		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, term.HumanBytes(int64(v.Size)), on, toUse(c, r.Volume, r.Servers...))
 	})
