@@ -16,8 +16,8 @@ import (
 // mediaType is the content type of commands and responses.
 const mediaType = "application/json"
 
-// NewServer returns the HTTP server for commands. It keeps a web page from sending commands through a browser
-// on this host, whether by posting to 127.0.0.1 or by DNS rebinding.
+// NewServer returns the HTTP server for commands. It keeps foreign web pages from sending commands through a
+// browser on this host, whether by posting to 127.0.0.1 or by DNS rebinding.
 func NewServer(h http.Handler) *http.Server {
 	return newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		refused := func(status int, text, next string) {
@@ -26,6 +26,8 @@ func NewServer(h http.Handler) *http.Server {
 		switch {
 		case !directHost(r.Host):
 			refused(http.StatusForbidden, "host "+r.Host+": ask by address", "use --admin with an IP address or a unix socket")
+		case r.URL.Path == "/" || r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, web.Path):
+			h.ServeHTTP(w, web.Authorize(r)) // package web checks the origin and size of its forms
 		case r.Method != http.MethodGet && r.Header.Get("Origin") != "":
 			refused(http.StatusForbidden, "commands from web pages are not accepted", "use the blockrepl command")
 		case r.Method == http.MethodPost && !strings.HasPrefix(r.Header.Get("Content-Type"), mediaType):

@@ -3,6 +3,7 @@ package web
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -23,20 +24,23 @@ const (
 
 // watch polls the cluster on behalf of all browsers, on demand and at most once per pollEvery.
 type watch struct {
-	source Source
-	events *client.EventReader
-	turn   chan struct{} // a cancellable lock; its token guards the fields below
-	now    view
-	recent []client.StateChange // the newest last
-	shown  []client.StateChange // the events on the page
+	source   Source
+	events   *client.EventReader
+	outdated atomic.Bool   // a command has changed the cluster since the last poll began
+	turn     chan struct{} // a cancellable lock; its token guards the fields below
+	now      view
+	recent   []client.StateChange // the newest last
+	shown    []client.StateChange // the events on the page
 }
 
-// view is the cluster at one moment.
+// view is the cluster at one moment. It is shared, and never changed.
 type view struct {
-	at      time.Time
-	status  client.ClusterStatus
-	picture *picture
-	points  []point // the newest last; never changed, only replaced
+	at            time.Time
+	status        client.ClusterStatus
+	rates         map[string]client.Rate
+	servers       map[string]*client.ServerStatus
+	recent, shown []client.StateChange // as in watch
+	points        []point              // the newest last; never changed, only replaced
 }
 
 // point is one sample of the charts. Unknown values are null.
@@ -74,7 +78,7 @@ func (w *watch) look(ctx context.Context, last time.Time) (view, error) {
 	case <-ctx.Done():
 		return view{}, ctx.Err()
 	}
-	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) {
+	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) && !w.outdated.Load() {
 		return w.now, nil
 	}
 	w.poll(ctx)
@@ -83,6 +87,7 @@ func (w *watch) look(ctx context.Context, last time.Time) (view, error) {
 
 // poll takes a new view of the cluster.
 func (w *watch) poll(ctx context.Context) {
+	outdated := w.outdated.Swap(false)
 	status := w.source.Survey(ctx, "")
 	list, _, err := w.events.Next(ctx)
 	if err == nil && len(list) > 0 { // after an error the next poll fetches them
@@ -91,16 +96,30 @@ func (w *watch) poll(ctx context.Context) {
 		w.shown = newest(w.recent)
 	}
 	if ctx.Err() != nil {
+		w.outdated.CompareAndSwap(false, outdated)
 		return // a cancelled survey is incomplete
 	}
+	status.Servers = slices.SortedFunc(slices.Values(status.Servers), func(a, b client.ServerStatus) int { return client.ByNumber(a.Server, b.Server) })
 	at := time.Now()
 	var rates map[string]client.Rate
 	if took := at.Sub(w.now.at); took < 5*pollEvery { // otherwise the rate would average over a gap in polling
 		rates = status.RatesSince(&w.now.status, took)
 	}
-	points := append(slices.Clone(w.now.points), measure(at, &status, rates))
+	points := w.now.points
+	if at.Unix() != w.now.at.Unix() { // a command causes an early poll
+		points = append(slices.Clone(points), measure(at, &status, rates))
+	}
 	points = points[max(0, len(points)-pointsMax):]
-	w.now = view{at: at, status: status, picture: draw(&status, rates, w.shown), points: points}
+	w.now = view{at: at, status: status, rates: rates, servers: map[string]*client.ServerStatus{}, recent: w.recent, shown: w.shown, points: points}
+	for i := range status.Servers {
+		w.now.servers[status.Servers[i].Server] = &status.Servers[i]
+	}
+}
+
+// away reports whether a server of the cluster is not known to run.
+func (v *view) away(server string) bool {
+	s := v.servers[server]
+	return s != nil && !s.Runs()
 }
 
 // newest returns the events to show, newest first.

@@ -1,9 +1,21 @@
-// Package web shows the cluster in a browser, on a read-only page that updates itself.
+// Package web shows the cluster in a browser, on pages that update themselves, and runs commands from forms.
 //
-//	web.go      the handler, and its security headers
-//	watch.go    polling shared by all browsers, and the chart history
-//	picture.go  the data on the page, problems first
-//	assets/     the page, its style and script; uPlot draws the charts
+//	web.go       the handler, its routes and security headers
+//	access.go    which requests may run commands
+//	api.go       the admin client, connected to the server's own handler
+//	watch.go     polling shared by all browsers, and the chart history
+//	detail.go    polling for the page of one volume or server
+//	cluster.go   the front page and the page of a server
+//	trouble.go   problems, one entry per cause
+//	table.go     the table of volumes: filtered, sorted, folded, paged
+//	volume.go    the page of a volume, with its timeline
+//	form.go      the forms
+//	plan.go      from a form to a dry run, a command line and a request
+//	job.go       previewed commands: confirmation, progress, result
+//	format.go    template functions
+//	assets/      templates, style and script; uPlot draws the charts
+//
+// All pages have the path / and differ in their query, so relative links also work below a proxy's prefix.
 //
 // Names of servers, volumes and clients are untrusted input. html/template escapes them, and the script
 // inserts only HTML that it rendered.
@@ -20,13 +32,16 @@ import (
 	"html/template"
 	"io/fs"
 	"net/http"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Source provides the page's data.
+// Source is a server's admin API. Survey and Events bypass JSON, because their results are large.
 type Source interface {
+	http.Handler
 	Survey(ctx context.Context, detail string) client.ClusterStatus
 	Events(ctx context.Context, q client.EventQuery) (client.EventLog, error)
 }
@@ -42,26 +57,33 @@ const (
 
 // headers keep a browser from running, loading or showing anything that is not ours.
 var headers = map[string]string{
-	"Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-	"X-Content-Type-Options":  "nosniff",
-	"Referrer-Policy":         "no-referrer",
-	"Cache-Control":           "no-cache",
+	"Content-Security-Policy":      "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+	"X-Content-Type-Options":       "nosniff",
+	"Referrer-Policy":              "same-origin", // with no-referrer, forms would send "Origin: null"
+	"X-Frame-Options":              "DENY",
+	"Cross-Origin-Resource-Policy": "same-origin",
+	"Cache-Control":                "no-cache",
 }
 
 //go:embed assets
 var assets embed.FS
 
-var page = template.Must(template.New("").Funcs(funcs).ParseFS(assets, "assets/*.html"))
+// templates are parsed on first use, which spares every command of the program that time.
+var templates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("").Funcs(funcs).ParseFS(assets, "assets/*.html"))
+})
 
-// New serves the page at /, and the rest of it below Path.
+// New serves the pages at /, and their assets and updates below Path. They are read-only unless the request
+// has passed through [Authorize].
 func New(s Source) http.Handler {
-	p := &pages{watch: newWatch(s), watchers: make(chan struct{}, watchersMax)}
+	p := &pages{api: api{s}, watch: newWatch(s), watchers: make(chan struct{}, watchersMax)}
 	files, err := fs.Sub(assets, "assets")
 	if err != nil {
 		panic(err) // the name is a constant
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", p.page)
+	mux.HandleFunc("POST /{$}", p.post)
 	mux.HandleFunc("GET "+Path+"news", p.news)
 	for _, name := range []string{"page.css", "page.js", "uplot.css", "uplot.js"} {
 		mux.Handle("GET "+Path+name, file(files, name))
@@ -75,23 +97,110 @@ func New(s Source) http.Handler {
 }
 
 type pages struct {
+	api      api
 	watch    *watch
+	details  details
+	jobs     jobs
 	watchers chan struct{}
 }
 
-// page renders the current state in full, so that it works without scripts.
-func (p *pages) page(w http.ResponseWriter, r *http.Request) {
-	now, err := p.watch.look(r.Context(), time.Time{})
-	if err != nil {
-		return // the browser has gone
-	}
+// frame is the data for a page's template.
+type frame struct {
+	Title           string
+	Cluster, Server string
+	Operator        bool   // the page offers commands
+	Live            bool   // the script keeps it up to date
+	Template        string // of the main part
+	Page            any    // data of the main part
+	status          int
+}
+
+func newFrame(r *http.Request, now *view, name, title string, page any) *frame {
+	return &frame{Title: title, Cluster: now.status.Cluster, Server: now.status.Server, Operator: authorized(r),
+		Template: name, Page: page, status: http.StatusOK}
+}
+
+// failure returns an error page.
+func failure(r *http.Request, now *view, status int, text string) *frame {
+	f := newFrame(r, now, "failure", http.StatusText(status), text)
+	f.status = status
+	return f
+}
+
+// Main renders the part of the page that updates replace.
+func (f *frame) Main() (template.HTML, error) {
+	var b strings.Builder
+	err := templates().ExecuteTemplate(&b, f.Template, f)
+	return template.HTML(b.String()), err
+}
+
+func (f *frame) send(w http.ResponseWriter) {
 	var b bytes.Buffer
-	if err := page.ExecuteTemplate(&b, "page.html", now.picture); err != nil {
+	if err := templates().ExecuteTemplate(&b, "page.html", f); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_, _ = w.Write(b.Bytes()) // an error means that the browser has gone, here and below
+	w.WriteHeader(f.status)
+	_, _ = w.Write(b.Bytes()) // an error means that the browser has gone
+}
+
+// page renders the current state in full, so that it works without scripts.
+func (p *pages) page(w http.ResponseWriter, r *http.Request) {
+	if now, err := p.watch.look(r.Context(), time.Time{}); err == nil {
+		p.show(r, &now).send(w)
+	}
+}
+
+// show returns the page that the query selects. It never changes anything.
+func (p *pages) show(r *http.Request, now *view) (f *frame) {
+	switch q := r.URL.Query(); {
+	case (q.Has("do") || q.Has("job")) && !authorized(r):
+		return failure(r, now, http.StatusForbidden, readOnly)
+	case q.Has("job"):
+		return p.showJob(r, now, "")
+	case q.Has("do"):
+		return showForm(r, now, q, nil)
+	case q.Has("volume"):
+		f = p.showVolume(r, now, q.Get("volume"))
+	case q.Has("server"):
+		f = p.showServer(r, now, q.Get("server"))
+	default:
+		f = showCluster(r, now)
+	}
+	f.Live = true
+	return f
+}
+
+// formMax bounds the body of a form, in bytes.
+const formMax = 8 << 10
+
+// post previews or confirms a command.
+func (p *pages) post(w http.ResponseWriter, r *http.Request) {
+	if why := refusePost(r); why != "" {
+		http.Error(w, why, http.StatusForbidden)
+		return
+	}
+	r.Body = http.MaxBytesReader(w, r.Body, formMax)
+	if err := r.ParseForm(); err != nil {
+		http.Error(w, "read the form: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	now, err := p.watch.look(r.Context(), time.Time{})
+	if err != nil {
+		return // the browser has gone
+	}
+	step := p.preview
+	if r.URL.Query().Has("job") {
+		step = p.confirm
+	}
+	id, refusal := step(r, &now)
+	if refusal != nil {
+		refusal.send(w)
+		return
+	}
+	w.Header().Set("Location", "?job="+id) // http.Redirect would make it absolute
+	w.WriteHeader(http.StatusSeeOther)
 }
 
 // update is one server-sent event.
@@ -101,7 +210,7 @@ type update struct {
 	Points []point `json:"points"` // new ones; at first all that are kept
 }
 
-// news streams an update after each poll until the browser disconnects.
+// news streams the page that the query selects after each poll, until the browser disconnects.
 func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 	select {
 	case p.watchers <- struct{}{}:
@@ -117,12 +226,13 @@ func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		u := update{Title: now.picture.Title(), Points: now.since(last)}
-		var b bytes.Buffer
-		if err := page.ExecuteTemplate(&b, "main", now.picture); err != nil {
+		f := p.show(r, &now)
+		html, err := f.Main()
+		if err != nil {
 			return
 		}
-		u.HTML, last = b.String(), now.at
+		u := update{HTML: string(html), Title: f.Title, Points: now.since(last)}
+		last = now.at
 		text, err := json.Marshal(u)
 		if err != nil {
 			return

@@ -23,6 +23,7 @@
 //	BLOCKREPL_KERNEL=old   run that of Debian's stable release in place of the newest
 //	BLOCKREPL_CAMPAIGN=1   also test what needs more programs and minutes (`make kernel`)
 //	BLOCKREPL_FAILOVERS=N  measure how long a program waits when its master fails, N times each way
+//	BLOCKREPL_PICTURES=DIR save screenshots of the web pages there
 //	BLOCKREPL_SEED=N       the seed of random tests
 //	CI=true                a test that lacks root or a program fails instead of being skipped
 //

@@ -16,7 +16,8 @@ function sync(old, next) {
       old.replaceChild(node, have);
     } else if (node.nodeType !== Node.ELEMENT_NODE) {
       if (have.data !== node.data) have.data = node.data;
-    } else {
+    } else if (node.nodeName !== "OUTPUT") { // showMoment owns that
+      if (node.nodeName === "DETAILS") node.open = have.open;
       for (const { name } of [...have.attributes]) if (!node.hasAttribute(name)) have.removeAttribute(name);
       for (const { name, value } of node.attributes) if (have.getAttribute(name) !== value) have.setAttribute(name, value);
       sync(have, node);
@@ -45,6 +46,30 @@ function copy(text, button) {
 
 main.addEventListener("click", (e) => {
   if (e.target.matches("button.copy")) copy(e.target.previousElementSibling.textContent, e.target);
+  const axis = e.target.closest("#timeline svg");
+  if (axis && !e.target.closest("a")) {
+    const slider = axis.nextElementSibling, box = axis.getBoundingClientRect();
+    slider.value = Number(slider.min) + (slider.max - slider.min) * (e.clientX - box.left) / box.width;
+    showMoment();
+  }
+});
+
+// showMoment displays the time that the timeline's slider points at.
+function showMoment() {
+  const slider = main.querySelector("#timeline [type=range]");
+  if (!slider) return;
+  const output = slider.form.querySelector("output");
+  output.ariaLive = "off"; // the slider announces its own value
+  output.value = slider.ariaValueText = new Date(1000 * slider.value).toLocaleString();
+}
+main.addEventListener("input", showMoment);
+
+// A typed time without a zone is the browser's. Empty filters stay out of the address.
+main.addEventListener("formdata", ({ formData }) => {
+  const typed = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d?)(:[\d:.]+))?$/.exec(formData.get("at")?.trim() ?? "");
+  const at = typed && new Date(`${typed[1]}T${(typed[2] ?? "").padStart(2, "0")}${typed[3] ?? ":00"}`);
+  if (at && !isNaN(at)) formData.set("at", at.toISOString());
+  for (const [name, value] of [...formData]) if (value === "") formData.delete(name);
 });
 
 const short = (u, values) => values.map((v) => v === null ? "" : v >= 1e9 ? v / 1e9 + "G" : v >= 1e6 ? v / 1e6 + "M" : v >= 1e3 ? v / 1e3 + "k" : String(v));
@@ -53,11 +78,13 @@ const charts = [
   { id: "bytes", lines: { written: "written", read: "read" } },
   { id: "wait", lines: { wait: "median", wait99: "p99" } },
 ];
+const hasCharts = document.getElementById("charts") !== null;
 const pointsMax = 450;
 let points = [];
 
-// draw makes the charts anew, for their width and colours.
+// draw rebuilds the charts for the current width and colours.
 function draw() {
+  if (!hasCharts) return;
   const style = getComputedStyle(document.documentElement);
   // A colour of light-dark() is known only where something is painted with it.
   const colour = (name) => {
@@ -85,14 +112,20 @@ function draw() {
 
 const data = (c) => [points.map((p) => p.at), ...Object.keys(c.lines).map((key) => points.map((p) => p[key]))];
 
+// watch subscribes to updates. A browser opens only six connections to a server, so hidden tabs release theirs,
+// except for the plain front page, whose title shows the cluster's health.
+let news;
 function watch() {
-  const news = new EventSource("web/news");
+  news?.close();
+  if (!("live" in document.body.dataset) || document.hidden && location.search) return;
+  news = new EventSource("web/news" + location.search);
   news.onmessage = (e) => {
     const update = JSON.parse(e.data);
     const next = document.createElement("template");
     next.innerHTML = update.html; // escaped by the server
     local(next.content);
     sync(main, next.content);
+    showMoment();
     document.title = update.title;
     stale.hidden = true;
     const last = points.length ? points[points.length - 1].at : 0;
@@ -109,5 +142,8 @@ function watch() {
 let resized;
 addEventListener("resize", () => { clearTimeout(resized); resized = setTimeout(draw, 200); });
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
+if (location.search) document.addEventListener("visibilitychange", watch);
+addEventListener("pagehide", () => news?.close());
+addEventListener("pageshow", watch);
 local(main);
-watch();
+showMoment();

@@ -1,0 +1,151 @@
+package web
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// listing is the part that the front page and the page of a server share.
+type listing struct {
+	Troubles     []*trouble
+	MoreTroubles int
+	Table        *table
+	Moves        []client.CopyMove
+	Events       []client.StateChange
+}
+
+// newListing describes servers and the volumes that the query selects.
+func newListing(r *http.Request, now *view, servers []client.ServerStatus) (l listing, err error) {
+	if l.Table, err = newTable(now, r.URL.Query()); err != nil {
+		return l, err
+	}
+	l.Troubles, l.MoreTroubles = troubles(servers, l.Table.groups)
+	for _, g := range l.Table.groups {
+		for _, v := range g.Volumes {
+			if v.Move != nil && v.Move.State == client.MoveRunning && len(l.Moves) < rowsMax {
+				l.Moves = append(l.Moves, *v.Move)
+			}
+		}
+	}
+	return l, nil
+}
+
+// Alarming is false if there are only notes on healthy volumes, such as a slow server.
+func (l *listing) Alarming() bool {
+	return slices.ContainsFunc(l.Troubles, func(t *trouble) bool { return t.Kind != client.StateHealthy })
+}
+
+// clusterPage is the front page. Its totals ignore the filter.
+type clusterPage struct {
+	listing
+	Well                 bool
+	Summary              string
+	Volumes, Clients     int
+	SizeBytes, FreeBytes int64
+	All, Servers         []client.ServerStatus // Servers omits the folded ones
+	Folded               int
+}
+
+func showCluster(r *http.Request, now *view) *frame {
+	s := &now.status
+	l, err := newListing(r, now, s.Servers)
+	if err != nil {
+		return failure(r, now, http.StatusBadRequest, err.Error())
+	}
+	l.Events = now.shown
+	p := &clusterPage{listing: l, Volumes: len(s.ClusterVolumes), All: s.Servers}
+	unhealthy, up := 0, 0
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		p.Clients, p.SizeBytes = p.Clients+v.Clients(), p.SizeBytes+v.SizeBytes
+		if v.State != client.StateHealthy {
+			unhealthy++
+		}
+	}
+	for _, v := range s.Servers {
+		if p.FreeBytes += v.FreeBytes; v.Runs() {
+			up++
+		}
+		if !v.Answers || v.Reason != "" || v.Draining || v.Server == l.Table.Query.Get("on") {
+			p.Servers = append(p.Servers, v)
+		}
+	}
+	if p.Folded = len(p.All) - len(p.Servers); p.Folded <= foldAbove || l.Table.Query.Get("servers") == "all" {
+		p.Servers, p.Folded = p.All, 0
+	}
+	state := "all healthy"
+	switch {
+	case p.Volumes == 0:
+		state = "none yet"
+	case unhealthy > 0:
+		state = fmt.Sprintf("%d not healthy", unhealthy)
+	}
+	p.Summary = fmt.Sprintf("%d of %s answer; %s, %s", up, count(len(p.All), "server"), count(p.Volumes, "volume"), state)
+	title := s.Cluster + ": healthy" // the browser's tab shows the health at a glance
+	if p.Well = unhealthy == 0 && !l.Alarming(); !p.Well {
+		title = fmt.Sprintf("(%d) %s: needs you", max(1, len(l.Troubles)), s.Cluster)
+	}
+	return newFrame(r, now, "cluster", title, p)
+}
+
+// serverPage is the page of one server.
+type serverPage struct {
+	listing
+	Status      *client.ServerStatus
+	Clients     int
+	SizeBytes   int64 // of its copies
+	LinksUp     int
+	BadLinks    []client.LinkStatus
+	Removed     []client.KeptVolume
+	Quarantines []quarantine
+	Missing     []string
+}
+
+// quarantine is a row of the table of quarantines.
+type quarantine struct {
+	Volume string
+	client.ServerQuarantine
+}
+
+func noServer(r *http.Request, now *view, id string) *frame {
+	return failure(r, now, http.StatusNotFound, fmt.Sprintf("The cluster has no server %q.", id))
+}
+
+func (p *pages) showServer(r *http.Request, now *view, id string) *frame {
+	s := now.servers[id]
+	if s == nil {
+		return noServer(r, now, id)
+	}
+	l, err := newListing(r, now, []client.ServerStatus{*s})
+	if err != nil {
+		return failure(r, now, http.StatusBadRequest, err.Error())
+	}
+	l.Events = newest(slices.DeleteFunc(slices.Clone(now.recent), func(e client.StateChange) bool {
+		return e.Server != id && e.Args["member"] != id && e.Args["master"] != id
+	}))
+	page := &serverPage{listing: l, Status: s}
+	page.BadLinks = slices.DeleteFunc(slices.Clone(s.Links), func(l client.LinkStatus) bool { return l.Up && l.Reason == "" })
+	slices.SortFunc(page.BadLinks, func(a, b client.LinkStatus) int { return client.ByNumber(a.Server, b.Server) })
+	page.LinksUp = len(s.Links) - len(page.BadLinks)
+	for i := range now.status.ClusterVolumes {
+		v := &now.status.ClusterVolumes[i]
+		for _, served := range v.Served {
+			if served.Server == id {
+				page.Clients, page.SizeBytes = page.Clients+served.Clients, page.SizeBytes+v.SizeBytes
+			}
+		}
+		for _, q := range v.Quarantines {
+			if q.Server == id {
+				page.Quarantines = append(page.Quarantines, quarantine{v.Name, q})
+			}
+		}
+	}
+	if s.Answers {
+		d := p.removed(r.Context(), now, id)
+		page.Removed, page.Missing = d.removed, d.missing
+	}
+	return newFrame(r, now, "server", "Server "+id, page)
+}

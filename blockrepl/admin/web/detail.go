@@ -1,0 +1,158 @@
+package web
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: the page of a volume or server. Does: asks the servers concerned for the facts that a survey
+// omits, once per poll for all browsers. Goes to: volume.go and cluster.go.
+
+const (
+	// detailWait bounds the wait for the servers. The page names those that are slower.
+	detailWait = 3 * time.Second
+	// detailsMax bounds the cache. The least recently used entry makes room.
+	detailsMax = 2 * watchersMax
+	// removedEvery is how often the removed copies are listed, which involves every server.
+	removedEvery = 30 * time.Second
+)
+
+// detail holds the servers' responses. It is shared, and never changed.
+type detail struct {
+	at        time.Time
+	members   map[string]*client.VolumeStatus
+	rates     map[connection]*client.Rate
+	bookmarks client.BookmarkList
+	events    []client.StateChange
+	removed   []client.KeptVolume
+	missing   []string // explains each failed request
+}
+
+// connection identifies a client's connection across polls.
+type connection struct {
+	server, addr string
+	since        int64
+}
+
+func connectionOf(server string, c *client.ClientStatus) connection {
+	return connection{server, c.Addr, c.Since.UnixNano()}
+}
+
+// details is a cache. The zero value is ready to use.
+type details struct {
+	mu   sync.Mutex
+	list []*cached // the most recently used last
+}
+
+type cached struct {
+	key  string
+	mu   sync.Mutex // held during a fetch, for at most detailWait
+	last detail
+}
+
+// get returns the detail for key, and calls fetch unless it has one that was begun at or after since.
+func (d *details) get(ctx context.Context, key string, since time.Time, fetch func(ctx context.Context, next, last *detail)) detail {
+	d.mu.Lock()
+	c := &cached{key: key}
+	if i := slices.IndexFunc(d.list, func(c *cached) bool { return c.key == key }); i >= 0 {
+		c = d.list[i]
+		d.list = slices.Delete(d.list, i, i+1)
+	}
+	d.list = append(d.list[max(0, len(d.list)+1-detailsMax):], c)
+	d.mu.Unlock()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last.at.Before(since) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), detailWait) // other browsers share the result
+		defer cancel()
+		next := detail{at: time.Now()}
+		fetch(ctx, &next, &c.last)
+		c.last = next
+	}
+	return c.last
+}
+
+// removed lists the removed volumes and copies of one server, or of all if server is "".
+func (p *pages) removed(ctx context.Context, now *view, server string) detail {
+	path, since := "/v1/volumes?here", now.at
+	if server == "" {
+		path, since = "/v1/volumes", now.at.Add(-removedEvery)
+	}
+	return p.details.get(ctx, "removed "+server, since, func(ctx context.Context, d, _ *detail) {
+		var list client.VolumeList
+		if err := p.api.get(ctx, server, path, &list); err != nil {
+			d.missing = []string{"Removed copies are missing: " + err.Error()}
+		}
+		d.removed = list.Removed
+	})
+}
+
+// volumeDetail asks the members of v, so this server needs no copy.
+func (p *pages) volumeDetail(ctx context.Context, now *view, v *client.ClusterVolume) detail {
+	return p.details.get(ctx, "volume "+v.Name, now.at, func(ctx context.Context, d, last *detail) {
+		type reply struct {
+			status client.Status
+			log    client.EventLog
+			err    error
+		}
+		replies := make([]reply, len(v.Roster))
+		var all sync.WaitGroup
+		for i, m := range v.Roster {
+			if r := &replies[i]; !now.away(m.Server) {
+				all.Go(func() {
+					if r.err = p.api.get(ctx, m.Server, "/v1/status?space&volume="+url.QueryEscape(v.Name), &r.status); r.err == nil {
+						r.log, r.err = p.api.at(m.Server).EventLog(ctx, client.EventQuery{Volume: v.Name})
+					}
+				})
+			}
+		}
+		var err error
+		if d.bookmarks, err = p.api.at(v.Server).Bookmarks(ctx, v.Name); err != nil {
+			d.missing = append(d.missing, "Bookmarks are missing: "+err.Error())
+		}
+		all.Wait()
+		var log client.EventLog
+		d.members = map[string]*client.VolumeStatus{}
+		for i, r := range replies {
+			if st := r.status.Volume(v.Name); st != nil {
+				d.members[v.Roster[i].Server] = st
+			}
+			if r.err != nil {
+				d.missing = append(d.missing, "Details of server "+v.Roster[i].Server+" are missing: "+r.err.Error())
+			}
+			log.Servers = append(log.Servers, r.log.Servers...)
+		}
+		fetched := func(context.Context, client.EventQuery) (client.EventLog, error) { return log, nil }
+		events, _, _ := client.NewEventReader(fetched, client.EventQuery{}).Next(ctx) // only drops duplicates
+		d.events, d.rates = newest(events), clientRates(last, d)
+	})
+}
+
+// clientRates returns the requests per second of each connection that both details have.
+func clientRates(last, next *detail) map[connection]*client.Rate {
+	took := next.at.Sub(last.at)
+	if took <= 0 || took > 5*pollEvery { // the rate would average over a gap in polling
+		return nil
+	}
+	before, rates := map[connection]client.ClientStatus{}, map[connection]*client.Rate{}
+	for server, st := range last.members {
+		for _, c := range st.Clients {
+			before[connectionOf(server, &c)] = c
+		}
+	}
+	for server, st := range next.members {
+		for _, c := range st.Clients {
+			key := connectionOf(server, &c)
+			if old, ok := before[key]; ok && c.Reads >= old.Reads && c.Writes >= old.Writes {
+				rates[key] = &client.Rate{Reads: float64(c.Reads-old.Reads) / took.Seconds(), Writes: float64(c.Writes-old.Writes) / took.Seconds()}
+			}
+		}
+	}
+	return rates
+}

@@ -1,0 +1,156 @@
+package web
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// action is a command that has a form.
+type action struct {
+	Verb      string // on its button
+	About     string
+	Subjects  []string // the parameters that name its volume or server
+	Fields    []field
+	Overrides []field // check boxes that disable a safeguard
+	// plan runs the dry run and completes p.
+	plan    func(ctx context.Context, in *input, p *plan) error
+	timeout time.Duration // of the confirmed command
+}
+
+// field is an input of a form. Its name is that of the flag, if there is one.
+type field struct {
+	Name, Label, Hint string
+	Required          bool
+}
+
+// commandWait bounds dry runs and short commands. All timeouts are the command line's defaults.
+const commandWait = 30 * time.Second
+
+var (
+	momentField = field{"at", "Bookmark or moment", "A bookmark, a time such as 2026-01-31T15:04, or -15m.", true}
+	forceSpace  = field{Name: "force", Label: "Proceed even if a disk lacks room for the full size"}
+)
+
+// actions holds the commands by the value of the parameter "do".
+var actions = map[string]*action{
+	"create": {
+		Verb: "Create", About: "Clients can attach the volume as soon as it is created.",
+		Fields: []field{
+			{"name", "Name", "Letters, digits, dots, dashes and underscores.", true},
+			{"size", "Size", "Such as 10GiB or 1.5T.", true},
+			{"history", "History", "Keeps every moment of that period, such as 24h or 7d.", false},
+			{"copies", "Copies", "Three by default. Two copies also get a witness.", false},
+			{"tag", "Tags", "Uses only servers with all of these tags, such as ssd.", false},
+			{"apart", "Apart", "Never puts two members in the same zone or rack, for example.", false},
+			{"servers", "Servers", "Such as a,b,c, instead of copies, tags and apart. The first is the master.", false},
+		},
+		Overrides: []field{forceSpace}, plan: planCreate, timeout: commandWait,
+	},
+	"grow": {
+		Verb: "Grow", About: "The volume stays in use. It can never shrink again.", Subjects: []string{"volume"},
+		Fields:    []field{{"size", "New size", "The whole size, such as 20GiB.", true}},
+		Overrides: []field{{Name: "force", Label: "Proceed even if a member lacks room or does not answer; it fails if it cannot grow"}},
+		plan:      planGrow, timeout: commandWait,
+	},
+	"bookmark": {
+		Verb: "Bookmark", About: "Names the volume's current state. Clients keep writing.", Subjects: []string{"volume"},
+		Fields: []field{
+			{"name", "Name", "Begins with a letter, such as before-upgrade.", true},
+			{"keep", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
+		},
+		plan: planBookmark, timeout: commandWait,
+	},
+	"clone": {
+		Verb: "Clone", About: "Copies a past state into a new, independent volume.", Subjects: []string{"volume"},
+		Fields: []field{
+			momentField,
+			{"name", "Name of the clone", "Letters, digits, dots, dashes and underscores.", true},
+			{"servers", "Servers", "Such as a,b,c. By default those of the source.", false},
+		},
+		Overrides: []field{forceSpace}, plan: planClone, timeout: 7 * 24 * time.Hour,
+	},
+	"rollback": {
+		Verb: "Roll back", About: "Replaces the volume's content with a past state. Unmount and detach it first.", Subjects: []string{"volume"},
+		Fields:    []field{momentField},
+		Overrides: []field{{Name: "force", Label: "Cut off attached clients for good, and wait for room if a disk lacks it"}},
+		plan:      planRollback, timeout: 24 * time.Hour,
+	},
+	"promote": {
+		Verb: "Promote", About: "Makes the server the volume's master. If the old master answers, nothing is lost.", Subjects: []string{"server", "volume"},
+		Overrides: []field{
+			{Name: "old-master-dead", Label: "I have checked that the old master is off, and that no other server has taken over"},
+			{Name: "accept-loss", Label: "Proceed even if completed writes are lost"},
+		},
+		plan: planPromote, timeout: commandWait,
+	},
+	"drain": {
+		Verb: "Drain", About: "Moves all volumes off the server while they stay in use.", Subjects: []string{"server"},
+		plan: planDrain, timeout: commandWait,
+	},
+}
+
+// form is an action with the values entered so far.
+type form struct {
+	Action      *action
+	Values      url.Values
+	Volume      *client.ClusterVolume // nil if the action has none
+	Title, Back string
+	Error       string
+}
+
+// newForm returns an error page if the action or its subject does not exist.
+func newForm(r *http.Request, now *view, values url.Values) (*form, *frame) {
+	a := actions[values.Get("do")]
+	if a == nil {
+		return nil, failure(r, now, http.StatusNotFound, fmt.Sprintf("There is no command %q.", values.Get("do")))
+	}
+	f := &form{Action: a, Values: values, Title: a.Verb + " a volume", Back: "./"}
+	for i, kind := range a.Subjects {
+		name := values.Get(kind)
+		if kind == "volume" {
+			if f.Volume = now.status.ClusterVolume(name); f.Volume == nil {
+				return nil, noVolume(r, now, name)
+			}
+		} else if now.servers[name] == nil {
+			return nil, noServer(r, now, name)
+		}
+		if f.Back = link(kind, name); i == 0 {
+			f.Title = a.Verb + " " + name
+		} else {
+			f.Title += " for " + name
+		}
+	}
+	return f, nil
+}
+
+// link returns the address of the page of a volume or server.
+func link(kind, name string) string { return "?" + kind + "=" + url.QueryEscape(name) }
+
+// showForm returns a form, with the error of its dry run if there was one.
+func showForm(r *http.Request, now *view, values url.Values, refusal error) *frame {
+	f, missing := newForm(r, now, values)
+	if missing != nil {
+		return missing
+	}
+	if second, err := strconv.ParseInt(values.Get("second"), 10, 64); err == nil { // from the timeline's slider
+		values.Set("at", time.Unix(second, 0).UTC().Format(time.RFC3339))
+	}
+	page := newFrame(r, now, "form", f.Title, f)
+	if refusal != nil {
+		f.Error, page.status = refusal.Error(), http.StatusUnprocessableEntity
+		return page
+	}
+	for _, o := range f.Action.Overrides {
+		values.Del(o.Name) // a link must not disable a safeguard
+	}
+	return page
+}
+
+// Edit returns the address of the form with its values.
+func (f *form) Edit() string { return "?" + f.Values.Encode() }

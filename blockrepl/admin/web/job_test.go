@@ -1,0 +1,208 @@
+package web
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// operator is a browser at the admin address of a fake cluster.
+type operator struct {
+	*fakeCluster
+	t     *testing.T
+	pages http.Handler
+	// report answers dry runs. result answers commands, after a delay.
+	report, result any
+	delay          time.Duration
+
+	mu  sync.Mutex
+	ran []string // the bodies of the commands, without dry runs
+}
+
+func asOperator(t *testing.T, test func(t *testing.T, o *operator)) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &operator{fakeCluster: unhealthy(), t: t}
+		o.api = func(r *http.Request) any {
+			if r.Method == http.MethodGet {
+				return nil
+			}
+			body, _ := io.ReadAll(r.Body)
+			if strings.Contains(string(body), `"dry_run":true`) {
+				return o.report
+			}
+			o.mu.Lock()
+			o.ran = append(o.ran, string(body))
+			o.mu.Unlock()
+			time.Sleep(o.delay)
+			return o.result
+		}
+		o.pages = New(o.fakeCluster)
+		test(t, o)
+	})
+}
+
+// send makes a request that the browser abandons as soon as it has the response.
+func (o *operator) send(method, query, body string, edits ...func(*http.Request)) *httptest.ResponseRecorder {
+	ctx, cancel := context.WithCancel(context.WithValue(o.t.Context(), http.LocalAddrContextKey, &net.UnixAddr{Name: "/run/a b.sock"}))
+	defer cancel()
+	r := Authorize(httptest.NewRequestWithContext(ctx, method, "http://localhost:10811/"+query, strings.NewReader(body)))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.Header.Set("Origin", "http://localhost:10811")
+	for _, edit := range edits {
+		edit(r)
+	}
+	w := httptest.NewRecorder()
+	o.pages.ServeHTTP(w, r)
+	return w
+}
+
+// preview returns the address of the new job.
+func (o *operator) preview(form string) string {
+	o.t.Helper()
+	w := o.send("POST", "", form)
+	wantPage(o.t, w, http.StatusSeeOther)
+	return w.Header().Get("Location")
+}
+
+func (o *operator) wantRan(bodies ...string) {
+	o.t.Helper()
+	if synctest.Wait(); !slices.Equal(o.ran, bodies) {
+		o.t.Errorf("ran %q, want %q", o.ran, bodies)
+	}
+}
+
+const bookmarkForm = "do=bookmark&volume=fine&name=monday"
+
+func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		job := o.preview(bookmarkForm)
+		header := func(name, value string) func(*http.Request) {
+			return func(r *http.Request) { r.Header.Set(name, value) }
+		}
+		host := func(name string) func(*http.Request) {
+			return func(r *http.Request) { r.Host = name; r.Header.Set("Origin", "http://"+name) }
+		}
+		metrics := func(r *http.Request) { *r = *r.WithContext(t.Context()) }
+		for _, edit := range []func(*http.Request){
+			metrics, host("rebind.example:10811"), host("localhost.example"), host("blockrepl:10811"), header("Sec-Fetch-Site", "same-site"),
+			header("Origin", ""), header("Origin", "null"), header("Origin", "http://other.example"), header("Origin", "http://localhost:10812"),
+		} {
+			wantPage(t, o.send("POST", "", bookmarkForm, edit), 403)
+			wantPage(t, o.send("POST", job, "", edit), 403)
+		}
+		wantPage(t, o.send("GET", job, "", metrics), 403)
+		wantPage(t, o.send("POST", "?job=guess", ""), 404)
+		wantPage(t, o.send("PUT", job, ""), 405)
+		wantPage(t, o.send("GET", "?do=promote&volume=fine&server=a&accept-loss=on", ""), 200, "! checked>")
+		if csp := o.send("GET", job, "").Header().Get("Content-Security-Policy"); !strings.Contains(csp, "form-action 'self'; frame-ancestors 'none'") {
+			t.Errorf("policy %q", csp)
+		}
+		o.wantRan()
+		for range 2 {
+			wantPage(t, o.send("POST", job, "name=other", host("[::1]:10811")), 303)
+		}
+		o.wantRan(`{"name":"monday"}`)
+	})
+}
+
+func TestRollbackNeedsTheNameAndKeepsThePreviewedMoment(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		o.report = client.RollbackReport{To: client.Bookmark{Name: "41", Seq: 41}, Attached: []string{evil}, Short: map[string]int64{"a": 1024}}
+		const form = "do=rollback&volume=fine&at=-15m"
+		wantPage(t, o.send("POST", o.preview(form), "confirm=fine"), 422, "Clients are attached", "only 1 KiB", "!<img", `!id="run"`)
+		job := o.preview(form + "&force=on")
+		wantPage(t, o.send("POST", job, "confirm=other"), 422, "blockrepl rollback fine --force --to 41 --admin &#39;unix:/run/a b.sock&#39;")
+		o.wantRan()
+		o.send("POST", job, "confirm=fine")
+		o.wantRan(`{"to":"41","dry_run":false,"force":true}`)
+	})
+}
+
+func TestRiskyPromotionNeedsTheNameAndReportsALateRefusal(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		o.report, o.result = client.PromoteReport{Allowed: true, MissingFirst: 4, MissingLast: 9, MissingBytes: 1}, client.PromoteReport{Reason: "a is back"}
+		job := o.preview("do=promote&volume=fine&server=c&accept-loss=on")
+		wantPage(t, o.send("POST", job, ""), 422, "Records 4 to 9", "promote fine --accept-loss --server c")
+		o.send("POST", job, "confirm=fine")
+		wantPage(t, o.send("GET", job, ""), 200, "a is back", "!>done<")
+	})
+}
+
+func TestOutdatedPreviewIsRejected(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		job := o.preview(bookmarkForm)
+		time.Sleep(previewLife + time.Second)
+		wantPage(t, o.send("POST", job, ""), 422, "out of date")
+		job = o.preview(bookmarkForm)
+		o.status.ClusterVolumes[0].UUID = "a new volume of that name"
+		time.Sleep(pollEvery)
+		wantPage(t, o.send("POST", job, ""), 422, "out of date")
+		o.wantRan()
+	})
+}
+
+func TestLongCommandsOutliveTheBrowserAndAreBounded(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		const form = "do=clone&volume=fine&at=monday&name=test"
+		o.delay, o.result = time.Hour, client.CloneReport{Volume: "test"}
+		short, long := o.preview(bookmarkForm), ""
+		o.send("POST", short, "")
+		time.Sleep(commandWait)
+		wantPage(t, o.send("GET", short, ""), 200, "may still take effect")
+		for range runningMax {
+			long = o.preview(form)
+			wantPage(t, o.send("POST", long, ""), 303)
+		}
+		for range jobsMax {
+			wantPage(t, o.send("POST", o.preview(form), ""), 422, "running already")
+		}
+		wantPage(t, o.send("GET", short, ""), 404)
+		wantPage(t, o.send("GET", long, ""), 200, ">running<", "data-live")
+		time.Sleep(time.Hour)
+		wantPage(t, o.send("GET", long, ""), 200, "<b>test</b> is ready")
+	})
+}
+
+func TestBadInputReturnsToTheForm(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		o.report = &client.CommandError{Text: `json: unknown field "dry_run"`, Code: client.CodeBadRequest}
+		for form, want := range map[string]string{
+			"do=create&name=list&size=1G":       "word of the command line",
+			"do=create&name=--force&size=1G":    "begin with a letter",
+			"do=create&name=v&size=512":         "want 1 MiB to 64 TiB",
+			"do=create&name=v&size=1G&copies=0": "want a number",
+			"do=grow&volume=fine&size=%2B1G":    "type the whole size",
+			"do=rollback&volume=fine":           "want the name of a bookmark",
+			bookmarkForm + "&keep=long":         `value="long"`,
+			bookmarkForm:                        "older version",
+		} {
+			wantPage(t, o.send("POST", "", form), 422, want)
+		}
+		for form, status := range map[string]int{"do=remove": 404, "do=drain&server=x": 404, "do=grow": 404, strings.Repeat("x", formMax+1): 400} {
+			wantPage(t, o.send("POST", "", form), status)
+		}
+		o.wantRan()
+		o.api = func(*http.Request) any { panic("a bug") }
+		wantPage(t, o.send("POST", "", bookmarkForm), 422, "a bug")
+	})
+}
+
+func TestShellReadsTheCommandAsItWasBuilt(t *testing.T) {
+	args := []string{"-c", "", "a b", "it's", `"$HOME"`, "`echo x`", "*", "~", "a;b", "{a,b}", `\`, "#", "vol0@41"}
+	line := (&input{admin: "[::1]:10811"}).command("server drain", args...)
+	out, err := exec.Command("sh", "-c", `blockrepl() { printf '%s|' "$@"; }; `+line).Output()
+	if want := "server|drain|--admin|[::1]:10811|--|" + strings.Join(args, "|") + "|"; err != nil || string(out) != want {
+		t.Errorf("%s: got %s, %v, want %s", line, out, err, want)
+	}
+}

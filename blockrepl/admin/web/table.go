@@ -1,0 +1,202 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+const (
+	// rowsMax is the number of volumes on one page.
+	rowsMax = 100
+	// foldAbove is the number of healthy volumes, or servers, above which the front page only counts them.
+	foldAbove = 20
+)
+
+// row is a volume in a table.
+type row struct {
+	*client.ClusterVolume
+	Rate *client.Rate // nil: not known yet
+	now  *view
+	rank int // the worst volume has 0
+}
+
+func newRow(now *view, v *client.ClusterVolume) *row {
+	r := &row{ClusterVolume: v, now: now}
+	if rate, ok := now.rates[v.Name]; ok {
+		r.Rate = &rate
+	}
+	return r
+}
+
+// badge describes a member with a CSS class and a label.
+type badge struct{ Server, Class, Words string }
+
+// Badges returns the members in natural order.
+func (r *row) Badges() (list []badge) {
+	for _, m := range r.Roster {
+		class, words := r.standing(m)
+		list = append(list, badge{m.Server, class, words})
+	}
+	slices.SortFunc(list, func(a, b badge) int { return client.ByNumber(a.Server, b.Server) })
+	return list
+}
+
+// standing counts an asynchronous copy as healthy although it is never in sync.
+func (r *row) standing(m client.MemberStatus) (class, words string) {
+	lag := ""
+	for _, l := range r.Lags {
+		if l.Server == m.Server {
+			lag = fmt.Sprintf("%.0f s behind", math.Ceil(l.Seconds))
+		}
+	}
+	switch {
+	case r.now.away(m.Server):
+		return "out", "no answer"
+	case r.State == client.StateSplitBrain && m.Role != client.RoleWitness:
+		return "split", "split" // the roster is one side's, and "in sync" would suggest keeping that side
+	case m.Server == r.Master:
+		return "master", "master"
+	case m.InSync:
+		return "insync", "in sync"
+	case m.Role == client.RoleWitness:
+		return "witness", "witness"
+	case m.Role == client.RoleAsync:
+		return "async", cmp.Or(lag, "asynchronous")
+	}
+	return "out", cmp.Or(lag, "out of sync")
+}
+
+// column is a column of the table.
+type column struct {
+	Key, Label string               // Key is the value of the parameter sort; "" if the column cannot be sorted
+	Number     func(r *row) float64 // nil for text
+}
+
+var columns = []column{
+	{"name", "Volume", nil}, {"state", "State", nil}, {"", "Servers", nil},
+	{"size", "Size", func(r *row) float64 { return float64(r.SizeBytes) }},
+	{"clients", "Clients", func(r *row) float64 { return float64(r.Clients()) }},
+	{"writes", "Writes/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Writes }},
+	{"reads", "Reads/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Reads }},
+	{"latency", "Latency", func(r *row) float64 { return cmp.Or(r.Slowest, &client.ServerWait{}).MedianMilli }},
+}
+
+func (c *column) compare(a, b *row) int {
+	switch {
+	case c.Number != nil:
+		return cmp.Compare(c.Number(a), c.Number(b))
+	case c.Key == "name":
+		return client.ByNumber(a.Name, b.Name)
+	}
+	return cmp.Compare(a.rank, b.rank)
+}
+
+// table is one page of the volumes that a query selects.
+type table struct {
+	Query              url.Values
+	Rows               []*row
+	First, Last, Total int    // Rows are numbers First to Last of Total
+	Folded             int    // healthy volumes that Total omits
+	Previous, Next     string // links
+	groups             []client.VolumeGroup
+}
+
+// newTable applies the parameters on (or server), state, name, sort and page.
+func newTable(now *view, q url.Values) (*table, error) {
+	filter := client.Filter{Server: cmp.Or(q.Get("server"), q.Get("on")), State: q.Get("state"), Name: strings.TrimSpace(q.Get("name"))}
+	if err := filter.Check(); err != nil {
+		return nil, err
+	}
+	key, descending := strings.CutPrefix(cmp.Or(q.Get("sort"), "state"), "-")
+	by := slices.IndexFunc(columns, func(c column) bool { return c.Key == key })
+	if by < 0 || key == "" {
+		return nil, fmt.Errorf("sort %q: want name, state, size, clients, writes, reads or latency", key)
+	}
+	page, err := strconv.Atoi(cmp.Or(q.Get("page"), "1"))
+	if err != nil || page < 1 {
+		return nil, fmt.Errorf("page %q: want a number from 1", q.Get("page"))
+	}
+	selected := now.status.Select(filter)
+	t := &table{Query: q, groups: selected.Groups(false)}
+	fold := filter == (client.Filter{}) && q.Get("sort") == ""
+	for _, g := range t.groups {
+		if fold && g.Reason == "" && g.Volumes[0].State == client.StateHealthy && len(g.Volumes) > foldAbove {
+			t.Folded = len(g.Volumes)
+			continue
+		}
+		for _, v := range g.Volumes {
+			r := newRow(now, v)
+			r.rank, t.Rows = len(t.Rows), append(t.Rows, r)
+		}
+	}
+	slices.SortStableFunc(t.Rows, func(a, b *row) int {
+		if descending {
+			a, b = b, a
+		}
+		return columns[by].compare(a, b)
+	})
+	t.turnTo(page)
+	return t, nil
+}
+
+// turnTo keeps the rows of one page, or of the last if the table has shrunk since the link was made.
+func (t *table) turnTo(page int) {
+	t.Total = len(t.Rows)
+	page = min(page, (t.Total-1)/rowsMax+1)
+	t.First, t.Last = (page-1)*rowsMax+1, min(page*rowsMax, t.Total)
+	t.Rows = t.Rows[t.First-1 : t.Last]
+	if page > 1 {
+		t.Previous = t.Link("page", strconv.Itoa(page-1))
+	}
+	if t.Last < t.Total {
+		t.Next = t.Link("page", strconv.Itoa(page+1))
+	}
+}
+
+// Link returns the address of the table's first page with one parameter changed.
+func (t *table) Link(key, value string) string {
+	q := maps.Clone(t.Query)
+	maps.DeleteFunc(q, func(key string, v []string) bool { return key == "page" || v[0] == "" })
+	q.Set(key, value)
+	return "?" + q.Encode()
+}
+
+// heading is a column's header. Order is its value of aria-sort.
+type heading struct {
+	Label, Link, Order string
+	Numeric            bool
+}
+
+// Headings returns the headers. A first click sorts numbers downwards, and a second reverses the order.
+func (t *table) Headings() (list []heading) {
+	for _, c := range columns {
+		h := heading{Label: c.Label, Numeric: c.Number != nil}
+		switch sort := t.Query.Get("sort"); {
+		case c.Key == "":
+		case sort == c.Key:
+			h.Order, h.Link = "ascending", t.Link("sort", "-"+c.Key)
+		case sort == "-"+c.Key:
+			h.Order, h.Link = "descending", t.Link("sort", c.Key)
+		case h.Numeric:
+			h.Link = t.Link("sort", "-"+c.Key)
+		default:
+			h.Link = t.Link("sort", c.Key)
+		}
+		list = append(list, h)
+	}
+	return list
+}
+
+// States returns the choices of the state filter.
+func (t *table) States() []client.VolumeState {
+	return []client.VolumeState{client.Unhealthy, client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing,
+		client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed}
+}

@@ -1,0 +1,137 @@
+package web
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+const (
+	// serversApart is the number of servers with the same kind of problem that get separate entries.
+	serversApart = 3
+	// troublesMax bounds the entries for volumes, and the parts of one entry. The worst come first.
+	troublesMax = 12
+	// namesMax bounds the names in one entry.
+	namesMax = 5
+)
+
+// trouble is a problem that needs the operator's attention.
+type trouble struct {
+	Of        string // volume or server
+	Names     []string
+	Kind      client.VolumeState // for its colour
+	What      string
+	Why, Next string
+	// Degraded counts the volumes that these servers leave degraded. Parts has their entries, and those of
+	// folded servers or volumes.
+	Degraded int
+	Parts    []*trouble
+}
+
+// Shown returns the first names.
+func (t *trouble) Shown() []string { return t.Names[:min(len(t.Names), namesMax)] }
+
+// More returns the number of names that Shown omits.
+func (t *trouble) More() int { return max(0, len(t.Names)-namesMax) }
+
+// troubles returns one entry per cause, and the number of volumes whose entries did not fit. Servers come
+// first, since they cause the problems of volumes. A volume that blocks writes is never folded into its
+// server's entry, because it needs a command of its own.
+func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list []*trouble, more int) {
+	var away, ailing []*trouble
+	for _, s := range servers {
+		t := &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "needs a look", Why: s.Reason, Next: s.Next}
+		if !s.Runs() {
+			t.Kind, t.What, away = client.StateFailed, "no answer", append(away, t)
+		} else if s.Reason != "" {
+			ailing = append(ailing, t)
+		}
+	}
+	away = foldServers(away)
+	var volumes []*trouble
+	for _, g := range groups {
+		first := g.Volumes[0]
+		t := &trouble{Of: "volume", Kind: first.State, What: string(first.State), Why: g.Reason, Next: g.Next}
+		for _, v := range g.Volumes {
+			t.Names = append(t.Names, v.Name)
+		}
+		switch cause := causeOf(first, away); {
+		case g.Reason == "":
+		case cause != nil:
+			if cause.Degraded += len(t.Names); len(cause.Parts) < troublesMax {
+				cause.Parts = append(cause.Parts, t)
+			}
+		case len(volumes) < troublesMax:
+			if volumes = append(volumes, t); t.Next != first.Next { // it has a placeholder for the name
+				t.Parts = eachVolume(g.Volumes)
+			}
+		default:
+			more += len(t.Names)
+		}
+	}
+	return slices.Concat(away, foldServers(ailing), volumes), more
+}
+
+// eachVolume returns separate entries, whose commands can be pasted.
+func eachVolume(volumes []*client.ClusterVolume) (list []*trouble) {
+	for _, v := range volumes[:min(len(volumes), troublesMax)] {
+		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: v.State, What: string(v.State), Next: v.Next})
+	}
+	return list
+}
+
+// foldServers merges many entries into one, as when a rack fails.
+func foldServers(list []*trouble) []*trouble {
+	if len(list) <= serversApart {
+		return list
+	}
+	first := list[0]
+	all := &trouble{Of: first.Of, Kind: first.Kind, What: first.What, Parts: slices.Clone(list[:serversApart+1]),
+		Why: fmt.Sprintf("%d servers, for example %s: %s", len(list), first.Names[0], first.Why)}
+	for _, t := range list {
+		all.Names = append(all.Names, t.Names...)
+	}
+	return []*trouble{all}
+}
+
+// causeOf returns the entry of the absent server that leaves v degraded, or nil.
+func causeOf(v *client.ClusterVolume, away []*trouble) *trouble {
+	for _, t := range away {
+		lacks := func(m client.MemberStatus) bool { return !m.InSync && slices.Contains(t.Names, m.Server) }
+		if v.State == client.StateDegraded && slices.ContainsFunc(v.Roster, lacks) {
+			return t
+		}
+	}
+	return nil
+}
+
+// piece is a part of the advice: plain text, or a command to copy.
+type piece struct{ Text, Command string }
+
+var placeholder = regexp.MustCompile(` [A-Z]{2,}( |$)`)
+
+// Complete reports whether the command is free of placeholders such as VOLUME.
+func (p piece) Complete() bool { return !placeholder.MatchString(p.Command) }
+
+// command matches a command within advice, up to the next punctuation.
+var command = regexp.MustCompile("blockrepl [a-z]+[^;,`()]*")
+
+// commands splits advice into text and commands.
+func commands(next string) (pieces []piece) {
+	for next != "" {
+		at := command.FindStringIndex(next)
+		if at == nil {
+			return append(pieces, piece{Text: next})
+		}
+		if at[0] > 0 {
+			pieces = append(pieces, piece{Text: next[:at[0]]})
+		}
+		text := strings.TrimRight(next[at[0]:at[1]], " ")
+		pieces = append(pieces, piece{Command: text})
+		next = next[at[0]+len(text):]
+	}
+	return pieces
+}

@@ -1,0 +1,129 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// volumePage is the page of one volume.
+type volumePage struct {
+	Volume      *row
+	Status      *client.VolumeStatus // of the authoritative server; nil if it did not answer
+	Space       *client.SpaceStatus  // the most that a copy uses, and the least that one has free
+	Members     []member
+	Clients     []attached
+	Timeline    *timeline
+	Bookmarks   []client.Bookmark // without automatic ones, newest first
+	Archive     *client.ArchiveStatus
+	Archiver    string
+	Moves       []client.CopyMove
+	Removed     []client.KeptVolume
+	Quarantines []quarantine
+	Events      []client.StateChange
+	Missing     []string
+}
+
+// member is a row of the table of members. Unknown parts are nil.
+type member struct {
+	Badge      badge
+	Status     *client.VolumeStatus // its own view
+	Peer       *client.PeerStatus   // the master's view
+	Waits      *client.WaitStatus
+	Promotable bool
+}
+
+// attached is a row of the table of clients.
+type attached struct {
+	client.ClientStatus
+	Server string
+	Rate   *client.Rate
+}
+
+func noVolume(r *http.Request, now *view, name string) *frame {
+	return failure(r, now, http.StatusNotFound, fmt.Sprintf("No server that answers has a volume %q.", name))
+}
+
+func (p *pages) showVolume(r *http.Request, now *view, name string) *frame {
+	v := now.status.ClusterVolume(name)
+	if v == nil {
+		return noVolume(r, now, name)
+	}
+	d, removed := p.volumeDetail(r.Context(), now, v), p.removed(r.Context(), now, "")
+	page := &volumePage{Volume: newRow(now, v), Status: d.members[v.Server], Timeline: newTimeline(&d.bookmarks, d.at),
+		Events: d.events, Missing: slices.Concat(d.missing, removed.missing)}
+	for _, b := range page.Volume.Badges() {
+		page.addMember(b, &d)
+	}
+	page.Bookmarks = slices.DeleteFunc(slices.Clone(d.bookmarks.Bookmarks), func(b client.Bookmark) bool { return b.Automatic })
+	slices.Reverse(page.Bookmarks)
+	page.Removed = slices.DeleteFunc(slices.Clone(removed.removed), func(k client.KeptVolume) bool { return k.UUID != v.UUID })
+	for _, q := range v.Quarantines {
+		page.Quarantines = append(page.Quarantines, quarantine{v.Name, q})
+	}
+	if v.Move != nil {
+		page.Moves = []client.CopyMove{*v.Move}
+	}
+	return newFrame(r, now, "volume", v.Name+": "+string(v.State), page)
+}
+
+// addMember adds a member's row, its clients and its view of the archive.
+func (p *volumePage) addMember(b badge, d *detail) {
+	st := d.members[b.Server]
+	m := member{Badge: b, Status: st, Promotable: st != nil && !slices.Contains([]string{"master", "witness", "split"}, b.Class)}
+	if master := d.members[p.Volume.Master]; master != nil {
+		if master == st {
+			m.Waits = st.Waits
+		} else if i := slices.IndexFunc(master.Peers, func(o client.PeerStatus) bool { return o.Server == b.Server }); i >= 0 && b.Class != "witness" {
+			m.Peer, m.Waits = &master.Peers[i], master.Peers[i].Waits
+		}
+	}
+	p.Members = append(p.Members, m)
+	if st == nil {
+		return
+	}
+	for _, c := range st.Clients {
+		p.Clients = append(p.Clients, attached{c, b.Server, d.rates[connectionOf(b.Server, &c)]})
+	}
+	if st.Archive != nil && (p.Archive == nil || st.Archive.Sends) {
+		p.Archive, p.Archiver = st.Archive, b.Server
+	}
+	if s := st.Space; s != nil {
+		others := cmp.Or(p.Space, s)
+		p.Space = &client.SpaceStatus{UsedBytes: max(s.UsedBytes, others.UsedBytes), FreeBytes: min(s.FreeBytes, others.FreeBytes)}
+	}
+}
+
+// timeline places a volume's bookmarks and history between the oldest of them and now.
+type timeline struct {
+	From, To time.Time
+	Exact    time.Time // some server has every moment since then; may be zero
+	Marks    []client.Bookmark
+}
+
+// newTimeline returns nil if there is no past to show.
+func newTimeline(list *client.BookmarkList, now time.Time) *timeline {
+	if len(list.Bookmarks) == 0 {
+		return nil
+	}
+	t := &timeline{From: list.Bookmarks[0].Time, To: now, Marks: list.Bookmarks}
+	for _, h := range list.History {
+		if !h.ExactSince.IsZero() && (t.Exact.IsZero() || h.ExactSince.Before(t.Exact)) {
+			t.Exact = h.ExactSince
+		}
+	}
+	return t
+}
+
+// X returns the position of a time. It clamps, because the servers' clocks may differ.
+func (t *timeline) X(at time.Time) string {
+	whole := t.To.Sub(t.From)
+	return percent(int64(max(0, min(at.Sub(t.From), whole))), int64(whole))
+}
+
+// Min returns the first whole second that can be opened, as Unix time.
+func (t *timeline) Min() int64 { return t.From.Unix() + 1 }
