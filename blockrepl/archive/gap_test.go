@@ -87,3 +87,17 @@ func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 		t.Errorf("what was named: %v, %v", at, err)
 	}
 }
+
+// A slow sender's part lands after another server has declared a gap. The sender reports it as archived, so it
+// must be restorable.
+func TestPartThatLandsInAGapIsRestorable(t *testing.T) {
+	w, _, _ := gapWorld(t)
+	a, end := w.up[0].Archive, w.spans()[0][1]
+	if _, err := a.PutRecords(t.Context(), w.recs[end-1].Pos(), w.recs[end:end+1]); err != nil {
+		t.Fatal(err)
+	}
+	if got := w.spans()[0][1]; got <= end {
+		t.Errorf("the first span ends at %d, want %d", got, end+1)
+	}
+	w.check()
+}

@@ -46,7 +46,38 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 	if err := a.reconcile(ctx, head, h.Parts, abandoned{}); err != nil {
 		return nil, err
 	}
+	if err := a.extendIntoGaps(ctx, head, h.Parts); err != nil {
+		return nil, err
+	}
 	return h, a.addLoneBases(ctx, head, h.Bases)
+}
+
+// extendIntoGaps extends the older lines of h by parts that a slow sender stored after another server had
+// declared the gap.
+func (a *Archive) extendIntoGaps(ctx context.Context, h *Head, parts []Part) error {
+	chains := index(parts)
+	for i := range len(h.Lines) - 1 {
+		end := h.Lines[i].To
+		var late []Part
+		for _, p := range parts {
+			if p.To.Seq > end.Seq && chains[p.To].since <= end.Seq {
+				late = append(late, p)
+			}
+		}
+		late, err := a.inHistory(ctx, h, tips(late, end.Seq, math.MaxUint64, nil), abandoned{})
+		if err != nil {
+			return err
+		}
+		for _, tip := range late {
+			if ok, err := a.connects(ctx, chains, end.Pos, tip.To); err != nil {
+				return err
+			} else if ok {
+				h.Lines[i].To = Place{tip.To, tip.Time}
+				break
+			}
+		}
+	}
+	return nil
 }
 
 // addLoneBases adds a line for each base beyond the end of h that needs no records. No part leads to such a base
