@@ -96,7 +96,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 	}
 	master := st.Master().String()
 	switch {
-	case old.IsZero() && young:
+	case old.IsZero() && young && st.Move.To != s.self:
 		add(client.EventCreated, false, "life", "0", "the volume is created; server "+master+" is its master", "master", master)
 	case old.IsZero():
 		if m, ok := st.Member(s.self); ok {

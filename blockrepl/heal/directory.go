@@ -246,7 +246,7 @@ func (h *Healer) serversLocked() (list []placement.Server) {
 	add(h.ID, "")
 	for id, p := range h.peers {
 		if p.Session == 0 {
-			add(id, "away")
+			add(id, "no link")
 		} else {
 			add(id, p.Mute)
 		}
@@ -266,7 +266,7 @@ func (h *Healer) Survey(ctx context.Context) []placement.Server {
 		if ok { // its announcement may still be on its way
 			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, r.Unfit
 		} else {
-			s.Unfit = cmp.Or(s.Unfit, "no answer")
+			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")
 		}
 		if !r.Profile.Door {
 			list = append(list, s)

@@ -26,8 +26,9 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 		witnesses = 1
 	}
 	q := placement.Request{Tags: placement.Split(e.Placement.Tags), Apart: e.Placement.Apart}
-	var refusal error // the first; the others are usually alike
-	for {             // each round rules out at least one server
+	var refusal error // of the server with the lowest id; the others are usually alike
+	var refuser string
+	for { // each round rules out at least one server
 		names, err := placement.Initial(servers, q, copies, witnesses, rng)
 		switch {
 		case err != nil && refusal != nil && len(servers) == 1:
@@ -50,7 +51,9 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 			} else if err != nil {
 				s.Unfit = "refused"
 			}
-			refusal = cmp.Or(refusal, err)
+			if err != nil && (refusal == nil || names[i] < refuser) {
+				refusal, refuser = err, names[i]
+			}
 		}
 	}
 }

@@ -29,7 +29,7 @@ func (n *node) hasImage() bool {
 	return h.State.IsZero() && !n.witness() || ok && m.Role != roster.Witness
 }
 
-// members changes a random server's role through the newest master.
+// members changes a random server's role through the newest master, or starts or cancels a move to it.
 func (o *operator) members(s *Sim) {
 	r := s.dice.member
 	st, proposed := s.newest()
@@ -43,6 +43,15 @@ func (o *operator) members(s *Sim) {
 	}
 	role := pick(r, roster.Copy, roster.Copy, roster.Async, 0)
 	s.hit(fMember, n)
+	if _, member := st.Member(m.id); (!member || st.Move.To == m.id) && chance(r, 0.7) {
+		ev := replica.Move{ID: o.next, Epoch: st.Epoch, Number: st.Number} // cancels
+		if from := pick(r, st.Members...); !member && from.Role == roster.Copy {
+			ev.Start = roster.Move{From: from.ID, To: m.id, Cause: roster.Heal}
+		}
+		s.logf(n.i, "move %+v", ev.Start)
+		n.post(ev)
+		return
+	}
 	s.logf(n.i, "make %v role %v", m.id, role)
 	n.post(replica.Member{ID: o.next, Server: m.id, Role: role, OneCopy: true})
 }
@@ -61,7 +70,7 @@ func (o *operator) restore(s *Sim) bool {
 		return false
 	}
 	for _, m := range s.nodes {
-		if was, _ := st.Member(m.id); was.Role == roster.Copy || m.witness() {
+		if was, _ := st.Member(m.id); was.Role == roster.Copy && (st.Move.To != m.id && st.Move.From != m.id || m == n) || m.witness() {
 			continue
 		}
 		o.next++

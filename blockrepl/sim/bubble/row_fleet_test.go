@@ -204,3 +204,23 @@ func TestVolumeMovesAgainAndAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestLevelFillsEmptyServers(t *testing.T) {
+	inFleet(t, seedOf(), 6, 2, func(f *fleet) {
+		for i := range 4 {
+			f.create(fmt.Sprint("v", i), on("a b c"))
+		}
+		f.until(10*peerTimeout, func() string { // a copy stays while its client is attached there
+			f.settle()
+			for _, m := range f.machines {
+				if n := len(m.process().srv.Volumes()); n != 2 {
+					return fmt.Sprintf("%s has %d volumes; %v", m.name, n, f.try("/v1/level", client.LevelRequest{}, new(any)))
+				}
+			}
+			return ""
+		})
+		if n := len(f.eventsOf(client.EventMove)); n != 6 {
+			f.errorf("%d moves, and 6 suffice", n)
+		}
+	})
+}

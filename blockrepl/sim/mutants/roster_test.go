@@ -12,6 +12,12 @@ var roster = room{"blockrepl/roster", []mutation{
 	{"take records before a roster", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"func (g *Register) Takes(e record.Epoch) bool {", "func (g *Register) Takes(e record.Epoch) bool {\nreturn !e.Less(g.Promised)"},
 	}},
+	{"give a new member its vote while a voter is down", test("TestMoveNeverWeakensAVolume"), edits{
+		{"case allUp && target.Role == Copy:", "case target.Role == Copy:"},
+	}},
+	{"remove a live copy before its successor is in sync", test("TestMoveNeverWeakensAVolume"), edits{
+		{".evict(from.ID), !fromUp", ".evict(from.ID), true"},
+	}},
 	{"begin under a lease", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"if leased {", "if false {"},
 	}},

@@ -145,6 +145,9 @@ func (c *Config) Parse(text string) error {
 		}
 		return term.Usagef("%s: %w", where, err)
 	}
+	if kind := meta.Type("place"); kind != "" && kind != "Hash" { // the library ignores such a value
+		return term.Usagef(`%s: key "place": want labels, as { zone = "north", rack = "r7" }`, where)
+	}
 	var problems []error
 	seen := map[string]bool{}
 	for _, key := range meta.Undecoded() {
