@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
 )
@@ -222,5 +223,22 @@ func TestLevelFillsEmptyServers(t *testing.T) {
 		if n := len(f.eventsOf(client.EventMove)); n != 6 {
 			f.errorf("%d moves, and 6 suffice", n)
 		}
+	})
+}
+
+func TestDoorsReceiveNothing(t *testing.T) {
+	inFleet(t, seedOf(), 3, 2, func(f *fleet) {
+		door, usual := f.host("a"), f.change
+		f.change = func(m *machine, o *blockrepl.Options) {
+			usual(m, o)
+			o.Door = m == door
+		}
+		door.crash(100)
+		f.restart(door)
+		time.Sleep(3 * peerTimeout)
+		f.create("v", client.CreateRequest{})
+		f.wantMembers("v", "b c")
+		f.must("/v1/drain", client.DrainRequest{Server: "b"})
+		f.awaitBlocked("v", "no other server")
 	})
 }
