@@ -59,3 +59,20 @@ func TestAbortedWriteReturnsItsPayload(t *testing.T) {
 		conn.Close()
 	})
 }
+
+// The claim waited in a frozen member while the door repeated it at another.
+func TestDelayedFirstClaimFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		frozen, next := c.connect(1, "vm"), c.connect(0, "vm")
+		trail := Trail{AsOf: c.vol(1).Position().Seq}
+		if _, err := next.Claim(t.Context(), trail); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := frozen.Claim(t.Context(), trail); !errors.Is(err, ErrAborted) {
+			t.Errorf("got %v, want ErrAborted", err)
+		}
+		next.write(0, []byte("still attached"))
+	})
+}

@@ -117,6 +117,8 @@ func (m *fakeMember) Layout(context.Context) (l Layout, _ error) {
 	return l, nil
 }
 
+func (m *fakeMember) SizeNow(context.Context) (int64, error) { return 1 << 20, nil }
+
 func (m *fakeMember) Position() epochs.Point { return epochs.Point{} }
 func (m *fakeMember) Leave()                 {}
 func (m *fakeMember) Close() error           { return nil }

@@ -136,6 +136,12 @@ func (g *group) claim(l *link) error {
 		return err
 	}
 	trail, _ := g.snapshot()
+	if trail.Gen == 0 {
+		if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
+			return err
+		}
+		trail.AsOf = l.Position().Seq
+	}
 	gen, err := l.Claim(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
