@@ -89,7 +89,8 @@ units:
 kernel vm: PACKAGES += ansible-core
 kernel vm: deps
 	.ci/kernel bin/kernel $(KERNEL) old tools
-	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestKernel|TestRecipe'
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestKernel|TestRecipe' -skip TestKernelDeviceAtADoor
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestKernelDeviceAtADoor
 
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)
 alerts:
