@@ -138,7 +138,7 @@ func (r *report) summary() {
 	for _, reason := range slices.Sorted(maps.Keys(r.skipped)) {
 		fmt.Fprintf(r.w, "  %s\n      %s\n", reason, strings.Join(r.skipped[reason], "\n      "))
 	}
-	fmt.Fprintf(r.w, "\n%d passed\n", r.passed)
+	fmt.Fprintf(r.w, "\n%d passed, %d failed\n", r.passed, len(r.failed))
 	if len(r.failed) > 0 {
 		fmt.Fprintf(r.w, "FAILED: %s\n", strings.Join(r.failed, " "))
 	}

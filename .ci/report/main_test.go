@@ -28,7 +28,7 @@ Skipped:
   needs fio
       p.TestFio
 
-1 passed
+1 passed, 2 failed
 FAILED: p.TestBad p
 `
 	if got.String() != want {
