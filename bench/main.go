@@ -3,6 +3,7 @@
 //
 //	go run ./bench [-quick] [-stages] [-jobs REGEX] [-peers REGEX] [-rounds N] [-out DIR]
 //	BENCH_DIR=/mnt/disk go run ./bench      use this file system instead of memory
+//	go run ./bench -fleet 100               a large cluster that heals and drains (fleet.go)
 //	go run ./bench -from FILE               redo the tables and the plot from a JSON file
 //
 // Only the figures of one run are comparable: absolute figures depend on the machine.
@@ -25,6 +26,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"syscall"
+	"time"
 )
 
 // bench is one run.
@@ -32,7 +34,8 @@ type bench struct {
 	// The flags.
 	quick, stages              bool
 	jobs, peers                regexp.Regexp
-	rounds                     int
+	rounds, fleet              int
+	fleetTimeout               time.Duration
 	seconds                    float64
 	sizeMiB                    int64
 	out, from, binary, profile string
@@ -74,6 +77,8 @@ func (b *bench) parseFlags() {
 	flag.StringVar(&b.binary, "binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
 	flag.BoolVar(&b.stages, "stages", false, "also report how long each stage of a request takes in blockrepl")
 	flag.StringVar(&b.profile, "profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
+	flag.IntVar(&b.fleet, "fleet", 0, "instead of the jobs, run `N` servers with ten times as many volumes, and kill and drain some")
+	flag.DurationVar(&b.fleetTimeout, "fleet-timeout", 2*time.Second, "peer_timeout of those servers")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "bench: unexpected argument %q; see -help\n", flag.Arg(0))
@@ -110,6 +115,10 @@ func (b *bench) run() {
 }
 
 func (b *bench) measureAll() {
+	if b.fleet > 0 {
+		b.runFleet()
+		return
+	}
 	if b.jobs.MatchString("floor") || b.peers.MatchString("floor") {
 		b.attempt("floor", b.floors)
 	}
