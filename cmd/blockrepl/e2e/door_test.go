@@ -366,7 +366,7 @@ func TestProgramNeedsOneAddress(t *testing.T) {
 
 func TestDoorBesideTheReleasedVersion(t *testing.T) {
 	t.Parallel()
-	released := releasedProgram(t)
+	released := releasedProgram(t, wire3Commit)
 	c := newCluster(t, setup{size: "16MiB", doors: []string{"d"}, onDegraded: "majority"})
 	for _, s := range c.servers {
 		s.program = released

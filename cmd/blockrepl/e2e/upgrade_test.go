@@ -130,7 +130,7 @@ func readsAs(t *testing.T, s *server, want []byte) {
 // TestServersAreUpgradedTogether upgrades all servers under load, as docs/maintenance.md describes for
 // incompatible protocol versions.
 func TestServersAreUpgradedTogether(t *testing.T) {
-	old := releasedProgram(t)
+	old := releasedProgram(t, releasedCommit)
 	c := newCluster(t, setup{onDegraded: "majority"})
 	for _, s := range c.servers {
 		s.program = old
@@ -170,21 +170,24 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 // releasedCommit is the version that users may upgrade from.
 const releasedCommit = "99cc3ac"
 
-// releasedProgram builds it from the project's history.
-func releasedProgram(t *testing.T) string {
+// wire3Commit is the release whose servers work beside those of this version.
+const wire3Commit = "96d9739"
+
+// releasedProgram builds a commit from the project's history.
+func releasedProgram(t *testing.T, commit string) string {
 	t.Helper()
-	if p := os.Getenv("BLOCKREPL_RELEASED"); p != "" {
+	if p := os.Getenv("BLOCKREPL_RELEASED"); p != "" && commit == releasedCommit {
 		return p
 	}
-	if exec.Command("git", "cat-file", "-e", releasedCommit+"^{commit}").Run() != nil {
-		t.Skipf("this copy of the source has no commit %s", releasedCommit)
+	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		t.Skipf("this copy of the source has no commit %s", commit)
 	}
 	dir := t.TempDir()
-	tool(t, "sh", "-c", "git -C \"$(git rev-parse --show-toplevel)\" archive "+releasedCommit+" | tar -x -C "+dir)
+	tool(t, "sh", "-c", "git -C \"$(git rev-parse --show-toplevel)\" archive "+commit+" | tar -x -C "+dir)
 	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(dir, "released"), "./cmd/blockrepl") // cacheable across directories
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", releasedCommit, err, out)
+		t.Fatalf("build %s: %v\n%s", commit, err, out)
 	}
 	return filepath.Join(dir, "released")
 }
