@@ -154,7 +154,7 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 	ask := func(server Addr, token uint64, enough func(error) bool) {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				err := o.serves(ctx, volume, server, token, func() { alive.Store(alive.Load() || server == at) })
+				err := o.serves(ctx, volume, server, token, func() { alive.CompareAndSwap(false, server == at) })
 				if ctx.Err() == nil && enough(err) {
 					replies <- server
 					return
