@@ -16,7 +16,7 @@ func (b *bench) withPlace(f func()) {
 	parent, place := b.tmp, "a plain directory"
 	if given := os.Getenv("BENCH_DIR"); given != "" {
 		parent, place = given, givenPlace+given
-	} else {
+	} else if b.fleet == 0 { // the journals' ballast of a fleet does not fit in memory
 		err := catch(func() { b.inMemory(f) })
 		if b.dir != "" { // f has run
 			check(err)
