@@ -13,10 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: door.go. Does: reads an archive with the server's credentials, so that the operator needs none.
+// Comes from: api.go. Does: reads an archive with the server's credentials, so that the operator needs none.
 // Goes to: JSON.
 
-func (d *Door) archiveCommands() {
+func (d *API) archiveCommands() {
 	command(d, "from-archive", func(ctx context.Context, v *blockrepl.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 		return d.refill.FromArchive(ctx, v, q)
 	})
@@ -97,7 +97,7 @@ func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, 
 
 // findArchived prefers the cluster's current volume, which shares its name with the volume it was restored
 // from.
-func (d *Door) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Head, error) {
+func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Head, error) {
 	if v := d.server.Volume(name); v != nil {
 		if view, err := v.ViewSoon(ctx); err == nil && !view.Blank {
 			if h, err := archive.Find(ctx, store, key, view.Config.UUID.String(), record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
@@ -108,7 +108,7 @@ func (d *Door) findArchived(ctx context.Context, store archive.Store, key archiv
 	return archive.Find(ctx, store, key, name, record.VolumeID{})
 }
 
-func (d *Door) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
+func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
 	q := r.URL.Query()
 	name := q.Get("volume")
 	if name == "" {

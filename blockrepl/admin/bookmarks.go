@@ -18,10 +18,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: door.go. Does: takes, removes and lists bookmarks, and serves old content to peers. Goes to:
+// Comes from: api.go. Does: takes, removes and lists bookmarks, and serves old content to peers. Goes to:
 // the command's report.
 
-func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
+func (d *API) bookmark(ctx context.Context, v *blockrepl.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
 	if !client.ValidBookmark(q.Name) {
 		return out, fmt.Errorf("%w: bookmark %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", blockrepl.ErrBadRequest, q.Name)
 	}
@@ -79,7 +79,7 @@ func (d *Door) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookm
 const keepMax = 100 * 365 * 24 * time.Hour
 
 // bookmarks serves the bookmark list. Peers request only this server's part.
-func (d *Door) bookmarks(w http.ResponseWriter, r *http.Request) {
+func (d *API) bookmarks(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has(blockrepl.OwnOnly) && d.seek(w, r, passed, nil) {
 		return
 	}
@@ -90,7 +90,7 @@ func (d *Door) bookmarks(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (d *Door) listBookmarks(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error {
+func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *blockrepl.Volume) error {
 	var at client.Moment
 	if text := r.URL.Query().Get(blockrepl.AtMoment); text != "" {
 		var err error

@@ -18,11 +18,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: door.go, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
+// Comes from: api.go, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
 // work. Goes to: the command's report. There is one method per command.
 
 // promote returns a refusal in the report rather than as an error, to include the findings.
-func (d *Door) promote(ctx context.Context, v *blockrepl.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+func (d *API) promote(ctx context.Context, v *blockrepl.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
 		return replica.Promote{ID: id, DryRun: q.DryRun, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
 	})
@@ -32,7 +32,7 @@ func (d *Door) promote(ctx context.Context, v *blockrepl.Volume, q client.Promot
 	return d.promoteReport(v, &res), nil
 }
 
-func (d *Door) forget(ctx context.Context, v *blockrepl.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
+func (d *API) forget(ctx context.Context, v *blockrepl.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
 	server, err := parseServer(q.Server)
 	if err != nil {
 		return out, err
@@ -57,7 +57,7 @@ func (d *Door) forget(ctx context.Context, v *blockrepl.Volume, q client.ForgetR
 	return out, nil
 }
 
-func (d *Door) resolve(ctx context.Context, v *blockrepl.Volume, q client.ResolveRequest) (client.PromoteReport, error) {
+func (d *API) resolve(ctx context.Context, v *blockrepl.Volume, q client.ResolveRequest) (client.PromoteReport, error) {
 	keep, err := parseServer(q.Keep)
 	if err != nil {
 		return client.PromoteReport{}, err
@@ -72,7 +72,7 @@ func (d *Door) resolve(ctx context.Context, v *blockrepl.Volume, q client.Resolv
 	return d.promoteReport(v, &res), nil
 }
 
-func (d *Door) member(ctx context.Context, v *blockrepl.Volume, q client.MemberRequest) (out client.MemberReport, err error) {
+func (d *API) member(ctx context.Context, v *blockrepl.Volume, q client.MemberRequest) (out client.MemberReport, err error) {
 	id, err := parseServer(q.Server)
 	if err != nil {
 		return out, err
@@ -103,7 +103,7 @@ func (d *Door) member(ctx context.Context, v *blockrepl.Volume, q client.MemberR
 	return client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}, nil
 }
 
-func (d *Door) set(ctx context.Context, v *blockrepl.Volume, q client.SetRequest) (out client.SetReport, err error) {
+func (d *API) set(ctx context.Context, v *blockrepl.Volume, q client.SetRequest) (out client.SetReport, err error) {
 	var policy roster.OnDegraded
 	if q.OnDegraded != "" {
 		if policy, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
@@ -153,7 +153,7 @@ func setHistory(ctx context.Context, v *blockrepl.Volume, seconds int64) error {
 
 // resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every
 // server must apply it, again at each start. Conditions may still change between the check and the numbering.
-func (d *Door) resize(ctx context.Context, v *blockrepl.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
+func (d *API) resize(ctx context.Context, v *blockrepl.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
 	if err := blockrepl.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", blockrepl.ErrBadRequest, err)
 	}
@@ -202,11 +202,11 @@ func mayResize(ctx context.Context, v *blockrepl.Volume, size int64, force bool)
 	return doubts, nil
 }
 
-func (d *Door) verify(ctx context.Context, v *blockrepl.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
+func (d *API) verify(ctx context.Context, v *blockrepl.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
 	return v.Verify(ctx, q.Repair)
 }
 
-func (d *Door) init(ctx context.Context, v *blockrepl.Volume, q client.InitRequest) (client.InitReport, error) {
+func (d *API) init(ctx context.Context, v *blockrepl.Volume, q client.InitRequest) (client.InitReport, error) {
 	switch q.Content {
 	case client.InitKeep, client.InitZero, client.InitCopy:
 		return refill.Init(ctx, v, q)
@@ -214,7 +214,7 @@ func (d *Door) init(ctx context.Context, v *blockrepl.Volume, q client.InitReque
 	return client.InitReport{}, fmt.Errorf("%w: content %q; want %q, %q or %q", blockrepl.ErrBadRequest, q.Content, client.InitKeep, client.InitZero, client.InitCopy)
 }
 
-func (d *Door) drop(_ context.Context, v *blockrepl.Volume, q client.DropRequest) (client.DropReport, error) {
+func (d *API) drop(_ context.Context, v *blockrepl.Volume, q client.DropRequest) (client.DropReport, error) {
 	log, err := journalOf(v)
 	if err != nil {
 		return client.DropReport{}, err

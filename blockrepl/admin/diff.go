@@ -10,10 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 )
 
-// Comes from: door.go. Does: parses the two moments to compare. Goes to: the volume.
+// Comes from: api.go. Does: parses the two moments to compare. Goes to: the volume.
 
 // diff serves a diff, or forwards the request if this server lacks the volume.
-func (d *Door) diff(w http.ResponseWriter, r *http.Request) {
+func (d *API) diff(w http.ResponseWriter, r *http.Request) {
 	if d.seek(w, r, passed, nil) {
 		return
 	}

@@ -4,7 +4,7 @@
 // It makes no decisions. A command becomes an event for the volume's state machine or, for disk work, a call
 // into package blockrepl. This package turns the resulting facts into text.
 //
-//	door.go     Door: routes and error responses
+//	api.go      API: routes and error responses
 //	commands.go one function for each command
 //	report.go   the status of a volume, and the report of a promotion
 //	survey.go   the status of the whole cluster
@@ -18,7 +18,7 @@
 // # A new command
 //
 //  1. In package client, command.go: the request, the report and the method.
-//  2. Here, in commands.go: a method of Door that takes the request and returns the report.
+//  2. Here, in commands.go: a method of API that takes the request and returns the report.
 //     An error that wraps blockrepl.ErrBadRequest or replica.ErrRefused selects the error
 //     code; its text should name the next step.
 //  3. In New: its line in the list of commands.

@@ -26,7 +26,7 @@ func isDryRun(body []byte) bool {
 }
 
 // servingView returns the volume's view, or an error if a record could not be committed now.
-func (d *Door) servingView(ctx context.Context, v *blockrepl.Volume) (replica.View, error) {
+func (d *API) servingView(ctx context.Context, v *blockrepl.Volume) (replica.View, error) {
 	view, err := v.ViewSoon(ctx)
 	_, noImage := v.ImageSize()
 	switch master := view.Config.Master(); {
@@ -39,7 +39,7 @@ func (d *Door) servingView(ctx context.Context, v *blockrepl.Volume) (replica.Vi
 	return view, err
 }
 
-func (d *Door) planResize(ctx context.Context, v *blockrepl.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
+func (d *API) planResize(ctx context.Context, v *blockrepl.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
 	view, err := d.servingView(ctx, v)
 	if err != nil {
 		return out, err

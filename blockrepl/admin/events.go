@@ -8,13 +8,13 @@ import (
 )
 
 // Events returns the events stored on all servers.
-func (d *Door) Events(ctx context.Context, q client.EventQuery) (client.EventLog, error) {
+func (d *API) Events(ctx context.Context, q client.EventQuery) (client.EventLog, error) {
 	return d.server.EventLog(ctx, &q, false), nil
 }
 
 // eventLog serves the events of all servers, or only the local ones if the request has the parameter "here"
 // or was forwarded.
-func (d *Door) eventLog(w http.ResponseWriter, r *http.Request) {
+func (d *API) eventLog(w http.ResponseWriter, r *http.Request) {
 	params := r.URL.Query()
 	q, err := client.ParseEventQuery(params)
 	if err != nil {

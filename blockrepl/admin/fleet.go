@@ -25,7 +25,7 @@ import (
 // healerBodyMax bounds a heal.Request, in bytes. It may name every volume of a server.
 const healerBodyMax = 1 << 20
 
-func (d *Door) fleetCommands() {
+func (d *API) fleetCommands() {
 	d.mux.HandleFunc("POST "+heal.Path, func(w http.ResponseWriter, r *http.Request) {
 		var q heal.Request // unknown fields are allowed, for peers of later versions
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, healerBodyMax)).Decode(&q); err != nil {
@@ -52,7 +52,7 @@ func (d *Door) fleetCommands() {
 	})
 }
 
-func fleetCommand[Request, Report any](d *Door, what string, do func(*heal.Healer, context.Context, Request) (Report, error)) {
+func fleetCommand[Request, Report any](d *API, what string, do func(*heal.Healer, context.Context, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/"+what, func(w http.ResponseWriter, r *http.Request) {
 		var q Request
 		var report Report
@@ -109,7 +109,7 @@ func createPlacement(o *blockrepl.VolumeOptions, q *client.CreateRequest) (err e
 }
 
 // setPlacement copies the placement options of q to ev.
-func (d *Door) setPlacement(ctx context.Context, v *blockrepl.Volume, ev *replica.SetOptions, q *client.SetRequest) error {
+func (d *API) setPlacement(ctx context.Context, v *blockrepl.Volume, ev *replica.SetOptions, q *client.SetRequest) error {
 	p, err := parsePlacement(q.HealAfterSeconds, *cmp.Or(q.Tags, new([]string)), *cmp.Or(q.Apart, new(string)))
 	if ev.Apart = q.Apart; q.HealAfterSeconds != nil {
 		ev.HealAfter = &p.HealAfter
@@ -125,7 +125,7 @@ func (d *Door) setPlacement(ctx context.Context, v *blockrepl.Volume, ev *replic
 }
 
 // checkNewMember returns an error if a server that is not yet a member could not stay one.
-func (d *Door) checkNewMember(ctx context.Context, v *blockrepl.Volume, id record.ServerID) error {
+func (d *API) checkNewMember(ctx context.Context, v *blockrepl.Volume, id record.ServerID) error {
 	view, err := v.ViewSoon(ctx)
 	if _, member := view.Config.Member(id); member || err != nil {
 		return err
@@ -133,7 +133,7 @@ func (d *Door) checkNewMember(ctx context.Context, v *blockrepl.Volume, id recor
 	return cmp.Or(d.checkNotDraining(id), d.server.CheckPlacement(view.Config.Placement, []record.ServerID{id}))
 }
 
-func (d *Door) checkNotDraining(ids ...record.ServerID) error {
+func (d *API) checkNotDraining(ids ...record.ServerID) error {
 	for _, id := range ids {
 		if d.server.Healer().Profile(id).Draining {
 			return fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, id)

@@ -32,7 +32,7 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 }
 
 // seek forwards a request for a volume that only a peer has, and reports whether it did.
-func (d *Door) seek(w http.ResponseWriter, r *http.Request, mark string, body []byte) bool {
+func (d *API) seek(w http.ResponseWriter, r *http.Request, mark string, body []byte) bool {
 	name, q := r.PathValue("name"), r.URL.Query()
 	if d.server.Volume(name) != nil || q.Has(passed) || q.Has(sought) {
 		return false
@@ -46,7 +46,7 @@ func (d *Door) seek(w http.ResponseWriter, r *http.Request, mark string, body []
 }
 
 // pass forwards a request and copies the answer. why prefixes the error if the server is unreachable.
-func (d *Door) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
+func (d *API) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
 	status, text, err := d.server.AskLong(r.Context(), to, r.Method, path, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
 		e := client.CommandError{Text: err.Error() + "; the command may still take effect", Code: client.CodeTimeout}
@@ -67,7 +67,7 @@ func (d *Door) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, 
 }
 
 // named serves a request addressed to a specific server.
-func (d *Door) named(w http.ResponseWriter, r *http.Request) {
+func (d *API) named(w http.ResponseWriter, r *http.Request) {
 	to, err := record.ParseServerID(r.PathValue("server"))
 	var body []byte
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: the admin and metrics addresses. Does: rejects forbidden requests and limits the size of the
-// rest. Goes to: the Door, or the program's wrapper around it.
+// rest. Goes to: the API, or the program's wrapper around it.
 
 // mediaType is the content type of commands and responses.
 const mediaType = "application/json"

@@ -102,7 +102,7 @@ type quarantineKey struct {
 }
 
 // epochOf is firstEpoch with a cache.
-func (d *Door) epochOf(l *journal.Log, q journal.Quarantine) (string, error) {
+func (d *API) epochOf(l *journal.Log, q journal.Quarantine) (string, error) {
 	key := quarantineKey{l.Volume(), q}
 	if epoch, ok := d.epochs.Load(key); ok {
 		return epoch.(string), nil
@@ -215,7 +215,7 @@ func number(text string, unset uint64) (uint64, error) {
 	return n, nil
 }
 
-func (d *Door) journalInfo(w http.ResponseWriter, _ *http.Request, v *blockrepl.Volume) error {
+func (d *API) journalInfo(w http.ResponseWriter, _ *http.Request, v *blockrepl.Volume) error {
 	log, err := journalOf(v)
 	if err != nil {
 		return err

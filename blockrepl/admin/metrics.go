@@ -12,7 +12,7 @@ import (
 )
 
 // metrics is a collector that derives its values from one Status per scrape.
-type metrics struct{ d *Door }
+type metrics struct{ d *API }
 
 func metric(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("blockrepl_"+name, help, labels, nil)
@@ -55,7 +55,7 @@ var (
 	volumeStates  = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing, client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed}
 )
 
-func (d *Door) metrics() http.Handler {
+func (d *API) metrics() http.Handler {
 	reg := prometheus.NewRegistry()
 	// One Prometheus watches several clusters, whose volumes may have the same names.
 	prometheus.WrapRegistererWith(prometheus.Labels{"cluster": d.server.Cluster()}, reg).MustRegister(metrics{d}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

@@ -26,7 +26,7 @@ import (
 // of package client. Goes to: GET /v1/status and the metrics.
 
 // Status returns the status of all local volumes.
-func (d *Door) Status(ctx context.Context) client.Status {
+func (d *API) Status(ctx context.Context) client.Status {
 	volumes := d.server.Volumes()
 	st := d.about()
 	st.Volumes = make([]client.VolumeStatus, len(volumes))
@@ -40,7 +40,7 @@ func (d *Door) Status(ctx context.Context) client.Status {
 }
 
 // report returns this server's status, and the report derived from it for a cluster survey.
-func (d *Door) report(ctx context.Context) (client.Status, overview.Report) {
+func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
 	volumes := d.server.Volumes()
@@ -72,7 +72,7 @@ func (d *Door) report(ctx context.Context) (client.Status, overview.Report) {
 
 // fullDisks describes this server's full disks and what to do about them, worded for a reader on another
 // server. It is the cause that all local volumes share.
-func (d *Door) fullDisks(volumes []*blockrepl.Volume) (why, next string) {
+func (d *API) fullDisks(volumes []*blockrepl.Volume) (why, next string) {
 	full := d.server.FullDisks()
 	if len(full) == 0 || len(volumes) == 0 {
 		return "", ""
@@ -85,12 +85,12 @@ func (d *Door) fullDisks(volumes []*blockrepl.Volume) (why, next string) {
 }
 
 // about returns a status without volumes.
-func (d *Door) about() client.Status {
+func (d *API) about() client.Status {
 	return client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
 }
 
 // Volume returns the status of the named volume, or false if the server has none.
-func (d *Door) Volume(ctx context.Context, name string) (client.VolumeStatus, bool) {
+func (d *API) Volume(ctx context.Context, name string) (client.VolumeStatus, bool) {
 	v := d.server.Volume(name)
 	if v == nil {
 		return client.VolumeStatus{}, false
@@ -99,14 +99,14 @@ func (d *Door) Volume(ctx context.Context, name string) (client.VolumeStatus, bo
 }
 
 // volume returns a volume's status.
-func (d *Door) volume(ctx context.Context, v *blockrepl.Volume) client.VolumeStatus {
+func (d *API) volume(ctx context.Context, v *blockrepl.Volume) client.VolumeStatus {
 	st, _ := d.inspect(ctx, v)
 	return st
 }
 
 // inspect returns a volume's status, and its explanation worded for other servers. A volume whose loop does
 // not respond is blocked on its disk, and is reported as failed.
-func (d *Door) inspect(ctx context.Context, v *blockrepl.Volume) (client.VolumeStatus, overview.Words) {
+func (d *API) inspect(ctx context.Context, v *blockrepl.Volume) (client.VolumeStatus, overview.Words) {
 	say := explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
 	away := say
 	away.Away = true
@@ -236,7 +236,7 @@ func Members(st *wire.State) []client.MemberStatus {
 }
 
 // promoteReport converts the state machine's result into a report for the operator.
-func (d *Door) promoteReport(v *blockrepl.Volume, res *replica.Result) client.PromoteReport {
+func (d *API) promoteReport(v *blockrepl.Volume, res *replica.Result) client.PromoteReport {
 	here, r, say := v.Local(), res.Report, explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
 	out := client.PromoteReport{Volume: v.Name(), Candidate: d.server.ID().String(), Servers: []client.PromoteServer{}, InSync: []string{}}
 	if res.Err == nil {

@@ -18,7 +18,7 @@ import (
 // retiring server. Goes to: the server, which stores and propagates the change.
 
 // serverCommands registers the cluster membership endpoints.
-func (d *Door) serverCommands() {
+func (d *API) serverCommands() {
 	d.mux.HandleFunc("POST "+blockrepl.JoinedPath, func(w http.ResponseWriter, r *http.Request) {
 		var list []datadir.Joined
 		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, serverListMax)).Decode(&list)
@@ -48,7 +48,7 @@ func (d *Door) serverCommands() {
 	})
 }
 
-func (d *Door) retire(ctx context.Context, q *client.RetireRequest) error {
+func (d *API) retire(ctx context.Context, q *client.RetireRequest) error {
 	id, err := parseServer(q.Server)
 	if err != nil {
 		return err

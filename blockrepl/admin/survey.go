@@ -19,7 +19,7 @@ import (
 // links, with a short timeout. Goes to: package overview, which merges them.
 
 // status serves the local status of one or all volumes or, with the parameter "cluster", a survey.
-func (d *Door) status(w http.ResponseWriter, r *http.Request) {
+func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	switch {
 	case q.Has("cluster"):
@@ -40,7 +40,7 @@ func (d *Door) status(w http.ResponseWriter, r *http.Request) {
 
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
 // named detail also gets the full status from its authoritative server.
-func (d *Door) Survey(ctx context.Context, detail string) client.ClusterStatus {
+func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	select {
 	case d.surveys <- struct{}{}:
 		defer func() { <-d.surveys }()
@@ -59,7 +59,7 @@ func (d *Door) Survey(ctx context.Context, detail string) client.ClusterStatus {
 }
 
 // ask collects the reports of this server and the others. away lists the servers that sent none.
-func (d *Door) ask(ctx context.Context, others []record.ServerID) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
+func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
 	fetched, errs := make([]overview.Report, len(others)), make([]error, len(others))
 	var all sync.WaitGroup
 	for i, id := range others {
@@ -104,7 +104,7 @@ func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, 
 
 // reportOf fetches a peer's report or, through the peer, that of the server in path. It falls back to the
 // status endpoint for older versions.
-func (d *Door) reportOf(ctx context.Context, to record.ServerID, path string) (r overview.Report, err error) {
+func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (r overview.Report, err error) {
 	code, text, err := d.server.Ask(ctx, to, http.MethodGet, path+"report", nil)
 	if err != nil {
 		return r, err
@@ -125,7 +125,7 @@ func (d *Door) reportOf(ctx context.Context, to record.ServerID, path string) (r
 }
 
 // absent explains why a server did not report.
-func (d *Door) absent(id record.ServerID, err error) client.ServerStatus {
+func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	st := client.ServerStatus{Server: id.String(), Reason: err.Error()}
 	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
@@ -139,7 +139,7 @@ func (d *Door) absent(id record.ServerID, err error) client.ServerStatus {
 }
 
 // detail fetches a volume's full status from its authoritative server, or returns nil if that fails.
-func (d *Door) detail(ctx context.Context, own *client.Status, v *client.ClusterVolume) *client.VolumeStatus {
+func (d *API) detail(ctx context.Context, own *client.Status, v *client.ClusterVolume) *client.VolumeStatus {
 	if v.Server == own.Server {
 		return own.Volume(v.Name)
 	}

@@ -13,7 +13,7 @@ import (
 // to: the status, so that the operator does not create an empty volume in its place.
 
 // unserved adds these volumes to st, and returns their explanations worded for other servers.
-func (d *Door) unserved(st *client.Status) (words []overview.Words) {
+func (d *API) unserved(st *client.Status) (words []overview.Words) {
 	for _, u := range d.server.Unserved() {
 		say := explain.Speaker{Volume: u.Name, Self: d.server.ID(), Passes: d.server.Passes}
 		away := say

@@ -28,7 +28,7 @@ import (
 // the request, or forwards it to a server that has the volume. Goes to: packages lifecycle and refill.
 
 // volumeCommands registers the handlers.
-func (d *Door) volumeCommands() {
+func (d *API) volumeCommands() {
 	d.mux.HandleFunc("GET /v1/volumes", func(w http.ResponseWriter, r *http.Request) {
 		list := d.volumeList(r.Context())
 		if !r.URL.Query().Has("here") {
@@ -60,11 +60,11 @@ func (d *Door) volumeCommands() {
 
 // cluster serves POST /v1/volumes/{name}/what for a command that involves several servers. If has reports
 // false, the request is forwarded to a server with the volume. With a nil has, any server can run it.
-func cluster[Request, Report any](d *Door, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
+func cluster[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))
 }
 
-func clusterHandler[Request, Report any](d *Door, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) http.HandlerFunc {
+func clusterHandler[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := r.PathValue("name")
 		var q Request
@@ -108,7 +108,7 @@ func refuseVolume(w http.ResponseWriter, err error) {
 	answerError(w, status, e)
 }
 
-func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) (out client.CreateReport, err error) {
+func (d *API) create(ctx context.Context, name string, q client.CreateRequest) (out client.CreateReport, err error) {
 	o, err := volumeOptions(name, &q)
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
@@ -134,7 +134,7 @@ func (d *Door) create(ctx context.Context, name string, q client.CreateRequest) 
 }
 
 // clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
-func (d *Door) clone(w http.ResponseWriter, r *http.Request) {
+func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	var q client.CloneRequest
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 	if err = cmp.Or(err, readBody(bytes.NewReader(body), &q)); err != nil {
@@ -171,7 +171,7 @@ func stepError(err error) *client.CommandError {
 	return &client.CommandError{Text: err.Error(), Code: client.CodeRefused}
 }
 
-func (d *Door) createPartial(ctx context.Context, name string, q client.CloneRequest) (out client.CloneReport, err error) {
+func (d *API) createPartial(ctx context.Context, name string, q client.CloneRequest) (out client.CloneReport, err error) {
 	v, err := d.volumeHere(name)
 	if err != nil {
 		return out, err
@@ -183,7 +183,7 @@ func (d *Door) createPartial(ctx context.Context, name string, q client.CloneReq
 	return d.refill.CreatePartial(ctx, v, &q, o)
 }
 
-func (d *Door) copyPart(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
+func (d *API) copyPart(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
 	v, err := d.volumeHere(name)
 	if err != nil {
 		return out, err
@@ -191,7 +191,7 @@ func (d *Door) copyPart(ctx context.Context, name string, q client.FillRequest) 
 	return d.refill.CopyPart(ctx, v, &q)
 }
 
-func (d *Door) volumeHere(name string) (*blockrepl.Volume, error) {
+func (d *API) volumeHere(name string) (*blockrepl.Volume, error) {
 	v := d.server.Volume(name)
 	if v == nil {
 		return nil, fmt.Errorf("%w: server %s has no volume %q", blockrepl.ErrNotFound, d.server.ID(), name)
@@ -200,7 +200,7 @@ func (d *Door) volumeHere(name string) (*blockrepl.Volume, error) {
 }
 
 // beginHistory turns on a new volume's history, through server if this one has no copy.
-func (d *Door) beginHistory(ctx context.Context, name string, server record.ServerID, seconds int64) error {
+func (d *API) beginHistory(ctx context.Context, name string, server record.ServerID, seconds int64) error {
 	if v := d.server.Volume(name); v != nil && v.Exported() {
 		return setHistory(ctx, v, seconds)
 	}
@@ -245,7 +245,7 @@ func volumeOptions(name string, q *client.CreateRequest) (o blockrepl.VolumeOpti
 	return o, nil
 }
 
-func (d *Door) remove(ctx context.Context, name string, q client.RemoveRequest) (out client.RemoveReport, err error) {
+func (d *API) remove(ctx context.Context, name string, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	remove := d.server.Lifecycle().Remove
 	if q.Copy {
 		remove = d.server.Lifecycle().RemoveCopy
@@ -261,18 +261,18 @@ func (d *Door) remove(ctx context.Context, name string, q client.RemoveRequest) 
 	return out, nil
 }
 
-func (d *Door) rename(ctx context.Context, name string, q client.RenameRequest) (out client.RenameReport, err error) {
+func (d *API) rename(ctx context.Context, name string, q client.RenameRequest) (out client.RenameReport, err error) {
 	also, err := d.server.RenameVolume(ctx, name, q.To)
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
 }
 
-func (d *Door) restore(ctx context.Context, name string, _ client.RestoreRequest) (out client.RestoreReport, err error) {
+func (d *API) restore(ctx context.Context, name string, _ client.RestoreRequest) (out client.RestoreReport, err error) {
 	plain, err := d.server.Lifecycle().Restore(ctx, name)
 	return client.RestoreReport{Volume: plain}, err
 }
 
 // volumeList returns a summary of each local volume.
-func (d *Door) volumeList(ctx context.Context) client.VolumeList {
+func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	volumes := d.server.Volumes()
 	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: []client.KeptVolume{}}
 	var all sync.WaitGroup
@@ -312,7 +312,7 @@ func sortVolumes(l *client.VolumeList) {
 }
 
 // addOthers adds the volumes that only peers have.
-func (d *Door) addOthers(ctx context.Context, list *client.VolumeList) {
+func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
 	linked := d.server.Linked()

@@ -52,7 +52,7 @@ type process struct {
 	disk *disk
 	port *port
 	srv  *blockrepl.Server
-	door *admin.Door
+	door *admin.API
 
 	// Status queries and commands in progress keep the process from being closed.
 	ctx    context.Context

@@ -22,8 +22,8 @@ import (
 const balanceCalm = 15
 
 // newKeeper returns the automatic balancer.
-func newKeeper(cfg *config.Config, server *blockrepl.Server, door *admin.Door, log *slog.Logger) *balance.Keeper {
-	k := balance.New(cfg.ID, balanceCluster{server, door}, balanceCalm*time.Duration(cfg.PeerTimeout), log)
+func newKeeper(cfg *config.Config, server *blockrepl.Server, api *admin.API, log *slog.Logger) *balance.Keeper {
+	k := balance.New(cfg.ID, balanceCluster{server, api}, balanceCalm*time.Duration(cfg.PeerTimeout), log)
 	k.Set(cfg.Balance == config.BalanceAuto)
 	return k
 }
@@ -31,12 +31,12 @@ func newKeeper(cfg *config.Config, server *blockrepl.Server, door *admin.Door, l
 // balanceCluster adapts a server to balance.Cluster.
 type balanceCluster struct {
 	*blockrepl.Server
-	door *admin.Door
+	api *admin.API
 }
 
 // Survey implements balance.Cluster.
 func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
-	return b.door.Survey(ctx, "")
+	return b.api.Survey(ctx, "")
 }
 
 // Promote implements balance.Cluster.

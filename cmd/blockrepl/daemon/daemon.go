@@ -86,7 +86,7 @@ type process struct {
 	hups     <-chan os.Signal
 
 	server  *blockrepl.Server
-	door    *admin.Door
+	api     *admin.API
 	remote  *remoteListener // nil without TLS between servers
 	nbd     *nbd.Server
 	exports *exports
@@ -132,14 +132,14 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	d.log.Info("serving", "cluster", d.cfg.Cluster, "server", d.cfg.ID, "version", d.version, "volumes", len(d.server.Volumes()),
 		"nbd", addresses(open.of("nbd")), "peers", string(d.cfg.Peers), "admin", addresses(open.of("admin")))
-	left := findUnapplied(ctx, d.cfg, d.cfg, ownState(d.door))
+	left := findUnapplied(ctx, d.cfg, d.cfg, ownState(d.api))
 	left.warn(d.log)
 	for _, text := range slices.Concat(d.cfg.ExpiryWarnings(time.Now()), d.cfg.SpaceWarnings()) {
 		d.log.Warn(text)
 	}
 	d.notify(systemd.SdNotifyReady)
 	reloading, endReloads := context.WithCancel(ctx)
-	d.reloads.keeper = newKeeper(d.cfg, d.server, d.door, d.log)
+	d.reloads.keeper = newKeeper(d.cfg, d.server, d.api, d.log)
 	d.wg.Go(func() { d.reloads.keeper.Run(reloading) })
 	d.reloads.start(reloading, d.hups)
 	handover := false
@@ -164,15 +164,15 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
-	d.door = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof,
+	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof,
 		CertificateEnds: func() map[string]time.Time { return *d.reloads.ends.Load() }})
-	commands := d.reloads.handler(d.door)
-	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.door)}
+	commands := d.reloads.handler(d.api)
+	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.api)}
 	if d.remote != nil {
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, commands, d.log)
 	}
 	d.failed = make(chan error, 1)
-	d.reloads.server, d.reloads.door, d.reloads.nbd = d.server, d.door, d.nbd
+	d.reloads.server, d.reloads.api, d.reloads.nbd = d.server, d.api, d.nbd
 	d.reloads.invited.open(d.cfg.Data, time.Now(), d.log)
 	d.reloads.open, d.reloads.serve = open, func(ln listener) { d.serve(ctx, ln) }
 	for _, service := range services {

@@ -42,7 +42,7 @@ type reloader struct {
 	peers     *cert.Rotating // nil: peers speak plain TCP
 	// Set before start.
 	server *blockrepl.Server
-	door   *admin.Door
+	api    *admin.API
 	nbd    *nbd.Server
 	hook   *hook.Runner
 	keeper *balance.Keeper
@@ -178,7 +178,7 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	if next.level, err = config.ParseLogLevel(cfg.LogLevel); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
 	}
-	next.left = findUnapplied(ctx, r.cfg.Load(), cfg, ownState(r.door))
+	next.left = findUnapplied(ctx, r.cfg.Load(), cfg, ownState(r.api))
 	return next, nil
 }
 

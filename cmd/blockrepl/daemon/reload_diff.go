@@ -124,9 +124,9 @@ func indexOf(list []config.Volume, name string) int {
 }
 
 // ownState returns a volumeState for this process's volumes.
-func ownState(door *admin.Door) volumeState {
+func ownState(api *admin.API) volumeState {
 	return func(ctx context.Context, name string) *client.VolumeStatus {
-		st, ok := door.Volume(ctx, name)
+		st, ok := api.Volume(ctx, name)
 		if !ok || st.Name != name { // name is a former name of the volume
 			return nil
 		}

@@ -27,7 +27,7 @@ import (
 // Comes from: package client, over HTTP. Does: routes requests to the server and its volumes. Goes to: JSON
 // in the types of package client. Access control is up to the program (see guard.go).
 
-// Options configures a Door.
+// Options configures an API.
 type Options struct {
 	Logger *slog.Logger // logs commands; may be nil
 	Pprof  bool         // /debug/pprof
@@ -36,8 +36,8 @@ type Options struct {
 	CertificateEnds func() map[string]time.Time
 }
 
-// Door is the http.Handler of a server's admin API. It is safe for concurrent use.
-type Door struct {
+// API is the http.Handler of a server's admin API. It is safe for concurrent use.
+type API struct {
 	server *blockrepl.Server
 	refill *refill.Service
 	opt    Options
@@ -49,13 +49,13 @@ type Door struct {
 	surveys chan struct{}
 }
 
-// New returns the Door of a server, which need not be started yet. The Door also handles commands that peers
+// New returns the API of a server, which need not be started yet. The API also handles commands that peers
 // forward.
-func New(s *blockrepl.Server, o Options) *Door {
+func New(s *blockrepl.Server, o Options) *API {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Door{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d := &API{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
 		_, report := d.report(r.Context())
@@ -108,14 +108,14 @@ func New(s *blockrepl.Server, o Options) *Door {
 }
 
 // ServeHTTP implements http.Handler.
-func (d *Door) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTTP(w, r) }
+func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTTP(w, r) }
 
 // anywhere lists the commands that any server accepts, even without the volume. The others act on the server
 // that receives them.
 var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill"}
 
 // command registers do as the handler of POST /v1/volumes/{name}/what.
-func command[Request, Report any](d *Door, what string, do func(context.Context, *blockrepl.Volume, Request) (Report, error)) {
+func command[Request, Report any](d *API, what string, do func(context.Context, *blockrepl.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, sought, body) {
@@ -154,7 +154,7 @@ func command[Request, Report any](d *Door, what string, do func(context.Context,
 }
 
 // query serves GET /v1/volumes/{name}/what.
-func (d *Door) query(what string, do func(http.ResponseWriter, *http.Request, *blockrepl.Volume) error) {
+func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *blockrepl.Volume) error) {
 	d.mux.HandleFunc("GET /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		v := d.find(w, r)
 		if v == nil {
@@ -166,7 +166,7 @@ func (d *Door) query(what string, do func(http.ResponseWriter, *http.Request, *b
 	})
 }
 
-func (d *Door) find(w http.ResponseWriter, r *http.Request) *blockrepl.Volume {
+func (d *API) find(w http.ResponseWriter, r *http.Request) *blockrepl.Volume {
 	name := r.PathValue("name")
 	v := d.server.Volume(name)
 	if v != nil {
@@ -217,7 +217,7 @@ func said(err error) string {
 }
 
 // refuse sends an error response with the matching code, and advice based on the volume's state.
-func (d *Door) refuse(ctx context.Context, w http.ResponseWriter, v *blockrepl.Volume, err error) {
+func (d *API) refuse(ctx context.Context, w http.ResponseWriter, v *blockrepl.Volume, err error) {
 	e := client.CommandError{Text: said(err), Code: client.CodeRefused}
 	status := http.StatusConflict
 	switch {
