@@ -80,6 +80,13 @@ type healHost struct{ s *Server }
 
 func (h healHost) Event(e client.StateChange) { h.s.log.Add(e) }
 
+func (h healHost) Unserved() (names []string) {
+	for _, u := range append(h.s.Unserved(), h.s.untabled()...) {
+		names = append(names, u.Name)
+	}
+	return names
+}
+
 func (h healHost) Links() map[record.ServerID]heal.Link {
 	others := h.s.links.Others()
 	links := make(map[record.ServerID]heal.Link, len(others))

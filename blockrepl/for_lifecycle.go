@@ -170,7 +170,11 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	}
 	o, err := s.optionsOf(e)
 	if err == nil {
-		err = o.check(s.known())
+		known := s.known()
+		for _, j := range s.near.now.Load().joined { // a roster may still name a retired server
+			known[j.ID] = true
+		}
+		err = o.check(known)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: volume %q: %w", ErrBadRequest, e.Name, err)

@@ -20,6 +20,7 @@ type emptyHost struct{}
 
 func (emptyHost) Links() map[record.ServerID]Link { return map[record.ServerID]Link{id("b"): {}} }
 func (emptyHost) Volumes() []Volume               { return nil }
+func (emptyHost) Unserved() []string              { return nil }
 func (emptyHost) Event(client.StateChange)        {}
 func (emptyHost) Load() (placement.Load, string)  { return placement.Load{FreeBytes: 100}, "" }
 

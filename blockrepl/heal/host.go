@@ -54,6 +54,8 @@ type Host interface {
 	// Post sends an admin request to a server and decodes the answer.
 	Post(ctx context.Context, to record.ServerID, path string, request, reply any) error
 	Volumes() []Volume
+	// Unserved names the volumes that are on disk but not running.
+	Unserved() []string
 	// Load returns what the server holds, and why it has no room for any volume, if so.
 	Load() (load placement.Load, unfit string)
 	Event(client.StateChange)

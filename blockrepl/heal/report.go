@@ -120,6 +120,9 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 			delete(r.Held, o.Name()) // the operator removed it, and decides about the data
 		}
 	}
+	for _, name := range h.Host.Unserved() {
+		r.Held[name] = false
+	}
 	return r
 }
 

@@ -160,7 +160,7 @@ func (o *observed) soleBookmark(all *client.BookmarkList, from record.ServerID) 
 			return fmt.Sprintf("only %s has the content of bookmark %s; clone the bookmark if you need it, then remove it", from, b.Name)
 		}
 	}
-	if why := all.Silent[from.String()]; why != "" && o.caughtUp(from) {
+	if why := all.Silent[from.String()]; why != "" {
 		return fmt.Sprintf("the bookmarks of %s are unknown: %s", from, why)
 	}
 	return ""
