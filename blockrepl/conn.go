@@ -167,6 +167,9 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	}
 	c.stop = context.AfterFunc(ctx, func() { c.abandon(ErrAborted) })
 	err = c.settle(ctx)
+	if err == nil && !info.rollback {
+		err = v.rollbackAbort() // a lagging server has learned of it only now
+	}
 	if err == nil && !readOnly {
 		// Now this server has seen what the client wrote elsewhere.
 		err = v.checkToken(ctx, info)

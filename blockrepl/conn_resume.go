@@ -26,7 +26,7 @@ var (
 type Trail struct {
 	Seen epochs.Point // the newest committed record that it knows of
 	Gen  record.Seq   // its last generation; 0 if it has not written
-	// AsOf is set for a first Claim: the position just before it was sent. A claim that was delayed past another
+	// AsOf is set for a Claim: the position just before it was sent. A claim that was delayed past another
 	// attachment fails, since the door may have repeated it elsewhere.
 	AsOf record.Seq
 	// Unsure lists the servers whose answer to a later Claim was lost. A newer attachment of the same client
@@ -43,7 +43,7 @@ func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, ro
 		return ErrDiverged
 	case rolledBack > t.Seen.Seq:
 		return fmt.Errorf("%w: the volume was rolled back", ErrSuperseded)
-	case t.AsOf != 0 && rival.Gen > t.AsOf && !own:
+	case t.AsOf != 0 && rival.Gen > t.AsOf:
 		return fmt.Errorf("%w: client %q attached while the claim was under way", ErrAborted, rival.Identity)
 	case t.Gen != 0 && rival.Gen > t.Gen && !own:
 		return fmt.Errorf("%w: client %q has attached since, through server %s", ErrSuperseded, rival.Identity, rival.Server)

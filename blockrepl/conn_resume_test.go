@@ -61,12 +61,12 @@ func TestAbortedWriteReturnsItsPayload(t *testing.T) {
 }
 
 // The claim waited in a frozen member while the door repeated it at another.
-func TestDelayedFirstClaimFails(t *testing.T) {
+func TestDelayedClaimFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
 		frozen, next := c.connect(1, "vm"), c.connect(0, "vm")
-		trail := Trail{AsOf: c.vol(1).Position().Seq}
+		trail := Trail{AsOf: c.vol(1).Position().Seq, Unsure: []record.ServerID{mustID("a")}} // an earlier claim was lost there
 		if _, err := next.Claim(t.Context(), trail); err != nil {
 			t.Fatal(err)
 		}

@@ -32,6 +32,9 @@ type world struct {
 	frozen  map[record.ServerID]bool
 	slow    bool // writes never complete, although reads would
 	onClaim func()
+	lose    int             // claims whose answers are lost
+	trail   blockrepl.Trail // of the last claim
+	disk    chan struct{}   // reads block until it is closed
 	calls   []string
 }
 
@@ -93,12 +96,23 @@ func (m *fakeMember) Query(_ context.Context, r *Request, _ Question) (Answer, e
 	return Answer{Contexts: []string{r.Identity, r.TLSName}}, nil
 }
 
-func (m *fakeMember) Claim(context.Context, blockrepl.Trail) (record.Seq, error) {
+func (m *fakeMember) Claim(_ context.Context, t blockrepl.Trail) (_ record.Seq, err error) {
+	m.locked(func() {
+		if m.trail = t; m.lose > 0 {
+			m.lose, err = m.lose-1, nbd.ErrHang
+		}
+	})
 	m.locked(func() { m.calls = append(m.calls, m.id.String()+" claim") })
 	if m.onClaim != nil {
 		m.onClaim()
 	}
-	return 1, nil
+	return 1, err
+}
+
+func (m *fakeMember) ReadAt(context.Context, []byte, int64) error {
+	for range m.disk { // a successful send shows that the read has begun
+	}
+	return nil
 }
 
 func (m *fakeMember) Submit(ctx context.Context, w *nbd.Write) {
@@ -119,7 +133,7 @@ func (m *fakeMember) Layout(context.Context) (l Layout, _ error) {
 
 func (m *fakeMember) SizeNow(context.Context) (int64, error) { return 1 << 20, nil }
 
-func (m *fakeMember) Position() epochs.Point { return epochs.Point{} }
+func (m *fakeMember) Position() epochs.Point { return epochs.Point{Seq: 7} }
 func (m *fakeMember) Leave()                 {}
 func (m *fakeMember) Close() error           { return nil }
 
@@ -244,4 +258,36 @@ func TestMalformedRequestClosesTheTunnel(t *testing.T) {
 			conn.Close()
 		}
 	})
+}
+
+func TestLostClaimExcusesNoAttachmentOfARemoteClient(t *testing.T) {
+	for _, patient := range []bool{true, false} {
+		inWorld(t, idDoor, func(t *testing.T, w *world) {
+			w.lose = 1
+			w.write(w.open(patient), "data")
+			time.Sleep(time.Second)
+			w.locked(func() {
+				if strict := w.trail.Gen == 7 && len(w.trail.Unsure) == 0; strict == patient {
+					t.Errorf("patient %v: the second claim has the trail %+v", patient, w.trail)
+				}
+			})
+		})
+	}
+}
+
+// It runs in real time, because virtual time stands still while a goroutine waits for a mutex.
+func TestReadStuckInTheLocalDiskDisconnectsTheClient(t *testing.T) {
+	w := &world{t: t, layout: Layout{Master: idA, Copies: []record.ServerID{idA}}, disk: make(chan struct{})}
+	defer close(w.disk)
+	w.door = w.newDoor(idA)
+	w.door.cfg.IOTimeout = 200 * time.Millisecond
+	c := w.open(true)
+	go c.ReadAt(t.Context(), make([]byte, 512), 0)
+	w.disk <- struct{}{}
+	c.link.Load().Abort(errSilent)
+	select {
+	case <-c.ctx.Done():
+	case <-time.After(10 * time.Second):
+		t.Error("the client still waits for the hung disk")
+	}
 }

@@ -58,6 +58,16 @@ func (l *link) close() {
 	l.Close()
 }
 
+// retire closes a used link in the background. A read that is stuck in the local disk cannot be repeated
+// elsewhere, since it owns the client's buffer, so the client is disconnected after the I/O timeout.
+func (d *Disk) retire(l *link) {
+	d.wg.Go(func() {
+		stuck := time.AfterFunc(d.door.cfg.IOTimeout, func() { d.cancel(errSilent) })
+		defer stuck.Stop()
+		l.close()
+	})
+}
+
 // discard closes an unused link in the background.
 func (d *Disk) discard(l *link) {
 	d.wg.Go(func() {
@@ -165,7 +175,7 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *link, err err
 	s := search[*link]{members: layout.order(cmp.Or(next, layout.nearest(self)), lost), final: denied, discard: d.discard}
 	s.try = func(ctx context.Context, id record.ServerID) (*link, error) { return d.open(ctx, r, newRoute(id)) }
 	s.prefer = func(first *link) record.ServerID { return cmp.Or(next, first.layout.nearest(self)) }
-	if resume || trail.Gen != 0 {
+	if resume || !lost.IsZero() { // a new connection must not hide a rollback from its siblings
 		r.Resume, s.final = &trail, superseded
 	}
 	if here && r.Resume == nil {
@@ -193,7 +203,7 @@ func (d *Disk) run() {
 		began := time.Now()
 		cause := d.serve(l)
 		l.writable.Store(false)
-		d.wg.Go(l.close)
+		d.retire(l)
 		if d.client.Gone() {
 			cause = nbd.ErrPeerClosed
 		}

@@ -136,23 +136,34 @@ func (g *group) claim(l *link) error {
 		return err
 	}
 	trail, _ := g.snapshot()
-	if trail.Gen == 0 {
-		if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
-			return err
-		}
-		trail.AsOf = l.Position().Seq
+	if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
+		g.pin(l.disk)
+		return err
 	}
+	trail.AsOf = l.Position().Seq
 	gen, err := l.Claim(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
+	} else if endsLink(err) {
+		g.pin(l.disk)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
 	case err == nil:
 		g.trail.Gen, g.trail.Unsure = gen, nil
-	case endsLink(err) && !slices.Contains(trail.Unsure, l.route.member):
+	case endsLink(err) && l.disk.patient && !slices.Contains(trail.Unsure, l.route.member):
 		g.trail.Unsure = append(slices.Clone(trail.Unsure), l.route.member)
 	}
 	return err
+}
+
+// pin is called after a failed claim. A client on another host may have repeated its first write elsewhere
+// without this door seeing it leave, so from now on any newer attachment supersedes it.
+func (g *group) pin(d *Disk) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !d.patient && g.trail.Gen == 0 {
+		g.trail.Gen = g.trail.Seen.Seq
+	}
 }

@@ -41,7 +41,7 @@ func (ls *Links) Seek() {
 
 // seek dials a peer that normally dials this server, whenever the link has been down for a while.
 func (ls *Links) seek(p *server) {
-	for clock.Sleep(ls.ctx, seekAfter/2+time.Duration(ls.cfg.Rand()%uint64(seekAfter/2))) && !p.left.Load() {
+	for clock.Sleep(ls.ctx, seekAfter/2+time.Duration(ls.cfg.Rand()%uint64(seekAfter/2))) && p.gone.Err() == nil {
 		l := p.link.Load()
 		if l == nil {
 			ls.announce(p)
@@ -70,7 +70,7 @@ func (ls *Links) announce(p *server) {
 // keepLinked dials a server whenever there is no link to it.
 func (ls *Links) keepLinked(p *server) {
 	wait := backoffMin
-	for !p.left.Load() {
+	for p.gone.Err() == nil {
 		began := ls.cfg.Clock()
 		if l := p.link.Load(); l != nil { // it announced itself
 			select {

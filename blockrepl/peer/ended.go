@@ -20,7 +20,7 @@ func (ls *Links) probeExit(p *server) {
 	p.mu.Lock()
 	often := p.flaps.row >= flapMany
 	p.mu.Unlock()
-	if often || p.left.Load() {
+	if often || p.gone.Err() != nil {
 		return
 	}
 	if !ls.ended(ls.ctx, p) {

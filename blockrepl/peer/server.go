@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -19,7 +20,8 @@ type server struct {
 	addrs atomic.Pointer[[]string] // at least one; tried in turn
 	tried atomic.Uint32            // failed dials; selects the next address
 	link  atomic.Pointer[Link]     // the current link
-	left  atomic.Bool              // the peer has left the cluster
+	gone  context.Context          // ends when the peer leaves the cluster
+	leave context.CancelFunc
 
 	installing sync.Mutex // serializes replacing the link
 
@@ -39,6 +41,7 @@ func newServer(id record.ServerID, at []string) *server {
 		swaps: loglimit.Lines{Burst: 1, Every: swapEvery}, lacked: loglimit.Lines{Burst: 1, Every: loglimit.Forever, Kinds: lackedMax},
 	}
 	p.addrs.Store(&at)
+	p.gone, p.leave = context.WithCancel(context.Background())
 	return p
 }
 
@@ -51,7 +54,7 @@ func (p *server) addr() string {
 // end closes the link to a server that has left the cluster, for good.
 func (p *server) end() {
 	p.installing.Lock()
-	p.left.Store(true)
+	p.leave()
 	l := p.link.Load()
 	p.installing.Unlock()
 	if l != nil {
@@ -101,7 +104,7 @@ func (p *server) holdBack(v Volume, alone bool, now replica.Time) time.Duration 
 // admit rejects a second server with p's id while the first is alive. It runs in the handshake so that the
 // second server's operator sees the reason.
 func (p *server) admit(ls *Links, inc record.Incarnation) error {
-	if p == nil || p.left.Load() { // removed since the handshake checked the id
+	if p == nil || p.gone.Err() != nil { // removed since the handshake checked the id
 		return errLeft
 	}
 	old := p.link.Load()

@@ -94,8 +94,9 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 		return nil, fmt.Errorf("accept a tunnel: %w", err)
 	}
 	from, to := record.ServerID(ids[:8]), record.ServerID(ids[8:])
+	p := ls.others()[from]
 	switch {
-	case to != ls.cfg.Self || ls.others()[from] == nil:
+	case to != ls.cfg.Self || p == nil:
 		return nil, fmt.Errorf("accept a tunnel from %q to %q: not from a peer to this server", from, to)
 	case !private(conn):
 		return nil, fmt.Errorf("accept a tunnel from %s: it has no TLS", from)
@@ -105,6 +106,7 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 	}
 	ls.handshakes.leave(raw)
 	defer raw.Close()
+	defer context.AfterFunc(p.gone, func() { raw.Close() })()
 	_, secure := conn.(*tls.Conn)
 	ls.cfg.Tunnel(ls.ctx, tunnel{conn, raw}, from, secure)
 	return nil, errGuest

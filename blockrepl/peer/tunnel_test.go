@@ -6,6 +6,8 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/peer/peertest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -31,4 +33,26 @@ func TestTunnelNeedsThePeersOwnCertificate(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTunnelEndsWhenItsServerLeavesTheCluster(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *peertest.Net) {
+		b := newSide(t, n, "b", func(c *Config) {
+			c.Tunnel = func(_ context.Context, conn net.Conn, _ record.ServerID, _ bool) { io.Copy(io.Discard, conn) }
+		})
+		b.start()
+		conn, err := newSide(t, n, "a", func(*Config) {}).DialTunnel(t.Context(), mustID("b"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		synctest.Wait()
+		if err := b.Use(t.Context(), nil); err != nil {
+			t.Fatal(err)
+		}
+		conn.SetDeadline(time.Now().Add(time.Second))
+		if _, err := conn.Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("got %v, want the end of the tunnel", err)
+		}
+	})
 }

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"syscall"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/door"
-	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -28,12 +26,10 @@ type pastDisk struct {
 
 var errPastReadOnly = fmt.Errorf("the past is read-only: %w", syscall.EPERM)
 
-// ReadAt implements door.Link. The content may come from a peer, whose loss is no error of the client's.
+// ReadAt implements door.Link.
 func (d *pastDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := d.LookBack.ReadAt(ctx, p, off)
-	_, unreachable := errors.AsType[*relay.UnreachableError](err)
-	_, silent := errors.AsType[*relay.NoReplyError](err)
-	if unreachable || silent || err != nil && !d.volume.Serves() {
+	if err != nil && !d.volume.Serves() {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
 	return clientError(err)

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -178,7 +179,10 @@ func (m *member) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd
 
 // clientError translates errors of package blockrepl into those of package nbd.
 func clientError(err error) error {
-	if errors.Is(err, blockrepl.ErrAborted) || errors.Is(err, blockrepl.ErrStopped) {
+	// The past may come from a peer, whose loss is no error of the client's.
+	_, unreachable := errors.AsType[*relay.UnreachableError](err)
+	_, silent := errors.AsType[*relay.NoReplyError](err)
+	if unreachable || silent || errors.Is(err, blockrepl.ErrAborted) || errors.Is(err, blockrepl.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
 	var old *blockrepl.OldTokenError
