@@ -29,7 +29,7 @@ func TestMedianAndSpreadOfSamples(t *testing.T) {
 	}
 }
 
-func TestRatioSpansWhatTheSamplesAllow(t *testing.T) {
+func TestRatioSpansTheSamplesExtremes(t *testing.T) {
 	got := newStat([]float64{90, 100, 110}).over(newStat([]float64{40, 50, 60}))
 	if got.median != 2 || got.min != 1.5 || got.max != 2.75 {
 		t.Errorf("got %+v, want 2 in 1.5..2.75", got)
@@ -105,7 +105,7 @@ func TestSocketBytesAreSummed(t *testing.T) {
 	}
 }
 
-func TestReportSaysWhatWasMeasuredAndWhatNot(t *testing.T) {
+func TestReportSeparatesMeasuredFromMissingFigures(t *testing.T) {
 	r := &Result{Version: resultVersion, Rounds: 1, Place: "a <disk>"}
 	r.Samples = append(r.Samples, []Sample{
 		{Job: "randwrite-4k-qd32", Peer: "nbdkit", IOPS: 40000, ClientBytes: 1 << 20, Requests: 256},
@@ -153,7 +153,7 @@ func TestDurableWritesAreComparedWithFlushes(t *testing.T) {
 	}
 }
 
-func TestStagesAreTheMeansOfWhatALoadAdded(t *testing.T) {
+func TestStagesAverageOnlyTheLoadsRequests(t *testing.T) {
 	read := func(text string) stages {
 		all := stages{}
 		all.parse("a", text)

@@ -31,7 +31,7 @@ func ask[T any](t *testing.T, s *Server, method, path, body string) (T, int) {
 	return out, rec.Code
 }
 
-func TestStatusSaysWhereEverybodyIs(t *testing.T) {
+func TestStatusShowsEveryServersPosition(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.start(0, 1, 2)
 	cl := c.connect(0, "db1")
@@ -56,7 +56,7 @@ func TestStatusSaysWhereEverybodyIs(t *testing.T) {
 	}
 }
 
-func TestStatusSaysHowFarAVerifyIs(t *testing.T) {
+func TestStatusShowsVerifyProgress(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	c.start(0)
 	v := c.servers[0].Volume("vol0")
@@ -81,7 +81,7 @@ func TestStatusSaysHowFarAVerifyIs(t *testing.T) {
 
 // A device that grew was zeroed for minutes, in which nothing was applied, and nothing
 // said so.
-func TestStatusSaysHowFarAGrownDeviceIsZeroed(t *testing.T) {
+func TestStatusShowsZeroingProgress(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	c.start(0)
 	progress, end := c.servers[0].Volume("vol0").growing()

@@ -8,7 +8,7 @@ import (
 )
 
 // Every server reports lag immediately and for as long as it lasts, however the store fails.
-func TestArchiveNeverSeemsToHaveWhatItLacks(t *testing.T) {
+func TestArchiveNeverClaimsMissingRecords(t *testing.T) {
 	store := newRemoteStore(t)
 	with := func(o *Options) { o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Hour} }
 	inBubble(t, 2, with, func(t *testing.T, c *cluster) {

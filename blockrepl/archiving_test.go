@@ -237,7 +237,7 @@ func TestLongStoreOutageLeavesAGap(t *testing.T) {
 
 // A name finds the current volume even if its lost predecessor had the same name. A rename reaches the
 // archive without a write.
-func TestArchiveKnowsAVolumeByItsPresentName(t *testing.T) {
+func TestArchiveUsesTheCurrentVolumeName(t *testing.T) {
 	store := newRemoteStore(t)
 	for _, second := range []bool{false, true} { // two clusters, one after the other
 		with := func(o *Options) {

@@ -37,7 +37,7 @@ func (c *cluster) cloneTo(i int, at, to string) (client.CloneReport, error) {
 }
 
 // Whatever an earlier try has left, the clone holds what the bookmark did; and it has its name only then.
-func TestCloneHoldsWhatTheBookmarkDid(t *testing.T) {
+func TestCloneMatchesItsBookmark(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.volume.Size = 8 << 20
 		r := seeded(t)
@@ -84,7 +84,7 @@ func TestCloneHoldsWhatTheBookmarkDid(t *testing.T) {
 	})
 }
 
-func TestCloneNeverWritesOverWhatAClientWrote(t *testing.T) {
+func TestCloneNeverOverwritesClientWrites(t *testing.T) {
 	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
 		c.start(0)
 		c.connect(0, "db1").write(0, []byte("1"))
@@ -103,7 +103,7 @@ func TestCloneNeverWritesOverWhatAClientWrote(t *testing.T) {
 }
 
 // The bookmark of a volume that has grown needs a clone of another size than the last try.
-func TestCloneOfAnotherSizeIsNoContinuation(t *testing.T) {
+func TestCloneOfAnotherSizeIsNotResumed(t *testing.T) {
 	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
 		c.start(0)
 		c.connect(0, "db1").write(0, []byte("1"))

@@ -30,7 +30,7 @@ func (s *second) Deadline() (time.Time, bool) {
 
 // Bug: if the loop was slow after forget, the reply was an error. The operator then missed the one-time
 // warning about which server must not be promoted.
-func TestForgetReportsItsWarningBesideASlowLoop(t *testing.T) {
+func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
@@ -54,7 +54,7 @@ func TestForgetReportsItsWarningBesideASlowLoop(t *testing.T) {
 }
 
 // With two of three servers away, forget first names the flag it needs, then the servers it excludes.
-func TestForgetWithoutAMajoritySaysWhatItTakes(t *testing.T) {
+func TestForgetWithoutAMajorityNamesItsRequirements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.start(0, 1, 2)
@@ -83,7 +83,7 @@ func TestForgetWithoutAMajoritySaysWhatItTakes(t *testing.T) {
 }
 
 // The same of set: what was asked for is in force.
-func TestSetReportsWhatIsInForceBesideASlowLoop(t *testing.T) {
+func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

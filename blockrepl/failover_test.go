@@ -204,7 +204,7 @@ func TestOptionsOfAVolumeChangeOnAllServersAndStay(t *testing.T) {
 	})
 }
 
-func TestAbsentBeyondKeepIsResyncedWhileWritesGoOn(t *testing.T) {
+func TestServerAwayBeyondKeepIsResyncedUnderLoad(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.volume.Keep = 1 << 20
 	r := seeded(t)
@@ -264,7 +264,7 @@ func (c *cluster) verify(i int, repair bool) client.VerifyReport {
 	return rep
 }
 
-func TestVerifyFindsAndRepairsRotWhileWritesGoOn(t *testing.T) {
+func TestVerifyFindsAndRepairsRotUnderLoad(t *testing.T) {
 	c := newCluster(t, 2, patient)
 	r := seeded(t)
 	c.start(0, 1)
@@ -327,7 +327,7 @@ func rot(t *testing.T, c *cluster, i int, off int64) {
 	}
 }
 
-func TestAbsentWithinKeepCatchesUpFromTheJournalWhileWritesGoOn(t *testing.T) {
+func TestServerAwayWithinKeepCatchesUpUnderLoad(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) {
 		patient(o)
 		o.RingBytes = 256 << 10
@@ -359,7 +359,7 @@ func TestAbsentWithinKeepCatchesUpFromTheJournalWhileWritesGoOn(t *testing.T) {
 }
 
 // Reads waited, as writes do, until a server that was stopped in order was back.
-func TestReadsGoOnWhileAServerIsStoppedInOrder(t *testing.T) {
+func TestReadsContinueWhileAServerIsStoppedGracefully(t *testing.T) {
 	r := seeded(t)
 	inBubble(t, 3, nil, func(_ *testing.T, c *cluster) { // its last words must go out within leaveTimeout
 		c.start(0, 1, 2)

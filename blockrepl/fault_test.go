@@ -89,7 +89,7 @@ func TestServerWithAFailedJournalLeavesAndSendsItsClientsAway(t *testing.T) {
 
 // Connections that only read stayed on a server that had failed, and new ones were let
 // in: a read there took the io timeout to learn that it must go elsewhere.
-func TestServerThatFailedKeepsNoReaderAndLetsNobodyIn(t *testing.T) {
+func TestFailedServerDropsReadersAndAdmitsNoClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := &failing{}
 		c := newMemCluster(t, 1, nil)
@@ -468,7 +468,7 @@ func loseCopied(t *testing.T, found []byte) {
 
 // The last in-sync server of a volume failed for one sector, and with it everything
 // that could still be read.
-func TestLastInSyncServerGoesOnBesideAnUnreadableSector(t *testing.T) {
+func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 	var on atomic.Bool
 	c := newCluster(t, 2, nil)
 	c.change = func(o *Options) {

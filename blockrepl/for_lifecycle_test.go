@@ -235,7 +235,7 @@ func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 
 // A server that is away while a volume is removed must not bring it back, nor one that is away
 // while it is restored keep it from coming back.
-func TestServerThatWasAwayFollowsWhatBecameOfAVolume(t *testing.T) {
+func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) { o.PeerTimeout = 300 * time.Millisecond })
 	c.start(0, 1, 2)
 	c.awaitHealthy(0, 1, 2)

@@ -182,7 +182,7 @@ func TestVolumesShareTheFreeSpaceOfAFileSystem(t *testing.T) {
 // Space was reserved for an image by a record's encoded bytes. Of what compresses well
 // far more was committed than the image's file system could take before anybody looked at
 // it again: every server left the volume, and none came back before there was room.
-func TestFullImageHoldsBackWhatCompressesWell(t *testing.T) {
+func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.volume.Size, c.volume.Image = 2<<30, filepath.Join(smallFS(t), "vol0")

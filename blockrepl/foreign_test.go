@@ -24,7 +24,7 @@ func countLines(o *Options, id, text string, n *atomic.Int64) {
 
 // Bug: a server silently dropped messages about a volume it lacked, so its peers saw it as unresponsive
 // without a reason.
-func TestServerThatLacksAVolumeSaysSo(t *testing.T) {
+func TestServerReportsAMissingVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told atomic.Int64
 		c := newMemCluster(t, 2, nil)
@@ -72,7 +72,7 @@ func TestServerThatLacksAVolumeSaysSo(t *testing.T) {
 }
 
 // A volume that two of three servers have is no business of the third.
-func TestServerThatIsNotCountedOnSaysNothing(t *testing.T) {
+func TestServerThatIsNotCountedOnStaysSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var told atomic.Int64
 		c := newMemCluster(t, 3, nil)

@@ -12,7 +12,7 @@ import (
 
 // A journal that was full of records kept for another server never let go of them once
 // that one had them: nothing was trimmed while a batch waited for space.
-func TestFullJournalFreesWhatNobodyNeedsAnyMore(t *testing.T) {
+func TestFullJournalFreesUnneededRecords(t *testing.T) {
 	const records = 300
 	var kept atomic.Pointer[journal.Log] // b's, which fills its disk
 	c := newCluster(t, 3, nil)

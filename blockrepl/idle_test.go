@@ -134,7 +134,7 @@ func TestZeroesWithoutARecordHaveTheirPlaceAmongWrites(t *testing.T) {
 }
 
 // What was seen in an image before it was another one must not count.
-func TestLookAtAnImageThatIsNoMoreIsForgotten(t *testing.T) {
+func TestProbeOfAReplacedImageIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)

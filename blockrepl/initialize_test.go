@@ -167,7 +167,7 @@ func TestOtherImageAfterInitIsNoticed(t *testing.T) {
 }
 
 // A single server creates its volume at the first start, so init --from was always refused.
-func TestInitFillsAVolumeThatNobodyHasWrittenTo(t *testing.T) {
+func TestInitFillsAnUnwrittenVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, patient)
 		c.start(0, 1)

@@ -27,7 +27,7 @@ func (s *stuck) Write(p []byte) (int, error) {
 
 // The program stops the server before its admin address. A journal show that was under
 // way then held an iterator of the database that was closed, which panics.
-func TestStopBesideAClientThatReadsTheJournal(t *testing.T) {
+func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

@@ -196,7 +196,7 @@ func TestOnlyServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 }
 
 // Without records the image is ahead of the journal, and must get the next writes.
-func TestOnlyServerGoesOnWithoutTheLogsStateAndRecords(t *testing.T) {
+func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)

@@ -22,7 +22,7 @@ import (
 )
 
 // A journal directory that was restored from an older copy.
-func TestServerWithAnOlderJournalIsNotBelieved(t *testing.T) {
+func TestServerWithAnOlderJournalIsDistrusted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, patient)
 		r := seeded(t)
@@ -346,7 +346,7 @@ func TestVolumeHasOneMark(t *testing.T) {
 
 // An init from a character device zeroed the image and reported success; one from a
 // pipe waited for ever.
-func TestInitFromWhatIsNoDiskIsRefused(t *testing.T) {
+func TestInitFromANonDiskIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {

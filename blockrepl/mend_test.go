@@ -91,7 +91,7 @@ func TestDamagedJournalRecordIsFetchedFromAPeer(t *testing.T) {
 
 // While other servers were asked for a damaged record, for up to 45 seconds, the
 // loop could not take the image away from the applier.
-func TestImageIsFreeWhileARecordIsMended(t *testing.T) {
+func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asking := make(chan struct{}, 100)
 		c := newDiskCluster(t, 2, nil)

@@ -253,7 +253,7 @@ func (h *history) wantRemoved() {
 
 // A table that was written for a volume of a command may say where it was moved, as the manual has it. It cannot take
 // the volume away from its image.
-func TestTableSaysWhereAVolumeWasMovedAndNothingElse(t *testing.T) {
+func TestTableChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		image, dir := "", t.TempDir()
 		c := newDiskCluster(t, 1, func(o *Options) {

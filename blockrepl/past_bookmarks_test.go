@@ -12,7 +12,7 @@ import (
 
 // A bookmark that was just removed must not be found at a server that has yet to apply that: its name would be
 // refused to the next one.
-func TestListOfBookmarksWaitsForWhatTheAskerHasApplied(t *testing.T) {
+func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)

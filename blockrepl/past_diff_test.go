@@ -11,7 +11,7 @@ import (
 )
 
 // Every server reports the same changes, even one that must query a peer.
-func TestAnyServerReportsWhatChangedBetweenBookmarks(t *testing.T) {
+func TestAnyServerReportsChangesBetweenBookmarks(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		r := seeded(t)
 		c.start(0, 1, 2)

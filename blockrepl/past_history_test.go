@@ -112,7 +112,7 @@ func TestHistoryResumesWhenThereIsRoomAgain(t *testing.T) {
 
 // The state machine counts the records that a start finds as kept for servers that are away: a long history
 // must not look as if one of them lacked all of it.
-func TestRestartCountsHistoryForNobodyElse(t *testing.T) {
+func TestRestartCountsHistoryForNoOtherServer(t *testing.T) {
 	inBubble(t, 2, patient, func(t *testing.T, c *cluster) {
 		c.volume.Keep, c.volume.History = 1<<20, time.Hour
 		r := seeded(t)

@@ -76,7 +76,7 @@ func TestAnyServerTakesACommandForAnother(t *testing.T) {
 }
 
 // The master may die while it does what another server was asked for, and the next one go on with it.
-func TestLostAnswerIsNoRefusal(t *testing.T) {
+func TestLostReplyIsNotARefusal(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newMemCluster(t, 2, patient)

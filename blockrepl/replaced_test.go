@@ -116,7 +116,7 @@ func TestServerThatIsAddedWhileItIsOffTakesPartWhenItStarts(t *testing.T) {
 }
 
 // What the file of the new machine says of the volume is as old as the volume, or older, or nothing.
-func TestReplacedServerGetsTheVolumeBackWhateverItsFileSays(t *testing.T) {
+func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 	table := func(o *Options, servers ...string) {
 		o.Volumes = []VolumeOptions{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 		for _, id := range servers {
@@ -202,7 +202,7 @@ func TestReplacedServerMayHaveAnotherAddress(t *testing.T) {
 }
 
 // The others took it for a server that is off, and advised to start it.
-func TestServerThatCannotHaveAVolumeSaysWhy(t *testing.T) {
+func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, func(o *Options) { o.Volumes = nil })
 		c.start(0, 1, 2)

@@ -105,7 +105,7 @@ func TestResizeThatAnotherServerCannotTakeIsRefused(t *testing.T) {
 	})
 }
 
-func TestResizeForWhichAnotherServerHasNoSpaceWantsForce(t *testing.T) {
+func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, patient)
 		c.roomy("a", func() {})
@@ -130,7 +130,7 @@ func TestResizeForWhichAnotherServerHasNoSpaceWantsForce(t *testing.T) {
 
 // With one server down the volume goes on under "continue", and so does a resize, by
 // the operator's word that the absent one will be able to follow.
-func TestResizeWithoutAnAbsentServerWantsForce(t *testing.T) {
+func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.volume.OnDegraded = roster.Continue
@@ -276,7 +276,7 @@ func TestClientOfASlaveThatIsBehindWaitsForTheSize(t *testing.T) {
 }
 
 // Requests wait for a master, so a client must be let in although there is none.
-func TestClientIsLetInWithoutAMaster(t *testing.T) {
+func TestClientIsAdmittedWithoutAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)

@@ -105,7 +105,7 @@ func (c *cluster) gone() (old, now []byte) {
 }
 
 // Bug: the next master had been resynced since the bookmark, and no client got in any more.
-func TestRollbackTakesTheOldContentFromWhoeverHasIt(t *testing.T) {
+func TestRollbackReadsOldContentFromAnyServer(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newDiskCluster(t, 3, nil)
@@ -131,7 +131,7 @@ func TestRollbackTakesTheOldContentFromWhoeverHasIt(t *testing.T) {
 }
 
 // Bug: a server whose image was copied while the volume went back did not know that, and let clients in to a mixture.
-func TestServerThatIsResyncedDuringARollbackKnowsOfIt(t *testing.T) {
+func TestServerResyncedDuringARollbackLearnsOfIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.volume.Size = 8 << 20
@@ -159,7 +159,7 @@ func TestServerThatIsResyncedDuringARollbackKnowsOfIt(t *testing.T) {
 }
 
 // The server with the old content is gone for good. What the volume held before the rollback is the way out.
-func TestRollbackThatNobodyCanEndIsUndone(t *testing.T) {
+func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.volume.Size = 8 << 20

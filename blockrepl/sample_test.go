@@ -27,7 +27,7 @@ func copyFile(t *testing.T, from, to string) {
 
 // An image put back from a backup, without its journal, was taken for the state at
 // the checkpoint, and the redo made a mixture of it.
-func TestImagePutBackFromACopyIsNotBelieved(t *testing.T) {
+func TestImageRestoredFromACopyIsDistrusted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		r := seeded(t)
@@ -57,7 +57,7 @@ func TestImagePutBackFromACopyIsNotBelieved(t *testing.T) {
 	})
 }
 
-func TestOtherDiskIsNotTakenForTheImage(t *testing.T) {
+func TestOtherDiskIsNotMistakenForTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		r := seeded(t)
@@ -84,7 +84,7 @@ func TestOtherDiskIsNotTakenForTheImage(t *testing.T) {
 }
 
 // The right image was put back as status said, and was not believed either.
-func TestRightImagePutBackIsBelievedAgain(t *testing.T) {
+func TestRightImagePutBackIsTrustedAgain(t *testing.T) {
 	for name, servers := range map[string][]int{"the only server": {0}, "a slave": {0, 1}} {
 		t.Run(name, func(t *testing.T) { putBackImage(t, servers) })
 	}
@@ -141,7 +141,7 @@ func TestEmptyImageInPlaceOfOneWithContentIsTaken(t *testing.T) {
 }
 
 // Blocks that were written after the checkpoint say nothing.
-func TestCrashAfterWritesToSampledBlocksIsNoOtherImage(t *testing.T) {
+func TestImageIsRecognizedAfterACrashThatChangedSampledBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		r := seeded(t)

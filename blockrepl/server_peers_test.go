@@ -19,7 +19,7 @@ func (c *cluster) others(i int) string {
 }
 
 // A server that was away or restarted learns of all joins and departures.
-func TestAllServersLearnWhoJoinsAndLeaves(t *testing.T) {
+func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		ctx, d, e := t.Context(), mustID("d"), mustID("e")
 		want := func(list ...string) {

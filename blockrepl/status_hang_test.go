@@ -17,7 +17,7 @@ import (
 
 // The master of which the image's disk hung called itself healthy, while all reads waited.
 // What its status advises must help.
-func TestMasterWithAHangingImageSaysSoAndCanBeReplaced(t *testing.T) {
+func TestMasterWithAHungImageReportsItAndCanBeReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written atomic.Pointer[func()]
 		c := newDiskCluster(t, 2, func(o *Options) {
@@ -61,7 +61,7 @@ func TestMasterWithAHangingImageSaysSoAndCanBeReplaced(t *testing.T) {
 
 // Writes waited for ever until the slave's image had taken what was numbered, which might
 // have filled it; the master, whose clients waited, called itself healthy.
-func TestMasterNamesTheServerWhoseHangingImageWritesWaitFor(t *testing.T) {
+func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written atomic.Pointer[func()]
 		var free atomic.Int64

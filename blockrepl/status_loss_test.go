@@ -11,7 +11,7 @@ import (
 )
 
 // The promotion of a copy that nobody waits for named numbers at best: no seconds, no bytes.
-func TestPromotionOfAnAsynchronousCopySaysWhatWouldBeLost(t *testing.T) {
+func TestPromotionOfAnAsynchronousCopyReportsTheLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.volume.Servers, c.volume.Async = c.volume.Servers[:1], []record.ServerID{mustID("b")}

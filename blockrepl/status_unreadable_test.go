@@ -37,7 +37,7 @@ func (f *badSector) WriteAt(p []byte, off int64) (int, error) {
 }
 
 // The resync from a disk with one bad sector stood still, and status did not say why.
-func TestResyncThatCannotPassABadSectorSaysWhatToDo(t *testing.T) {
+func TestResyncStuckAtABadSectorGivesAdvice(t *testing.T) {
 	for _, servers := range []int{2, 3} {
 		synctest.Test(t, func(t *testing.T) { passBadSector(t, servers) })
 	}

@@ -79,7 +79,7 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 	}
 }
 
-func TestMetricsSayWhereTheTimeGoes(t *testing.T) {
+func TestMetricsTimeEachStage(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.start(0, 1, 2)
 	cl := c.connect(0, "db1")
@@ -134,7 +134,7 @@ func TestMetricsSayWhereTheTimeGoes(t *testing.T) {
 
 // A witness holds no records and a slave knows nothing of the others: an alarm on what they
 // lack would never end.
-func TestOnlyTheMasterReportsWhatCopiesLack(t *testing.T) {
+func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.volume.Servers, c.volume.Witnesses = c.volume.Servers[:2], []record.ServerID{mustID("c")}
 	c.start(0, 1, 2)

@@ -73,7 +73,7 @@ func TestUnreadableSectorOfAJournalDoesNotKeepASlaveAway(t *testing.T) {
 }
 
 // The same with a flipped bit in a record that no peer had: the only peer was the slave that lacked it.
-func TestDamagedRecordThatNobodyElseHasDoesNotKeepASlaveAway(t *testing.T) {
+func TestSlaveRejoinsDespiteAnIrreplaceableDamagedRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.volume.OnDegraded = roster.Continue

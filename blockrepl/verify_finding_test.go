@@ -69,7 +69,7 @@ func (c *cluster) wantNoFinding(i int) {
 }
 
 // A slave whose image verify had found to differ called itself healthy.
-func TestWhatVerifyFoundIsNamedUntilItIsRepaired(t *testing.T) {
+func TestVerifyFindingsAreReportedUntilRepaired(t *testing.T) {
 	c := rotten(t)
 	const next = "blockrepl verify vol0 --repair"
 	c.wantFinding(1, next)
@@ -88,7 +88,7 @@ func TestWhatVerifyFoundIsNamedUntilItIsRepaired(t *testing.T) {
 }
 
 // Promote called a slave with a rotten image one with which nothing is lost.
-func TestPromoteWarnsOfWhatVerifyFound(t *testing.T) {
+func TestPromoteWarnsOfVerifyFindings(t *testing.T) {
 	c := rotten(t)
 	const want = "in the image of this server verify found 1 differing extents at number"
 	for _, dry := range []bool{true, false} {
@@ -103,7 +103,7 @@ func TestPromoteWarnsOfWhatVerifyFound(t *testing.T) {
 }
 
 // The image may have become equal in another way, as by a write over the bad block.
-func TestWhatVerifyFoundGoesWhenALaterOneFindsItEqual(t *testing.T) {
+func TestCleanVerifyClearsEarlierFindings(t *testing.T) {
 	c := rotten(t)
 	c.wantFinding(1, "--repair")
 	rot(t, c, 1, 5<<20+77) // flips it back
@@ -113,7 +113,7 @@ func TestWhatVerifyFoundGoesWhenALaterOneFindsItEqual(t *testing.T) {
 	c.wantNoFinding(1)
 }
 
-func TestWhatVerifyFoundGoesWithAResync(t *testing.T) {
+func TestResyncClearsVerifyFindings(t *testing.T) {
 	c := rotten(t)
 	c.stop(1, false)
 	c.start(1)
@@ -131,7 +131,7 @@ func TestWhatVerifyFoundGoesWithAResync(t *testing.T) {
 }
 
 // On a master nothing can be repaired: another one must be it first.
-func TestMasterNamesWhatVerifyFoundWhenItWasASlave(t *testing.T) {
+func TestMasterReportsFindingsFromItsTimeAsASlave(t *testing.T) {
 	c := rotten(t)
 	if _, err := c.promote(1, replica.Promote{}); err != nil {
 		t.Fatal(err)

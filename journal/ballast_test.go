@@ -67,7 +67,7 @@ func TestJournalOpensOnAFullDisk(t *testing.T) {
 }
 
 // Without a ballast, as in an older server's directory, the error states the space needed.
-func TestJournalSaysWhatItNeedsToOpen(t *testing.T) {
+func TestJournalNamesItsRequirementsToOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, recs := fullAfterACrash(t, 100<<20) // too little to spare room for one
 		j, err := Open(o)

@@ -242,7 +242,7 @@ func (c *crasher) compare(want image) {
 }
 
 // The control for the test above: writes that were not waited for can be lost, so that test is able to fail.
-func TestWhatWasNotWaitedForMayBeLost(t *testing.T) {
+func TestUnawaitedAppendsMayBeLost(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := options(t, fs)
 	l := mustLog(t, mustOpen(t, o), vol1)

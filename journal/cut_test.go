@@ -25,7 +25,7 @@ func checkQuarantine(t *testing.T, l *Log, name string, want []*record.Record) {
 	}
 }
 
-func TestCutTailIsSetAsideAndTheLogGoesOn(t *testing.T) {
+func TestCutTailIsQuarantinedAndTheLogContinues(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	l := mustLog(t, j, vol1)
@@ -127,7 +127,7 @@ func TestResetBeginsBehindThePosition(t *testing.T) {
 }
 
 // A server that lost a split brain keeps its own records when its journal is reset for the winner's image.
-func TestCutBesideResetSetsTheTailAside(t *testing.T) {
+func TestCutWithResetQuarantinesTheTail(t *testing.T) {
 	for _, trimmed := range []bool{false, true} {
 		o := options(t, vfs.NewMem())
 		j := mustOpen(t, o)
@@ -159,7 +159,7 @@ func TestCutBesideResetSetsTheTailAside(t *testing.T) {
 
 // Bug: a sender mistook records that were cut during its read for damage. When the server later became
 // master, it received a stale report of an unreadable record.
-func TestReadOfWhatIsCutMeanwhileIsNoDamage(t *testing.T) {
+func TestReadDuringACutReportsNoDamage(t *testing.T) {
 	l := mustLog(t, mustOpen(t, options(t, vfs.NewMem())), vol1)
 	recs := chain(vol1, record.Pos{}, 100, 3000)
 	mustWrite(t, l, Batch{Records: recs})

@@ -111,7 +111,7 @@ func TestTrimPassesDamagedRecords(t *testing.T) {
 	checkHolds(t, l, recs[19].Pos(), recs[20:])
 }
 
-func TestDamagedEndIsNoEndAndOnlyAResetHelps(t *testing.T) {
+func TestDamagedEndRequiresAReset(t *testing.T) {
 	for name, hurt := range map[string]func(l *Log){
 		"last record": func(l *Log) { spoil(t, l, 50, offsetLen+30) },
 		"state":       func(l *Log) { spoilState(t, l) },
@@ -287,7 +287,7 @@ func TestFlippedBitAmongOldSmallKeysHidesNoVolume(t *testing.T) {
 
 // Bug: the sum of a trimmed record, or of one with a damaged payload, was reported as unknown if the next
 // record was damaged.
-func TestPositionIsToldByWhateverIsWhole(t *testing.T) {
+func TestPositionIsReadFromAnyIntactSource(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	defer mustClose(t, j)

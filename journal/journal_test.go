@@ -156,7 +156,7 @@ func TestForeignDatabaseIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhatDoesNotFollowIsRefusedAndLeavesNothing(t *testing.T) {
+func TestOutOfSequenceInputIsRefusedWithoutATrace(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	l := mustLog(t, j, vol1)
 	recs := chain(vol1, record.Pos{}, 6, 300)

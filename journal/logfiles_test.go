@@ -119,7 +119,7 @@ func TestZeroesBehindTheLogAreItsEndAfterACrash(t *testing.T) {
 }
 
 // Bug: what was written while room was short counted as not written, and got zeroes over it.
-func TestZeroesNeverCoverWhatWasWritten(t *testing.T) {
+func TestZeroesNeverOverwriteData(t *testing.T) {
 	tight := false
 	l := newLogFiles(vfs.Default, t.TempDir(), func() bool { return tight })
 	name := filepath.Join(l.dir, "1.log")

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestSalvageEndsALogAtItsLastWholeRecord(t *testing.T) {
+func TestSalvageEndsALogAtItsLastIntactRecord(t *testing.T) {
 	for name, c := range map[string]struct {
 		damaged []record.Seq // of 1..50, in segments 1..30 and 31..50, trimmed through 10
 		end     int
@@ -173,7 +173,7 @@ func seqs(first, last record.Seq) (out []record.Seq) {
 // salvaged, and the server did not start.
 // A newer program's state was taken for a damaged one, and salvaged, where the name of the
 // format, which would have kept this one away, could not be read.
-func TestStateOfANewerVersionIsNoDamage(t *testing.T) {
+func TestStateOfANewerVersionIsNotDamage(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	mustWrite(t, mustLog(t, j, vol1), Batch{Records: chain(vol1, record.Pos{}, 10, 1000)})

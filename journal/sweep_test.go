@@ -10,7 +10,7 @@ import (
 
 // Bug: records trimmed before Open were freed through the end of the volume's keys, which included records
 // written before the janitor ran.
-func TestSweptRangeSparesWhatIsWrittenAfterTheOpening(t *testing.T) {
+func TestSweptRangeSparesWritesAfterOpen(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	l := mustLog(t, j, vol1)

@@ -91,7 +91,7 @@ func TestTrimPointKeepsTheBytesAskedFor(t *testing.T) {
 
 // Bug: freeing next to a damaged block silently dropped the rest of the table, including acknowledged and
 // repaired records.
-func TestFreeingBesideADamagedBlockTakesNothingElse(t *testing.T) {
+func TestFreeingNextToADamagedBlockSparesOtherData(t *testing.T) {
 	for name, c := range map[string]struct {
 		bad  record.Seq
 		free [2]record.Seq // [from, to)

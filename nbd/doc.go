@@ -35,28 +35,28 @@
 //	  oldstyle negotiation                no          deprecated by the specification
 //	  NBD_OPT_EXPORT_NAME                 yes         TestExportNameOpensForOldClients
 //	  NBD_OPT_ABORT                       yes         TestAbortIsAcknowledged
-//	  NBD_OPT_LIST                        yes         TestListTellsWhatTheClientMaySee
+//	  NBD_OPT_LIST                        yes         TestListShowsOnlyPermittedExports
 //	  NBD_OPT_STARTTLS                    yes         TestTLSCarriesASessionAndNamesTheClient
 //	  NOTLS, SELECTIVETLS, FORCEDTLS      yes         TestTLSOffRefusesStartTLS, TestAllowedTLSIsTheClientsChoice, TestRequiredTLSRevealsNothingBefore
-//	  NBD_OPT_INFO                        yes         TestInfoTellsWhatIsAskedAndOpensNothing
+//	  NBD_OPT_INFO                        yes         TestInfoAnswersWithoutOpeningTheExport
 //	  NBD_OPT_GO                          yes         TestGoAfterRefusedGo
-//	  NBD_INFO_NAME, _DESCRIPTION         yes         TestInfoTellsWhatIsAskedAndOpensNothing
-//	  NBD_INFO_BLOCK_SIZE                 yes         TestBlockSizesAreToldUnaskedWhenNotTheDefault
+//	  NBD_INFO_NAME, _DESCRIPTION         yes         TestInfoAnswersWithoutOpeningTheExport
+//	  NBD_INFO_BLOCK_SIZE                 yes         TestNonDefaultBlockSizesAreSentUnasked
 //	  NBD_OPT_STRUCTURED_REPLY            yes         TestFlagsAreThoseThatAreTrue
 //	  NBD_OPT_LIST_META_CONTEXT           yes         TestMetaContextQueries
 //	  NBD_OPT_SET_META_CONTEXT            yes         TestMetaContextSelectionIsForOneExport
-//	  base:allocation                     yes         TestBlockStatusTellsHolesAndData
+//	  base:allocation                     yes         TestBlockStatusReportsHolesAndData
 //	  other metadata contexts             by Exports  TestExportsAddMetadataContexts
 //	  NBD_OPT_EXTENDED_HEADERS            no          TestUnknownOptionIsUnsupported
 //	  the default export (empty name)     by Exports  TestEmptyNameIsTheOnlyExport
 //	Transmission
-//	  NBD_CMD_READ, simple reply          yes         TestReadGivesWhatWasWritten
-//	  NBD_CMD_READ, structured reply      yes         TestReadGivesWhatWasWritten
+//	  NBD_CMD_READ, simple reply          yes         TestReadReturnsTheWrittenData
+//	  NBD_CMD_READ, structured reply      yes         TestReadReturnsTheWrittenData
 //	  NBD_REPLY_TYPE_OFFSET_HOLE          yes         TestZeroesAreReadAsHoles
-//	  NBD_REPLY_TYPE_ERROR_OFFSET         yes         TestReadErrorTellsItsOffset
+//	  NBD_REPLY_TYPE_ERROR_OFFSET         yes         TestReadErrorReportsItsOffset
 //	  NBD_FLAG_SEND_DF                    yes         TestDFReadIsOneChunkWithoutHoles
 //	  NBD_CMD_WRITE                       yes         TestByteWriteKeepsItsNeighbours
-//	  NBD_CMD_DISC                        yes         TestDisconnectAnswersWhatWasBegun
+//	  NBD_CMD_DISC                        yes         TestDisconnectAnswersRequestsInFlight
 //	  NBD_FLAG_SEND_FLUSH                 yes         TestFlagsOfChangesReachTheDisk
 //	  NBD_FLAG_SEND_FUA                   yes         TestFlagsOfChangesReachTheDisk
 //	  NBD_FLAG_SEND_TRIM                  yes         TestZeroesAndTrimReadBackAsZeroes
@@ -65,14 +65,14 @@
 //	  NBD_CMD_FLAG_NO_HOLE                yes         TestFlagsOfChangesReachTheDisk
 //	  NBD_FLAG_SEND_FAST_ZERO             by Info     TestErrorsOfTheDiskAreAnswered
 //	  NBD_FLAG_SEND_CACHE                 yes         TestFlagsOfChangesReachTheDisk
-//	  NBD_CMD_BLOCK_STATUS, REQ_ONE       yes         TestBlockStatusTellsHolesAndData
+//	  NBD_CMD_BLOCK_STATUS, REQ_ONE       yes         TestBlockStatusReportsHolesAndData
 //	  NBD_FLAG_CAN_MULTI_CONN             by Info     TestMultiConnFlushCoversAllConnections
 //	  NBD_FLAG_READ_ONLY                  by Info     TestReadOnlyExportRefusesChanges
 //	  NBD_FLAG_ROTATIONAL                 by Info     TestFlagsAreThoseThatAreTrue
 //	  NBD_FLAG_SEND_RESIZE                no          experimental in the specification
 //	  payloads up to 32 MiB               yes         TestLargestPayload
-//	  byte-granular requests              yes         TestReadGivesWhatWasWritten
-//	  an export that grows while in use   by Grower   TestStandingConnectionServesWhatTheExportHasGrownBy
+//	  byte-granular requests              yes         TestReadReturnsTheWrittenData
+//	  an export that grows while in use   by Grower   TestOpenConnectionServesAGrownExport
 //	  a minimum block size                by Info     TestMinimumBlockSizeIsEnforced
 //	  replies in any order                yes         TestRequestsAreAnsweredInAnyOrder
 //	  the errnos of the specification     yes         TestRefusedRequestsLeaveTheConnectionAlive

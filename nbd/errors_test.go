@@ -151,7 +151,7 @@ func TestErrorsOfTheDiskAreAnswered(t *testing.T) {
 	})
 }
 
-func TestReadErrorTellsItsOffset(t *testing.T) {
+func TestReadErrorReportsItsOffset(t *testing.T) {
 	d := memDisk()
 	c := attach(t, pipe(t, serveDisk(t, d), true), true)
 	for _, tc := range []struct{ at, want int64 }{{5000, 5000}, {4096, 4096}, {1, 4096}, {-1, 4096}, {8192, 4096}} {

@@ -25,7 +25,7 @@ func (g *growing) SizeNow(context.Context) (int64, error) {
 	return g.size.Load(), g.err
 }
 
-func TestStandingConnectionServesWhatTheExportHasGrownBy(t *testing.T) {
+func TestOpenConnectionServesAGrownExport(t *testing.T) {
 	for _, structured := range []bool{false, true} {
 		g := &growing{MemDisk: memDisk()}
 		g.size.Store(diskSize)

@@ -108,7 +108,7 @@ func TestAbortIsAcknowledged(t *testing.T) {
 	}
 }
 
-func TestListTellsWhatTheClientMaySee(t *testing.T) {
+func TestListShowsOnlyPermittedExports(t *testing.T) {
 	s := serve(t, nbd.Options{Exports: nbdtest.Exports{"b": memDisk(), "a": memDisk()}})
 	got, err := greeted(t, pipe(t, s, false)).List()
 	if want := []string{"a", "b"}; err != nil || !slices.Equal(got, want) {
@@ -126,7 +126,7 @@ func TestEmptyNameIsTheOnlyExport(t *testing.T) {
 	}
 }
 
-func TestInfoTellsWhatIsAskedAndOpensNothing(t *testing.T) {
+func TestInfoAnswersWithoutOpeningTheExport(t *testing.T) {
 	d := nbdtest.NewMemDisk(nbd.Info{Size: diskSize, Description: "a disk", PreferredBlock: 8192})
 	c := greeted(t, pipe(t, serveDisk(t, d), false))
 	got, err := c.Info("disk", proto.InfoName, proto.InfoDescription, proto.InfoBlockSize, 999)
@@ -150,7 +150,7 @@ func TestInfoTellsWhatIsAskedAndOpensNothing(t *testing.T) {
 	}
 }
 
-func TestBlockSizesAreToldUnaskedWhenNotTheDefault(t *testing.T) {
+func TestNonDefaultBlockSizesAreSentUnasked(t *testing.T) {
 	d := nbdtest.NewMemDisk(nbd.Info{Size: diskSize, MinBlock: 512})
 	c := greeted(t, pipe(t, serveDisk(t, d), false))
 	if err := c.Go("disk"); err != nil {
@@ -214,7 +214,7 @@ func TestUnknownOptionIsUnsupported(t *testing.T) {
 	}
 }
 
-func TestMalformedOptionsAreInvalidAndTheConnectionLives(t *testing.T) {
+func TestMalformedOptionsAreInvalidAndKeepTheConnection(t *testing.T) {
 	c := greeted(t, pipe(t, serveDisk(t, memDisk()), false))
 	if err := c.StructuredReplies(); err != nil {
 		t.Fatal(err)

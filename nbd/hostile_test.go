@@ -137,7 +137,7 @@ func TestClientsThatDoNotReadAreBounded(t *testing.T) {
 
 // A small read that came alone waited to be sent in a piece of 256 KiB: 64 MiB for each client that did not read its
 // replies, and none of it charged.
-func TestSmallRepliesThatNobodyReadsTakeLittle(t *testing.T) {
+func TestUnreadSmallRepliesTakeLittleMemory(t *testing.T) {
 	d := memDisk()
 	s := serveDisk(t, nbdtest.Instant{MemDisk: d})
 	write(t, attach(t, pipe(t, s, true), true), 0, pattern(4096, 1))
@@ -154,7 +154,7 @@ func TestSmallRepliesThatNobodyReadsTakeLittle(t *testing.T) {
 	}
 }
 
-func TestAClientThatClosesWithRepliesUnreadHarmsNobody(t *testing.T) {
+func TestClientThatClosesWithUnreadRepliesAffectsNoOther(t *testing.T) {
 	d := memDisk()
 	s := serveDisk(t, nbdtest.Instant{MemDisk: d})
 	for range 50 {
@@ -188,7 +188,7 @@ func TestSilentConnectionsDoNotLockOthersOut(t *testing.T) {
 	}
 }
 
-func TestOneClientTooManyIsToldSo(t *testing.T) {
+func TestClientOverTheLimitGetsTheReason(t *testing.T) {
 	s := serve(t, nbd.Options{Exports: nbdtest.Exports{"disk": memDisk()}, Limits: nbd.Limits{MaxClients: 2}})
 	a, _ := attach(t, pipe(t, s, true), true), attach(t, pipe(t, s, true), true)
 	c := greeted(t, pipe(t, s, true))

@@ -188,7 +188,7 @@ func TestNbdcopyWithSeveralConnections(t *testing.T) {
 	}
 }
 
-func TestKilledClientsHarmNobody(t *testing.T) {
+func TestKilledClientsAffectNoOther(t *testing.T) {
 	s, uri, path := fileServer(t)
 	in := randomFile(t, 100<<20)
 	for i := range uint64(5) {

@@ -55,7 +55,7 @@ func send(t testing.TB, c *nbdtest.Client, rs ...nbdtest.Request) {
 	}
 }
 
-func TestShutdownAnswersWhatWasReadAndCloses(t *testing.T) {
+func TestShutdownAnswersReceivedRequestsAndCloses(t *testing.T) {
 	for _, socket := range []bool{false, true} {
 		d := memDisk()
 		s := serveDisk(t, d)
@@ -86,7 +86,7 @@ func TestShutdownAnswersWhatWasReadAndCloses(t *testing.T) {
 	}
 }
 
-func TestShutdownInTheMiddleOfAPayloadAnswersWhatCameBefore(t *testing.T) {
+func TestShutdownDuringAPayloadAnswersEarlierRequests(t *testing.T) {
 	for _, socket := range []bool{false, true} {
 		d := memDisk()
 		s := serveDisk(t, d)
@@ -214,7 +214,7 @@ func (d gatedDisk) Submit(ctx context.Context, w *nbd.Write) {
 
 // A server that was stopped (SIGSTOP, a hung host) and wakes up finds requests of a client that has long moved on to
 // another server. They must not run: newer writes may have been acknowledged there.
-func TestWhatAClosedConnectionHadSentIsDiscarded(t *testing.T) {
+func TestRequestsOfAClosedConnectionAreDiscarded(t *testing.T) {
 	for _, network := range []string{"unix", "tcp"} {
 		d := gatedDisk{memDisk(), make(chan int64, 16), make(chan struct{})}
 		m := meeting(d)
@@ -328,7 +328,7 @@ func TestOpenMayWaitLongerThanTheHandshake(t *testing.T) {
 	})
 }
 
-func TestStatsTellConnections(t *testing.T) {
+func TestStatsListConnections(t *testing.T) {
 	m := meeting(memDisk())
 	s := serve(t, nbd.Options{Exports: m})
 	addr := listen(t, s)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestQuotaAndBudgetAreWholeAfterAnyUse(t *testing.T) {
+func TestQuotaAndBudgetAreRestoredAfterAnyUse(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	l, err := Limits{MaxRequests: 4, MaxConnBytes: MaxPayloadDefault, MaxBytes: MaxPayloadDefault}.withDefaults()

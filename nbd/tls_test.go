@@ -142,7 +142,7 @@ func TestRequiredTLSRevealsNothingBefore(t *testing.T) {
 	wantClosed(t, c)
 }
 
-func TestRequiredTLSLetsClientsAbort(t *testing.T) {
+func TestRequiredTLSAllowsAbort(t *testing.T) {
 	s, _ := serveTLS(t, nbd.TLSRequire, newAuthority(t))
 	if _, err := greeted(t, pipe(t, s, true)).Option(proto.OptAbort, nil); err != nil {
 		t.Fatal(err)
@@ -235,7 +235,7 @@ func TestWrongClientCertificatesAreRefused(t *testing.T) {
 }
 
 // What was negotiated in plain text must not count under TLS.
-func TestStartTLSForgetsWhatWasNegotiated(t *testing.T) {
+func TestStartTLSResetsNegotiation(t *testing.T) {
 	a := newAuthority(t)
 	s, _ := serveTLS(t, nbd.TLSAllow, a)
 	c := greeted(t, pipe(t, s, true))

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-func TestReadGivesWhatWasWritten(t *testing.T) {
+func TestReadReturnsTheWrittenData(t *testing.T) {
 	eachSession(t, func(t *testing.T, c *nbdtest.Client, _ *nbdtest.MemDisk) {
 		for i, tc := range []struct{ off, n int }{
 			{0, 4096}, {diskSize - 512, 512}, {8193, 1}, {4096*5 + 777, 1535}, {0, 64 << 10}, {1 << 20, 100_000}, {512, 3 << 20}, {0, diskSize},
@@ -174,7 +174,7 @@ func TestZeroOfWholeDeviceIsOneRequest(t *testing.T) {
 	}
 }
 
-func TestBlockStatusTellsHolesAndData(t *testing.T) {
+func TestBlockStatusReportsHolesAndData(t *testing.T) {
 	for _, socket := range []bool{false, true} {
 		c := attach(t, pipe(t, serveDisk(t, memDisk()), socket), true)
 		write(t, c, 64<<10, pattern(64<<10, 1))
@@ -238,7 +238,7 @@ func TestBlockStatusIsBroughtIntoForm(t *testing.T) {
 	}
 }
 
-func TestDisconnectAnswersWhatWasBegun(t *testing.T) {
+func TestDisconnectAnswersRequestsInFlight(t *testing.T) {
 	for _, socket := range []bool{false, true} {
 		d := memDisk()
 		release := make(chan struct{})

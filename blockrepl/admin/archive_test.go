@@ -6,7 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestArchiveThatHelpsNobodyIsAReason(t *testing.T) {
+func TestStatusReportsAnUnusableArchive(t *testing.T) {
 	for _, c := range []struct {
 		st   client.ArchiveStatus
 		want string

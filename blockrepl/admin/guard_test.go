@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestAdminDoorRefusesWhatBrowsersSend(t *testing.T) {
+func TestAdminAPIRefusesBrowserRequests(t *testing.T) {
 	reached := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
 	door := NewServer(reached).Handler
 	tests := []struct {

@@ -15,7 +15,7 @@ import (
 )
 
 // A rollback that gets no further kept all clients out, and status called the volume healthy.
-func TestRollbackThatGetsNoFurtherSaysWhatToDo(t *testing.T) {
+func TestStuckRollbackGivesAdvice(t *testing.T) {
 	for _, c := range []struct {
 		lost blockrepl.RollbackStall
 		next string

@@ -111,7 +111,7 @@ func pressed(t *testing.T, lengths ...int) (recs []*record.Record) {
 
 // The records of one call of the image were bounded by their encoded bytes only: 512
 // writes of 32 MiB of one byte are 90 KiB encoded, and were 16 GiB in the applier.
-func TestApplierHoldsLittleOfWhatCompressesWell(t *testing.T) {
+func TestApplierBoundsMemoryForCompressibleRecords(t *testing.T) {
 	const size = 8 << 20
 	recs := pressed(t, size, size, size, size, size, size)
 	a, _, _ := disks(t, newVolume(t), recs)
@@ -126,7 +126,7 @@ func TestApplierHoldsLittleOfWhatCompressesWell(t *testing.T) {
 
 // The scratch of the largest write that a volume ever saw stayed with its applier: a
 // server of a thousand volumes kept 32 GiB.
-func TestApplierLetsGoOfALargeScratch(t *testing.T) {
+func TestApplierReleasesALargeScratchBuffer(t *testing.T) {
 	a, _, _ := disks(t, newVolume(t), pressed(t, record.MaxPayload, 4096))
 	for seq := range record.Seq(2) {
 		if _, _, err := a.step(seq+1, seq+1); err != nil {
@@ -140,7 +140,7 @@ func TestApplierLetsGoOfALargeScratch(t *testing.T) {
 
 // Bug: a checkpoint could reach the loop before the Applied for its number. The loop dropped it, so a resync
 // that waited for it ended only with the next write.
-func TestLoopHearsOfWhatIsAppliedBeforeACheckpointCanHoldIt(t *testing.T) {
+func TestLoopLearnsOfAppliedRecordsBeforeTheirCheckpoint(t *testing.T) {
 	v := newVolume(t)
 	a, c, img := disks(t, v, pressed(t, 4096, 4096, 4096))
 	v.applied = func(seq record.Seq) {
@@ -168,7 +168,7 @@ func TestLoopHearsOfWhatIsAppliedBeforeACheckpointCanHoldIt(t *testing.T) {
 
 // Records that are read from the journal are freed once they are applied, but the loop keeps those that
 // the start could not read.
-func TestRecordThatTheLoopIsToldOfIsNotFreed(t *testing.T) {
+func TestRecordPostedToTheLoopIsNotFreed(t *testing.T) {
 	j, err := journal.Open(journal.Options{Dir: t.TempDir(), ReserveBytes: -1})
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func open(t *testing.T, address string) Store {
 	return s
 }
 
-func TestStoresKeepWhatTheyAreGiven(t *testing.T) {
+func TestStoresKeepTheirObjects(t *testing.T) {
 	directory := func(t *testing.T) string { return "file://" + t.TempDir() }
 	for name, address := range map[string]func(*testing.T) string{"file": directory, "s3": s3Server, "versitygw": gateway} {
 		t.Run(name, func(t *testing.T) {
@@ -159,7 +159,7 @@ func TestDirectoryThatIsNotThereGetsNoArchive(t *testing.T) {
 }
 
 // Servers with different user IDs can share a directory that is writable by all of them.
-func TestDirectoryDecidesWhoMayWriteBelowIt(t *testing.T) {
+func TestDirectoryPermissionsApplyBelowIt(t *testing.T) {
 	for root, want := range map[os.FileMode][2]os.FileMode{
 		0o755:                 {0o750, 0o640},
 		0o770:                 {0o770, 0o660},

@@ -140,7 +140,7 @@ func TestServerThatComesAndGoesGetsMastersRarely(t *testing.T) {
 	})
 }
 
-func TestOnlyTheLowestServerActsAndOnlyWhenTold(t *testing.T) {
+func TestOnlyTheLowestServerActsAndOnlyWhenEnabled(t *testing.T) {
 	keep(t, "c", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) { // there is b
 		time.Sleep(time.Hour)
 		if c.moved != 0 {

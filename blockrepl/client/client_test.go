@@ -29,7 +29,7 @@ func TestNothingOfAServerIsImported(t *testing.T) {
 	}
 }
 
-func TestAnEndedQuestionSaysWhetherACommandMayGoOn(t *testing.T) {
+func TestCanceledRequestReportsWhetherItsCommandMayContinue(t *testing.T) {
 	reached := make(chan struct{}, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body) // else it is not seen that the asker has gone
@@ -55,7 +55,7 @@ func TestAnEndedQuestionSaysWhetherACommandMayGoOn(t *testing.T) {
 	}
 }
 
-func TestNoServerIsNoAnswer(t *testing.T) {
+func TestMissingServerCountsAsNoAnswer(t *testing.T) {
 	addr := client.Addr("unix:" + filepath.Join(t.TempDir(), "admin.sock"))
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()

@@ -212,7 +212,7 @@ func wantAt(t *testing.T, d *client.Disk, want []byte, off int64) {
 	}
 }
 
-func TestDiskReadsWhatWasWritten(t *testing.T) {
+func TestDiskReadsBackItsWrites(t *testing.T) {
 	d := open(t, client.Opener{}, newDoor(t, newStore()).addr)
 	data := pattern(3<<20+5, 1)
 	write(t, d, data, 12345)
@@ -420,7 +420,7 @@ func TestEndedContextEndsACallAndNothingElse(t *testing.T) {
 	wantAt(t, d, []byte("new"), 0)
 }
 
-func TestOpeningSaysWhyItCannot(t *testing.T) {
+func TestFailedOpenNamesItsCause(t *testing.T) {
 	held, unknown := newDoor(t, newStore()), newDoor(t, newStore())
 	held.refuse = func(string) (bool, error) { return true, nil }
 	unknown.refuse = func(string) (bool, error) { return false, nbd.ErrUnknownExport }

@@ -9,7 +9,7 @@ import (
 
 func at(second int) time.Time { return time.Unix(1_797_000_000+int64(second), 0).UTC() }
 
-func TestWhatSeveralServersTellIsToldOnce(t *testing.T) {
+func TestEventFromSeveralServersIsReportedOnce(t *testing.T) {
 	inSync := func(server string, second, number int, value string, heard bool) StateChange {
 		return StateChange{Server: server, Time: at(second), Heard: heard, Order: fmt.Sprint(number), Fact: "u in-sync c=" + value,
 			Text: fmt.Sprintf("%s %d %s", server, number, value)}
@@ -41,7 +41,7 @@ func TestWhatSeveralServersTellIsToldOnce(t *testing.T) {
 	}
 }
 
-func TestWhatHappensAgainIsToldAgain(t *testing.T) {
+func TestRecurringEventIsReportedAgain(t *testing.T) {
 	full := func(server string, second int) StateChange {
 		return StateChange{Server: server, Time: at(second), Fact: "u writes=wait"}
 	}
@@ -51,7 +51,7 @@ func TestWhatHappensAgainIsToldAgain(t *testing.T) {
 	}
 }
 
-func TestServerThatKnowsWhyIsBelievedBeforeOthers(t *testing.T) {
+func TestServerWithAReasonTakesPrecedence(t *testing.T) {
 	fact := func(server string, second int, heard bool) StateChange {
 		return StateChange{Server: server, Time: at(second), Heard: heard, Order: "1", Fact: "u master=2.b"}
 	}

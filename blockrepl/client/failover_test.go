@@ -41,7 +41,7 @@ func TestJitterHalvesAPauseAtMost(t *testing.T) {
 }
 
 // A slow network must not cause endless reconnects.
-func TestPatienceGrowsWhileNoServerLetsTheDiskIn(t *testing.T) {
+func TestTimeoutGrowsWhileNoServerAdmitsTheDisk(t *testing.T) {
 	c := threeServers()
 	for _, want := range []time.Duration{1, 2, 4, 8, 8} {
 		if c.patience() != want*time.Second {

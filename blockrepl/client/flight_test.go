@@ -37,7 +37,7 @@ func TestChangesToOnePlaceFollowEachOther(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatSomebodyWaitsForIsSentAgain(t *testing.T) {
+func TestOnlyAwaitedRequestsAreResent(t *testing.T) {
 	answered, left, waits, unsent := piece(nbdclient.Write, 0), piece(nbdclient.Write, 20), piece(nbdclient.Write, 40), piece(nbdclient.Write, 20)
 	f := flight{unsent: []*request{answered, left, waits}}
 	for range 3 {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestWhatHappensToManyVolumesForOneReasonIsOneEvent(t *testing.T) {
+func TestEventsWithOneCauseAreMerged(t *testing.T) {
 	var list []StateChange
 	add := func(second int, volume string, kind EventKind, text string, args ...string) {
 		e := StateChange{Time: at(second), Server: "a", Volume: volume, Kind: kind, Text: text, Args: map[string]string{}}
@@ -49,7 +49,7 @@ func TestWhatHappensToManyVolumesForOneReasonIsOneEvent(t *testing.T) {
 }
 
 // Each master reports it for its own volumes.
-func TestRosterIsToldOnceForAllMasters(t *testing.T) {
+func TestRosterIsReportedOnceForAllMasters(t *testing.T) {
 	var list []StateChange
 	for i, server := range []string{"a", "b"} {
 		for _, kind := range []EventKind{EventExcluded, EventResync} {
@@ -87,7 +87,7 @@ func TestSilentServerThatIsExcludedAtOnceIsOneEvent(t *testing.T) {
 	}
 }
 
-func TestWhoDidItIsBelievedForAllVolumes(t *testing.T) {
+func TestReportedActorAppliesToAllVolumes(t *testing.T) {
 	heard := StateChange{Time: at(0), Server: "a", Volume: "v0", Kind: EventExcluded, Order: "1", Heard: true, Text: "c is out of sync"}
 	did := StateChange{Time: at(1), Server: "b", Volume: "v1", Kind: EventExcluded, Order: "1", Text: "c is out of sync: no answer"}
 	if got := Gather([]StateChange{heard, did}); len(got) != 1 || got[0].Server != "b" || !got[0].Time.Equal(at(0)) ||

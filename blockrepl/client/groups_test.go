@@ -16,7 +16,7 @@ func troubled(name, reason string, away ...string) ClusterVolume {
 	return v
 }
 
-func TestGroupsSayTheSameTroubleOnce(t *testing.T) {
+func TestGroupsReportASharedProblemOnce(t *testing.T) {
 	s := ClusterStatus{ClusterVolumes: []ClusterVolume{
 		{Name: "fine", State: StateHealthy},
 		troubled("disk10", "it lacks 7 records", "c"), troubled("disk2", "it lacks 9 records", "c"),
@@ -44,7 +44,7 @@ func TestGroupsSayTheSameTroubleOnce(t *testing.T) {
 	}
 }
 
-func TestGroupsHaveWhatNobodyUsesLast(t *testing.T) {
+func TestGroupsListUnusedVolumesLast(t *testing.T) {
 	s := ClusterStatus{ClusterVolumes: []ClusterVolume{{Name: "a", State: StateHealthy}, {Name: "b", State: StateHealthy, Served: []ServedStatus{{Clients: 1}}}}}
 	for idleLast, want := range map[bool]string{false: "a", true: "b"} {
 		if g := s.Groups(idleLast); len(g) != 1 || g[0].Volumes[0].Name != want {
@@ -53,7 +53,7 @@ func TestGroupsHaveWhatNobodyUsesLast(t *testing.T) {
 	}
 }
 
-func TestNamesAreOrderedAsPeopleCount(t *testing.T) {
+func TestNamesSortInNaturalOrder(t *testing.T) {
 	want := strings.Fields("a a1 a2 a02b a10 a10b a11 b vol vol-1 vol-1-9 vol-1-10 vol0")
 	got := slices.Sorted(slices.Values(want))
 	slices.SortStableFunc(got, ByNumber)

@@ -40,7 +40,7 @@ func TestSilentServerIsAskedLessAndLessOften(t *testing.T) {
 	}
 }
 
-func TestOnlyAServerThatSaysNothingIsLeft(t *testing.T) {
+func TestOnlyASilentServerIsAbandoned(t *testing.T) {
 	const short, long, grace = silenceHere - 1, silenceHere, silenceGrace
 	for _, tt := range []struct {
 		name   string

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestClockSeesASuspendAndAsksTheKernelForNothingElse(t *testing.T) {
+func TestClockCountsASuspendWithoutExtraSystemCalls(t *testing.T) {
 	const ms, s = int64(time.Millisecond), int64(time.Second)
 	var wall, mono, slept, asked int64 = 1000 * s, 0, 7 * s, 0
 	c := &Clock{

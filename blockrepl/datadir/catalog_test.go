@@ -64,7 +64,7 @@ func TestCatalogOutlivesAPowerCutAfterEachChange(t *testing.T) {
 	}
 }
 
-func TestWhatACrashLeftOfAnEntryIsRemoved(t *testing.T) {
+func TestPartialEntryIsRemovedAfterACrash(t *testing.T) {
 	files := memFiles{vfs.NewMem()}
 	c := OpenCatalog("/data", files)
 	if err := files.MkdirAll("/data"); err != nil {

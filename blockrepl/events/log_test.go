@@ -97,7 +97,7 @@ func TestEventsOutliveARestart(t *testing.T) {
 	})
 }
 
-func TestFullDiskHoldsNobodyUpAndIsTriedAgain(t *testing.T) {
+func TestFullDiskBlocksNothingAndIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, log, full := t.TempDir(), new(bytes.Buffer), true
 		l := open(dir, fullFiles{full: &full}, log)
@@ -137,7 +137,7 @@ func TestHangingDiskHoldsUpNoStop(t *testing.T) {
 }
 
 // A link that flaps all day must not push everything else out of the log.
-func TestWhatComesAgainAndAgainIsLeftOutButTheNewest(t *testing.T) {
+func TestRepeatsAreDroppedExceptTheNewest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := open(t.TempDir(), datadir.OSFiles{}, new(bytes.Buffer))
 		defer l.Close()

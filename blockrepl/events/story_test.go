@@ -47,7 +47,7 @@ func told(list []client.StateChange) (out []string) {
 	return out
 }
 
-func TestMasterTellsWhatChangedAndWhy(t *testing.T) {
+func TestMasterReportsChangesWithReasons(t *testing.T) {
 	for _, c := range []struct {
 		name, was, is string
 		notes         []*replica.Note
@@ -90,7 +90,7 @@ func TestMasterTellsWhatChangedAndWhy(t *testing.T) {
 }
 
 // A master's own roster may never come into force, so storing it must not create an event.
-func TestRosterOfItsOwnIsToldWhenItIsInForceOnly(t *testing.T) {
+func TestOwnRosterIsReportedOnlyOnceInForce(t *testing.T) {
 	s := NewStory(id("b"), state("1.b/4 abc/abc"))
 	if got := s.Heard(&saved.Hard{State: *state("1.b/5 abc/b")}); len(got) > 0 {
 		t.Errorf("told %q", told(got))

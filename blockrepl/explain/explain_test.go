@@ -29,7 +29,7 @@ func servers(names string) (list []record.ServerID) {
 	return list
 }
 
-func TestReasonsReadAsPeopleSpeak(t *testing.T) {
+func TestReasonsUsePlainEnglish(t *testing.T) {
 	disk := wire.Disk{Free: 90 << 20, Need: 115<<20 + 1, Path: "/srv/b"}
 	for _, x := range []struct {
 		want string
@@ -123,7 +123,7 @@ func TestAdviceNamesAHostWhereACommandIsNotPassedOn(t *testing.T) {
 }
 
 // A refusal includes its reasons, and still wraps the error that programs test for.
-func TestRefusalSaysWhyAndWhatToDo(t *testing.T) {
+func TestRefusalGivesReasonAndAdvice(t *testing.T) {
 	say := Speaker{Volume: "vol0"}
 	for _, x := range []struct {
 		want string
@@ -180,7 +180,7 @@ func TestNoSentenceSpeaksOfThisServerElsewhere(t *testing.T) {
 }
 
 // Internal details belong in the log and in Facts, not in sentences.
-func TestSentencesSpeakOfWhatPeopleKnow(t *testing.T) {
+func TestSentencesUseTheOperatorsTerms(t *testing.T) {
 	// In these a server contradicts itself, which is a mistake of the program; and the split brain has its own page.
 	exempt := []health.Why{health.WhyBothWentOn, health.WhyJoinAbove, health.WhyRecordEpoch, health.WhyRecordPrev}
 	inner := regexp.MustCompile(`(?i)\b(incarnations?|epochs?|rosters?|sums?|generations?|uuids?)\b`)

@@ -128,7 +128,7 @@ func TestNothingIsLeftInTheBackground(t *testing.T) {
 	}
 }
 
-func TestSlowProgramHoldsNobodyUp(t *testing.T) {
+func TestSlowProgramBlocksNothing(t *testing.T) {
 	r, dir, log := script(t, "echo >>DIR/runs; while [ ! -e DIR/go ]; do sleep 0.01; done", Options{Timeout: time.Minute})
 	began := time.Now()
 	for range 10 * queueMax {
@@ -147,7 +147,7 @@ func TestSlowProgramHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-func TestStopKillsWhatStillRuns(t *testing.T) {
+func TestStopKillsRunningPrograms(t *testing.T) {
 	r, dir, _ := script(t, "echo $$ >DIR/pid.new; mv DIR/pid.new DIR/pid; exec sleep 1000", Options{Timeout: time.Minute})
 	r.Tell(client.StateChange{})
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); {
@@ -178,7 +178,7 @@ func TestFailureIsOneLine(t *testing.T) {
 }
 
 // Of 46 volumes each used to send a mail.
-func TestProgramRunsOnceForWhatHappensToManyVolumes(t *testing.T) {
+func TestProgramRunsOnceForAnEventOfManyVolumes(t *testing.T) {
 	r, dir, log := script(t, `cat >>DIR/events`, Options{})
 	for _, kind := range []client.EventKind{client.EventExcluded, client.EventInSync} {
 		for i := range 3 * queueMax {
@@ -201,7 +201,7 @@ func TestProgramRunsOnceForWhatHappensToManyVolumes(t *testing.T) {
 	}
 }
 
-func TestWhatComesAgainAndAgainIsHeldBackLonger(t *testing.T) {
+func TestRepeatsAreHeldBackLonger(t *testing.T) {
 	h := held{events: client.Gathering{Gap: holdMost}}
 	now, told := time.Now(), []int{}
 	second := func() {

@@ -45,7 +45,7 @@ func randomChange(rnd *rand.Rand, size, maxLen int64, last *Change) Change {
 	return write(off, b)
 }
 
-func TestEveryWayOfReadingSeesWhatWasApplied(t *testing.T) {
+func TestEveryReadPathSeesAppliedRecords(t *testing.T) {
 	const size = 6<<20 + 512
 	kinds(t, size, func(t *testing.T, open func(testing.TB) *Image) {
 		rnd := seeded(t)

@@ -75,7 +75,7 @@ func refuses(t *testing.T, im *Image, want error) {
 	}
 }
 
-func TestAFaultAtAnyCallOfTheFileIsToldAndFinalIfItWrote(t *testing.T) {
+func TestFileFaultIsReportedAndFinalAfterAWrite(t *testing.T) {
 	const size = 64 << 10
 	for n := 1; ; n++ {
 		f := &memFile{}
@@ -263,7 +263,7 @@ func TestExtentsOutsideAreRefusedBeforeAnythingIsDone(t *testing.T) {
 
 // Reads waited while a device that grew was zeroed, for minutes of a large one; and a
 // power cut could bring back what it had held, under a size that the journal knew.
-func TestGrownDeviceIsZeroDurablyWhileReadsGoOn(t *testing.T) {
+func TestGrownDeviceIsZeroedDurablyWhileReadsContinue(t *testing.T) {
 	const small, size = 1 << 20, 4 << 20
 	backing := filepath.Join(t.TempDir(), "backing")
 	if err := os.WriteFile(backing, fill(size, 7), 0o600); err != nil {
@@ -324,7 +324,7 @@ func TestFileLosesItsEndDurablyBeforeItsVolumeGrows(t *testing.T) {
 	whole(t, im, append(fill(small, 7), make([]byte, size-small)...))
 }
 
-func TestResizeTellsHowFarADeviceIsZeroed(t *testing.T) {
+func TestResizeReportsZeroingProgress(t *testing.T) {
 	const small = 1<<20 + 512
 	const size = small + 2*zeroStep + 1<<20
 	im := at(t, Options{Path: loop(t, size), Size: small})

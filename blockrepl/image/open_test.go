@@ -209,7 +209,7 @@ func TestFailedCreationLeavesNoFile(t *testing.T) {
 	}
 }
 
-func TestWhatIsKnownToBeZero(t *testing.T) {
+func TestKnownZeroRanges(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "image")
 	const size = 1 << 20
 	im := at(t, Options{Path: path, Size: size, Create: true})
@@ -311,7 +311,7 @@ func TestEmptyFileIsAMissingOne(t *testing.T) {
 	}
 }
 
-func TestWhoWantsToKnowIsAskedBeforeAFileIsMade(t *testing.T) {
+func TestCallbackRunsBeforeAFileIsCreated(t *testing.T) {
 	for _, empty := range []bool{false, true} {
 		path := filepath.Join(t.TempDir(), "image")
 		if empty {
@@ -464,7 +464,7 @@ func TestOpenedImageIsReadFromItsDisk(t *testing.T) {
 
 // After a crash a file may be longer than its volume was at the checkpoint: it holds what came behind a resize,
 // which is made again.
-func TestFileHidesWhatLiesBehindItsVolume(t *testing.T) {
+func TestFileHidesBytesBeyondItsVolume(t *testing.T) {
 	f := &memFile{b: bytes.Repeat([]byte{1}, 3*4096)}
 	im := mem(t, f, 4096)
 	if err := im.Resize(2*4096, nil); err != nil {

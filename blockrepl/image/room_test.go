@@ -32,7 +32,7 @@ func left(t *testing.T, im *Image) int64 {
 	return r.Left
 }
 
-func TestRoomIsWhatIsNotAllocated(t *testing.T) {
+func TestRoomEqualsUnallocatedSpace(t *testing.T) {
 	const size = 8 << 20
 	im := sparse(t, size)
 	if got := left(t, im); got != size {
@@ -56,7 +56,7 @@ func TestRoomIsWhatIsNotAllocated(t *testing.T) {
 	}
 }
 
-func TestRoomDoesNotWaitForWhatIsApplied(t *testing.T) {
+func TestRoomDoesNotWaitForTheApplier(t *testing.T) {
 	im := sparse(t, 1<<20)
 	im.locks.lock(1)
 	if r, ok := im.Room(); ok {

@@ -106,7 +106,7 @@ func (w *world) wantNoTrace() {
 	}
 }
 
-func TestRenameIsKnownToAllServersAndFreesTheOldName(t *testing.T) {
+func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()
 		for _, name := range []string{"vol0", "vol1"} {
@@ -163,7 +163,7 @@ func TestRenameIsKnownToAllServersAndFreesTheOldName(t *testing.T) {
 	})
 }
 
-func TestRenameWantsAllServers(t *testing.T) {
+func TestRenameNeedsAllServers(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		if err := w.create(t.Context(), 0, "vol0"); err != nil {
 			t.Fatal(err)

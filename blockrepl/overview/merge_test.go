@@ -36,7 +36,7 @@ func reports(t *testing.T, text string) (list []Report) {
 	return list
 }
 
-func TestWhoseWordCountsForAVolume(t *testing.T) {
+func TestAuthoritativeReportForAVolume(t *testing.T) {
 	for _, tt := range []struct{ name, asked, say, want string }{
 		{"the master knows what others lack", "b", `
 			a master 3.a degraded a,b | c is not in sync | start c
@@ -126,7 +126,7 @@ func TestWordsOfAnOlderServerNameIt(t *testing.T) {
 
 func squeeze(s string) string { return strings.Join(strings.Fields(s), " ") }
 
-func TestVolumesAreToldApartByWhatTheyAre(t *testing.T) {
+func TestVolumesAreDistinguishedByIdentity(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(a, b *Word)
@@ -151,7 +151,7 @@ func TestVolumesAreToldApartByWhatTheyAre(t *testing.T) {
 
 // An absent server has its own entry, so only a link between two responding servers is reported, and only
 // once.
-func TestAMissingLinkIsToldOnce(t *testing.T) {
+func TestMissingLinkIsReportedOnce(t *testing.T) {
 	server := func(id string, links ...client.LinkStatus) Report {
 		return Report{Server: client.ServerStatus{Server: id, Answers: true, Links: links}}
 	}

@@ -12,7 +12,7 @@ import (
 
 // The changes between two bookmarks are exactly the writes between them, rounded to whole blocks, for any
 // page size.
-func TestChangesBetweenBookmarksAreWhatWasWrittenBetweenThem(t *testing.T) {
+func TestChangesBetweenBookmarksMatchTheWrites(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -75,7 +75,7 @@ func TestChangesBetweenBookmarksAreWhatWasWrittenBetweenThem(t *testing.T) {
 	}
 }
 
-func TestWhatAVolumeHasGrownByIsChanged(t *testing.T) {
+func TestGrownRangeCountsAsChanged(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.take("a")
 	r.write(4096, 4096, 1)

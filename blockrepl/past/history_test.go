@@ -35,7 +35,7 @@ func (r *rig) minutes() string {
 }
 
 // One can go back for the whole time that is wanted: the bookmark below its beginning stays.
-func TestHistoryReachesBackAsFarAsIsWanted(t *testing.T) {
+func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	for minute := 0; minute <= 60; minute += 10 {
 		r.auto(minute, 25*time.Minute)
@@ -107,7 +107,7 @@ func TestRecordsOfHistoryGoBeforeItsBookmarks(t *testing.T) {
 	}
 }
 
-func TestPeoplesBookmarksStayBesideTooManyAutomaticOnes(t *testing.T) {
+func TestNamedBookmarksSurviveTooManyAutomaticOnes(t *testing.T) {
 	var s bookmarks
 	s.take(Bookmark{Name: "mine", Seq: 1})
 	for i := range bookmarksMax + 5 {

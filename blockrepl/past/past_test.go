@@ -188,7 +188,7 @@ func TestViewStaysAsItWasWhileTheVolumeIsWritten(t *testing.T) {
 	readers.Wait()
 }
 
-func TestOldestBookmarkGoesWhereThereIsNoRoom(t *testing.T) {
+func TestOldestBookmarkIsDroppedWhenSpaceRunsOut(t *testing.T) {
 	r := fileRig(t, 4<<20)
 	r.write(0, 4<<20, 1)
 	r.take("a")

@@ -9,7 +9,7 @@ import (
 )
 
 // Random reads must not fill the cache, and sequential reads must not decompress a record repeatedly.
-func TestRecordIsKeptForWhoReadsOn(t *testing.T) {
+func TestRecordIsKeptForAnActiveReader(t *testing.T) {
 	r := fileRig(t, 32<<20)
 	for off := int64(0); off < 32<<20; off += pieceBytes {
 		r.write(off, pieceBytes, byte(1+off/pieceBytes))
@@ -47,7 +47,7 @@ func TestRecordIsKeptForWhoReadsOn(t *testing.T) {
 }
 
 // Sequentially overwritten data is read in runs, which may start and end anywhere and meet other records.
-func TestReadsOfAnySizeGiveWhatWasReplacedInAnyOrder(t *testing.T) {
+func TestReadsOfAnySizeReturnBlocksReplacedInAnyOrder(t *testing.T) {
 	const size = 1 << 20
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)

@@ -18,7 +18,7 @@ import (
 )
 
 // Both volumes share the link, and each receives only its own messages.
-func TestLinkCarriesWhatVolumesSay(t *testing.T) {
+func TestLinkCarriesVolumeMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, l := pair(t, n)
 		for _, v := range b.volumes {
@@ -228,7 +228,7 @@ func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {
 
 // A replacement volume receives LinkUp for the established links, and the peers are asked to resend their
 // state.
-func TestVolumeInThePlaceOfAnotherHearsOfLinks(t *testing.T) {
+func TestReplacementVolumeLearnsOfLinks(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, _ := pair(t, n)
 		b.volumes[0].received()
@@ -243,7 +243,7 @@ func TestVolumeInThePlaceOfAnotherHearsOfLinks(t *testing.T) {
 	})
 }
 
-func TestStoppingServerSaysGoodBye(t *testing.T) {
+func TestStoppingServerAnnouncesItsDeparture(t *testing.T) {
 	for _, graceful := range []bool{true, false} {
 		inBubble(t, func(t *testing.T, n *peertest.Net) {
 			a, b := newSide(t, n, "a", nil).start(), newSide(t, n, "b", nil).start()

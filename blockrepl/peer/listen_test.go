@@ -6,7 +6,7 @@ import (
 )
 
 // "0.0.0.0" opened every address of IPv6, too, where a firewall may not guard it.
-func TestListenTCPOpensWhatIsWritten(t *testing.T) {
+func TestListenTCPBindsTheGivenAddress(t *testing.T) {
 	for addr, want := range map[string]string{"0.0.0.0:0": "0.0.0.0", "127.0.0.1:0": "127.0.0.1"} {
 		ln, err := ListenTCP(t.Context(), addr)
 		if err != nil {

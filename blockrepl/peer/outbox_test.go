@@ -83,7 +83,7 @@ func TestAServerThatCatchesUpGainsOnItsClients(t *testing.T) {
 }
 
 // A link with TLS kept the scratch of the largest record that it ever sent.
-func TestLinkLetsGoOfALargeScratch(t *testing.T) {
+func TestLinkReleasesALargeScratchBuffer(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer ours.Close()
 	go io.Copy(io.Discard, theirs)

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestLinkThatBreaksIsToldOnceAMinute(t *testing.T) {
+func TestBrokenLinkIsReportedOnceAMinute(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		lived time.Duration // of each link, a second after the one before
@@ -46,7 +46,7 @@ func TestLinkThatBreaksIsToldOnceAMinute(t *testing.T) {
 }
 
 // Bug: a peer that alternated between rejecting the link and being unreachable was logged every time.
-func TestTroublesThatTakeTurnsAreToldOnceAMinute(t *testing.T) {
+func TestAlternatingProblemsAreReportedOnceAMinute(t *testing.T) {
 	var log bytes.Buffer
 	now := replica.Time(time.Hour)
 	ls := &Links{ctx: t.Context(), cfg: Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), Clock: func() replica.Time { return now }}}

@@ -22,7 +22,7 @@ func want(t *testing.T, what string, ch <-chan string, answer string) {
 	}
 }
 
-func TestEachAnswerComesToWhoAskedOnce(t *testing.T) {
+func TestEachReplyReachesItsCallerOnce(t *testing.T) {
 	var a Answers[string]
 	one, first := a.Ask()
 	two, second := a.Ask()
@@ -37,7 +37,7 @@ func TestEachAnswerComesToWhoAskedOnce(t *testing.T) {
 	want(t, "after its answer", first, "")
 }
 
-func TestNobodyWaitsForADroppedQuestion(t *testing.T) {
+func TestDroppedRequestHasNoWaiter(t *testing.T) {
 	var a Answers[string]
 	id, answer := a.Ask()
 	a.Drop(id)

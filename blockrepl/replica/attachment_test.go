@@ -12,7 +12,7 @@ import (
 
 // Regression: a new master treated the holder's server as away before any contact, so another client took the
 // volume within milliseconds of a restart.
-func TestServerNotHeardYetIsNotAway(t *testing.T) {
+func TestServerNotYetSeenIsNotAway(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, cc := c.node("a"), c.node("c")
 	cc.mustComplete(cc.write(cc.open("db1", 0), 0, "mine"))

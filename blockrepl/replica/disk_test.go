@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 )
 
-func TestEveryServerKnowsWhoseDiskIsShortOfRoom(t *testing.T) {
+func TestEveryServerReportsAPeersLowSpace(t *testing.T) {
 	const mib = 1 << 20
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")

@@ -12,7 +12,7 @@ import (
 )
 
 // A split brain was all that status named, and no command to resolve it took effect.
-func TestStatusNamesAHungDiskBesideASplitBrain(t *testing.T) {
+func TestStatusNamesAHungDiskDuringASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -142,7 +142,7 @@ func TestCandidateWhoseDiskHangsIsNotAskedToJoinWithoutPause(t *testing.T) {
 
 // Regression: on a path that drops large packets, the link stalls at the first record. Each reconnect reset
 // the master's timer, so it reported healthy while a write blocked, and "majority" never excluded the slave.
-func TestLinkThatLetsNoRecordThroughIsNamedOrLeft(t *testing.T) {
+func TestLinkThatPassesNoRecordsIsReportedOrAbandoned(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c := three(t, policy)
 		a, b := c.node("a"), c.node("b")

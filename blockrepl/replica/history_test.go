@@ -65,7 +65,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 }
 
 // A server whose epoch predates the whole history is an old copy.
-func TestOldCopyFromBeforeAllLinesIsNoSplitBrain(t *testing.T) {
+func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Continue)
 	for _, n := range c.nodes {
 		n.cfg.History = 1
@@ -105,7 +105,7 @@ func TestOldCopyFromBeforeAllLinesIsNoSplitBrain(t *testing.T) {
 
 // That also holds if the copy has higher numbers that a promotion abandoned, and the entry that recorded the
 // loss is pruned.
-func TestOldCopyFromBeforeALossIsNoSplitBrain(t *testing.T) {
+func TestOldCopyFromBeforeALossIsNotASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
 		n.cfg.History = 2

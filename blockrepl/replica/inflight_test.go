@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestHeldCountsWhatIsUnderWayAndNothingIsLeftOfIt(t *testing.T) {
+func TestHeldCountsWorkInFlightAndReturnsToZero(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	b.frozen = true
@@ -39,7 +39,7 @@ func TestHeldCountsWhatIsUnderWayAndNothingIsLeftOfIt(t *testing.T) {
 	}
 }
 
-func TestOverfullNamesWhatIsBeyondItsBound(t *testing.T) {
+func TestOverfullNamesTheExceededBound(t *testing.T) {
 	c := three(t, roster.Suspend)
 	for what, fill := range map[string]func(r *Replica){
 		"waiting forwards": func(r *Replica) {

@@ -134,7 +134,7 @@ func TestResyncBeginsAfterACrashInTheMiddleOfAnInit(t *testing.T) {
 }
 
 // A server that has received a Join creates no volume of its own, even after that link is gone.
-func TestInitThatHeardOfTheVolumeIsRefusedWithoutALink(t *testing.T) {
+func TestInitOfAKnownVolumeIsRefusedWithoutALink(t *testing.T) {
 	c := begunInit(t)
 	a, b := c.node("a"), c.node("b")
 	a.mustInit()

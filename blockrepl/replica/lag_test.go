@@ -63,7 +63,7 @@ func TestAnswersWaitForALargeWriteToReachTheImage(t *testing.T) {
 
 // Regression: the apply lag was counted in compressed bytes, so reads could wait for an unbounded amount of
 // data.
-func TestAnswersWaitForWhatCompressesWellToReachTheImage(t *testing.T) {
+func TestRepliesWaitForCompressibleWritesToBeApplied(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a := c.node("a")
 	conn := a.open("db1", 0)

@@ -63,7 +63,7 @@ func TestRecordsThatAnotherMasterGaveUpAreNotForgotten(t *testing.T) {
 
 // A resync went on under the next master with extents of the one before, whose last
 // records were given up.
-func TestResyncBeginsAnewWhereWhatItCopiedWasGivenUp(t *testing.T) {
+func TestResyncRestartsAfterItsCopiedDataWasDiscarded(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)

@@ -14,7 +14,7 @@ import (
 
 // Regression: a server started with the wrong image stayed distrusted even after the right one was restored,
 // as status advised.
-func TestRightImagePutBackIsBelievedAgain(t *testing.T) {
+func TestRightImagePutBackIsTrustedAgain(t *testing.T) {
 	c := newCluster(t, 1, roster.Suspend)
 	c.start("a")
 	c.pass(time.Second)
@@ -69,7 +69,7 @@ func TestLossIsNotedBesideAnotherImage(t *testing.T) {
 // Regression: a slave applied records committed without an excluded server, and was killed before its
 // checkpoint. The excluded server was then promoted with a false --old-master-dead. The slave cut its journal
 // to match but kept its image, which still held the cut records.
-func TestImageOfASlaveMayHoldWhatAWronglyPromotedServerLacks(t *testing.T) {
+func TestSlaveImageMayBeAheadOfAWronglyPromotedServer(t *testing.T) {
 	c := newCluster(t, 4, roster.Continue)
 	c.start("a", "b", "c", "d")
 	c.pass(time.Second)

@@ -15,7 +15,7 @@ import (
 
 // Regression: only forced promotions named the servers they excluded, although elections exclude silent
 // servers too.
-func TestPromotionNamesWhomItLeavesOut(t *testing.T) {
+func TestPromotionNamesTheExcludedServers(t *testing.T) {
 	for _, tc := range []struct {
 		what    string
 		kill    []string
@@ -114,7 +114,7 @@ func TestPromoteOfTheMasterIsDoneAlready(t *testing.T) {
 }
 
 // Regression: a server that discovered its data loss during a handover still became master, and never served.
-func TestPromotionEndsWhenItsServerIsNotBelievedAnyMore(t *testing.T) {
+func TestPromotionEndsWhenItsServerBecomesDistrusted(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, s := c.node("a"), c.node("c")
 	s.still = true // its image lags

@@ -92,7 +92,7 @@ func TestSlowServerThatWasForgottenStaysOut(t *testing.T) {
 
 // A slave answers its Stop when it is out of the in-sync set by its own disk, and acknowledges
 // until then.
-func TestServerThatStopsInOrderKnowsThatItLeft(t *testing.T) {
+func TestGracefullyStoppedServerRemembersItsDeparture(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Majority, roster.Continue} {
 		c := three(t, policy)
 		a, s := c.node("a"), c.node("c")
@@ -119,7 +119,7 @@ func TestServerThatStopsInOrderKnowsThatItLeft(t *testing.T) {
 }
 
 // A server of an older release sends only Leaving. It is excluded at once, without waiting for the timeout.
-func TestServerThatSaysGoodByeIsLeftOutAtOnce(t *testing.T) {
+func TestDepartingServerIsExcludedAtOnce(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, s := c.node("a"), c.node("c")
 	conn := a.open("db1", 0)

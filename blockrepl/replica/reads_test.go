@@ -11,7 +11,7 @@ import (
 )
 
 // After an orderly stop of one server reads on the master waited for its lease.
-func TestReadsGoOnAfterAnOrderlyStop(t *testing.T) {
+func TestReadsContinueAfterAGracefulStop(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	conn := a.open("db1", 0)

@@ -100,7 +100,7 @@ func (w *overload) pass() {
 
 // Clients wrote faster than a server took records that had been away for long: it was behind for
 // as long as they wrote.
-func TestThrottleLetsASlowServerCatchUp(t *testing.T) {
+func TestSlowServerCatchesUpUnderThrottling(t *testing.T) {
 	w := newOverload(t)
 	slowed := 0
 	for s := 0; !inSync(&w.a.r.hard.State, w.b.id); s++ {

@@ -18,7 +18,7 @@ import (
 // A resize and a mark that the start could not read were never in the table, although
 // another server gave the records before they were applied: a resync then compared the
 // old size, and a stale write could be of a known generation.
-func TestTableHasWhatTheStartCouldNotRead(t *testing.T) {
+func TestTableIncludesEntriesUnreadableAtStart(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	a, b := c.node("a"), c.node("b")
@@ -79,7 +79,7 @@ func damagedPast(t *testing.T, applied bool) (c *cluster, a, b *node) {
 	return c, a, b
 }
 
-func TestPastThatNothingTellsIsResynced(t *testing.T) {
+func TestUnknownPastIsResynced(t *testing.T) {
 	c, a, b := damagedPast(t, true)
 	said := peerReasons(c, a)
 	c.start("a", "b")
@@ -224,7 +224,7 @@ func TestNoCopyIsForgottenWhileTheOthersAreAskedForARecord(t *testing.T) {
 
 // Under the majority policy a master must not exclude a copy that is stalled on a record the master can
 // neither send nor apply. The master fails instead, and the copy takes over.
-func TestMasterGivesWayWhereNobodyCanSendItsRecord(t *testing.T) {
+func TestMasterYieldsWhenNoPeerCanSendItsRecord(t *testing.T) {
 	c, a, b := rottenEnd(t, roster.Majority, time.Second)
 	c.pass(30 * time.Second)
 	a.want(health.FailedHere)

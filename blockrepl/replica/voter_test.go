@@ -54,7 +54,7 @@ func cutOffFromForced(t *testing.T, policy roster.OnDegraded, noted bool) (c *cl
 
 // Regression: the old master still assumed the previous policy, with manual promotion only, after its peer
 // had accepted the new one.
-func TestForgetOfAReplacedSuccessorWantsForceWhileThePolicyChanges(t *testing.T) {
+func TestForgetOfAReplacedSuccessorNeedsForceWhileThePolicyChanges(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c, a, b := cutOffFromForced(t, policy, false)
 		c.startApart([]string{"b"}, "c")

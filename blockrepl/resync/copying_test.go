@@ -108,7 +108,7 @@ func TestCopyIsEqualThoughQueriesAreLost(t *testing.T) {
 }
 
 // Data copied before a link broke is not copied again.
-func TestCopyingGoesOnWhereItsOrderSays(t *testing.T) {
+func TestCopyingResumesAtTheOrderedOffset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
 		v := newTarget(openImage(t, 4*windowBytes))
@@ -126,7 +126,7 @@ func TestCopyingGoesOnWhereItsOrderSays(t *testing.T) {
 }
 
 // A wrong answer is refused before anything is written.
-func TestCopyingRefusesWhatItDidNotAskFor(t *testing.T) {
+func TestCopyingRefusesUnrequestedData(t *testing.T) {
 	for what, spoil := range map[string]func(*wire.ExtentData){
 		"another offset":  func(m *wire.ExtentData) { m.Offset += Block },
 		"another length":  func(m *wire.ExtentData) { m.Length -= Block },

@@ -35,7 +35,7 @@ func TestFindingStaysUntilTheWholeImageWasSeen(t *testing.T) {
 	want("a verify of the image before", nil, 3)
 }
 
-func TestLostFindingIsReplacedByALookAtTheWholeImageOnly(t *testing.T) {
+func TestOnlyAFullVerifyReplacesALostFinding(t *testing.T) {
 	kept := 0
 	f := Findings{Keep: func(*client.VerifyFinding) func() { kept++; return func() {} }}
 	f.Restore(nil, true)

@@ -166,7 +166,7 @@ func TestDamagedNeighboursAreFetchedFromAPeer(t *testing.T) {
 }
 
 // Peers are not trusted: one may have another history, or send the wrong record.
-func TestOnlyTheRecordThatTheChainExpectsMendsAJournal(t *testing.T) {
+func TestOnlyTheRecordThatFitsTheChainRepairsAJournal(t *testing.T) {
 	d := newDamaged(t, 4)
 	other := record.NewWrite(0, []byte("another past"))
 	other.Volume = d.whole[0].Volume
@@ -223,7 +223,7 @@ func TestOneRunOfDamagedRecordsIsFetchedAtATime(t *testing.T) {
 }
 
 // A background repair reports its outcome, once for all calls with the same number.
-func TestMendingInTheBackgroundEndsWithAWord(t *testing.T) {
+func TestBackgroundRepairReportsItsEnd(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		answer func(d *damaged) func(*Mender, *wire.Fetch)

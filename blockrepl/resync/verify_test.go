@@ -95,7 +95,7 @@ func zeroes(q *wire.HashQuery, chunks ...wire.Chunk) *wire.ExtentData {
 	return &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length, Chunks: chunks}
 }
 
-func TestVerifyNamesWhatDiffersAndRepairsIt(t *testing.T) {
+func TestVerifyReportsAndRepairsDifferences(t *testing.T) {
 	const size = 3*windowBytes + 512
 	rnd := seeded(t)
 	data := noise(rnd, size)
@@ -123,7 +123,7 @@ func TestVerifyNamesWhatDiffersAndRepairsIt(t *testing.T) {
 }
 
 // A write that only one of the images holds yet is no difference: the block is asked for again.
-func TestVerifyAsksAgainForWhatIsWrittenMeanwhile(t *testing.T) {
+func TestVerifyRechecksConcurrentlyWrittenRanges(t *testing.T) {
 	for what, kept := range map[string]bool{"kept": true, "trimmed": false} {
 		s := newSlave(openImage(t, Block))
 		asked := 0

@@ -79,7 +79,7 @@ func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 }
 
 // A fully allocated image needs no room, and keeps its blocks when space is short.
-func TestAllocatedImageAsksForNoRoom(t *testing.T) {
+func TestAllocatedImageNeedsNoRoom(t *testing.T) {
 	free := int64(20 * mib)
 	d := &disk{}
 	w, _ := watched(&free, d)
@@ -95,7 +95,7 @@ func TestAllocatedImageAsksForNoRoom(t *testing.T) {
 }
 
 // A write that runs out of space is reported to the state machine at once, and to the operator only once.
-func TestWriteThatFindsNoRoomIsToldAtOnceAndMadeAgain(t *testing.T) {
+func TestWriteWithoutRoomIsReportedAtOnceAndRetried(t *testing.T) {
 	free := int64(900 * mib)
 	d := &disk{still: image.Room{Left: 1 << 40}}
 	w, rooms := watched(&free, d)
@@ -142,7 +142,7 @@ func TestFreeSpaceIsThatOfTheImageNotOfALinkToIt(t *testing.T) {
 
 // Each small change of the free space woke all volumes of a server at once: with 900 of them a command took
 // four times as long.
-func TestSmallChangeWhereMuchIsFreeWakesOnlyThoseWhoWrite(t *testing.T) {
+func TestSmallChangeOfAmpleSpaceWakesOnlyWriters(t *testing.T) {
 	free := int64(900 * mib)
 	idle, busy := &disk{still: image.Room{Left: 1 << 40}}, &disk{still: image.Room{Left: 1 << 40}}
 	w, _ := watched(&free, idle, busy)

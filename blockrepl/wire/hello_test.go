@@ -66,7 +66,7 @@ func TestBothSidesAgreeOnTheHighestCommonVersion(t *testing.T) {
 	}
 }
 
-func TestBothSidesHearWhyOneIsRefused(t *testing.T) {
+func TestBothSidesLearnTheReasonForARefusal(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		edit func(a, b *Side)

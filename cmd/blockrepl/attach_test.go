@@ -41,7 +41,7 @@ func TestHintToAttachCanBeTyped(t *testing.T) {
 	}
 }
 
-func TestAttachSaysWhichOptionsItTakes(t *testing.T) {
+func TestAttachListsItsOptions(t *testing.T) {
 	for _, tt := range []struct{ words, want string }{
 		{"/dev/nbd0 --silence 3m", "--silence 3m: want whole seconds, from 1s to 2m"},
 		{"/dev/nbd0 --silence 500ms", "from 1s to 2m"},

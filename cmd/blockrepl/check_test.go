@@ -135,7 +135,7 @@ func TestCheckSeesAnImageThatIsMissing(t *testing.T) {
 }
 
 // check used to miss damage that keeps a volume offline.
-func TestCheckSeesDamageOfWhatTheJournalKeeps(t *testing.T) {
+func TestCheckFindsDamageInKeptRecords(t *testing.T) {
 	data, uuid := cmdtest.TwoVolumes(t)
 	cmdtest.CorruptKey(t, data, uuid, 'l', "")
 	checkOf(t, data, "size=1MiB", `volume "vol0": `, "state is corrupt", "sets aside what is damaged")

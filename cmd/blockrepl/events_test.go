@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-func TestSinceTakesWhatPeopleType(t *testing.T) {
+func TestSinceAcceptsCommonFormats(t *testing.T) {
 	now := time.Date(2026, 12, 20, 9, 30, 0, 0, time.FixedZone("", 3600))
 	for text, want := range map[string]string{
 		"2h": "2026-12-20T07:30:00+01:00", "-15m": "2026-12-20T09:15:00+01:00",

@@ -46,7 +46,7 @@ func walk(commands []*cli.Command, words []string, f func(words []string, c *cli
 	}
 }
 
-func TestEveryCommandSaysWhatItDoesAndItsExitStatus(t *testing.T) {
+func TestEveryCommandHasADescriptionAndExitStatus(t *testing.T) {
 	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
 	count := 0
 	walk(app.Commands, nil, func(words []string, c *cli.Command) {

@@ -10,7 +10,7 @@ import (
 )
 
 // Damage to one volume's log used to make a stopped server's whole journal unreadable.
-func TestJournalOfAStoppedServerShowsWhatIsWhole(t *testing.T) {
+func TestJournalOfAStoppedServerShowsIntactRecords(t *testing.T) {
 	data, uuid := cmdtest.TwoVolumes(t)
 	cmdtest.CorruptKey(t, data, uuid, 'l', "")
 	checkDamaged(t, data, "vol0", "sets aside what is damaged")

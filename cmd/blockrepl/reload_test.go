@@ -206,7 +206,7 @@ func wantLog(t *testing.T, log string, texts ...string) {
 	}
 }
 
-func TestReloadRotatesCertificatesAndAttachmentsGoOn(t *testing.T) {
+func TestReloadRotatesCertificatesAndKeepsAttachments(t *testing.T) {
 	old := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
 	renewed := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--valid", "2h")
 	s := startReloadable(t, old, "")
@@ -242,7 +242,7 @@ func TestReloadRotatesCertificatesAndAttachmentsGoOn(t *testing.T) {
 		`msg="configuration reloaded"`, `changed=[]`)
 }
 
-func TestReloadOfSomethingWrongChangesNothingAndSaysWhy(t *testing.T) {
+func TestInvalidReloadChangesNothingAndNamesTheCause(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2")
 	renewed := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
 	s := startReloadable(t, pki, "[[nbd_tls.client]]\nname = \"db1\"\n")
@@ -417,7 +417,7 @@ func TestReloadChangesTheLogLevel(t *testing.T) {
 	wantLog(t, log, "changed=[log_level]", "level=DEBUG", "changed=[log_level]", "changed=[log_level]", "msg=stopping")
 }
 
-func TestReloadNamesWhatIsNotInForce(t *testing.T) {
+func TestReloadNamesUnappliedSettings(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
 	s := startReloadable(t, pki, "")
 	if code, out, errs := runHere(t, "check", "--reload", "--config", s.conf); code != 0 || strings.Contains(out, "reload") {
@@ -545,7 +545,7 @@ func TestSignalsBeforeServingAndStopsDuringAReload(t *testing.T) {
 }
 
 // A volume removed or renamed by command needs no restart once the file agrees.
-func TestReloadFollowsWhatCommandsDidToVolumes(t *testing.T) {
+func TestReloadRespectsVolumeCommands(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1")
 	s := startReloadable(t, pki, "")
 	s.mustOpen(pki, "db1", "vol0") // waits until the volume is created

@@ -196,7 +196,7 @@ func TestServeTakesSocketsFromSystemd(t *testing.T) {
 	}
 }
 
-func TestServeSaysWhatIsWrongBeforeItTouchesAnything(t *testing.T) {
+func TestServeReportsErrorsBeforeChangingAnything(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	for _, tt := range []struct {
 		want int
@@ -328,7 +328,7 @@ func TestDevRunsThreeServersAndStopsThem(t *testing.T) {
 
 // One volume's image that could not be opened kept all volumes of the server away; then its
 // volume stayed away until a restart.
-func TestServeStartsBesideAnImageThatComesLate(t *testing.T) {
+func TestServeStartsDespiteALateImage(t *testing.T) {
 	dir := t.TempDir()
 	notify, next := cmdtest.NotifySocket(t)
 	admin, door := "unix:"+filepath.Join(dir, "admin.sock"), filepath.Join(dir, "nbd.sock")
@@ -365,7 +365,7 @@ func TestServeStartsBesideAnImageThatComesLate(t *testing.T) {
 
 // The unit ran "check" first, which refuses an image that cannot be opened: systemd did
 // not start the server, although "serve" would have started it with its other volumes.
-func TestUnitStartsTheServerBesideAnImageThatCannotBeOpened(t *testing.T) {
+func TestUnitStartsTheServerDespiteAnUnopenableImage(t *testing.T) {
 	dir := t.TempDir()
 	conf := filepath.Join(dir, "blockrepl.toml")
 	text := fmt.Sprintf("cluster = \"lab\"\nid = \"a\"\ndata = %q\n[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\n"+

@@ -22,7 +22,7 @@ func planOf(dir string, hosts ...string) *plan {
 	return p
 }
 
-func TestSetupWritesWhatCheckTakes(t *testing.T) {
+func TestSetupOutputPassesCheck(t *testing.T) {
 	for _, systemd := range []bool{false, true} {
 		dir := filepath.Join(t.TempDir(), "etc")
 		p := planOf(dir, "192.0.2.1", "192.0.2.2", "2001:db8::3")
@@ -90,7 +90,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 	}
 }
 
-func TestSetupRefusesWhatCannotWork(t *testing.T) {
+func TestSetupRefusesUnworkableInput(t *testing.T) {
 	dir := t.TempDir()
 	broken := filepath.Join(dir, "broken.setup")
 	if err := planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2").write(&bytes.Buffer{}); err != nil {

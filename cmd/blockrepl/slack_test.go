@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestServerLetsItsTimersBeLate(t *testing.T) {
+func TestServerSetsTimerSlack(t *testing.T) {
 	dir := t.TempDir()
 	notify, next := cmdtest.NotifySocket(t)
 	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a",

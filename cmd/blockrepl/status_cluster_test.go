@@ -125,7 +125,7 @@ func TestStatusOfTheClusterDecidesTheExit(t *testing.T) {
 	}
 }
 
-func TestWhatHappenedToManyVolumesIsOneChange(t *testing.T) {
+func TestChangeOfManyVolumesIsMerged(t *testing.T) {
 	before, now := clusterOf(3, false), clusterOf(3, true)
 	if got := changesOf(nil, now); got != nil {
 		t.Errorf("at the first answer: %q", got)

@@ -41,7 +41,7 @@ func degradedStatus() *client.Status {
 	return s
 }
 
-func TestStatusLinesAreAlignedAndSayTheWayOut(t *testing.T) {
+func TestStatusLinesAreAlignedAndGiveAdvice(t *testing.T) {
 	const want = `cluster lab, server a, blockrepl 1.2.3
 vol0      healthy   master  1 GiB    epoch 3.a last 1240 committed 1234 applied 1234  in sync a b, held by db1
   b       live      in sync 12s      has everything writes wait 0.8 ms, p99 12.0 ms
@@ -127,7 +127,7 @@ func TestStatusExitReflectsHealth(t *testing.T) {
 	}
 }
 
-func TestStatusJSONIsWhatTheServerAnswers(t *testing.T) {
+func TestStatusJSONMatchesTheServersReply(t *testing.T) {
 	want := degradedStatus()
 	code, out, _ := runHere(t, "status", "--json", "--admin", adminServer(t, answering(want)))
 	var got client.Status
@@ -156,7 +156,7 @@ func TestRefusalsBecomeExitCodes(t *testing.T) {
 }
 
 // Bug: at the metrics address a command ended with a bare 404 page.
-func TestWhatIsNoAdminAddressIsNamed(t *testing.T) {
+func TestInvalidAdminAddressIsNamed(t *testing.T) {
 	addr := adminServer(t, admin.NewMetricsServer(http.NotFoundHandler()).Handler.ServeHTTP)
 	code, _, errs := runHere(t, "promote", "vol0", "--admin", addr)
 	if code != term.ExitError || !strings.Contains(errs, "404") || !strings.Contains(errs, "`metrics`") {
@@ -164,7 +164,7 @@ func TestWhatIsNoAdminAddressIsNamed(t *testing.T) {
 	}
 }
 
-func TestPromoteReportNamesWhatCouldBeLost(t *testing.T) {
+func TestPromoteReportsThePossibleLoss(t *testing.T) {
 	report := client.PromoteReport{Volume: "vol0", Candidate: "b", Needs: "--old-master-dead", Reason: "a does not answer",
 		MissingFirst: 7, MissingLast: 9, MissingSeconds: 1.5, MissingBytes: 12288,
 		Servers: []client.PromoteServer{{Server: "a"}, {Server: "b", Answers: true, Role: "slave", Last: 6, Epoch: "3.a", InSync: true}}}
@@ -242,7 +242,7 @@ func TestPromoteOfTheMasterIsDone(t *testing.T) {
 }
 
 // Bug: Ctrl-C ended a command without a word, and the server carried it out later.
-func TestAnInterruptedCommandSaysThatItMayGoOn(t *testing.T) {
+func TestInterruptedCommandWarnsThatItMayContinue(t *testing.T) {
 	addr := adminServer(t, func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body) // net/http detects a disconnect only after the body is read
 		syscall.Kill(os.Getpid(), syscall.SIGINT)
@@ -255,7 +255,7 @@ func TestAnInterruptedCommandSaysThatItMayGoOn(t *testing.T) {
 }
 
 // Peers that were down or resyncing used to be shown as "has everything".
-func TestLagIsOfWhatAPeerHasNow(t *testing.T) {
+func TestLagUsesThePeersCurrentPosition(t *testing.T) {
 	v := &client.VolumeStatus{Role: "master"}
 	for state, want := range map[string]string{"live": "has everything", "catch-up": "has everything", "down": "had everything", "probe": "had everything", "resync": "gets the image"} {
 		if got := lagText(v, &client.PeerStatus{State: state, Durable: 7}); got != want {
@@ -267,7 +267,7 @@ func TestLagIsOfWhatAPeerHasNow(t *testing.T) {
 	}
 }
 
-func TestLagOfAPeerThatANewMasterNeverHeardIsABound(t *testing.T) {
+func TestLagOfAPeerUnseenByANewMasterIsABound(t *testing.T) {
 	v := &client.VolumeStatus{Role: "master"}
 	if got := lagText(v, &client.PeerStatus{Server: "a", State: "down", LagRecords: 261, LagBytes: 504, LagSeconds: 3}); got != "behind at most 261 records" {
 		t.Errorf("got %q", got)

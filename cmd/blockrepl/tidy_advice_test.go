@@ -46,7 +46,7 @@ func TestNoTextDetachesADeviceThatMayBeInUse(t *testing.T) {
 }
 
 // A message that suggests a destructive command must state when it is safe.
-func TestEachTextThatNamesADestructiveCommandSaysWhen(t *testing.T) {
+func TestDestructiveAdviceStatesItsCondition(t *testing.T) {
 	gives := regexp.MustCompile(`add --(accept-loss|force)|with --repair|: blockrepl (journal|bookmark) remove`)
 	when := regexp.MustCompile(`\b(if|give up)\b`)
 	looked := 0

@@ -127,7 +127,7 @@ func (n *names) checkPlaces(t *testing.T, line string) {
 }
 
 // Every file, test and function that ARCHITECTURE.md names must exist.
-func TestTidyArchitectureNamesWhatExists(t *testing.T) {
+func TestTidyArchitectureReferencesExist(t *testing.T) {
 	n := sourceNames(t)
 	for _, key := range append(config.Keys(nil), "suspend", "continue", "majority") {
 		n.declared[key] = true // words of the configuration are no names of the source's
@@ -155,7 +155,7 @@ func TestTidyArchitectureNamesWhatExists(t *testing.T) {
 }
 
 // The example that lists all keys lists all, with the defaults.
-func TestTidyExampleOfAllKeysIsWhole(t *testing.T) {
+func TestTidyExampleListsAllKeys(t *testing.T) {
 	const doc = "deploy/examples/all-keys.toml"
 	text := readDoc(t, doc)
 	cfg, err := checkedConfig(text)

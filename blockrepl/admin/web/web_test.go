@@ -98,7 +98,7 @@ func TestPageHasTroubleFirstAndNamesStayText(t *testing.T) {
 }
 
 // The page of a healthy volume turned red since one disk was slower than another.
-func TestSlowServerOfAHealthyVolumeAlarmsNobody(t *testing.T) {
+func TestSlowServerOfAHealthyVolumeRaisesNoAlarm(t *testing.T) {
 	f := unhealthy()
 	f.status.Servers = f.status.Servers[:1]
 	f.status.ClusterVolumes = []client.ClusterVolume{{Name: "vol0", State: client.StateHealthy, Reason: "b is slow", Next: "check the disk of b"}}
@@ -126,7 +126,7 @@ func TestPageServesItsFilesAndNothingElse(t *testing.T) {
 }
 
 // All browsers share one poll, and without browsers there is none.
-func TestAllWhoWatchShareOneLook(t *testing.T) {
+func TestWatchersShareOneSurvey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := unhealthy()
 		w := newWatch(f)

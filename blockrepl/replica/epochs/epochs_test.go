@@ -10,7 +10,7 @@ import (
 
 // A server with replaced data may reuse an epoch that no reachable peer remembers. The epoch records
 // distinguish the two.
-func TestTwoMastershipsOfOneEpochAreToldApart(t *testing.T) {
+func TestTwoMastershipsOfOneEpochAreDistinguished(t *testing.T) {
 	a := record.MustServerID("a")
 	line := func(sum uint64) []wire.EpochStart {
 		return []wire.EpochStart{
@@ -89,7 +89,7 @@ func TestSideThatWasGivenUpIsNoneWithANewerRosterEither(t *testing.T) {
 
 // Regression: an old copy of a disk accepted the newest roster, and was reported as a split brain once the
 // master was forced to lead alone.
-func TestOldCopyWithANewRosterIsNoSplitBrain(t *testing.T) {
+func TestOldCopyWithANewRosterIsNotASplitBrain(t *testing.T) {
 	a, b := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}
 	epoch := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: a.ID} }
 	line := func(n uint64, first record.Seq) wire.EpochStart {
@@ -108,7 +108,7 @@ func TestOldCopyWithANewRosterIsNoSplitBrain(t *testing.T) {
 	}
 }
 
-func TestServerWithTheRosterOfItsSideButNotYetTheJournalIsNoOtherSide(t *testing.T) {
+func TestServerWithItsSidesRosterButAnOldJournalIsNotAnotherSide(t *testing.T) {
 	a, b, c := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}, roster.Server{ID: record.MustServerID("c")}
 	epoch := func(n uint64, s roster.Server) record.Epoch { return record.Epoch{Counter: n, Server: s.ID} }
 	line := func(e record.Epoch, first record.Seq) wire.EpochStart {

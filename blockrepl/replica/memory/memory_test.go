@@ -11,7 +11,7 @@ import (
 )
 
 // A peer's greeting proves a loss only if nothing else explains it.
-func TestLossIsSeenInWhatAnotherServerKnows(t *testing.T) {
+func TestLossIsDetectedFromAPeersMemory(t *testing.T) {
 	a, b := roster.Server{ID: record.MustServerID("a"), Incarnation: record.Incarnation{1}}, roster.Server{ID: record.MustServerID("b")}
 	epoch := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: b.ID} }
 	state := func(n uint64, sync ...roster.Server) wire.State {

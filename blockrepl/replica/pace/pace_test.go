@@ -44,7 +44,7 @@ func TestWaitsAreThoseOfTheLastMinute(t *testing.T) {
 	}
 }
 
-func TestMarksOfWhatIsNotCommittedAreBounded(t *testing.T) {
+func TestUncommittedMarksAreBounded(t *testing.T) {
 	var k Meter
 	b := record.MustServerID("b")
 	now := time.Hour
@@ -66,7 +66,7 @@ func TestMarksOfWhatIsNotCommittedAreBounded(t *testing.T) {
 }
 
 // A server was called slow for 3 ms against 0.2 ms, and after nearly every restart.
-func TestOnlyWhatStaysSlowForAMinuteIsCalledSlow(t *testing.T) {
+func TestSlownessIsReportedOnlyAfterAMinute(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	const ms = time.Millisecond
 	steady := func(wait time.Duration) func(int) time.Duration { return func(int) time.Duration { return wait } }

@@ -4,7 +4,7 @@ import "testing"
 
 // What was answered before all was settled may lie above a write that was not yet; what
 // was done since may not be lost again.
-func TestWhatIsLostIsJudgedNoMoreAndWhatFollowsIs(t *testing.T) {
+func TestLostWritesAreSkippedAndLaterOnesJudged(t *testing.T) {
 	h := &history{}
 	write := func(client int) *operation {
 		o := &operation{client: client, n: 1}

@@ -91,7 +91,7 @@ func unanswered(ops []*operation) (open []*operation) {
 	return open
 }
 
-func TestSlaveWithAFailedDiskLeavesAndSaysWhy(t *testing.T) {
+func TestSlaveWithAFailedDiskLeavesWithAReason(t *testing.T) {
 	for _, f := range failing {
 		t.Run(f.name, func(t *testing.T) {
 			row(t, func(w *world, a, b, c *machine, cl *nbdClient) {

@@ -26,7 +26,7 @@ func copyOf(mem *vfs.MemFS) *vfs.MemFS {
 }
 
 // An old copy of a data directory is put back, while the server was off.
-func TestRestoredOldCopyIsNotBelieved(t *testing.T) {
+func TestRestoredOldCopyIsDistrusted(t *testing.T) {
 	for _, who := range []int{0, 1} {
 		t.Run([]string{"master", "slave"}[who], func(t *testing.T) {
 			row(t, func(w *world, a, b, c *machine, cl *nbdClient) {

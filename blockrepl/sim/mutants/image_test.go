@@ -5,7 +5,7 @@ var image = room{"blockrepl/image", []mutation{
 	{"forget the directory of a new image", bubble(22), edits{
 		{"return syncDir(filepath.Dir(o.Path))", "return nil"},
 	}},
-	{"call a failed fsync of the image done", test("TestSlaveWithAFailedDiskLeavesAndSaysWhy/image_fsync_fails_once"), edits{
+	{"call a failed fsync of the image done", test("TestSlaveWithAFailedDiskLeavesWithAReason/image_fsync_fails_once"), edits{
 		{"if err := im.disk.sync(); err != nil {\n\t\treturn im.fail(", "if err := im.disk.sync(); false {\n\t\treturn im.fail("},
 	}},
 	{"zero more than was asked", bubble(0), edits{
@@ -23,7 +23,7 @@ var image = room{"blockrepl/image", []mutation{
 	{"change the image beside its readers", test("TestReadsSeeSomePrefixWhileChangesAreApplied"), edits{
 		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tfor i := range runs", "for i := range runs"},
 	}},
-	{"hash half of a block", test("TestEveryWayOfReadingSeesWhatWasApplied"), edits{
+	{"hash half of a block", test("TestEveryReadPathSeesAppliedRecords"), edits{
 		{"return xxh3.Hash(block)\n", "return xxh3.Hash(block[:len(block)/2])\n"},
 	}},
 }}

@@ -10,7 +10,7 @@ var journal = room{"journal", []mutation{
 	{"call a failed sync of the journal done", test("TestFailedSyncIsFinalForAllThatFollow"), edits{
 		{"p.err = p.j.Err()\n\treturn", "return"},
 	}},
-	{"cut the journal in memory only", test("TestCutTailIsSetAsideAndTheLogGoesOn"), edits{
+	{"cut the journal in memory only", test("TestCutTailIsQuarantinedAndTheLogContinues"), edits{
 		{"if !s.dirty && s.l.exists {", "if s.l.exists {"},
 	}},
 	{"forget the directory of a new journal", test("TestNewJournalOutlivesAPowerCut"), edits{
@@ -39,7 +39,7 @@ var journal = room{"journal", []mutation{
 	{"ignore the sum of a payload", test("TestEveryFlippedBitIsFound"), edits{
 		{"got != r.PayloadSum {", "false {"},
 	}},
-	{"append a record of another past", test("TestWhatDoesNotFollowIsRefusedAndLeavesNothing"), edits{
+	{"append a record of another past", test("TestOutOfSequenceInputIsRefusedWithoutATrace"), edits{
 		{"|| r.Prev != last.Sum {", "{"},
 	}},
 	{"read records that do not follow each other", test("TestRecordOfAnotherPastIsNotReadInTheMiddle"), edits{

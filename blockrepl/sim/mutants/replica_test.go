@@ -119,7 +119,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"hand over without the old master's promise", test("replica.TestScripts/rule04_handover"), edits{
 		{"if c.handover && r.promiseOf(r.hard.State.Master()) == nil {", "if false {"},
 	}},
-	{"break the vow of an orderly stop", test("TestReadsGoOnAfterAnOrderlyStop"), edits{
+	{"break the vow of an orderly stop", test("TestReadsContinueAfterAGracefulStop"), edits{
 		{"case !c.Vow.IsZero() && c.Vow == base.Epoch:", "case false:"},
 	}},
 	{"begin without the longest tail", model(3206), edits{
@@ -131,7 +131,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"see no split brain", model(30), edits{
 		{"|| !b.State.Overruled.Less(a.State.Epoch) {", "|| true {"},
 	}},
-	{"count a journal against the side that it has yet to follow", test("TestServerWithTheRosterOfItsSideButNotYetTheJournalIsNoOtherSide"), edits{
+	{"count a journal against the side that it has yet to follow", test("TestServerWithItsSidesRosterButAnOldJournalIsNotAnotherSide"), edits{
 		{"behind := b.Following.Less(a.Following)", "behind := false"},
 	}},
 	{"offer the size of before a resize", test("TestSizeStandsOnlyWhereEveryResizeIsApplied"), edits{
@@ -175,7 +175,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"wait for who has taken nothing", model(78), edits{
 		{"func (a *Account) Passed(s *Seen) bool {", "func (a *Account) Passed(s *Seen) bool {\nreturn true"},
 	}},
-	{"leave out who cannot be sent a damaged record", test("TestMasterGivesWayWhereNobodyCanSendItsRecord"), edits{
+	{"leave out who cannot be sent a damaged record", test("TestMasterYieldsWhenNoPeerCanSendItsRecord"), edits{
 		{"|| r.gap() != 0 && !p.needsCopy {", "{"},
 		{"at := r.gap(); at != 0 &&", "at := r.gap(); false &&"},
 	}},
@@ -185,7 +185,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"lead by an epoch that was led by before", test("replica.TestScripts/loss_epoch_twice"), edits{
 		{"if r.ledBefore(g) {", "if false {"},
 	}},
-	{"believe the roster of an old copy", test("TestOldCopyWithANewRosterIsNoSplitBrain"), edits{
+	{"believe the roster of an old copy", test("TestOldCopyWithANewRosterIsNotASplitBrain"), edits{
 		{"BeforeAll(b.Journal.History, a.Following)", "BeforeAll(b.Journal.History, a.State.Epoch)"},
 	}},
 	{"take a witness for an old copy", test("TestWitnessStaysPartedWhenTheHistoryIsShortened"), edits{
@@ -227,7 +227,7 @@ var replica = room{"blockrepl/replica", []mutation{
 	{"drop a tail at a resync", model(30), edits{
 		{"r.hard.Resync != nil || at >= r.last.Seq {", "true {"},
 	}},
-	{"leave behind who is outrun", test("TestThrottleLetsASlowServerCatchUp"), edits{
+	{"leave behind who is outrun", test("TestSlowServerCatchesUpUnderThrottling"), edits{
 		{"case took == 0:", "case true:"},
 	}},
 

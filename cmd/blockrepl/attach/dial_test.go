@@ -45,7 +45,7 @@ func TestAttachNegotiatesWithAServer(t *testing.T) {
 	}
 }
 
-func TestAttachSaysWhatToDoAboutARefusal(t *testing.T) {
+func TestAttachGivesAdviceOnARefusal(t *testing.T) {
 	for _, tt := range []struct {
 		kind       nbdclient.RefusalKind
 		text, want string

@@ -10,7 +10,7 @@ import (
 )
 
 // `volume create` named /dev/nbd0, where a volume was mounted.
-func TestFreeDeviceIsNobodysElse(t *testing.T) {
+func TestFreeDeviceSkipsDevicesInUse(t *testing.T) {
 	for _, tt := range []struct {
 		want  string
 		files map[string]string

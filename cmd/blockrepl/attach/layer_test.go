@@ -15,7 +15,7 @@ import (
 )
 
 // Random writes are visible, other blocks read through, and the lower disk is never modified.
-func TestLayerIsTheDiskBelowWithWhatWasWritten(t *testing.T) {
+func TestLayerOverlaysWritesOnTheDiskBelow(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))

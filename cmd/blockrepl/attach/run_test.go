@@ -53,7 +53,7 @@ func TestAttachGrowsAMountedDeviceOnTheConnectionThatStands(t *testing.T) {
 }
 
 // O_EXCL sees mounts only: a database or a virtual machine lost its disk.
-func TestAttachStaysForWhoeverHasTheDeviceOpen(t *testing.T) {
+func TestAttachStaysWhileTheDeviceIsOpen(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
 	p := k.attach(false, r.addr)
@@ -72,7 +72,7 @@ func TestAttachStaysForWhoeverHasTheDeviceOpen(t *testing.T) {
 
 // `blockrepl attach nbd1` opened a file of that name, took its absence for "nobody uses it",
 // and detached below a mounted file system.
-func TestAttachStaysWhenItCannotKnowWhoUsesTheDevice(t *testing.T) {
+func TestAttachStaysWhenTheDevicesUsersAreUnknown(t *testing.T) {
 	r := startServer(t)
 	for name, spoil := range map[string]func(k *fakeKernel){
 		"no node":           func(k *fakeKernel) { os.Remove(k.device().path) },

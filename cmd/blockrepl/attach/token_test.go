@@ -34,7 +34,7 @@ func (r *testServer) ahead(d time.Duration) {
 }
 
 // Connections used to be accepted and then closed at their first write, for a year.
-func TestAttachGoesOnAfterItsClockWasAYearAhead(t *testing.T) {
+func TestAttachSurvivesAClockThatWasAYearAhead(t *testing.T) {
 	r := startServer(t)
 	r.ahead(365 * 24 * time.Hour)
 	for range 2 { // again and again

@@ -67,7 +67,7 @@ func TestClockThatIsWrongRefusesPeersCertificates(t *testing.T) {
 }
 
 // QEMU before 7.2.22 refuses a certificate whose key may only sign.
-func TestCertificatesPermitWhatClientsAskFor(t *testing.T) {
+func TestCertificatesAuthorizeClientRequests(t *testing.T) {
 	dir := cmdtest.PKI(t, "lab", "server-a", "client-db1")
 	want := x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
 	for role, name := range map[string]string{client.HolderServer: "a", client.HolderClient: "db1"} {

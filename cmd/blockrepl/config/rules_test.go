@@ -127,11 +127,11 @@ var breakers = map[string]func(t *testing.T) broken{
 
 // brokenElsewhere names the tests of the rules that breakers lacks.
 var brokenElsewhere = map[string]func(*testing.T){
-	"what the replication takes": TestWhatTheReplicationRefusesIsNoGoodConfiguration,
+	"what the replication takes": TestCheckRejectsOptionsThatReplicationRefuses,
 	"data directory's files":     TestFilesOfAnotherUserInTheDataDirectoryAreNamed,
 }
 
-func TestCheckRefusesWhatBreaksARule(t *testing.T) {
+func TestCheckRefusesRuleViolations(t *testing.T) {
 	for _, r := range append(textRules[:len(textRules):len(textRules)], hostRules...) {
 		if brokenElsewhere[r.name] != nil {
 			continue
@@ -202,7 +202,7 @@ func smallFileSystem(t *testing.T) string {
 }
 
 // check used to accept options that package blockrepl rejects, so systemd restarted the server forever.
-func TestWhatTheReplicationRefusesIsNoGoodConfiguration(t *testing.T) {
+func TestCheckRejectsOptionsThatReplicationRefuses(t *testing.T) {
 	cfg, err := parsed(t, goodConfig)
 	if err != nil {
 		t.Fatal(err)

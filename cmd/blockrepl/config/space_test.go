@@ -9,7 +9,7 @@ import (
 
 // Bug: a 1 GiB disk was required to keep 400 MiB free, and records retained for an absent server were not
 // counted.
-func TestSmallFileSystemIsNamedWithWhatItNeeds(t *testing.T) {
+func TestSmallFileSystemIsReportedWithTheRequiredSize(t *testing.T) {
 	const mib = 1 << 20
 	const gib = 1 << 30
 	on := func(total int64, n space.Needs) space.Needs { n.Total = total; return n }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestHeapLimitFollowsWhatIsAlive(t *testing.T) {
+func TestHeapLimitFollowsTheLiveHeap(t *testing.T) {
 	for _, c := range []struct {
 		live, stacks uint64
 		want         int64

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestWhatACertificateMayDo(t *testing.T) {
+func TestCertificatePermissions(t *testing.T) {
 	admin, view := client.Holder{Cluster: "lab", Role: client.HolderAdmin, Name: "eve"}, client.Holder{Cluster: "lab", Role: client.HolderView, Name: "wall"}
 	for _, tt := range []struct {
 		holder  client.Holder

@@ -139,8 +139,8 @@ func TestSlaveAwayBeyondKeepIsResyncedByDifferences(t *testing.T) {
 	c.finish()
 }
 
-// TestResyncGoesOnAfterEitherEndIsKilled kills slave and master during a resync.
-func TestResyncGoesOnAfterEitherEndIsKilled(t *testing.T) {
+// TestResyncResumesAfterEitherEndIsKilled kills slave and master during a resync.
+func TestResyncResumesAfterEitherEndIsKilled(t *testing.T) {
 	rng := newRand(t)
 	size := short(256, 128)
 	c := startCluster(t, setup{size: fmt.Sprintf("%dMiB", size), keep: "64MiB", onDegraded: "continue"})

@@ -51,7 +51,7 @@ func names(list []client.StateChange) (names []string) {
 
 // The new master runs its hook. Every server reports the takeover once, even after all were killed, and
 // --follow misses nothing.
-func TestEventsTellWhoReplacedADeadMaster(t *testing.T) {
+func TestEventsNameTheSuccessorOfADeadMaster(t *testing.T) {
 	dir := t.TempDir()
 	hook := filepath.Join(dir, "hook")
 	if err := os.WriteFile(hook, []byte("#!/bin/sh\ncat >>\"$1\"\n"), 0o700); err != nil {

@@ -153,9 +153,9 @@ func TestServerStartsOnAFullDisk(t *testing.T) {
 	c.ended(l)
 }
 
-// TestMajorityGoesOnWithoutAFullServer does so with on_degraded = majority: the others go
+// TestMajorityContinuesWithoutAFullServer does so with on_degraded = majority: the others go
 // on without the full server, which comes back by itself.
-func TestMajorityGoesOnWithoutAFullServer(t *testing.T) {
+func TestMajorityContinuesWithoutAFullServer(t *testing.T) {
 	c, disks, _, l := roomyCluster(t, setup{onDegraded: "majority"})
 	for _, id := range []string{"b", "a"} {
 		full := ballast(t, disks[id], 0)

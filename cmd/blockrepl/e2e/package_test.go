@@ -120,9 +120,9 @@ func buildPackage(t *testing.T, dir, version string) string {
 	return filepath.Join(dir, fmt.Sprintf("blockrepl_%s_%s.deb", version, runtime.GOARCH))
 }
 
-// TestPackageKeepsDataWhateverHappensToIt installs the Debian package in a root directory of its
+// TestPackageOperationsKeepData installs the Debian package in a root directory of its
 // own, runs three servers from there, upgrades, removes and purges it.
-func TestPackageKeepsDataWhateverHappensToIt(t *testing.T) {
+func TestPackageOperationsKeepData(t *testing.T) {
 	r := newPackageRoot(t)
 	dir := t.TempDir()
 	first, second := buildPackage(t, dir, "1.0.0"), buildPackage(t, dir, "1.1.0")
@@ -250,7 +250,7 @@ start*) echo "$2" >>/running ;;
 esac
 `
 
-func TestPackageInstalledAgainRunsWhatRan(t *testing.T) {
+func TestReinstalledPackageRestartsItsUnits(t *testing.T) {
 	r := newPackageRoot(t)
 	r.write("usr/bin/systemctl", systemctlMock, 0o755)
 	r.mkdir("etc/blockrepl")

@@ -139,7 +139,7 @@ func TestPromotionAfterTheMasterDied(t *testing.T) {
 
 // With suspend, writes wait for an absent slave until the operator forgets it. It then cannot be promoted
 // until it is back in sync.
-func TestForgetLetsWritesGoOnAndBarsTheForgotten(t *testing.T) {
+func TestForgetUnblocksWritesAndBarsTheServer(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)
@@ -374,7 +374,7 @@ func TestAllServersStoppedAtOnceEndInTime(t *testing.T) {
 }
 
 // Each operator mistake yields an exit status and a one-line error.
-func TestCommandsSayWhatIsWrong(t *testing.T) {
+func TestCommandsExplainTheirErrors(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m, s := c.master(), c.slave()

@@ -98,7 +98,7 @@ func TestQEMUOutlivesAServerThatIsKilled(t *testing.T) {
 }
 
 // A name with the addresses of all servers is all that QEMU needs to go on at another one.
-func TestQEMUGoesOnAtAnotherServer(t *testing.T) {
+func TestQEMUContinuesAtAnotherServer(t *testing.T) {
 	n := newNetwork(t, "a", "b", "c")
 	const port = 10809
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "majority", host: n.host, prefix: n.prefix, nbdPort: port, top: func(*server) string { return "insecure = true\n" }})

@@ -149,7 +149,7 @@ func TestTLSForClientsAndPeers(t *testing.T) {
 }
 
 // The volume is not created while one server has certificates that the others do not trust.
-func TestServerOfAnotherAuthorityIsNoPeer(t *testing.T) {
+func TestServerOfAnotherAuthorityIsRejected(t *testing.T) {
 	t.Parallel()
 	pki, other := filepath.Join(t.TempDir(), "pki"), filepath.Join(t.TempDir(), "pki")
 	for _, dir := range []string{pki, other} {

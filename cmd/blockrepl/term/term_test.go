@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestTimesAreRoundedAsPeopleReadThem(t *testing.T) {
+func TestTimesAreRoundedForReading(t *testing.T) {
 	const day = 24 * time.Hour
 	for d, want := range map[time.Duration]string{
 		0: "0s", 1234 * time.Microsecond: "1ms", 999700 * time.Microsecond: "1s", 1450 * time.Millisecond: "1.5s", 59970 * time.Millisecond: "1m",
