@@ -62,6 +62,7 @@ campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl -run TestArchiveHistories -archive-histories 1000
 	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleets -fleets 200
+	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
 	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestDoorHides
 	$(MAKE) kernel
 

@@ -202,6 +202,15 @@ func (s *Server) ID() record.ServerID { return s.opt.ID }
 func (s *Server) Cluster() string     { return s.opt.Cluster }
 func (s *Server) Version() string     { return s.opt.Version }
 
+// Go runs f in a goroutine that Stop cancels and waits for. It returns false if the server is stopping.
+func (s *Server) Go(f func(context.Context)) bool {
+	if s.running.Err() != nil {
+		return false
+	}
+	s.background.Go(func() { f(s.running) })
+	return true
+}
+
 // Events returns the recent state changes, oldest first.
 func (s *Server) Events() []client.StateChange { return s.recent.all() }
 

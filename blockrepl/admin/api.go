@@ -92,6 +92,7 @@ func New(s *blockrepl.Server, o Options) *API {
 	d.mux.Handle("POST /{$}", page)
 	d.mux.Handle("GET "+web.Path, page)
 	d.volumeCommands()
+	d.groupCommands()
 	d.serverCommands()
 	d.fleetCommands()
 	d.archiveCommands()

@@ -22,14 +22,8 @@ import (
 // the command's report.
 
 func (d *API) bookmark(ctx context.Context, v *blockrepl.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
-	if !client.ValidBookmark(q.Name) {
-		return out, fmt.Errorf("%w: bookmark %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", blockrepl.ErrBadRequest, q.Name)
-	}
-	if past.IsAutomaticName(q.Name) && !q.Remove {
-		return out, fmt.Errorf("%w: bookmark %q: such names are for automatic ones", blockrepl.ErrBadRequest, q.Name)
-	}
-	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
-		return out, fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", blockrepl.ErrBadRequest, q.KeepSeconds)
+	if err := checkBookmark(q); err != nil {
+		return out, err
 	}
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any bookmark may be needed to recover
@@ -73,6 +67,20 @@ func (d *API) bookmark(ctx context.Context, v *blockrepl.Volume, q client.Bookma
 		}
 	}
 	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
+}
+
+// checkBookmark validates a bookmark's name and retention.
+func checkBookmark(q client.BookmarkRequest) error {
+	if !client.ValidBookmark(q.Name) {
+		return fmt.Errorf("%w: bookmark %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", blockrepl.ErrBadRequest, q.Name)
+	}
+	if past.IsAutomaticName(q.Name) && !q.Remove {
+		return fmt.Errorf("%w: bookmark %q: such names are for automatic ones", blockrepl.ErrBadRequest, q.Name)
+	}
+	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
+		return fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", blockrepl.ErrBadRequest, q.KeepSeconds)
+	}
+	return nil
 }
 
 // keepMax bounds the time that a bookmark is kept.

@@ -145,6 +145,7 @@ func (r *Replica) resetRole(why health.Reason) {
 			r.result(Result{ID: a.command, Err: ErrFenced, Why: []health.Reason{why}})
 		}
 	}
+	r.abandonFreeze()
 	r.master, r.candidate = nil, nil
 	r.slave = slave{floor: r.slave.floor, link: r.slave.link + 1}
 	r.dropForwards(nil)

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"time"
+
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/promotion"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
@@ -119,6 +121,7 @@ type Result struct {
 	Err    error             // nil on success, else an error from errors.go
 	Why    []health.Reason   // reasons for a failure, or remarks on a success
 	Report *promotion.Report // of Promote and Resolve
+	Frozen time.Duration     // of Thaw: how long no change was numbered
 }
 
 // Note is a state change that an operator would want to read: one log line.

@@ -176,6 +176,21 @@ type Bookmark struct {
 	writers.Bookmark
 }
 
+// Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.
+type Freeze struct {
+	ID     uint64 // answered by a Result
+	Group  int64  // not 0; names the freeze, and is the time of its bookmark in ns since 1970
+	DryRun bool
+}
+
+// Thaw ends the Freeze of Group. If Bookmark is not nil, it is numbered first, and the Result follows once it is
+// applied.
+type Thaw struct {
+	ID       uint64
+	Group    int64
+	Bookmark *writers.Bookmark
+}
+
 // SetOptions: the operator changes options of the volume.
 type SetOptions struct {
 	ID         uint64            // answered by a Result
@@ -251,6 +266,8 @@ func (ev Forget) take(r *Replica)         { r.forget(ev) }
 func (ev Resolve) take(r *Replica)        { r.resolve(ev) }
 func (ev Resize) take(r *Replica)         { r.resize(ev) }
 func (ev Bookmark) take(r *Replica)       { r.bookmark(ev) }
+func (ev Freeze) take(r *Replica)         { r.freeze(ev) }
+func (ev Thaw) take(r *Replica)           { r.thaw(ev) }
 func (ev SetOptions) take(r *Replica)     { r.setOptions(ev) }
 func (ev Member) take(r *Replica)         { r.member(ev) }
 func (ev Move) take(r *Replica)           { r.move(ev) }

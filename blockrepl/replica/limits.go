@@ -55,6 +55,9 @@ const (
 // pastAgain*peer_timeout.
 const pastAgain = 4
 
+// FreezeMax bounds a Freeze. After it the master numbers changes again, and refuses the bookmark.
+const FreezeMax = time.Second
+
 // trimStep is the minimum number of records in a regular trim.
 const trimStep = 64
 

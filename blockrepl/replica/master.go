@@ -27,6 +27,7 @@ type master struct {
 	waits   []record.ServerID // in sync by a roster that may be in force: every commit needs them
 	asked   []asked           // commands that wait for a roster
 
+	freeze  freeze
 	leaving *handover
 	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
 	// this master must no longer lead alone.
@@ -73,6 +74,7 @@ func (r *Replica) advanceMaster() {
 		r.note(NoteServing, "epoch", r.epoch().String(), "seq", uint64(r.master.start))
 		r.routeHeld()
 	}
+	r.advanceFreeze()
 	r.numberThrottled()
 	r.stream()
 	r.master.pace.Numbered(r.last.Seq, r.commit, time.Duration(r.now))

@@ -40,6 +40,7 @@ const (
 	NoteSlowOver   = "no server in sync is slow any more"
 	NoteSlowed     = "writes are slowed down until a server has caught up; it takes them more slowly than clients write"
 	NoteSlowedOver = "writes are no longer slowed down"
+	NoteThawed     = "writes were held for a bookmark of several volumes that did not arrive; they resume"
 	NoteNoRoom     = "this server has no room; another one is asked to take over"
 	NoteShed       = "the records that a server out of sync lacks are deleted to make room; it will be resynced"
 )

@@ -328,6 +328,7 @@ func (r *Replica) fail(ev Failed) {
 			r.send(p, &wire.Leaving{Reason: r.failure, Failed: true})
 		}
 	}
+	r.abandonFreeze()
 	r.master, r.candidate = nil, nil
 	r.result(Result{ID: r.vowing})
 	r.result(Result{ID: r.leaves.command})
@@ -359,6 +360,10 @@ func (r *Replica) takeFailed(ev Event) {
 	case Resize:
 		failed(ev.ID)
 	case Bookmark:
+		failed(ev.ID)
+	case Freeze:
+		failed(ev.ID)
+	case Thaw:
 		failed(ev.ID)
 	case SetOptions:
 		failed(ev.ID)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -46,6 +47,7 @@ import (
 //	forget a b [force] [undo] at a, forget b
 //	member a d ROLE [dry-run] [yes]   at a, d becomes: copy, witness, async; or remove
 //	resolve a [accept-loss], resize a N, stop a, init-start a, init a
+//	hold a G [dry-run], release a G [bookmark]   Freeze and Thaw of group G
 //	set a [POLICY] [keep N]   POLICY: suspend, continue, majority
 //	forge a b ack EPOCH N [bad-sum] [other-incarnation]   as a, to b
 //	forge a b beat EPOCH LAST COMMIT
@@ -285,6 +287,14 @@ func (s *script) ask(n *node, what string, args []string, has func(string) bool)
 		n.step(Resolve{ID: id, AcceptLoss: has("accept-loss")})
 	case "resize":
 		n.step(Resize{ID: id, Size: s.number(args[0])})
+	case "hold":
+		n.step(Freeze{ID: id, Group: s.number(args[0]), DryRun: has("dry-run")})
+	case "release":
+		ev := Thaw{ID: id, Group: s.number(args[0])}
+		if has("bookmark") {
+			ev.Bookmark = &writers.Bookmark{Name: "monday"}
+		}
+		n.step(ev)
 	case "set":
 		ev := SetOptions{ID: id, OnDegraded: policy(args)}
 		if i := slices.Index(args, "keep"); i >= 0 {

@@ -98,7 +98,7 @@ func (r *Replica) inService() bool {
 // uncommitted tail is bounded, so that changes abandoned by their clients cannot fill the journals while an
 // in-sync server is away.
 func (r *Replica) numbering() bool {
-	return r.inService() && r.master.throttle.Open() && (r.commit == r.last.Seq || r.kept.Above(r.commit) < tailMax)
+	return r.inService() && !r.frozen() && r.master.throttle.Open() && (r.commit == r.last.Seq || r.kept.Above(r.commit) < tailMax)
 }
 
 // number seals a draft with the next number and appends it. The caller has validated it.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,9 +22,12 @@ func bookmarkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "bookmark",
 		Usage:     "name the present state of a volume, to look back at it",
-		UsageText: "blockrepl bookmark VOLUME NAME [--keep TIME] | list VOLUME [--all] | remove VOLUME NAME [options]",
+		UsageText: "blockrepl bookmark VOLUME… NAME [--keep TIME] | list VOLUME [--all] | remove VOLUME… NAME [options]",
 		Description: `Names what VOLUME holds now. Clients go on writing; every server that holds a copy takes the
 bookmark at the same moment. From then on the servers keep what is overwritten.
+
+Several volumes, such as a database and its log, get the bookmark at one instant, or none gets it.
+Their writes wait for that, usually for milliseconds and at most for a second at a time.
 
 To look at the volume as it was while it stays in use, on a client:
    blockrepl attach DEVICE VOLUME SERVER… --at NAME --writable
@@ -38,6 +42,7 @@ Old contents take room beside the journal. A bookmark goes when its --keep is ov
 EXAMPLES:
    blockrepl bookmark vol0 before-upgrade
    blockrepl bookmark vol0 monday --keep 7d
+   blockrepl bookmark db-data db-log nightly
    blockrepl bookmark list vol0
    blockrepl bookmark remove vol0 before-upgrade
 
@@ -61,10 +66,11 @@ EXIT STATUS:
 				if c.NArg() == 2 && isVolume(c.Context, a, "remove") {
 					break
 				}
-				if err := term.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
+				if err := term.CheckArgs(c, 3, math.MaxInt, "VOLUME and NAME"); err != nil {
 					return err
 				}
-				return changeBookmark(c, a, c.Args().Get(1), client.BookmarkRequest{Name: c.Args().Get(2), Remove: true})
+				volumes, name := splitLast(c.Args().Tail())
+				return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true})
 			}
 			return takeBookmark(c, a)
 		},
@@ -72,22 +78,30 @@ EXIT STATUS:
 }
 
 func takeBookmark(c *cli.Context, a *client.Client) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
+	if err := term.CheckArgs(c, 2, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err
 	}
-	volume, name := c.Args().First(), c.Args().Get(1)
+	volumes, name := splitLast(c.Args().Slice())
 	if err := checkWord(name); err != nil {
-		return term.Usagef("bookmark: %w. To list those of a volume: blockrepl bookmark list %s", err, volume)
+		return term.Usagef("bookmark: %w. To list those of a volume: blockrepl bookmark list %s", err, volumes[0])
 	}
 	keep, err := config.ParseDays(c.String("keep"))
 	if err != nil {
 		return err
 	}
-	return changeBookmark(c, a, volume, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds())})
+	return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds())})
 }
 
-func changeBookmark(c *cli.Context, a *client.Client, volume string, q client.BookmarkRequest) error {
+func splitLast(words []string) (rest []string, last string) {
+	return words[:len(words)-1], words[len(words)-1]
+}
+
+func changeBookmark(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
 	q.DryRun = c.Bool("dry-run")
+	if len(volumes) > 1 {
+		return changeGroup(c, a, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, DryRun: q.DryRun})
+	}
+	volume := volumes[0]
 	var r client.BookmarkReport
 	return command(c, a.Bookmark, volume, q, &r, func(w io.Writer) {
 		switch {
@@ -100,6 +114,29 @@ func changeBookmark(c *cli.Context, a *client.Client, volume string, q client.Bo
 		default:
 			fmt.Fprintf(w, "bookmark %s of %s is taken; to look at it, on a client: %s --at %s --writable\n", q.Name, volume, attachHere(c, volume), q.Name)
 		}
+	})
+}
+
+func changeGroup(c *cli.Context, a *client.Client, q client.GroupBookmarkRequest) error {
+	ask := func(ctx context.Context, _ string, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+		return a.GroupBookmark(ctx, q)
+	}
+	var r client.GroupBookmarkReport
+	return command(c, ask, "", q, &r, func(w io.Writer) {
+		var volumes []string
+		for _, b := range r.Bookmarks {
+			volumes = append(volumes, b.Volume)
+		}
+		outcome := fmt.Sprintf("is taken at one instant; writes were held for %.1f ms", 1000*r.HeldSeconds)
+		switch {
+		case q.DryRun && q.Remove:
+			outcome = "would be removed"
+		case q.DryRun:
+			outcome = "would be taken at one instant"
+		case q.Remove:
+			outcome = "is removed"
+		}
+		fmt.Fprintf(w, "bookmark %s of %s %s\n", q.Name, strings.Join(volumes, " "), outcome)
 	})
 }
 

@@ -55,6 +55,7 @@ var layers = map[string][]string{
 	"blockrepl/peer":      {"journal/record", "blockrepl/clock", "blockrepl/replica", "blockrepl/loglimit", "blockrepl/wire"},
 	"blockrepl/door":      {"nbd", "journal/record", "blockrepl", "blockrepl/client", "blockrepl/clock", "blockrepl/replica/epochs"},
 	"blockrepl/refill":    {"journal/record", "blockrepl", "blockrepl/"},
+	"blockrepl/group":     {"journal/record", "blockrepl", "blockrepl/"},
 	"blockrepl/relay":     {"journal/record", "blockrepl/client", "blockrepl/clock", "blockrepl/peer", "blockrepl/pending", "blockrepl/replica", "blockrepl/wire"},
 	"blockrepl/peer/":     {},
 	"blockrepl/sim/":      {"journal", "journal/record", "blockrepl", "blockrepl/"},

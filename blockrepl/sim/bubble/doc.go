@@ -27,6 +27,7 @@
 //	cover     which fault met which state                   cover_test.go
 //	shorten   what a failing schedule needs                 shorten_test.go
 //	refill    clones and rollbacks under these faults       refill_test.go
+//	group     bookmarks of several volumes at one instant   group_test.go
 //	fleet     many volumes that heal, with their clients    fleet*_test.go
 //	rows      one test for each fault users are told about  row_*_test.go
 //

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +19,26 @@ nbdinfo --map=qemu:dirty-bitmap:monday "$uri" |
 qemu-img rebase -u -F raw -b monday.img tuesday.qcow2
 qemu-img convert -O raw tuesday.qcow2 restored.img
 cat ranges`
+
+func TestOneCommandBookmarksSeveralVolumes(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, setup{onDegraded: "majority"})
+	a := c.servers[0]
+	wantExit(t, a.command("volume", "create", "log", "16MiB", "--servers", "b,c"), 0)
+	out := a.command("bookmark", volumeName, "log", "nightly", "--keep", "7d", "--json")
+	wantExit(t, out, 0)
+	var r client.GroupBookmarkReport
+	if err := json.Unmarshal([]byte(out.stdout), &r); err != nil || len(r.Bookmarks) != 2 {
+		t.Fatalf("%v: %v", out, err)
+	}
+	if data, log := r.Bookmarks[0], r.Bookmarks[1]; log.Volume != "log" || log.Bookmark.LeftSeconds == 0 || !log.Bookmark.Time.Equal(data.Bookmark.Time) || r.HeldSeconds <= 0 {
+		t.Errorf("report: %+v", r)
+	}
+	wantExit(t, a.command("bookmark", "log", volumeName, "nightly"), 3)
+	wantExit(t, a.command("bookmark", "log", "log", "weekly"), 2)
+	wantExit(t, a.command("bookmark", "remove", volumeName, "log", "nightly"), 0)
+	wantExit(t, a.command("bookmark", "remove", "log", "nightly"), 1)
+}
 
 // Third-party clients copy only the changed blocks. A clone survives the loss of its master and gets its name
 // once it is complete.
