@@ -122,6 +122,7 @@ type Write struct {
 	FUA      bool   // Done only when the change is on stable storage
 	NoHole   bool   // OpZero: keep the space allocated
 	FastZero bool   // OpZero: fail with ENOTSUP, changing nothing, unless faster than writing
+	Cookie   uint64 // the client's name for the request, read as big-endian
 	// Done ends the request. nil is success; for errors see Disk. Never blocks.
 	Done func(error)
 }

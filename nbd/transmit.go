@@ -274,6 +274,7 @@ func (c *conn) submit(r *request) {
 		c.pushBatch()
 		c.out.kick()
 	}
+	r.w.Cookie = r.cookie
 	c.disk.Submit(c.ctx, &r.w)
 }
 

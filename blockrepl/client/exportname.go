@@ -21,7 +21,13 @@ type ExportName struct {
 	At       string // at=NAME: read-only, what the volume held at a bookmark (BookmarkList.Find)
 	ID       string // id=UUID: refuse if the name belongs to another volume
 	Servers  bool   // servers: NBD_OPT_INFO describes the export with a Directory
+	// queues=N: this is one of N connections of Linux's driver, which share the token. Each write that the driver
+	// resends on a sibling is refused.
+	Queues int `json:"-"`
 }
+
+// QueuesMax bounds ExportName.Queues.
+const QueuesMax = 16
 
 // ClientMax bounds a client's name, in bytes: it is carried in records and in status.
 const ClientMax = 128
@@ -47,6 +53,7 @@ func (n ExportName) String() string {
 	add(n.At != "", "at="+strings.ReplaceAll(url.QueryEscape(n.At), "+", "%20"))
 	add(n.ID != "", "id="+n.ID)
 	add(n.Servers, "servers")
+	add(n.Queues > 0, "queues="+strconv.Itoa(n.Queues))
 	if len(options) == 0 {
 		return n.Volume
 	}

@@ -48,6 +48,11 @@ while the volume stays in use. To mount it, add --writable: a file system's jour
 hold files that were synced before, and to replay it takes writes. The volume never sees them,
 and they are gone when the device is detached. XFS also wants mount -o nouuid.
 
+With --connections the kernel gives each group of CPUs its own connection to the server, so a
+large read does not delay the small ones of other CPUs. All connections move together. The
+kernel then closes any connection on which a request waits for --timeout, by default 3s, and a
+fail-over takes that long.
+
 It needs root, the nbd module (modprobe nbd) and Linux 5.14. The kernel speaks plain TCP:
 use a door on networks that you do not trust. Without the driver use nbdfuse or QEMU,
 which speak TLS.
@@ -58,7 +63,7 @@ deploy/systemd has the unit, and the line for /etc/fstab.
 
 EXAMPLES:
    blockrepl attach /dev/nbd0 vol0 127.0.0.1:10809
-   blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 host-c:10809
+   blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 host-c:10809 --connections 4
    blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 --client db1 --takeover
    blockrepl attach /dev/nbd1 vol0 host-a:10809 host-b:10809 --at before-upgrade --writable
 
@@ -70,10 +75,11 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "client", Usage: "this client's `NAME`, the same on every attachment (default: the host's name)"},
 			&cli.BoolFlag{Name: "takeover", Usage: "take the volume from the client that holds it"},
 			&cli.BoolFlag{Name: "readonly", Usage: "attach read-only"},
+			&cli.IntFlag{Name: "connections", Value: 1, Usage: "open `N` connections to the server, at most 16 and best no more than this host has CPUs"},
 			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `BOOKMARK`, or at a time, read-only"},
 			&cli.BoolFlag{Name: "writable", Usage: "with --at: take writes, and forget them at the end"},
 			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 500 * time.Millisecond, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
 		},
@@ -89,8 +95,16 @@ func runAttach(c *cli.Context) error {
 		Device: c.Args().First(), Volume: c.Args().Get(1), Client: c.String("client"),
 		Takeover: c.Bool("takeover"), ReadOnly: c.Bool("readonly"),
 		At: c.String("at"), Writable: c.Bool("writable"), ChangesDir: c.String("changes"),
-		Timeout: c.Duration("timeout"), Silence: c.Duration("silence"), GiveUp: c.Duration("give-up"),
+		Connections: c.Int("connections"), Silence: c.Duration("silence"), GiveUp: c.Duration("give-up"),
 		Wait: os.Getenv("NOTIFY_SOCKET") != "", Out: c.App.Writer,
+	}
+	if o.Connections == 0 { // Options would take zeroes for defaults
+		return term.Usagef("attach: --connections 0: want 1 to %d", client.QueuesMax)
+	}
+	if c.IsSet("timeout") {
+		if o.Timeout = c.Duration("timeout"); o.Timeout == 0 {
+			return term.Usagef("attach: --timeout 0s: want at least 100ms")
+		}
 	}
 	for _, s := range c.Args().Slice()[2:] {
 		o.Servers = append(o.Servers, client.Addr(s))

@@ -13,6 +13,13 @@ import (
 // MaxServers is the number of servers that the attach command accepts.
 const MaxServers = 16
 
+// Defaults of Options.Timeout. With several connections the kernel closes one whose request is overdue, so the
+// time exceeds the stall that a hung server causes.
+const (
+	DefaultTimeout        = 500 * time.Millisecond
+	DefaultTimeoutSeveral = 3 * time.Second
+)
+
 // Options configures Run. Most fields correspond to a flag of `blockrepl attach`, and errors name that flag.
 type Options struct {
 	Device  string // "/dev/nbd0" or "nbd0"
@@ -23,11 +30,13 @@ type Options struct {
 	Takeover bool // take the volume from the client that holds it
 	ReadOnly bool
 
+	Connections int // to the server, one for each of the kernel's queues; 0 means 1
+
 	At         string // bookmark or time to attach read-only; "" attaches the live volume
 	Writable   bool   // with At: accept writes, and discard them on detach
 	ChangesDir string // with Writable: directory for the temporary file that holds the writes
 
-	Timeout time.Duration // delay before the kernel resends unanswered requests after a failover
+	Timeout time.Duration // delay before the kernel resends unanswered requests after a failover; 0: the default
 	Silence time.Duration // an idle connection is closed when its host is silent this long
 	GiveUp  time.Duration // requests fail after this long without a server
 
@@ -90,8 +99,12 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: --writable is for --at; without it a volume is writable")
 	case a.At != "" && a.Takeover:
 		return term.Usagef("attach: --takeover is for writing to the volume, and --at for looking back at it")
+	case a.Connections < 0 || a.Connections > client.QueuesMax:
+		return term.Usagef("attach: --connections %d: want 1 to %d", a.Connections, client.QueuesMax)
+	case a.Writable && a.several():
+		return term.Usagef("attach: --writable works with one connection; leave out --connections")
 	}
-	if t := a.Timeout; t < timeoutMin || t > timeoutMax || t%time.Millisecond != 0 {
+	if t := a.Timeout; t != 0 && t < timeoutMin || t > timeoutMax || t%time.Millisecond != 0 {
 		return term.Usagef("attach: --timeout %s: want whole milliseconds, from %s to %s", term.Duration(t), term.Duration(timeoutMin), term.Duration(timeoutMax))
 	}
 	for _, o := range []struct {
@@ -111,10 +124,10 @@ func (a *attachment) check() (err error) {
 }
 
 // exportName returns the export name to request on a new connection.
-func (a *attachment) exportName(server client.Addr) string {
+func (a *attachment) exportName(server client.Addr) client.ExportName {
 	id := a.known.ID(server, a.Servers)
 	if a.At != "" {
-		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}.String()
+		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}
 	}
-	return client.ExportName{Volume: a.Volume, Client: a.Client, Token: a.token, Takeover: a.Takeover, ReadOnly: a.ReadOnly, ID: id}.String()
+	return client.ExportName{Volume: a.Volume, Client: a.Client, Token: a.token, Takeover: a.Takeover, ReadOnly: a.ReadOnly, ID: id}
 }

@@ -14,18 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nbdConn is a negotiated connection, ready for the kernel.
+// nbdConn is an opened export, ready for the kernel.
 type nbdConn struct {
-	server client.Addr
-	info   nbdclient.Export
-	socket *os.File
+	server   client.Addr
+	resolved client.Addr // the address that answered, since a host name may stand for several servers
+	info     nbdclient.Export
+	sockets  sockets
 }
 
 // dialNBD connects and negotiates up to the transmission phase, where the kernel takes over. It does not
 // request structured replies, which the kernel does not support. If first is not empty, it queries that
 // export beforehand and fails if the server rejects it.
 func dialNBD(ctx context.Context, server client.Addr, first, export string, silence time.Duration) (*nbdConn, error) {
-	conn := &nbdConn{server: server}
+	conn := &nbdConn{server: server, resolved: server}
 	err := greetNBD(ctx, server, func(c net.Conn, h *nbdclient.Handshake) error {
 		if first != "" {
 			if _, err := h.Info(first); err != nil {
@@ -36,8 +37,11 @@ func dialNBD(ctx context.Context, server client.Addr, first, export string, sile
 		if err != nil {
 			return err
 		}
-		conn.info = opened.Export
-		conn.socket, err = kernelSocket(c, silence)
+		if server.Network() == "tcp" {
+			conn.resolved = client.Addr(c.RemoteAddr().String())
+		}
+		socket, err := kernelSocket(c, silence)
+		conn.info, conn.sockets = opened.Export, sockets{socket}
 		return err
 	})
 	if err != nil {

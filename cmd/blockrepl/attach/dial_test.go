@@ -38,8 +38,8 @@ func TestAttachNegotiatesWithAServer(t *testing.T) {
 	if _, err := dialNBD(t.Context(), door, "", "vol1", time.Second); err == nil || !strings.Contains(err.Error(), "no such volume") {
 		t.Errorf("unknown volume: %v", err)
 	}
-	conn.socket.Close()
-	reader.socket.Close()
+	conn.sockets.close()
+	reader.sockets.close()
 	if code := s.Stop(t, syscall.SIGTERM); code != 0 {
 		t.Errorf("SIGTERM: exit %d", code)
 	}

@@ -8,6 +8,7 @@
 //
 //	attach.go, run.go    options and the main loop
 //	servers.go, dial.go  choosing a server and negotiating with it
+//	connections.go       several connections to one server
 //	token.go             connection tokens
 //	silence.go, size.go  leaving a hung server; growing with the volume
 //	layer.go             a writable overlay on a bookmark

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -30,8 +31,8 @@ type fakeKernel struct {
 	events chan genetlink.Message
 
 	mu      sync.Mutex
-	bound   bool     // attached
-	socket  *os.File // the connection; nil: dead
+	bound   bool       // attached
+	slots   []*os.File // the connections; nil: dead
 	mark    string
 	size    uint64
 	openers int           // excluding the code under test
@@ -96,11 +97,11 @@ func (k *fakeKernel) open(ctx context.Context) *nbdKernel {
 type request struct {
 	numbers map[uint16]uint64
 	mark    string
-	socket  int
+	sockets []int
 }
 
 func readRequest(data []byte) (r request, err error) {
-	r = request{numbers: map[uint16]uint64{}, socket: -1}
+	r = request{numbers: map[uint16]uint64{}}
 	d, err := netlink.NewAttributeDecoder(data)
 	if err != nil {
 		return r, err
@@ -116,7 +117,7 @@ func readRequest(data []byte) (r request, err error) {
 				for list.Next() {
 					list.Nested(func(item *netlink.AttributeDecoder) error {
 						for item.Next() {
-							r.socket = int(item.Uint32())
+							r.sockets = append(r.sockets, int(item.Uint32()))
 						}
 						return item.Err()
 					})
@@ -155,7 +156,8 @@ func (k *fakeKernel) serve(m genetlink.Message, _ netlink.Message) ([]genetlink.
 		k.bound, k.mark, k.size = true, r.mark, r.numbers[nbdAttrSize]
 		k.put("sys/nbd0/pid", "1")
 		k.put("sys/nbd0/backend", k.mark+"\n")
-		k.take(r.socket)
+		k.slots = make([]*os.File, len(r.sockets))
+		k.take(r.sockets)
 		k.show()
 		return []genetlink.Message{{Header: m.Header}}, nil
 	case nbdReconfigure:
@@ -170,9 +172,7 @@ func (k *fakeKernel) serve(m genetlink.Message, _ netlink.Message) ([]genetlink.
 		if flags, ok := r.numbers[nbdAttrClientFlags]; ok {
 			k.atClose = flags&nbdDisconnectOnClose != 0
 		}
-		if r.socket >= 0 && k.socket == nil {
-			k.take(r.socket)
-		}
+		k.take(r.sockets)
 		return nil, io.EOF // acknowledged
 	}
 	return nil, genltest.Error(int(unix.EOPNOTSUPP))
@@ -180,13 +180,22 @@ func (k *fakeKernel) serve(m genetlink.Message, _ netlink.Message) ([]genetlink.
 
 func (k *fakeKernel) show() { k.put("sys/nbd0/size", fmt.Sprint(k.size/sectorBytes)) }
 
-func (k *fakeKernel) take(fd int) {
+// take puts sockets in the places of dead ones, and ignores the rest.
+func (k *fakeKernel) take(fds []int) {
+	for _, fd := range fds {
+		if slot := slices.Index(k.slots, nil); slot >= 0 {
+			k.install(slot, fd)
+		}
+	}
+}
+
+func (k *fakeKernel) install(slot, fd int) {
 	own, err := unix.Dup(fd)
 	if err != nil {
 		k.t.Error(err)
 		return
 	}
-	k.socket = os.NewFile(uintptr(own), "taken")
+	k.slots[slot] = os.NewFile(uintptr(own), "taken")
 	k.sockets++
 	if k.timeout == 0 {
 		return
@@ -197,10 +206,16 @@ func (k *fakeKernel) take(fd int) {
 }
 
 func (k *fakeKernel) drop() {
-	if k.socket != nil {
-		_ = unix.Shutdown(int(k.socket.Fd()), unix.SHUT_RDWR)
-		k.socket.Close()
-		k.socket = nil
+	for slot := range k.slots {
+		k.dropSlot(slot)
+	}
+}
+
+func (k *fakeKernel) dropSlot(slot int) {
+	if f := k.slots[slot]; f != nil {
+		_ = unix.Shutdown(int(f.Fd()), unix.SHUT_RDWR)
+		f.Close()
+		k.slots[slot] = nil
 	}
 }
 
@@ -225,6 +240,11 @@ func (k *fakeKernel) others(do func()) {
 // die closes the connection and announces a dead link.
 func (k *fakeKernel) die() {
 	k.others(k.drop)
+	k.announce()
+}
+
+// announce reports a dead link.
+func (k *fakeKernel) announce() {
 	e := netlink.NewAttributeEncoder()
 	e.Uint32(nbdAttrIndex, 0)
 	data, err := e.Encode()
@@ -240,10 +260,10 @@ func (k *fakeKernel) write(off int64) error { return k.writeData(off, make([]byt
 func (k *fakeKernel) writeData(off int64, data []byte) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.socket == nil {
+	if k.slots[0] == nil {
 		return io.ErrClosedPipe
 	}
-	return writeData(k.socket, off, data)
+	return writeData(k.slots[0], off, data)
 }
 
 // writeSector sends a write and waits for its answer, or for the end of the connection.

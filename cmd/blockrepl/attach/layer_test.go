@@ -72,9 +72,9 @@ func (k *fakeKernel) read(off int64) []byte {
 	b = be.AppendUint64(b, 8)             // handle
 	b = be.AppendUint64(b, uint64(off))
 	answer := make([]byte, 16+sectorBytes)
-	_, err := k.socket.Write(be.AppendUint32(b, sectorBytes))
+	_, err := k.slots[0].Write(be.AppendUint32(b, sectorBytes))
 	if err == nil {
-		_, err = io.ReadFull(k.socket, answer)
+		_, err = io.ReadFull(k.slots[0], answer)
 	}
 	if err != nil {
 		k.t.Fatal(err)

@@ -52,8 +52,6 @@ type nbdKernel struct {
 // deviceConfig holds the parameters of connect and reconfigure.
 type deviceConfig struct {
 	index                int
-	sizeBytes            int64
-	flags                uint16 // as the server sent them
 	backend              string
 	timeout, deadTimeout time.Duration // whole seconds; timeout 0 keeps the current one, and a new device has none
 }
@@ -134,16 +132,16 @@ func newNBDKernel(conn *genetlink.Conn, listen func(uint32) (*genetlink.Conn, er
 
 func (k *nbdKernel) close() { _ = errors.Join(k.conn.Close(), closeFile(k.host)) }
 
-func (k *nbdKernel) connect(c deviceConfig, socket *os.File) error {
+func (k *nbdKernel) connect(c deviceConfig, conn *nbdConn) error {
 	// Do not request an ack: connect has its own reply, so the next call would read the ack.
 	return k.call(nbdConnect, 0, c.index, func(e *netlink.AttributeEncoder) {
-		e.Uint64(nbdAttrSize, uint64(c.sizeBytes))
+		e.Uint64(nbdAttrSize, uint64(conn.info.Size))
 		// 512 always: a file system made on 512-byte sectors must stay mountable.
 		e.Uint64(nbdAttrBlockSize, sectorBytes)
-		e.Uint64(nbdAttrServerFlags, uint64(c.flags))
+		e.Uint64(nbdAttrServerFlags, uint64(conn.info.Flags))
 		e.String(nbdAttrBackend, c.backend)
 		encodeTimes(e, c)
-		encodeSocket(e, socket)
+		encodeSockets(e, conn.sockets...)
 	})
 }
 
@@ -153,7 +151,7 @@ func (k *nbdKernel) connect(c deviceConfig, socket *os.File) error {
 func (k *nbdKernel) reconfigure(c deviceConfig, socket *os.File) (taken bool, err error) {
 	err = k.change(c.index, c.backend, func(e *netlink.AttributeEncoder) {
 		encodeTimes(e, c)
-		encodeSocket(e, socket)
+		encodeSockets(e, socket)
 	})
 	return err == nil && (c.timeout == 0 || kernelHas(socket)), err
 }
@@ -232,13 +230,15 @@ func encodeTimes(e *netlink.AttributeEncoder, c deviceConfig) {
 	e.Uint64(nbdAttrDeadTimeout, uint64(c.deadTimeout/time.Second))
 }
 
-// encodeSocket adds a list of one item of one field, the descriptor.
-func encodeSocket(e *netlink.AttributeEncoder, socket *os.File) {
+// encodeSockets adds a list of items of one field each, the descriptor.
+func encodeSockets(e *netlink.AttributeEncoder, all ...*os.File) {
 	e.Nested(nbdAttrSockets, func(list *netlink.AttributeEncoder) error {
-		list.Nested(1, func(item *netlink.AttributeEncoder) error {
-			item.Uint32(1, uint32(socket.Fd()))
-			return nil
-		})
+		for _, socket := range all {
+			list.Nested(1, func(item *netlink.AttributeEncoder) error {
+				item.Uint32(1, uint32(socket.Fd()))
+				return nil
+			})
+		}
 		return nil
 	})
 }

@@ -42,12 +42,16 @@ type attachment struct {
 	ours        bool // the device was attached by this process or its predecessor
 	next        int  // index in servers to try first, modulo their number
 	known       client.ServerList
-	// The kernel's current connection. Both are zero if an earlier process made it.
-	socket  *os.File
-	server  client.Addr
+	// The kernel's current connections. These fields are zero if an earlier process made them.
+	sockets   sockets
+	spare     sockets // those that the kernel has not taken yet
+	server    client.Addr
+	connected time.Time
+	leaving   bool // leaveSilent has shut them down
+
 	lookout client.Lookout
 	// resendOnly means that the kernel's timer never closes the connection (silence.go). Invariant: it
-	// implies socket != nil.
+	// implies sockets != nil.
 	resendOnly      bool
 	resendOnlyRetry time.Time // when to retry switchToResendOnly
 	hungUpChecks    int       // consecutive checks that found the socket closed without a kernel event
@@ -95,7 +99,7 @@ func (a *attachment) run(ctx context.Context) error {
 			if !ok {
 				return errors.New("attach: the kernel's messages ended")
 			}
-			err = a.reconnect(ctx)
+			err = a.onDeadLink(ctx)
 		case offer := <-larger:
 			a.grow(offer)
 		case <-a.lookout.Answered():
@@ -133,6 +137,8 @@ func (a *attachment) start(ctx context.Context) error {
 				where = ", and can be written to until it is detached"
 			case a.server == "":
 				where = " over the connection that it had"
+			case len(a.sockets) > 1:
+				where += fmt.Sprintf(" over %d connections", len(a.sockets))
 			}
 			a.logf("%s is %s%s, %s, client %s", a.device.path, a.source(), where, term.HumanBytes(a.deviceSize(conn)), a.Client)
 			return nil
@@ -155,6 +161,7 @@ func (a *attachment) start(ctx context.Context) error {
 // begin connects to a server and passes the connection to the kernel.
 func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	mark, _ := a.device.backend()
+	a.adoptConnections(mark)
 	again := mark == a.backend() && a.kernel.has(a.device.index, mark)
 	if again {
 		a.size = a.device.size()
@@ -165,15 +172,16 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	taken := false
-	a.resendOnly = !again && a.device.setResend(a.Timeout, func() error { return nil }) == nil
+	var rest sockets
 	if again {
-		taken, err = a.kernel.reconfigure(a.config(conn), conn.socket)
+		a.resendOnly = false
+		rest, err = a.offer(conn.sockets)
 	} else {
-		err = a.kernel.connect(a.config(conn), conn.socket)
-		taken = err == nil
+		a.Connections = len(conn.sockets)
+		a.resendOnly = !a.several() && a.device.setResend(a.timeout(), func() error { return nil }) == nil
+		err = a.kernel.connect(a.config(), conn)
 	}
-	a.keep(conn, taken)
+	a.keep(conn, rest, err == nil && len(rest) < len(conn.sockets))
 	if err != nil {
 		return nil, a.kernelFailure(err)
 	}
@@ -181,23 +189,22 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 }
 
 // keep records conn as current if the kernel adopted it, and closes it otherwise.
-func (a *attachment) keep(conn *nbdConn, taken bool) {
+func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	a.known.Follow(new(client.Opener), a.Volume, conn.server)
 	if !taken {
-		conn.socket.Close()
+		conn.sockets.close()
 		return
 	}
-	if a.socket != nil {
-		a.socket.Close()
-	}
-	a.socket, a.server, a.hungUpChecks = conn.socket, conn.server, 0
+	a.sockets.close()
+	a.sockets, a.spare, a.server = conn.sockets, spare, conn.server
+	a.connected, a.leaving, a.hungUpChecks = time.Now(), false, 0
 }
 
-// endedQuietly reports whether the connection has been closed for a full check interval without a kernel
+// endedQuietly reports whether a connection has been closed for a full check interval without a kernel
 // event. That happens when another program, such as busybox, disconnects by ioctl and leaves the device
 // configured.
 func (a *attachment) endedQuietly() bool {
-	if a.socket == nil || !hungUp(a.socket) {
+	if !a.sockets.hungUp() {
 		a.hungUpChecks = 0
 		return false
 	}
@@ -219,15 +226,21 @@ func (a *attachment) reconnect(ctx context.Context) error {
 	}
 	began := time.Now()
 	a.logf("connection%s died", to(a.server))
+	cut := a.several() && a.sockets != nil
+	if cut {
+		a.sockets.shutdown()
+		a.stayIfSlow(ctx)
+	}
 	conn, err := a.dialAny(ctx, false)
 	if err != nil {
 		return err
 	}
-	taken := false
-	if !a.resendOnly || hungUp(a.socket) {
-		taken, err = a.kernel.reconfigure(a.config(conn), conn.socket)
+	rest := conn.sockets
+	if !a.resendOnly || a.sockets.hungUp() {
+		rest, err = a.offer(rest)
 	}
-	a.keep(conn, taken)
+	taken := err == nil && (cut || len(rest) < len(conn.sockets)) // after a cut, the kernel will ask for the rest
+	a.keep(conn, rest, taken)
 	switch {
 	case errors.Is(err, unix.EINVAL) && a.checkOwned() != nil:
 		return errDetached
@@ -313,7 +326,11 @@ func (a *attachment) backend() string {
 	if a.foreignMark != nil {
 		return *a.foreignMark
 	}
-	mark := "blockrepl:" + a.source() + ":" + a.Client
+	mark := "blockrepl"
+	if a.several() {
+		mark = markSeveral + strconv.Itoa(a.Connections)
+	}
+	mark += ":" + a.source() + ":" + a.Client
 	if a.Writable { // a later process must not adopt a layer
 		mark += ":" + strconv.Itoa(os.Getpid())
 	}
@@ -328,10 +345,13 @@ func (a *attachment) source() string {
 	return a.Volume + "?at=" + a.At
 }
 
-func (a *attachment) config(conn *nbdConn) deviceConfig {
-	c := deviceConfig{index: a.device.index, sizeBytes: conn.info.Size, flags: conn.info.Flags, backend: a.backend(), deadTimeout: a.GiveUp}
-	if !a.resendOnly {
-		c.timeout = max(a.Timeout, cutAfter)
+func (a *attachment) config() deviceConfig {
+	c := deviceConfig{index: a.device.index, backend: a.backend(), deadTimeout: a.GiveUp}
+	switch {
+	case a.several():
+		c.timeout = a.timeout()
+	case !a.resendOnly:
+		c.timeout = max(a.timeout(), cutAfter)
 	}
 	return c
 }

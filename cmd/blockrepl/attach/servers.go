@@ -83,12 +83,12 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	if a.admitted {
 		// Probe with our previous token first. If it is outdated, another process has taken over, and a fresh
 		// token would steal the volume back.
-		last = a.exportName(server)
+		last = a.exportName(server).String()
 	}
 	a.nextToken()
-	conn, err := dialNBD(ctx, server, last, a.exportName(server), a.Silence)
+	conn, err := a.dialAll(ctx, server, last)
 	if a.raiseToken(err) {
-		conn, err = dialNBD(ctx, server, "", a.exportName(server), a.Silence)
+		conn, err = a.dialAll(ctx, server, "")
 	}
 	if err != nil {
 		return nil, err
@@ -102,7 +102,8 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		err = fmt.Errorf("it shows %s, and not %s any more", conn.info.Name, a.export)
 	}
 	if err != nil {
-		return nil, errors.Join(err, conn.socket.Close())
+		conn.sockets.close()
+		return nil, err
 	}
 	a.export = conn.info.Name
 	if !a.admitted { // best effort; Follow asks again

@@ -17,7 +17,7 @@ import (
 //	NBD_ATTR_TIMEOUT 0     sends again if the connection was replaced since, else logs a line and waits
 //
 // The second, resend-only mode allows a short timeout, but this process must then abandon hung servers
-// itself.
+// itself. A device with several connections is always in the first mode (connections.go).
 
 const (
 	silencePoll = 250 * time.Millisecond
@@ -43,14 +43,14 @@ func (d nbdDevice) setResend(after time.Duration, before func() error) error {
 // switchToResendOnly puts an adopted device into resend-only mode once this process owns its connection. It
 // does so only while requests are completing.
 func (a *attachment) switchToResendOnly(now time.Time) {
-	if a.resendOnly || a.socket == nil || now.Before(a.resendOnlyRetry) {
+	if a.resendOnly || a.sockets == nil || a.several() || now.Before(a.resendOnlyRetry) {
 		return
 	}
 	a.resendOnlyRetry = now.Add(resendOnlyEvery)
 	if !a.device.progressing() {
 		return
 	}
-	a.resendOnly = a.device.setResend(a.Timeout, func() error {
+	a.resendOnly = a.device.setResend(a.timeout(), func() error {
 		return a.kernel.clearTimeout(a.device.index, a.backend())
 	}) == nil
 }
@@ -58,7 +58,7 @@ func (a *attachment) switchToResendOnly(now time.Time) {
 // leaveSilent shuts the connection down if its server is unresponsive and another one serves the volume. The
 // kernel reports a dead link, which triggers reconnect.
 func (a *attachment) leaveSilent(now time.Time) {
-	if a.socket == nil {
+	if a.sockets == nil {
 		return // an earlier process made the connection; the kernel's timeout closes it
 	}
 	done, open := a.device.requests()
@@ -72,13 +72,13 @@ func (a *attachment) leaveSilent(now time.Time) {
 		return
 	case next != a.server:
 		a.logf("%s does not answer; trying %s, which serves %s", a.server, next, a.Volume)
-	case unacknowledged(a.socket, a.Silence):
+	case slices.ContainsFunc(a.sockets, func(f *os.File) bool { return unacknowledged(f, a.Silence) }):
 		a.logf("%s serves %s, but the connection of %s to it is dead; reconnecting", a.server, a.Volume, a.device.path)
 	default:
 		return // the server is only slow
 	}
-	a.next = max(0, slices.Index(a.lookout.Servers, next))
-	_ = unix.Shutdown(int(a.socket.Fd()), unix.SHUT_RDWR) // it may already be closed
+	a.next, a.leaving = max(0, slices.Index(a.lookout.Servers, next)), true
+	a.sockets.shutdown()
 }
 
 // unacknowledged reports whether sent data has had no TCP ack for the given time. A live host acknowledges

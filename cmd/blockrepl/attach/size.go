@@ -2,8 +2,6 @@ package attach
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -76,8 +74,7 @@ func (a *attachment) askSize(ctx context.Context, turn int) (offer sizeOffer, la
 	}
 	offer.size = info.Size
 	for _, server := range a.Servers {
-		var refusal *nbdclient.Refusal
-		if _, err := a.ask(ctx, server, "&grows"); errors.As(err, &refusal) && strings.Contains(refusal.Text, "unknown option") {
+		if _, err := a.ask(ctx, server, "&grows"); unknownOption(err) {
 			offer.older = server
 		}
 	}
@@ -99,7 +96,7 @@ func (a *attachment) grow(offer sizeOffer) {
 		a.logWait(a.Volume + " has " + term.HumanBytes(offer.size) + " now, but " + string(offer.older) +
 			" is of an older version, which serves that on new connections only: the device grows when that server has been upgraded")
 		return
-	case offer.size <= had, a.socket != nil && hungUp(a.socket), !a.device.progressing():
+	case offer.size <= had, a.sockets.hungUp(), !a.device.progressing():
 		return
 	}
 	if err := a.kernel.resize(a.device.index, a.backend(), offer.size); err != nil {

@@ -27,8 +27,8 @@ func (r *testServer) ahead(d time.Duration) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	defer conn.socket.Close()
-	if err := writeSector(conn.socket, 0); err != nil {
+	defer conn.sockets.close()
+	if err := writeSector(conn.sockets[0], 0); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -45,10 +45,10 @@ func TestAttachSurvivesAClockThatWasAYearAhead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := writeSector(conn.socket, 0); err != nil {
+			if err := writeSector(conn.sockets[0], 0); err != nil {
 				t.Errorf("write after the clock was set back: %v", err)
 			}
-			conn.socket.Close()
+			conn.sockets.close()
 		}
 		if !strings.Contains(out.String(), "so a clock was ahead") {
 			t.Errorf("the program says %q, want that a clock was ahead", out.String())

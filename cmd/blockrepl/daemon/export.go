@@ -34,6 +34,7 @@ const (
 type exports struct {
 	*member
 	door    *door.Door
+	queues  queueSets
 	started time.Time
 }
 
@@ -42,6 +43,7 @@ var _ nbd.Exports = (*exports)(nil)
 func newExports(server *blockrepl.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
 	e := &exports{member: &member{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
+	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
 	e.door = door.New(door.Config{Self: server.ID(), Member: e.member, Peers: server, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout),
 		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) }})
@@ -80,11 +82,12 @@ func (e *exports) query(ctx context.Context, t *target, q door.Question) (door.A
 }
 
 // Open connects the client. At a copy it waits until the volume has been created.
-func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (d nbd.Disk, info nbd.Info, err error) {
+func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, info nbd.Info, err error) {
 	t, err := e.resolve(ctx, c, name)
 	if err != nil {
 		return nil, info, err
 	}
+	var d volumeDisk
 	if t.here && t.Export.Token != 0 && t.Export.At == "" { // such a client fails over by itself
 		d, info, err = e.open(ctx, &t.Request, c)
 	} else {
@@ -95,6 +98,9 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (d nbd.D
 	}
 	if err := e.admission.enter(ctx, &session{&t.Request, c, !info.ReadOnly}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
+	}
+	if want := &t.Export; want.Queues > 1 {
+		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}
 	return d, info, nil
 }

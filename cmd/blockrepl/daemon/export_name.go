@@ -44,6 +44,9 @@ func parseExportName(s string) (exportName, error) {
 	if n.At != "" && (n.Stale || n.Takeover) {
 		return n, fmt.Errorf("export name %q: at= is a look back, which needs neither stale=ok nor takeover", s)
 	}
+	if n.Queues > 0 && n.Token == 0 {
+		return n, fmt.Errorf("export name %q: queues= needs token=", s)
+	}
 	if n.Stale && n.Takeover {
 		return n, fmt.Errorf("export name %q: stale=ok is for reading, and takeover for writing", s)
 	}
@@ -80,6 +83,10 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		n.ID = id.String()
 	case "servers":
 		n.Servers, err = switchOption(key, value, hasValue)
+	case "queues":
+		if n.Queues, err = strconv.Atoi(value); err != nil || n.Queues < 1 || n.Queues > client.QueuesMax {
+			return fmt.Errorf("queues %q: want a number from 1 to %d", value, client.QueuesMax)
+		}
 	case "grows":
 		_, err = switchOption(key, value, hasValue)
 	default:

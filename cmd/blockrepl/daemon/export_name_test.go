@@ -20,6 +20,7 @@ func TestExportNames(t *testing.T) {
 		{"vol0?takeover=0", exportName{Volume: "vol0"}},
 		{"vol0?readonly", exportName{Volume: "vol0", ReadOnly: true}},
 		{"vol0?readonly&grows", exportName{Volume: "vol0", ReadOnly: true}},
+		{"vol0?token=7&queues=4", exportName{Volume: "vol0", Token: 7, Queues: 4}},
 		{"?stale=ok", exportName{Stale: true}},
 	}
 	for _, tt := range tests {
@@ -43,7 +44,8 @@ func TestExportNamesThatAreRefused(t *testing.T) {
 	for _, s := range []string{
 		"vol0?clinet=db1", "vol0?client=", "vol0?client=%zz", "vol0?client=a%00b", "vol0?token=0", "vol0?token=-1",
 		"vol0?token=x", "vol0?stale", "vol0?stale=yes", "vol0?takeover=maybe", "vol0?client=a&client=b", "vol0?a?b",
-		"vol0?stale=ok&takeover", "vol0?&", "vol0?client=" + string(make([]byte, 200)),
+		"vol0?stale=ok&takeover", "vol0?&", "vol0?queues=4", "vol0?token=1&queues=0", "vol0?token=1&queues=17",
+		"vol0?client=" + string(make([]byte, 200)),
 	} {
 		if got, err := parseExportName(s); err == nil {
 			t.Errorf("parseExportName(%q) = %+v, want an error", s, got)

@@ -34,11 +34,11 @@ func (m *machine) endAttach(device string) {
 }
 
 // mount attaches a volume, makes a file system on it, and starts a load there.
-func (m *machine) mount(volume, fs string) *mount {
+func (m *machine) mount(volume, fs string, flags ...string) *mount {
 	m.t.Helper()
 	v := &mount{volume: volume, fs: fs, device: fmt.Sprintf("nbd%d", len(m.mounts)), dir: "/fs/" + volume}
 	m.mounts = append(m.mounts, v)
-	m.attach(v.device, volume)
+	m.attach(v.device, volume, flags...)
 	m.run("mkfs.%[1]s -q /dev/%[2]s && mkdir -p %[3]s && mount -t %[1]s /dev/%[2]s %[3]s", fs, v.device, v.dir)
 	m.startLoad(v.dir, "")
 	return v

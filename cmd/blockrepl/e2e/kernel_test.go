@@ -14,7 +14,7 @@ func TestKernelClient(t *testing.T) {
 	r := startRig(t, "new", setup{size: "128MiB", onDegraded: "majority"})
 	r.create("vol1", "320MiB") // mkfs.xfs makes none below 300
 	r.m.mount(volumeName, "ext4")
-	r.m.mount("vol1", "xfs")
+	r.m.mount("vol1", "xfs", "--connections", "4")
 
 	var full string
 	for _, u := range []upset{

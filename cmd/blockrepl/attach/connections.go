@@ -1,0 +1,170 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// The connections of a device lead to one server and carry one token. When one ends, all are replaced.
+//
+// With several, the kernel has no resend-only mode (silence.go). Its timer closes the connection of an overdue
+// request and resends the request on a sibling, where no newer token protects it. The export option queues= makes
+// the server refuse such a write (daemon/export_queues.go). A server without that option gets one connection.
+
+// stayWait is the time in which a server must greet to keep a client whose connection has ended.
+const stayWait = 300 * time.Millisecond
+
+// sockets are the connections with one token.
+type sockets []*os.File
+
+func (s sockets) hungUp() bool { return slices.ContainsFunc(s, hungUp) }
+
+// shutdown ends the connections, and the kernel reports a dead link for each.
+func (s sockets) shutdown() {
+	for _, f := range s {
+		_ = unix.Shutdown(int(f.Fd()), unix.SHUT_RDWR) // it may already be closed
+	}
+}
+
+// close releases this process's descriptors. The kernel has its own.
+func (s sockets) close() {
+	for _, f := range s {
+		f.Close()
+	}
+}
+
+func (a *attachment) several() bool { return a.Connections > 1 }
+
+// markSeveral begins the mark of a device with several connections; their number and a colon follow.
+const markSeveral = "blockrepl*"
+
+// adoptConnections takes the number of connections from the mark that an earlier process has left, because the
+// kernel cannot change it on an attached device.
+func (a *attachment) adoptConnections(mark string) {
+	wanted := max(a.Connections, 1)
+	a.Connections = 1
+	if rest, ok := strings.CutPrefix(mark, markSeveral); ok {
+		number, _, _ := strings.Cut(rest, ":")
+		a.Connections, _ = strconv.Atoi(number) // a bad number fails the comparison below
+	}
+	switch {
+	case mark != a.backend() || a.Connections > client.QueuesMax:
+		a.Connections = wanted
+	case a.Connections != wanted:
+		a.logf("%s keeps --connections %d until it is detached", a.device.path, a.Connections)
+	}
+}
+
+// errOneOnly means that several connections to an address would not be safe.
+var errOneOnly = errors.New("gets only one connection")
+
+// dialAll opens the device's connections to a server, or one if the server cannot take several. For first, see
+// dialNBD.
+func (a *attachment) dialAll(ctx context.Context, server client.Addr, first string) (*nbdConn, error) {
+	name := a.exportName(server)
+	if a.several() {
+		conn, err := a.dialSeveral(ctx, server, first, name)
+		if !errors.Is(err, errOneOnly) {
+			return conn, err
+		}
+		a.logf("%s %v", server, err)
+	}
+	return dialNBD(ctx, server, first, name.String(), a.Silence)
+}
+
+func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first string, name client.ExportName) (*nbdConn, error) {
+	if a.At == "" && !a.ReadOnly {
+		name.Queues = a.Connections
+	}
+	conn, err := dialNBD(ctx, server, first, name.String(), a.Silence)
+	if unknownOption(err) {
+		return nil, fmt.Errorf("%w, because it runs an older version", errOneOnly)
+	}
+	if err != nil {
+		return nil, err
+	}
+	more := make([]*nbdConn, a.Connections-1)
+	var all errgroup.Group
+	for i := range more {
+		all.Go(func() (err error) {
+			more[i], err = dialNBD(ctx, conn.resolved, "", name.String(), a.Silence)
+			if err == nil && more[i].info != conn.info {
+				err = fmt.Errorf("%w, because its answers differ, as those of a load balancer do", errOneOnly)
+			}
+			return err
+		})
+	}
+	err = all.Wait()
+	for _, m := range more {
+		if m != nil {
+			conn.sockets = append(conn.sockets, m.sockets...)
+		}
+	}
+	if err != nil {
+		conn.sockets.close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// unknownOption reports whether a server has refused an export name for an option that it does not know.
+func unknownOption(err error) bool {
+	refusal, ok := errors.AsType[*nbdclient.Refusal](err)
+	return ok && strings.Contains(refusal.Text, "unknown option")
+}
+
+// offer passes sockets to the kernel until it has no dead one left to replace, and returns the rest.
+func (a *attachment) offer(list sockets) (rest sockets, err error) {
+	for ; len(list) > 0; list = list[1:] {
+		if taken, err := a.kernel.reconfigure(a.config(), list[0]); !taken {
+			return list, err
+		}
+	}
+	return nil, nil
+}
+
+// onDeadLink handles the kernel's report of a dead connection. With several, the report may concern one that was
+// replaced already, or one whose place a spare can now take.
+func (a *attachment) onDeadLink(ctx context.Context) (err error) {
+	if a.several() && a.sockets != nil && !a.sockets.hungUp() {
+		if a.spare, err = a.offer(a.spare); err == nil {
+			return nil
+		}
+	}
+	return a.reconnect(ctx)
+}
+
+// stayIfSlow makes the current server the next to try if the kernel's timer may have ended the connection and the
+// server is alive. leaveSilent decides whether it is more than slow.
+func (a *attachment) stayIfSlow(ctx context.Context) {
+	if a.sockets == nil || a.leaving || time.Since(a.connected) < a.config().timeout {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, stayWait)
+	defer cancel()
+	i := slices.Index(a.servers(), a.server)
+	if i >= 0 && greetNBD(ctx, a.server, func(net.Conn, *nbdclient.Handshake) error { return nil }) == nil {
+		a.next = i
+	}
+}
+
+// timeout returns Options.Timeout or its default. With several connections it is rounded up to whole seconds.
+func (a *attachment) timeout() time.Duration {
+	if !a.several() {
+		return cmp.Or(a.Timeout, DefaultTimeout)
+	}
+	return (cmp.Or(a.Timeout, DefaultTimeoutSeveral) + time.Second - 1).Truncate(time.Second)
+}
