@@ -76,3 +76,22 @@ func TestDelayedClaimFails(t *testing.T) {
 		next.write(0, []byte("still attached"))
 	})
 }
+
+// Bug: a server that learned of a rollback while a client was connecting let that client in.
+func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		master, slave, thaw := c.vol(0), c.vol(1), make(chan struct{})
+		slave.in.call(func() { <-thaw })
+		synctest.Wait()
+		go master.CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", Back: 1})
+		synctest.Wait()
+		go func() {
+			synctest.Wait() // until Connect waits for the loop
+			close(thaw)
+		}()
+		c.wantNobodyLetIn(1)
+	})
+}

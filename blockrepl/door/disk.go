@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -31,6 +32,7 @@ type Disk struct {
 
 	started, finished atomic.Uint64 // requests
 	link              atomic.Pointer[link]
+	calm              atomic.Pointer[moment] // the latest at which no write was waiting in this door
 
 	mu sync.Mutex // never held while blocking
 	// parked are the writes that wait for a claimed link, oldest first. Package nbd bounds them.
@@ -71,6 +73,7 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	}
 	disk.request.Export.ReadOnly, disk.request.Export.At = l.Info.ReadOnly, l.At
 	disk.link.Store(l)
+	disk.calm.Store(&moment{time.Now(), l.Position().Seq})
 	disk.wg.Go(disk.run)
 	disk.wg.Go(disk.watch)
 	return disk, l.Info, nil
@@ -214,6 +217,12 @@ func (d *Disk) park(w *write) {
 		w.finish(d.closed())
 	}
 	signal(d.wake)
+}
+
+func (d *Disk) hasParked() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.parked) > 0
 }
 
 func (d *Disk) unpark() []*write {

@@ -35,6 +35,9 @@ type world struct {
 	lose    int             // claims whose answers are lost
 	trail   blockrepl.Trail // of the last claim
 	disk    chan struct{}   // reads block until it is closed
+	stall   time.Duration   // of the query that precedes a claim
+	rivals  atomic.Uint64   // records of other attachments
+	resumed atomic.Bool     // the last Connect carried a trail
 	calls   []string
 }
 
@@ -83,7 +86,8 @@ type fakeMember struct {
 	id record.ServerID
 }
 
-func (m *fakeMember) Connect(ctx context.Context, _ *Request, _ Client) (Link, Opened, error) {
+func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Link, Opened, error) {
+	m.resumed.Store(r.Resume != nil)
 	var frozen bool
 	if m.locked(func() { frozen = m.frozen[m.id] }); frozen {
 		<-ctx.Done()
@@ -131,11 +135,16 @@ func (m *fakeMember) Layout(context.Context) (l Layout, _ error) {
 	return l, nil
 }
 
-func (m *fakeMember) SizeNow(context.Context) (int64, error) { return 1 << 20, nil }
+func (m *fakeMember) SizeNow(context.Context) (int64, error) {
+	time.Sleep(m.stall)
+	return 1 << 20, nil
+}
 
-func (m *fakeMember) Position() epochs.Point { return epochs.Point{Seq: 7} }
-func (m *fakeMember) Leave()                 {}
-func (m *fakeMember) Close() error           { return nil }
+func (m *fakeMember) Position() epochs.Point {
+	return epochs.Point{Seq: record.Seq(7 + m.rivals.Load())}
+}
+func (m *fakeMember) Leave()       {}
+func (m *fakeMember) Close() error { return nil }
 
 type fakeClient struct {
 	*Disk
@@ -273,6 +282,58 @@ func TestLostClaimExcusesNoAttachmentOfARemoteClient(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Bug: the client gave up, attached elsewhere and wrote; then the door's claim displaced it.
+func TestStalledFirstWriteCannotOvertakeARemoteClient(t *testing.T) {
+	for _, tt := range []struct {
+		stall   time.Duration
+		patient bool
+		want    record.Seq // the generation that the claim names
+	}{
+		{0, false, 0},
+		{stallMin + time.Millisecond, false, 8},
+		{30 * time.Second, false, 8},
+		{30 * time.Second, true, 0}, // the kernel knows whether it has left
+	} {
+		inWorld(t, idA, func(t *testing.T, w *world) {
+			w.stall = tt.stall
+			c := w.open(tt.patient)
+			w.rivals.Add(1) // before the write, so no reason to refuse it
+			time.Sleep(time.Minute + time.Millisecond)
+			w.write(c, "first")
+			time.Sleep(tt.stall / 2)
+			w.rivals.Add(1)
+			w.expect(time.Minute, "a claim", "a first")
+			if w.trail.Gen != tt.want {
+				t.Errorf("%+v: the claim names generation %d", tt, w.trail.Gen)
+			}
+		})
+	}
+}
+
+// A thawed process ticks at once, and perhaps twice, before it reads the client's socket.
+func TestTickAfterAPauseProvesNothing(t *testing.T) {
+	var last moment
+	for gap, want := range map[time.Duration]bool{time.Millisecond: false, watchEvery: true, time.Second: false} {
+		if got := (&moment{time: last.time.Add(gap)}).follows(&last); got != want {
+			t.Errorf("a gap of %v: got %v, want %v", gap, got, want)
+		}
+	}
+}
+
+// Bug: the new connection advanced the position of its siblings, which then missed a rollback.
+func TestNewConnectionResumesForItsSiblings(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		first := w.open(true)
+		first.cancel(net.ErrClosed) // it has not searched again yet
+		first.link.Load().route.end(errSilent)
+		synctest.Wait()
+		first.gone.Store(false)
+		if w.open(true); !w.resumed.Load() {
+			t.Error("the member got no trail to check")
+		}
+	})
 }
 
 // It runs in real time, because virtual time stands still while a goroutine waits for a mutex.

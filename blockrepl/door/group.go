@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
@@ -135,11 +136,14 @@ func (g *group) claim(l *link) error {
 	if err := l.route.ctx.Err(); err != nil { // a sibling may have claimed elsewhere already
 		return err
 	}
-	trail, _ := g.snapshot()
 	if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
 		g.pin(l.disk)
 		return err
 	}
+	if at := l.disk.calm.Load(); time.Since(at.time) > calmFor {
+		g.pin(l.disk)
+	}
+	trail, _ := g.snapshot()
 	trail.AsOf = l.Position().Seq
 	gen, err := l.Claim(l.ctx, trail)
 	if err == nil {
@@ -158,12 +162,12 @@ func (g *group) claim(l *link) error {
 	return err
 }
 
-// pin is called after a failed claim. A client on another host may have repeated its first write elsewhere
-// without this door seeing it leave, so from now on any newer attachment supersedes it.
+// pin is called when a first write has stalled (rule 4 of the package). Any attachment since its arrival then
+// supersedes the client.
 func (g *group) pin(d *Disk) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !d.patient && g.trail.Gen == 0 {
-		g.trail.Gen = g.trail.Seen.Seq
+		g.trail.Gen = d.calm.Load().seq
 	}
 }

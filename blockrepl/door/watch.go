@@ -31,6 +31,18 @@ func (p *progress) observe(now time.Time, finished uint64, busy bool) (stalled t
 	return stalled, true
 }
 
+// moment is a time, and the volume's position then.
+type moment struct {
+	time time.Time
+	seq  record.Seq
+}
+
+// follows reports whether the process has run for about one tick between last and m. Only then has it surely read
+// a write that lay in the client's socket at last.
+func (m *moment) follows(last *moment) bool {
+	return (m.time.Sub(last.time) - watchEvery).Abs() <= watchEvery/2
+}
+
 // better returns the member that a healthy client of server self should use in place of current, which may be
 // current itself. Writers of a shared volume stay, because a move can apply a write twice.
 func (l *Layout) better(self, current record.ServerID) record.ServerID {
@@ -45,6 +57,7 @@ func (d *Disk) watch() {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	var p progress
+	last := d.calm.Load()
 	for refreshed := time.Now(); ; {
 		select {
 		case <-d.ctx.Done():
@@ -52,6 +65,11 @@ func (d *Disk) watch() {
 		case <-tick.C:
 		}
 		l := d.link.Load()
+		now := &moment{time.Now(), l.Position().Seq}
+		if now.follows(last) && !d.hasParked() {
+			d.calm.Store(last)
+		}
+		last = now
 		switch stalled, probe := p.observe(time.Now(), d.finished.Load(), d.busy()); {
 		case stalled > d.door.cfg.IOTimeout && !d.patient:
 			d.cancel(fmt.Errorf("a request has waited for %v", stalled.Round(time.Second)))

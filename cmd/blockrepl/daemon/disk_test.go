@@ -1,9 +1,11 @@
 package daemon
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -22,6 +24,15 @@ func TestZeroesBecomeAHoleWhereTheClientAllowsIt(t *testing.T) {
 	} {
 		if got := opKind(&tt.r); got != tt.want {
 			t.Errorf("%+v becomes kind %d, want %d", tt.r, got, tt.want)
+		}
+	}
+}
+
+// Bug: the loss of the peer that had a bookmark's dirty blocks reached the client as an I/O error.
+func TestLossOfAPeerIsNoErrorReply(t *testing.T) {
+	for _, lost := range []error{new(relay.UnreachableError), new(relay.NoReplyError)} {
+		if err := clientError(errors.Join(lost)); !errors.Is(err, nbd.ErrHang) {
+			t.Errorf("%T is answered with an error", lost)
 		}
 	}
 }
