@@ -80,6 +80,8 @@ type healHost struct{ s *Server }
 
 func (h healHost) Event(e client.StateChange) { h.s.log.Add(e) }
 
+func (h healHost) Entry(id record.VolumeID) (datadir.Entry, bool) { return h.s.lifecycle.Entry(id) }
+
 func (h healHost) Unserved() (names []string) {
 	for _, u := range append(h.s.Unserved(), h.s.untabled()...) {
 		names = append(names, u.Name)

@@ -32,7 +32,8 @@ func (h *Healer) server(name string) (id record.ServerID, link Link, err error) 
 // collect merges the reports of all servers. masters has the server that reported each volume.
 func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
 	replies, silent := h.askAll(ctx, h.askable(), Request{Do: doReport, Query: q})
-	all.Held, all.Copying, masters = replies[q.Member].Report.Held, map[string]int64{}, map[record.VolumeID]record.ServerID{}
+	all.Held, all.Orphans = replies[q.Member].Report.Held, replies[q.Member].Report.Orphans
+	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
 		maps.Copy(all.Copying, r.Report.Copying)
 		for _, v := range r.Report.Led {
@@ -79,6 +80,10 @@ func (r *Report) unled(server string) []client.CopyMove {
 		m := client.CopyMove{Volume: name, From: server, Cause: roster.Drain.String(), State: client.MoveWaiting, Reason: "the old copy is being set aside"}
 		if !r.Held[name] {
 			m.State, m.Reason, m.Next = client.MoveBlocked, "its master does not answer, or runs an older version", "blockrepl status "+name
+		}
+		if slices.Contains(r.Orphans, name) {
+			m.State, m.Reason = client.MoveBlocked, "it has moved, but no server leads it now"
+			m.Next = fmt.Sprintf("start its servers; if you have removed the volume: blockrepl volume remove %s --copy %s", name, server)
 		}
 		if !slices.ContainsFunc(r.Led, func(v Led) bool { return v.Name == name }) {
 			list = append(list, m)

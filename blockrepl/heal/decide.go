@@ -176,16 +176,20 @@ func (f *Facts) trouble(id record.ServerID) string {
 
 // obstacle returns why m cannot be replaced now, and the way out.
 func (f *Facts) obstacle(m roster.Member) (why, next string) {
-	byHand := fmt.Sprintf("blockrepl member add %s SERVER, then blockrepl member remove %[1]s %s", f.Name, m.ID)
 	switch {
 	case m.Role == roster.Async:
-		return "asynchronous copies are placed by the operator", byHand
+		return "asynchronous copies are placed by the operator", byHand(f.Name, m.ID)
 	case f.Pinned != "" && m.Role == roster.Copy:
-		return f.Pinned, byHand
+		return f.Pinned, byHand(f.Name, m.ID)
 	case len(f.Roster.Members) >= replica.MembersMax:
 		return fmt.Sprintf("a volume cannot have more than %d members", replica.MembersMax), fmt.Sprintf("blockrepl member remove %s %s", f.Name, m.ID)
 	}
 	return f.absentVoter(m.ID)
+}
+
+// byHand returns the commands that replace a member.
+func byHand(volume string, id record.ServerID) string {
+	return fmt.Sprintf("blockrepl member add %s SERVER, then blockrepl member remove %[1]s %s", volume, id)
 }
 
 // absentVoter returns why the replacement of from could not complete; see roster.Roster.Advance.

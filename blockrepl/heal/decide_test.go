@@ -160,7 +160,7 @@ func TestSlots(t *testing.T) {
 		{"until their leases end", 14, "a", "", "uvw", 1, "uv"},
 		{"another arbiter may have served meanwhile", 99, "a", "", "w", 1, ""},
 	} {
-		if got := s.claim(c.now, id(c.from), Claim{volumes(c.running), volumes(c.wanted), c.rank}, 2); !slices.Equal(got, volumes(c.granted)) {
+		if got := s.claim(c.now, id(c.from), Claim{Running: volumes(c.running), Wanted: volumes(c.wanted), Rank: c.rank}, 2); !slices.Equal(got, volumes(c.granted)) {
 			t.Errorf("%s: got %v, want %q", c.why, got, c.granted)
 		}
 	}

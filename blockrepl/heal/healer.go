@@ -144,7 +144,7 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	for _, e := range events {
 		h.Host.Event(e)
 	}
-	if active := claim.Rank != 0 || len(claim.Running) > 0; active || h.claimed {
+	if active := claim.Rank != 0 || len(claim.Running)+len(claim.Wanted) > 0; active || h.claimed {
 		h.claimed = active
 		h.startGranted(ctx, claim)
 	}

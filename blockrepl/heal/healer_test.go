@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -23,6 +24,8 @@ func (emptyHost) Volumes() []Volume               { return nil }
 func (emptyHost) Unserved() []string              { return nil }
 func (emptyHost) Event(client.StateChange)        {}
 func (emptyHost) Load() (placement.Load, string)  { return placement.Load{FreeBytes: 100}, "" }
+
+func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
 
 func (emptyHost) Post(context.Context, record.ServerID, string, any, any) error { return os.ErrClosed }
 
@@ -81,5 +84,53 @@ func TestFleetFileIsAsItWas(t *testing.T) {
 	}
 	if h = healerIn(dir, now); len(h.stored.Profiles) > 0 {
 		t.Errorf("a damaged file is believed: %+v", h.stored)
+	}
+}
+
+// namedVolume has only a name and an id.
+type namedVolume struct {
+	Volume
+	name string
+}
+
+func (v namedVolume) Name() string        { return v.name }
+func (v namedVolume) ID() record.VolumeID { return record.VolumeID{v.name[0]} }
+
+// Bug: each retry of a heal that kept failing held back all drains of the cluster.
+func TestFailingHealHoldsBackNoDrain(t *testing.T) {
+	for failures, want := range map[int]int{0: 0, 1: 0, 2: 1} {
+		h, s := healerIn(t.TempDir(), new(time.Duration)), slots{lease: time.Minute}
+		heal := &led{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, failures: failures}
+		if h.led[heal.ID()] = heal; failures > 0 {
+			heal.failure = os.ErrPermission
+		}
+		s.claim(0, id("b"), Claim{Rank: RankPlanned}, 9)
+		if got := s.claim(0, id("a"), h.claimLocked(0), 9); !slices.Equal(got, []record.VolumeID{heal.ID()}) {
+			t.Errorf("after %d failures the heal gets %v, want its retry", failures, got)
+		}
+		if got := s.claim(0, id("b"), Claim{Wanted: []record.VolumeID{{'d'}}, Rank: RankPlanned}, 9); len(got) != want {
+			t.Errorf("after %d failures of the heal %d drains start, want %d", failures, len(got), want)
+		}
+	}
+}
+
+// Bug: a restart of the draining server let the last copy of a bookmark move.
+func TestSilentServerMayHaveTheLastCopyOfABookmark(t *testing.T) {
+	all := &client.BookmarkList{Silent: map[string]string{"b": "no link"}}
+	if o := new(observed); o.soleBookmark(all, id("b")) == "" || o.soleBookmark(all, id("c")) != "" {
+		t.Error("the wrong server's move waits")
+	}
+}
+
+type unservedHost struct{ emptyHost }
+
+func (unservedHost) Unserved() []string { return []string{"old"} }
+
+// Bug: a drain reported an empty server although a volume was left on its disk.
+func TestDrainCountsVolumesThatAreNotRunning(t *testing.T) {
+	h := healerIn(t.TempDir(), new(time.Duration))
+	h.Host = unservedHost{}
+	if r, err := h.Moves(t.Context(), "a"); err != nil || len(r.Moves) != 1 || r.Moves[0].Volume != "old" || r.Moves[0].State != client.MoveBlocked {
+		t.Errorf("got %+v, %v; want a blocked move of old", r, err)
 	}
 }

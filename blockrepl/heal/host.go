@@ -56,6 +56,8 @@ type Host interface {
 	Volumes() []Volume
 	// Unserved names the volumes that are on disk but not running.
 	Unserved() []string
+	// Entry returns a volume's catalog entry, which outlasts its removal.
+	Entry(record.VolumeID) (datadir.Entry, bool)
 	// Load returns what the server holds, and why it has no room for any volume, if so.
 	Load() (load placement.Load, unfit string)
 	Event(client.StateChange)

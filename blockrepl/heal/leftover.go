@@ -14,7 +14,8 @@ import (
 )
 
 // Comes from: a local copy that no master attends to. Does: finds the volume's master, and sets the copy aside
-// if a move has replaced it. Goes to: package lifecycle, which deletes it after seven days.
+// if a move has replaced it, even if the volume has been removed since. Goes to: package lifecycle, which deletes
+// it after seven days.
 //
 // The local roster is not enough. One that removes this server may never have come into force, and a server
 // that was away may know none of the current members.
@@ -78,17 +79,26 @@ func (h *Healer) sweep(ctx context.Context, volumes []observed) {
 			for id, r := range reply.Rosters {
 				if o := open[id]; o != nil {
 					delete(open, id)
-					h.evict(ctx, o, &r)
+					h.evict(ctx, o, func(own *roster.Roster) bool { return r.Evicts(h.ID, own) })
+				}
+			}
+		}
+		for _, reply := range replies {
+			for id, change := range reply.Removed {
+				// A server that missed the volume's restoration reports an older change.
+				if e, _ := h.Host.Entry(id); open[id] != nil && change > e.Change {
+					h.evict(ctx, open[id], func(own *roster.Roster) bool { return len(own.Forks) == 0 })
+					delete(open, id)
 				}
 			}
 		}
 	}
 }
 
-// evict sets the local copy aside if the roster in force allows it.
-func (h *Healer) evict(ctx context.Context, v Volume, inForce *roster.Roster) {
+// evict sets the local copy aside if may accepts its present roster.
+func (h *Healer) evict(ctx context.Context, v Volume, may func(own *roster.Roster) bool) {
 	view, err := v.ViewSoon(ctx) // the operator may have added this server again meanwhile
-	if err != nil || !inForce.Evicts(h.ID, &view.Config.Roster) {
+	if err != nil || !may(&view.Config.Roster) {
 		return
 	}
 	if err := v.Evict(ctx); err != nil {
@@ -107,4 +117,25 @@ func (h *Healer) rosters(ctx context.Context, ids []record.VolumeID) map[record.
 		}
 	}
 	return found
+}
+
+// removedWithout returns those of the volumes that were removed after server former had ceased to be a member.
+// Only members are notified of a removal.
+func (h *Healer) removedWithout(former record.ServerID, ids []record.VolumeID) map[record.VolumeID]uint64 {
+	found := map[record.VolumeID]uint64{}
+	for _, id := range ids {
+		if e, ok := h.Host.Entry(id); ok && e.IsRemoved() && len(e.Members) > 0 && !slices.Contains(e.Members, former) {
+			found[id] = e.Change
+		}
+	}
+	return found
+}
+
+// orphaned reports whether several sweeps have found no trace of a volume. It may have been deleted for good, or
+// its servers may be down, so only the operator can give up the copy.
+func (h *Healer) orphaned(id record.VolumeID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	b := h.suspects[id]
+	return b != nil && b.delay >= orphanTimeouts*h.PeerTimeout
 }

@@ -26,18 +26,22 @@ const (
 	startTries = 8
 	// levelTries bounds the attempts at a move of `balance --copies`. After that its plan is out of date.
 	levelTries = 3
+	// raceTries is how often a move may fail before it counts as failing. A single failure is usually a race with
+	// another change.
+	raceTries = 1
 	// parallelMax bounds the concurrent handovers and cancellations; further ones wait for the next round.
 	parallelMax = 16
 )
 
 // Times in multiples of peer_timeout.
 const (
-	askTimeouts   = 2  // a peer may take to answer
-	restTimeouts  = 5  // between looks at volumes that need nothing
-	leastTimeouts = 3  // the effective minimum of heal_after: an outage must show in full first
-	leaseTimeouts = 10 // a silent master keeps its slots; its successor claims them meanwhile
-	warmTimeouts  = 2  // an arbiter collects claims before its first grant
-	busyTimeouts  = 2  // the longest backoff while the suitable servers are busy
-	retryTimeouts = 30 // the longest backoff after other failures
-	activeParts   = 4  // looks per peer_timeout while moves are due or under way
+	askTimeouts    = 2  // a peer may take to answer
+	restTimeouts   = 5  // between looks at volumes that need nothing
+	leastTimeouts  = 3  // the effective minimum of heal_after: an outage must show in full first
+	leaseTimeouts  = 10 // a silent master keeps its slots; its successor claims them meanwhile
+	warmTimeouts   = 2  // an arbiter collects claims before its first grant
+	busyTimeouts   = 2  // the longest backoff while the suitable servers are busy
+	retryTimeouts  = 30 // the longest backoff after other failures
+	orphanTimeouts = 8  // the backoff of sweeps from which an evicted copy counts as orphaned
+	activeParts    = 4  // looks per peer_timeout while moves are due or under way
 )

@@ -28,6 +28,8 @@ type Report struct {
 	Led []Led `json:"led,omitempty"`
 	// Held lists the server's volumes if it is the query's member. The value is true if it has been evicted.
 	Held map[string]bool `json:"held,omitempty"`
+	// Orphans lists the evicted ones among them for which no master confirms that.
+	Orphans []string `json:"orphans,omitempty"`
 	// Copying holds the seconds left for each copy that is arriving.
 	Copying map[string]int64 `json:"copying,omitempty"`
 }
@@ -76,7 +78,7 @@ func (l *led) status() *client.CopyMove {
 	switch {
 	case d.Action == Block || d.Action == Continue && d.Next != "":
 		m.State, m.Reason, m.Next = client.MoveBlocked, d.Why, d.Next
-	case l.blocked() && l.failures > 1: // a single failure is usually a race with another change
+	case l.failing():
 		m.State, m.Reason = client.MoveBlocked, l.failure.Error()
 	case d.Action == Wait:
 		m.Reason, m.LeftSeconds = d.Why, int64(math.Ceil(d.Left.Seconds()))
@@ -115,7 +117,9 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 	for _, o := range observe(ctx, volumes) {
 		evicted := slices.Contains(o.view.Config.Evicted, h.ID)
 		if _, member := o.view.Config.Member(h.ID); member || evicted {
-			r.Held[o.Name()] = evicted
+			if r.Held[o.Name()] = evicted; evicted && h.orphaned(o.ID()) {
+				r.Orphans = append(r.Orphans, o.Name())
+			}
 		} else {
 			delete(r.Held, o.Name()) // the operator removed it, and decides about the data
 		}

@@ -36,7 +36,7 @@ const (
 	doReserve  = "reserve"  // Room → as doLoad
 	doRelease  = "release"  // Room
 	doClaim    = "claim"    // Claim → Granted
-	doRosters  = "rosters"  // Volumes → Rosters
+	doRosters  = "rosters"  // Volumes → Rosters, Removed
 	doReport   = "report"   // Query → Report
 	doDrain    = "drain"    // Profile.Draining, for the receiver
 	doOrder    = "order"    // Orders
@@ -50,6 +50,7 @@ type Reply struct {
 	Unfit   string                            `json:"unfit,omitempty"`
 	Granted []record.VolumeID                 `json:"granted,omitempty"`
 	Rosters map[record.VolumeID]roster.Roster `json:"rosters,omitempty"`
+	Removed map[record.VolumeID]uint64        `json:"removed,omitempty"` // each with its datadir.Entry.Change
 	Report  Report                            `json:"report,omitzero"`
 }
 
@@ -61,7 +62,7 @@ func (h *Healer) Serve(ctx context.Context, q Request) (r Reply, err error) {
 	case doReserve:
 		r = h.offer(ctx, &q.Room)
 	case doRosters:
-		r.Rosters = h.rosters(ctx, q.Volumes)
+		r.Rosters, r.Removed = h.rosters(ctx, q.Volumes), h.removedWithout(q.From, q.Volumes)
 	case doReport:
 		r.Report = h.report(ctx, q.Query)
 	case doDrain:

@@ -22,10 +22,12 @@ type slots struct {
 // Claim is a master's complete demand for slots. It replaces that master's previous one.
 type Claim struct {
 	Running []record.VolumeID `json:"running,omitempty"`
-	Wanted  []record.VolumeID `json:"wanted,omitempty"` // ready to start, and of rank Rank
+	Wanted  []record.VolumeID `json:"wanted,omitempty"` // ready to start
 	// Rank is the highest among its moves that have not started. It holds back lower ranks on all servers,
 	// even while Wanted is empty because a server is at its own limit.
 	Rank Rank `json:"rank,omitempty"`
+	// Least is the lowest rank in Wanted. It exceeds Rank if those moves keep failing.
+	Least Rank `json:"least,omitempty"`
 }
 
 type heldClaim struct {
@@ -43,7 +45,7 @@ func (s *slots) claim(now time.Duration, from record.ServerID, c Claim, limit in
 	s.claims[from] = heldClaim{c, s.lasts}
 	running := map[record.VolumeID]bool{} // a master and its successor may both report a move
 	for _, h := range s.claims {
-		if h.Rank > c.Rank || now < s.opens {
+		if h.Rank > max(c.Rank, c.Least) || now < s.opens {
 			return nil
 		}
 		for _, id := range h.Running {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -23,7 +24,11 @@ import (
 // blocked reports whether the last attempt failed for a reason that waiting for a turn does not cure.
 func (l *led) blocked() bool { return l.failure != nil && !errors.Is(l.failure, placement.ErrBusy) }
 
-// claimLocked returns this server's demand for slots.
+// failing reports whether the move keeps failing.
+func (l *led) failing() bool { return l.blocked() && l.failures > raceTries }
+
+// claimLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
+// back no other.
 func (h *Healer) claimLocked(now time.Duration) (c Claim) {
 	var ready []*led
 	for id, l := range h.led {
@@ -36,7 +41,10 @@ func (h *Healer) claimLocked(now time.Duration) (c Claim) {
 		if d.Action != Start || l.view.Changing || l.blocked() && now < l.retry.at {
 			continue
 		}
-		if c.Rank = max(c.Rank, d.Rank); !l.acting && now >= l.retry.at {
+		if !l.failing() {
+			c.Rank = max(c.Rank, d.Rank)
+		}
+		if !l.acting && now >= l.retry.at {
 			ready = append(ready, l)
 		}
 	}
@@ -44,8 +52,8 @@ func (h *Healer) claimLocked(now time.Duration) (c Claim) {
 		return cmp.Or(cmp.Compare(a.retry.at, b.retry.at), cmp.Compare(a.Name(), b.Name()))
 	})
 	for _, l := range ready {
-		if l.decision.Rank == c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
-			c.Wanted = append(c.Wanted, l.ID())
+		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
+			c.Wanted, c.Least = append(c.Wanted, l.ID()), min(rank, cmp.Or(c.Least, rank))
 		}
 	}
 	return c
@@ -101,9 +109,14 @@ func (h *Healer) goLocked(ctx context.Context, l *led, task func(context.Context
 // start chooses the new member and starts the move.
 func (h *Healer) start(ctx context.Context, l *led) error {
 	move := l.decision.Move
-	if move.Cause != roster.Heal {
+	if l.keepsBookmarks() {
 		bookmarks, _ := l.AllBookmarks(ctx)
-		if why := l.soleBookmark(&bookmarks, move.From); why != "" {
+		switch why := l.soleBookmark(&bookmarks, move.From); {
+		case why == "":
+		case move.Cause == roster.Heal: // a full server cannot apply the bookmark's removal
+			why, _, _ = strings.Cut(why, ";")
+			return fmt.Errorf("%s; make room on %s, or give up its bookmarks: %s", why, move.From, byHand(l.Name(), move.From))
+		default:
 			return errors.New(why)
 		}
 	}
@@ -129,6 +142,14 @@ func (h *Healer) start(ctx context.Context, l *led) error {
 		}
 	}
 	return err
+}
+
+// keepsBookmarks reports whether the move must wait if it would lose a bookmark. A server that is away or has
+// failed cannot show its bookmarks anyway, and the last copy of the present content matters more than they do.
+func (l *led) keepsBookmarks() bool {
+	d := &l.decision
+	return d.Move.Cause != roster.Heal || d.Rank != RankLastCopy &&
+		slices.ContainsFunc(l.view.Peers, func(p replica.PeerView) bool { return p.Server == d.Move.From && troubleOf(&p) == Full })
 }
 
 // candidates surveys the servers, and marks those that this move must not use.

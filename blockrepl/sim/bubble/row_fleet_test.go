@@ -1,15 +1,20 @@
 package bubble
 
 import (
+	"bytes"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
 )
 
@@ -240,5 +245,124 @@ func TestDoorsReceiveNothing(t *testing.T) {
 		f.wantMembers("v", "b c")
 		f.must("/v1/drain", client.DrainRequest{Server: "b"})
 		f.awaitBlocked("v", "no other server")
+	})
+}
+
+// movesOff returns the moves that a drain of the server still waits for.
+func (f *fleet) movesOff(m *machine) []client.CopyMove {
+	r, err := m.process().srv.Healer().Moves(f.ctx, m.name)
+	if err != nil {
+		f.fatalf("moves off %s: %v", m.name, err)
+	}
+	return r.Moves
+}
+
+// Bug: the former member waited for ever for a master to confirm that it had been replaced.
+func TestCopyOfAVolumeThatWasRemovedAfterItsMoveIsSetAside(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		f.settle()
+		c := f.host("c")
+		c.crash(100)
+		f.settle(c)
+		f.must("/v1/volumes/v/remove", client.RemoveRequest{Force: true})
+		f.restart(c)
+		f.until(peerTimeout, func() string {
+			if left := f.movesOff(c); len(left) > 0 || len(c.process().srv.Lifecycle().Removed()) != 1 {
+				return fmt.Sprintf("a drain of c would wait for %+v", left)
+			}
+			return ""
+		})
+	})
+}
+
+// No server knows the volume any more, as after it was deleted for good.
+func TestDrainNamesACopyThatNoMasterReleases(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		f.create("v", on("a b c"))
+		c := f.host("c")
+		for _, m := range f.machines {
+			p := m.process()
+			p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				body, _ := io.ReadAll(r.Body)
+				if r.Body = io.NopCloser(bytes.NewReader(body)); !bytes.Contains(body, []byte(`"rosters"`)) {
+					p.door.ServeHTTP(w, r)
+				}
+			}))
+		}
+		f.must("/v1/drain", client.DrainRequest{Server: "c"})
+		f.until(peerTimeout, func() string {
+			if left := f.movesOff(c); len(left) != 1 || left[0].State != client.MoveBlocked || !strings.HasSuffix(left[0].Next, "volume remove v --copy c") {
+				return fmt.Sprintf("the drain waits for %+v", left)
+			}
+			return ""
+		})
+		f.must("/v1/servers/c/volumes/v/remove", client.RemoveRequest{Copy: true, Force: true})
+		if left := f.movesOff(c); len(left) > 0 {
+			f.errorf("after the advice the drain waits for %+v", left)
+		}
+	})
+}
+
+// imageDisk is a file system for the images alone. A server whose journal has no room drops its bookmarks itself.
+type imageDisk struct {
+	datadir.Files
+	full *atomic.Bool
+}
+
+func (d imageDisk) Free(dir string) (int64, error) {
+	if d.full.Load() && strings.HasSuffix(dir, "images") {
+		return 0, nil
+	}
+	return d.Files.Free(dir)
+}
+
+// Bug: the only server with a bookmark's content was replaced because its disk was full.
+func TestHealingOfAFullServerKeepsTheLastContentOfABookmark(t *testing.T) {
+	inFleet(t, seedOf(), 5, 2, func(f *fleet) {
+		var full atomic.Bool
+		f.change = func(m *machine, o *blockrepl.Options) { o.Volumes, o.Files = nil, imageDisk{o.Files, &full} }
+		f.host("c").crash(100)
+		f.restart(f.host("c"))
+		time.Sleep(3 * peerTimeout)
+		f.create("v", on("a b c"))
+		f.settle()
+		f.must("/v1/volumes/v/bookmark", client.BookmarkRequest{Name: "before"})
+		for _, name := range []string{"a", "b"} {
+			f.must("/v1/drain", client.DrainRequest{Server: name})
+			f.settle(f.host(name))
+		}
+		f.must("/v1/drain", client.DrainRequest{Server: "a", Undo: true})
+		full.Store(true)
+		f.awaitBlocked("v", "bookmark before; make room on c")
+		full.Store(false)
+		f.settle()
+		f.wantMembers("v", "c d e")
+	})
+}
+
+// Bug: the new member rejected a volume whose roster still named a retired server.
+func TestVolumeHealsAfterItsLostServerWasRetired(t *testing.T) {
+	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
+		usual, c := f.change, f.host("c")
+		f.change = func(m *machine, o *blockrepl.Options) { // only a server without a table can be retired
+			usual(m, o)
+			o.Servers = slices.DeleteFunc(o.Servers, func(s blockrepl.ServerAddr) bool { return s.ID == c.id && m != c })
+		}
+		for _, m := range f.machines {
+			m.crash(100)
+			f.restart(m)
+		}
+		a := f.host("a").process().srv
+		if err := a.Join(f.ctx, c.id, "c:1"); err != nil {
+			f.fatalf("join: %v", err)
+		}
+		time.Sleep(5 * peerTimeout)
+		f.create("v", on("a b c"))
+		c.crash(100)
+		if err := a.Retire(f.ctx, c.id); err != nil {
+			f.fatalf("retire: %v", err)
+		}
+		f.settle(c)
 	})
 }
