@@ -60,7 +60,8 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
 	use := d.server.Usage()
 	r.Server.Volumes = len(volumes)
-	r.Server.UpSeconds, r.Server.FreeBytes, r.Server.Links = int64(use.Up.Seconds()), use.DataFree, d.server.Links()
+	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree
+	r.SetLinks(d.server.Links())
 	r.Server.Reason, r.Server.Next = d.fullDisks(volumes)
 	for i, v := range volumes {
 		w := &r.Volumes[i]

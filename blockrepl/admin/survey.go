@@ -92,11 +92,9 @@ func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Sta
 // linked finds another server that has a link to id, where this one has none.
 func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, ok bool) {
 	for _, r := range reports[1:] {
-		for _, l := range r.Server.Links {
-			if l.Up && l.Server == id.String() {
-				by, err := record.ParseServerID(r.Server.Server)
-				return by, err == nil
-			}
+		if r.Reaches(id.String()) {
+			by, err := record.ParseServerID(r.Server.Server)
+			return by, err == nil
 		}
 	}
 	return by, false

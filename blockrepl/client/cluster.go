@@ -29,6 +29,8 @@ type ServerStatus struct {
 	Volumes   int          `json:"volumes"`    // that it takes part in
 	Leads     int          `json:"leads"`      // of which it is the master
 	Links     []LinkStatus `json:"links"`
+	// LinksOmitted counts the healthy links, which Links omits in a cluster of more than seven servers.
+	LinksOmitted int `json:"links_omitted,omitempty"`
 	// Place and Tags come from the server's configuration, and guide the placement of volumes.
 	Place    map[string]string `json:"place,omitempty"`
 	Tags     []string          `json:"tags,omitempty"`
@@ -42,6 +44,9 @@ type LinkStatus struct {
 	UpSeconds int64  `json:"up_seconds"`
 	Reason    string `json:"reason"` // why the link is down or unstable
 }
+
+// Healthy reports whether the link is up and stable.
+func (l LinkStatus) Healthy() bool { return l.Up && l.Reason == "" }
 
 // ClusterVolume is the combined view of a volume from all its servers.
 type ClusterVolume struct {

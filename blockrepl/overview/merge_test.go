@@ -180,3 +180,19 @@ func TestSlowestServerIsTheMastersToSay(t *testing.T) {
 		t.Errorf("of what nobody wrote to: %+v", s)
 	}
 }
+
+func TestLargeClusterReportsOnlyTroubledLinks(t *testing.T) {
+	for n, want := range map[int]int{6: 6, 7: 2, 255: 2} {
+		links := []client.LinkStatus{{Server: "down"}, {Server: "flaps", Up: true, Reason: "it flaps"}}
+		for len(links) < n {
+			links = append(links, client.LinkStatus{Server: fmt.Sprint("s", len(links)), Up: true})
+		}
+		var r Report
+		if r.SetLinks(links); len(r.Server.Links) != want || r.Server.LinksOmitted != n-want {
+			t.Errorf("of %d links %d are listed and %d omitted, want %d listed", n, len(r.Server.Links), r.Server.LinksOmitted, want)
+		}
+		if r.Reaches("down") || !r.Reaches("flaps") || !r.Reaches("s2") {
+			t.Errorf("%d links: wrong servers are reached", n)
+		}
+	}
+}

@@ -24,7 +24,7 @@ func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus
 		}
 		for _, l := range s.Links {
 			pair := [2]string{min(s.Server, l.Server), max(s.Server, l.Server)}
-			if l.Up && l.Reason == "" || !answers[l.Server] || reported[pair] { // an absent server has its own entry
+			if l.Healthy() || !answers[l.Server] || reported[pair] { // an absent server has its own entry
 				continue
 			}
 			reported[pair] = true
@@ -32,6 +32,26 @@ func Servers(reports []Report, away []client.ServerStatus) []client.ServerStatus
 		}
 	}
 	return list
+}
+
+// linksListed is the number of links up to which a report lists the healthy ones too.
+const linksListed = 6
+
+// SetLinks stores the server's links. A large cluster reports only the troubled ones, or its status would grow
+// with the square of its size.
+func (r *Report) SetLinks(links []client.LinkStatus) {
+	if r.Server.Links = links; len(links) > linksListed {
+		r.Server.Links = slices.DeleteFunc(slices.Clone(links), client.LinkStatus.Healthy)
+		r.Server.LinksOmitted = len(links) - len(r.Server.Links)
+	}
+}
+
+// Reaches reports whether the server has a link to another one.
+func (r *Report) Reaches(server string) bool {
+	if i := slices.IndexFunc(r.Server.Links, func(l client.LinkStatus) bool { return l.Server == server }); i >= 0 {
+		return r.Server.Links[i].Up
+	}
+	return r.Server.LinksOmitted > 0
 }
 
 // link adds a missing or unstable link to the server's reason.

@@ -97,6 +97,7 @@ type serverPage struct {
 	Status      *client.ServerStatus
 	Clients     int
 	SizeBytes   int64 // of its copies
+	Links       int
 	LinksUp     int
 	BadLinks    []client.LinkStatus
 	Removed     []client.KeptVolume
@@ -127,9 +128,10 @@ func (p *pages) showServer(r *http.Request, now *view, id string) *frame {
 		return e.Server != id && e.Args["member"] != id && e.Args["master"] != id
 	}))
 	page := &serverPage{listing: l, Status: s}
-	page.BadLinks = slices.DeleteFunc(slices.Clone(s.Links), func(l client.LinkStatus) bool { return l.Up && l.Reason == "" })
+	page.BadLinks = slices.DeleteFunc(slices.Clone(s.Links), client.LinkStatus.Healthy)
 	slices.SortFunc(page.BadLinks, func(a, b client.LinkStatus) int { return client.ByNumber(a.Server, b.Server) })
-	page.LinksUp = len(s.Links) - len(page.BadLinks)
+	page.Links = len(s.Links) + s.LinksOmitted
+	page.LinksUp = page.Links - len(page.BadLinks)
 	for i := range now.status.ClusterVolumes {
 		v := &now.status.ClusterVolumes[i]
 		for _, served := range v.Served {
