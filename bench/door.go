@@ -24,12 +24,18 @@ func (b *bench) door() {
 		for round := range b.rounds {
 			var s [2]Sample
 			for _, i := range []int{round % 2, 1 - round%2} {
+				of := &Sample{Job: fmt.Sprintf("%s-%s-%d", load.rw, load.bs, load.depth), Peer: [2]string{"direct", "door"}[i]}
+				wait := parallel(2, func(k int) { b.profileServer(c[3*k], of) })
 				b.runFio(load, &peer{uri: uris[i]}, &s[i])
+				check(wait())
 				c[:3].settle()
 			}
 			ratios, added = append(ratios, iops(&s[1])/iops(&s[0])), append(added, p50(&s[1])-p50(&s[0]))
 		}
-		b.res.special(fmt.Sprintf("%s %s, depth %d, through a door, against direct", load.rw, load.bs, load.depth), newStat(ratios).median, "×",
-			fmt.Sprintf("rate; median of %d pairs; the median latency changes by %+.0f µs", b.rounds, newStat(added).median))
+		name := fmt.Sprintf("%s %s, depth %d, through a door", load.rw, load.bs, load.depth)
+		b.res.special(name+", against direct", newStat(ratios).median, "×", fmt.Sprintf("rate; median of %d pairs", b.rounds))
+		if load.depth == 1 {
+			b.res.special(name+", added latency", newStat(added).median, "µs", "between the medians")
+		}
 	}
 }

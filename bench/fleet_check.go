@@ -5,21 +5,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// The checks of the fleet run. Rosters and moves are sampled every fleetLook; the simulators check every step.
+// The checks of the fleet run. Rosters and moves are sampled every fleetLook; the simulators check every step. A
+// broken promise is recorded, and the run goes on.
 
 const (
-	fleetLook       = 3 * time.Second
-	fleetWriters    = 20 // volumes that are written throughout
-	fleetWriteEvery = 500 * time.Millisecond
+	fleetLook       = 2 * time.Second
+	fleetWriteEvery = time.Second
 	fleetBlockSize  = 4096
+	problemsMax     = 20
 )
 
 func fleetVolume(i int) string { return fmt.Sprint("vol", i) }
@@ -28,44 +32,101 @@ func fleetBlock(volume, n int) []byte {
 	return bytes.Repeat(fmt.Appendf(nil, "%8d%8d", volume, n), fleetBlockSize/16)
 }
 
-// open opens a volume at one server. With own it reads that server's own copy.
-func (f *fleet) open(volume, server int, own bool) *client.Disk {
-	ctx, cancel := context.WithTimeout(f.b.ctx, waitMax)
-	defer cancel()
-	o := client.Opener{Client: "bench", Stale: own, Silence: waitMax} // only the door fails over
-	return must(o.Open(ctx, fleetVolume(volume), client.Addr(fleetAddr(server, 10809)))).WithContext(f.b.ctx)
+func (f *fleet) problem(err error) {
+	if err != nil && len(f.b.res.Problems) < problemsMax {
+		f.b.res.Problems = append(f.b.res.Problems, "fleet: "+err.Error())
+		fmt.Fprintln(os.Stderr, "    FAILED:", err)
+	}
 }
 
-// settle waits until every volume is healthy on three servers that are not gone.
+// fleetClient is a plain NBD connection, which never reconnects.
+type fleetClient struct {
+	*nbdtest.Client
+	volume int
+}
+
+func (f *fleet) open(volume, server int, options string) fleetClient {
+	conn := must(net.DialTimeout("tcp", fleetAddr(server, 10809), waitMax))
+	check(conn.SetDeadline(time.Now().Add(waitMax)))
+	c := must(nbdtest.NewClient(conn, nbdtest.FixedNewstyle))
+	check(c.Go(fleetVolume(volume) + "?" + options))
+	return fleetClient{c, volume}
+}
+
+func (c fleetClient) do(r nbdtest.Request, block int) []byte {
+	r.Off = uint64(block) * fleetBlockSize
+	check(c.Conn.SetDeadline(time.Now().Add(waitMax)))
+	reply, err := c.Do(r)
+	if err != nil || reply.Errno != 0 {
+		check(fmt.Errorf("block %d of %s: errno %d, %v", block, fleetVolume(c.volume), reply.Errno, err))
+	}
+	return reply.Data
+}
+
+func (c fleetClient) write(block int) {
+	r := writeBlock
+	r.Data = fleetBlock(c.volume, block)
+	c.do(r, block)
+}
+
+func (c fleetClient) verify(block int) {
+	if !bytes.Equal(c.do(readBlock, block), fleetBlock(c.volume, block)) {
+		check(fmt.Errorf("%s at %s has lost block %d", fleetVolume(c.volume), c.Conn.RemoteAddr(), block))
+	}
+}
+
+// seed writes the first block of a volume.
+func (f *fleet) seed(volume, server int) {
+	f.insist("first write", func() {
+		c := f.open(volume, server, "client=bench")
+		defer c.Conn.Close()
+		c.write(0)
+	})
+}
+
+// settle waits until every volume is healthy on three servers that are not gone, and those that were drained hold
+// nothing.
 func (f *fleet) settle() client.ClusterStatus {
 	for began, looks := time.Now(), 1; ; looks++ {
-		st, _ := f.look()
-		left, example := f.volumes-len(st.ClusterVolumes), ""
+		st := f.look()
+		left, example := max(0, f.volumes-len(st.ClusterVolumes)), "some are not listed"
 		for _, v := range st.ClusterVolumes {
 			if v.State != client.StateHealthy || len(v.Roster) != 3 || slices.ContainsFunc(v.InSync, func(id string) bool { return f.gone[id] }) {
 				left, example = left+1, fmt.Sprintf("%s is %s on %v: %s", v.Name, v.State, v.InSync, v.Reason)
 			}
 		}
-		troubled := slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return s.Reason != "" && !f.killed[s.Server] })
+		for _, s := range st.Servers {
+			if !f.killed[s.Server] && (s.Reason != "" || f.gone[s.Server] && s.Volumes > 0) {
+				left, example = left+1, fmt.Sprintf("%s has %d volumes: %.200s", s.Server, s.Volumes, s.Reason)
+			}
+		}
 		switch {
-		case left == 0 && st.Servers != nil && !troubled:
+		case left == 0 && st.Servers != nil:
 			return st
 		case time.Since(began) > fleetWait:
-			check(fmt.Errorf("%d volumes have not settled after %v: %s", left, fleetWait, example))
-		case looks%10 == 0:
-			fmt.Fprintf(os.Stderr, "    %d volumes left; %s\n", left, example)
+			check(fmt.Errorf("%d volumes and servers have not settled after %v: %s", left, fleetWait, example))
+		case looks%8 == 0:
+			fmt.Fprintf(os.Stderr, "    %d left; %s\n", left, example)
 		}
 		time.Sleep(fleetLook)
 	}
 }
 
-// look fetches the cluster's status, checks it, and counts the moves under way.
-func (f *fleet) look() (st client.ClusterStatus, moves int) {
+// look fetches the cluster's status and checks it.
+func (f *fleet) look() client.ClusterStatus {
 	check(f.b.ctx.Err())
+	for _, s := range f.servers {
+		select {
+		case <-s.proc.done:
+			if !f.killed[s.id] {
+				check(fmt.Errorf("%s has exited: %s", s.id, lastLines(readFile(s.proc.log))))
+			}
+		default:
+		}
+	}
 	ctx, cancel := context.WithTimeout(f.b.ctx, waitMax)
 	defer cancel()
-	st, _ = f.servers[0].api.ClusterStatus(ctx, "") // empty while the door starts
-	incoming := map[string]int{}
+	st, _ := f.servers[0].api.ClusterStatus(ctx, "") // empty while the door starts
 	for _, v := range st.ClusterVolumes {
 		voters, alive := 0, 0
 		for _, m := range v.Roster {
@@ -76,46 +137,82 @@ func (f *fleet) look() (st client.ClusterStatus, moves int) {
 			}
 		}
 		if voters > 0 && (2*alive <= voters || len(v.Roster) < 3) {
-			check(fmt.Errorf("%s has lost its majority or a member: %+v", v.Name, v.Roster))
-		}
-		if m := v.Move; m != nil && m.State == client.MoveRunning {
-			moves++
-			if incoming[m.To]++; incoming[m.To] > fleetMovesEach || moves > fleetMoves {
-				check(fmt.Errorf("%d moves are under way, %d of them to %s", moves, incoming[m.To], m.To))
-			}
+			f.problem(fmt.Errorf("%s has lost its majority or a member: %+v", v.Name, v.Roster))
 		}
 	}
-	f.peak = max(f.peak, moves)
-	return st, moves
+	f.checkMoves(ctx, &st)
+	return st
 }
+
+// checkMoves checks the limits of moves. A survey is no snapshot, so only the moves that a second one confirms
+// were certainly under way together.
+func (f *fleet) checkMoves(ctx context.Context, st *client.ClusterStatus) {
+	if !slices.ContainsFunc(st.ClusterVolumes, moving) {
+		return
+	}
+	again, _ := f.servers[0].api.CopyMoves(ctx, "")
+	moves, incoming := 0, map[string]int{}
+	for _, m := range again.Moves {
+		if v := st.ClusterVolume(m.Volume); v == nil || !moving(*v) || m.State != client.MoveRunning || m.To != v.Move.To {
+			continue
+		}
+		moves++
+		if incoming[m.To]++; incoming[m.To] > fleetMovesEach {
+			f.problem(fmt.Errorf("%d moves to %s are under way", incoming[m.To], m.To))
+		}
+	}
+	if f.peak = max(f.peak, moves); moves > fleetMoves {
+		f.problem(fmt.Errorf("%d moves are under way", moves))
+	}
+}
+
+func moving(v client.ClusterVolume) bool { return v.Move != nil && v.Move.State == client.MoveRunning }
 
 // wantNoHealing checks that the loss of a zone starts no move.
 func (f *fleet) wantNoHealing() {
-	for end := time.Now().Add(2 * fleetHealAfter); time.Now().Before(end); time.Sleep(fleetLook) {
-		if _, moves := f.look(); moves > 0 {
-			check(fmt.Errorf("%d volumes heal by themselves after the loss of a zone", moves))
+	time.Sleep(fleetHealAfter + 2*fleetLook)
+	held := 0
+	for _, v := range f.look().ClusterVolumes {
+		if moving(v) {
+			f.problem(fmt.Errorf("%s heals by itself after the loss of a zone", v.Name))
+		} else if v.Move != nil && v.Move.State == client.MoveBlocked {
+			held++
 		}
 	}
+	f.figure("volumes that wait after the loss of a zone", float64(held), "")
 }
 
-// startWriters appends blocks to some volumes through the door. finish stops them, and returns the last
-// acknowledged block of each volume.
-func (f *fleet) startWriters() (finish func() []int) {
-	last, errs, longest := make([]int, f.volumes), make([]error, fleetWriters), make([]time.Duration, fleetWriters)
+// startWriters starts a client at the door for one volume of each doomed server, preferably one that it leads.
+// Each appends blocks and reads earlier ones back. finish stops them, and returns the last acknowledged block of
+// every volume.
+func (f *fleet) startWriters(doomed cluster) (finish func() []int) {
+	var volumes []int
+	st := f.settle()
+	for _, s := range doomed {
+		best := -1
+		for i := range f.volumes {
+			if v := st.ClusterVolume(fleetVolume(i)); !slices.Contains(volumes, i) && slices.Contains(v.InSync, s.id) && (best < 0 || v.Master == s.id) {
+				best = i
+			}
+		}
+		volumes = append(volumes, best)
+	}
+	last, errs, longest := make([]int, f.volumes), make([]error, len(volumes)), make([]time.Duration, len(volumes))
 	ctx, stop := context.WithCancel(f.b.ctx)
 	var all sync.WaitGroup
-	for i := range fleetWriters {
+	for k, i := range volumes {
+		c := f.open(i, 0, "client=bench")
+		c.write(1)
+		last[i] = 1
 		all.Go(func() {
-			errs[i] = catch(func() {
-				d := f.open(i, 0, false)
-				defer d.Close()
-				for n := 1; ctx.Err() == nil && n < fleetVolumeSize/fleetBlockSize; n++ {
-					soon, cancel := context.WithTimeout(f.b.ctx, waitMax)
+			defer c.Conn.Close()
+			errs[k] = catch(func() {
+				for n := 2; ctx.Err() == nil && n < fleetVolumeSize/fleetBlockSize; n++ {
 					began := time.Now()
-					_, err := d.WithContext(soon).WriteAt(fleetBlock(i, n), int64(n)*fleetBlockSize)
-					cancel()
-					check(err)
-					last[i], longest[i] = n, max(longest[i], time.Since(began))
+					c.write(n)
+					last[i] = n
+					c.verify(rand.IntN(n + 1))
+					longest[k] = max(longest[k], time.Since(began))
 					time.Sleep(fleetWriteEvery)
 				}
 			})
@@ -124,8 +221,8 @@ func (f *fleet) startWriters() (finish func() []int) {
 	return sync.OnceValue(func() []int {
 		stop()
 		all.Wait()
-		check(errors.Join(errs...))
-		f.figure("longest write", slices.Max(longest).Seconds(), "s")
+		f.problem(errors.Join(errs...))
+		f.figure(fmt.Sprintf("longest pause of %d clients at the door", len(volumes)), slices.Max(longest).Seconds(), "s")
 		return last
 	})
 }
@@ -133,17 +230,21 @@ func (f *fleet) startWriters() (finish func() []int) {
 // verifyCopies reads every acknowledged block from every copy.
 func (f *fleet) verifyCopies(last []int) {
 	time.Sleep(fleetLook) // a copy applies a write shortly after its acknowledgement
-	st, blocks, got := f.settle(), 0, make([]byte, fleetBlockSize)
-	for i := range f.volumes {
-		for _, id := range st.ClusterVolume(fleetVolume(i)).InSync {
-			d := f.open(i, slices.IndexFunc(f.servers, func(s *server) bool { return s.id == id }), true)
-			for n := range last[i] + 1 {
-				must(d.ReadAt(got, int64(n)*fleetBlockSize))
-				if blocks++; !bytes.Equal(got, fleetBlock(i, n)) {
-					check(fmt.Errorf("%s on %s has lost block %d", fleetVolume(i), id, n))
+	st, blocks, errs := f.settle(), 0, make([]error, f.volumes)
+	f.each(f.volumes, func(i int) {
+		errs[i] = catch(func() {
+			for _, id := range st.ClusterVolume(fleetVolume(i)).InSync {
+				c := f.open(i, f.index(id), "stale=ok") // answers from that server's own copy
+				defer c.Conn.Close()
+				for n := range last[i] + 1 {
+					c.verify(n)
 				}
 			}
-			check(d.Close())
+		})
+	})
+	for i, err := range errs {
+		if f.problem(err); err == nil {
+			blocks += (last[i] + 1) * len(st.ClusterVolume(fleetVolume(i)).InSync)
 		}
 	}
 	f.figure("blocks verified in the copies", float64(blocks), "")

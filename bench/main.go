@@ -109,7 +109,9 @@ func (b *bench) run() {
 	err := catch(func() { b.withPlace(b.measureAll) })
 	if len(b.res.Samples)+len(b.res.Specials) > 0 { // partial results are worth keeping
 		b.res.write(filepath.Join(b.out, "results.json"))
-		b.res.report(b.out)
+		if b.fleet == 0 { // it has printed its figures, and meets none of the report's targets
+			b.res.report(b.out)
+		}
 	}
 	check(err)
 }
