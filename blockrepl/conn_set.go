@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"golang.org/x/sync/semaphore"
 )
@@ -138,9 +139,10 @@ func (cs *clients) abortAll(reason string) {
 // runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
 // journal fsync blocks the loop.
 func (v *Volume) runSweep() {
-	t := time.NewTicker(sweepEvery)
+	t := time.NewTimer(sweepEvery)
 	defer t.Stop()
 	for {
+		t.Reset(clock.UntilBeat(v.s.opt.Clock().Sub(v.s.began), sweepEvery))
 		select {
 		case <-v.sweepEnd:
 			return

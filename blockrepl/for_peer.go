@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/apply"
@@ -44,6 +45,29 @@ func (s *Server) newLinks() *peer.Links {
 type peerAdapter struct{ v *Volume }
 
 func (l peerAdapter) Tag() uint64 { return l.v.tag }
+
+// circle is the servers that a volume greets unasked.
+type circle struct {
+	ids []record.ServerID
+	all bool
+}
+
+// Concerns implements peer.Volume. A table's volume goes by its name, so any server may have a namesake.
+func (l peerAdapter) Concerns(id record.ServerID) bool {
+	c := l.v.circle.Load()
+	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.table
+}
+
+// publishCircle reports whether the circle has changed.
+func (v *Volume) publishCircle() bool {
+	var scratch [2 * replica.MembersMax]record.ServerID
+	ids, all := v.rep.Circle(scratch[:0])
+	if c := v.circle.Load(); c != nil && c.all == all && slices.Equal(c.ids, ids) {
+		return false
+	}
+	v.circle.Store(&circle{append([]record.ServerID(nil), ids...), all})
+	return true
+}
 
 func (l peerAdapter) Post(ev replica.Event) { l.v.in.post(ev) }
 

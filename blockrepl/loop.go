@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
@@ -68,7 +69,7 @@ func (v *Volume) round() {
 		v.step(now, replica.Read{ID: id})
 	}
 	if now >= v.nextTick {
-		v.nextTick = now.Add(v.s.opt.PeerTimeout / 8)
+		v.nextTick = now.Add(v.tickAfter(now))
 		v.step(now, replica.Tick{})
 	}
 	for _, f := range t.calls {
@@ -76,6 +77,16 @@ func (v *Volume) round() {
 	}
 	v.retry()
 	v.finish()
+}
+
+// tickAfter returns the time until the next Tick. The volumes of a server tick together, so that it wakes once
+// for all of them and their heartbeats share a write.
+func (v *Volume) tickAfter(now replica.Time) time.Duration {
+	every := v.s.opt.PeerTimeout / 8
+	if len(v.s.all()) == 1 {
+		return every
+	}
+	return clock.AtLeast(now.Sub(v.s.began), every)
 }
 
 // admit appends to dst the operations whose connections are still open. It checks each socket once per round:
@@ -135,6 +146,9 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 // finish publishes the new state, then executes the effects.
 func (v *Volume) finish() {
 	v.publish()
+	if v.publishCircle() {
+		v.s.links.Reconsider(peerAdapter{v})
+	}
 	if v.eff.Wake != 0 {
 		v.nextTick = min(v.nextTick, v.eff.Wake)
 	}

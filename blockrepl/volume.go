@@ -153,6 +153,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.repairer = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
 	v.answer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
 	v.publish()
+	v.publishCircle()
 }
 
 // start starts the goroutines.

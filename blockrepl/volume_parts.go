@@ -65,6 +65,7 @@ type published struct {
 	vow      atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
 	uuid     atomic.Pointer[record.VolumeID]
 	history  atomic.Pointer[[]wire.EpochStart]
+	circle   atomic.Pointer[circle]
 	back     atomic.Pointer[writers.Back] // the pending rollback, or nil
 	// mixed is incremented whenever the image stops being the state after a prefix of the log. Reads in
 	// flight are then repeated.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/clock"
@@ -71,7 +72,7 @@ func (ls *Links) announce(p *server) {
 func (ls *Links) keepLinked(p *server) {
 	wait := backoffMin
 	for p.gone.Err() == nil {
-		began := ls.cfg.Clock()
+		began, most := ls.cfg.Clock(), backoffMax
 		if l := p.link.Load(); l != nil { // it announced itself
 			select {
 			case <-l.done:
@@ -80,6 +81,9 @@ func (ls *Links) keepLinked(p *server) {
 			}
 		} else if err := ls.dial(p); err != nil {
 			p.troubled(ls, err)
+			if errors.Is(err, syscall.ECONNREFUSED) { // it announces itself when it starts
+				most *= time.Duration(1 + len(ls.others())/backoffServers)
+			}
 		}
 		if ls.cfg.Clock().Sub(began) > backoffCalm {
 			wait = backoffMin
@@ -89,7 +93,7 @@ func (ls *Links) keepLinked(p *server) {
 		if !clock.Sleep(ls.ctx, wait/2+jitter) {
 			return
 		}
-		wait = min(2*wait, backoffMax)
+		wait = min(2*wait, most)
 	}
 }
 

@@ -27,7 +27,9 @@ func (ls *Links) probeExit(p *server) {
 		return
 	}
 	for _, v := range ls.cfg.Volumes() {
-		v.Post(replica.Ended{Peer: p.id})
+		if v.Concerns(p.id) {
+			v.Post(replica.Ended{Peer: p.id})
+		}
 	}
 }
 

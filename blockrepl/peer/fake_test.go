@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,7 +28,7 @@ type side struct {
 	*Links
 	t       *testing.T
 	log     logBuffer
-	volumes []*fakeVolume // vol0, vol1; never changed
+	volumes []*fakeVolume // vol0, vol1
 }
 
 // newSide makes the links of a server a, b or c. The first byte of its incarnation is that of its id.
@@ -106,6 +107,7 @@ func (deafNet) Dial(context.Context, string) (net.Conn, error) { return nil, err
 // fakeVolume is a Volume that records its events and messages.
 type fakeVolume struct {
 	tag   uint64
+	aloof atomic.Bool // no server concerns it
 	frame func(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (*wire.Append, error)
 
 	mu       sync.Mutex
@@ -115,6 +117,7 @@ type fakeVolume struct {
 }
 
 func (v *fakeVolume) Tag() uint64                           { return v.tag }
+func (v *fakeVolume) Concerns(record.ServerID) bool         { return !v.aloof.Load() }
 func (v *fakeVolume) Leaving() *wire.Leaving                { return &wire.Leaving{Reason: "bye", Restart: true} }
 func (v *fakeVolume) CatchUpDelay(record.Seq) time.Duration { return 0 }
 

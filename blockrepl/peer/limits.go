@@ -31,6 +31,9 @@ const (
 	// to half.
 	backoffMin = 50 * time.Millisecond
 	backoffMax = 500 * time.Millisecond
+	// backoffServers is the number of peers for which the backoff from a stopped server grows by backoffMax.
+	// Otherwise the dials of a large cluster would cost more than all its heartbeats.
+	backoffServers = 16
 	// seekAfter is how long a server with a new address waits to be dialled before it dials the peer itself.
 	// Jitter shortens it by up to half.
 	seekAfter = 4 * time.Second
@@ -57,6 +60,9 @@ const (
 	// lackedMax bounds the log lines, one per volume, about volumes that a peer expects here but this server
 	// lacks. The peer still gets a reply for each.
 	lackedMax = 64
+	// greetedMax bounds the volumes that a link remembers as greeted by the peer. Beyond it every new volume
+	// greets that peer.
+	greetedMax = 4096
 
 	// catchUpBusy is a volume's base catch-up rate while clients write, in bytes per second. Twice the
 	// clients' rate is added; catchUpMore bounds the burst of that addition.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,8 +21,8 @@ import (
 
 // Link is one connection to another server, for all volumes.
 //
-// Comes from: the network. Does: reads and checks frames, and posts LinkUp and LinkDown to the volumes. Goes
-// to: Volume.Receive. For sending, see outbox.go.
+// Comes from: the network. Does: reads and checks frames. Goes to: Volume.Receive. For LinkUp and LinkDown see
+// users.go, for sending outbox.go.
 //
 // A link has three goroutines: the reader (run, in the goroutine that opened it), the writer and the
 // watchdog. Closing the link stops all three. run waits for the other two and then posts LinkDown, the
@@ -40,9 +41,9 @@ type Link struct {
 	lastCheck atomic.Int64  // replica.Time of watch's last check
 	done      chan struct{} // closed when the link has fully shut down
 	written   chan struct{} // closed when the writer has ended
-	announced bool          // the volumes use the link; guarded by links.notifyMu
 
-	out outbox
+	users users
+	out   outbox
 
 	closing sync.Once
 	reason  string // set once, before the connection is closed
@@ -98,7 +99,7 @@ func (l *Link) Close(reason string) {
 
 // leave sends each volume's Leaving message and waits briefly for them to be written.
 func (l *Link) leave() {
-	for _, v := range l.links.cfg.Volumes() {
+	for _, v := range l.users.list() {
 		l.Send(v.Tag(), v.Leaving())
 	}
 	l.out.close()
@@ -116,16 +117,7 @@ func (l *Link) run() {
 	var others sync.WaitGroup
 	quit := make(chan struct{})
 	l.links.notifyMu.Lock()
-	volumes := l.links.cfg.Volumes()
-	for _, v := range volumes {
-		d := l.server.holdBack(v, len(volumes) == 1, l.links.cfg.Clock())
-		if d > 0 {
-			others.Go(func() { l.upLater(v, d, quit) })
-			continue
-		}
-		v.Post(l.upEvent())
-	}
-	l.announced = true
+	l.openUsers()
 	l.links.notifyMu.Unlock()
 	others.Go(func() {
 		defer close(l.written)
@@ -136,35 +128,10 @@ func (l *Link) run() {
 	close(quit)
 	others.Wait()
 	l.down()
-	l.links.notifyMu.Lock()
-	l.announced = false
-	for _, v := range l.links.cfg.Volumes() {
-		v.Post(replica.LinkDown{Peer: l.server.id, Session: l.session, Reason: l.reason})
-	}
-	l.links.notifyMu.Unlock()
+	l.closeUsers()
 	l.server.link.CompareAndSwap(l, nil)
 	close(l.done)
 	l.links.wg.Go(func() { l.links.probeExit(l.server) })
-}
-
-// upEvent returns the event that announces the link to a volume.
-func (l *Link) upEvent() replica.LinkUp {
-	return replica.LinkUp{Peer: l.server.id, Session: l.session, Incarnation: l.inc}
-}
-
-// upLater delays LinkUp for a volume that has closed several links. The peer's messages to the volume are
-// dropped meanwhile, so upLater then asks the peer to start over.
-func (l *Link) upLater(v Volume, d time.Duration, quit chan struct{}) {
-	v.Warn("volume closed the link again and again; it waits before it uses the new one", "peer", l.server.id.String(), "wait", d)
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-quit:
-		return
-	case <-t.C:
-	}
-	v.Post(l.upEvent())
-	l.Send(v.Tag(), &wire.Query{})
 }
 
 // Read reads from the connection for wire.Reader and records when data last arrived.
@@ -210,9 +177,14 @@ func (l *Link) dispatch(f wire.Frame) {
 		l.links.cfg.Relay(l, f.Message)
 		return
 	}
+	g, greets := f.Message.(*wire.Greeting)
+	if greets {
+		l.users.noteGreeting(f.Tag)
+	}
 	if v := l.links.cfg.Volume(f.Tag); v != nil {
+		l.admit(v)
 		v.Receive(l, f.Message)
-	} else if g, ok := f.Message.(*wire.Greeting); ok {
+	} else if greets {
 		l.lacks(f.Tag, g)
 	} // else a keep-alive, or about a volume that this server does not have
 }
@@ -271,9 +243,10 @@ func (l *Link) deny(tag uint64, m *wire.Leaving) bool {
 // watch closes a silent link, and sends heartbeats on an idle one so that the peer does not consider it dead.
 func (l *Link) watch(quit chan struct{}) {
 	timeout := l.links.cfg.Timeout
-	t := time.NewTicker(timeout)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	for {
+		t.Reset(clock.UntilBeat(l.links.cfg.Clock().Sub(l.links.began), timeout))
 		select {
 		case <-quit:
 			return

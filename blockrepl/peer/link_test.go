@@ -233,7 +233,10 @@ func TestReplacementVolumeLearnsOfLinks(t *testing.T) {
 		a, b, _ := pair(t, n)
 		b.volumes[0].received()
 		again := &fakeVolume{tag: a.volumes[0].tag}
-		a.Exchange(func() Volume { return again })
+		a.Exchange(func() Volume {
+			a.volumes[0] = again // the link is idle
+			return again
+		})
 		if events, _ := again.received(); len(events) != 1 || events[0].(replica.LinkUp).Peer != mustID("b") {
 			t.Errorf("it heard %+v, want one LinkUp", events)
 		}

@@ -7,6 +7,7 @@
 //	tunnel.go            further connections to a peer, for the clients of a door
 //	server.go            peer state that outlasts a link
 //	link.go              a running link: its reader and its watchdog
+//	users.go             which volumes use a link
 //	outbox.go, writer.go the send queue and its writer
 //	trouble.go           log and status for links that fail or flap
 package peer
@@ -90,6 +91,7 @@ type Net interface {
 // accepted or was. All end with Stop.
 type Links struct {
 	cfg        Config
+	began      replica.Time
 	nonce      wire.Nonce
 	servers    atomic.Pointer[map[record.ServerID]*server] // the peers; replaced as a whole under configMu
 	sessions   atomic.Uint64
@@ -99,8 +101,7 @@ type Links struct {
 	seeking    bool                         // see Seek; guarded by configMu
 	handshakes handshakes
 	expired    loglimit.Lines // limits warnings about expired certificates, which anyone can present
-	// notifyMu is held while LinkUp and LinkDown are posted, so that a volume that replaces another receives
-	// each exactly once. It is never held while waiting for a link.
+	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
 	notifyMu sync.Mutex
 	ctx      context.Context // ends with Stop
 	cancel   context.CancelFunc
@@ -109,7 +110,7 @@ type Links struct {
 
 // New returns Links that stay idle until Start.
 func New(cfg Config) *Links {
-	ls := &Links{cfg: cfg, expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
+	ls := &Links{cfg: cfg, began: cfg.Clock(), expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
 	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
@@ -276,6 +277,9 @@ func (ls *Links) Forget(v Volume) {
 	ls.Unstream(v)
 	for _, p := range ls.others() {
 		p.forget(v)
+		if l := p.link.Load(); l != nil {
+			l.users.forget(v)
+		}
 	}
 }
 
@@ -295,8 +299,17 @@ func (ls *Links) Close(v Volume, to record.ServerID, session uint64, reason stri
 	}
 }
 
-// Exchange calls f with link events blocked. f may replace a volume, and returns the new one or nil. The new
-// volume then receives LinkUp for each established link, and the peers are asked to resend their state.
+// Reconsider posts LinkUp for the links that have come to concern v. It never blocks.
+func (ls *Links) Reconsider(v Volume) {
+	for _, l := range ls.Up() {
+		if v.Concerns(l.Peer()) {
+			l.admit(v)
+		}
+	}
+}
+
+// Exchange calls f while no link starts. f may replace a volume, and returns the new one or nil. The new volume
+// then receives LinkUp for the links that concern it, and those peers are asked to resend their state.
 func (ls *Links) Exchange(f func() Volume) {
 	ls.notifyMu.Lock()
 	defer ls.notifyMu.Unlock()
@@ -305,10 +318,7 @@ func (ls *Links) Exchange(f func() Volume) {
 		return
 	}
 	for _, l := range ls.Up() {
-		if l.announced {
-			v.Post(l.upEvent())
-			l.Send(v.Tag(), &wire.Query{})
-		}
+		l.admitAdded(v)
 	}
 }
 

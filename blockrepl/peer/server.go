@@ -89,13 +89,12 @@ func (p *server) forget(v Volume) {
 	delete(p.closings, v)
 }
 
-// holdBack returns how long v must wait before it uses a new link. The only volume (alone) disturbs no other
-// and never waits.
-func (p *server) holdBack(v Volume, alone bool, now replica.Time) time.Duration {
+// holdBack returns how long v must wait before it uses a new link.
+func (p *server) holdBack(v Volume, now replica.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.closings[v]
-	if c.times <= 1 || alone || now.Sub(c.at) > closingsForgotten {
+	if c.times <= 1 || now.Sub(c.at) > closingsForgotten {
 		return 0
 	}
 	return min(holdBackMin<<min(c.times-2, 16), holdBackMax)

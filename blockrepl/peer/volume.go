@@ -14,6 +14,9 @@ import (
 type Volume interface {
 	// Tag marks the volume's frames.
 	Tag() uint64
+	// Concerns reports whether the volume needs its link to a server even if that server does not ask for it.
+	// It never blocks. Call Links.Reconsider when it becomes true.
+	Concerns(record.ServerID) bool
 	// Post queues an event, such as LinkUp or LinkDown, for the volume's loop. It never blocks.
 	Post(replica.Event)
 	// Receive handles a message from l. Nothing more is read from l until it returns.

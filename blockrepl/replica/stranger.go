@@ -102,3 +102,12 @@ func (r *Replica) unfit(id record.ServerID) health.Reason {
 	}
 	return health.Reason{}
 }
+
+// Circle appends the servers whose links this replica needs. It needs all links if it has been forced to lead,
+// because a master that it no longer counts as a member must not add it again (see unfit).
+func (r *Replica) Circle(dst []record.ServerID) (ids []record.ServerID, all bool) {
+	for _, p := range r.peers {
+		dst = append(dst, p.id)
+	}
+	return dst, len(r.hard.State.Forks) > 0
+}
