@@ -63,8 +63,9 @@ type conn struct {
 	handshake
 	session // settled by negotiation
 	disk    Disk
-	now     NowReader // the disk, if it can
-	grower  Grower    // the disk, if it can
+	now     NowReader   // the disk, if it can
+	starter ReadStarter // the disk, if it can
+	grower  Grower      // the disk, if it can
 
 	quota quota
 	batch batch // of the reader

@@ -76,6 +76,15 @@ type NowReader interface {
 	ReadNow(p []byte, off int64) (done bool, err error)
 }
 
+// ReadStarter is an optional interface of Disk for reads that wait for another host. It saves a goroutine for
+// each.
+type ReadStarter interface {
+	// Distant reports whether the next read should use StartRead.
+	Distant() bool
+	// StartRead begins to fill p, and does not wait for that. It calls done like Submit calls Write.Done.
+	StartRead(p []byte, off int64, done func(error))
+}
+
 // Grower is an optional interface of Disk for an export that grows while in use.
 type Grower interface {
 	// SizeNow returns the export's current size. It is called for a request beyond the size known to the

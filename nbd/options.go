@@ -169,6 +169,7 @@ func (c *conn) open(name string) error {
 		return err
 	}
 	c.now, _ = c.disk.(NowReader)
+	c.starter, _ = c.disk.(ReadStarter)
 	c.grower, _ = c.disk.(Grower)
 	if c.metaExport == name {
 		c.contexts = c.metaSet
@@ -185,7 +186,7 @@ func (c *conn) unopen() {
 	if err := c.disk.Close(); err != nil {
 		c.log.Warn("close export", "export", c.info.Name, "err", err)
 	}
-	c.disk, c.now, c.grower = nil, nil, nil
+	c.disk, c.now, c.starter, c.grower = nil, nil, nil, nil
 }
 
 func (c *conn) settle(info *Info, name string) error {

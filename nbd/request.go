@@ -173,6 +173,7 @@ type request struct {
 	conn *conn
 	cost int64 // bytes of quota that it holds
 	w    Write
+	buf  *buffer // of a read that was started
 }
 
 var requests = sync.Pool{}
@@ -189,6 +190,6 @@ func newRequest(c *conn, h *header, cost int64) *request {
 
 // free returns the request to the pool; its last user calls it.
 func (r *request) free() {
-	r.conn, r.w.Data = nil, nil
+	r.conn, r.w.Data, r.buf = nil, nil, nil
 	requests.Put(r)
 }

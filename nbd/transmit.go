@@ -155,6 +155,12 @@ func (c *conn) read(h *header) error {
 	}
 	c.stats.reads.Add(1)
 	c.stats.readBytes.Add(uint64(n))
+	if c.starter != nil && c.starter.Distant() {
+		r := newRequest(c, h, cost)
+		r.buf = getBuffer(n)
+		c.starter.StartRead(r.buf.b[:n], int64(h.off), r.w.Done)
+		return nil
+	}
 	if c.now != nil && n <= nowRead {
 		var done bool
 		if n <= smallRead {
@@ -288,13 +294,19 @@ func (c *conn) stillThere() error {
 	return nil
 }
 
-// done is the Write.Done of the request.
+// done ends a change, or a read that was started.
 func (r *request) done(err error) {
 	c := r.conn
 	if c == nil {
 		panic("nbd: bug: Write.Done was called twice")
 	}
-	c.answer(r, err)
+	if r.buf == nil {
+		c.answer(r, err)
+		return
+	}
+	c.answerRead(&r.header, r.buf, r.cost, err)
+	r.free()
+	c.out.kick()
 }
 
 // dispatch passes a request to a worker. There are as many workers as there have been requests at once, so

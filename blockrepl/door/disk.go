@@ -41,11 +41,12 @@ type Disk struct {
 }
 
 var (
-	_ nbd.Disk       = (*Disk)(nil)
-	_ nbd.NowReader  = (*Disk)(nil)
-	_ nbd.Grower     = (*Disk)(nil)
-	_ nbd.MetaReader = (*Disk)(nil)
-	_ nbd.Leaver     = (*Disk)(nil)
+	_ nbd.Disk        = (*Disk)(nil)
+	_ nbd.NowReader   = (*Disk)(nil)
+	_ nbd.ReadStarter = (*Disk)(nil)
+	_ nbd.Grower      = (*Disk)(nil)
+	_ nbd.MetaReader  = (*Disk)(nil)
+	_ nbd.Leaver      = (*Disk)(nil)
 )
 
 // Options describes how a client is served.
@@ -85,6 +86,11 @@ func (d *Disk) busy() bool { return d.finished.Load() != d.started.Load() }
 // retry calls f on one link after another until it has a result for the client.
 func (d *Disk) retry(f func(*link) error) error {
 	d.started.Add(1)
+	return d.repeat(f)
+}
+
+// repeat is retry for a request that counts as started already.
+func (d *Disk) repeat(f func(*link) error) error {
 	defer d.finished.Add(1)
 	for {
 		l := d.link.Load()
@@ -120,6 +126,31 @@ func (d *Disk) ReadNow(p []byte, off int64) (bool, error) {
 // ReadAt implements nbd.Disk.
 func (d *Disk) ReadAt(_ context.Context, p []byte, off int64) error {
 	return d.retry(func(l *link) error { return l.ReadAt(l.ctx, p, off) })
+}
+
+// Distant implements nbd.ReadStarter.
+func (d *Disk) Distant() bool {
+	_, ok := d.link.Load().Link.(*remote)
+	return ok
+}
+
+// StartRead implements nbd.ReadStarter. Only a read that must be repeated gets a goroutine.
+func (d *Disk) StartRead(p []byte, off int64, done func(error)) {
+	d.started.Add(1)
+	l := d.link.Load()
+	returned := func(err error) {
+		if !endsLink(err) {
+			d.finished.Add(1)
+			done(err)
+			return
+		}
+		d.wg.Go(func() { done(d.repeat(func(l *link) error { return l.ReadAt(l.ctx, p, off) })) })
+	}
+	if r, ok := l.Link.(*remote); ok && l.ctx.Err() == nil {
+		r.startRead(p, off, returned)
+	} else {
+		returned(context.Canceled)
+	}
 }
 
 // Extents implements nbd.Disk.

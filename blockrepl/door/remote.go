@@ -32,9 +32,10 @@ type remote struct {
 	err    error // why the tunnel ended
 }
 
-// call is a request that awaits its reply: either a write, or a caller blocked on done.
+// call is a request that awaits its reply: a write, a read, or a caller blocked on done.
 type call struct {
 	write *nbd.Write
+	read  func(error)
 	into  []byte // receives a read's data
 	done  chan result
 }
@@ -45,14 +46,17 @@ type result struct {
 }
 
 func (c call) finish(payload []byte, err error) {
-	if c.write == nil {
+	switch {
+	case c.read != nil:
+		c.read(err)
+	case c.write != nil:
+		if !endsLink(err) {
+			record.Free(c.write.Data)
+		}
+		c.write.Done(err)
+	default:
 		c.done <- result{payload, err}
-		return
 	}
-	if !endsLink(err) {
-		record.Free(c.write.Data)
-	}
-	c.write.Done(err)
 }
 
 // dial opens a tunnel that ends with ctx. c, if not nil, is aborted when it ends.
@@ -167,9 +171,13 @@ func ask[T any](ctx context.Context, r *remote, h header, args *arguments) (answ
 
 // ReadAt returns only with the reply or the tunnel's end, because the receiver writes to p.
 func (r *remote) ReadAt(_ context.Context, p []byte, off int64) error {
-	done := make(chan result, 1)
-	r.start(&frame{header: header{op: opRead, off: off, n: int64(len(p))}}, call{into: p, done: done})
-	return (<-done).err
+	done := make(chan error, 1)
+	r.startRead(p, off, func(err error) { done <- err })
+	return <-done
+}
+
+func (r *remote) startRead(p []byte, off int64, done func(error)) {
+	r.start(&frame{header: header{op: opRead, off: off, n: int64(len(p))}}, call{into: p, read: done})
 }
 
 // changes maps the requests that change the volume to their NBD operations.

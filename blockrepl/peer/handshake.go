@@ -108,6 +108,7 @@ func (ls *Links) secure(ctx context.Context, conn net.Conn, dialled record.Serve
 		return conn, nil
 	}
 	var t *tls.Conn
+	conn = &batcher{Conn: conn}
 	if dialled.IsZero() {
 		t = tls.Server(conn, cfg)
 	} else {

@@ -15,6 +15,9 @@ const (
 	// flatMax is how much scratch a link without writev (TLS) keeps between two writes, in
 	// bytes: most batches fit, a rare large record must not pin its size for ever.
 	flatMax = 8 << 20
+	// recordBytesTLS is the largest payload of a TLS record. batchBytes of records go out in one system call.
+	recordBytesTLS = 16 << 10
+	batchBytes     = 256 << 10
 	// writeTimeout bounds one write to a link. The peer or the network hangs.
 	writeTimeout = 30 * time.Second
 

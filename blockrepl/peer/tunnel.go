@@ -34,6 +34,8 @@ type tunnel struct {
 	raw net.Conn
 }
 
+func (t tunnel) Write(p []byte) (int, error) { return writeBatched(t.Conn, p) }
+
 func (t tunnel) Close() error { return t.raw.Close() }
 
 // CheckTunnel returns why a peer cannot accept a tunnel now, or nil.

@@ -99,7 +99,7 @@ func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 		_, err = bufs.WriteTo(tcp)
 	} else {
 		flat = w.AppendTo(flat[:0])
-		_, err = l.conn.Write(flat)
+		_, err = writeBatched(l.conn, flat)
 	}
 	if err != nil {
 		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
