@@ -75,8 +75,9 @@ type conn struct {
 	workers int32        // of the reader
 	wg      sync.WaitGroup
 
-	draining atomic.Bool
-	stats    counters
+	draining   atomic.Bool
+	suspension suspension
+	stats      counters
 }
 
 func newConn(s *Server, sock net.Conn, listener string) *conn {
@@ -87,6 +88,7 @@ func newConn(s *Server, sock net.Conn, listener string) *conn {
 	}
 	c.log = s.log.With("client", c.client.ID, "addr", c.client.Addr)
 	c.in.conn, c.in.buf = sock, make([]byte, inputBytes)
+	c.suspension.ended = make(chan struct{})
 	c.ctx, c.cancel = context.WithCancelCause(s.ctx)
 	return c
 }
@@ -100,9 +102,14 @@ func (c *conn) abort(reason error) {
 
 // serve runs the connection to its end.
 func (c *conn) serve() {
+	defer close(c.suspension.ended)
 	defer c.sock.Close()
 	defer c.cancel(net.ErrClosed)
-	if err := c.negotiate(); err != nil {
+	begin := c.negotiate
+	if c.suspension.from != nil {
+		begin, c.attached = c.resume, true
+	}
+	if err := begin(); err != nil {
 		c.logEnd("nbd negotiation ended", err)
 		return
 	}
@@ -125,6 +132,8 @@ func (c *conn) serve() {
 		// Everything that was begun is answered; only a server that must not wait any longer cuts this short.
 		if e := c.quota.idle(c.ctx); e == nil && c.client.TLS {
 			_ = c.out.conn.Close() // sends TLS close_notify; the client may already be gone
+		} else if e == nil && errors.Is(err, errDraining) {
+			c.suspend()
 		}
 	}
 	err = c.ended(err)

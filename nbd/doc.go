@@ -76,6 +76,7 @@
 //	  a minimum block size                by Info     TestMinimumBlockSizeIsEnforced
 //	  replies in any order                yes         TestRequestsAreAnsweredInAnyOrder
 //	  the errnos of the specification     yes         TestRefusedRequestsLeaveTheConnectionAlive
+//	  a connection across a restart       by Disk     TestSuspendedConnectionGoesOnInAnotherServer
 //	  NBD_ESHUTDOWN, _REP_ERR_SHUTDOWN    never sent  TestShutdownThatMayNotWaitDropsWithoutReply
 //
 // A request of length 0 is answered with EINVAL (the specification leaves it open). A READ longer than the maximum payload

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,9 +21,10 @@ type input struct {
 	buf  []byte
 	r, w int // Invariant: buf[r:w] is read and not consumed
 
-	reading atomic.Bool   // inside conn.Read: an end of the stream will be noticed
-	mid     atomic.Bool   // the client owes the rest of a message
-	total   atomic.Uint64 // bytes read
+	reading  atomic.Bool   // inside conn.Read: an end of the stream will be noticed
+	mid      atomic.Bool   // the client owes the rest of a message
+	total    atomic.Uint64 // bytes read
+	finishes atomic.Bool   // a drain waits for the rest of a payload, because the connection will go on
 
 	look   func(fd uintptr) bool // poll's call of the kernel, made once: a closure would be made for each poll
 	looked int                   // its result
@@ -84,7 +87,7 @@ func (in *input) readFull(p []byte) error {
 	n := copy(p, in.buf[in.r:in.w])
 	in.r += n
 	for n < len(p) {
-		k, err := in.read(p[n:], true)
+		k, err := in.readPayload(p[n:])
 		n += k
 		if err != nil && n < len(p) {
 			return in.cut(err, true)
@@ -99,12 +102,20 @@ func (in *input) discard(n int64) error {
 	in.r += int(k)
 	for n -= k; n > 0; n -= k {
 		in.r, in.w = 0, 0
-		got, err := in.read(in.buf[:min(n, int64(len(in.buf)))], true)
+		got, err := in.readPayload(in.buf[:min(n, int64(len(in.buf)))])
 		if k = int64(got); err != nil && k < n {
 			return in.cut(err, true)
 		}
 	}
 	return nil
+}
+
+func (in *input) readPayload(p []byte) (int, error) {
+	n, err := in.read(p, true)
+	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) && in.finishes.Load() {
+		return 0, in.conn.SetReadDeadline(time.Time{})
+	}
+	return n, err
 }
 
 func (in *input) read(p []byte, mid bool) (int, error) {

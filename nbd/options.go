@@ -162,19 +162,28 @@ func (c *conn) open(name string) error {
 		err = c.settle(&c.info, name)
 	}
 	if err == nil {
+		c.use(c.disk)
 		err = c.server.attach(c)
 	}
 	if err != nil {
 		c.unopen()
 		return err
 	}
-	c.now, _ = c.disk.(NowReader)
-	c.starter, _ = c.disk.(ReadStarter)
-	c.grower, _ = c.disk.(Grower)
 	if c.metaExport == name {
 		c.contexts = c.metaSet
 	}
 	return nil
+}
+
+// use sets the disk and its optional interfaces.
+func (c *conn) use(d Disk) {
+	c.disk, c.suspension.disk = d, nil
+	c.now, _ = d.(NowReader)
+	c.starter, _ = d.(ReadStarter)
+	c.grower, _ = d.(Grower)
+	if s, ok := d.(Suspender); ok && s.Suspendable() && c.raw != nil && !c.client.TLS {
+		c.suspension.disk = s
+	}
 }
 
 // unopen undoes an open that was not confirmed to the client.
@@ -186,7 +195,7 @@ func (c *conn) unopen() {
 	if err := c.disk.Close(); err != nil {
 		c.log.Warn("close export", "export", c.info.Name, "err", err)
 	}
-	c.disk, c.now, c.starter, c.grower = nil, nil, nil, nil
+	c.use(nil)
 }
 
 func (c *conn) settle(info *Info, name string) error {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -63,21 +64,31 @@ type Options struct {
 func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk, nbd.Info, error) {
 	r.ID = o.Layout.ID
 	r.Export.ReadOnly = r.Export.ReadOnly || r.Export.Stale || r.Export.At != ""
-	disk := &Disk{door: d, request: r, client: c, patient: o.Patient, wake: make(chan struct{}, 1),
-		log: d.cfg.Logger.With("volume", r.Export.Volume, "client", r.Identity)}
-	disk.ctx, disk.cancel = context.WithCancelCause(ctx)
-	d.join(disk, o.Layout)
+	disk := d.newDisk(ctx, r, c, o.Patient)
+	d.join(disk, o.Layout, blockrepl.Trail{})
 	l, err := disk.connectFirst(o.Here)
 	if err != nil {
 		disk.Close()
 		return nil, nbd.Info{}, forNewClient(err)
 	}
 	disk.request.Export.ReadOnly, disk.request.Export.At = l.Info.ReadOnly, l.At
-	disk.link.Store(l)
-	disk.calm.Store(&moment{time.Now(), l.Position().Seq})
-	disk.wg.Go(disk.run)
-	disk.wg.Go(disk.watch)
+	disk.start(l)
 	return disk, l.Info, nil
+}
+
+func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool) *Disk {
+	disk := &Disk{door: d, request: r, client: c, patient: patient, wake: make(chan struct{}, 1),
+		log: d.cfg.Logger.With("volume", r.Export.Volume, "client", r.Identity)}
+	disk.ctx, disk.cancel = context.WithCancelCause(ctx)
+	return disk
+}
+
+// start serves the client on its first link.
+func (d *Disk) start(l *link) {
+	d.link.Store(l)
+	d.calm.Store(&moment{time.Now(), l.Position().Seq})
+	d.wg.Go(d.run)
+	d.wg.Go(d.watch)
 }
 
 // busy reports whether any request is unanswered.

@@ -9,6 +9,7 @@
 //	group.go     the connections of one client, which move together
 //	search.go    chooses a member
 //	watch.go     leaves a member that stalls, or that is no longer the nearest
+//	suspend.go   carries a Disk across a restart of this server
 //	remote.go    the door's end of a tunnel; serve.go the member's end; frame.go the bytes
 //
 // # A stale write never wins

@@ -228,9 +228,14 @@ func (d *Disk) run() {
 		d.link.Store(next)
 		close(l.replaced)
 		l = next
-		if trail, _ := d.group.snapshot(); trail.Gen != 0 && !d.request.Export.ReadOnly {
-			signal(d.wake) // an idle client keeps holding the volume
-		}
+		d.keepHolding()
+	}
+}
+
+// keepHolding claims the volume on a new link if the client has written, even though it is idle now.
+func (d *Disk) keepHolding() {
+	if trail, _ := d.group.snapshot(); trail.Gen != 0 && !d.request.Export.ReadOnly {
+		signal(d.wake)
 	}
 }
 

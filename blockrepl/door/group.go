@@ -49,11 +49,11 @@ func newRoute(member record.ServerID) *route {
 
 var errAbandoned = errors.New("the client abandoned requests on another connection")
 
-// join adds a disk to its client's group.
-func (d *Door) join(disk *Disk, layout Layout) {
+// join adds a disk to its client's group. A new group begins with layout and trail.
+func (d *Door) join(disk *Disk, layout Layout, trail blockrepl.Trail) {
 	r := &disk.request
 	key := groupKey{r.ID, r.Identity, r.Export.Token}
-	disk.group = &group{key: key, turn: make(chan struct{}, 1), layout: layout}
+	disk.group = &group{key: key, turn: make(chan struct{}, 1), layout: layout, trail: trail}
 	if r.Export.ReadOnly {
 		return
 	}

@@ -40,6 +40,7 @@ SIGTERM stops the server within 10 seconds: it answers the requests under way, s
 images, and hands mastership to a slave in sync. With on_degraded = majority or continue
 it leaves the in-sync set first, so that no write waits for it. With suspend, writes wait
 until it is back. SIGINT, or --no-handover, keeps the mastership: then all clients wait.
+Under systemd, clients on this host stay connected during a restart.
 
 EXAMPLES:
    blockrepl serve --config /etc/blockrepl/blockrepl.toml

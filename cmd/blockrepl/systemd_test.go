@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
 // systemd is a manager of its own with the project's units, as far as one without users and
@@ -138,7 +139,7 @@ func (s *systemd) write(name, text string) {
 // decides about starts and stops stays, and what own replaces.
 func (s *systemd) install(name string, own map[string]string) {
 	s.t.Helper()
-	stays := []string{"Type", "NotifyAccess", "Restart", "RestartPreventExitStatus", "TimeoutStopSec", "FileDescriptorName"}
+	stays := []string{"Type", "NotifyAccess", "Restart", "RestartPreventExitStatus", "TimeoutStopSec", "FileDescriptorName", "FileDescriptorStoreMax", "Environment"}
 	var unit strings.Builder
 	section := ""
 	for line := range strings.Lines(readDoc(s.t, "deploy/systemd/"+name)) {
@@ -278,4 +279,37 @@ func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
 	s.configure("")
 	s.do("restart", "blockrepl.service")
 	s.await("SubState=running")
+}
+
+func TestUnitsKeepLocalClientsAcrossARestartButNotAStop(t *testing.T) {
+	s := startSystemd(t)
+	s.configure("")
+	s.do("start", "blockrepl.service")
+	conn, err := net.Dial("unix", s.dir+"/nbd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(cmdtest.Timeout))
+	c, err := nbdtest.NewClient(conn, nbdtest.FixedNewstyle)
+	if err == nil {
+		err = c.Go("vol0")
+	}
+	for round := 0; round < 3 && err == nil; round++ {
+		var r nbdtest.Reply
+		if r, err = c.Do(nbdtest.Request{Cmd: 1, Length: 4, Data: []byte("data")}); r.Errno != 0 {
+			t.Fatalf("after %d restarts: errno %d", round, r.Errno)
+		}
+		if round < 2 {
+			s.do("restart", "blockrepl.service")
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.await("NFileDescriptorStore=0")
+	s.do("stop", "blockrepl.service")
+	if _, err := conn.Read(make([]byte, 1)); err == nil || os.IsTimeout(err) {
+		t.Errorf("after a stop: got %v, want a closed connection", err)
+	}
 }

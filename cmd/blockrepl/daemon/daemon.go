@@ -175,6 +175,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	d.reloads.server, d.reloads.api, d.reloads.nbd = d.server, d.api, d.nbd
 	d.reloads.invited.open(d.cfg.Data, time.Now(), d.log)
 	d.reloads.open, d.reloads.serve = open, func(ln listener) { d.serve(ctx, ln) }
+	d.resumeClients(ctx, open.kept)
 	for _, service := range services {
 		for _, ln := range open.of(service) {
 			d.serve(ctx, ln)
@@ -219,6 +220,7 @@ func (d *process) warnOpen(ln listener) {
 // stop shuts down in order and waits.
 func (d *process) stop(handover bool) error {
 	began := time.Now()
+	d.keepClients() // first, while their requests can still be answered
 	drained := make(chan struct{})
 	go func() { // ends within drainWait
 		defer close(drained)
@@ -231,7 +233,7 @@ func (d *process) stop(handover bool) error {
 			d.log.Warn("requests under way got no reply; clients send them again", "err", err)
 		}
 	}()
-	ctx, cancel := context.WithTimeout(context.Background(), stopWait)
+	ctx, cancel := context.WithDeadline(context.Background(), began.Add(stopWait))
 	defer cancel()
 	err := d.server.Stop(ctx, handover)
 	<-drained

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -27,30 +28,18 @@ type listener struct {
 type listeners struct {
 	mu   sync.Mutex
 	list []listener
+
+	kept []*os.File // by the last process, for resumeClients
 }
 
 // openListeners opens all addresses or none. Sockets from systemd with FileDescriptorName "admin" or
 // "metrics" replace that address; all others replace nbd.
 func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) {
 	l := &listeners{}
-	passed, err := activation.ListenersWithNames()
-	if err != nil {
-		return nil, fmt.Errorf("take sockets from systemd: %w", err)
-	}
-	for name, ls := range passed {
-		for _, ln := range ls {
-			if ln == nil {
-				l.close()
-				return nil, fmt.Errorf("take sockets from systemd: %q is not a stream socket", name)
-			}
-			service := name
-			if name != "admin" && name != "metrics" {
-				service = "nbd"
-			} else if len(l.of(name)) > 0 { // never serve NBD on a socket meant for the operator
-				l.close()
-				return nil, fmt.Errorf("take sockets from systemd: two are named %q, but there can be only one", name)
-			}
-			l.list = append(l.list, listener{ln, service, ""})
+	for _, f := range activation.Files(true) {
+		if err := l.take(f); err != nil {
+			l.close()
+			return nil, fmt.Errorf("take sockets from systemd: %w", err)
 		}
 	}
 	more, err := l.open(ctx, cfg)
@@ -60,6 +49,27 @@ func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) 
 	}
 	l.list = append(l.list, more...)
 	return l, nil
+}
+
+// take adds a file that systemd has passed.
+func (l *listeners) take(f *os.File) error {
+	service := f.Name()
+	switch service {
+	case keptSocket, keptState:
+		l.kept = append(l.kept, f)
+		return nil
+	case "admin", "metrics":
+		if len(l.of(service)) > 0 { // never serve NBD on a socket meant for the operator
+			return fmt.Errorf("two are named %q, but there can be only one", service)
+		}
+	default:
+		service = "nbd"
+	}
+	defer f.Close()                                 // the listener has its own
+	if ln, err := net.FileListener(f); err == nil { // others, such as datagram sockets, are ignored
+		l.list = append(l.list, listener{ln, service, ""})
+	}
+	return nil
 }
 
 // passed reports whether systemd provides the service's sockets, overriding the configuration.

@@ -18,11 +18,16 @@ import (
 
 const restartPath = "/v1/dependents"
 
-// serveRestart lists the clients on this host that have no token, which would show that they reconnect.
+// serveRestart lists the clients on this host that cannot be kept, and that have no token, which would show that
+// they reconnect.
 func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
-	names := []string{}
+	names, room := []string{}, storeSize()
 	for _, s := range a.list() {
-		if s.Via.IsZero() && onThisHost(s.Addr) && s.Export.Token == 0 {
+		switch {
+		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0:
+		case !s.TLS && room > 0:
+			room--
+		default:
 			names = append(names, s.Identity+" on "+s.Export.Volume)
 		}
 	}

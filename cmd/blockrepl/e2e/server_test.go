@@ -37,6 +37,7 @@ type server struct {
 	// The addresses, host:port.
 	nbd, peers, admin string
 	prefix            []string // before the program, as `ip netns exec NAME`
+	store             *fdStore // nil: it runs without systemd
 	program           string   // another one than is tested; "": that
 
 	cmd  *exec.Cmd     // nil when it does not run
@@ -60,6 +61,9 @@ func (s *server) start() {
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Env = environment()
+	if s.store != nil {
+		s.store.passTo(cmd)
+	}
 	// Ended with the test binary, however that ends.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

@@ -1,0 +1,169 @@
+package nbd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: a program that is about to restart. Does: stops connections between two requests, and continues
+// them in the next process. The client notices a pause. Goes to: the program, which carries sockets and state
+// across.
+
+// Suspender is an optional interface of Disk for a connection that can outlast the process.
+type Suspender interface {
+	// Suspendable reports whether this connection should.
+	Suspendable() bool
+	// State returns the argument for Resumer.Resume. It is called after all suspended disks are closed.
+	State() []byte
+}
+
+// Resumer is an optional interface of Exports.
+type Resumer interface {
+	// Resume reopens the export of a suspended connection. It may block until ctx ends. An error closes the
+	// connection without a reply.
+	Resume(ctx context.Context, c *Client, state []byte) (Disk, error)
+}
+
+// Suspended is a connection with no request in flight. It may be resumed once: the state describes one position
+// in the socket's stream. All but Socket can be stored as JSON.
+type Suspended struct {
+	Socket     *os.File `json:"-"`
+	Info       Info     // as negotiated
+	Structured bool
+	Contexts   []string
+	Input      []byte // read from the socket, and not yet parsed
+	Disk       []byte // from Suspender.State
+}
+
+// suspension is a connection's part in Suspend and Resume.
+type suspension struct {
+	from   *Suspended    // nil unless it was resumed
+	disk   Suspender     // nil if it cannot be suspended
+	ended  chan struct{} // closed once the disk is closed
+	result *Suspended    // nil if it had to be cut off
+}
+
+// Suspend stops accepting, and ends the suspendable connections without TLS once their requests are answered. One
+// that is still busy when ctx ends is closed without a reply. Other connections go on until Shutdown or Close.
+// The caller owns the sockets.
+func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
+	var conns []*conn
+	s.mu.Lock()
+	s.closing = true
+	for c, st := range s.conns {
+		if c.suspension.from != nil || st.attached && c.suspension.disk != nil {
+			conns = append(conns, c)
+			c.in.finishes.Store(true)
+		}
+	}
+	s.mu.Unlock()
+	for _, c := range s.stop() {
+		if c.in.finishes.Load() {
+			c.drain()
+		}
+	}
+	for _, c := range conns {
+		select {
+		case <-c.suspension.ended:
+		case <-ctx.Done(): // its disk may hang, so it is not awaited
+		}
+	}
+	for _, c := range conns {
+		select {
+		case <-c.suspension.ended:
+		default:
+			c.abort(ErrServerClosed)
+			continue
+		}
+		if r := c.suspension.result; r != nil {
+			if r != c.suspension.from {
+				r.Disk = c.suspension.disk.State()
+			}
+			list = append(list, *r)
+		}
+	}
+	return list
+}
+
+// suspend saves a drained connection. An abort may have dropped replies, so it rules that out.
+func (c *conn) suspend() {
+	if !c.in.finishes.Load() || c.suspension.disk == nil || c.ctx.Err() != nil {
+		return
+	}
+	fd, err := -1, error(nil)
+	if e := c.raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); e != nil || err != nil {
+		c.log.Warn("nbd connection cannot be suspended", "err", errors.Join(e, err))
+		return
+	}
+	c.suspension.result = &Suspended{Socket: os.NewFile(uintptr(fd), "nbd client"), Info: c.info, Structured: c.structured,
+		Contexts: c.contexts, Input: slices.Clone(c.in.take(c.in.buffered()))}
+}
+
+// Resume continues a suspended connection in the background, until ctx ends at the latest. It takes ownership of
+// from.Socket.
+func (s *Server) Resume(ctx context.Context, from Suspended) error {
+	c, err := s.readmit(&from)
+	if err != nil {
+		_ = from.Socket.Close()
+		return fmt.Errorf("resume a connection to %q: %w", from.Info.Name, err)
+	}
+	if err := s.enter(c); err != nil { // at once, or many would evict each other as slow negotiations
+		c.abort(err)
+	}
+	go s.runConn(ctx, c) // counted in wg by register
+	return nil
+}
+
+func (s *Server) readmit(from *Suspended) (*conn, error) {
+	switch _, ok := s.exports.(Resumer); {
+	case !ok:
+		return nil, errors.ErrUnsupported
+	case s.tlsMode == TLSRequire:
+		return nil, ErrTLSRequired
+	case len(from.Input) > inputBytes || !from.Info.settle():
+		return nil, errors.New("its state is damaged")
+	}
+	sock, err := net.FileConn(from.Socket)
+	if err != nil {
+		return nil, err
+	}
+	c, err := s.register(sock, "")
+	if err != nil {
+		_ = sock.Close()
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.suspension.from = from
+	return c, nil
+}
+
+// resume takes the place of negotiate. If the server is suspended again meanwhile, the connection stays as it was.
+func (c *conn) resume() error {
+	from := c.suspension.from
+	c.session = session{info: from.Info, structured: from.Structured, contexts: from.Contexts}
+	c.in.w = copy(c.in.buf, from.Input)
+	disk, err := c.server.exports.(Resumer).Resume(c.ctx, c.client, from.Disk)
+	if err == nil {
+		c.use(disk)
+		if err = context.Cause(c.ctx); err == nil {
+			err = c.server.attach(c)
+		}
+	}
+	if err != nil && c.in.finishes.Load() {
+		c.suspension.result = from
+	} else {
+		_ = from.Socket.Close() // the connection has its own
+	}
+	if err != nil {
+		c.unopen()
+		return fmt.Errorf("resume: %w", c.ended(err))
+	}
+	return nil
+}
