@@ -23,7 +23,7 @@ import (
 func ask[T any](t *testing.T, s *Server, method, path, body string) (T, int) {
 	t.Helper()
 	rec := httptest.NewRecorder()
-	NewDoor(s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+	apiOf(s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
 	var out T
 	if err := json.Unmarshal(rec.Body.Bytes(), &out); err != nil {
 		t.Fatalf("%s %s answered %d %q: %v", method, path, rec.Code, rec.Body, err)
@@ -113,7 +113,7 @@ func TestJournalEndpointListsRecords(t *testing.T) {
 	cl.write(512, p)
 	cl.write(0, make([]byte, 4096))
 	rec := httptest.NewRecorder()
-	NewDoor(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?data=1", nil))
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?data=1", nil))
 	var kinds []string
 	for lines := bufio.NewScanner(rec.Body); lines.Scan(); {
 		var j client.JournalRecord
@@ -140,7 +140,7 @@ func TestJournalEndpointListsRecords(t *testing.T) {
 		t.Errorf("verify: %+v", rep)
 	}
 	rec = httptest.NewRecorder()
-	NewDoor(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?raw=1&from=3&to=4", nil))
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?raw=1&from=3&to=4", nil))
 	var seqs []record.Seq
 	for rest := rec.Body.Bytes(); len(rest) > 0; {
 		var r *record.Record
@@ -160,7 +160,7 @@ func TestJournalEndpointListsRecords(t *testing.T) {
 		"/v1/volumes/vol0/journal?quarantine=q1": http.StatusNotFound,
 	} {
 		rec := httptest.NewRecorder()
-		NewDoor(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
+		apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
 		if rec.Code != want {
 			t.Errorf("GET %s: got %d %s, want %d", path, rec.Code, rec.Body, want)
 		}
@@ -248,7 +248,7 @@ func TestMetricsAndEvents(t *testing.T) {
 	c.start(0)
 	c.connect(0, "client").write(0, []byte("x"))
 	rec := httptest.NewRecorder()
-	NewDoor(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	for _, want := range []string{
 		`blockrepl_volume_state{cluster="lab",state="healthy",volume="vol0"} 1`,
 		`blockrepl_volume_master{cluster="lab",volume="vol0"} 1`,

@@ -171,10 +171,10 @@ func TestCloneIsOneCommand(t *testing.T) {
 		want := noise(seeded(t), 1<<20)
 		c.connect(0, "db1").write(0, want)
 		c.bookmark(0, "a")
-		door := NewDoor(c.servers[0])
+		door := apiOf(c.servers[0])
 		clone := func(broken string, at ...int) (last client.CloneUpdate) {
 			for _, i := range at {
-				next := NewDoor(c.servers[i])
+				next := apiOf(c.servers[i])
 				defer c.servers[i].SetHandler(next)
 				c.servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if strings.HasSuffix(r.URL.Path, broken) {

@@ -144,7 +144,7 @@ func (c *cluster) start(which ...int) {
 		if err := s.Start(context.Background()); err != nil {
 			c.t.Fatalf("Start %d: %v", i, err)
 		}
-		NewDoor(s)
+		apiOf(s)
 		c.servers[i] = s
 	}
 }
@@ -157,6 +157,7 @@ func (c *cluster) kill(i int) {
 	if s == nil {
 		return
 	}
+	defer apis.Delete(s)
 	if err := s.Close(); err != nil && !errors.Is(err, journal.ErrFailed) {
 		c.t.Errorf("Close %d: %v", i, err)
 	}
@@ -167,6 +168,7 @@ func (c *cluster) stop(i int, handover bool) {
 	c.t.Helper()
 	s := c.servers[i]
 	c.servers[i] = nil
+	defer apis.Delete(s)
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := s.Stop(ctx, handover); err != nil {
@@ -184,7 +186,7 @@ func statusOf(v *Volume) VolumeStatus {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	for {
-		st, _ := NewDoor(v.s).Volume(ctx, v.Name())
+		st, _ := apiOf(v.s).Volume(ctx, v.Name())
 		select {
 		case <-v.loopDone:
 			return st

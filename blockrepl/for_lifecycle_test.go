@@ -168,7 +168,7 @@ func (c *cluster) create(i int, name string, q client.CreateRequest) error {
 		c.t.Fatal(err)
 	}
 	rec := httptest.NewRecorder()
-	NewDoor(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.t.Context(), http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/create", bytes.NewReader(body)))
+	apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.t.Context(), http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/create", bytes.NewReader(body)))
 	if rec.Code == http.StatusOK {
 		return nil
 	}
@@ -312,7 +312,7 @@ func TestServerComesAndGoesByItsOwnCommands(t *testing.T) {
 	ask := func(what, body, refusal string) {
 		t.Helper()
 		rec := httptest.NewRecorder()
-		NewDoor(c.servers[2]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol1/"+what, strings.NewReader(body)))
+		apiOf(c.servers[2]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol1/"+what, strings.NewReader(body)))
 		if (rec.Code == http.StatusOK) != (refusal == "") || !strings.Contains(rec.Body.String(), refusal) {
 			t.Fatalf("%s %s: %d %s, want %q", what, body, rec.Code, rec.Body, refusal)
 		}
@@ -360,7 +360,7 @@ func TestFormerCopyIsNotTheVolume(t *testing.T) {
 		}
 		ask := func(i int, method, path, body string) string {
 			rec := httptest.NewRecorder()
-			NewDoor(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+			apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
 			return rec.Body.String()
 		}
 		for i := range 3 {

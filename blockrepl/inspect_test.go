@@ -38,7 +38,7 @@ func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 		}
 		asker := &stuck{ResponseRecorder: httptest.NewRecorder(), reached: make(chan struct{}), goOn: make(chan struct{})}
 		ended := make(chan any, 1)
-		h := NewDoor(c.servers[0])
+		h := apiOf(c.servers[0])
 		go func() {
 			defer func() { ended <- recover() }()
 			h.ServeHTTP(asker, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?data=1", nil))
@@ -84,7 +84,7 @@ func TestRangeOfAQuarantineIsGiven(t *testing.T) {
 		}
 		for query, want := range map[string]int{"": int(c.status(0).Last) - 4, "&from=6&to=7": 2, "&to=5": 1, "&from=8": int(c.status(0).Last) - 7} {
 			w := httptest.NewRecorder()
-			NewDoor(c.servers[0]).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?quarantine=q"+query, nil))
+			apiOf(c.servers[0]).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?quarantine=q"+query, nil))
 			if got := bytes.Count(w.Body.Bytes(), []byte("\n")); got != want || w.Code != http.StatusOK {
 				t.Errorf("%q: status %d, %d records, want %d", query, w.Code, got, want)
 			}

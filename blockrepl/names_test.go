@@ -359,7 +359,7 @@ func TestServerReportsAVolumeThatNoTableNames(t *testing.T) {
 		}
 		restart(true)
 		time.Sleep(10 * time.Second)
-		st, _ := NewDoor(c.servers[0]).(interface {
+		st, _ := apiOf(c.servers[0]).(interface {
 			Status(context.Context) client.Status
 		})
 		if list := st.Status(t.Context()).Volumes; len(list) != 1 || list[0].State != StateFailed || !strings.Contains(list[0].Next, "put its table back") {

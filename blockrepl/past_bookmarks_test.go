@@ -30,7 +30,7 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 			}
 			began := time.Now()
 			rec := httptest.NewRecorder()
-			NewDoor(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+			apiOf(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
 			if took := time.Since(began); rec.Code != http.StatusOK || took < q.want || took > q.want+10*time.Millisecond {
 				t.Errorf("%+v: answer %d after %v", q, rec.Code, took)
 			}

@@ -141,7 +141,7 @@ func TestVolumeThatCannotComeAtOnceComesLater(t *testing.T) {
 			t.Fatal("c has a volume that nobody has described")
 		}
 		for i := range 2 {
-			NewDoor(c.servers[i])
+			c.servers[i].SetHandler(apiOf(c.servers[i]))
 		}
 		c.takesPart("copy")
 	})

@@ -57,7 +57,7 @@ func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "did not say which clients") {
 			t.Errorf("resolve in favour of a, while b does not say who is attached there: %v", err)
 		}
-		NewDoor(c.servers[1])
+		c.servers[1].SetHandler(apiOf(c.servers[1]))
 		if _, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`); err != nil {
 			t.Errorf("resolve in favour of a without clients at b: %v", err)
 		}

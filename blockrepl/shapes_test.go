@@ -7,13 +7,14 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Door is a server's admin handler. Package admin imports this one, so an external test sets NewDoor
-// (door_test.go).
-type Door interface {
+// API is a server's admin handler. Package admin imports this one, so an external test sets NewAPI
+// (imports_test.go).
+type API interface {
 	http.Handler
 	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
 }
@@ -27,10 +28,22 @@ type Refill interface {
 }
 
 var (
-	NewDoor   func(*Server) Door
+	NewAPI    func(*Server) API
 	NewRefill func(*Server) Refill
 	Init      func(context.Context, *Volume, client.InitRequest) (client.InitReport, error)
 )
+
+// apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
+var apis sync.Map
+
+// apiOf returns the server's API, and installs it on first use.
+func apiOf(s *Server) API {
+	api, ok := apis.Load(s)
+	if !ok {
+		api, _ = apis.LoadOrStore(s, NewAPI(s))
+	}
+	return api.(API)
+}
 
 // The shapes that nearly every test here asks a status for.
 type VolumeStatus = client.VolumeStatus
@@ -46,7 +59,7 @@ const (
 // command has a server's door carry a command out, as the program does.
 func command[Report any](ctx context.Context, v *Volume, what, body string) (report Report, err error) {
 	rec := httptest.NewRecorder()
-	NewDoor(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
+	apiOf(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
 	if rec.Code == http.StatusOK {
 		err = json.Unmarshal(rec.Body.Bytes(), &report)
 		return report, err

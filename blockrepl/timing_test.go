@@ -90,7 +90,7 @@ func TestMetricsTimeEachStage(t *testing.T) {
 	cl.read(0, 4096)
 	c.awaitHealthy(0, 1, 2)
 	rec := httptest.NewRecorder()
-	NewDoor(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	value := func(name string) float64 {
 		m := regexp.MustCompile(`(?m)^blockrepl_` + regexp.QuoteMeta(name) + ` (\S+)$`).FindStringSubmatch(rec.Body.String())
 		if m == nil {
@@ -145,7 +145,7 @@ func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
 	c.awaitHealthy(0, 1)
 	for i, want := range []string{"b", "", ""} {
 		rec := httptest.NewRecorder()
-		NewDoor(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+		apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 		for _, name := range []string{"records", "bytes", "seconds"} {
 			var peers string
 			for _, m := range regexp.MustCompile(`blockrepl_peer_lag_`+name+`\{.*peer="(.)"`).FindAllStringSubmatch(rec.Body.String(), -1) {

@@ -44,7 +44,7 @@ func (c *cluster) wantFinding(i int, next string) {
 		c.t.Errorf("next %q, want %q; verify %+v", st.Next, next, st.Verify)
 	}
 	rec := httptest.NewRecorder()
-	NewDoor(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.t.Context(), "GET", "/metrics", nil))
+	apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.t.Context(), "GET", "/metrics", nil))
 	for _, want := range []string{
 		`blockrepl_volume_state{cluster="lab",state="degraded",volume="vol0"} 1`,
 		fmt.Sprintf(`blockrepl_volume_verify_different_bytes{cluster="lab",volume="vol0"} %d`, resync.Block),

@@ -9,5 +9,5 @@ import (
 func init() {
 	blockrepl.Init = refill.Init
 	blockrepl.NewRefill = func(s *blockrepl.Server) blockrepl.Refill { return refill.New(s) }
-	blockrepl.NewDoor = func(s *blockrepl.Server) blockrepl.Door { return admin.New(s, admin.Options{}) }
+	blockrepl.NewAPI = func(s *blockrepl.Server) blockrepl.API { return admin.New(s, admin.Options{}) }
 }
