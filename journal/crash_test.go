@@ -129,6 +129,9 @@ func (c *crasher) step() {
 	}
 	c.epoch++
 	size := 1 + c.rng.IntN(6000)
+	if b.Lend = c.rng.IntN(2) == 0; c.rng.IntN(3) == 0 {
+		size = payloadBlock << c.rng.IntN(2) // bare, if it is lent
+	}
 	add := chainOf(vol1, now.last(), c.rng.IntN(8), size, c.epoch)
 	b.Records = add
 	now.recs = append(now.recs, add...)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -112,4 +113,10 @@ func (j *Journal) endCreation() error {
 	}
 	j.creating = false
 	return syncDir(j.fs, j.o.Dir)
+}
+
+// HoldsData reports whether a copy of a closed journal needs the file of that name. The others only lock or
+// reserve space.
+func HoldsData(name string) bool {
+	return name != "LOCK" && name != ballastName && !strings.HasPrefix(name, oldPrefix)
 }

@@ -28,7 +28,7 @@
 //
 // All integers in keys are big-endian, so that order of bytes is order of numbers.
 //
-//	'f'                                  "blockrepl journal 1", or 2: see Payload files
+//	'f'                                  "blockrepl journal 1", 2 or 3: see Payload files
 //	'l' volume[16]                       the log's state, below
 //	'm' volume[16] key                   a meta value
 //	'p' file u32                         whose payloads a payload file holds, below
@@ -80,8 +80,12 @@
 // The file and the WAL are synced concurrently, so a crash may leave a header without its payload. Above the
 // synced number, the log then ends before that record; below it, the record counts as damaged.
 //
-// The first large record makes the format "blockrepl journal 2", which the first version of the
-// program refuses. Close makes it 1 again when there are no payload files any more.
+// A payload that an image may clone (Batch.Lend, Log.Lend) is stored bare: without its header, so that it
+// fills whole blocks. Bit 31 of its block number is set. A file that has lent a payload is removed, not reused.
+//
+// The first large record makes the format "blockrepl journal 2", and the first bare one "blockrepl journal
+// 3". Programs that do not know the name refuse it. Close makes it 1 again when there are no payload files
+// any more.
 //
 // # Trim
 //

@@ -177,10 +177,11 @@ func (j *Journal) checkFormat() error {
 	}
 	if err == nil {
 		defer closer.Close()
-		j.payloads.named.Store(string(got) == formatName2)
-		if string(got) != formatName && string(got) != formatName2 {
-			return fmt.Errorf("%w: it says %q, this program knows up to %q", ErrFormat, got, formatName2)
+		version := slices.Index(formatNames[:], string(got))
+		if version < 1 {
+			return fmt.Errorf("%w: it says %q, this program knows up to %q", ErrFormat, got, formatName3)
 		}
+		j.payloads.format.Store(int32(version))
 		return nil
 	}
 	if !errors.Is(err, pebble.ErrNotFound) {

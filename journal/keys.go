@@ -23,6 +23,7 @@ const (
 const (
 	formatName    = "blockrepl journal 1"
 	formatName2   = "blockrepl journal 2" // there may be payload files
+	formatName3   = "blockrepl journal 3" // there may be bare payloads in them
 	volumeKeyLen  = 1 + len(record.VolumeID{})
 	recordKeyLen  = volumeKeyLen + 4 + 8
 	offsetLen     = 8 // in front of the record, in a value
@@ -30,6 +31,9 @@ const (
 	stateFixedLen = 36
 	segmentLen    = 12
 )
+
+// formatNames are the formats by version. Each one includes those before it.
+var formatNames = [...]string{1: formatName, 2: formatName2, 3: formatName3}
 
 func volumeKey(prefix byte, v record.VolumeID) []byte {
 	return append(append(make([]byte, 0, recordKeyLen), prefix), v[:]...)

@@ -33,10 +33,11 @@ type synced struct {
 }
 
 // putLarge writes the payloads of large records, and notes their places.
-func (s *step) putLarge(recs []*record.Record) error {
+func (s *step) putLarge(b *Batch) error {
 	p := &s.l.j.payloads
-	for i, r := range recs {
-		n := (int64(len(r.Raw)) + payloadBlock - 1) / payloadBlock * payloadBlock
+	for i, r := range b.Records {
+		bare := b.Lend && p.lendable(r)
+		_, n := inFile(r, bare)
 		if int64(r.Stored) < p.least || n > p.size {
 			continue
 		}
@@ -44,14 +45,14 @@ func (s *step) putLarge(recs []*record.Record) error {
 		if f == nil {
 			continue
 		}
-		at, err := f.write(r, n)
+		at, err := f.write(r, bare)
 		if err != nil {
 			return err
 		}
 		if s.spots == nil {
-			s.spots = make([]spot, len(recs))
+			s.spots = make([]spot, len(b.Records))
 		}
-		s.spots[i] = at
+		s.spots[i], s.format = at, max(s.format, at.format())
 	}
 	return nil
 }

@@ -20,6 +20,11 @@ const (
 	// which pebble batches waste what is left of the memtable before them.
 	BatchBytes = memTableSize / 4
 
+	// LendBytes is the smallest payload that Log.Lend lends, in bytes. A lent payload's file is not reused,
+	// and an fsync of new blocks also commits the file system's log; smaller writes lose more by that than the
+	// clone saves. It also bounds the extents that clones leave in an image.
+	LendBytes = 1 << 20
+
 	// segmentsMax bounds the segments of a log and the ranges of a quarantine.
 	// Each cut adds one, until trimmed; a cut beyond is refused.
 	segmentsMax = 4096

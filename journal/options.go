@@ -32,7 +32,8 @@ type Options struct {
 	MemTableBytes uint64
 
 	// LargeBytes is the smallest stored payload that goes to a payload file instead of pebble; 0 means 128
-	// KiB. A negative value disables payload files. The simulator uses small values to exercise them.
+	// KiB. A negative value disables payload files. The simulator uses small values to exercise them. Any
+	// value but 0 also replaces LendBytes.
 	LargeBytes int64
 
 	// syncEach makes each Write wait for its own sync in pebble, the plain way

@@ -24,6 +24,7 @@ const (
 	fileEntryLen  = 56
 	payloadLeast  = 64 // a payload of placeLen bytes must never be a large one
 	payloadPrefix = "payload."
+	bareBit       = 1 << 31 // in a stored block number
 )
 
 // errPayload means that a record's header is intact but its payload is not.
@@ -34,12 +35,29 @@ var errPayload = fmt.Errorf("%w: its payload is not whole", record.ErrCorrupt)
 func torn(err error) bool { return errors.Is(err, errPayload) && !errors.Is(err, syscall.EIO) }
 
 // spot is the place of a payload.
-type spot struct{ file, block uint32 }
+type spot struct {
+	file, block uint32
+	bare        bool // the file holds the payload without the header, so that it can be cloned (lend.go)
+}
+
+// format returns the first version of the journal that has such places.
+func (at spot) format() int32 {
+	switch {
+	case at.bare:
+		return 3
+	case at.file != 0:
+		return 2
+	}
+	return 0
+}
 
 // putLarge makes the value of a large record, behind its offset.
 func (at spot) putLarge(b []byte, r *record.Record) {
 	copy(b, r.Raw[:record.HeaderSize])
 	binary.LittleEndian.PutUint32(b[record.HeaderSize:], at.file)
+	if at.bare {
+		at.block |= bareBit
+	}
 	binary.LittleEndian.PutUint32(b[record.HeaderSize+4:], at.block)
 }
 
@@ -53,7 +71,8 @@ func spotOf(value []byte) (at spot, h record.Header, large bool) {
 		return at, h, false
 	}
 	p := value[offsetLen+record.HeaderSize:]
-	return spot{binary.LittleEndian.Uint32(p), binary.LittleEndian.Uint32(p[4:])}, h, true
+	block := binary.LittleEndian.Uint32(p[4:])
+	return spot{binary.LittleEndian.Uint32(p), block &^ bareBit, block&bareBit != 0}, h, true
 }
 
 // payloadReader reads payloads. It keeps the last one's file open: the next one's is mostly
@@ -91,7 +110,11 @@ func (r *payloadReader) read(at spot, header []byte, stored uint32) ([]byte, err
 		return nil, fmt.Errorf("%w: %w", errPayload, err)
 	}
 	raw := record.AllocRaw(record.HeaderSize + int(stored))
-	_, err := r.file.ReadAt(raw, int64(at.block)*payloadBlock)
+	inFile := raw
+	if at.bare {
+		inFile = raw[copy(raw, header):]
+	}
+	_, err := r.file.ReadAt(inFile, int64(at.block)*payloadBlock)
 	if err != nil {
 		err = fmt.Errorf("%w: read %s: %w", errPayload, p.path(at.file), err)
 	} else if !bytes.Equal(raw[:record.HeaderSize], header) {

@@ -111,11 +111,11 @@ func TestFormatIsTheFirstWhileThereAreNoPayloadFiles(t *testing.T) {
 	if got := formatOf(t, j); got != formatName || len(payloadFiles(t, mem)) != 0 {
 		t.Errorf("with nothing kept: %q, files %v", got, payloadFiles(t, mem))
 	}
-	if err := j.db.Set([]byte{keyFormat}, []byte("blockrepl journal 3"), pebble.Sync); err != nil {
+	if err := j.db.Set([]byte{keyFormat}, []byte("blockrepl journal 4"), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
-	if _, err := Open(o); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `it says "blockrepl journal 3", this program knows up to "blockrepl journal 2"`) {
+	if _, err := Open(o); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `it says "blockrepl journal 4", this program knows up to "blockrepl journal 3"`) {
 		t.Errorf("a later version: %v", err)
 	}
 }
@@ -184,7 +184,7 @@ func TestPayloadsOutliveACrashThatUndoesTheirTrim(t *testing.T) {
 			t.Fatal("no file is to be written again")
 		}
 		f := j.payloads.begin(fileEntry{volume: vol1, segment: 1, first: 251})
-		if _, err := f.write(chain(vol1, l.Last(), 1, 5000)[0], 8192); err != nil {
+		if _, err := f.write(chain(vol1, l.Last(), 1, 5000)[0], false); err != nil {
 			t.Fatal(err)
 		}
 		o.FS = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})

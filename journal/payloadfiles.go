@@ -27,7 +27,8 @@ import (
 //	                   (fileEntry says whose)       (Log.leaveFiles)        (recycle)
 //
 // A file is fully allocated at creation and never changes its number. The deletion that made it idle must be
-// durable before it is reused, because trimmed records that a power cut brings back must be intact.
+// durable before it is reused, because trimmed records that a power cut brings back must be intact. A file
+// that has lent a payload (lend.go) is never reused.
 
 // payloads are the payload files of a journal.
 type payloads struct {
@@ -36,10 +37,12 @@ type payloads struct {
 	dir   string
 	size  int64       // of a file, bytes
 	least int64       // stored bytes of the smallest large record
+	lends int64       // bytes of the smallest payload that is lent
 	tight func() bool // room is short: make no files and keep no spares
 	log   *slog.Logger
 
-	named atomic.Bool // the database has the format's second name
+	format atomic.Int32 // the version that the database names; 0 if it is new or the name is damaged
+	naming sync.Mutex   // held over a commit that raises format, so that a lower name cannot overtake it
 
 	mu     sync.Mutex // no I/O under it
 	files  map[uint32]*payloadFile
@@ -62,6 +65,9 @@ type payloadFile struct {
 
 	size atomic.Int64 // bytes on disk
 
+	own    bool // this process began it
+	shared bool // an image may have some of its blocks; guarded by all.mu
+
 	written atomic.Uint64 // number of the last record written
 	synced  atomic.Uint64 // all up to this number are on disk. Invariant: synced <= written
 
@@ -73,13 +79,14 @@ func (p *payloads) init(j *Journal) {
 	p.fs, p.plain, p.dir, p.log = j.fs, j.o.FS, j.o.Dir, j.o.Logger
 	p.size = int64(j.o.MemTableBytes)
 	p.files, p.tight = map[uint32]*payloadFile{}, j.space.short.Load
-	switch p.least = j.o.LargeBytes; {
-	case p.least == 0:
-		p.least = largeBytes
-	case p.least < 0:
-		p.least = math.MaxInt64
+	switch n := j.o.LargeBytes; {
+	case n == 0:
+		p.least, p.lends = largeBytes, LendBytes
+	case n < 0:
+		p.least, p.lends = math.MaxInt64, math.MaxInt64
+	default:
+		p.least, p.lends = max(n, payloadLeast), n
 	}
-	p.least = max(p.least, payloadLeast)
 }
 
 func (p *payloads) path(number uint32) string {
@@ -91,7 +98,7 @@ func (j *Journal) findPayloads() error {
 	p := &j.payloads
 	var damage error
 	err := j.scan([]byte{keyPayload}, func(k, b []byte) error {
-		f := &payloadFile{all: p}
+		f := &payloadFile{all: p, shared: p.format.Load() == 3}
 		if err := f.decode(b); err != nil || len(k) != len(fileKey(0)) {
 			damage = errors.Join(record.ErrCorrupt, err)
 			return nil // others may be whole
@@ -169,7 +176,7 @@ func (p *payloads) begin(e fileEntry) *payloadFile {
 	if err != nil {
 		return nil // and the journal has failed
 	}
-	f := &payloadFile{all: p, number: n, fileEntry: e, file: file}
+	f := &payloadFile{all: p, number: n, fileEntry: e, file: file, own: true}
 	f.size.Store(p.size)
 	p.mu.Lock()
 	p.files[n] = f
@@ -181,7 +188,7 @@ func (p *payloads) begin(e fileEntry) *payloadFile {
 func (p *payloads) make(n uint32) bool {
 	f, err := p.plain.Create(p.path(n), vfs.WriteCategoryUnspecified)
 	if err == nil {
-		if err = allocate(f, p.size); errors.Is(err, unix.EOPNOTSUPP) {
+		if err = allocatePayloads(f, p.size); errors.Is(err, unix.EOPNOTSUPP) {
 			err = nil // it grows as it is written
 		}
 		err = errors.Join(err, f.Sync(), f.Close())
@@ -198,6 +205,16 @@ func (p *payloads) make(n uint32) bool {
 	p.retry = time.Now().Add(payloadRetry)
 	p.mu.Unlock()
 	return false
+}
+
+// allocatePayloads allocates a new payload file, except on btrfs. That would make it one extent, and frees an
+// extent only as a whole: a single payload that lives on in an image would pin the space of the file.
+func allocatePayloads(f vfs.File, n int64) error {
+	var on unix.Statfs_t
+	if fd := f.Fd(); fd != vfs.InvalidFd && unix.Fstatfs(int(fd), &on) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {
+		return unix.Ftruncate(int(fd), n)
+	}
+	return allocate(f, n)
 }
 
 // leave marks files without live records as idle; recycle frees them.
@@ -239,7 +256,7 @@ func (p *payloads) free(f *payloadFile) {
 	f.close()
 	i, err := p.fs.Stat(p.path(f.number))
 	p.mu.Lock()
-	keep := err == nil && i.Size() == p.size && len(p.spare) < payloadSpares && !p.tight()
+	keep := err == nil && !f.shared && i.Size() == p.size && len(p.spare) < payloadSpares && !p.tight()
 	if keep {
 		p.spare = append(p.spare, f.number)
 	}
@@ -270,15 +287,24 @@ func (p *payloads) bytes() (sum int64) {
 	return sum + int64(len(p.idle)+len(p.spare))*p.size
 }
 
-// write appends a record, padded to n bytes.
-func (f *payloadFile) write(r *record.Record, n int64) (spot, error) {
-	at := spot{f.number, f.blocks}
+// inFile returns the bytes of a record that go to a payload file, and their length in whole blocks.
+func inFile(r *record.Record, bare bool) (b []byte, padded int64) {
+	if b = r.Raw; bare {
+		b = r.StoredPayload()
+	}
+	return b, (int64(len(b)) + payloadBlock - 1) / payloadBlock * payloadBlock
+}
+
+// write appends a record, or its bare payload.
+func (f *payloadFile) write(r *record.Record, bare bool) (spot, error) {
+	at := spot{f.number, f.blocks, bare}
+	b, n := inFile(r, bare)
 	off := int64(f.blocks) * payloadBlock
-	whole := len(r.Raw) / payloadBlock * payloadBlock
-	_, err := f.file.WriteAt(r.Raw[:whole], off)
-	if err == nil && whole < len(r.Raw) {
+	whole := len(b) / payloadBlock * payloadBlock
+	_, err := f.file.WriteAt(b[:whole], off)
+	if err == nil && whole < len(b) {
 		var block [payloadBlock]byte
-		copy(block[:], r.Raw[whole:])
+		copy(block[:], b[whole:])
 		_, err = f.file.WriteAt(block[:], off+int64(whole))
 	}
 	f.blocks += uint32(n / payloadBlock)
@@ -333,7 +359,7 @@ func (j *Journal) endPayloads() error {
 	p.mu.Lock()
 	none := len(p.files) == 0 && len(p.idle) == 0 && !p.hidden
 	p.mu.Unlock()
-	if !none || !p.named.Load() {
+	if !none || p.format.Load() < 2 {
 		return nil
 	}
 	b := j.db.NewBatch()

@@ -51,6 +51,8 @@ type Batch struct {
 	// changes the image: changes of state, and records that this server is bound to keep.
 	// Client writes at the master leave it false.
 	Urgent bool
+	// Lend stores the payloads that are worth cloning so that Log.Lend can lend them.
+	Lend bool
 }
 
 // Pending is a Batch on its way to the disk.
@@ -125,7 +127,7 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	if err := l.j.space.take(need{size + metaSize(b.Meta), b.Urgent, state}); err != nil {
 		return nil, err
 	}
-	if err := s.putLarge(b.Records); err != nil {
+	if err := s.putLarge(b); err != nil {
 		return nil, err
 	}
 	if !recordsOnly(b) {
@@ -189,6 +191,7 @@ type step struct {
 	quarantine    *quarantineInfo
 	dirty         bool
 	spots         []spot // of the records, where any is large; file 0: it is not
+	format        int32  // the version that the spots need
 }
 
 // begin works out Cut and Reset.
@@ -278,9 +281,14 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	if err == nil {
 		err = l.large.putEntries(pb)
 	}
-	named := s.spots == nil || l.j.payloads.named.Load()
+	all := &l.j.payloads
+	if s.format > all.format.Load() {
+		all.naming.Lock()
+		defer all.naming.Unlock()
+	}
+	named := s.format <= all.format.Load()
 	if err == nil && !named {
-		err = pb.Set([]byte{keyFormat}, []byte(formatName2), nil)
+		err = pb.Set([]byte{keyFormat}, []byte(formatNames[s.format]), nil)
 	}
 	for i, r := range b.Records {
 		if err != nil {
@@ -316,7 +324,7 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	}
 	p, err := l.commit(pb)
 	if err == nil && !named {
-		l.j.payloads.named.Store(true) // not before: another log's batch may overtake this one
+		all.format.Store(s.format) // not before: another log's batch may overtake this one
 	}
 	return p, err
 }

@@ -20,10 +20,15 @@ func IsZero(p []byte) bool {
 
 // Pack compresses data when that saves at least an eighth of it. It returns CodecNone and data itself when it
 // does not, and otherwise the stored bytes in a buffer of Alloc, which the caller owns.
-func Pack(data []byte) (Codec, []byte) {
-	switch guess(data) {
+func Pack(data []byte) (Codec, []byte) { return pack(data, minSaving) }
+
+// saving is the least gain for which compression is kept: 1/saving of the payload.
+type saving int
+
+func pack(data []byte, least saving) (Codec, []byte) {
+	switch guess(data, least) {
 	case sparse:
-		if stored := packSparse(data); stored != nil {
+		if stored := packSparse(data, least); stored != nil {
 			return CodecS2, stored
 		}
 		return CodecNone, data
@@ -32,7 +37,7 @@ func Pack(data []byte) (Codec, []byte) {
 	}
 	scratch := Alloc(len(data)) // its spare bytes hold s2's worst case
 	out := s2.Encode(scratch, data)
-	if len(out) > mostStored(len(data)) {
+	if len(out) > least.mostStored(len(data)) {
 		Free(scratch)
 		return CodecNone, data
 	}
@@ -45,7 +50,7 @@ func Pack(data []byte) (Codec, []byte) {
 }
 
 // mostStored returns the largest compressed size of n bytes that is worth storing.
-func mostStored(n int) int { return n - n/minSaving }
+func (s saving) mostStored(n int) int { return n - n/int(s) }
 
 // outlook is the expected gain from compressing a payload.
 type outlook uint8
@@ -59,7 +64,7 @@ const (
 // guess looks at samples of data: whether compressing all of it is worth a try.
 // Incompressible data costs s2 about as much as a copy, and with zeroes in between much
 // more: on large writes more than everything else that we do with them.
-func guess(data []byte) outlook {
+func guess(data []byte, least saving) outlook {
 	if len(data) < 64 {
 		return dense
 	}
@@ -82,9 +87,9 @@ func guess(data []byte) outlook {
 		}
 	}
 	switch {
-	case sum > mostStored(sampleSize):
+	case sum > least.mostStored(sampleSize):
 		return dense
-	case rest >= piece && sum > mostStored(rest): // a smaller rest is no evidence
+	case rest >= piece && sum > minSaving.mostStored(rest): // a smaller rest is no evidence
 		return sparse
 	}
 	return good

@@ -23,14 +23,20 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // MaxPayload. It takes data over: the caller must not use it again, whether it
 // came from Alloc (then it is not copied if it does not compress) or not. Data
 // of zeroes only becomes a KindZero.
-func NewWrite(offset int64, data []byte) *Record {
+func NewWrite(offset int64, data []byte) *Record { return newWrite(offset, data, minSaving) }
+
+// NewClonedWrite is NewWrite for a payload that is written only once if it stays uncompressed. It compresses
+// only if that saves at least half.
+func NewClonedWrite(offset int64, data []byte) *Record { return newWrite(offset, data, clonedSaving) }
+
+func newWrite(offset int64, data []byte, least saving) *Record {
 	length := int64(len(data))
 	checkExtent(offset, length, MaxPayload)
 	if IsZero(data) {
 		Free(data)
 		return NewZero(offset, length)
 	}
-	codec, stored := Pack(data)
+	codec, stored := pack(data, least)
 	r := draft(Header{Kind: KindWrite, Codec: codec, Offset: offset, Length: length}, stored)
 	if codec != CodecNone {
 		r.plain = data

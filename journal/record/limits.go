@@ -24,5 +24,9 @@ const (
 
 	// minSaving is the least saving for which compression is kept: 1/minSaving of the payload. Less is not
 	// worth the decompression at each server.
-	minSaving = 8
+	minSaving saving = 8
+
+	// clonedSaving replaces minSaving for a payload that would be cloned into the image. Compressed to a
+	// fraction r, it costs 1+r on each disk and r on the network; uncompressed, 1 on both.
+	clonedSaving saving = 2
 )

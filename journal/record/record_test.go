@@ -259,11 +259,28 @@ func TestStoredIsNeverLargerThanRaw(t *testing.T) {
 			data[i] = byte(i / 9)
 		}
 		r := NewWrite(0, bytes.Clone(data))
-		if int64(r.Stored) > r.Length || r.Codec == CodecS2 && int(r.Stored) > n-n/minSaving {
+		if int64(r.Stored) > r.Length || r.Codec == CodecS2 && int(r.Stored) > minSaving.mostStored(n) {
 			t.Fatalf("seed %d: %d bytes stored as %d with %s", seed, n, r.Stored, r.Codec)
 		}
 		if p, err := r.Payload(nil); err != nil || !bytes.Equal(p, data) {
 			t.Fatalf("seed %d: payload of %d bytes differs, %v", seed, n, err)
+		}
+	}
+}
+
+func TestClonedWriteIsCompressedOnlyIfThatSavesHalf(t *testing.T) {
+	for _, c := range []struct {
+		noise        int // bytes of each 512
+		usual, clone Codec
+	}{{512, CodecNone, CodecNone}, {320, CodecS2, CodecNone}, {128, CodecS2, CodecS2}} {
+		data := make([]byte, 1<<20)
+		rng := rand.NewChaCha8([32]byte{})
+		for at := 0; at < len(data); at += 512 {
+			rng.Read(data[at:][:c.noise])
+		}
+		usual, clone := NewWrite(0, bytes.Clone(data)), NewClonedWrite(0, bytes.Clone(data))
+		if got, err := clone.Payload(nil); usual.Codec != c.usual || clone.Codec != c.clone || err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%d of 512 bytes are noise: %s and %s, want %s and %s; %v", c.noise, usual.Codec, clone.Codec, c.usual, c.clone, err)
 		}
 	}
 }

@@ -22,10 +22,10 @@ const (
 
 // packSparse compresses only the zeroes in data. It returns a buffer from Alloc, or nil if the saving is too
 // small.
-func packSparse(data []byte) []byte {
+func packSparse(data []byte, least saving) []byte {
 	zero, runs, left := zeroCells(make([]uint64, 0, 256), data)
 	most := binary.MaxVarintLen32 + left + (runs+1)*(literalCost+1+zeroesCost)
-	if most > mostStored(len(data)) {
+	if most > least.mostStored(len(data)) {
 		return nil
 	}
 	b := Alloc(most)[:0]

@@ -25,12 +25,12 @@ func TestSparsePayloadIsPackedWithoutItsZeroes(t *testing.T) {
 	packed := 0
 	check := func(data []byte) {
 		t.Helper()
-		stored := packSparse(data)
+		stored := packSparse(data, minSaving)
 		if stored == nil {
 			return
 		}
 		packed++
-		if _, ok := withRoom(stored); !ok || len(stored) > mostStored(len(data)) {
+		if _, ok := withRoom(stored); !ok || len(stored) > minSaving.mostStored(len(data)) {
 			t.Fatalf("seed %d: %d bytes of %d, with room for a header: %t", seed, len(stored), len(data), ok)
 		}
 		if got, err := Unpack(nil, CodecS2, stored, len(data)); err != nil || !bytes.Equal(got, data) {
@@ -74,7 +74,7 @@ func TestOnlyZeroesAreLeftOutWhereNothingElseCompresses(t *testing.T) {
 		{"half-filled pages of text", pages(func(int) []byte { return text[:2048] }), good, 0.05},
 		{"text", bytes.Repeat(text, n/len(text)), good, 0.05},
 	} {
-		if got := guess(c.data); got != c.want {
+		if got := guess(c.data, minSaving); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 		if _, stored := Pack(c.data); float64(len(stored)) > c.most*float64(len(c.data)) {

@@ -31,6 +31,18 @@ var journal = room{"journal", []mutation{
 	{"take what a killed process wrote for durable", test("TestPayloadOfAKilledProcessIsSyncedBeforeOthersFollow"), edits{
 		{"func (f *payloadFile) syncFound() error {", "func (f *payloadFile) syncFound() error {\nreturn nil"},
 	}},
+	{"write a payload file again that has lent a payload", test("TestLentPayloadIsNeverOverwritten"), edits{
+		{"err == nil && !f.shared &&", "err == nil &&"},
+	}},
+	{"lend a payload before it is synced", test("TestOnlyTheSameDurableRecordIsLent"), edits{
+		{" || f.synced.Load() < uint64(seq) {", " {"},
+	}},
+	{"lend what an earlier process wrote", test("TestOnlyTheSameDurableRecordIsLent"), edits{
+		{"f == nil || !f.own ||", "f == nil ||"},
+	}},
+	{"lend the payload of another record with that number", test("TestOnlyTheSameDurableRecordIsLent"), edits{
+		{"large && h.Pos() == pos {", "large && h.Seq == pos.Seq {"},
+	}},
 
 	// Bad records are refused.
 	{"ignore the sum of a record's header", test("TestEveryFlippedBitIsFound"), edits{
