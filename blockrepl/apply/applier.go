@@ -64,7 +64,8 @@ type Applier struct {
 	recs    []*record.Record
 	changes []image.Change
 	plain   []byte
-	taken   [][]byte // cached uncompressed payloads, taken from the records
+	taken   [][]byte        // cached uncompressed payloads, taken from the records
+	loans   []*journal.Loan // payloads that changes clone from
 }
 
 // Options configures a volume's applier and checkpointer.
@@ -228,6 +229,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	if err != nil {
 		return 0, 0, &failure{"journal", fmt.Errorf("read record %d to apply it: %w", from, err)}
 	}
+	defer a.giveBack()
 	all := recs
 	recs = recs[:fits(recs, BytesMax)]
 	// A resize is applied alone, because a batch that runs out of space is retried from its start. So is a
@@ -259,6 +261,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 			if c.Data, err = a.payload(rec); err != nil {
 				return 0, 0, &failure{"journal", err}
 			}
+			c.From = a.borrow(rec)
 		}
 		a.changes = append(a.changes, c)
 		bytes += int64(len(c.Data)) + 4096

@@ -33,6 +33,7 @@ type Writer struct {
 	committer
 	log        func() *journal.Log
 	wall       func() time.Time
+	clones     func() bool
 	waiting    backlog
 	checkpoint record.Seq // the last checkpoint written to the journal
 	dead       bool       // failed: another batch would leave a hole in the journal
@@ -51,13 +52,15 @@ type WriterOptions struct {
 	Clock func() replica.Time
 	Wall  func() time.Time
 	Took  func(time.Duration) // receives each batch's commit latency
+	// Clones, if not nil, reports whether the image clones payloads from the journal.
+	Clones func() bool
 }
 
 // NewWriter returns a Writer. The caller must start Run.
 func NewWriter(v Journaled, o WriterOptions) *Writer {
 	hard := &o.Saved.Hard
 	return &Writer{
-		log: o.Log, wall: o.Wall, checkpoint: hard.Checkpoint,
+		log: o.Log, wall: o.Wall, clones: o.Clones, checkpoint: hard.Checkpoint,
 		committer: committer{
 			v: v, clock: o.Clock, took: o.Took, queue: make(chan storing, storesMax),
 			at: datadir.Mark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
@@ -95,6 +98,7 @@ func (w *Writer) write(s *saved.Store) error {
 	// Urgent, because numbered records must be stored. Holding back writes that do not fit is the job of the
 	// state machine, which knows every server's free space.
 	b := journal.Batch{Records: s.Records, Meta: datadir.MetaOps(s), Reset: s.Reset, Urgent: true}
+	b.Lend = w.clones != nil && w.clones()
 	if s.Cut != nil {
 		now := w.wall()
 		b.Cut = &journal.Cut{After: *s.Cut, Quarantine: datadir.QuarantineID(now, log.Last().Seq), Reason: "another server's past was chosen", Time: now.UnixNano()}

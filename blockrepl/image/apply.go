@@ -19,6 +19,7 @@ type Change struct {
 	Kind     record.Kind // KindWrite, KindZero or KindTrim
 	Off, Len int64       // bytes, within the volume
 	Data     []byte      // of a write, uncompressed: Len bytes; not kept
+	From     *Origin     // of a write: a file that holds Data too, to be cloned; may be nil; not kept
 }
 
 func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.Off + c.Len} }
@@ -51,7 +52,7 @@ func (im *Image) Apply(changes []Change) error {
 		if err := im.applyGroup(rest[:n]); err != nil {
 			if isNoSpace(err) {
 				im.torn = torn{first: changes[0], left: max(len(changes), im.torn.left)}
-				im.torn.first.Data = nil
+				im.torn.first.Data, im.torn.first.From = nil, nil
 			}
 			return err
 		}
@@ -166,6 +167,9 @@ func (im *Image) tear(err error) error {
 }
 
 func (im *Image) write(r *run) error {
+	if r.from != nil && im.clone(r) {
+		return nil
+	}
 	if r.kind == record.KindWrite {
 		return im.disk.writev(r.bufs, r.lo)
 	}
@@ -177,6 +181,7 @@ type run struct {
 	kind   record.Kind
 	lo, hi int64
 	bufs   [][]byte // of a write
+	from   *Origin  // of a write that may be cloned; it is a run of its own
 }
 
 func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }
@@ -219,13 +224,13 @@ func (p *plan) join() []run {
 	runs := p.runs[:0]
 	for _, c := range p.order {
 		last := len(runs) - 1
-		if last < 0 || runs[last].kind != c.Kind || runs[last].hi != c.Off {
+		if last < 0 || runs[last].kind != c.Kind || runs[last].hi != c.Off || c.From != nil || runs[last].from != nil {
 			if last++; last < cap(runs) {
 				runs = runs[:last+1]
 			} else {
 				runs = append(runs, run{})
 			}
-			runs[last] = run{kind: c.Kind, lo: c.Off, bufs: runs[last].bufs[:0]}
+			runs[last] = run{kind: c.Kind, lo: c.Off, bufs: runs[last].bufs[:0], from: c.From}
 		}
 		r := &runs[last]
 		r.hi = c.Off + c.Len
@@ -242,5 +247,6 @@ func (p *plan) forget() {
 	clear(p.order)
 	for i := range p.runs {
 		clear(p.runs[i].bufs)
+		p.runs[i].from = nil
 	}
 }

@@ -28,5 +28,11 @@
 // exclusively; zeroed by the kernel's zero-out or by writing, never by discard
 // alone), or any [File], which is how tests and the simulator cut its power.
 //
+// # Clones
+//
+// On XFS and btrfs a write whose bytes are already in another file (Change.From) takes over that file's
+// blocks instead of being copied. It does so under the same stripes, is durable with the next Sync like any
+// write, and is copied if the clone fails. The bytes are then not in the image's page cache.
+//
 // The package has no goroutines.
 package image

@@ -32,6 +32,8 @@ type Image struct {
 	created bool
 	blank   bool
 
+	cloning cloning
+
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes
 
@@ -68,6 +70,10 @@ type disk interface {
 	readNow(p []byte, off int64) (bool, error)
 	// writev writes bufs one behind the other.
 	writev(bufs [][]byte, off int64) error
+	// clone makes the n bytes at off share the blocks of from. After an error their content is undefined.
+	clone(from *Origin, off, n int64) error
+	// clonesFrom returns nil if clone can work for files in dir, and otherwise the reason.
+	clonesFrom(dir string) error
 	// zero makes the extent read as zeroes; with hole it may be deallocated.
 	zero(off, n int64, hole bool) error
 	// segment returns the run of data, or of known zeroes, that begins at off: its end, at most end, and

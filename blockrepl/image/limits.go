@@ -58,6 +58,9 @@ const (
 	// not yet applied.
 	cloneSpare = 64 << 20
 
+	// cloneBlock is what the offsets and lengths of clones are multiples of, in bytes.
+	cloneBlock = 4096
+
 	// unknownSpare is Room.Spare where writes may take any amount, in bytes.
 	unknownSpare = 1 << 60
 

@@ -36,6 +36,11 @@ type Options struct {
 	// SyncDir, when set, makes the names in a directory durable for OpenFile, whose
 	// empty file is taken for a new one. Without it nothing is synced.
 	SyncDir func(dir string) error
+	// CloneFrom is the directory of the files that Change.From names. If it is "", or the image cannot share
+	// blocks with files there, all changes are copied.
+	CloneFrom string
+	// OnCloneRefused, when set, is called once if the file system turns out to refuse clones after all.
+	OnCloneRefused func(error)
 }
 
 // Open opens an image for this process alone. ErrInUse names the current user; ErrSize where it is too small;
@@ -55,6 +60,8 @@ func Open(o Options) (*Image, error) {
 	if err != nil {
 		return nil, im.wrap("open", record.Extent{}, err)
 	}
+	im.cloning.on.Store(o.CloneFrom != "" && im.disk.clonesFrom(o.CloneFrom) == nil)
+	im.cloning.refused = o.OnCloneRefused
 	return im, nil
 }
 

@@ -1,0 +1,152 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: Apply, with a write whose bytes are durable in another file. Does: makes the image share those
+// blocks (FICLONERANGE). Goes to: the file system; or back to Apply, which copies if that fails.
+
+// Origin is a place in another file. The bytes there must not change while Apply runs.
+type Origin struct {
+	File interface {
+		io.ReaderAt
+		Fd() uintptr
+	}
+	Off int64 // bytes; a multiple of 4 KiB, as the change's offset and length must be
+}
+
+// Cloner is a File that can take bytes from an Origin. The simulator's images are.
+type Cloner interface {
+	Clone(from *Origin, off, n int64) error
+}
+
+// cloning is an image's use of clones.
+type cloning struct {
+	on      atomic.Bool
+	bytes   atomic.Int64
+	refused func(error) // may be nil
+}
+
+// Clones reports whether Apply makes use of Change.From.
+func (im *Image) Clones() bool { return im.cloning.on.Load() }
+
+// Cloned returns the bytes that were cloned since Open.
+func (im *Image) Cloned() int64 { return im.cloning.bytes.Load() }
+
+// clone reports whether it has cloned a run. If not, the caller overwrites whatever part was done. No error
+// is lost that way: a full or broken disk fails that write, too, and a failed writeback the next Sync.
+func (im *Image) clone(r *run) bool {
+	c := &im.cloning
+	if !c.on.Load() {
+		return false
+	}
+	err := im.disk.clone(r.from, r.lo, r.hi-r.lo)
+	switch {
+	case err == nil:
+		c.bytes.Add(r.hi - r.lo)
+	case unsupported(err), errors.Is(err, unix.EXDEV):
+		c.on.Store(false)
+		if c.refused != nil {
+			c.refused(im.wrap("clone into", r.extent(), err))
+		}
+	}
+	return err == nil
+}
+
+func (d *file) clone(from *Origin, off, n int64) error {
+	_, err := ignoringEINTR(func() (int, error) {
+		return 0, unix.IoctlFileCloneRange(d.fd, &unix.FileCloneRange{
+			Src_fd: int64(from.File.Fd()), Src_offset: uint64(from.Off), Src_length: uint64(n), Dest_offset: uint64(off),
+		})
+	})
+	return err
+}
+
+// Reasons why an image cannot clone.
+var (
+	errDevice    = errors.New("the image is a device")
+	errNoClones  = errors.New("the image's file system is neither XFS nor btrfs")
+	errElsewhere = errors.New("the image and the journal are on different file systems or mounts")
+)
+
+func (d *file) clonesFrom(dir string) error {
+	if d.device {
+		return errDevice
+	}
+	return probeClone(d.fd, dir)
+}
+
+// probeClone clones an empty file in dir into fd. That passes all checks of the kernel and changes nothing.
+// Other file systems that clone, such as ZFS, have not been through the crash tests.
+func probeClone(fd int, dir string) error {
+	var on unix.Statfs_t
+	if err := unix.Fstatfs(fd, &on); err != nil {
+		return fmt.Errorf("statfs: %w", err)
+	}
+	if magic := uint32(on.Type); magic != unix.XFS_SUPER_MAGIC && magic != unix.BTRFS_SUPER_MAGIC {
+		return errNoClones
+	}
+	if on.Bsize > cloneBlock {
+		return fmt.Errorf("the image's file system has blocks of %d bytes, more than %d", on.Bsize, cloneBlock)
+	}
+	empty, err := unnamedFile(dir)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(empty)
+	switch err := unix.IoctlFileCloneRange(fd, &unix.FileCloneRange{Src_fd: int64(empty)}); {
+	case errors.Is(err, unix.EXDEV):
+		return errElsewhere
+	case errors.Is(err, unix.EOPNOTSUPP):
+		return errors.New("the image's file system was made without reflink")
+	case err != nil:
+		return fmt.Errorf("the image's file system refuses to clone: %w", err)
+	}
+	return nil
+}
+
+func unnamedFile(dir string) (int, error) {
+	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return -1, fmt.Errorf("make a file without a name in %s: %w", dir, err)
+	}
+	return fd, nil
+}
+
+// CanClone returns nil if an image at path could clone from files in dir, and otherwise the reason. Neither
+// needs to exist yet.
+func CanClone(path, dir string) error {
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		path = real
+	}
+	if st, err := os.Stat(path); err == nil && !st.Mode().IsRegular() || err != nil && strings.HasPrefix(path, "/dev/") {
+		return errDevice
+	}
+	fd, err := unnamedFile(nearestDir(path))
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return probeClone(fd, nearestDir(filepath.Join(dir, "file")))
+}
+
+func (d *plain) clone(from *Origin, off, n int64) error {
+	d.end = max(d.end, off+n)
+	return d.f.(Cloner).Clone(from, off, n)
+}
+
+func (d *plain) clonesFrom(string) error {
+	if _, ok := d.f.(Cloner); !ok {
+		return errNoClones
+	}
+	return nil
+}
