@@ -6,6 +6,7 @@
 //	DATA/marks         how far each journal was, in two slots of 64 KiB (marks.go)
 //	DATA/journal/      package journal: the records, and the volumes' states (persist.go);
 //	                   with the BALLAST that lets it start on a full disk
+//	DATA/journal.place where the journal is instead, if it has a directory of its own (place.go)
 //	DATA/events        what happened lately, and before that in events.old (events.go)
 //	DATA/volumes/      what was created or removed by command, a file a volume (catalog.go)
 //	DATA/servers       those that joined or left the cluster by command (servers.go)
@@ -31,6 +32,7 @@ import (
 // Options identifies a data directory and its server.
 type Options struct {
 	Dir     string
+	Journal string // the journal's own directory; "": it is in Dir
 	Cluster string
 	Server  record.ServerID
 	Files   Files
@@ -45,11 +47,11 @@ type Dir struct {
 	Identity Identity
 	Marks    *Marks
 	Catalog  *Catalog
-	lock     io.Closer
+	locks    []io.Closer
 }
 
 // Open creates the data directory if necessary, locks it and checks its identity. It returns ErrInUse if it
-// is locked and ErrIdentity if it is not this server's.
+// is locked, ErrIdentity if it is not this server's, and ErrJournalPlace if its journal is elsewhere.
 func Open(o *Options) (*Dir, error) {
 	for _, dir := range []string{o.Dir, filepath.Dir(ImageFile(o.Dir, ""))} {
 		if err := o.Files.MkdirAll(dir); err != nil {
@@ -60,15 +62,40 @@ func Open(o *Options) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", o.Dir, err)
 	}
-	d := &Dir{lock: lock, Catalog: OpenCatalog(o.Dir, o.Files)}
-	if d.Identity, err = loadIdentity(o); err == nil {
+	d := &Dir{locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, o.Files)}
+	if err = d.lockJournal(o); err == nil {
+		d.Identity, err = loadIdentity(o)
+	}
+	if err == nil {
 		d.Marks, err = openMarks(o)
 	}
 	if err != nil {
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, d.unlock())
 	}
 	d.Catalog.Tidy()
 	return d, nil
+}
+
+// lockJournal locks the journal's own directory, if there is one, and opens its place. A wrong directory is
+// refused first, so that it gets no lock file.
+func (d *Dir) lockJournal(o *Options) error {
+	dir := OwnJournalDir(o.Dir, o.Journal)
+	if _, err := checkPlace(o.Files, o.Dir, dir); err != nil || dir == "" {
+		return err
+	}
+	lock, err := o.Files.Lock(LockFile(dir))
+	if err != nil {
+		return fmt.Errorf("journal directory %s: %w", dir, err)
+	}
+	d.locks = append(d.locks, lock)
+	return openPlace(o, dir)
+}
+
+func (d *Dir) unlock() (err error) {
+	for _, lock := range d.locks {
+		err = errors.Join(err, lock.Close())
+	}
+	return err
 }
 
 // Close releases the directory. Marks.Run must have returned.
@@ -77,13 +104,13 @@ func (d *Dir) Close() error {
 	if err != nil {
 		err = fmt.Errorf("close marks: %w", err)
 	}
-	if unlocked := d.lock.Close(); unlocked != nil {
+	if unlocked := d.unlock(); unlocked != nil {
 		err = errors.Join(err, fmt.Errorf("release lock: %w", unlocked))
 	}
 	return err
 }
 
-// JournalDir returns the path of a data directory's journal.
+// JournalDir returns the path of a data directory's journal, unless that has a directory of its own.
 func JournalDir(data string) string { return filepath.Join(data, "journal") }
 
 // LockFile is the file that a running server holds locked.

@@ -49,9 +49,10 @@ func loadIdentity(o *Options) (Identity, error) {
 	return id, err
 }
 
-func readIdentity(o *Options) (Identity, error) {
-	path := identityPath(o.Dir)
-	b, err := readFile(o.Files, path)
+// decodeIdentity reads the identity, whichever server it names.
+func decodeIdentity(files Files, dir string) (Identity, error) {
+	path := identityPath(dir)
+	b, err := readFile(files, path)
 	if err != nil {
 		return Identity{}, fmt.Errorf("load identity: %w", err)
 	}
@@ -64,6 +65,15 @@ func readIdentity(o *Options) (Identity, error) {
 		return Identity{}, fmt.Errorf("%w: %s has version %d, this program knows %d", ErrIdentity, path, id.Version, identityVersion)
 	case id.Sum != id.sum() || id.Incarnation.IsZero():
 		return Identity{}, fmt.Errorf("%w: %s is damaged: its checksum does not match", ErrIdentity, path)
+	}
+	return id, nil
+}
+
+func readIdentity(o *Options) (Identity, error) {
+	id, err := decodeIdentity(o.Files, o.Dir)
+	switch {
+	case err != nil:
+		return Identity{}, err
 	case id.Cluster != o.Cluster:
 		return Identity{}, fmt.Errorf("%w: %s is of cluster %q, the configuration says %q: %s", ErrIdentity, o.Dir, id.Cluster, o.Cluster, mismatchAdvice(o.Dir))
 	case id.Server != o.Server:

@@ -1,0 +1,207 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the command journal move. Does: copies a stopped server's journal and syncs the copy, switches
+// to it by one atomic change of journal.place, and removes the original. Goes to: the next start.
+//
+// After a crash at any step journal.place names a complete journal, and the same move finishes the job.
+
+// copyBytes is how much of a file is copied at once, in bytes.
+const copyBytes = 1 << 20
+
+// Move describes a move of the journal of a stopped server.
+type Move struct {
+	Files Files
+	Data  string
+	To    string             // as the key journal has it
+	ID    record.Incarnation // random
+}
+
+// Run moves the journal and returns the bytes copied. It returns ErrInUse if the server runs.
+func (m *Move) Run() (copied int64, err error) {
+	id, err := decodeIdentity(m.Files, m.Data)
+	if err != nil {
+		return 0, err
+	}
+	lock, err := m.Files.Lock(LockFile(m.Data))
+	if err != nil {
+		return 0, fmt.Errorf("data directory %s: %w", m.Data, err)
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	from, err := FindJournal(m.Files, m.Data)
+	if err != nil {
+		return 0, err
+	}
+	old, err := readPlace(m.Files, placePath(m.Data))
+	if err != nil {
+		return 0, err
+	}
+	to := OwnJournalDir(m.Data, m.To)
+	switch {
+	case from == RecordsDir(m.Data, to):
+		old = nil
+	case to == "":
+		copied, err = m.back(from)
+	default:
+		copied, err = m.out(from, old, &place{ID: m.ID, Dir: to, Mover: id.Incarnation})
+	}
+	if err != nil {
+		return 0, err
+	}
+	if err := m.tidy(old, to); err != nil {
+		return copied, fmt.Errorf("the journal is moved, but its old copy is not removed: %w", err)
+	}
+	return copied, nil
+}
+
+// out copies the journal to a directory of its own, and switches to it.
+func (m *Move) out(from string, old, next *place) (copied int64, err error) {
+	records := filepath.Join(next.Dir, recordsName)
+	owner, err := readPlace(m.Files, filepath.Join(next.Dir, ownerName))
+	switch {
+	case err != nil:
+	case owner != nil && old != nil && owner.ID == old.ID:
+		err = misplaced("%s is %s, or a copy of it: name an empty directory", next.Dir, old.Dir)
+	case owner != nil && owner.Mover == next.Mover: // an earlier move left it
+		err = m.removeDir(records)
+	}
+	if err == nil {
+		err = checkVacant(m.Files, next.Dir)
+	}
+	if err != nil {
+		return 0, err
+	}
+	lock, err := m.Files.Lock(LockFile(next.Dir))
+	if err != nil {
+		return 0, fmt.Errorf("journal directory %s: %w", next.Dir, err)
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	if err := next.claim(m.Files); err != nil {
+		return 0, err
+	}
+	if copied, err = m.copyDir(from, records); err != nil {
+		return 0, err
+	}
+	return copied, next.write(m.Files, placePath(m.Data))
+}
+
+// back copies the journal into the data directory, and switches to it.
+func (m *Move) back(from string) (int64, error) {
+	home := JournalDir(m.Data)
+	temp := home + ".copy"
+	if err := m.removeDir(temp); err != nil {
+		return 0, err
+	}
+	if err := m.Files.MkdirAll(temp); err != nil {
+		return 0, fmt.Errorf("make journal directory: %w", err)
+	}
+	copied, err := m.copyDir(from, temp)
+	if err != nil {
+		return 0, err
+	}
+	if err := m.removeDir(home); err != nil {
+		return 0, err
+	}
+	if err := errors.Join(m.Files.Rename(temp, home), m.Files.SyncDir(m.Data)); err != nil {
+		return 0, fmt.Errorf("put the copy in place: %w", err)
+	}
+	return copied, m.removeDir(placePath(m.Data))
+}
+
+// tidy removes the journal's former copies. old is nil unless the journal has just left such a place.
+func (m *Move) tidy(old *place, to string) error {
+	if err := m.Files.SyncDir(m.Data); err != nil { // the switch of a move that was killed may not be durable
+		return err
+	}
+	paths := []string{JournalDir(m.Data) + ".copy"}
+	if old != nil {
+		paths = append(paths, filepath.Join(old.Dir, recordsName), filepath.Join(old.Dir, ownerName), LockFile(old.Dir))
+	}
+	if _, err := m.Files.List(JournalDir(m.Data)); err == nil && to != "" {
+		paths = append(paths, JournalDir(m.Data))
+	}
+	for _, path := range paths {
+		if err := m.removeDir(path); err != nil {
+			return err
+		}
+	}
+	if to == "" {
+		return nil
+	}
+	return barDefault(m.Files, m.Data)
+}
+
+// copyDir durably copies a journal's files into an empty directory. It removes an incomplete copy, which may
+// have filled the disk.
+func (m *Move) copyDir(from, to string) (copied int64, err error) {
+	defer func() {
+		if err != nil {
+			err = errors.Join(fmt.Errorf("copy the journal, which stays in %s: %w", from, err), m.removeDir(to))
+		}
+	}()
+	names, err := m.Files.List(from)
+	if err != nil {
+		return 0, err
+	}
+	buf := make([]byte, copyBytes)
+	for _, name := range names {
+		if !journal.HoldsData(name) {
+			continue
+		}
+		n, err := m.copyFile(filepath.Join(from, name), filepath.Join(to, name), buf)
+		if err != nil {
+			return 0, err
+		}
+		copied += n
+	}
+	return copied, m.Files.SyncDir(to)
+}
+
+func (m *Move) copyFile(from, to string, buf []byte) (int64, error) {
+	src, err := m.Files.Open(from)
+	if err != nil {
+		return 0, err
+	}
+	defer src.Close()
+	dst, err := m.Files.Create(to)
+	if err != nil {
+		return 0, err
+	}
+	n, err := io.CopyBuffer(io.NewOffsetWriter(dst, 0), io.NewSectionReader(src, 0, record.MaxSize), buf)
+	if err == nil {
+		err = dst.Sync()
+	}
+	return n, errors.Join(err, dst.Close())
+}
+
+// removeDir durably removes a directory of files, or a file. It does not follow a symbolic link.
+func (m *Move) removeDir(path string) error {
+	err := m.Files.Remove(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if errors.Is(err, fs.ErrExist) { // not empty
+		var names []string
+		names, err = m.Files.List(path)
+		for _, name := range names {
+			err = errors.Join(err, m.Files.Remove(filepath.Join(path, name)))
+		}
+		if err == nil {
+			err = m.Files.Remove(path)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return m.Files.SyncDir(filepath.Dir(path))
+}
