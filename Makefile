@@ -58,12 +58,13 @@ ci: deps fmt vet lint cross build alerts s3 uml
 
 ## campaign: searches for rare faults for an hour or more. Run it before a release, and after a change to
 ## elections, durability or the wire. For a longer run: make campaign SIMTIME=20m BUBBLETIME=20m
+campaign: PACKAGES += btrfs-progs
 campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl -run TestArchiveHistories -archive-histories 1000
 	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleets -fleets 200
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
-	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestDoorHides
+	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestClonedWrites'
 	$(MAKE) kernel
 
 ## mutants: every rule of the product broken, one by one, which a schedule or a test must find;

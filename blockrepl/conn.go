@@ -374,6 +374,9 @@ func (c *Conn) draftOf(w *Write) *record.Record {
 	case OpZero:
 		return record.NewZero(w.Off, w.Len)
 	}
+	if c.v.wouldClone(w.Off, w.Len) {
+		return record.NewClonedWrite(w.Off, w.Data)
+	}
 	return c.habit.NewWrite(w.Off, w.Data)
 }
 

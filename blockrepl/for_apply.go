@@ -56,7 +56,17 @@ func (v *Volume) newPipeline(start *saved.Start) {
 		Image: v.img, Samples: v.seen, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
 	})
-	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe, Clones: v.clones})
+}
+
+// clones reports whether the image takes large writes from the journal without copying them.
+func (v *Volume) clones() bool { return v.img != nil && v.img.Clones() }
+
+// wouldClone reports whether a write is worth keeping uncompressed, so that it can be cloned. This server
+// decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
+// spare the network.
+func (v *Volume) wouldClone(off, n int64) bool {
+	return v.s.journal.Lends(off, n) && v.clones() && !v.far.Load()
 }
 
 // records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.

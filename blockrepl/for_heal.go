@@ -149,7 +149,7 @@ func (h healHost) Load() (load placement.Load, unfit string) {
 	switch {
 	case load.Volumes >= datadir.VolumesMax:
 		unfit = "too many volumes"
-	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool { return free < d.Need }):
+	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool { return free < d.Need || d.Path == s.opt.journalHome() }):
 		unfit = "full disk"
 	}
 	return load, unfit

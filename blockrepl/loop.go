@@ -176,6 +176,7 @@ func (v *Volume) publish() {
 	v.stale.Store(v.rep.StaleReadable())
 	v.alone.Store(v.rep.Alone())
 	v.split.Store(v.rep.Split())
+	v.far.Store(v.rep.HasAsync())
 	v.shown.Store(v.rep.HasCopy())
 	if !v.replaced && v.rep.WantsImage() {
 		v.replaced = true

@@ -28,6 +28,14 @@ func (v *Volume) Traffic() (read, written, resynced uint64) {
 	return v.times.read.Load(), v.times.written.Load(), v.answer.Sent()
 }
 
+// Cloned returns the bytes that the image took from the journal without writing them again.
+func (v *Volume) Cloned() uint64 {
+	if v.img == nil {
+		return 0
+	}
+	return uint64(v.img.Cloned())
+}
+
 // Requests returns the number of completed reads and changes of local clients.
 func (v *Volume) Requests() (reads, writes uint64) {
 	return v.times.reads.Load(), v.times.writes.Load()

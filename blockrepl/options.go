@@ -34,6 +34,11 @@ type Options struct {
 	Cluster string // must be equal on every server
 	ID      record.ServerID
 	DataDir string
+	// JournalDir is a directory for the journal alone; "": the journal is in DataDir.
+	JournalDir string
+	// WriteTwice makes images copy large writes even where they could clone them from the journal.
+	WriteTwice bool
+
 	Peers   string       // address to listen on for other servers; "" with a single server
 	Servers []ServerAddr // every server, itself included
 	Volumes []VolumeOptions
@@ -112,6 +117,14 @@ func (tcpNet) Listen(ctx context.Context, addr string) (net.Listener, error) {
 func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", addr)
+}
+
+// recordsDir returns the directory with the journal's files.
+func (o *Options) recordsDir() string { return datadir.RecordsDir(o.DataDir, o.JournalDir) }
+
+// journalHome returns the configured directory that holds the journal.
+func (o *Options) journalHome() string {
+	return cmp.Or(datadir.OwnJournalDir(o.DataDir, o.JournalDir), o.DataDir)
 }
 
 // setDefaults replaces zero fields with their defaults.

@@ -76,7 +76,7 @@ func (v *Volume) pastLog() (*journal.Log, error) {
 
 // scratch creates an unnamed file on the journal's disk. Not every file system supports that.
 func (v *Volume) scratch() (past.Scratch, error) {
-	dir := datadir.JournalDir(v.s.opt.DataDir)
+	dir := v.s.opt.recordsDir()
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("make a file without a name in %s: %w", dir, err)

@@ -144,17 +144,17 @@ func (s *Server) start(ctx context.Context) error {
 func (s *Server) openData() error {
 	o := &s.opt
 	var err error
-	s.data, err = datadir.Open(&datadir.Options{Dir: o.DataDir, Cluster: o.Cluster, Server: o.ID, Files: o.Files, Logger: o.Logger, Wall: o.Wall,
+	s.data, err = datadir.Open(&datadir.Options{Dir: o.DataDir, Journal: o.JournalDir, Cluster: o.Cluster, Server: o.ID, Files: o.Files, Logger: o.Logger, Wall: o.Wall,
 		Draw: func() record.Incarnation { return record.Incarnation(draw16(o.Rand)) }})
 	if err != nil {
 		return err
 	}
 	s.log = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, Tell: o.OnEvent})
-	s.journal, err = o.OpenJournal(journal.Options{Dir: datadir.JournalDir(o.DataDir), Logger: o.Logger})
+	s.journal, err = o.OpenJournal(journal.Options{Dir: o.recordsDir(), Logger: o.Logger})
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)
 	}
-	s.space = &space.Watch{Data: o.DataDir, Volumes: len(o.Volumes), Journal: s.journal.Space, Free: o.Files.Free, Logger: o.Logger}
+	s.space = &space.Watch{Data: o.journalHome(), Volumes: len(o.Volumes), Journal: s.journal.Space, Free: o.Files.Free, Logger: o.Logger}
 	return nil
 }
 

@@ -104,6 +104,12 @@ func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed st
 		}
 	}
 	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow}
+	if !v.s.opt.WriteTwice {
+		o.CloneFrom = v.s.opt.recordsDir()
+		o.OnCloneRefused = func(err error) {
+			v.logr.Warn("the file system refuses to clone; large writes go to the disk twice until the server restarts", "err", err)
+		}
+	}
 	if known {
 		o.OnCreate = func(empty bool) error {
 			if !empty && start.Last.Seq != 0 { // a witness that becomes a copy never had one

@@ -61,6 +61,7 @@ type published struct {
 	shown    atomic.Bool   // this server has a copy to export
 	alone    atomic.Bool   // no other server could serve a read
 	split    atomic.Bool   // this server knows of a split brain
+	far      atomic.Bool   // the volume has an asynchronous copy
 	epoch    atomic.Pointer[record.Epoch]
 	vow      atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
 	uuid     atomic.Pointer[record.VolumeID]

@@ -1,8 +1,10 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -162,6 +164,11 @@ func (r *Replica) Alone() bool {
 		}
 	}
 	return true
+}
+
+// HasAsync reports whether a member of the volume is an asynchronous copy.
+func (r *Replica) HasAsync() bool {
+	return slices.ContainsFunc(r.state().Members, func(m roster.Member) bool { return m.Role == roster.Async })
 }
 
 // StaleReadable reports whether the image is the state after some prefix, so

@@ -21,7 +21,7 @@ func ImageReserve(total int64) int64 {
 // Needs sums the demands on one file system, in bytes.
 type Needs struct {
 	Total   int64 // its size
-	Journal bool  // a data directory is there
+	Journal bool  // the journal is there
 	Ballast int64 // the ballast's current size
 	Left    int64 // how much the images can still grow
 	Spare   int64 // extra space for overwriting allocated blocks; see image.Room

@@ -35,7 +35,7 @@ const (
 
 // Watch monitors a server's free disk space.
 type Watch struct {
-	Data    string                          // the data directory
+	Data    string                          // the data directory, or the journal's own
 	Volumes int                             // expected number of volumes, used until all are registered
 	Journal func() (free, reserve int64)    // journal.Journal.Space
 	Free    func(dir string) (int64, error) // of dir's file system, in bytes

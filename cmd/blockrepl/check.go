@@ -24,7 +24,8 @@ It reads the journal as a start does. That may take a while after a crash, and n
 can start on it meanwhile. Nothing is created or changed.
 
 It also notes file systems that are too small for the images, certificates that end soon,
-and volumes whose servers have changed since the file was written.
+volumes whose servers have changed since the file was written, and whether large writes go
+to the disk once or twice.
 
 Given several files, one for each server, it checks only their text, and what must be equal
 in all: the servers' addresses, cluster, peer_timeout, and the volumes with their members.
@@ -113,6 +114,7 @@ func check(c *cli.Context) error {
 			return &term.Failure{Code: term.ExitUsage, Err: configs[0].JoinErrors(problems)}
 		}
 		notes = append(notes, configs[0].SpaceWarnings()...)
+		notes = append(notes, configs[0].WriteOnceNotes()...)
 	}
 	for _, cfg := range configs {
 		fmt.Fprintf(c.App.Writer, "%s: good: cluster %s, server %s, %s, %s%s\n", cfg.Source(), cfg.Cluster, cfg.ID,

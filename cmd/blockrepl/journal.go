@@ -23,9 +23,9 @@ func journalCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "journal",
 		Usage:     "look into a server's journal",
-		UsageText: "blockrepl journal list|show|verify|dump|drop [--admin ADDR] [VOLUME] …\n   blockrepl journal list|show|verify|dump|remove DATA [VOLUME] …",
+		UsageText: "blockrepl journal list|show|verify|dump|drop [--admin ADDR] [VOLUME] …\n   blockrepl journal list|show|verify|dump|remove DATA [VOLUME] …\n   blockrepl journal move DATA DIR",
 		Description: `Shows the journal of a running server, or of a stopped one if you name its data directory,
-DATA. Only drop and remove change anything.
+DATA. Only drop, remove and move change anything.
 
 VOLUME is a name; on a stopped server its uuid will do, too.
 
@@ -37,12 +37,12 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   4 damage was found   6 the server does not answer`,
-		Subcommands: []*cli.Command{journalListCommand(), journalShowCommand(), journalVerifyCommand(), journalDumpCommand(), journalDropCommand(), journalRemoveCommand()},
+		Subcommands: []*cli.Command{journalListCommand(), journalShowCommand(), journalVerifyCommand(), journalDumpCommand(), journalDropCommand(), journalRemoveCommand(), journalMoveCommand()},
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 0 {
-				return term.Usagef("journal: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"list", "show", "verify", "dump", "drop", "remove"}))
+				return term.Usagef("journal: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"list", "show", "verify", "dump", "drop", "remove", "move"}))
 			}
-			return term.Usagef("journal: needs a command: list, show, verify, dump, drop or remove; see `blockrepl journal --help`")
+			return term.Usagef("journal: needs a command: list, show, verify, dump, drop, remove or move; see `blockrepl journal --help`")
 		},
 	}
 }

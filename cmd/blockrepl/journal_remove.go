@@ -22,7 +22,7 @@ import (
 )
 
 // Comes from: the command line. Does: removes a retired volume from a stopped server. Goes to: its journal;
-// no other command writes to it offline.
+// no other command changes its content offline.
 
 func journalRemoveCommand() *cli.Command {
 	return &cli.Command{
@@ -140,8 +140,11 @@ func stoppedLog(data, volume string, info *client.JournalInfo) (*datadir.NamedLo
 
 // dropLog permanently removes the log. The caller has verified with stoppedLog that the journal exists.
 func dropLog(data string, log *datadir.NamedLog) (err error) {
-	dir := datadir.JournalDir(data)
-	if err := checkOwner(dir); err != nil {
+	dir, err := datadir.FindJournal(datadir.OSFiles{}, data)
+	if err != nil {
+		return fmt.Errorf("journal remove: %w", err)
+	}
+	if err := checkOwner("remove", dir); err != nil {
 		return err
 	}
 	j, err := journal.Open(journal.Options{Dir: dir})
@@ -157,10 +160,10 @@ func dropLog(data string, log *datadir.NamedLog) (err error) {
 
 // checkOwner requires the current user to own dir, because the server could not open files that root creates
 // there.
-func checkOwner(dir string) error {
+func checkOwner(verb, dir string) error {
 	st, err := os.Stat(dir)
 	if err != nil {
-		return fmt.Errorf("journal remove: %w", err)
+		return fmt.Errorf("journal %s: %w", verb, err)
 	}
 	own, ok := st.Sys().(*syscall.Stat_t)
 	if !ok || int(own.Uid) == os.Geteuid() {
@@ -170,7 +173,7 @@ func checkOwner(dir string) error {
 	if u, err := user.LookupId(name); err == nil {
 		name = u.Username
 	}
-	return term.Usagef("journal remove: %s belongs to %s, who could not open what you write there. Type: runuser -u %s -- blockrepl journal remove …", dir, name, name)
+	return term.Usagef("journal %s: %s belongs to %s, who could not open what you write there. Type: runuser -u %s -- blockrepl journal %s …", verb, dir, name, name, verb)
 }
 
 // refuseConfigured returns an error if the server's configuration still lists the volume. Like

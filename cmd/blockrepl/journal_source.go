@@ -70,11 +70,15 @@ func namesData(arg string) bool {
 // stoppedJournal reads the journal's files directly, holding their lock.
 type stoppedJournal struct {
 	data    string
+	dir     string // of the journal's files
 	journal *journal.Journal
 }
 
 func openStopped(data string) (*stoppedJournal, error) {
-	dir := datadir.JournalDir(data)
+	dir, err := datadir.FindJournal(datadir.OSFiles{}, data)
+	if err != nil {
+		return nil, fmt.Errorf("journal: %w", err)
+	}
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil, term.Usagef("journal: %s has no journal; name a server's data directory", data)
 	} else if err != nil {
@@ -87,7 +91,7 @@ func openStopped(data string) (*stoppedJournal, error) {
 	if err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
-	return &stoppedJournal{data: data, journal: j}, nil
+	return &stoppedJournal{data: data, dir: dir, journal: j}, nil
 }
 
 // close releases the lock. Nothing was written, so nothing can be lost.

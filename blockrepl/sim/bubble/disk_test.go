@@ -271,6 +271,32 @@ func (d *disk) openImage(o image.Options) (*image.Image, error) {
 	return image.Open(o)
 }
 
+// openCloningImage is openImage on a file system that shares blocks. It adds the clones to count.
+func (d *disk) openCloningImage(o image.Options, count *atomic.Int64) (*image.Image, error) {
+	o.SyncDir = smallFiles{d}.SyncDir
+	o.OpenFile = func() (image.File, error) {
+		f, err := d.fs.OpenReadWrite(o.Path, vfs.WriteCategoryUnspecified)
+		return cloningFile{f, count}, err
+	}
+	return image.Open(o)
+}
+
+// cloningFile takes the bytes of a clone from the payload file, and like a write they are lost without a sync.
+type cloningFile struct {
+	vfs.File
+	count *atomic.Int64
+}
+
+func (f cloningFile) Clone(from *image.Origin, off, n int64) error {
+	p := make([]byte, n)
+	if _, err := from.File.ReadAt(p, from.Off); err != nil {
+		return err
+	}
+	f.count.Add(1)
+	_, err := f.WriteAt(p, off)
+	return err
+}
+
 // contents reads a whole file of a file system in memory.
 func contents(mem *vfs.MemFS, name string) ([]byte, error) {
 	f, err := mem.Open(name)

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/image"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/journal"
@@ -164,6 +165,9 @@ func (m *machine) options(p *process) blockrepl.Options {
 			o.FreeBytes = func() (int64, error) { return p.disk.free.Load(), nil }
 			return journal.Open(o)
 		},
+	}
+	if w.clones != nil && (uint64(m.i)+m.boots)%4 != 0 { // not on all servers, and not after each start
+		o.OpenImage = func(o image.Options) (*image.Image, error) { return p.disk.openCloningImage(o, w.clones) }
 	}
 	for _, x := range w.machines {
 		o.Servers = append(o.Servers, blockrepl.ServerAddr{ID: x.id, Addr: x.name + ":1"})

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -117,6 +118,9 @@ func (c *campaign) play(seed uint64) {
 		inBubble(t, seed, 1+min(2, rng.IntN(5)), func(w *world) { s.run(w, rng) })
 		s.hit("undecided sectors", s.w.history.undecided)
 		s.hit("replays of a whole journal", s.w.replayed)
+		if s.w.clones != nil {
+			s.hit("cloned payloads", int(s.w.clones.Load()))
+		}
 	})
 	c.played++
 	for k, v := range s.hits {
@@ -228,6 +232,9 @@ func (s *schedule) profile() {
 		w.memTable = 128 << 10
 		if w.rand('p').IntN(2) == 0 {
 			w.large = 300 // most writes go into payload files
+			if w.rand('o').IntN(3) > 0 {
+				w.clones = new(atomic.Int64)
+			}
 		}
 	}
 	if r.IntN(2) == 0 {

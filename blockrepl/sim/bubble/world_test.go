@@ -53,6 +53,7 @@ type world struct {
 	ring     int64
 	memTable uint64
 	large    int64         // journal.Options.LargeBytes
+	clones   *atomic.Int64 // counts the payloads that images clone; nil: they cannot
 	slow     time.Duration // fsyncs of a log take up to
 	still    atomic.Bool   // clients ask for nothing new
 	change   func(*machine, *blockrepl.Options)

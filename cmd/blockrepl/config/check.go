@@ -64,6 +64,11 @@ func (c *Config) checkIdentity(p *problems) {
 	} else if !filepath.IsAbs(c.Data) {
 		p.addf("data %q: want an absolute path", c.Data)
 	}
+	if c.Journal != "" && !filepath.IsAbs(c.Journal) {
+		p.addf("journal %q: want an absolute path", c.Journal)
+	} else if c.Journal != "" && filepath.Clean(c.Journal) == filepath.Clean(c.Data) {
+		p.addf("journal %q is the data directory: name a directory of its own, or remove the key", c.Journal)
+	}
 }
 
 func (c *Config) checkAddresses(p *problems) {

@@ -16,6 +16,7 @@ type Config struct {
 	Cluster  string        `toml:"cluster"`
 	ID       string        `toml:"id"`
 	Data     string        `toml:"data"`
+	Journal  string        `toml:"journal"` // a directory for the journal alone; "" = in Data
 	NBD      []client.Addr `toml:"nbd"`
 	Peers    client.Addr   `toml:"peers"`
 	Admin    client.Addr   `toml:"admin"`
@@ -25,6 +26,8 @@ type Config struct {
 	Insecure bool          `toml:"insecure"`
 	Door     bool          `toml:"door"` // hold no volumes, and only serve clients
 	Pprof    bool          `toml:"pprof"`
+	// WriteOnce allows images to clone large writes from the journal, where the file system can.
+	WriteOnce bool `toml:"write_once"`
 	// Host and Certificates configure the commands run on this host, not the server.
 	Host         string `toml:"host"`
 	Certificates string `toml:"certificates"`
@@ -127,6 +130,8 @@ func Default() *Config {
 		Log:      "text",
 		LogLevel: "info",
 		Balance:  balanceOff,
+
+		WriteOnce: true,
 
 		MovesPerServer:  heal.DefaultMovesPerServer,
 		MovesPerCluster: heal.DefaultMovesPerCluster,

@@ -31,6 +31,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "cluster", EnvVars: Env("CLUSTER"), Usage: "cluster `NAME`, the same on every server"},
 		&cli.StringFlag{Name: "id", EnvVars: Env("ID"), Usage: "this server's `ID`, 1 to 8 of a-z 0-9 -"},
 		&cli.StringFlag{Name: "data", EnvVars: Env("DATA"), Usage: "`DIR` for journal, images and identity (default: /var/lib/blockrepl)"},
+		&cli.StringFlag{Name: "journal", EnvVars: Env("JOURNAL"), Usage: "`DIR` for the journal, on a disk of its own (default: in the data directory)"},
 		&cli.StringSliceFlag{Name: "nbd", EnvVars: Env("NBD"), Usage: "listen for NBD clients at `ADDR` (default: 127.0.0.1:10809; repeat for more)"},
 		&cli.StringFlag{Name: "peers", EnvVars: Env("PEERS"), Usage: "listen for other servers at `ADDR` (default: this server's addr)"},
 		&cli.StringFlag{Name: "admin", EnvVars: Env("ADMIN"), Usage: "listen for commands at `ADDR` (default: 127.0.0.1:10811)"},
@@ -48,6 +49,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "peer-tls-certificates", EnvVars: Env("PEER_TLS_CERTIFICATES"), Usage: "the same `DIR` layout, for TLS between servers"},
 		&cli.BoolFlag{Name: "insecure", EnvVars: Env("INSECURE"), Usage: "allow peers and commands off loopback without TLS: the network is trusted (default: refused)"},
 		&cli.BoolFlag{Name: "door", EnvVars: Env("DOOR"), Usage: "hold no volumes, and only serve those of the other servers (default: off)"},
+		&cli.BoolFlag{Name: "write-once", Value: true, EnvVars: Env("WRITE_ONCE"), Usage: "on XFS and btrfs, clone large writes from the journal into the image (default: on)"},
 		&cli.BoolFlag{Name: "pprof", EnvVars: Env("PPROF"), Usage: "serve Go profiles at the admin address (default: off)"},
 	}
 }
@@ -55,7 +57,7 @@ func Flags() []cli.Flag {
 // override applies the flags that are set.
 func (c *Config) override(ctx *cli.Context) error {
 	for name, field := range map[string]*string{
-		"cluster": &c.Cluster, "id": &c.ID, "data": &c.Data, "log": &c.Log, "log-level": &c.LogLevel,
+		"cluster": &c.Cluster, "id": &c.ID, "data": &c.Data, "journal": &c.Journal, "log": &c.Log, "log-level": &c.LogLevel,
 		"peers": (*string)(&c.Peers), "admin": (*string)(&c.Admin), "metrics": (*string)(&c.Metrics),
 		"nbd-tls": &c.NBDTLS.Mode,
 	} {
@@ -68,7 +70,7 @@ func (c *Config) override(ctx *cli.Context) error {
 			*field = term.Duration(ctx.Duration(name))
 		}
 	}
-	for name, field := range map[string]*bool{"insecure": &c.Insecure, "door": &c.Door, "pprof": &c.Pprof} {
+	for name, field := range map[string]*bool{"insecure": &c.Insecure, "door": &c.Door, "pprof": &c.Pprof, "write-once": &c.WriteOnce} {
 		if ctx.IsSet(name) {
 			*field = ctx.Bool(name)
 		}

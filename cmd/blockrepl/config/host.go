@@ -26,7 +26,7 @@ func findDataFiles(s *checker, p *problems) {
 	if !s.dataUsable() {
 		return
 	}
-	for _, dir := range []string{s.Data, datadir.JournalDir(s.Data)} {
+	for _, dir := range []string{s.Data, s.recordsDir()} {
 		entries, err := os.ReadDir(dir)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			p.addf("data %s: %w", s.Data, err)
@@ -41,7 +41,11 @@ func findDataFiles(s *checker, p *problems) {
 			if u, err := user.Current(); err == nil {
 				name = u.Username
 			}
-			p.addf("data %s: %s is not writable for this user. If the server once ran as another user, stop it, then type: chown -R %s %s", s.Data, path, name, s.Data)
+			top := s.Data
+			if dir != s.Data {
+				top = s.journalHome()
+			}
+			p.addf("data %s: %s is not writable for this user. If the server once ran as another user, stop it, then type: chown -R %s %s", s.Data, path, name, top)
 			return
 		}
 	}

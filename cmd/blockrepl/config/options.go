@@ -19,6 +19,8 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 		Cluster:     c.Cluster,
 		ID:          record.MustServerID(c.ID),
 		DataDir:     c.Data,
+		JournalDir:  c.Journal,
+		WriteTwice:  !c.WriteOnce,
 		Peers:       string(c.Peers),
 		PeerTimeout: time.Duration(c.PeerTimeout),
 		IOTimeout:   time.Duration(c.IOTimeout),

@@ -52,6 +52,7 @@ var hostRules = []rule{
 	{"data directory's files", transient, false, findDataFiles},
 	{"data directory in use", transient, false, findDataInUse},
 	{"data directory's server", transient, false, findDataIdentity},
+	{"journal's directory", transient, false, findJournal},
 	{"key files", transient, true, findKeyFiles},
 	{"archive's key", transient, true, findArchiveKey},
 	{"archive's credentials", warning, true, findArchiveSecrets},
@@ -85,10 +86,10 @@ type checker struct {
 	loaded  bool
 }
 
-// dataUsable reports whether the data directory can be inspected. If not, findDataDir or findDataInUse
-// reports why.
+// dataUsable reports whether the data directory can be inspected. If not, findDataDir, findDataInUse or
+// findJournal reports why.
 func (s *checker) dataUsable() bool {
-	return checkWritableDir("data", s.Data) == nil && CheckDataFree(s.Data) == nil
+	return checkWritableDir("data", s.Data) == nil && CheckDataFree(s.Data) == nil && s.checkJournal() == nil
 }
 
 func (s *checker) close() {

@@ -76,6 +76,10 @@ var breakers = map[string]func(t *testing.T) broken{
 		data, _ := cmdtest.TwoVolumes(t)
 		return broken{data: data, top: `id = "b"`, more: oneVolume("vol9"), want: "is of server a, the configuration says b"}
 	},
+	"journal's directory": func(t *testing.T) broken {
+		data, _ := cmdtest.TwoVolumes(t)
+		return broken{data: data, top: fmt.Sprintf("journal = %q", t.TempDir()), want: "blockrepl journal move " + data}
+	},
 	"key files": func(*testing.T) broken {
 		return broken{more: "[nbd_tls]\nmode = \"allow\"\ncert = \"/nonexistent/c\"\nkey = \"/nonexistent/k\"", want: "no such file"}
 	},

@@ -22,7 +22,7 @@ func (s *checker) saved() ([]datadir.NamedLog, error) {
 		return s.logs, s.logsErr
 	}
 	s.loaded = true
-	s.journal, s.logsErr = journal.OpenReadOnly(journal.Options{Dir: datadir.JournalDir(s.Data)})
+	s.journal, s.logsErr = journal.OpenReadOnly(journal.Options{Dir: s.recordsDir()})
 	if s.logsErr == nil {
 		s.logs, s.logsErr = datadir.NamedLogs(s.journal)
 		s.created, _ = datadir.OpenCatalog(s.Data, datadir.OSFiles{}).TellApart(s.logs) // findSaved reports damage

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
 	"github.com/blockrepl/blockrepl/blockrepl/space"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -38,8 +37,8 @@ func (c *Config) SpaceWarnings() []string {
 		}
 		return byID[fs.ID]
 	}
-	data := at(c.Data)
-	data.Journal, data.Ballast = true, journal.BallastBytes(datadir.JournalDir(c.Data))
+	data := at(c.journalHome())
+	data.Journal, data.Ballast = true, journal.BallastBytes(c.recordsDir())
 	for _, v := range c.LocalVolumes() {
 		if slices.Contains(v.Witnesses, c.ID) {
 			continue // it holds no data
