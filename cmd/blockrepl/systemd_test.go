@@ -296,8 +296,8 @@ func TestUnitsKeepLocalClientsAcrossARestartButNotAStop(t *testing.T) {
 		err = c.Go("vol0")
 	}
 	for round := 0; round < 3 && err == nil; round++ {
-		var r nbdtest.Reply
-		if r, err = c.Do(nbdtest.Request{Cmd: 1, Length: 4, Data: []byte("data")}); r.Errno != 0 {
+		var r *nbdtest.Reply
+		if r, err = c.Do(nbdtest.Request{Cmd: 1, Length: 4, Data: []byte("data")}); err == nil && r.Errno != 0 {
 			t.Fatalf("after %d restarts: errno %d", round, r.Errno)
 		}
 		if round < 2 {
