@@ -38,9 +38,10 @@ type attachment struct {
 	foreignMark *string // the device's mark if another program attached it, else nil
 	kernel      *nbdKernel
 	token       uint64
-	admitted    bool // a server has accepted this process at least once
-	ours        bool // the device was attached by this process or its predecessor
-	next        int  // index in servers to try first, modulo their number
+	goodToken   uint64 // of the last connection that a server accepted
+	admitted    bool   // a server has accepted this process at least once
+	ours        bool   // the device was attached by this process or its predecessor
+	next        int    // index in servers to try first, modulo their number
 	known       client.ServerList
 	// The kernel's current connections. These fields are zero if an earlier process made them.
 	sockets   sockets

@@ -83,7 +83,9 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	if a.admitted {
 		// Probe with our previous token first. If it is outdated, another process has taken over, and a fresh
 		// token would steal the volume back.
-		last = a.exportName(server).String()
+		probe := a.exportName(server)
+		probe.Token = min(probe.Token, a.goodToken) // failed attempts have raised a.token since
+		last = probe.String()
 	}
 	a.nextToken()
 	conn, err := a.dialAll(ctx, server, last)
@@ -105,7 +107,7 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		conn.sockets.close()
 		return nil, err
 	}
-	a.export = conn.info.Name
+	a.export, a.goodToken = conn.info.Name, a.token
 	if !a.admitted { // best effort; Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}

@@ -2,6 +2,7 @@ package attach
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -125,5 +126,23 @@ func TestTokensThatNoClockGivesAreNotRaised(t *testing.T) {
 		if raised := a.raiseToken(err); raised != (tt.want > 0) || a.token <= tt.want {
 			t.Errorf("%q: raised %v to %d, want above %d", tt.text, raised, a.token, tt.want)
 		}
+	}
+}
+
+// Each failed attempt used to raise the token of the probe, so a client that was cut off took the volume back.
+func TestAttachThatWasCutOffYieldsToANewerOne(t *testing.T) {
+	r := startServer(t)
+	older := r.program(io.Discard)
+	conn, err := older.dialAny(t.Context(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.sockets.close()
+	r.ahead(0)
+	if _, err := older.dial(t.Context(), client.Addr("unix:"+t.TempDir()+"/none")); err == nil {
+		t.Fatal("connected to a server that does not exist")
+	}
+	if _, err := older.dialAny(t.Context(), true); !errors.Is(err, errReplaced) {
+		t.Errorf("got %v, want errReplaced", err)
 	}
 }
