@@ -311,6 +311,22 @@ func sortVolumes(l *client.VolumeList) {
 	slices.SortFunc(l.Removed, func(a, b client.KeptVolume) int { return strings.Compare(a.Name, b.Name) })
 }
 
+// useNewestSizes gives each volume the largest size that a server reports. A witness never learns of a resize, a
+// slave may lag, and no volume shrinks.
+func useNewestSizes(volumes []client.VolumeLine, theirs []client.VolumeList) {
+	sizes := map[string]int64{}
+	for _, l := range theirs {
+		for _, v := range l.Volumes {
+			sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
+		}
+	}
+	for i := range volumes {
+		if v := &volumes[i]; v.UUID != "" {
+			v.SizeBytes = max(v.SizeBytes, sizes[v.UUID])
+		}
+	}
+}
+
 // addOthers adds the volumes that only peers have.
 func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
@@ -343,6 +359,7 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 			}
 		}
 	}
+	useNewestSizes(list.Volumes, theirs)
 	keepers := map[string][]string{}
 	for _, v := range list.Removed {
 		removed[v.UUID], keepers[v.UUID] = true, v.Servers
