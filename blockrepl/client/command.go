@@ -172,6 +172,25 @@ func (c *Client) Resize(ctx context.Context, volume string, q ResizeRequest) (Re
 	return command[ResizeReport](ctx, c, volume, "resize", q)
 }
 
+// ReconnectPath is where a server accepts a ReconnectRequest.
+const ReconnectPath = "/v1/reconnect"
+
+// ReconnectRequest is the body of POST /v1/reconnect.
+type ReconnectRequest struct {
+	Volume string `json:"volume"`
+}
+
+// ReconnectReport is the response to a ReconnectRequest.
+type ReconnectReport struct {
+	Connections int `json:"connections"` // that were closed
+}
+
+// Reconnect closes the connections of the server's own clients that opened the volume with ExportName.Reconnects.
+// NBD has no other way to announce a new size.
+func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectReport, error) {
+	return post[ReconnectReport](ctx, c, ReconnectPath, q)
+}
+
 // InitRequest is the body of POST /v1/volumes/{name}/init, sent to the server that provides the initial
 // content.
 type InitRequest struct {

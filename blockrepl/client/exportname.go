@@ -24,6 +24,9 @@ type ExportName struct {
 	// queues=N: this is one of N connections of Linux's driver, which share the token. Each write that the driver
 	// resends on a sibling is refused.
 	Queues int `json:"-"`
+
+	// Reconnects (reconnects) declares that the client survives a closed connection, though it has no token.
+	Reconnects bool `json:",omitempty"`
 }
 
 // QueuesMax bounds ExportName.Queues.
@@ -54,6 +57,7 @@ func (n ExportName) String() string {
 	add(n.ID != "", "id="+n.ID)
 	add(n.Servers, "servers")
 	add(n.Queues > 0, "queues="+strconv.Itoa(n.Queues))
+	add(n.Reconnects, "reconnects")
 	if len(options) == 0 {
 		return n.Volume
 	}

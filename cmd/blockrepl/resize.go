@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 
@@ -16,8 +17,9 @@ func resizeCommand() *cli.Command {
 		Usage:     "make a volume larger",
 		UsageText: "blockrepl resize VOLUME SIZE [--admin ADDR] [--dry-run] [--force]",
 		Description: `Gives VOLUME a new SIZE, such as 2GiB, on all its servers. Devices of "blockrepl attach"
-grow within seconds, mounted or not; other clients must attach again. Then grow the file
-system (resize2fs, xfs_growfs).
+grow within seconds, mounted or not; other clients must attach again. The server that is
+asked disconnects its clients with the export option "reconnects" for that. Then grow the
+file system (resize2fs, xfs_growfs).
 
 No volume can shrink. The command is refused if an image cannot grow so far: enlarge block
 devices on all servers first. Without --force it is also refused if a file system lacks the
@@ -53,8 +55,15 @@ func resize(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	grow := func(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
+		r, err := a.Resize(ctx, volume, q)
+		if err == nil && !q.DryRun {
+			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // an older server refuses, and has no such clients
+		}
+		return r, err
+	}
 	var r client.ResizeReport
-	return command(c, a.Resize, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+	return command(c, grow, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
 		if c.Bool("dry-run") {
 			fmt.Fprintf(w, "%s would have %s\n", v.Name, v.Size)
 			if r.Warning != "" {

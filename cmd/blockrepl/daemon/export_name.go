@@ -87,6 +87,8 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		if n.Queues, err = strconv.Atoi(value); err != nil || n.Queues < 1 || n.Queues > client.QueuesMax {
 			return fmt.Errorf("queues %q: want a number from 1 to %d", value, client.QueuesMax)
 		}
+	case "reconnects":
+		n.Reconnects, err = switchOption(key, value, hasValue)
 	case "grows":
 		_, err = switchOption(key, value, hasValue)
 	default:

@@ -30,6 +30,7 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 		}
 	})
 	mux.HandleFunc("GET "+restartPath, r.admission.serveRestart)
+	mux.HandleFunc("POST "+client.ReconnectPath, r.admission.serveReconnect)
 	mux.HandleFunc("POST /v1/invite", r.invite)
 	mux.HandleFunc("POST "+client.JoinPath, r.join)
 	return mux

@@ -18,8 +18,8 @@ import (
 
 const restartPath = "/v1/dependents"
 
-// serveRestart lists the clients on this host that cannot be kept, and that have no token, which would show that
-// they reconnect.
+// serveRestart lists the clients on this host that cannot be kept, and that show neither by a token nor by an
+// option that they reconnect.
 func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 	names, room := []string{}, storeSize()
 	for _, s := range a.list() {
@@ -27,6 +27,7 @@ func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0:
 		case !s.TLS && room > 0:
 			room--
+		case s.Export.Reconnects:
 		default:
 			names = append(names, s.Identity+" on "+s.Export.Volume)
 		}
@@ -54,7 +55,7 @@ func CheckRestart(ctx context.Context, admin client.Addr) error {
 		return fmt.Errorf("check: the running server does not list its clients, and may be an older version: %v", err)
 	case len(names) > 0:
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("check: a restart would disconnect clients that may not reconnect: %s", strings.Join(names, ", ")),
-			Next: "stop or migrate them first; QEMU with reconnect-delay survives a restart"}
+			Next: "stop or migrate them first; QEMU with reconnect-delay survives a restart, and says so with the export option reconnects"}
 	}
 	return nil
 }

@@ -1,0 +1,35 @@
+package daemon
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: resize, once the volume has grown. Does: closes the connections that asked for that with the export
+// option "reconnects". Goes to: the client, which learns the new size in its next handshake.
+
+// reconnectBodyMax bounds the request, in bytes.
+const reconnectBodyMax = 1 << 10
+
+var errResized = errors.New("the volume was resized, and the client reconnects")
+
+func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
+	var q client.ReconnectRequest
+	if err := json.NewDecoder(http.MaxBytesReader(w, req.Body, reconnectBodyMax)).Decode(&q); err != nil {
+		admin.Refuse(w, err.Error(), "")
+		return
+	}
+	var r client.ReconnectReport
+	for _, s := range a.list() {
+		if s.Via.IsZero() && s.Export.Reconnects && s.Export.Volume == q.Volume && s.Export.At == "" {
+			s.client.Abort(errResized)
+			r.Connections++
+		}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(r) // fails only if the caller has left
+}
