@@ -8,7 +8,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.dat
 
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.8.0
-PACKAGES    := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs kmod gnutls-bin mount iproute2 iptables xz-utils chromium systemd
+PACKAGES    := nbdkit qemu-utils qemu-system-x86 perl libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs kmod gnutls-bin mount iproute2 iptables xz-utils chromium systemd
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
 BUBBLETIME  ?= 1m

@@ -57,6 +57,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		r.Volumes[i].Away = &words[i]
 	}
 	profile := d.server.Healer().Profile(d.server.ID())
+	r.Server.Door = profile.Door
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
 	use := d.server.Usage()
 	r.Server.Volumes = len(volumes)

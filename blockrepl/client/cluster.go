@@ -35,6 +35,7 @@ type ServerStatus struct {
 	Place    map[string]string `json:"place,omitempty"`
 	Tags     []string          `json:"tags,omitempty"`
 	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
+	Door     bool              `json:"door,omitempty"`     // it never holds a copy
 }
 
 // LinkStatus is a server's link to another one.

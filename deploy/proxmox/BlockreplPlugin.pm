@@ -1,0 +1,516 @@
+package PVE::Storage::Custom::BlockreplPlugin;
+
+# A storage plugin for Proxmox VE; see docs/proxmox.md.
+#
+# Each disk is a volume, and QEMU opens it on the unix socket of its own node's server. The plugin keeps no state: it
+# runs the blockrepl command. Proxmox' daemons run in taint mode, so every name passes a pattern before it is used.
+#
+#   Proxmox                     blockrepl
+#   STORAGE:vm-100-disk-0       volume STORAGE.vm-100-disk-0, client pve-100 on every node
+#   snapshot NAME               bookmark pve-NAME
+#   clone under way             volume STORAGE.vm-101-disk-0.partial, bookmark clone-vm-101-disk-0 of the template
+
+use strict;
+use warnings;
+
+use JSON::PP ();
+use List::Util qw(first max min sum0);
+use PVE::Storage::Plugin;
+use PVE::Tools ();
+
+use parent -norequire, 'PVE::Storage::Plugin';
+
+our $PROGRAM = '/usr/bin/blockrepl';
+
+# Proxmox aborts an operation that holds the storage's lock for 60 seconds.
+our $LOCKED_COPY_TIME = '30s';
+
+use constant {
+    API_NEWEST => 15,
+    DEFAULT_SOCKET => '/run/blockrepl/nbd.sock',
+    RECONNECT_SECONDS => 86400, # after that, a guest without a server gets I/O errors
+    NAME_MAX => 64,
+    SIZE_MIN => 1 << 20,
+    PARTIAL => '.partial',
+    EXIT_NO_ANSWER => 6,
+};
+
+# Older versions of Proxmox have no other way for a plugin to say that all nodes see the same disks.
+push @PVE::Storage::Plugin::SHARED_STORAGE, 'blockrepl';
+
+# Configuration
+
+# Proxmox rejects a plugin that is newer than itself, and warns about an older one.
+sub api {
+    my $host = PVE::Storage->can('APIVER');
+    return $host ? min($host->(), API_NEWEST) : API_NEWEST;
+}
+
+sub type { return 'blockrepl' }
+
+sub plugindata {
+    return {
+        content => [{ images => 1 }, { images => 1 }],
+        format => [{ raw => 1 }, 'raw'],
+        'sensitive-properties' => {},
+    };
+}
+
+# All plugins share one namespace of properties, hence the prefix.
+my %PROPERTIES = (
+    'blockrepl-prefix' => ['[A-Za-z0-9][\w.-]*', 'Start of the volume names (default: the storage ID).'],
+    'blockrepl-socket' => ['/[\w./-]+', 'NBD socket of the local server (default: ' . DEFAULT_SOCKET . ').'],
+    'blockrepl-admin' => ['[\w\[][\w.:/\[\]-]*', 'Admin address of the local server (default: from its configuration).'],
+    'blockrepl-copies' => ['[1-7]', 'Number of copies of a new disk (default: 3).'],
+    'blockrepl-tags' => ['\w[\w.,-]*', 'New disks go only to servers with all these tags.'],
+    'blockrepl-apart' => ['\w[\w.-]*', 'No two copies of a new disk share this label, such as zone.'],
+    'blockrepl-history' => ['\d\w*', 'New disks keep every moment of this time, such as 24h.'],
+);
+
+sub properties {
+    return {
+        map { $_ => { type => 'string', pattern => $PROPERTIES{$_}[0], description => $PROPERTIES{$_}[1] } }
+            keys %PROPERTIES
+    };
+}
+
+sub options {
+    return {
+        (map { $_ => { optional => 1 } } keys %PROPERTIES, qw(nodes disable content format shared bwlimit)),
+        'blockrepl-prefix' => { optional => 1, fixed => 1 },
+    };
+}
+
+sub checked {
+    my ($what, $text, $pattern) = @_;
+    return $1 if defined($text) && $text =~ /\A($pattern)\z/a;
+    die "blockrepl: invalid $what '" . ($text // '') . "'\n";
+}
+
+sub setting {
+    my ($scfg, $name) = @_;
+    my $key = "blockrepl-$name";
+    return defined($scfg->{$key}) ? checked($key, $scfg->{$key}, $PROPERTIES{$key}[0]) : undef;
+}
+
+sub socket_path { return setting($_[0], 'socket') // DEFAULT_SOCKET }
+
+# Names
+
+my $DISK = qr/(vm|base)-(\d+)-[\w-]+/a;
+
+sub parse_volname {
+    my ($class, $volname) = @_;
+    my ($name, $kind, $vmid) = $volname =~ /\A($DISK)\z/
+        or die "blockrepl: '$volname' is not the name of a disk; use one such as vm-100-disk-0\n";
+    return ('images', $name, $vmid, undef, undef, $kind eq 'base' ? 1 : undef, 'raw');
+}
+
+sub owner { return (__PACKAGE__->parse_volname($_[0]))[2] }
+
+sub prefix {
+    my ($scfg, $storeid) = @_;
+    return (setting($scfg, 'prefix') // checked('storage ID', $storeid, $PROPERTIES{'blockrepl-prefix'}[0])) . '.';
+}
+
+sub volume {
+    my ($scfg, $storeid, $volname) = @_;
+    my $volume = prefix($scfg, $storeid) . (__PACKAGE__->parse_volname($volname))[1];
+    die "blockrepl: volume name '$volume' has more than ${\NAME_MAX} characters; use a shorter name\n"
+        if length($volume) > NAME_MAX;
+    return $volume;
+}
+
+sub snapshot_bookmark { return 'pve-' . checked('snapshot name', $_[0], '[\w-]+') }
+
+# Both sides of a live migration use the same client name, so the target may open the disk for writing.
+sub export_name {
+    my ($scfg, $storeid, $volname, $snap) = @_;
+    my $name = volume($scfg, $storeid, $volname) . '?client=pve-' . owner($volname);
+    return $snap ? "$name&at=" . snapshot_bookmark($snap) : $name;
+}
+
+# The blockrepl command
+
+# Returns the exit status, the decoded report and the error message.
+sub attempt {
+    my ($scfg, @args) = @_;
+    my $admin = setting($scfg, 'admin');
+    my ($out, @errors) = ('');
+    my $status = PVE::Tools::run_command(
+        [$PROGRAM, @args, '--json', $admin ? ('--admin', $admin) : ()],
+        outfunc => sub { $out .= "$_[0]\n" },
+        errfunc => sub { push @errors, $_[0] },
+        noerr => 1,
+    );
+    return (0, JSON::PP::decode_json($out)) if !$status;
+    return ($status, undef, (join('; ', @errors) || "blockrepl: $PROGRAM ended with status $status") . "\n");
+}
+
+sub run {
+    my ($status, $report, $error) = attempt(@_);
+    die $error if $status;
+    return $report;
+}
+
+# Returns the storage's disks by name, each with its size and whether it is an unfinished clone.
+sub disks {
+    my ($scfg, $storeid, $pattern) = @_;
+    my $prefix = prefix($scfg, $storeid);
+    my %disks;
+    for my $v (@{ run($scfg, qw(volume list --name), $prefix . ($pattern // '') . '*')->{volumes} // [] }) {
+        my ($name, undef, undef, $partial) = $v->{name} =~ /\A\Q$prefix\E($DISK)(\Q${\PARTIAL}\E)?\z/ or next;
+        next if $partial && $disks{$name};
+        $disks{$name} = { size => 0 + checked('size', $v->{size_bytes}, '\d+'), partial => $partial };
+    }
+    return \%disks;
+}
+
+sub disk {
+    my ($scfg, $storeid, $volname) = @_;
+    my $name = (__PACKAGE__->parse_volname($volname))[1];
+    return disks($scfg, $storeid, $name)->{$name}
+        // die "blockrepl: no running server has volume " . volume(@_) . "; see: blockrepl status\n";
+}
+
+sub has_bookmark {
+    my ($scfg, $volume, $bookmark) = @_;
+    return scalar grep { $_->{name} eq $bookmark } @{ run($scfg, qw(bookmark list), $volume)->{bookmarks} // [] };
+}
+
+sub remove_bookmark {
+    my ($scfg, $volume, $bookmark) = @_;
+    my ($status, undef, $error) = attempt($scfg, qw(bookmark remove), $volume, $bookmark);
+    die $error if $status && has_bookmark($scfg, $volume, $bookmark);
+    return;
+}
+
+# Storage
+
+sub activate_storage {
+    my ($class, $storeid, $scfg) = @_;
+    my $socket = socket_path($scfg);
+    die "blockrepl: no server listens on $socket; see: systemctl status blockrepl\n" if !-S $socket;
+    return 1;
+}
+
+# Disks are thin, but count as used with their full size.
+sub status {
+    my ($class, $storeid, $scfg) = @_;
+    my @tags = split(/,/, setting($scfg, 'tags') // '');
+    my @servers = grep {
+        my %has = map { $_ => 1 } @{ $_->{tags} // [] };
+        $_->{answers} && !$_->{door} && !$_->{draining} && !grep { !$has{$_} } @tags;
+    } @{ run($scfg, qw(server list --timeout 5s))->{servers} };
+    my $copies = setting($scfg, 'copies') // max(1, min(3, scalar @servers));
+    my $free = room($copies, map { $_->{free_bytes} } @servers);
+    my $used = sum0(map { $_->{size} } values %{ disks($scfg, $storeid) });
+    return ($used + $free, $free, $used, 1);
+}
+
+# Returns how many bytes fit if each needs its copies on different servers.
+sub room {
+    my ($copies, @free) = @_;
+    @free = sort { $b <=> $a } @free;
+    return int(min(map { sum0(@free[$_ .. $#free]) / ($copies - $_) } 0 .. $copies - 1));
+}
+
+# Disks
+
+sub path {
+    my ($class, $scfg, $volname, $storeid, $snap) = @_;
+    my $path = 'nbd:unix:' . socket_path($scfg) . ':exportname=' . export_name($scfg, $storeid, $volname, $snap);
+    return wantarray ? ($path, owner($volname), 'images') : $path;
+}
+
+sub qemu_blockdev_options {
+    my ($class, $scfg, $storeid, $volname, $machine_version, $options) = @_;
+    return {
+        driver => 'nbd',
+        server => { type => 'unix', path => socket_path($scfg) },
+        export => export_name($scfg, $storeid, $volname, $options->{'snapshot-name'}) . '&reconnects',
+        'reconnect-delay' => RECONNECT_SECONDS,
+    };
+}
+
+sub map_volume {
+    my ($class, $storeid, $scfg, $volname) = @_;
+    die "blockrepl: $storeid:$volname is not a file or a device; move the TPM state to another storage\n";
+}
+
+sub list_images {
+    my ($class, $storeid, $scfg, $vmid, $vollist) = @_;
+    my $disks = disks($scfg, $storeid);
+    my @images = map { { volid => "$storeid:$_", vmid => owner($_), size => $disks->{$_}{size}, format => 'raw' } }
+        sort keys %$disks;
+    if ($vollist) {
+        my %wanted = map { $_ => 1 } @$vollist;
+        return [grep { $wanted{ $_->{volid} } } @images];
+    }
+    return [grep { !defined($vmid) || $_->{vmid} eq $vmid } @images];
+}
+
+sub volume_size_info {
+    my ($class, $scfg, $storeid, $volname) = @_;
+    my $size = disk($scfg, $storeid, $volname)->{size};
+    return wantarray ? ($size, 'raw', $size, undef) : $size;
+}
+
+sub volume_size {
+    my ($bytes) = @_;
+    return max(SIZE_MIN, 512 * int((checked('size', $bytes, '\d+') + 511) / 512));
+}
+
+sub alloc_image {
+    my ($class, $storeid, $scfg, $vmid, $format, $name, $kib) = @_;
+    die "blockrepl: format '$format' is not supported; use raw\n" if $format ne 'raw';
+    $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
+    die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
+    my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', history => '--history');
+    my @flags = map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } sort keys %flags;
+    run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
+    return $name;
+}
+
+sub free_image {
+    my ($class, $storeid, $scfg, $volname, $is_base) = @_;
+    my $volume = volume($scfg, $storeid, $volname);
+    if (disk($scfg, $storeid, $volname)->{partial}) {
+        my $template = template_of($scfg, $storeid, $volname);
+        run($scfg, qw(volume remove --yes), $volume . PARTIAL);
+        remove_bookmark($scfg, $template, clone_bookmark($volname)) if $template;
+        return undef;
+    }
+    check_no_clones($scfg, $storeid, $volname);
+    run($scfg, qw(volume remove --yes), $volume);
+    purge($scfg, $volume) if $volname =~ /\Avm-\d+-(?:state|fleece)-/;
+    return undef;
+}
+
+# Frees the space of scratch data at once, instead of keeping it restorable for seven days.
+sub purge {
+    my ($scfg, $volume) = @_;
+    for my $v (@{ run($scfg, qw(volume list --name), $volume)->{removed} // [] }) {
+        my ($name) = $v->{name} =~ /\A(\Q$volume\E~[0-9a-f]+)\z/ or next;
+        my ($status, undef, $error) = attempt($scfg, qw(volume remove --yes), $name);
+        warn $error if $status;
+    }
+    return;
+}
+
+sub activate_volume {
+    my ($class, $storeid, $scfg, $volname, $snap) = @_;
+    finish_clone($scfg, $storeid, $volname);
+    check_snapshot($scfg, $storeid, $volname, $snap) if $snap;
+    return 1;
+}
+
+sub rename_disk {
+    my ($scfg, $storeid, $from, $to) = @_;
+    finish_clone($scfg, $storeid, $from, $LOCKED_COPY_TIME);
+    check_no_clones($scfg, $storeid, $from);
+    run($scfg, qw(volume rename), volume($scfg, $storeid, $from), volume($scfg, $storeid, $to));
+    return $to;
+}
+
+sub rename_volume {
+    my ($class, $scfg, $storeid, $volname, $vmid, $to) = @_;
+    $to //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
+    return "$storeid:" . rename_disk($scfg, $storeid, $volname, $to);
+}
+
+# Proxmox follows up with block_resize for a running VM. QEMU learns an export's size only when it connects, so
+# the resize closes its connection, and a read makes it reconnect.
+sub volume_resize {
+    my ($class, $scfg, $storeid, $volname, $bytes, $running, $snap) = @_;
+    die "blockrepl: a snapshot cannot be resized\n" if $snap;
+    finish_clone($scfg, $storeid, $volname);
+    my $node = $running ? reconnecting_node($scfg, $storeid, $volname) : undef;
+    run($scfg, 'resize', volume($scfg, $storeid, $volname), volume_size($bytes));
+    monitor($volname, 'human-monitor-command', 'command-line' => qq(qemu-io $node "read -q 0 512"), timeout => 60)
+        if $node;
+    return undef;
+}
+
+sub monitor {
+    my ($volname, @command) = @_;
+    require PVE::QemuServer::Monitor;
+    return PVE::QemuServer::Monitor::mon_cmd(owner($volname), @command);
+}
+
+# Returns the name of the block node through which the running VM has the disk open.
+sub reconnecting_node {
+    my ($scfg, $storeid, $volname) = @_;
+    my $export = export_name($scfg, $storeid, $volname) . '&reconnects';
+    my $node = first { $_->{drv} eq 'nbd' && index($_->{file}, $export) >= 0 }
+        @{ monitor($volname, 'query-named-block-nodes') };
+    die "blockrepl: a running VM needs Proxmox VE 9 and machine version 10 to see its disk grow;"
+        . " shut it down, then resize the disk\n"
+        if !$node;
+    return checked('block node', $node->{'node-name'}, '[\w.-]+');
+}
+
+my %FEATURES = (
+    snapshot => { current => 1, snap => 1 },
+    template => { current => 1 },
+    clone => { base => 1 },
+    copy => { current => 1, base => 1, snap => 1 },
+    sparseinit => { current => 1, base => 1 },
+    rename => { current => 1 },
+);
+
+sub volume_has_feature {
+    my ($class, $scfg, $feature, $storeid, $volname, $snap) = @_;
+    my $kind = $snap ? 'snap' : ($class->parse_volname($volname))[5] ? 'base' : 'current';
+    return ($FEATURES{$feature} // {})->{$kind};
+}
+
+# Templates and clones
+
+sub create_base {
+    my ($class, $storeid, $scfg, $volname) = @_;
+    my $base = $volname =~ s/\Avm-/base-/r;
+    die "blockrepl: $storeid:$volname is a template's disk already\n" if $base eq $volname;
+    return rename_disk($scfg, $storeid, $volname, $base);
+}
+
+sub clone_bookmark { return 'clone-' . (__PACKAGE__->parse_volname($_[0]))[1] }
+
+# A clone is an independent copy. If it takes longer than the lock allows, its first use finishes it.
+sub clone_image {
+    my ($class, $scfg, $storeid, $volname, $vmid, $snap) = @_;
+    die "blockrepl: only a template has linked clones; make a full clone\n"
+        if !$class->volume_has_feature($scfg, 'clone', $storeid, $volname, $snap);
+    my $name = $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
+    my ($template, $bookmark) = (volume($scfg, $storeid, $volname), clone_bookmark($name));
+    while (my $stale = template_of($scfg, $storeid, $name)) { # left by a crash; it would name the wrong source
+        run($scfg, qw(bookmark remove), $stale, $bookmark);
+    }
+    run($scfg, 'bookmark', $template, $bookmark);
+    my ($status, $error) = copy_clone($scfg, $storeid, $template, $name, $LOCKED_COPY_TIME);
+    return $name if !$status;
+    if (disks($scfg, $storeid, $name)->{$name}) {
+        if ($status == EXIT_NO_ANSWER) {
+            print "$storeid:$name is partly copied; its first use copies the rest\n";
+            return $name;
+        }
+        eval { $class->free_image($storeid, $scfg, $name); 1 } or warn $@;
+    }
+    remove_bookmark($scfg, $template, $bookmark);
+    die $error;
+}
+
+# Starts or resumes the copy. Returns the exit status and the error message.
+sub copy_clone {
+    my ($scfg, $storeid, $template, $name, $time) = @_;
+    my $bookmark = clone_bookmark($name);
+    my @args = ("$template\@$bookmark", volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
+    my ($status, undef, $error) = attempt($scfg, qw(volume clone), @args);
+    remove_bookmark($scfg, $template, $bookmark) if !$status;
+    return ($status, $error);
+}
+
+# Returns the volume from which an unfinished clone is copied, or undef.
+sub template_of {
+    my ($scfg, $storeid, $name) = @_;
+    return first { has_bookmark($scfg, $_, clone_bookmark($name)) }
+        map { volume($scfg, $storeid, $_) } sort keys %{ disks($scfg, $storeid, 'base-') };
+}
+
+# Returns once the disk exists and is whole.
+sub finish_clone {
+    my ($scfg, $storeid, $name, $time) = @_;
+    return if !disk($scfg, $storeid, $name)->{partial};
+    my $template = template_of($scfg, $storeid, $name)
+        // die "blockrepl: $storeid:$name is an unfinished clone, and its source is gone; remove it and clone again\n";
+    print "copying the rest of $storeid:$name\n";
+    my ($status, $error) = copy_clone($scfg, $storeid, $template, $name, $time);
+    die $error if $status;
+    return;
+}
+
+sub check_no_clones {
+    my ($scfg, $storeid, $volname) = @_;
+    return if $volname !~ /\Abase-/;
+    my ($template, $disks) = (volume(@_), disks($scfg, $storeid, 'vm-'));
+    my @clones = grep { $disks->{$_}{partial} && has_bookmark($scfg, $template, clone_bookmark($_)) } sort keys %$disks;
+    die "blockrepl: $storeid:$volname is still being copied to @clones; start or remove those VMs first\n" if @clones;
+    return;
+}
+
+# Snapshots
+
+sub volume_qemu_snapshot_method { return 'storage' }
+
+# Proxmox asks for a VM's disks one by one, in one process. The first call takes them all at one instant, and notes
+# the others here: bookmark => volume => its storage's configuration.
+my %taken;
+
+sub volume_snapshot {
+    my ($class, $scfg, $storeid, $volname, $snap) = @_;
+    my $bookmark = snapshot_bookmark($snap);
+    return undef if delete $taken{$bookmark}{ volume($scfg, $storeid, $volname) };
+    my @pending = pending_disks($storeid, $volname, $snap);
+    my @disks = ($volname, grep { $_ ne $volname } @pending);
+    my @volumes = map { volume($scfg, $storeid, $_) } @disks;
+    my ($failed) = attempt($scfg, 'bookmark', @volumes, $bookmark); # the VM is paused, so the usual case goes first
+    if ($failed) {
+        finish_clone($scfg, $storeid, $_) for @disks;
+        # The name is new to this VM, so such a bookmark is left from a failed attempt.
+        remove_bookmark($scfg, $_, $bookmark) for @pending ? @volumes : ();
+        run($scfg, 'bookmark', @volumes, $bookmark);
+    }
+    $taken{$bookmark}{$_} = $scfg for @volumes[1 .. $#volumes];
+    return undef;
+}
+
+# Returns this storage's disks in the snapshot that Proxmox is preparing, if $volname is one of them.
+sub pending_disks {
+    my ($storeid, $volname, $snap) = @_;
+    my $conf = eval { PVE::QemuConfig->load_config(owner($volname)) } or return; # the VM may be on another node
+    my $pending = $conf->{snapshots}{$snap};
+    return if !$pending || ($pending->{snapstate} // '') ne 'prepare';
+    my %disks;
+    PVE::QemuConfig->foreach_volume($pending, sub {
+        my (undef, $drive) = @_;
+        $disks{$1} = 1 if ($drive->{media} // '') ne 'cdrom' && $drive->{file} =~ /\A\Q$storeid\E:($DISK)\z/;
+    });
+    return $disks{$volname} ? sort keys %disks : ();
+}
+
+sub volume_snapshot_delete {
+    my ($class, $scfg, $storeid, $volname, $snap) = @_;
+    my $bookmark = snapshot_bookmark($snap);
+    remove_bookmark($scfg, volume($scfg, $storeid, $volname), $bookmark);
+    # After a failure, Proxmox cleans up only the disks that it had reached.
+    my $unreached = delete $taken{$bookmark} // {};
+    remove_bookmark($unreached->{$_}, $_, $bookmark) for sort keys %$unreached;
+    return undef;
+}
+
+sub check_snapshot {
+    my ($scfg, $storeid, $volname, $snap) = @_;
+    my $volume = volume($scfg, $storeid, $volname);
+    die "blockrepl: no running server has snapshot '$snap' of $storeid:$volname; see: blockrepl events $volume\n"
+        if !has_bookmark($scfg, $volume, snapshot_bookmark($snap));
+    return;
+}
+
+# Any snapshot will do: a rollback keeps the later ones.
+sub volume_rollback_is_possible {
+    my ($class, $scfg, $storeid, $volname, $snap) = @_;
+    check_snapshot($scfg, $storeid, $volname, $snap);
+    return 1;
+}
+
+sub volume_snapshot_rollback {
+    my ($class, $scfg, $storeid, $volname, $snap) = @_;
+    my $volume = volume($scfg, $storeid, $volname);
+    my $report = run($scfg, 'rollback', $volume, '--yes', '--to', snapshot_bookmark($snap));
+    die "blockrepl: the rollback of $volume is stalled; see: blockrepl status $volume\n" if !$report->{done};
+    # Proxmox cannot show the undo bookmark, which would keep old contents for good.
+    remove_bookmark($scfg, $volume, checked('bookmark', $report->{undo}, '\w[\w-]*')) if $report->{undo};
+    return undef;
+}
+
+1;
