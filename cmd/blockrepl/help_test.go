@@ -31,7 +31,7 @@ func runHere(t *testing.T, args ...string) (code int, stdout, stderr string) {
 
 // usageStatus is the exit status of wrong usage: of serve not 2, with which a crash ends.
 func usageStatus(c *cli.Command) int {
-	if c.Name == "serve" {
+	if strings.HasPrefix(c.UsageText, "blockrepl serve ") {
 		return term.ExitConfig
 	}
 	return term.ExitUsage

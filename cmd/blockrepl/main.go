@@ -65,7 +65,7 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 			ofVolume(statusCommand()), ofVolume(eventsCommand()), ofVolume(promoteCommand()), ofVolume(forgetCommand()), ofVolume(resolveCommand()),
 			volumeCommand(), ofVolume(resizeCommand()), ofVolume(setCommand()), memberCommand(), balanceCommand(), healCommand(), ofVolume(bookmarkCommand()), ofVolume(diffCommand()), ofVolume(rollbackCommand()), ofVolume(initCommand()), ofVolume(verifyCommand()),
 			archiveCommand(), ofVolume(restoreCommand()),
-			journalCommand(), attachCommand(), detachCommand(),
+			journalCommand(), attachCommand(), detachCommand(), dockerCommand(),
 			versionCommand(), completionCommand(), manCommand(),
 		},
 	}

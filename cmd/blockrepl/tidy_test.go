@@ -71,10 +71,11 @@ var layers = map[string][]string{
 	"blockrepl/archive":   {"journal/record"},                                          // knows no server: a program can read archives with it
 	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // what servers say, in one picture
 
-	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/term"},
+	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term"},
+	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term"},
 	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
 	"cmd/blockrepl/term":   {"blockrepl/units"},
 

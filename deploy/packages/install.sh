@@ -17,11 +17,18 @@ case $prefix in
 /usr | /usr/local) units=$prefix/lib/systemd/system users=$prefix/lib/sysusers.d ;;
 *) units=/etc/systemd/system users=/etc/sysusers.d ;;
 esac
-for unit in blockrepl.service blockrepl.socket blockrepl-attach@.service; do
+for unit in blockrepl.service blockrepl.socket blockrepl-attach@.service blockrepl-docker.service; do
 	put "deploy/systemd/$unit" "$units/$unit"
 	sed -i "s,^\(Exec[A-Za-z]*=\)blockrepl ,\1$prefix/bin/blockrepl ," "$root$units/$unit" # this one, should there be others
 done
 put deploy/systemd/sysusers.conf "$users/blockrepl.conf"
+
+# Proxmox VE looks for plugins in this one place. Below another prefix, only a host with Proxmox VE gets the file.
+if [ "$prefix" = /usr ] || [ -e "$root/usr/share/perl5/PVE/Storage.pm" ]; then
+	plugin=/usr/share/perl5/PVE/Storage/Custom/BlockreplPlugin.pm
+	put deploy/proxmox/BlockreplPlugin.pm $plugin
+	sed -i "s,'/usr/bin/blockrepl','$prefix/bin/blockrepl'," "$root$plugin"
+fi
 
 share=$root$prefix/share
 man=$share/man/man1

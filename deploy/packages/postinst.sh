@@ -55,7 +55,7 @@ if [ -e /etc/blockrepl/.ran ]; then
 		exit 0
 	fi
 fi
-if [ -z "$upgrade" ] || ! systemctl -q is-active blockrepl.service blockrepl.socket 'blockrepl-attach@*.service'; then
+if [ -z "$upgrade" ] || ! systemctl -q is-active blockrepl.service blockrepl.socket 'blockrepl-attach@*.service' blockrepl-docker.service; then
 	idle
 	exit 0
 fi
@@ -85,4 +85,4 @@ if systemctl -q is-active blockrepl.service; then
 	fi
 fi
 # Devices stay attached meanwhile. Without waiting: the start lasts until a server answers.
-systemctl --no-block try-restart 'blockrepl-attach@*.service' || true
+systemctl --no-block try-restart 'blockrepl-attach@*.service' blockrepl-docker.service || true

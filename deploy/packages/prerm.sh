@@ -26,7 +26,7 @@ if [ -d /etc/blockrepl ]; then
 			! systemctl -q is-enabled "$unit" || echo "$unit"
 		done >/etc/blockrepl/.ran
 fi
-systemctl stop 'blockrepl-attach@*.service' blockrepl.socket blockrepl.service
+systemctl stop blockrepl-docker.service 'blockrepl-attach@*.service' blockrepl.socket blockrepl.service
 if [ "$1" = 0 ]; then
-	systemctl --no-reload disable blockrepl.socket blockrepl.service
+	systemctl --no-reload disable blockrepl-docker.service blockrepl.socket blockrepl.service
 fi

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -24,6 +25,7 @@ const (
 type Options struct {
 	Device  string // "/dev/nbd0" or "nbd0"
 	Volume  string
+	ID      string        // if set, the UUID that the volume of that name must have
 	Servers []client.Addr // tried in order
 	Client  string        // defaults to the host name
 
@@ -42,6 +44,9 @@ type Options struct {
 
 	Wait bool      // at startup, wait for a server and for the device instead of failing
 	Out  io.Writer // receives a line for each state change
+
+	// Ready, if set, is called once the device is attached, in place of the notification to systemd.
+	Ready func()
 }
 
 // Run attaches the device and reconnects it after every failure. When ctx is cancelled it detaches the
@@ -125,7 +130,7 @@ func (a *attachment) check() (err error) {
 
 // exportName returns the export name to request on a new connection.
 func (a *attachment) exportName(server client.Addr) client.ExportName {
-	id := a.known.ID(server, a.Servers)
+	id := cmp.Or(a.ID, a.known.ID(server, a.Servers))
 	if a.At != "" {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}
 	}

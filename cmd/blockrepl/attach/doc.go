@@ -14,7 +14,7 @@
 //	layer.go             a writable overlay on a bookmark
 //	detach.go, users.go  detaching, and finding the users of a device
 //	netlink.go           the driver's netlink interface
-//	device.go, free.go   devices in sysfs
+//	device.go, free.go   devices in sysfs; find.go looks one up for other packages
 //
 // The goroutine that calls Run owns all state. Others watch for dead links and a larger volume, and report
 // over channels.

@@ -80,8 +80,11 @@ func (a *attachment) run(ctx context.Context) error {
 			return nil // stopped before anything was attached
 		}
 	}
-	// Mounts ordered after the unit wait for this. An error only means that systemd is not listening.
-	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
+	if a.Ready != nil {
+		a.Ready()
+	} else { // mounts ordered after the unit wait for this; an error only means that systemd is not listening
+		_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
+	}
 	larger := a.followSize(ctx)
 	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
 	defer a.lookout.Close()

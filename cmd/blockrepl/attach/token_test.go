@@ -146,3 +146,11 @@ func TestAttachThatWasCutOffYieldsToANewerOne(t *testing.T) {
 		t.Errorf("got %v, want errReplaced", err)
 	}
 }
+
+func TestAttachWithAnIDRefusesANamesake(t *testing.T) {
+	a := startServer(t).program(io.Discard)
+	a.ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
+	if _, err := a.dialAny(t.Context(), true); err == nil || !strings.Contains(err.Error(), "no such volume") {
+		t.Errorf("got %v, want no such volume", err)
+	}
+}

@@ -1,10 +1,12 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -39,6 +41,7 @@ func guestMain() int {
 	g := &guest{loads: map[string]*fsLoad{}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /run", g.run)
+	mux.HandleFunc("POST /unix", guestUnix)
 	mux.HandleFunc("POST /load", g.load)
 	mux.HandleFunc("POST /mark", g.mark)
 	mux.HandleFunc("POST /end", g.end)
@@ -68,6 +71,29 @@ func (g *guest) run(w http.ResponseWriter, r *http.Request) {
 		out = append(out, err.Error()...)
 	}
 	answer(w, guestResult{cmd.ProcessState.ExitCode(), string(out)})
+}
+
+// guestUnix posts the request's body to an HTTP server on a unix socket in the machine.
+func guestUnix(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	code, reply, err := postUnix(query.Get("socket"), query.Get("path"), r.Body)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	answer(w, guestResult{code, reply})
+}
+
+func postUnix(socket, path string, body io.Reader) (code int, reply string, err error) {
+	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) }
+	c := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: machineCommandWait}
+	resp, err := c.Post("http://plugin"+path, "application/json", body)
+	if err != nil {
+		return 0, "", err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	return resp.StatusCode, string(text), err
 }
 
 // load starts one on a directory, in the place of one that has ended there.

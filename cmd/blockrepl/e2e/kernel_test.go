@@ -33,6 +33,7 @@ func TestKernelClient(t *testing.T) {
 	for _, v := range r.m.mounts {
 		r.m.unmount(v)
 	}
+	r.scenario("DockerVolumesAreMounted", r.mountDockerVolumes)
 	r.scenario("PlainClientMovesToAnotherServer", r.movePlainClient)
 	r.c.finish()
 }

@@ -134,7 +134,8 @@ func TestPackageOperationsKeepData(t *testing.T) {
 	if asked != "sysusers blockrepl.conf\ndaemon-reload\n" {
 		t.Errorf("the installation asks systemd for:\n%s", asked)
 	}
-	for _, file := range []string{"usr/bin/blockrepl", "usr/lib/systemd/system/blockrepl.service", "usr/lib/systemd/system/blockrepl-attach@.service"} {
+	for _, file := range []string{"usr/bin/blockrepl", "usr/lib/systemd/system/blockrepl.service", "usr/lib/systemd/system/blockrepl-attach@.service",
+		"usr/lib/systemd/system/blockrepl-docker.service", "usr/share/perl5/PVE/Storage/Custom/BlockreplPlugin.pm"} {
 		if !exists(r.path(file)) {
 			t.Errorf("the package brings no %s", file)
 		}
@@ -212,7 +213,7 @@ func TestPackageOperationsKeepData(t *testing.T) {
 		t.Fatal(err)
 	}
 	said, asked = r.dpkg("--remove", "blockrepl")
-	if !strings.Contains(asked, "\nstop blockrepl-attach@*.service blockrepl.socket blockrepl.service\n") {
+	if !strings.Contains(asked, "\nstop blockrepl-docker.service blockrepl-attach@*.service blockrepl.socket blockrepl.service\n") {
 		t.Error("a removal does not stop what runs")
 	}
 	purged, _ := r.dpkg("--purge", "blockrepl")

@@ -1,0 +1,26 @@
+package attach
+
+import "path/filepath"
+
+// DeviceOf returns the device, such as /dev/nbd0, on which a client has attached a live volume, or "".
+func DeviceOf(volume, client string) string {
+	want := (&attachment{Options: Options{Volume: volume, Client: client}}).backend()
+	dirs, _ := filepath.Glob("/sys/block/nbd*") // the pattern is valid
+	for _, dir := range dirs {
+		if d, err := parseDevice(filepath.Base(dir)); err == nil && d.attached() {
+			if mark, _ := d.backend(); mark == want {
+				return d.path
+			}
+		}
+	}
+	return ""
+}
+
+// DeviceSize returns the size of a device in bytes, or 0 if it is not attached.
+func DeviceSize(device string) int64 {
+	d, err := parseDevice(device)
+	if err != nil {
+		return 0
+	}
+	return d.size()
+}

@@ -1,0 +1,202 @@
+package docker
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/units"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/docker/go-plugins-helpers/volume"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// sizeMin leaves room for ext4's journal.
+	sizeMin = 16 << 20
+	// copyBytes is the largest write of a new file system.
+	copyBytes  = 4 << 20
+	blockBytes = 4096
+)
+
+var optionNames = []string{"size", "copies", "tags", "apart", "history"}
+
+// parseOptions turns the options of `docker volume create` into a request. SizeBytes is 0 if there is no size.
+func parseOptions(options map[string]string) (q client.CreateRequest, err error) {
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		switch value := options[key]; key {
+		case "size":
+			if q.SizeBytes, err = units.ParseSize(value); err == nil && q.SizeBytes < sizeMin {
+				err = fmt.Errorf("want at least %s", units.Exact(sizeMin))
+			}
+		case "copies":
+			if q.Copies, err = strconv.Atoi(value); err != nil || q.Copies < 1 {
+				err = errors.New("want a number from 1")
+			}
+		case "tags":
+			q.Tags = strings.Split(value, ",")
+		case "apart":
+			q.Apart = value
+		case "history":
+			var history config.History
+			history, err = config.ParseHistory(value)
+			q.HistorySeconds = int64(time.Duration(history).Seconds())
+		default:
+			return q, fmt.Errorf("unknown option %q%s; the options are %s", key, term.DidYouMean(key, optionNames), strings.Join(optionNames, ", "))
+		}
+		if err != nil {
+			return q, fmt.Errorf("option %s=%s: %w", key, options[key], err)
+		}
+	}
+	return q, nil
+}
+
+// Create implements volume.Driver. It succeeds if the volume exists, so that every host can run the same command.
+func (p *plugin) Create(r *volume.CreateRequest) error {
+	return p.locked("create", r.Name, func(ctx context.Context, _ *slot) error {
+		q, err := parseOptions(r.Options)
+		if err != nil {
+			return err
+		}
+		v, err := lookUp(ctx, p.Admin, r.Name)
+		switch {
+		case err == nil && q.SizeBytes > v.SizeBytes:
+			return fmt.Errorf("it exists with %s; to enlarge it: blockrepl resize %s %s", units.Exact(v.SizeBytes), v.Name, units.Exact(q.SizeBytes))
+		case !errors.Is(err, errNoVolume):
+			return err
+		case q.SizeBytes == 0:
+			return fmt.Errorf("a new volume needs a size: docker volume create -d blockrepl -o size=10GiB %s", r.Name)
+		}
+		return p.create(ctx, r.Name, q)
+	})
+}
+
+// create formats a volume under a name that only this host uses, and then renames it. No host ever sees it half made.
+func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest) error {
+	draft := "docker-" + p.state.id + "." + name
+	if err := p.discard(ctx, draft); err != nil { // left by a crash
+		return err
+	}
+	if _, err := p.Admin.Create(ctx, draft, q); err != nil {
+		return err
+	}
+	err := p.format(ctx, draft, q.SizeBytes)
+	if err == nil {
+		_, err = p.Admin.Rename(ctx, draft, client.RenameRequest{To: Prefix + name})
+	}
+	if err == nil {
+		p.Log.Info("volume created", "volume", Prefix+name, "size", units.Exact(q.SizeBytes))
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, queryWait)
+	defer cancel()
+	if _, lookErr := lookUp(ctx, p.Admin, name); lookErr == nil {
+		err = nil // another host was faster, or only the reply was lost
+	}
+	return errors.Join(err, p.discard(ctx, draft))
+}
+
+// discard removes a draft, if it exists.
+func (p *plugin) discard(ctx context.Context, draft string) error {
+	list, err := p.Admin.Volumes(ctx)
+	// A renamed volume answers to its old name for a while, so only the list is proof of a draft.
+	if err == nil && slices.ContainsFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == draft }) {
+		_, err = p.Admin.Remove(ctx, draft, client.RemoveRequest{Force: true})
+	}
+	return err
+}
+
+// format makes the file system in a sparse file in memory, and copies its data to the new, empty volume.
+func (p *plugin) format(ctx context.Context, draft string, sizeBytes int64) error {
+	fd, err := unix.MemfdCreate("ext4", unix.MFD_CLOEXEC)
+	if err != nil {
+		return fmt.Errorf("make a file in memory: %w", err)
+	}
+	image := os.NewFile(uintptr(fd), "ext4")
+	defer image.Close()
+	if err := image.Truncate(sizeBytes); err != nil {
+		return err
+	}
+	if err := makeExt4(ctx, image); err != nil {
+		return err
+	}
+	disk, err := (&client.Opener{Client: p.host}).Open(ctx, draft, p.NBD)
+	if err != nil {
+		return err
+	}
+	defer disk.Close()
+	return copyImage(disk.WithContext(ctx), image)
+}
+
+// makeExt4 makes a file system that holds the file with a free claim.
+func makeExt4(ctx context.Context, image *os.File) error {
+	root, err := os.MkdirTemp("", "blockrepl-docker-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(root)
+	if err := os.WriteFile(filepath.Join(root, claimFile), encodeClaim("", ""), 0o400); err != nil {
+		return err
+	}
+	// "-T default" gives a small volume the layout of a large one, since it may grow.
+	mkfs := exec.CommandContext(ctx, "mkfs.ext4", "-q", "-F", "-T", "default", "-b", strconv.Itoa(blockBytes), "-m", "0",
+		"-E", "lazy_journal_init=1", "-d", root, "/proc/self/fd/3")
+	mkfs.ExtraFiles = []*os.File{image}
+	return runTool(mkfs)
+}
+
+// copyImage copies a new file system without its holes, and adds the pointer to the claim.
+func copyImage(to io.WriterAt, image *os.File) error {
+	buffer, claimAt := make([]byte, copyBytes), int64(0)
+	for off := int64(0); ; {
+		start, err := image.Seek(off, unix.SEEK_DATA)
+		if errors.Is(err, unix.ENXIO) {
+			break
+		} else if err != nil {
+			return err
+		}
+		if off, err = image.Seek(start, unix.SEEK_HOLE); err != nil {
+			return err
+		}
+		off = min(off, start+copyBytes)
+		data := buffer[:off-start]
+		if _, err := image.ReadAt(data, start); err != nil {
+			return err
+		}
+		if i := bytes.Index(data, []byte(claimHeading)); i >= 0 {
+			claimAt = start + int64(i)
+		}
+		if _, err := to.WriteAt(data, start); err != nil {
+			return err
+		}
+	}
+	if claimAt == 0 || claimAt%blockBytes != 0 {
+		return fmt.Errorf("mkfs.ext4 gave the file %s no block of its own; see /etc/mke2fs.conf", claimFile)
+	}
+	_, err := to.WriteAt(encodePointer(claimAt), pointerAt)
+	return err
+}
+
+// runTool runs a program of e2fsprogs, and adds its output to an error.
+func runTool(cmd *exec.Cmd) error {
+	out, err := cmd.CombinedOutput()
+	switch {
+	case errors.Is(err, exec.ErrNotFound):
+		return fmt.Errorf("%w; install e2fsprogs", err)
+	case err != nil:
+		return fmt.Errorf("%s: %w: %s", cmd.Args[0], err, bytes.TrimSpace(out))
+	}
+	return nil
+}

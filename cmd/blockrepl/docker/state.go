@@ -1,0 +1,155 @@
+package docker
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// The state directory:
+//
+//	id                  distinguishes hosts with the same name
+//	volumes/NAME.json   a record
+//	mounts/NAME         the mount point
+const (
+	idLength      = 6
+	recordVersion = 1
+)
+
+// record is this host's use of a volume. Invariant: it exists for as long as the host may hold the claim.
+type record struct {
+	Version int    `json:"version"`
+	UUID    string `json:"uuid"`
+	Client  string `json:"client"` // the name under which the device is attached; "" before the claim
+	// Users counts the mounts for each of Docker's IDs. `docker cp` repeats the ID of a running container.
+	Users map[string]int `json:"users"`
+	// Lost is set when the volume was taken from this mount, or rolled back below it. The device must then never be
+	// reconnected.
+	Lost bool `json:"lost,omitempty"`
+}
+
+// state is the open state directory, which one process uses at a time.
+type state struct {
+	dir  string
+	id   string
+	lock *os.File
+}
+
+func openState(dir string) (*state, error) {
+	if err := os.MkdirAll(filepath.Join(dir, "volumes"), 0o700); err != nil {
+		return nil, err
+	}
+	lock, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &state{dir: dir, lock: lock}
+	if err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		err = fmt.Errorf("another plugin uses %s: %w", dir, err)
+	} else {
+		s.id, err = readID(filepath.Join(dir, "id"))
+	}
+	if err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return s, nil
+}
+
+func (s *state) close() { s.lock.Close() }
+
+// readID returns the id in a file, which it creates on first use.
+func readID(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		text = []byte(strings.ToLower(rand.Text()[:idLength]) + "\n")
+		err = writeDurably(path, text)
+	}
+	id := strings.TrimSpace(string(text))
+	if err == nil && (len(id) != idLength || checkName(id) != nil) {
+		err = fmt.Errorf("%s is damaged: want %d letters or digits", path, idLength)
+	}
+	return id, err
+}
+
+func (s *state) mountPoint(name string) string { return filepath.Join(s.dir, "mounts", name) }
+
+// dataDir is below the file system's root, because programs such as PostgreSQL refuse a directory with lost+found.
+func (s *state) dataDir(name string) string { return filepath.Join(s.mountPoint(name), "data") }
+
+func (s *state) file(name string) string { return filepath.Join(s.dir, "volumes", name+".json") }
+
+// names returns the volumes that have a record.
+func (s *state) names() (names []string, err error) {
+	files, err := os.ReadDir(filepath.Join(s.dir, "volumes"))
+	for _, f := range files {
+		if name, ok := strings.CutSuffix(f.Name(), ".json"); ok {
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+// load returns a volume's record, or nil if there is none.
+func (s *state) load(name string) (*record, error) {
+	text, err := os.ReadFile(s.file(name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	r := new(record)
+	if err := json.Unmarshal(text, r); err != nil {
+		return nil, fmt.Errorf("%s is damaged: %w", s.file(name), err)
+	}
+	if r.Version != recordVersion {
+		return nil, fmt.Errorf("%s has version %d, and this program reads version %d", s.file(name), r.Version, recordVersion)
+	}
+	if r.Users == nil {
+		r.Users = map[string]int{}
+	}
+	return r, nil
+}
+
+func (s *state) save(name string, r *record) error {
+	r.Version = recordVersion
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return writeDurably(s.file(name), text)
+}
+
+// forget removes a volume's record and its empty mount point.
+func (s *state) forget(name string) error {
+	if err := os.Remove(s.mountPoint(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.Remove(s.file(name))
+}
+
+// writeDurably replaces a file, so that a power cut leaves the old content or the new.
+func writeDurably(path string, text []byte) error {
+	f, err := os.OpenFile(path+"~", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
