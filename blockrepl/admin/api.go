@@ -78,6 +78,7 @@ func New(s *blockrepl.Server, o Options) *API {
 	command(d, "verify", d.verify)
 	command(d, "init", d.init)
 	command(d, "drop", d.drop)
+	command(d, "fence", d.fence)
 
 	d.mux.HandleFunc("GET /v1/volumes/{name}/bookmarks", d.bookmarks)
 	d.query("past", readPast)
@@ -113,7 +114,7 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTT
 
 // anywhere lists the commands that any server accepts, even without the volume. The others act on the server
 // that receives them.
-var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill"}
+var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence"}
 
 // command registers do as the handler of POST /v1/volumes/{name}/what.
 func command[Request, Report any](d *API, what string, do func(context.Context, *blockrepl.Volume, Request) (Report, error)) {

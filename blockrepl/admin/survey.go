@@ -124,7 +124,7 @@ func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (r 
 
 // absent explains why a server did not report.
 func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
-	st := client.ServerStatus{Server: id.String(), Reason: err.Error()}
+	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Door: d.server.Healer().Profile(id).Door}
 	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
 		if trouble, _ := d.server.Link(id); trouble != "" {
