@@ -12,6 +12,7 @@
 //	token.go             connection tokens
 //	silence.go, size.go  leaving a hung server; growing with the volume
 //	layer.go             a writable overlay on a bookmark
+//	local.go             devices with a fixed token on this host's server, for the CSI driver
 //	detach.go, users.go  detaching, and finding the users of a device
 //	netlink.go           the driver's netlink interface
 //	device.go, free.go   devices in sysfs; find.go looks one up for other packages

@@ -1,0 +1,217 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: a program that manages many devices and may restart, such as the CSI driver. Does: connects a
+// device to the server on this host, and reconnects it after that server's restarts. Goes to: netlink.go.
+//
+// Unlike Run, it never raises its token, so the device cannot take a volume back after client.Fence. One token
+// is enough because all connections lead to one server, which drops the requests of a closed connection.
+
+const (
+	nbdDisconnect = 2 // the driver's netlink command
+
+	localResend = time.Second    // as Options.Timeout
+	localGiveUp = 24 * time.Hour // as Options.GiveUp
+	localRetry  = time.Second    // the longest pause between attempts to reconnect
+)
+
+// Local is a device whose connection leads to the server on this host. Its only state is in the kernel.
+type Local struct {
+	Device string // "/dev/nbd0"
+	Mark   string // stored with the device; see Marks
+	Server client.Addr
+	Export client.ExportName
+	// Locate is called after a failed attempt to connect. It returns the volume's current name, or an error
+	// that wraps client.ErrNoVolume if the volume is gone for good.
+	Locate func(context.Context) (string, error)
+	Log    *slog.Logger
+}
+
+// Marks returns the marks of the attached devices by path.
+func Marks() map[string]string {
+	marks := map[string]string{}
+	files, _ := filepath.Glob("/sys/block/nbd*/backend") // the pattern is valid
+	for _, file := range files {
+		if d, err := parseDevice(filepath.Base(filepath.Dir(file))); err == nil {
+			if mark, ok := d.backend(); ok {
+				marks[d.path] = mark
+			}
+		}
+	}
+	return marks
+}
+
+// Connect attaches a device. It first waits for a server that offers the volume, until ctx ends, and then calls
+// choose for the path of a free device; it sets Device to that. choose is called again if another program is
+// faster. The error is a client.OldTokenError if the token has been fenced.
+func (l *Local) Connect(ctx context.Context, choose func() (string, error)) error {
+	k, err := openNBDKernel()
+	if err != nil {
+		return err
+	}
+	defer k.close()
+	conn, err := l.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.sockets.close()
+	for {
+		if l.Device, err = choose(); err != nil {
+			return err
+		}
+		d, err := parseDevice(l.Device)
+		if err != nil {
+			return err
+		}
+		switch err := k.connect(l.config(d), conn); {
+		case err == nil:
+			if err := d.setResend(localResend, func() error { return nil }); err != nil {
+				l.Log.Warn("requests will wait up to 30s after a reconnect", "device", l.Device, "err", err)
+			}
+			return nil
+		case !errors.Is(err, unix.EBUSY):
+			return fmt.Errorf("attach %s: %w", l.Device, err)
+		}
+	}
+}
+
+// Keep reconnects the device whenever its connection dies, until ctx ends or the device is detached. If the token
+// was fenced or the volume is gone, it disconnects the device even under a mount, so that requests fail instead
+// of waiting, and returns ErrLost.
+func (l Local) Keep(ctx context.Context) error {
+	d, k, err := l.open()
+	if err != nil {
+		return err
+	}
+	defer k.close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	dead, err := k.deadLinks(ctx, d.index)
+	if err != nil {
+		return err
+	}
+	// The connection may have died before the subscription. The kernel drops a socket that it does not need.
+	for k.has(d.index, l.Mark) {
+		conn, err := l.dial(ctx)
+		if final(err) {
+			return errors.Join(fmt.Errorf("%w: %w", ErrLost, err), l.cut(d, k))
+		} else if err != nil {
+			return err
+		}
+		_, err = k.reconfigure(l.config(d), conn.sockets[0])
+		conn.sockets.close()
+		if err != nil && k.has(d.index, l.Mark) {
+			return fmt.Errorf("reconnect %s: %w", l.Device, err)
+		}
+		l.Log.Info("device connected", "device", l.Device, "volume", l.Export.Volume)
+		if _, ok := <-dead; !ok {
+			return cmp.Or(ctx.Err(), errors.New("the kernel's messages ended"))
+		}
+		l.Log.Warn("device lost its connection", "device", l.Device, "volume", l.Export.Volume)
+	}
+	return nil
+}
+
+// ErrLost means that a device can never be reconnected.
+var ErrLost = errors.New("the device has lost its volume")
+
+// Grow gives the device the volume's current size, and returns that.
+func (l Local) Grow(ctx context.Context) (int64, error) {
+	d, k, err := l.open()
+	if err != nil {
+		return 0, err
+	}
+	defer k.close()
+	l.Export.ReadOnly, l.Export.Token = true, 0
+	conn, err := l.dial(ctx) // a mere query may report the size from before a resize
+	if err != nil {
+		return 0, err
+	}
+	conn.sockets.close()
+	if size := d.size(); size >= conn.info.Size {
+		return size, nil
+	}
+	if d.readOne() != nil || !d.progressing() { // see nbdKernel.resize
+		return 0, fmt.Errorf("grow %s: its requests do not complete", l.Device)
+	}
+	if err := k.resize(d.index, l.Mark, conn.info.Size); err != nil {
+		return 0, fmt.Errorf("grow %s: %w", l.Device, err)
+	}
+	return conn.info.Size, d.readOne() // runs the partition scan now; see followSize
+}
+
+func (l *Local) open() (nbdDevice, *nbdKernel, error) {
+	d, err := parseDevice(l.Device)
+	if err != nil {
+		return d, nil, err
+	}
+	k, err := openNBDKernel()
+	return d, k, err
+}
+
+func (l *Local) config(d nbdDevice) deviceConfig {
+	return deviceConfig{index: d.index, backend: l.Mark, deadTimeout: localGiveUp}
+}
+
+// cut disconnects the device if it still has our mark. The kernel does not check the mark for this command.
+func (l *Local) cut(d nbdDevice, k *nbdKernel) error {
+	if !k.has(d.index, l.Mark) {
+		return nil
+	}
+	if err := k.call(nbdDisconnect, netlink.Acknowledge, d.index, func(*netlink.AttributeEncoder) {}); err != nil {
+		return fmt.Errorf("disconnect %s: %w", l.Device, err)
+	}
+	return nil
+}
+
+// dial retries until the server offers the volume, the error is final, or ctx ends.
+func (l *Local) dial(ctx context.Context) (*nbdConn, error) {
+	var logged time.Time
+	for wait := retryMin; ; wait = min(2*wait, localRetry) {
+		conn, err := l.dialOnce(ctx)
+		if err == nil || final(err) {
+			return conn, err
+		}
+		name, gone := l.Locate(ctx)
+		if final(gone) {
+			return nil, gone
+		}
+		l.Export.Volume = cmp.Or(name, l.Export.Volume)
+		if time.Since(logged) >= waitLogEvery {
+			logged = time.Now()
+			l.Log.Warn("waiting for the server", "device", l.Device, "volume", l.Export.Volume, "err", err)
+		}
+		if stopped := pause(ctx, wait); stopped != nil {
+			return nil, fmt.Errorf("open %s at %s: %w (%w)", l.Export.Volume, l.Server, err, stopped)
+		}
+	}
+}
+
+func (l *Local) dialOnce(ctx context.Context) (*nbdConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialWait)
+	defer cancel()
+	conn, err := dialNBD(ctx, l.Server, "", l.Export.String(), silenceMax)
+	if err == nil && conn.info.ReadOnly() && !l.Export.ReadOnly {
+		return nil, errors.Join(errors.New("another client holds the volume"), conn.sockets[0].Close())
+	}
+	return conn, err
+}
+
+// final reports whether retrying cannot help.
+func final(err error) bool {
+	_, fenced := errors.AsType[*client.OldTokenError](err)
+	return fenced || errors.Is(err, client.ErrNoVolume)
+}
