@@ -9,6 +9,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.dat
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.8.0
 PACKAGES    := nbdkit qemu-utils qemu-system-x86 perl libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs kmod gnutls-bin mount iproute2 iptables xz-utils chromium systemd
+PACKAGES    += cryptsetup-bin
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
 BUBBLETIME  ?= 1m
@@ -41,6 +42,16 @@ build:
 	@mkdir -p bin
 	go build -ldflags '$(LDFLAGS)' -o bin/blockrepl ./cmd/blockrepl
 
+## csi: the CSI driver, which is a Go module of its own, in bin/
+.PHONY: csi chart
+csi:
+	go build -C deploy/csi -ldflags '$(LDFLAGS)' -o $(CURDIR)/bin/blockrepl-csi .
+
+## chart: a Kubernetes API server validates the driver's Helm chart and all manifests; .ci/chart says what that needs.
+## After a change to the chart: make chart WRITE=write
+chart:
+	.ci/chart bin/kubernetes $(WRITE)
+
 ## run: three servers with a volume on this host, and what to do with them
 run: build
 	bin/blockrepl dev
@@ -66,6 +77,7 @@ campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
 	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestClonedWrites'
 	$(MAKE) kernel
+	$(MAKE) chart
 
 ## mutants: every rule of the product broken, one by one, which a schedule or a test must find;
 ## some of them: make mutants RULE='ack before sync', or RULE=journal for what that package keeps
@@ -120,16 +132,19 @@ fmt:
 
 vet:
 	go vet ./... ./.ci/report
+	go vet -C deploy/csi .
 
 ## lint: staticcheck with staticcheck.conf
 lint:
 	go run $(STATICCHECK) ./...
+	go run -C deploy/csi $(STATICCHECK) .
 
 ## cross: static binaries for both architectures that are supported
 cross:
 	@mkdir -p bin
 	GOARCH=amd64 go build -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-amd64 ./cmd/blockrepl
 	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-arm64 ./cmd/blockrepl
+	GOARCH=arm64 go build -C deploy/csi -ldflags '$(LDFLAGS)' -o $(CURDIR)/bin/blockrepl-csi-linux-arm64 .
 
 ## install: the program, units, manual pages, completion and examples below PREFIX; starts nothing
 install: build

@@ -1,3 +1,4 @@
+# For NBD clients that speak TLS, such as QEMU. For PersistentVolumeClaims see docs/kubernetes.md.
 # Three servers as a StatefulSet, one a node. Ids are the pods' ordinals: 0, 1, 2
 # (the label needs Kubernetes 1.28). Each pod's certificates, N from 0 to 2, are
 # projected side by side and chosen by the ordinal:

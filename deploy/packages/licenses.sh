@@ -1,6 +1,7 @@
 #!/bin/sh
 # Prints the licences of all that is in the program: its own, those of the files that it embeds,
 # of Go, and of each module that it links. A text that several share is printed once.
+# An argument names the directory of another program than cmd/blockrepl.
 set -eu
 cd "$(dirname "$0")/../.."
 seen=$(mktemp -d)
@@ -25,7 +26,7 @@ echo "below it, each under its own licence."
 part blockrepl LICENSE
 for file in blockrepl/admin/web/assets/LICENSE.*; do part "${file##*/LICENSE.}" "$file"; done
 part "Go $(go env GOVERSION | tr -d a-z)" "$(go env GOROOT)/LICENSE"
-CGO_ENABLED=0 go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/blockrepl |
+CGO_ENABLED=0 go list -C "${1:-cmd/blockrepl}" -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' . |
 	sort -u >"$seen/modules"
 while read -r path version dir; do
 	found=

@@ -1,0 +1,65 @@
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: blockrepl-csi-node
+  namespace: {{ .Release.Namespace }}
+spec:
+  selector:
+    matchLabels: {{ include "labels" "node" }}
+  template:
+    metadata:
+      labels: {{ include "labels" "node" }}
+    spec:
+      automountServiceAccountToken: false
+      priorityClassName: system-node-critical
+      # The kernel reports dead NBD connections only in the host's network.
+      hostNetwork: true
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      initContainers:
+        - name: modprobe
+          image: {{ .Values.image }}
+          command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
+          securityContext: {privileged: true}
+          volumeMounts:
+            - {name: modules, mountPath: /lib/modules, readOnly: true}
+      containers:
+        - name: driver
+          image: {{ .Values.image }}
+          args:
+            - --endpoint=unix:///csi/csi.sock
+            - --node=$(NODE)
+            - --admin={{ include "address" .Values.admin }}
+            - --nbd={{ include "address" .Values.nbd }}
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          securityContext: {privileged: true}
+          {{ include "requests" . }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: kubelet, mountPath: {{ .Values.kubeletDir }}, mountPropagation: Bidirectional}
+            - {name: dev, mountPath: /dev}
+            # In the host's network a container's own /sys may be read-only.
+            - {name: sys, mountPath: /sys}
+            - {name: modules, mountPath: /lib/modules, readOnly: true}
+            - {name: run, mountPath: /host/run, readOnly: true, mountPropagation: HostToContainer}
+        - name: registrar
+          image: {{ .Values.sidecars.registrar }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --kubelet-registration-path={{ .Values.kubeletDir }}/plugins/{{ include "driver" . }}/csi.sock
+          # With SELinux only a privileged container may use the socket of another.
+          securityContext: {privileged: true}
+          {{ include "requests" . }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: registry, mountPath: /registration}
+      volumes:
+        - {name: socket, hostPath: {path: {{ .Values.kubeletDir }}/plugins/{{ include "driver" . }}, type: DirectoryOrCreate}}
+        - {name: registry, hostPath: {path: {{ .Values.kubeletDir }}/plugins_registry, type: Directory}}
+        - {name: kubelet, hostPath: {path: {{ .Values.kubeletDir }}, type: Directory}}
+        - {name: dev, hostPath: {path: /dev, type: Directory}}
+        - {name: sys, hostPath: {path: /sys, type: Directory}}
+        - {name: modules, hostPath: {path: /lib/modules}}
+        - {name: run, hostPath: {path: /run, type: Directory}}

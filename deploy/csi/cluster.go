@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// cluster is the servers, reached through the one on this host. Its methods return gRPC errors.
+type cluster struct{ admin *client.Client }
+
+// survey is the state of all servers and volumes at one time.
+type survey struct {
+	client.ClusterStatus
+	began time.Time
+}
+
+func (c cluster) survey(ctx context.Context) (*survey, error) {
+	began := time.Now()
+	s, err := c.admin.ClusterStatus(ctx, "")
+	return &survey{s, began}, rpcError(err, codes.Unavailable)
+}
+
+// server returns a server's status, which is empty if the cluster has no such server.
+func (s *survey) server(id string) client.ServerStatus {
+	if i := slices.IndexFunc(s.Servers, func(s client.ServerStatus) bool { return s.Server == id }); i >= 0 {
+		return s.Servers[i]
+	}
+	return client.ServerStatus{}
+}
+
+// find surveys the cluster for one volume; see lookUp.
+func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *survey, error) {
+	s, err := c.survey(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := c.lookUp(ctx, s, id)
+	return v, s, err
+}
+
+// lookUp returns the volume with an id. The error is NotFound only if the volume is certainly gone. Only its own
+// servers know a volume, so it is Unavailable if a silent server may have it.
+func (c cluster) lookUp(ctx context.Context, s *survey, id string) (*client.ClusterVolume, error) {
+	if !volumeID.MatchString(id) {
+		return nil, status.Errorf(codes.NotFound, "no volume has the id %q: want a UUID, as in `blockrepl volume list --json`", id)
+	}
+	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 {
+		return &s.ClusterVolumes[i], nil
+	}
+	var silent []string
+	for _, server := range s.Servers {
+		if !server.Answers && !server.Door {
+			silent = append(silent, server.Server)
+		}
+	}
+	if len(silent) > 0 {
+		if kept, err := c.removed(ctx, id); err != nil || kept == "" {
+			return nil, status.Errorf(codes.Unavailable, "volume %s is on no server that answers; start or retire these: %s", id, strings.Join(silent, ", "))
+		}
+	}
+	return nil, status.Errorf(codes.NotFound, "cluster %s has no volume %s", s.Cluster, id)
+}
+
+// removed returns the name under which a removed volume is kept, or "".
+func (c cluster) removed(ctx context.Context, id string) (string, error) {
+	list, err := c.admin.Volumes(ctx)
+	for _, v := range list.Removed {
+		if v.UUID == id && !v.Copy {
+			return v.Name, nil
+		}
+	}
+	return "", rpcError(err, codes.Unavailable)
+}
+
+// rpcError translates a server's error, or nil. A refusal gets the code refused. "Not found" means "try again":
+// requests name only what a survey has just found, and the next survey settles whether it is gone.
+func rpcError(err error, refused codes.Code) error {
+	if err == nil {
+		return nil
+	}
+	code := codes.Unavailable
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		switch e.Code {
+		case client.CodeBadRequest:
+			code = codes.InvalidArgument
+		case client.CodeTimeout:
+			code = codes.DeadlineExceeded
+		case client.CodeRefused, client.CodeSplitBrain:
+			code = refused
+		}
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		code = codes.DeadlineExceeded
+	}
+	return status.Error(code, err.Error())
+}
+
+func notFound(err error) bool { return status.Code(err) == codes.NotFound }
+
+// unlessGone returns nil for NotFound. Deleting or releasing something that is gone succeeds.
+func unlessGone(err error) error {
+	if notFound(err) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,286 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// These tests need real servers, but no kernel driver.
+
+func (r *rig) write(c *claim, data []byte) {
+	r.t.Helper()
+	disk := must((&client.Opener{Client: "test", Takeover: true}).Open(r.t.Context(), volumeName(c.name), r.nbd("c")))(r.t)
+	defer disk.Close()
+	must(disk.WriteAt(data, 0))(r.t)
+}
+
+func (r *rig) read(c *claim, n int) []byte {
+	r.t.Helper()
+	disk := must((&client.Opener{ReadOnly: true}).Open(r.t.Context(), volumeName(c.name), r.nbd("c")))(r.t)
+	defer disk.Close()
+	data := make([]byte, n)
+	must(disk.ReadAt(data, 0))(r.t)
+	return data
+}
+
+func (r *rig) wantData(c *claim, want []byte) {
+	r.t.Helper()
+	if got := r.read(c, len(want)); !bytes.Equal(got, want) {
+		r.t.Fatalf("%s holds %.20q, want %.20q", c.name, got, want)
+	}
+}
+
+func (r *rig) wantBookmarks(c *claim, want int) []client.Bookmark {
+	r.t.Helper()
+	list := must(r.admin.Bookmarks(r.t.Context(), volumeName(c.name)))(r.t).Bookmarks
+	if len(list) != want {
+		r.t.Fatalf("%s has bookmarks %+v, want %d", c.name, list, want)
+	}
+	return list
+}
+
+// open connects with a lease as a node's kernel would, and returns a function that writes.
+func (r *rig) open(c *claim, server string, lease map[string]string) (write func(string) error) {
+	r.t.Helper()
+	socket := must(net.Dial("unix", r.nbd(server).Target()))(r.t)
+	r.t.Cleanup(func() { socket.Close() })
+	socket.SetDeadline(time.Now().Add(patience))
+	conn, refused := must(nbdclient.Greet(socket))(r.t).Go(must(parseLease(c.VolumeId, lease, false))(r.t).String())
+	return func(text string) error {
+		if refused != nil {
+			return refused
+		}
+		q := &nbdclient.Request{Cmd: nbdclient.Write, Len: int64(len(text)), Data: []byte(text)}
+		if err := errors.Join(conn.Send(q), conn.Flush()); err != nil {
+			return err
+		}
+		return errors.Join(errOf(conn.Recv()), q.Err)
+	}
+}
+
+func TestOnlyTheNewestLeaseWrites(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abcd", time.Minute)
+	d := r.startController("d")
+	c := d.create(claim{name: "db", parameters: map[string]string{"copies": "2"}})
+	refused := func(what string, write func(string) error) {
+		t.Helper()
+		if write("stale") == nil {
+			t.Fatalf("%s can write", what)
+		}
+	}
+
+	first := must(d.lease(c, "a/one"))(t)
+	one := r.open(c, "a", first)
+	check(t, one("first"))
+	d.restart()
+	if again := must(d.lease(c, "a/one"))(t); again[tokenKey] != first[tokenKey] {
+		t.Fatalf("a repeated call granted %v after %v", again, first)
+	}
+	wantCode(t, "publish to a second node", errOf(d.lease(c, "d/two")), codes.FailedPrecondition)
+	check(t, d.revoke(c, "d/two"))
+	check(t, one("first"))
+	check(t, d.revoke(c, "a/one"))
+	refused("an unpublished node", one)
+	refused("its next connection", r.open(c, "a", first))
+
+	// Node two connects and then hangs. The orchestrator forgets to unpublish it.
+	second := must(d.lease(c, "d/two"))(t)
+	idle := r.open(c, "d", second)
+	third := must(d.lease(c, "b/three"))(t)
+	refused("a node that lost its lease before its first write", idle)
+	r.wantData(c, []byte("first"))
+	check(t, d.revoke(c, "d/two"))
+	check(t, r.open(c, "b", third)("third"))
+	check(t, d.revoke(c, ""))
+
+	// A rollback gives all clients the same token, which must not make each former node an owner.
+	d.snapshot(c, "now")
+	must(r.admin.Rollback(t.Context(), volumeName("db"), client.RollbackRequest{To: snapshotName("now"), Force: true}))(t)
+	var before map[string]string
+	await(t, "the rollback is over", func() (err error) { before, err = d.lease(c, "a/one"); return err })
+	after := must(d.lease(c, "d/two"))(t)
+	refused("the earlier of two leases after a rollback", r.open(c, "a", before))
+	check(t, r.open(c, "d", after)("after"))
+
+	byHand := must((&client.Opener{Client: "admin", Takeover: true}).Open(t.Context(), volumeName("db"), r.nbd("c")))(t)
+	defer byHand.Close()
+	must(byHand.WriteAt([]byte("repair"), 0))(t)
+	wantCode(t, "publish a volume that an operator has attached", errOf(d.lease(c, "a/one")), codes.FailedPrecondition)
+}
+
+func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abcd", time.Minute)
+	d := r.startController("d")
+	source, data := d.create(claim{name: "source", parameters: map[string]string{"copies": "2"}, zone: "a"}), make([]byte, 16*mib)
+	rand.Read(data)
+	r.write(source, data)
+	want := claim{name: "Copy of the source", mib: 32, clone: source.VolumeId, zone: "b", fs: raw, mode: many,
+		parameters: map[string]string{"copies": "2", "tags": "ssd", "apart": "zone", "history": "1h"}}
+	impatient := func() (err error) { // each call returns at once
+		ctx, cancel := context.WithTimeout(t.Context(), answerEarly)
+		defer cancel()
+		got, err := d.CreateVolume(ctx, want.request())
+		if code := status.Code(err); code != codes.OK && code != codes.Aborted && code != codes.DeadlineExceeded {
+			t.Log(err)
+		}
+		want.Volume = got.GetVolume()
+		return err
+	}
+	await(t, "the copying has begun", func() error {
+		impatient()
+		if list := must(r.admin.Volumes(t.Context()))(t); len(list.Volumes) < 2 {
+			return errors.New("no partial volume")
+		}
+		return nil
+	})
+	d.kill()
+	r.write(source, []byte("later"))
+	d.restart()
+	await(t, "the clone is complete", func() error {
+		impatient()
+		if !bytes.Contains(d.output(), []byte(`"volume ready" name="Copy`)) {
+			return errors.New("not ready")
+		}
+		return nil
+	})
+	clone := d.create(want)
+	r.wantData(clone, data)
+	r.wantBookmarks(source, 0)
+	st := r.status(clone.name)
+	if p := st.Placement; clone.CapacityBytes != 32*mib || st.SizeBytes != 32*mib || !st.Shared || st.Master != "b" || len(st.InSync) != 2 || st.History == nil ||
+		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 {
+		t.Errorf("the clone does not follow its request: %+v, %+v", st, p)
+	}
+}
+
+// Each server in turn is the witness of the source, and each that of the clone.
+func TestRestoreWorksWithAnyWitness(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", time.Minute)
+	d, two := r.startController("c"), map[string]string{"copies": "2"}
+	for _, servers := range []string{"abc", "cab"} {
+		ids := strings.Split(servers, "")
+		made := must(r.admin.Create(t.Context(), volumeName(servers), client.CreateRequest{SizeBytes: 16 * mib, Servers: ids[:2], Witnesses: ids[2:]}))(t)
+		source := &claim{name: servers, Volume: &csi.Volume{VolumeId: made.UUID}}
+		r.write(source, []byte(servers))
+		snapshot := d.snapshot(source, servers)
+		for _, target := range []string{"abc", "cab", "bca"} {
+			ids, name := strings.Split(target, ""), servers+"-"+target
+			must(r.admin.Create(t.Context(), volumeName(name)+client.PartialSuffix, client.CreateRequest{SizeBytes: 16 * mib, Servers: ids[:2], Witnesses: ids[2:]}))(t)
+			r.wantData(d.create(claim{name: name, snapshot: snapshot, parameters: two}), []byte(servers))
+		}
+	}
+}
+
+func TestIDsAreNotConfusedWhenNamesReturn(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", time.Minute)
+	d := r.startController("c")
+	must(r.admin.Create(t.Context(), "db", client.CreateRequest{SizeBytes: 16 * mib}))(t) // an operator's
+	old := d.create(claim{name: "db"})
+	oldSnapshot := d.snapshot(old, "nightly")
+	if b := r.wantBookmarks(old, 1)[0]; b.LeftSeconds != 0 {
+		t.Errorf("the snapshot expires: %+v", b)
+	}
+	wantCode(t, "delete a volume with a snapshot", d.delete(old), codes.FailedPrecondition)
+	check(t, d.deleteSnapshot(oldSnapshot))
+	snapshot := d.snapshot(old, "nightly")
+	check(t, d.deleteSnapshot(oldSnapshot))
+	r.wantBookmarks(old, 1)
+	wantCode(t, "restore a deleted snapshot", errOf(d.CreateVolume(d.ctx(), (&claim{name: "r", snapshot: oldSnapshot}).request())), codes.NotFound)
+	small := (&claim{name: "r", mib: 8, snapshot: snapshot}).request()
+	small.CapacityRange.LimitBytes = 8 * mib
+	wantCode(t, "restore into too small a volume", errOf(d.CreateVolume(d.ctx(), small)), codes.OutOfRange)
+	check(t, d.deleteSnapshot(snapshot))
+	check(t, d.delete(old))
+
+	now := d.create(claim{name: "db"})
+	check(t, d.delete(old))
+	wantCode(t, "publish a deleted volume", errOf(d.lease(old, "a/one")), codes.NotFound)
+	list := must(d.ListVolumes(d.ctx(), &csi.ListVolumesRequest{}))(t).Entries
+	if len(list) != 1 || list[0].Volume.VolumeId != now.VolumeId || now.VolumeId == old.VolumeId {
+		t.Errorf("got %v, want only %s", list, now.VolumeId)
+	}
+	check(t, r.startController("b", "--purge").delete(now))
+	if all := must(r.admin.Volumes(t.Context()))(t); len(all.Volumes) != 1 || len(all.Removed) != 1 || all.Removed[0].UUID != old.VolumeId {
+		t.Errorf("got %+v, want the operator's volume, and the first one as removed", all)
+	}
+	wantCode(t, "create more than fits", errOf(d.CreateVolume(d.ctx(), (&claim{name: "huge", mib: 60 << 20}).request())), codes.ResourceExhausted)
+}
+
+func TestVolumeOnADeadServerIsNotReportedAsDeleted(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", time.Minute)
+	d, one := r.startController("c"), map[string]string{"copies": "1"}
+	lost, other := d.create(claim{name: "lost", zone: "a", parameters: one}), d.create(claim{name: "other", zone: "b", parameters: one})
+	snapshot := d.snapshot(lost, "s")
+	r.servers["a"].kill()
+	wantCode(t, "delete", d.delete(lost), codes.Unavailable)
+	wantCode(t, "delete its snapshot", d.deleteSnapshot(snapshot), codes.Unavailable)
+	wantCode(t, "unpublish", d.revoke(lost, "b/two"), codes.Unavailable)
+	for range 2 {
+		check(t, d.delete(other))
+	}
+}
+
+func TestGroupSnapshot(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", time.Minute)
+	d := r.startController("c")
+	data, log := d.create(claim{name: "data"}), d.create(claim{name: "log"})
+	r.write(data, []byte("table"))
+	r.write(log, []byte("commit"))
+	take := func(volumes ...string) (*csi.VolumeGroupSnapshot, error) {
+		got, err := d.CreateVolumeGroupSnapshot(d.ctx(), &csi.CreateVolumeGroupSnapshotRequest{Name: "both", SourceVolumeIds: volumes})
+		return got.GetGroupSnapshot(), err
+	}
+	// An interrupted attempt has left the name on one volume, at another instant.
+	name := groupStem("both") + groupMembers([]string{data.VolumeId, log.VolumeId})
+	must(r.admin.Bookmark(t.Context(), volumeName("data"), client.BookmarkRequest{Name: name}))(t)
+	r.write(data, []byte("TABLE"))
+
+	group := must(take(data.VolumeId, log.VolumeId))(t)
+	r.write(data, []byte("later"))
+	if again := must(take(log.VolumeId, data.VolumeId))(t); !proto.Equal(again, group) {
+		t.Errorf("got %v, then %v", group, again)
+	}
+	wantCode(t, "the same name for other volumes", errOf(take(data.VolumeId)), codes.AlreadyExists)
+	var ids []string
+	for _, s := range group.Snapshots {
+		ids = append(ids, s.SnapshotId)
+		want := map[string]string{data.VolumeId: "TABLE", log.VolumeId: "commit"}[s.SourceVolumeId]
+		r.wantData(d.create(claim{name: want, snapshot: s.SnapshotId}), []byte(want))
+	}
+	get := &csi.GetVolumeGroupSnapshotRequest{GroupSnapshotId: group.GroupSnapshotId, SnapshotIds: ids}
+	if got := must(d.GetVolumeGroupSnapshot(d.ctx(), get))(t).GroupSnapshot; len(ids) != 2 || !proto.Equal(got, group) {
+		t.Errorf("got %v, want %v", got, group)
+	}
+	remove := func(ids ...string) error {
+		return errOf(d.DeleteVolumeGroupSnapshot(d.ctx(), &csi.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: group.GroupSnapshotId, SnapshotIds: ids}))
+	}
+	wantCode(t, "delete one member", d.deleteSnapshot(ids[0]), codes.InvalidArgument)
+	wantCode(t, "delete with an incomplete list", remove(ids[0]), codes.InvalidArgument)
+	wantCode(t, "delete a member's volume", d.delete(log), codes.FailedPrecondition)
+	for range 2 {
+		check(t, remove(ids...))
+	}
+	wantCode(t, "get a deleted group", errOf(d.GetVolumeGroupSnapshot(d.ctx(), get)), codes.NotFound)
+	r.wantBookmarks(data, 0)
+	r.wantBookmarks(log, 0)
+}

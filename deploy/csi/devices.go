@@ -1,0 +1,234 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// The kernel holds a device's socket, so I/O continues while the driver is down. Only a reconnect, after a restart
+// of the host's server, needs the driver; until then requests wait.
+
+// markPrefix starts the mark that the kernel stores with a device. A mark in JSON follows. Its number is the
+// version of that format.
+const markPrefix = "blockrepl-csi:1:"
+
+// mark is all that a restarted driver needs to reconnect a device.
+type mark struct {
+	Node     string `json:"node"`
+	ID       string `json:"id"`
+	Volume   string `json:"volume"`
+	Client   string `json:"client"`
+	Token    uint64 `json:"token"`
+	ReadOnly bool   `json:"read_only"`
+}
+
+func (m mark) String() string {
+	text, _ := json.Marshal(m) // it has only strings and numbers
+	return markPrefix + string(text)
+}
+
+func parseMark(text string) (m mark, ok bool) {
+	text, ok = strings.CutPrefix(text, markPrefix)
+	return m, ok && json.Unmarshal([]byte(text), &m) == nil
+}
+
+// devices are the kernel devices of one node.
+type devices struct {
+	cluster
+	ctx  context.Context // ends the goroutines that keep them connected
+	node string
+	nbd  client.Addr
+	log  *slog.Logger
+	wg   sync.WaitGroup
+
+	recent atomic.Pointer[survey] // shared by all devices that wait
+
+	mu   sync.Mutex
+	byID map[string]*device
+}
+
+// device is an attached volume.
+type device struct {
+	mark
+	path string // "/dev/nbd128"
+	stop context.CancelFunc
+	done chan struct{} // closed when it is no longer kept connected
+}
+
+// adopt takes care of the devices that an earlier process attached.
+func (ds *devices) adopt() {
+	for path, text := range attach.Marks() {
+		if m, ok := parseMark(text); ok && m.Node == ds.node {
+			ds.keep(m, path)
+		}
+	}
+}
+
+func (ds *devices) wait() { ds.wg.Wait() }
+
+// get returns the device of a volume, or nil.
+func (ds *devices) get(id string) *device {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	return ds.byID[id]
+}
+
+// attached reports whether the kernel still has the device. Once it has not, its path may belong to another volume.
+func (d *device) attached() bool { return d != nil && attach.Marks()[d.path] == d.mark.String() }
+
+// usable reports whether the device is attached and has not lost its volume.
+func (d *device) usable() bool {
+	if !d.attached() {
+		return false
+	}
+	select {
+	case <-d.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// attach connects a new device.
+func (ds *devices) attach(ctx context.Context, e client.ExportName) (*device, error) {
+	m := mark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly}
+	l := ds.local(m, "")
+	began := time.Now()
+	l.Locate = func(ctx context.Context) (string, error) { return ds.locate(ctx, m.ID, began) }
+	next := deviceFirst
+	err := l.Connect(ctx, func() (string, error) { return freeDevice(&next) })
+	switch _, fenced := errors.AsType[*client.OldTokenError](err); {
+	case fenced:
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is no longer published to this node", e.Volume)
+	case errors.Is(err, client.ErrNoVolume):
+		return nil, status.Error(codes.NotFound, err.Error())
+	case err != nil:
+		return nil, status.Error(codes.Unavailable, withAdvice(err))
+	}
+	return ds.keep(m, l.Device), nil
+}
+
+// freeDevice returns the first candidate from number *next on, and advances next. It skips a device that is still
+// bound to a pod's path, because that pod would reach the new volume.
+func freeDevice(next *int) (string, error) {
+	table, err := readMounts()
+	if err != nil {
+		return "", err
+	}
+	marks := attach.Marks()
+	for *next < deviceFirst+devicesMax {
+		path := fmt.Sprint("/dev/nbd", *next)
+		if *next++; marks[path] == "" && len(table.of(path)) == 0 {
+			return path, nil
+		}
+	}
+	return "", fmt.Errorf("all %d devices are in use", devicesMax)
+}
+
+// keep starts the goroutine that reconnects a device until it is detached or lost.
+func (ds *devices) keep(m mark, path string) *device {
+	ctx, stop := context.WithCancel(ds.ctx)
+	d := &device{mark: m, path: path, stop: stop, done: make(chan struct{})}
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	ds.byID[m.ID] = d
+	ds.wg.Go(func() {
+		defer close(d.done)
+		for {
+			err := ds.local(m, path).Keep(ctx)
+			if err == nil || ctx.Err() != nil {
+				return
+			}
+			if errors.Is(err, attach.ErrLost) {
+				ds.log.Error("device disconnected, its requests fail", "device", path, "volume", m.Volume, "err", err)
+				return
+			}
+			ds.log.Warn("device not reconnected yet", "device", path, "volume", m.Volume, "err", withAdvice(err))
+			select {
+			case <-ctx.Done():
+			case <-time.After(keepRetry):
+			}
+		}
+	})
+	return d
+}
+
+// detach disconnects a device unless it is in use.
+func (ds *devices) detach(d *device) error {
+	if d.attached() {
+		if err := attach.Detach(d.path, io.Discard); err != nil {
+			return status.Error(codes.Internal, err.Error())
+		}
+	}
+	d.stop()
+	<-d.done
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	delete(ds.byID, d.ID)
+	return nil
+}
+
+func (ds *devices) local(m mark, path string) attach.Local {
+	var missing, last time.Time // the first and the latest of the searches in a row that found no volume
+	return attach.Local{Device: path, Mark: m.String(), Server: ds.nbd, Log: ds.log,
+		Export: client.ExportName{Volume: m.Volume, ID: m.ID, Client: m.Client, Token: m.Token, ReadOnly: m.ReadOnly},
+		Locate: func(ctx context.Context) (string, error) {
+			name, err := ds.locate(ctx, m.ID, time.Time{})
+			if err == nil {
+				last = time.Time{}
+				return name, nil
+			}
+			if time.Since(last) > goneAfter {
+				missing = time.Now()
+			}
+			if last = time.Now(); last.Sub(missing) < goneAfter { // failing its requests cannot be undone
+				return "", nil
+			}
+			return "", err
+		}}
+}
+
+// locate returns a volume's current name, "" if that is unknown now, or an error if the volume is gone. The volume
+// must have existed at the time since.
+func (ds *devices) locate(ctx context.Context, id string, since time.Time) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, locateWait)
+	defer cancel()
+	s := ds.recent.Load()
+	if s == nil || s.began.Before(since) || time.Since(s.began) > surveyShared {
+		var err error
+		if s, err = ds.survey(ctx); err != nil {
+			return "", nil
+		}
+		ds.recent.Store(s)
+	}
+	switch v, err := ds.lookUp(ctx, s, id); {
+	case notFound(err):
+		return "", fmt.Errorf("%w: %s", client.ErrNoVolume, id)
+	case err != nil:
+		return "", nil
+	default:
+		return v.Name, nil
+	}
+}
+
+// withAdvice returns the text of an error of package attach, with the next step if it names one.
+func withAdvice(err error) string {
+	if f, ok := errors.AsType[*term.Failure](err); ok && f.Next != "" {
+		return err.Error() + "; " + f.Next
+	}
+	return err.Error()
+}

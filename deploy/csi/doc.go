@@ -1,0 +1,21 @@
+// Command blockrepl-csi provides blockrepl volumes through the Container Storage Interface (CSI) to Kubernetes,
+// Nomad and Docker. It is a module of its own, so that gRPC stays out of the server. See docs/kubernetes.md.
+//
+// The driver stores nothing and never calls the orchestrator. The servers hold the volumes, bookmarks and tokens;
+// the kernel holds the devices and mounts. Every call first reads that state, so it can be repeated after any
+// interruption. No I/O flows through the driver.
+//
+//	main.go, server.go   options; the gRPC server and the identity service
+//	names.go             names and ids; pure
+//	parameters.go        parameters, capabilities and sizes; pure
+//	topology.go          topology, placement near a pod, capacity; pure
+//	cluster.go           finding volumes, and translating the servers' errors
+//	create.go, jobs.go   creating and cloning, in the background
+//	volumes.go, locks.go the other controller calls for volumes; one call per volume at a time
+//	snapshots.go, groups.go  bookmarks as snapshots and group snapshots
+//	lease.go             publishing to a node, and fencing the previous one
+//	node.go              the node service: information, statistics, expansion
+//	stage.go, publish.go from a kernel device to the pod's path
+//	devices.go           kernel devices, kept connected
+//	mounts.go, luks.go   the mount table; encryption
+package main

@@ -1,0 +1,220 @@
+# The output of deploy/csi/chart with its defaults. Do not edit: `make chart WRITE=write` rewrites it.
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+# Only the sidecars use the API. None of them may read secrets: kubelet hands the passphrase to the node.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+---
+# Source: blockrepl-csi/templates/driver.yaml
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: blockrepl
+provisioner: csi.blockrepl.github.io
+allowVolumeExpansion: true
+volumeBindingMode: WaitForFirstConsumer
+reclaimPolicy: Delete
+parameters:
+  csi.storage.k8s.io/fstype: "ext4"
+
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: blockrepl-csi-controller
+rules:
+  - {apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}
+  - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [events], verbs: [list, watch, create, update, patch]}
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch]}
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: blockrepl-csi-controller
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: blockrepl-csi-controller}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-controller, namespace: kube-system}
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete]}
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-csi-controller}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-controller, namespace: kube-system}
+
+---
+# Source: blockrepl-csi/templates/node.yaml
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: blockrepl-csi-node
+  namespace: kube-system
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
+    spec:
+      automountServiceAccountToken: false
+      priorityClassName: system-node-critical
+      # The kernel reports dead NBD connections only in the host's network.
+      hostNetwork: true
+      nodeSelector: {}
+      tolerations: [{"operator":"Exists"}]
+      imagePullSecrets: []
+      initContainers:
+        - name: modprobe
+          image: blockrepl-csi:0.2.0-dev
+          command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
+          securityContext: {privileged: true}
+          volumeMounts:
+            - {name: modules, mountPath: /lib/modules, readOnly: true}
+      containers:
+        - name: driver
+          image: blockrepl-csi:0.2.0-dev
+          args:
+            - --endpoint=unix:///csi/csi.sock
+            - --node=$(NODE)
+            - --admin=127.0.0.1:10811
+            - --nbd=unix:/host/run/blockrepl/nbd.sock
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          securityContext: {privileged: true}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: kubelet, mountPath: /var/lib/kubelet, mountPropagation: Bidirectional}
+            - {name: dev, mountPath: /dev}
+            # In the host's network a container's own /sys may be read-only.
+            - {name: sys, mountPath: /sys}
+            - {name: modules, mountPath: /lib/modules, readOnly: true}
+            - {name: run, mountPath: /host/run, readOnly: true, mountPropagation: HostToContainer}
+        - name: registrar
+          image: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.15.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --kubelet-registration-path=/var/lib/kubelet/plugins/csi.blockrepl.github.io/csi.sock
+          # With SELinux only a privileged container may use the socket of another.
+          securityContext: {privileged: true}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: registry, mountPath: /registration}
+      volumes:
+        - {name: socket, hostPath: {path: /var/lib/kubelet/plugins/csi.blockrepl.github.io, type: DirectoryOrCreate}}
+        - {name: registry, hostPath: {path: /var/lib/kubelet/plugins_registry, type: Directory}}
+        - {name: kubelet, hostPath: {path: /var/lib/kubelet, type: Directory}}
+        - {name: dev, hostPath: {path: /dev, type: Directory}}
+        - {name: sys, hostPath: {path: /sys, type: Directory}}
+        - {name: modules, hostPath: {path: /lib/modules}}
+        - {name: run, hostPath: {path: /run, type: Directory}}
+
+---
+# Source: blockrepl-csi/templates/controller.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+spec:
+  replicas: 2
+  strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  selector:
+    matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
+    spec:
+      serviceAccountName: blockrepl-csi-controller
+      priorityClassName: system-cluster-critical
+      # The server takes commands only from its own host.
+      hostNetwork: true
+      nodeSelector: {}
+      tolerations: []
+      imagePullSecrets: []
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
+      containers:
+        - name: driver
+          image: blockrepl-csi:0.2.0-dev
+          args:
+            - --endpoint=unix:///csi/csi.sock
+            - --admin=127.0.0.1:10811
+            - --purge=false
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        - name: provisioner
+          image: registry.k8s.io/sig-storage/csi-provisioner:v6.1.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        - name: attacher
+          image: registry.k8s.io/sig-storage/csi-attacher:v4.10.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        - name: resizer
+          image: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+            - --handle-volume-inuse-error=false
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+      volumes:
+        - {name: socket, emptyDir: {}}
+
+---
+# Source: blockrepl-csi/templates/driver.yaml
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: csi.blockrepl.github.io
+spec:
+  # Attaching grants the node its lease, and shuts out the previous node.
+  attachRequired: true
+  fsGroupPolicy: File
+  storageCapacity: false
+  volumeLifecycleModes: [Persistent]

@@ -1,0 +1,172 @@
+package main
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A node writes with a lease: a client name and a token, which only the controller chooses. All nodes use the same
+// client name, and the volume's master rejects every token below the highest. So once a lease is granted or revoked,
+// no earlier node can write, whatever it repeats when it wakes up. On a ReadWriteMany volume each node has a client
+// name of its own, and the same rule applies to each.
+//
+// The token of a second client name, the owner, records which node has the lease:
+//
+//	grant    fence(writer, T-1), fence(owner, T-1), fence(writer, T)
+//	granted  while token(writer) == token(owner)+1
+//	revoke   fence(writer, T+1)
+//
+// The first step keeps any other node from being offered T after an interruption. The two tokens differ by one
+// because a rollback sets all tokens of a volume to the same value.
+//
+// Rejected: letting the node take the volume over in NodeStageVolume. A frozen node could finish that call late,
+// and take the volume back.
+
+const commonWriter = "csi"
+
+// Keys of the publish context, which carries the lease to the node.
+const (
+	volumeKey = "volume"
+	clientKey = "client"
+	tokenKey  = "token"
+)
+
+func ownWriter(node string) string { return "csi/" + node }
+func owner(node string) string     { return "csi-lease/" + node }
+
+// tokens is the state of one node's lease.
+type tokens struct{ writer, owner uint64 }
+
+func (t tokens) granted() bool { return t.owner != 0 && t.writer == t.owner+1 }
+
+// next returns the token for a new lease. It follows the clock like that of any client, but does not depend on it.
+func (t tokens) next(now time.Time) uint64 { return client.NextToken(max(t.writer, t.owner)+1, now) }
+
+// activeHolder returns the client that holds the volume, or "" if it has lost its connection.
+func activeHolder(v *client.ClusterVolume) string {
+	if v.Clients() == 0 {
+		return ""
+	}
+	return v.Holder
+}
+
+func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.ControllerPublishVolumeRequest) (*csi.ControllerPublishVolumeResponse, error) {
+	if err := required("volume_id", q.GetVolumeId(), "node_id", q.GetNodeId()); err != nil {
+		return nil, err
+	}
+	a, err := parseAccess(q.GetVolumeCapability())
+	if err != nil {
+		return nil, err
+	}
+	out := &csi.ControllerPublishVolumeResponse{}
+	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *survey) (err error) {
+		server, node, _ := strings.Cut(q.GetNodeId(), "/")
+		writer, token := ownWriter(node), uint64(0)
+		switch {
+		case node == "" || s.server(server).Server == "":
+			return status.Errorf(codes.NotFound, "node %q has no server in cluster %s", q.GetNodeId(), s.Cluster)
+		case a.readOnly:
+		case a.shared && !v.Shared:
+			return notShared(v)
+		case a.shared:
+			token, err = c.grant(ctx, v, writer, node)
+		default:
+			writer = commonWriter
+			token, err = c.grant(ctx, v, writer, node)
+		}
+		out.PublishContext = map[string]string{volumeKey: v.Name, clientKey: writer, tokenKey: strconv.FormatUint(token, 10)}
+		return err
+	})
+}
+
+// grant returns the node's lease, and first grants one if it has none. It refuses while another node is connected
+// and writing. A node that is merely on record loses its lease, so a forgotten ControllerUnpublishVolume does not
+// block the volume forever.
+func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string) (uint64, error) {
+	t, err := c.tokens(ctx, v, writer, node)
+	switch holder := activeHolder(v); {
+	case err != nil || t.granted():
+		return t.writer, err
+	case holder == commonWriter:
+		return 0, status.Errorf(codes.FailedPrecondition, "another node is writing to volume %s; `blockrepl status %[1]s` shows its server", v.Name)
+	case holder != "":
+		return 0, heldByHand(v)
+	}
+	token := t.next(time.Now())
+	for _, name := range []string{writer, owner(node)} {
+		if err := c.fence(ctx, v, name, token-1); err != nil {
+			return 0, err
+		}
+	}
+	return token, c.fence(ctx, v, writer, token)
+}
+
+func heldByHand(v *client.ClusterVolume) error {
+	return status.Errorf(codes.FailedPrecondition, "client %s holds volume %s; unmount and detach it there", v.Holder, v.Name)
+}
+
+// ControllerUnpublishVolume revokes the node's lease without contacting the node.
+func (c *controller) ControllerUnpublishVolume(ctx context.Context, q *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
+	_, node, _ := strings.Cut(q.GetNodeId(), "/")
+	all := q.GetNodeId() == ""
+	return &csi.ControllerUnpublishVolumeResponse{}, unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+		switch {
+		case v.Shared && all:
+			return invalid("node_id is missing, which a shared volume needs")
+		case v.Shared:
+			if err := c.revoke(ctx, v, ownWriter(node), node, false); err != nil {
+				return err
+			}
+		}
+		return c.revoke(ctx, v, commonWriter, node, all)
+	}))
+}
+
+// revoke ends the writer's lease if the node has it or, with all, whichever node has it.
+func (c cluster) revoke(ctx context.Context, v *client.ClusterVolume, writer, node string, all bool) error {
+	t, err := c.tokens(ctx, v, writer, node)
+	switch holder := activeHolder(v); {
+	case err != nil || !t.granted() && !all:
+		return err
+	case holder != "" && holder != writer: // the fence would disconnect it
+		return heldByHand(v)
+	}
+	return c.fence(ctx, v, writer, t.writer+1)
+}
+
+func (c cluster) tokens(ctx context.Context, v *client.ClusterVolume, writer, node string) (tokens, error) {
+	o, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: owner(node)})
+	if err != nil {
+		return tokens{}, rpcError(err, codes.Unavailable)
+	}
+	w, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: writer})
+	return tokens{writer: w.Token, owner: o.Token}, rpcError(err, codes.Unavailable)
+}
+
+func (c cluster) fence(ctx context.Context, v *client.ClusterVolume, name string, token uint64) error {
+	r, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: name, Token: token})
+	if err == nil && r.Token != token {
+		return status.Errorf(codes.Aborted, "another controller has changed the lease of volume %s", v.Name)
+	}
+	return rpcError(err, codes.Unavailable)
+}
+
+// parseLease returns the export that a node opens with the lease in a publish context.
+func parseLease(id string, published map[string]string, readOnly bool) (client.ExportName, error) {
+	token, err := strconv.ParseUint(published[tokenKey], 10, 64)
+	e := client.ExportName{Volume: published[volumeKey], ID: id, Client: published[clientKey], Token: token, ReadOnly: readOnly}
+	switch {
+	case !volumeID.MatchString(id):
+		return e, status.Errorf(codes.NotFound, "no volume has the id %q", id)
+	case err != nil || !client.ValidName(e.Volume) || !client.ValidClient(e.Client) || token == 0 && !readOnly:
+		return e, invalid("publish_context holds no lease; the orchestrator must call ControllerPublishVolume first (attachRequired: true)")
+	}
+	return e, nil
+}

@@ -1,0 +1,53 @@
+package main
+
+import "time"
+
+const (
+	mib = 1 << 20
+
+	// Sizes of volumes, in bytes.
+	sizeDefault = 1 << 30
+	sizeMin     = mib
+	sizeMinExt4 = 8 * mib   // a smaller one gets no journal
+	sizeMinXFS  = 300 * mib // mkfs.xfs refuses less
+	sizeLUKS    = 16 * mib  // of the header
+	sizeMax     = 64 << 40
+	sectorBytes = 512
+
+	// snapshotsMax bounds the named bookmarks of a volume; further snapshots are refused. At 1024 the servers
+	// would drop the oldest.
+	snapshotsMax = 1000
+	// cloneBookmarkKept is how long the bookmark of an abandoned clone stays on its source.
+	cloneBookmarkKept = 7 * 24 * time.Hour
+
+	// jobsMax bounds the volumes that are being created at once; further requests must be repeated.
+	jobsMax = 64
+	// jobTimeout ends a creation that hangs. The next request resumes it.
+	jobTimeout = 48 * time.Hour
+	// jobErrorKept is how long the error of a job waits for the caller's next request.
+	jobErrorKept = 10 * time.Minute
+	// answerEarly is how long before its deadline a caller receives the progress of an unfinished job.
+	answerEarly = 500 * time.Millisecond
+
+	// callTimeout bounds a call that has no deadline.
+	callTimeout = 10 * time.Minute
+	// stopWait is how long running calls may take to finish at shutdown.
+	stopWait = 10 * time.Second
+
+	// scanParallel bounds concurrent requests for the bookmarks of all volumes.
+	scanParallel = 16
+	// scanWait bounds the search for a snapshot's name in other volumes; those not reached are skipped.
+	scanWait = 3 * time.Second
+
+	// Devices are numbered from deviceFirst, which leaves /dev/nbd0 and its neighbours to the host.
+	deviceFirst = 128
+	devicesMax  = 4096
+	// keepRetry is the pause after an unexpected error in reconnecting a device.
+	keepRetry = time.Second
+	// locateWait bounds the search for a device's volume.
+	locateWait = 5 * time.Second
+	// surveyShared is how long waiting devices reuse a survey, so that an outage does not flood the servers.
+	surveyShared = 3 * time.Second
+	// goneAfter is how long a volume must be missing before the requests of its device fail.
+	goneAfter = 10 * time.Second
+)

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"k8s.io/klog/v2"
+)
+
+var version = "dev" // set by the linker
+
+const usage = `blockrepl-csi provides blockrepl volumes to Kubernetes, Nomad and Docker.
+
+USAGE:
+   blockrepl-csi --endpoint unix:///PATH [--node NAME] [--admin ADDR] [--nbd ADDR]
+
+It needs a blockrepl server or door on the same host, and the host's network. With --node
+it also attaches and mounts volumes, which needs root, the host's /dev and the nbd module.
+Mounted volumes keep working while it restarts.
+
+OPTIONS:
+   --endpoint unix:///PATH   listen for the orchestrator on this socket
+   --node NAME               this host's name in the orchestrator (default: controller only)
+   --admin ADDR              the server's address for commands (default: 127.0.0.1:10811)
+   --nbd ADDR                its address for clients (default: unix:/run/blockrepl/nbd.sock)
+   --purge                   free a deleted volume's space at once (default: after 7 days)
+   --version                 print the version
+
+Each option can be set in the environment, as BLOCKREPL_CSI_NODE.
+
+EXAMPLES:
+   blockrepl-csi --endpoint unix:///csi/csi.sock
+   blockrepl-csi --endpoint unix:///csi/csi.sock --node worker1
+
+EXIT STATUS:
+   0 stopped by a signal   1 an error   2 wrong usage
+`
+
+type options struct {
+	socket     string // path
+	node       string // "": no node service
+	admin, nbd client.Addr
+	purge      bool
+	version    bool
+}
+
+func main() {
+	o, err := parseOptions(os.Args[1:], os.Getenv)
+	switch {
+	case errors.Is(err, flag.ErrHelp):
+		fmt.Print(usage)
+		return
+	case err != nil:
+		fmt.Fprintf(os.Stderr, "blockrepl-csi: %v; see blockrepl-csi --help\n", err)
+		os.Exit(2)
+	case o.version:
+		fmt.Println("blockrepl-csi", version)
+		return
+	}
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	klog.SetSlogLogger(log) // of mount-utils
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if err := serve(ctx, o, log); err != nil {
+		fmt.Fprintln(os.Stderr, "blockrepl-csi:", err)
+		os.Exit(1)
+	}
+}
+
+func parseOptions(args []string, getenv func(string) string) (o options, err error) {
+	flags := flag.NewFlagSet("", flag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	endpoint := flags.String("endpoint", "", "")
+	flags.StringVar(&o.node, "node", "", "")
+	flags.StringVar((*string)(&o.admin), "admin", string(client.DefaultAddr), "")
+	flags.StringVar((*string)(&o.nbd), "nbd", "unix:/run/blockrepl/nbd.sock", "")
+	flags.BoolVar(&o.purge, "purge", false, "")
+	flags.VisitAll(func(f *flag.Flag) {
+		name := "BLOCKREPL_CSI_" + strings.ToUpper(f.Name)
+		if value := getenv(name); value != "" && f.Value.Set(value) != nil {
+			err = fmt.Errorf("%s=%q: want true or false", name, value)
+		}
+	})
+	flags.BoolVar(&o.version, "version", false, "")
+	if err := errors.Join(err, flags.Parse(args)); err != nil || o.version {
+		return o, err
+	}
+	path, isUnix := strings.CutPrefix(*endpoint, "unix://")
+	o.socket = path
+	switch {
+	case flags.NArg() > 0:
+		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
+	case !isUnix || !strings.HasPrefix(path, "/"):
+		return o, fmt.Errorf("--endpoint %q: want unix:///PATH", *endpoint)
+	case !o.nbd.Local(): // see attach.Local
+		return o, fmt.Errorf("--nbd %q: want the server on this host, at unix:/PATH or on loopback", o.nbd)
+	}
+	return o, errors.Join(o.admin.Check(), o.nbd.Check())
+}

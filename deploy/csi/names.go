@@ -1,0 +1,129 @@
+package main
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Orchestrators store the ids for good, and volumes carry the names, so these forms never change.
+//
+//	                name on the servers     id
+//	volume          csi-NAME                its UUID, which survives a rename and is never reused
+//	snapshot        csi-NAME                UUID@BOOKMARK@NUMBER
+//	group snapshot  csig-NAME.MEMBERS       the same as the name; MEMBERS is a hash of the volumes' ids
+//	node                                    SERVER/NAME
+const (
+	ownPrefix   = "csi-" // keeps a claim from adopting a volume that an operator made
+	groupPrefix = "csig-"
+	clonePrefix = "csiclone-" // a bookmark from which a volume is being cloned
+
+	nameMax       = 64 // see client.ValidName
+	digestLength  = 24
+	membersLength = 8
+)
+
+var (
+	unusual  = regexp.MustCompile(`[^a-zA-Z0-9-]`)
+	volumeID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+)
+
+// fit maps any name to one of at most limit characters that the servers accept. The names that Kubernetes generates
+// stay as they are. Others end in "_" and a hash, so they collide neither with those nor with each other.
+func fit(name string, limit int) string {
+	plain := unusual.ReplaceAllString(name, "-")
+	if plain == name && len(name) <= limit {
+		return name
+	}
+	return plain[:min(len(plain), limit-digestLength-1)] + "_" + digest(name, digestLength)
+}
+
+func digest(text string, length int) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:])[:length]
+}
+
+func volumeName(name string) string {
+	return ownPrefix + fit(name, nameMax-len(ownPrefix)-len(client.PartialSuffix))
+}
+
+// ownVolume reports whether the driver has created and finished the volume.
+func ownVolume(name string) bool {
+	return strings.HasPrefix(name, ownPrefix) && !strings.HasSuffix(name, client.PartialSuffix)
+}
+
+func snapshotName(name string) string { return ownPrefix + fit(name, nameMax-len(ownPrefix)) }
+
+// ownSnapshot reports whether a bookmark is a snapshot of the driver.
+func ownSnapshot(bookmark string) bool {
+	return strings.HasPrefix(bookmark, ownPrefix) || strings.HasPrefix(bookmark, groupPrefix)
+}
+
+func cloneBookmark(volume string) string { return clonePrefix + digest(volume, digestLength) }
+
+// groupStem returns the start that all group snapshots of this name share, whatever their volumes.
+func groupStem(name string) string {
+	return groupPrefix + fit(name, nameMax-len(groupPrefix)-1-membersLength) + "."
+}
+
+// groupMembers returns the end of the name of a group snapshot of these volumes.
+func groupMembers(volumes []string) string {
+	return digest(strings.Join(slices.Sorted(slices.Values(volumes)), ","), membersLength)
+}
+
+// snapshotID identifies a bookmark. The number tells it from a later one of the same name; an id that an operator
+// writes may omit it.
+type snapshotID struct {
+	volume, bookmark string
+	seq              uint64
+}
+
+func (s snapshotID) String() string { return fmt.Sprintf("%s@%s@%d", s.volume, s.bookmark, s.seq) }
+
+func (s snapshotID) matches(b client.Bookmark) bool {
+	return b.Name == s.bookmark && (s.seq == 0 || s.seq == b.Seq)
+}
+
+// parseSnapshotID returns NotFound for a malformed id, since no snapshot has it.
+func parseSnapshotID(text string) (s snapshotID, err error) {
+	volume, rest, _ := strings.Cut(text, "@")
+	bookmark, seq, numbered := strings.Cut(rest, "@")
+	s = snapshotID{volume: volume, bookmark: bookmark}
+	if numbered {
+		s.seq, err = strconv.ParseUint(seq, 10, 64)
+	}
+	if err != nil || !volumeID.MatchString(volume) || !client.ValidBookmark(bookmark) {
+		return s, status.Errorf(codes.NotFound, "no snapshot has the id %q: want UUID@BOOKMARK", text)
+	}
+	return s, nil
+}
+
+// nodeID returns the id of a node, in which the controller can find the node's server.
+func nodeID(server, node string) string { return server + "/" + fit(node, nameMax) }
+
+// page returns at most limit items (0: all) that follow a token, in the order of their ids, and the next token. A
+// token names the last id, so it stays valid when items come and go.
+func page[T any](items []T, id func(T) string, token string, limit int32) ([]T, string, error) {
+	const prefix = "after:"
+	last, ok := strings.CutPrefix(token, prefix)
+	switch {
+	case limit < 0:
+		return nil, "", invalid("max_entries is negative")
+	case token != "" && !ok:
+		return nil, "", status.Errorf(codes.Aborted, "starting_token %q is not from this driver; list from the beginning", token)
+	}
+	items = slices.DeleteFunc(items, func(item T) bool { return id(item) <= last })
+	slices.SortFunc(items, func(a, b T) int { return strings.Compare(id(a), id(b)) })
+	if limit == 0 || len(items) <= int(limit) {
+		return items, "", nil
+	}
+	return items[:limit], prefix + id(items[limit-1]), nil
+}

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	mount "k8s.io/mount-utils"
+	"k8s.io/utils/exec"
+)
+
+// node implements the node service.
+type node struct {
+	csi.UnimplementedNodeServer
+	cluster
+	name    string
+	devices *devices
+	mounter *mount.SafeFormatAndMount
+	locks   locks // by volume id
+}
+
+func newNode(ctx context.Context, o options, c cluster, log *slog.Logger) *node {
+	ds := &devices{cluster: c, ctx: ctx, node: o.node, nbd: o.nbd, log: log, byID: map[string]*device{}}
+	ds.adopt()
+	return &node{cluster: c, name: o.node, devices: ds, mounter: mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), exec.New())}
+}
+
+func (*node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
+	var list []*csi.NodeServiceCapability
+	for _, rpc := range []csi.NodeServiceCapability_RPC_Type{
+		csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
+		csi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
+		csi.NodeServiceCapability_RPC_EXPAND_VOLUME,
+		csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
+	} {
+		list = append(list, &csi.NodeServiceCapability{Type: &csi.NodeServiceCapability_Rpc{Rpc: &csi.NodeServiceCapability_RPC{Type: rpc}}})
+	}
+	return &csi.NodeGetCapabilitiesResponse{Capabilities: list}, nil
+}
+
+func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
+	s, err := n.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &csi.NodeGetInfoResponse{NodeId: nodeID(s.Server, n.name), AccessibleTopology: topologyOf(s.Cluster, s.server(s.Server).Place)}, nil
+}
+
+// mountsOf returns the mounts of a volume's device, which may be nil.
+func mountsOf(d *device, table mounts) mounts {
+	if !d.attached() {
+		return nil
+	}
+	return table.of(d.top())
+}
+
+// mounted returns a volume's device, and its mount at a path where it is staged or published.
+func (n *node) mounted(id, path string) (*device, *mount.MountInfo, error) {
+	if err := required("volume_id", id, "volume_path", path); err != nil {
+		return nil, nil, err
+	}
+	table, err := readMounts()
+	if err != nil {
+		return nil, nil, err
+	}
+	d := n.devices.get(id)
+	m := mountsOf(d, table).staged(canonical(path))
+	switch {
+	case m == nil:
+		return nil, nil, status.Errorf(codes.NotFound, "volume %s is not mounted at %s", id, path)
+	case !d.usable():
+		return nil, nil, lost(d)
+	}
+	return d, m, nil
+}
+
+func lost(d *device) error {
+	return status.Errorf(codes.FailedPrecondition, "this node has lost volume %s, which was unpublished or removed; delete the pods that use it here", d.Volume)
+}
+
+func (n *node) NodeGetVolumeStats(_ context.Context, q *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {
+	d, m, err := n.mounted(q.GetVolumeId(), q.GetVolumePath())
+	if err != nil {
+		return nil, err
+	}
+	if isNode(m) {
+		sectors, err := attribute(d.top(), "size")
+		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES, Total: sectors * sectorBytes}}}, err
+	}
+	var fs unix.Statfs_t
+	if err := unix.Statfs(m.MountPoint, &fs); err != nil {
+		return nil, status.Errorf(codes.Internal, "statfs %s: %v", m.MountPoint, err)
+	}
+	return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{
+		{Unit: csi.VolumeUsage_BYTES, Total: int64(fs.Blocks) * fs.Bsize, Available: int64(fs.Bavail) * fs.Bsize, Used: int64(fs.Blocks-fs.Bfree) * fs.Bsize},
+		{Unit: csi.VolumeUsage_INODES, Total: int64(fs.Files), Available: int64(fs.Ffree), Used: int64(fs.Files - fs.Ffree)},
+	}}, nil
+}
+
+func (n *node) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequest) (*csi.NodeExpandVolumeResponse, error) {
+	release, err := n.locks.acquire(ctx, q.GetVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	d, m, err := n.mounted(q.GetVolumeId(), q.GetVolumePath())
+	if err != nil {
+		return nil, err
+	}
+	size, err := n.devices.local(d.mark, d.path).Grow(ctx)
+	if err != nil {
+		return nil, status.Error(codes.Unavailable, withAdvice(err))
+	}
+	if want := q.GetCapacityRange().GetRequiredBytes(); size < want {
+		return nil, status.Errorf(codes.OutOfRange, "volume %s has %d bytes, not %d; the controller must expand it first", d.Volume, size, want)
+	}
+	if d.decrypted() != "" {
+		if err := cryptsetup("", "resize", d.mapping()); err != nil {
+			return nil, err
+		}
+	}
+	if !isNode(m) {
+		err = n.growFileSystem(d)
+	}
+	return &csi.NodeExpandVolumeResponse{CapacityBytes: size}, err
+}
+
+// growFileSystem makes the file system fill its device, unless all its mounts are read-only.
+func (n *node) growFileSystem(d *device) error {
+	table, err := readMounts()
+	for _, m := range table.of(d.top()) {
+		if !isReadOnly(&m) {
+			_, err := mount.NewResizeFs(n.mounter.Exec).Resize(d.top(), m.MountPoint)
+			return internal(err)
+		}
+	}
+	return err
+}

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"os"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	mount "k8s.io/mount-utils"
+)
+
+// Publishing binds the staged file system or device node to a pod's path.
+
+func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRequest) (*csi.NodePublishVolumeResponse, error) {
+	if err := required("volume_id", q.GetVolumeId(), "target_path", q.GetTargetPath()); err != nil {
+		return nil, err
+	}
+	a, err := parseAccess(q.GetVolumeCapability())
+	if err != nil {
+		return nil, err
+	}
+	if q.GetStagingTargetPath() == "" {
+		return nil, status.Error(codes.FailedPrecondition, "staging_target_path is missing")
+	}
+	export, err := parseLease(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
+	if err != nil {
+		return nil, err
+	}
+	release, err := n.locks.acquire(ctx, q.GetVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	d := n.devices.get(q.GetVolumeId())
+	if d != nil && (!d.usable() || d.Token != export.Token) {
+		return nil, lost(d)
+	}
+	a.readOnly = a.readOnly || q.GetReadonly()
+	return &csi.NodePublishVolumeResponse{}, n.publish(d, canonical(q.GetStagingTargetPath()), canonical(q.GetTargetPath()), a)
+}
+
+// publish binds the volume to target. d is nil if the volume is not attached.
+func (n *node) publish(d *device, staging, target string, a access) error {
+	table, err := readMounts()
+	if err != nil {
+		return err
+	}
+	own := mountsOf(d, table)
+	source := own.staged(staging)
+	if source == nil || isNode(source) != a.block {
+		return status.Errorf(codes.FailedPrecondition, "the volume is not staged at %s with this capability", staging)
+	}
+	// A raw device has one write protection for all its pods; a file system has one for each mount.
+	readOnly, protected := a.readOnly || !a.block && isReadOnly(source), false
+	if a.block {
+		ro, err := attribute(d.top(), "ro")
+		if protected = ro != 0; err != nil {
+			return err
+		}
+	}
+	switch m, others := own.at(target), own.except(source.MountPoint, target); {
+	case m != nil && readOnly == (protected || !a.block && isReadOnly(m)):
+		return nil
+	case table.at(target) != nil:
+		return status.Errorf(codes.AlreadyExists, "%s is mounted with other options, or from another volume", target)
+	case len(others) > 0 && a.exclusive:
+		return status.Errorf(codes.FailedPrecondition, "volume %s is for a single pod, and is mounted at %s", d.Volume, others[0].MountPoint)
+	case len(others) > 0 && a.block && readOnly != protected:
+		return status.Errorf(codes.FailedPrecondition, "pods on one node must all use raw volume %s read-only, or all writable", d.Volume)
+	}
+	if a.block {
+		if err := protect(d.top(), readOnly); err != nil {
+			return err
+		}
+	}
+	return n.bind(source.MountPoint, target, a.block, readOnly)
+}
+
+// bind creates target, as a file or a directory, and binds source to it.
+func (n *node) bind(source, target string, file, readOnly bool) (err error) {
+	if file {
+		var f *os.File
+		if f, err = os.OpenFile(target, os.O_CREATE|os.O_RDONLY, 0o600); err == nil {
+			err = f.Close()
+		}
+	} else {
+		err = os.MkdirAll(target, 0o750)
+	}
+	if err != nil {
+		return internal(err)
+	}
+	options := []string{"bind"}
+	if readOnly {
+		options = append(options, "ro")
+	}
+	if err := n.mounter.Mount(source, target, "", options); err != nil {
+		_ = mount.CleanupMountPoint(target, n.mounter, true) // it may be bound but still writable
+		return internal(err)
+	}
+	return nil
+}
+
+func (n *node) NodeUnpublishVolume(ctx context.Context, q *csi.NodeUnpublishVolumeRequest) (*csi.NodeUnpublishVolumeResponse, error) {
+	if err := required("volume_id", q.GetVolumeId(), "target_path", q.GetTargetPath()); err != nil {
+		return nil, err
+	}
+	release, err := n.locks.acquire(ctx, q.GetVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return &csi.NodeUnpublishVolumeResponse{}, internal(mount.CleanupMountPoint(q.GetTargetPath(), n.mounter, true))
+}

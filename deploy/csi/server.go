@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+const driverName = "csi.blockrepl.github.io"
+
+// serve answers calls until ctx ends. It leaves devices and mounts as they are.
+func serve(ctx context.Context, o options, log *slog.Logger) error {
+	ln, err := listen(o.socket)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	admin := cluster{client.New(o.admin)}
+	c := &controller{cluster: admin, purge: o.purge, jobs: newJobs(ctx, log)}
+	server := grpc.NewServer(grpc.UnaryInterceptor(intercept(log)))
+	csi.RegisterIdentityServer(server, &identity{cluster: admin})
+	csi.RegisterControllerServer(server, c)
+	csi.RegisterGroupControllerServer(server, c)
+	if o.node != "" {
+		n := newNode(ctx, o, admin, log)
+		defer n.devices.wait()
+		csi.RegisterNodeServer(server, n)
+	}
+	defer c.jobs.wait()
+	defer cancel()
+
+	log.Info("serving", "version", version, "endpoint", o.socket, "node", o.node)
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(ln) }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	stopped := make(chan struct{})
+	go func() { // a call that hangs in a mount keeps it running until the process exits
+		server.GracefulStop()
+		close(stopped)
+	}()
+	select {
+	case <-stopped:
+	case <-time.After(stopWait):
+	}
+	return nil
+}
+
+// listen replaces the socket of an earlier process, and no other kind of file.
+func listen(socket string) (net.Listener, error) {
+	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == fs.ModeSocket {
+		if err := os.Remove(socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
+	if err != nil {
+		return nil, fmt.Errorf("--endpoint: %w", err)
+	}
+	ln.SetUnlinkOnClose(false) // by then it may be the socket of a successor
+	return ln, nil
+}
+
+// intercept bounds each call, and logs changes and errors. It never logs a whole request, which may hold secrets.
+func intercept(log *slog.Logger) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		began, method := time.Now(), path.Base(info.FullMethod)
+		response, err := handle(ctx, request)
+		keys := append(subject(request), "method", method, "took", time.Since(began).Round(time.Millisecond))
+		switch {
+		case err != nil:
+			log.Warn("call failed", append(keys, "code", status.Code(err), "err", status.Convert(err).Message())...)
+		case method != "Probe" && !strings.Contains(method, "Get") && !strings.HasPrefix(method, "List"):
+			log.Info("call done", keys...)
+		}
+		return response, err
+	}
+}
+
+// subject returns the log keys that identify a request.
+func subject(request any) (keys []any) {
+	if q, ok := request.(interface{ GetName() string }); ok {
+		keys = append(keys, "name", q.GetName())
+	}
+	if q, ok := request.(interface{ GetVolumeId() string }); ok {
+		keys = append(keys, "volume", q.GetVolumeId())
+	}
+	if q, ok := request.(interface{ GetSnapshotId() string }); ok {
+		keys = append(keys, "snapshot", q.GetSnapshotId())
+	}
+	if q, ok := request.(interface{ GetNodeId() string }); ok {
+		keys = append(keys, "node", q.GetNodeId())
+	}
+	return keys
+}
+
+type identity struct {
+	csi.UnimplementedIdentityServer
+	cluster
+}
+
+func (*identity) GetPluginInfo(context.Context, *csi.GetPluginInfoRequest) (*csi.GetPluginInfoResponse, error) {
+	return &csi.GetPluginInfoResponse{Name: driverName, VendorVersion: version}, nil
+}
+
+func (*identity) GetPluginCapabilities(context.Context, *csi.GetPluginCapabilitiesRequest) (*csi.GetPluginCapabilitiesResponse, error) {
+	list := []*csi.PluginCapability{{Type: &csi.PluginCapability_VolumeExpansion_{
+		VolumeExpansion: &csi.PluginCapability_VolumeExpansion{Type: csi.PluginCapability_VolumeExpansion_ONLINE}}}}
+	for _, service := range []csi.PluginCapability_Service_Type{
+		csi.PluginCapability_Service_CONTROLLER_SERVICE,
+		csi.PluginCapability_Service_GROUP_CONTROLLER_SERVICE,
+		csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS,
+	} {
+		list = append(list, &csi.PluginCapability{Type: &csi.PluginCapability_Service_{Service: &csi.PluginCapability_Service{Type: service}}})
+	}
+	return &csi.GetPluginCapabilitiesResponse{Capabilities: list}, nil
+}
+
+// Probe reports "not ready" while the host's server is down. An error would ask for a restart, which cannot help.
+func (i *identity) Probe(ctx context.Context, _ *csi.ProbeRequest) (*csi.ProbeResponse, error) {
+	body, err := i.admin.Get(ctx, "/healthz")
+	if err == nil {
+		body.Close()
+	}
+	return &csi.ProbeResponse{Ready: wrapperspb.Bool(err == nil)}, nil
+}

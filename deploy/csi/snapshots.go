@@ -1,0 +1,219 @@
+package main
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// A snapshot is a bookmark that never expires.
+
+func snapshotOf(v *client.ClusterVolume, b client.Bookmark) *csi.Snapshot {
+	s := &csi.Snapshot{SnapshotId: snapshotID{v.UUID, b.Name, b.Seq}.String(), SourceVolumeId: v.UUID,
+		SizeBytes: b.SizeBytes, CreationTime: timestamppb.New(b.Time), ReadyToUse: true}
+	if strings.HasPrefix(b.Name, groupPrefix) {
+		s.GroupSnapshotId = b.Name
+	}
+	return s
+}
+
+func (c *controller) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotRequest) (*csi.CreateSnapshotResponse, error) {
+	if err := required("name", q.GetName(), "source_volume_id", q.GetSourceVolumeId()); err != nil {
+		return nil, err
+	}
+	if err := noParameters(q.GetParameters()); err != nil {
+		return nil, err
+	}
+	name := snapshotName(q.GetName())
+	release, err := c.locks.acquire(ctx, name, q.GetSourceVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	v, s, err := c.find(ctx, q.GetSourceVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	if err := c.checkFree(ctx, s, func(at *client.ClusterVolume, b string) bool { return b == name && at != v }); err != nil {
+		return nil, err
+	}
+	b, err := c.bookmark(ctx, v, client.BookmarkRequest{Name: name})
+	return &csi.CreateSnapshotResponse{Snapshot: snapshotOf(v, b)}, err
+}
+
+func noParameters(parameters map[string]string) error {
+	for key := range parameters {
+		if !strings.HasPrefix(key, kubernetesPrefix) {
+			return invalid("parameter %q: snapshots have none", key)
+		}
+	}
+	return nil
+}
+
+// checkFree returns AlreadyExists if any bookmark conflicts with a new snapshot. It skips volumes that do not answer
+// in time: a duplicate name harms nothing, whereas one sick volume must not block the snapshots of all others.
+func (c cluster) checkFree(ctx context.Context, s *survey, conflicts func(v *client.ClusterVolume, bookmark string) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, scanWait)
+	defer cancel()
+	lists, _ := c.scan(ctx, s.ClusterVolumes)
+	for i, list := range lists {
+		for _, b := range list {
+			if v := &s.ClusterVolumes[i]; conflicts(v, b.Name) {
+				return status.Errorf(codes.AlreadyExists, "the name belongs to snapshot %s of volume %s", b.Name, v.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// scan returns the bookmarks of each volume, and the first error.
+func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]client.Bookmark, error) {
+	lists := make([][]client.Bookmark, len(volumes))
+	var all errgroup.Group
+	all.SetLimit(scanParallel)
+	for i := range volumes {
+		all.Go(func() error {
+			list, err := c.admin.Bookmarks(ctx, volumes[i].Name)
+			lists[i] = list.Bookmarks
+			return rpcError(err, codes.Unavailable)
+		})
+	}
+	return lists, all.Wait()
+}
+
+// bookmark returns the bookmark that q names, and takes it first if the volume lacks it.
+func (c cluster) bookmark(ctx context.Context, v *client.ClusterVolume, q client.BookmarkRequest) (client.Bookmark, error) {
+	if b, ok, err := c.existing(ctx, v, q.Name); ok || err != nil {
+		return b, err
+	}
+	r, err := c.admin.Bookmark(ctx, v.Name, q)
+	return r.Bookmark, rpcError(err, codes.Unavailable)
+}
+
+// existing returns a volume's bookmark of a name. If there is none, it checks that one more displaces no other.
+func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name string) (_ client.Bookmark, ok bool, _ error) {
+	list, err := c.admin.Bookmarks(ctx, v.Name)
+	named := 0
+	for _, b := range list.Bookmarks {
+		if b.Name == name {
+			return b, true, nil
+		}
+		if !b.Automatic {
+			named++
+		}
+	}
+	if named >= snapshotsMax {
+		return client.Bookmark{}, false, status.Errorf(codes.ResourceExhausted, "volume %s has %d snapshots; delete some", v.Name, named)
+	}
+	return client.Bookmark{}, false, rpcError(err, codes.Unavailable)
+}
+
+// lookUpSnapshot returns the bookmark with an id. As in lookUp, NotFound means that it is certainly gone.
+func (c cluster) lookUpSnapshot(ctx context.Context, s *survey, text string) (v *client.ClusterVolume, b client.Bookmark, err error) {
+	id, err := parseSnapshotID(text)
+	if err != nil {
+		return nil, b, err
+	}
+	if v, err = c.lookUp(ctx, s, id.volume); err != nil {
+		return nil, b, err
+	}
+	list, err := c.admin.Bookmarks(ctx, v.Name)
+	switch i := slices.IndexFunc(list.Bookmarks, id.matches); {
+	case err != nil:
+		return nil, b, rpcError(err, codes.Unavailable)
+	case i >= 0:
+		return v, list.Bookmarks[i], nil
+	case len(list.Silent) > 0:
+		return nil, b, status.Errorf(codes.Unavailable, "snapshot %s of volume %s is on no server that answers; start or replace these: %s",
+			id.bookmark, v.Name, strings.Join(slices.Sorted(maps.Keys(list.Silent)), ", "))
+	}
+	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `blockrepl events %[1]s`", v.Name, id.bookmark)
+}
+
+func (c *controller) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {
+	if err := required("snapshot_id", q.GetSnapshotId()); err != nil {
+		return nil, err
+	}
+	if id, err := parseSnapshotID(q.GetSnapshotId()); err == nil && strings.HasPrefix(id.bookmark, groupPrefix) {
+		return nil, invalid("the snapshot belongs to group snapshot %s; delete that", id.bookmark)
+	}
+	return &csi.DeleteSnapshotResponse{}, c.deleteSnapshots(ctx, q.GetSnapshotId())
+}
+
+func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
+	if i := slices.IndexFunc(ids, c.jobs.reads); i >= 0 {
+		return status.Errorf(codes.FailedPrecondition, "a volume is being restored from snapshot %s", ids[i])
+	}
+	s, err := c.survey(ctx)
+	if err != nil {
+		return err
+	}
+	var all errgroup.Group // one failure does not stop the others
+	all.SetLimit(scanParallel)
+	for _, id := range ids {
+		all.Go(func() error {
+			v, b, err := c.lookUpSnapshot(ctx, s, id)
+			if err != nil {
+				return unlessGone(err)
+			}
+			_, err = c.admin.Bookmark(ctx, v.Name, client.BookmarkRequest{Name: b.Name, Remove: true})
+			return rpcError(err, codes.Unavailable)
+		})
+	}
+	return all.Wait()
+}
+
+func (c *controller) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) (*csi.ListSnapshotsResponse, error) {
+	s, err := c.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	snapshots, err := c.snapshots(ctx, s, q.GetSourceVolumeId(), q.GetSnapshotId())
+	if unlessGone(err) != nil {
+		return nil, err
+	}
+	out := &csi.ListSnapshotsResponse{}
+	snapshots, out.NextToken, err = page(snapshots, (*csi.Snapshot).GetSnapshotId, q.GetStartingToken(), q.GetMaxEntries())
+	for _, snapshot := range snapshots {
+		out.Entries = append(out.Entries, &csi.ListSnapshotsResponse_Entry{Snapshot: snapshot})
+	}
+	return out, err
+}
+
+// snapshots returns the driver's snapshots, of one volume if that is set. An id may also name an operator's bookmark.
+func (c cluster) snapshots(ctx context.Context, s *survey, volume, id string) (list []*csi.Snapshot, err error) {
+	if id != "" {
+		v, b, err := c.lookUpSnapshot(ctx, s, id)
+		if err != nil || volume != "" && volume != v.UUID {
+			return nil, err
+		}
+		snapshot := snapshotOf(v, b)
+		snapshot.SnapshotId = id // it may lack the number
+		return []*csi.Snapshot{snapshot}, nil
+	}
+	volumes := s.ClusterVolumes
+	if volume != "" {
+		v, err := c.lookUp(ctx, s, volume)
+		if err != nil {
+			return nil, err
+		}
+		volumes = []client.ClusterVolume{*v}
+	}
+	all, err := c.scan(ctx, volumes)
+	for i, bookmarks := range all {
+		for _, b := range bookmarks {
+			if ownSnapshot(b.Name) {
+				list = append(list, snapshotOf(&volumes[i], b))
+			}
+		}
+	}
+	return list, err
+}

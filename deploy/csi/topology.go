@@ -1,0 +1,144 @@
+package main
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+)
+
+// A node's topology is its server's cluster and place. Every node of a cluster reaches every volume, so a volume's
+// topology is only the cluster. The place serves to put the first copy near the pod.
+
+const (
+	topologyPrefix = driverName + "/"
+	clusterKey     = topologyPrefix + "cluster"
+	labelMax       = 63
+)
+
+// label maps a word to a valid key or value of a topology, which must end in a letter or digit.
+func label(word string) string {
+	if len(word) <= labelMax && strings.TrimRight(word, "._-") == word {
+		return word
+	}
+	return word[:min(len(word), labelMax-membersLength)] + digest(word, membersLength)
+}
+
+func topologyOf(cluster string, place map[string]string) *csi.Topology {
+	segments := map[string]string{}
+	for key, value := range place {
+		segments[topologyPrefix+label(key)] = label(value)
+	}
+	segments[clusterKey] = label(cluster)
+	return &csi.Topology{Segments: segments}
+}
+
+// within reports whether t may lie in the cluster.
+func within(cluster string, t *csi.Topology) bool {
+	name, ok := t.GetSegments()[clusterKey]
+	return !ok || name == label(cluster)
+}
+
+// reachable reports whether a volume of the cluster meets the requirement.
+func reachable(cluster string, r *csi.TopologyRequirement) bool {
+	return len(r.GetRequisite()) == 0 || slices.ContainsFunc(r.GetRequisite(), func(t *csi.Topology) bool { return within(cluster, t) })
+}
+
+// preferredPlace returns the segments of the first preferred place in the cluster, or nil.
+func preferredPlace(cluster string, r *csi.TopologyRequirement) map[string]string {
+	for _, t := range r.GetPreferred() {
+		place := maps.Clone(t.GetSegments())
+		maps.DeleteFunc(place, func(key, _ string) bool { return key == clusterKey || !strings.HasPrefix(key, topologyPrefix) })
+		if within(cluster, t) && len(place) > 0 {
+			return place
+		}
+	}
+	return nil
+}
+
+// takesCopies reports whether a server can receive a copy of a volume with these parameters.
+func takesCopies(s *client.ServerStatus, p *parameters) bool {
+	return s.Answers && !s.Door && !s.Draining && (p.apart() == "" || s.Place[p.apart()] != "") &&
+		!slices.ContainsFunc(p.tags(), func(tag string) bool { return !slices.Contains(s.Tags, tag) })
+}
+
+// moveNear changes the servers' plan so that the first copy, the master, is at a place. If no planned copy is there,
+// the emptiest server there replaces the copy that is closest to it, which keeps the spread. moveNear returns nil
+// if there is no such server.
+func moveNear(plan *client.CreateReport, s *survey, p *parameters, place map[string]string) []string {
+	var best *client.ServerStatus
+	for i := range s.Servers {
+		server := &s.Servers[i]
+		if !contains(topologyOf(s.Cluster, server.Place).Segments, place) {
+			continue
+		}
+		if at := slices.Index(plan.Servers, server.Server); at >= 0 {
+			return replace(plan.Servers, at, server.Server)
+		}
+		if takesCopies(server, p) && server.FreeBytes >= plan.SizeBytes && (best == nil || server.FreeBytes > best.FreeBytes) {
+			best = server
+		}
+	}
+	if best == nil {
+		return nil
+	}
+	closeness := func(id string) (n int) {
+		for _, key := range []string{p.apart(), "zone", "rack"} { // by falling weight
+			if n *= 2; key != "" && s.server(id).Place[key] == best.Place[key] {
+				n++
+			}
+		}
+		return n
+	}
+	closest := slices.MaxFunc(plan.Servers, func(a, b string) int { return cmp.Compare(closeness(a), closeness(b)) })
+	if slices.ContainsFunc(plan.Witnesses, func(id string) bool { return id == best.Server || closeness(id) > closeness(closest) }) {
+		return nil
+	}
+	return replace(plan.Servers, slices.Index(plan.Servers, closest), best.Server)
+}
+
+func contains(all, some map[string]string) bool {
+	for key, value := range some {
+		if all[key] != value {
+			return false
+		}
+	}
+	return true
+}
+
+// replace returns first, followed by the servers other than the one at i.
+func replace(servers []string, i int, first string) []string {
+	return slices.Concat([]string{first}, servers[:i], servers[i+1:])
+}
+
+// capacity returns the bytes that new volumes could hold together, and the size of the largest one.
+func capacity(servers []client.ServerStatus, p *parameters) (total, largest int64) {
+	// Two copies never share a domain: a server, or a value of the label that keeps them apart.
+	sums, maxima, stores := map[string]int64{}, map[string]int64{}, 0
+	for i := range servers {
+		s := &servers[i]
+		if !s.Door {
+			stores++
+		}
+		if takesCopies(s, p) {
+			domain := cmp.Or(s.Place[p.apart()], s.Server)
+			sums[domain], maxima[domain] = sums[domain]+s.FreeBytes, max(maxima[domain], s.FreeBytes)
+		}
+	}
+	copies := cmp.Or(p.copies, max(1, min(3, stores)))
+	if len(sums) < copies {
+		return 0, 0
+	}
+	// Each of the copies-1 roomiest domains may be too large to fill. The rest must then hold the other copies.
+	rising, rest := slices.Sorted(maps.Values(sums)), int64(0)
+	for i, free := range rising {
+		rest += free
+		if held := int64(i + 1 + copies - len(rising)); held == 1 || held > 1 && rest/held < total {
+			total = rest / held
+		}
+	}
+	return total, min(sizeMax, slices.Sorted(maps.Values(maxima))[len(maxima)-copies])
+}

@@ -1,0 +1,182 @@
+package main
+
+import (
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// controller implements the controller service and the group controller service.
+type controller struct {
+	csi.UnimplementedControllerServer
+	csi.UnimplementedGroupControllerServer
+	cluster
+	purge bool
+	jobs  *jobs
+	locks locks // by volume id, and by the name of a new snapshot
+}
+
+func (*controller) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
+	var list []*csi.ControllerServiceCapability
+	for _, rpc := range []csi.ControllerServiceCapability_RPC_Type{
+		csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
+		csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME,
+		csi.ControllerServiceCapability_RPC_LIST_VOLUMES,
+		csi.ControllerServiceCapability_RPC_GET_CAPACITY,
+		csi.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT,
+		csi.ControllerServiceCapability_RPC_LIST_SNAPSHOTS,
+		csi.ControllerServiceCapability_RPC_CLONE_VOLUME,
+		csi.ControllerServiceCapability_RPC_EXPAND_VOLUME,
+		csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
+		csi.ControllerServiceCapability_RPC_MODIFY_VOLUME,
+	} {
+		list = append(list, &csi.ControllerServiceCapability{Type: &csi.ControllerServiceCapability_Rpc{Rpc: &csi.ControllerServiceCapability_RPC{Type: rpc}}})
+	}
+	return &csi.ControllerGetCapabilitiesResponse{Capabilities: list}, nil
+}
+
+func describe(s *survey, v *client.ClusterVolume) *csi.Volume {
+	return &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.SizeBytes, AccessibleTopology: []*csi.Topology{topologyOf(s.Cluster, nil)}}
+}
+
+// withVolume calls do with the volume of an id, while no other call for that volume runs.
+func (c *controller) withVolume(ctx context.Context, id string, do func(*client.ClusterVolume, *survey) error) error {
+	if err := required("volume_id", id); err != nil {
+		return err
+	}
+	release, err := c.locks.acquire(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer release()
+	v, s, err := c.find(ctx, id)
+	if err != nil {
+		return err
+	}
+	return do(v, s)
+}
+
+// DeleteVolume refuses while the volume has snapshots, since they would go with it.
+func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
+	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+		list, err := c.admin.Bookmarks(ctx, v.Name)
+		if err != nil {
+			return rpcError(err, codes.Unavailable)
+		}
+		if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return ownSnapshot(b.Name) }); i >= 0 {
+			return status.Errorf(codes.FailedPrecondition, "volume %s holds snapshot %s; delete its snapshots first", v.Name, list.Bookmarks[i].Name)
+		}
+		if c.jobs.reads(v.UUID) {
+			return status.Errorf(codes.FailedPrecondition, "volume %s is being cloned", v.Name)
+		}
+		_, err = c.admin.Remove(ctx, v.Name, client.RemoveRequest{})
+		return rpcError(err, codes.FailedPrecondition)
+	}))
+	if err == nil && c.purge {
+		err = c.discard(ctx, q.GetVolumeId())
+	}
+	return &csi.DeleteVolumeResponse{}, err
+}
+
+// discard frees the space of a removed volume.
+func (c *controller) discard(ctx context.Context, id string) error {
+	kept, err := c.removed(ctx, id)
+	if kept == "" {
+		return err
+	}
+	_, err = c.admin.Remove(ctx, kept, client.RemoveRequest{})
+	return rpcError(err, codes.Unavailable)
+}
+
+func (c *controller) ControllerExpandVolume(ctx context.Context, q *csi.ControllerExpandVolumeRequest) (*csi.ControllerExpandVolumeResponse, error) {
+	r := q.GetCapacityRange()
+	if r == nil {
+		return nil, invalid("capacity_range is missing")
+	}
+	out := &csi.ControllerExpandVolumeResponse{NodeExpansionRequired: true} // even a raw device must be resized
+	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) (err error) {
+		if v.SizeBytes >= r.GetRequiredBytes() && (r.GetLimitBytes() == 0 || v.SizeBytes <= r.GetLimitBytes()) {
+			out.CapacityBytes = v.SizeBytes
+			return nil
+		}
+		if out.CapacityBytes, err = chooseSize(r, v.SizeBytes); err != nil {
+			return err
+		}
+		_, err = c.admin.Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: out.CapacityBytes})
+		return rpcError(err, codes.Unavailable)
+	})
+}
+
+func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.ControllerModifyVolumeRequest) (*csi.ControllerModifyVolumeResponse, error) {
+	return &csi.ControllerModifyVolumeResponse{}, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+		p, err := parseParameters(nil, q.GetMutableParameters())
+		if err != nil || p.settings == (client.SetRequest{}) {
+			return err
+		}
+		_, err = c.admin.Set(ctx, v.Name, p.settings)
+		return rpcError(err, codes.Unavailable)
+	})
+}
+
+func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.ValidateVolumeCapabilitiesRequest) (*csi.ValidateVolumeCapabilitiesResponse, error) {
+	if len(q.GetVolumeCapabilities()) == 0 {
+		return nil, invalid("volume_capabilities is missing")
+	}
+	out := &csi.ValidateVolumeCapabilitiesResponse{}
+	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+		n, err := parseNeeds(q.GetVolumeCapabilities(), q.GetVolumeContext()[encryptionKey] == luks)
+		if err == nil {
+			_, err = parseParameters(q.GetParameters(), q.GetMutableParameters())
+		}
+		if err == nil && n.shared && !v.Shared {
+			err = notShared(v)
+		}
+		if out.Message = status.Convert(err).Message(); err == nil {
+			out.Confirmed = &csi.ValidateVolumeCapabilitiesResponse_Confirmed{VolumeCapabilities: q.GetVolumeCapabilities(),
+				VolumeContext: q.GetVolumeContext(), Parameters: q.GetParameters(), MutableParameters: q.GetMutableParameters()}
+		}
+		return nil
+	})
+}
+
+func notShared(v *client.ClusterVolume) error {
+	return invalid("volume %s was not created as shared, so only one node can write to it; clone it into a ReadWriteMany claim", v.Name)
+}
+
+// ListVolumes lists the volumes that the driver has created.
+func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
+	s, err := c.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := &csi.ListVolumesResponse{}
+	for i := range s.ClusterVolumes {
+		if v := &s.ClusterVolumes[i]; ownVolume(v.Name) {
+			out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{Volume: describe(s, v)})
+		}
+	}
+	id := func(e *csi.ListVolumesResponse_Entry) string { return e.Volume.VolumeId }
+	out.Entries, out.NextToken, err = page(out.Entries, id, q.GetStartingToken(), q.GetMaxEntries())
+	return out, err
+}
+
+func (c *controller) GetCapacity(ctx context.Context, q *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
+	p, err := parseParameters(q.GetParameters(), nil)
+	if err != nil {
+		return nil, err
+	}
+	s, err := c.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var total, largest int64
+	if within(s.Cluster, q.GetAccessibleTopology()) {
+		total, largest = capacity(s.Servers, &p)
+	}
+	return &csi.GetCapacityResponse{AvailableCapacity: total, MaximumVolumeSize: wrapperspb.Int64(largest)}, nil
+}
