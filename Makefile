@@ -105,6 +105,7 @@ kernel vm: deps
 	.ci/kernel bin/kernel $(KERNEL) old tools
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestKernel|TestRecipe' -skip TestKernelDeviceAtADoor
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestKernelDeviceAtADoor
+	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -C deploy/csi -count=1 -timeout $(TESTTIME) .
 
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)
 alerts:

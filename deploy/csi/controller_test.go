@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -132,19 +131,14 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	r.write(source, data)
 	want := claim{name: "Copy of the source", mib: 32, clone: source.VolumeId, zone: "b", fs: raw, mode: many,
 		parameters: map[string]string{"copies": "2", "tags": "ssd", "apart": "zone", "history": "1h"}}
-	impatient := func() (err error) { // each call returns at once
+	impatient := func() { // the driver answers before the work is done
 		ctx, cancel := context.WithTimeout(t.Context(), answerEarly)
 		defer cancel()
-		got, err := d.CreateVolume(ctx, want.request())
-		if code := status.Code(err); code != codes.OK && code != codes.Aborted && code != codes.DeadlineExceeded {
-			t.Log(err)
-		}
-		want.Volume = got.GetVolume()
-		return err
+		d.CreateVolume(ctx, want.request())
 	}
 	await(t, "the copying has begun", func() error {
 		impatient()
-		if list := must(r.admin.Volumes(t.Context()))(t); len(list.Volumes) < 2 {
+		if list := must(r.admin.Volumes(t.Context()))(t); len(list.Volumes) < 2 || list.Volumes[0].State != client.StateHealthy {
 			return errors.New("no partial volume")
 		}
 		return nil

@@ -57,9 +57,9 @@ func (n *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	if !reachable(s.Cluster, n.request.GetAccessibilityRequirements()) {
 		return nil, status.Errorf(codes.ResourceExhausted, "none of the required topologies is in cluster %s", s.Cluster)
 	}
-	v := s.ClusterVolume(n.name)
+	v, err := settled(s, n.name)
 	switch {
-	case v != nil:
+	case v != nil || err != nil:
 	case source == nil:
 		v, err = n.create(ctx, s, n.name, n.size, n.settings.HistorySeconds)
 	default:
@@ -77,6 +77,16 @@ func (n *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 		volume.VolumeContext = map[string]string{encryptionKey: luks}
 	}
 	return volume, nil
+}
+
+// settled returns the volume of a name, or nil if there is none. One without a working master yields an error: its
+// creation may have been interrupted, and the servers may be about to remove it.
+func settled(s *survey, name string) (*client.ClusterVolume, error) {
+	v := s.ClusterVolume(name)
+	if v != nil && (v.Master == "" || v.State != client.StateHealthy && v.State != client.StateDegraded) {
+		return nil, status.Errorf(codes.Unavailable, "volume %s is %s: %s", name, v.State, v.Reason)
+	}
+	return v, nil
 }
 
 // create makes an empty volume, with its master at the preferred place if possible.
@@ -120,7 +130,10 @@ func (n *creation) near(ctx context.Context, s *survey, name string, q client.Cr
 // clone copies the source into a new volume. It creates the partial volume itself. The servers would give it the
 // source's members and settings, but it needs those of its own storage class, on servers that are up.
 func (n *creation) clone(ctx context.Context, s *survey) (*client.ClusterVolume, error) {
-	partial := s.ClusterVolume(n.name + client.PartialSuffix)
+	partial, err := settled(s, n.name+client.PartialSuffix)
+	if err != nil {
+		return nil, err
+	}
 	source, at, err := n.origin(ctx, s)
 	if partial != nil && (notFound(err) || err == nil && (partial.SizeBytes != at.SizeBytes || partial.Shared != n.shared)) {
 		if _, err := n.admin.Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
@@ -172,8 +185,6 @@ func (n *creation) dropBookmark(ctx context.Context, s *survey) {
 func (n *creation) finish(ctx context.Context, s *survey, v *client.ClusterVolume) error {
 	r, cloned := n.request.GetCapacityRange(), n.request.GetVolumeContentSource() != nil
 	switch {
-	case v.UUID == "" || v.SizeBytes == 0:
-		return status.Errorf(codes.Unavailable, "volume %s is not ready: %s", v.Name, v.Reason)
 	case v.Shared != n.shared:
 		return status.Errorf(codes.AlreadyExists, "volume %s exists with other access modes", v.Name)
 	case v.SizeBytes > cmp.Or(r.GetLimitBytes(), sizeMax), v.SizeBytes < r.GetRequiredBytes() && !cloned:

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -142,6 +143,7 @@ func TestKindsOfVolumes(t *testing.T) {
 	}{
 		{"Encrypted", testEncrypted}, {"XFSBesideItsClone", testXFS}, {"ReadOnly", testReadOnly},
 		{"SharedRaw", testSharedRaw}, {"PodReturnsToItsOldNode", testReturn}, {"UnknownDataIsNotFormatted", testUnknownData},
+		{"RemovedVolumeFailsItsRequests", testRemoved},
 	} {
 		passed := t.Run(test.name, func(sub *testing.T) {
 			r.t, node1.t, node2.t = sub, sub, sub
@@ -284,4 +286,19 @@ func testUnknownData(t *testing.T, node1, _ *driver) {
 	p.VolumeContext, p.secrets = map[string]string{encryptionKey: luks}, map[string]string{passphraseKey: "x"}
 	wantCode(t, "stage with encryption", p.stage(), codes.FailedPrecondition)
 	node1.rig.wantData(c, []byte("precious"))
+}
+
+// Without this the pod could never be deleted.
+func testRemoved(t *testing.T, node1, _ *driver) {
+	if os.Getenv("BLOCKREPL_CAMPAIGN") != "1" {
+		t.Skip("`make kernel` runs it")
+	}
+	p := node1.schedule(node1.create(claim{name: "removed"}), node1).start()
+	check(t, p.write("before"))
+	must(node1.rig.admin.Remove(t.Context(), volumeName(p.name), client.RemoveRequest{Force: true}))(t)
+	if p.write("after") == nil {
+		t.Error("a write to a removed volume succeeded")
+	}
+	wantCode(t, "statistics", errOf(p.stats()), codes.FailedPrecondition)
+	p.stop()
 }

@@ -184,6 +184,13 @@ func TestCapacity(t *testing.T) {
 	}
 }
 
+// The servers withdraw a volume whose creator has gone, so its id must not be handed out.
+func TestUnfinishedVolumeIsNotReturned(t *testing.T) {
+	s := &survey{}
+	s.ClusterVolumes = []client.ClusterVolume{{Name: "db", UUID: someUUID, SizeBytes: mib, Master: "a", State: client.StateSuspended}}
+	wantCode(t, "an unfinished volume", errOf(settled(s, "db")), codes.Unavailable)
+}
+
 func TestJobOutlastsItsCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		js, started := newJobs(t.Context(), slog.New(slog.DiscardHandler)), 0

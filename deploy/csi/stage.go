@@ -82,15 +82,14 @@ func (n *node) stage(ctx context.Context, export client.ExportName, staging stri
 	case isNode(m) != a.block || a.fs != "" && a.fs != m.FsType:
 		return status.Errorf(codes.AlreadyExists, "volume %s is staged with another capability", d.Volume)
 	}
+	if err == nil && !a.block {
+		err = n.growFileSystem(d) // the volume may be larger than its snapshot, or was expanded while unused
+	}
 	if err != nil {
 		// The orchestrator does not unstage after a final error. If this fails too, the next call continues.
 		_ = n.unstage(d.ID, staging)
-		return err
 	}
-	if a.block {
-		return nil
-	}
-	return n.growFileSystem(d) // the volume may be larger than its snapshot, or was expanded while unused
+	return err
 }
 
 // deviceFor returns the device with this lease, and attaches it if necessary. A device with an earlier lease is never
