@@ -9,7 +9,6 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.dat
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.8.0
 PACKAGES    := nbdkit qemu-utils qemu-system-x86 perl libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs kmod gnutls-bin mount iproute2 iptables xz-utils chromium systemd
-PACKAGES    += cryptsetup-bin
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
 BUBBLETIME  ?= 1m
@@ -100,7 +99,7 @@ units:
 
 ## kernel: ext4 and xfs on the kernel's own NBD client, as in each run of ci, and what docs/recipes.md has: LUKS, LVM,
 ## OCFS2, GFS2 and Ansible (root, Debian on amd64)
-kernel vm: PACKAGES += ansible-core
+kernel vm: PACKAGES += ansible-core cryptsetup-bin
 kernel vm: deps
 	.ci/kernel bin/kernel $(KERNEL) old tools
 	CI=true BLOCKREPL_CAMPAIGN=1 BLOCKREPL_KERNEL=$(KERNEL) go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestKernel|TestRecipe' -skip TestKernelDeviceAtADoor

@@ -58,7 +58,7 @@ func ranIsolated(t *testing.T) bool {
 			lacks(t, "root, /dev/net/tun and the kernel that `make uml` fetches")
 		}
 	}
-	for _, p := range []string{"ip", "insmod", "modprobe", "blkid", "mkfs.ext4", "mkfs.xfs", "cryptsetup"} {
+	for _, p := range []string{"ip", "insmod", "modprobe", "blkid", "mkfs.ext4"} {
 		if _, err := exec.LookPath(p); err != nil {
 			lacks(t, p)
 		}

@@ -131,6 +131,9 @@ func TestLifeOfAPod(t *testing.T) {
 }
 
 func TestKindsOfVolumes(t *testing.T) {
+	if os.Getenv("BLOCKREPL_CAMPAIGN") != "1" {
+		t.Skip("`make kernel` runs it")
+	}
 	if ranIsolated(t) {
 		return
 	}
@@ -290,9 +293,6 @@ func testUnknownData(t *testing.T, node1, _ *driver) {
 
 // Without this the pod could never be deleted.
 func testRemoved(t *testing.T, node1, _ *driver) {
-	if os.Getenv("BLOCKREPL_CAMPAIGN") != "1" {
-		t.Skip("`make kernel` runs it")
-	}
 	p := node1.schedule(node1.create(claim{name: "removed"}), node1).start()
 	check(t, p.write("before"))
 	must(node1.rig.admin.Remove(t.Context(), volumeName(p.name), client.RemoveRequest{Force: true}))(t)
