@@ -27,14 +27,17 @@ func (b *bench) fioArgs(j job, p *peer, out string) []string {
 	if !j.incompressible {
 		args = append(args, "--buffer_compress_percentage=50")
 	}
-	if p.uri == "" {
+	if p.file != "" {
 		args = append(args, "--ioengine=psync", "--filename="+p.file, "--iodepth=1", "--size="+fmt.Sprint(b.sizeMiB<<20))
 		if j.fsync {
 			args = append(args, "--sync=dsync") // pwrite and fdatasync in one call, so that the latency is that of both
 		}
 		return args
 	}
-	args = append(args, "--ioengine=nbd", "--uri="+p.uri, "--iodepth="+strconv.Itoa(j.depth))
+	args = append(append(args, p.engine...), "--iodepth="+strconv.Itoa(j.depth))
+	if p.uri != "" {
+		args = append(args, "--ioengine=nbd", "--uri="+p.uri)
+	}
 	if j.fsync {
 		args = append(args, "--fsync=1")
 	}

@@ -49,7 +49,7 @@ func (b *bench) runRounds() {
 	chosen := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !b.jobs.MatchString(j.name) || b.quick && !j.quick })
 	var peers []*peer
 	for _, k := range kinds {
-		if len(chosen) > 0 && b.peers.MatchString(k.name) {
+		if len(chosen) > 0 && b.peers.MatchString(k.name) && (k.name != "ceph" || b.ceph) {
 			p := &peer{name: k.name, dir: subdir(b.dir)}
 			defer p.remove()
 			b.attempt("start "+k.name, func() {
@@ -74,7 +74,7 @@ func (b *bench) runRounds() {
 func (b *bench) runJob(round int, j job, peers []*peer) {
 	fmt.Fprintf(os.Stderr, "round %d/%d  %s\n", round+1, b.rounds, j.name)
 	for i := range peers {
-		if p := peers[(i+round)%len(peers)]; p.uri != "" || j.floor {
+		if p := peers[(i+round)%len(peers)]; p.uri != "" || p.file != "" && j.floor || p.engine != nil && j.name != treeJob {
 			b.attempt(j.name+" on "+p.name, func() { b.sample(round, j, p) })
 		}
 	}

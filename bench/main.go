@@ -32,7 +32,7 @@ import (
 // bench is one run.
 type bench struct {
 	// The flags.
-	quick, stages              bool
+	quick, stages, ceph        bool
 	jobs, peers                regexp.Regexp
 	rounds, fleet              int
 	fleetTimeout               time.Duration
@@ -69,6 +69,7 @@ func (b *bench) parseFlags() {
 	flag.BoolVar(&b.quick, "quick", false, "run only the main jobs, briefly: about 3 minutes")
 	flag.TextVar(&b.jobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past scale")
 	flag.TextVar(&b.peers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
+	flag.BoolVar(&b.ceph, "ceph", false, "also measure Ceph RBD, whose Debian packages are unpacked into bin/ceph")
 	flag.IntVar(&b.rounds, "rounds", 0, "rounds (default 3, quick 2)")
 	flag.Float64Var(&b.seconds, "seconds", 0, "seconds of one load (default 3, quick 1)")
 	flag.Int64Var(&b.sizeMiB, "size", 0, "MiB of the volume (default 512, quick 256)")

@@ -12,8 +12,9 @@ import (
 // peer is one running contender: an NBD server or, for the floor, a plain file.
 type peer struct {
 	name      string
-	uri       string // "" for the floor
-	file      string // of the floor
+	uri       string   // "" for the floor
+	file      string   // of the floor
+	engine    []string // fio's options for Ceph, which has neither
 	dir       string
 	procs     []*process
 	peerPorts []string // on which its servers accept each other
@@ -29,6 +30,7 @@ var kinds = []struct {
 	{"nbdkit", "nbdkit's file plugin, 1 copy, durable only after a flush", startNbdkit},
 	{"qemu-nbd", "qemu-nbd --cache=writeback, 1 copy, durable only after a flush", startQemuNBD},
 	{"quorum", "qemu-storage-daemon, quorum driver over a local file and two qemu-nbd, 3 copies", startQuorum},
+	{"ceph", "Ceph RBD, three OSDs on files, rbd_cache = false, every write durable on all when acknowledged; only with -ceph", startCeph},
 	{"blockrepl-1", "blockrepl, 1 server, every write durable when acknowledged", startBlockrepl(1)},
 	{"blockrepl-2", "blockrepl, 2 servers, every write durable on both when acknowledged", startBlockrepl(2)},
 	{"blockrepl-3", "blockrepl, 3 servers, every write durable on all when acknowledged", startBlockrepl(3)},
@@ -49,6 +51,9 @@ const journalWarmMiB = 384
 
 // preload copies the common content to a peer, so that no read finds a hole, and warms its journal.
 func (b *bench) preload(p *peer) {
+	if p.engine != nil {
+		return // startCeph has imported it
+	}
 	if p.uri == "" {
 		b.exec("cp", "--sparse=never", b.content, p.file)
 		return

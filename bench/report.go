@@ -25,7 +25,7 @@ const methodText = `See docs/performance.md. A figure is the median of the round
 extremes that the samples allow. The floor uses fio's psync engine at depth 1. The quorum driver compares all copies on reads.
 
 CPU covers all server processes, including work after the last acknowledgement. Disk bytes are all writes to the block device
-between a sync before the load and one after it. Peer bytes are the traffic between servers in both directions. The client
+between a sync before the load and one after it. Peer bytes are the traffic between servers in both directions (not counted for Ceph). The client
 bytes of the tree job are the writes to its loop device.
 `
 

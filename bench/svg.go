@@ -19,7 +19,7 @@ const (
 
 // colours of the peers; blockrepl's are one hue, so that the eye finds them.
 var colours = map[string]string{
-	"floor": "#b0b0b0", "nbdkit": "#8c6d31", "qemu-nbd": "#bd9e39", "quorum": "#ad494a",
+	"floor": "#b0b0b0", "nbdkit": "#8c6d31", "qemu-nbd": "#bd9e39", "quorum": "#ad494a", "ceph": "#7b4173",
 	"blockrepl-1": "#9ecae1", "blockrepl-2": "#4292c6", "blockrepl-3": "#08519c",
 }
 

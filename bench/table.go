@@ -52,7 +52,7 @@ type comparison struct {
 
 // of is the job whose samples count for a peer.
 func (c *comparison) of(peer string) string {
-	if c.flush.name != "" && !strings.HasPrefix(peer, "blockrepl") {
+	if c.flush.name != "" && !strings.HasPrefix(peer, "blockrepl") && peer != "ceph" {
 		return c.flush.name
 	}
 	return c.name
