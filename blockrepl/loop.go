@@ -24,16 +24,20 @@ import (
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for {
+	for armed := replica.Time(0); ; {
 		select {
 		case <-v.in.wake:
 		case <-timer.C:
+			armed = 0
 		}
 		v.round()
 		if v.in.drained() {
 			return
 		}
-		timer.Reset(max(0, v.nextTick.Sub(v.s.opt.Clock())))
+		if armed != v.nextTick { // a Reset may wake another thread
+			armed = v.nextTick
+			timer.Reset(max(0, armed.Sub(v.s.opt.Clock())))
+		}
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 	// recordBytesTLS is the largest payload of a TLS record. batchBytes of records go out in one system call.
 	recordBytesTLS = 16 << 10
 	batchBytes     = 256 << 10
-	// writeTimeout bounds one write to a link. The peer or the network hangs.
+	// writeTimeout bounds one write to a link. The peer or the network hangs. A write may get a sixteenth less.
 	writeTimeout = 30 * time.Second
 
 	// dialTimeout and handshakeTimeout bound the opening of a link.

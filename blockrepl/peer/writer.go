@@ -90,8 +90,11 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 
 // write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
-	if err := l.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
+	if now := time.Now(); now.Sub(l.renewed) >= writeTimeout/16 { // a new deadline may wake another thread
+		l.renewed = now
+		if err := l.conn.SetWriteDeadline(now.Add(writeTimeout)); err != nil {
+			return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
+		}
 	}
 	var err error
 	if tcp, ok := l.conn.(*net.TCPConn); ok {

@@ -72,8 +72,9 @@ const (
 	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
-	// commitDelay is how long a commit number may wait for a frame to ride on.
-	commitDelay = time.Millisecond
+	// commitDelay is how long a commit number may wait for a frame to ride on. Under load its timer expires
+	// in vain, and each time wakes the loop. A slave that serves clients does not wait for it.
+	commitDelay = 10 * time.Millisecond
 	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the
 	// clients some throughput.
 	gatherFor   = 10 * time.Millisecond
