@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd/rawsock"
 	"golang.org/x/sys/unix"
 )
 
@@ -103,6 +104,7 @@ func unpace(conn net.Conn) {
 
 // secure does the TLS handshake, when keys are configured.
 func (ls *Links) secure(ctx context.Context, conn net.Conn, dialled record.ServerID) (net.Conn, error) {
+	conn = rawsock.Wrap(conn)
 	cfg := ls.cfg.TLS
 	if cfg == nil {
 		return conn, nil
