@@ -10,7 +10,7 @@ import (
 )
 
 // cephConfig takes the directory of the data, the monitor's port, the libraries' directory and the size of an OSD.
-// The cluster has no keys, and listens on loopback only.
+// The cluster has no keys, and listens on loopback only. Its image has no lock, which each short load would have to take.
 const cephConfig = `[global]
 fsid = 0b10c4e9-0000-4000-8000-00000000be9c
 mon_host = v2:127.0.0.1:%[2]s
@@ -32,6 +32,7 @@ osd_crush_chooseleaf_type = 0
 osd_pool_default_size = 3
 osd_pool_default_pg_autoscale_mode = off
 rbd_cache = false
+rbd_default_features = layering
 [osd]
 public_addr = 127.0.0.1
 cluster_addr = 127.0.0.1
