@@ -15,6 +15,7 @@ BUBBLETIME  ?= 1m
 CHAOSTIME   ?= 2m
 KERNEL      ?= new
 TESTFLAGS   ?=
+SHORT       ?= $(if $(CI),,-short)
 TESTPACKAGES ?= 2
 # One test binary may take this long; all together stay below 15 minutes on two cores.
 TESTTIME    ?= 24m
@@ -55,9 +56,10 @@ chart:
 run: build
 	bin/blockrepl dev
 
-## test: all tests. Those that lack root or a client are skipped and listed at the end; with CI=true they fail
+## test: all tests. Those that lack root or a client are skipped and listed at the end; with CI=true they fail.
+## Random and repeated tests play fewer rounds than in `make ci`, unless you add SHORT=
 test: deps $(if $(CI),s3 uml)
-	BLOCKREPL_KERNEL=$(KERNEL) .ci/test -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS)
+	BLOCKREPL_KERNEL=$(KERNEL) .ci/test -p $(TESTPACKAGES) -timeout $(TESTTIME) $(SHORT) $(TESTFLAGS)
 	@.ci/deps list $(PACKAGES)
 
 ## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so the tests skip them

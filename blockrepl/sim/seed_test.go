@@ -67,6 +67,9 @@ func replaySaved(t *testing.T, seed uint64, opt Options) {
 
 // TestCoverage checks that fixed seeds hit each fault in the states where it matters.
 func TestCoverage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("checks the simulator itself; `make test SHORT=` runs it")
+	}
 	marks := &Marks{}
 	for seed := uint64(1); seed <= coverSeeds; seed++ {
 		if f := New(seed, Options{Marks: marks}).Run(); f != nil {

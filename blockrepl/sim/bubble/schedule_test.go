@@ -37,6 +37,9 @@ func (w *world) refuse(err error) { w.errorf("a client was told an error: %v", e
 // then everything heals, and every server must hold one disk's worth of bytes.
 func TestSchedules(t *testing.T) {
 	c := &campaign{t: t, began: time.Now(), hits: map[string]int{}, cover: cover{}}
+	if testing.Short() {
+		*schedules = min(*schedules, 6)
+	}
 	first := *fromFlag
 	if first == 0 {
 		first = rand.Uint64()
@@ -64,6 +67,9 @@ func TestSaved(t *testing.T) {
 // TestCoverage plays fixed seeds and looks what they tried: a fault that never strikes
 // proves nothing.
 func TestCoverage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("checks the simulator itself; `make test SHORT=` runs it")
+	}
 	if coverSeeds == 0 {
 		t.Skip("the race detector plays too few")
 	}
