@@ -131,18 +131,25 @@ func (h healHost) Volumes() (list []heal.Volume) {
 
 func (h healHost) Load() (load placement.Load, unfit string) {
 	s := h.s
-	dir := filepath.Dir(datadir.ImageFile(s.opt.DataDir, ""))
+	dir := s.opt.imageDir()
 	free, err := s.opt.Files.Free(dir)
 	if err != nil {
 		return load, "unreadable disk"
 	}
 	load.TotalBytes = max(free, image.RoomOf(dir, 0).Total)
-	load.FreeBytes = max(0, free-space.ImageReserve(load.TotalBytes))
+	room := free
+	if !s.opt.Pool.IsZero() {
+		if room, load.TotalBytes, err = s.lvm.Space(s.opt.Pool); err != nil {
+			unfit = "unusable thin pool"
+		}
+		free = min(free, room)
+	}
+	load.FreeBytes = max(0, room-space.ImageReserve(load.TotalBytes))
 	for _, v := range s.all() {
 		if load.Volumes++; (healVolume{v}).Leads() {
 			load.Masters++
 		}
-		if v.Exported() && filepath.Dir(v.opt.Image) == dir {
+		if v.Exported() && filepath.Dir(v.opt.Image) == dir && v.pool == s.opt.Pool {
 			load.SizeBytes += max(v.Size(), v.opt.Size)
 		}
 	}
@@ -167,6 +174,9 @@ func (v healVolume) Leads() bool {
 
 // DataBytes returns the full size if the allocation is unknown.
 func (v healVolume) DataBytes() int64 {
+	if bytes, ok := v.allocated(); ok {
+		return bytes
+	}
 	size := v.Size()
 	if room := image.RoomOf(v.opt.Image, size); room.Total > 0 && v.Pinned() == "" {
 		return max(0, size-room.Left)
@@ -183,7 +193,7 @@ func (v healVolume) Pinned() string {
 }
 
 func (v *Volume) inDataDir() bool {
-	return filepath.Dir(v.opt.Image) == filepath.Dir(datadir.ImageFile(v.s.opt.DataDir, ""))
+	return filepath.Dir(v.opt.Image) == v.s.opt.imageDir()
 }
 
 func (v healVolume) Move(ctx context.Context, m replica.Move) error {

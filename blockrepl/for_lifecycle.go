@@ -185,6 +185,11 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	if err := s.hasPlace(&o); err != nil {
 		return err
 	}
+	if !s.opt.Pool.IsZero() && s.lvm.Holds(o.Image) && !slices.Contains(e.Witnesses, s.opt.ID) {
+		if err := s.lvm.CheckPool(); err != nil {
+			return err
+		}
+	}
 	for _, u := range s.untabled() {
 		if u.Name == e.Name && u.State.UUID != e.UUID {
 			return fmt.Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, s.opt.ID, e.Name)
@@ -203,7 +208,7 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 // holdsNothing reports whether a file has a size but no data. A table that is removed before its volume is
 // created leaves such a file.
 func (s *Server) holdsNothing(path string) bool {
-	img, err := s.opt.OpenImage(image.Options{Path: path})
+	img, _, err := s.openImage(image.Options{Path: path})
 	if err != nil {
 		return false
 	}
@@ -226,6 +231,9 @@ func (h lifecycleServer) Room(e *datadir.Entry) (free int64, err error) {
 	}
 	if lifecycle.IsDevice(path) || slices.Contains(e.Witnesses, s.opt.ID) {
 		return free, nil
+	}
+	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
+		return s.poolRoom(e.Size)
 	}
 	if err := image.CanHold(path, e.Size); err != nil {
 		return free, fmt.Errorf("server %s: %w", s.opt.ID, err)
@@ -275,7 +283,7 @@ func (h lifecycleServer) GiveWay(name string) {
 	}
 	h.end(func() *Volume { return v }, func(life lifecycle.Life) {
 		if e := (lifecycleVolume{v}).Entry(); life.Blank && e.OwnImage {
-			_ = h.s.opt.Files.Remove(v.opt.Image) // on failure an empty file is left behind
+			_ = h.s.lifecycle.RemoveImage(v.opt.Image) // on failure an empty image is left behind
 		}
 	})
 }

@@ -31,5 +31,5 @@ func (v *Volume) addRoom() {
 		v.room = v.s.space.Add(spaceAdapter{v}, nil, "")
 		return
 	}
-	v.room = v.s.space.Add(spaceAdapter{v}, v.img, v.opt.Image)
+	v.room = v.s.space.Add(spaceAdapter{v}, v.img, v.imagePlace())
 }

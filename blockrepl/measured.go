@@ -47,6 +47,10 @@ func (v *Volume) Space() *client.SpaceStatus {
 	if err != nil {
 		return nil
 	}
+	if used, ok := v.allocated(); ok {
+		free, _ := v.s.freeAt(v.imagePlace()) // a pool that cannot be measured accepts no write
+		return &client.SpaceStatus{UsedBytes: used, FreeBytes: free}
+	}
 	used, dir := size, v.s.opt.DataDir
 	if st, err := os.Stat(v.opt.Image); err == nil && st.Mode().IsRegular() {
 		used, dir = max(0, size-image.RoomOf(v.opt.Image, size).Left), filepath.Dir(v.opt.Image)

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
@@ -38,6 +39,8 @@ type Options struct {
 	JournalDir string
 	// WriteTwice makes images copy large writes even where they could clone them from the journal.
 	WriteTwice bool
+	// Pool is the thin pool for new images; zero: they are files in DataDir.
+	Pool lvm.Name
 
 	Peers   string       // address to listen on for other servers; "" with a single server
 	Servers []ServerAddr // every server, itself included

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/events"
 	"github.com/blockrepl/blockrepl/blockrepl/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
@@ -48,6 +49,7 @@ type Server struct {
 	full      fullDisks
 	lifecycle *lifecycle.Volumes
 	healer    *heal.Healer
+	lvm       *lvm.Store
 	logs      atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables    atomic.Pointer[tables]
 	set       atomic.Pointer[volumeSet] // changed by links.Exchange only
@@ -80,6 +82,7 @@ func NewServer(o Options) (*Server, error) {
 	}
 	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
+	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
 	s.archiving = archiving{make(chan struct{}, archivesAtOnce), make(chan struct{}, 1)}
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
 	return s, nil
@@ -132,6 +135,9 @@ func (s *Server) start(ctx context.Context) error {
 	s.lifecycle.Start()
 	s.background.Go(func() { s.healer.Run(s.running) })
 	s.background.Go(func() { s.runGossip(s.running) })
+	if !s.opt.Pool.IsZero() {
+		s.Go(s.runActivation)
+	}
 	for _, v := range s.all() {
 		if v.openErr.Load() != nil {
 			s.background.Go(func() { s.retryOpen(s.running, v) })
@@ -154,7 +160,7 @@ func (s *Server) openData() error {
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)
 	}
-	s.space = &space.Watch{Data: o.journalHome(), Volumes: len(o.Volumes), Journal: s.journal.Space, Free: o.Files.Free, Logger: o.Logger}
+	s.space = &space.Watch{Data: o.journalHome(), Volumes: len(o.Volumes), Journal: s.journal.Space, Free: s.freeAt, Logger: o.Logger}
 	return nil
 }
 

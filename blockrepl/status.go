@@ -36,6 +36,7 @@ func (v *Volume) ViewSoon(ctx context.Context) (replica.View, error) {
 // Local is a volume's status outside the state machine. It is available even if the loop hangs.
 type Local struct {
 	Image, DataDir string // paths of the image and of the directory that holds the journal
+	ImagePlace     string // Image, or the setting that names its thin pool
 	SizeBytes      int64
 	Clients        []client.ClientStatus
 	Clash          string             // describes two clients that seem to share an identity, if any
@@ -76,7 +77,7 @@ func (v *Volume) unreadable() Unreadable {
 // Local returns the local status without blocking.
 func (v *Volume) Local() Local {
 	l := Local{
-		Image: v.opt.Image, DataDir: v.s.opt.journalHome(), SizeBytes: v.size.Load(), Clients: v.clients.status(), Work: v.working(),
+		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.s.opt.journalHome(), SizeBytes: v.size.Load(), Clients: v.clients.status(), Work: v.working(),
 		JournalFull: v.room.Full(space.InJournal), ImageFull: v.room.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.finding.Now(),
 		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.answer.Sent(), "records_mended": v.repairer.Count(),
 			"resync_queries_dropped": v.answer.Dropped()},

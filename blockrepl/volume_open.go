@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/journal"
 )
@@ -118,11 +119,12 @@ func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed st
 			return v.emptied(start)
 		}
 	}
-	img, err := v.s.opt.OpenImage(o)
+	img, pool, err := v.s.openImage(o)
 	if err != nil {
 		return err
 	}
-	v.img, v.seen = img, apply.NewSampler(img, v.logr)
+	v.img, v.pool, v.seen = img, pool, apply.NewSampler(img, v.logr)
+	v.lv, _ = lvm.Linked(v.opt.Image)
 	switch {
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason
 	case known && start.Last.Seq == 0 && start.Forgot == "" && !img.Blank():

@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/events"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
 	"github.com/blockrepl/blockrepl/blockrepl/loglimit"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/past"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/writers"
@@ -22,19 +23,20 @@ import (
 
 // disks holds the image, the journal's log and the pipeline between them. open and assemble set it.
 type disks struct {
-	img     *image.Image           // nil if opening failed or this server is a witness
-	witness bool                   // there is no image, since this server holds no data of the volume
-	copies  bool                   // open the image even if the saved role is witness (volume_witness.go)
-	openErr atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
-	retried bool                   // this is not the first try
-	room    *space.Room
-	seen    *apply.Sampler // of img
-	past    *past.Past     // of img; nil without one
-	ring    apply.Ring
-	writer  *apply.Writer
-	app     *apply.Applier
-	check   *apply.Checkpointer
-	log     atomic.Pointer[journal.Log] // nil until the volume's uuid is known
+	lv, pool lvm.Name               // the image and its thin pool; zero unless package lvm holds it
+	img      *image.Image           // nil if opening failed or this server is a witness
+	witness  bool                   // there is no image, since this server holds no data of the volume
+	copies   bool                   // open the image even if the saved role is witness (volume_witness.go)
+	openErr  atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
+	retried  bool                   // this is not the first try
+	room     *space.Room
+	seen     *apply.Sampler // of img
+	past     *past.Past     // of img; nil without one
+	ring     apply.Ring
+	writer   *apply.Writer
+	app      *apply.Applier
+	check    *apply.Checkpointer
+	log      atomic.Pointer[journal.Log] // nil until the volume's uuid is known
 }
 
 // machine is owned by the loop.

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
@@ -59,7 +60,7 @@ func diagnose(st *client.VolumeStatus, here *blockrepl.Local, view *replica.View
 	case here.GoesBack:
 		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no room to keep what it held before"), t.room(here, here.DataDir))
 	default:
-		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.room(here, here.Image))
+		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.room(here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -129,6 +130,9 @@ func (t *diagnosis) room(here *blockrepl.Local, path string) string { return roo
 
 func roomAt(say explain.Speaker, here *blockrepl.Local, path string) string {
 	next := say.Text(makeRoom, path)
+	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
+		next = say.Text("{on}make room in thin pool %s, for example with lvextend", pool)
+	}
 	if here.Kept != "" {
 		next += fmt.Sprintf("; or, if nobody will ever need the removed volume %s again: blockrepl volume remove %s", here.Kept, here.Kept)
 	}

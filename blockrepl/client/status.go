@@ -76,6 +76,8 @@ type VolumeStatus struct {
 	Shared       bool           `json:"shared"`
 	Holder       string         `json:"holder"`
 	JournalBytes int64          `json:"journal_bytes"`
+	// LogicalVolume is this server's image as GROUP/NAME, if the server created it in a thin pool.
+	LogicalVolume string `json:"logical_volume,omitempty"`
 	// Space is set only for GET /v1/status?volume=NAME&space, and only on a server with a copy.
 	Space *SpaceStatus `json:"space,omitempty"`
 	// History is how far back this server's history reaches, or nil if it is disabled.
@@ -105,7 +107,7 @@ type VolumeStatus struct {
 // SpaceStatus is the disk space of one copy of a volume.
 type SpaceStatus struct {
 	UsedBytes int64 `json:"used_bytes"` // allocated to the image; the volume's size for a device
-	FreeBytes int64 `json:"free_bytes"` // in the image's file system; for a device, in that of the journal
+	FreeBytes int64 `json:"free_bytes"` // in the image's file system or thin pool; for a device, in the journal's
 }
 
 // MemberStatus is one server of a volume.

@@ -82,7 +82,9 @@ func (s Speaker) advice(a *health.Advice) string {
 	if len(a.Servers) > 1 {
 		other = s.name(a.Servers[1])
 	}
-	if a.Path != "" {
+	if pool, ok := strings.CutPrefix(a.Path, "lvm:"); ok {
+		path = ", in thin pool " + pool + ", for example with lvextend"
+	} else if a.Path != "" {
 		path = ", in the file system of " + a.Path
 	}
 	return strings.NewReplacer(

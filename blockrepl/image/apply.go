@@ -66,8 +66,8 @@ func (im *Image) Apply(changes []Change) error {
 // writeBack starts the writeback of large writes. It can block on a busy disk, so it runs outside the stripe
 // locks.
 func (im *Image) writeBack(group []Change) {
-	d, ok := im.disk.(*file)
-	for i := 0; ok && i < len(group); i++ {
+	d := im.osFile()
+	for i := 0; d != nil && i < len(group); i++ {
 		if c := &group[i]; c.Kind == record.KindWrite && c.Len >= writeBackLeast {
 			_ = unix.SyncFileRange(d.fd, c.Off, c.Len, unix.SYNC_FILE_RANGE_WRITE) // it only saves time
 		}

@@ -100,7 +100,7 @@ func (im *Image) Path() string { return im.path }
 // Size is the volume's size in bytes.
 func (im *Image) Size() int64 { return im.size.Load() }
 
-// Device reports whether the image is a block device.
+// Device reports whether the image is a block device whose space is all allocated, unlike a Thin.
 func (im *Image) Device() bool {
 	d, ok := im.disk.(*file)
 	return ok && d.device
@@ -110,7 +110,7 @@ func (im *Image) Device() bool {
 func (im *Image) Created() bool { return im.created }
 
 // Blank reports whether Open knew the whole content to be zero: a file without
-// data. A device never is: see ZeroAll and IsZero.
+// data. A device other than a Thin never is: see ZeroAll and IsZero.
 func (im *Image) Blank() bool { return im.blank }
 
 // Usage is the space an image takes.
@@ -158,7 +158,7 @@ func (im *Image) DropCache() {
 	if h := im.halt.Load(); h != nil && h.final {
 		return
 	}
-	if d, ok := im.disk.(*file); ok {
+	if d := im.osFile(); d != nil {
 		dropCache(d.fd)
 	}
 }

@@ -30,6 +30,9 @@ type Options struct {
 	// Grow allows a file shorter than Size, after a crash between a resize and the next Sync; else that is
 	// ErrSize, as the missing end held data.
 	Grow bool
+	// Thin, when set, is the thin device at Path. ThinIsNew is set if it was created for this call.
+	Thin      Thin
+	ThinIsNew bool
 	// OpenFile, when set, provides the File instead of opening Path. Size is required then, and locks and
 	// holes are its business.
 	OpenFile func() (File, error)
@@ -304,7 +307,9 @@ func (im *Image) openDevice(o *Options) (err error) {
 	if have < d.size || d.size == 0 {
 		return tooSmall("device", have, d.size)
 	}
-	im.use(d)
+	if im.use(d); o.Thin != nil {
+		return im.useThin(d, o)
+	}
 	return nil
 }
 

@@ -142,10 +142,11 @@ func unsupported(err error) bool {
 }
 
 // FastZero reports whether zeroes of any length take a moment here: the file
-// system can punch holes. A device's zero-out may be as slow as writing.
+// system can punch holes, or a Thin discards. Another device's zero-out may be as slow as writing.
 func (im *Image) FastZero() bool {
 	d, ok := im.disk.(*file)
-	return ok && d.punches
+	_, discards := im.disk.(*thin)
+	return ok && d.punches || discards
 }
 
 // probe asks behind the file's end, where a hole changes nothing; the file may be

@@ -8,13 +8,17 @@ import (
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 )
 
-// Comes from: a volume that is removed, restored or deleted. Does: renames or deletes its image file; never
-// touches a device. Goes to: the file system.
+// Comes from: a volume that is removed, restored or deleted. Does: renames or deletes its image, which is a
+// file or a link of package lvm; never touches another device. Goes to: the file system.
 
-// IsThere reports whether a file is at path.
+// IsThere reports whether a file is at path. The link to an inactive logical volume counts.
 func (l *Volumes) IsThere(path string) bool {
+	if _, linked := lvm.Linked(path); linked {
+		return true
+	}
 	f, err := l.Files.Open(path)
 	if err == nil {
 		f.Close() // nothing was written
@@ -22,8 +26,11 @@ func (l *Volumes) IsThere(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// IsDevice reports whether a block device is at path.
+// IsDevice reports whether a block device that the operator provided is at path.
 func IsDevice(path string) bool {
+	if _, linked := lvm.Linked(path); linked {
+		return false
+	}
 	st, err := os.Stat(path)
 	return err == nil && st.Mode().Type() == fs.ModeDevice
 }
@@ -32,7 +39,7 @@ func IsDevice(path string) bool {
 // job after a crash.
 func (l *Volumes) purge(e *datadir.Entry) error {
 	if e.OwnImage {
-		if err := l.removeFile(e.Path(l.Data)); err != nil {
+		if err := l.RemoveImage(e.Path(l.Data)); err != nil {
 			return err
 		}
 	}
@@ -42,8 +49,11 @@ func (l *Volumes) purge(e *datadir.Entry) error {
 	return l.forget(e)
 }
 
-// removeFile durably removes an image. A missing file is not an error.
-func (l *Volumes) removeFile(path string) error {
+// RemoveImage durably removes an image. A missing file is not an error.
+func (l *Volumes) RemoveImage(path string) error {
+	if err := l.LVM.Discard(path); err != nil {
+		return fmt.Errorf("remove image %s: %w", path, err)
+	}
 	err := l.Files.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

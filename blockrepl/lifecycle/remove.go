@@ -416,7 +416,7 @@ func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 // discard permanently deletes the data of a removed volume.
 func (l *Volumes) discard(e *datadir.Entry) error {
 	if path := e.Path(l.Data); !IsDevice(path) {
-		if err := l.removeFile(e.Aside(path)); err != nil {
+		if err := l.RemoveImage(e.Aside(path)); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -102,6 +103,7 @@ type Options struct {
 	Data        string // the data directory
 	Catalog     *datadir.Catalog
 	Files       datadir.Files
+	LVM         *lvm.Store
 	PeerTimeout time.Duration
 	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger

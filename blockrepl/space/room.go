@@ -63,7 +63,8 @@ type Room struct {
 // neverAsked differs from every applied number.
 const neverAsked = record.Seq(math.MaxUint64)
 
-// Add registers a volume and returns its Room. img, which may be nil, is the image at path.
+// Add registers a volume and returns its Room. img, which may be nil, is the image at path, or in the thin
+// pool that path names.
 func (w *Watch) Add(v Volume, img Image, path string) *Room {
 	r := &Room{w: w, volume: v, image: img, asked: neverAsked}
 	if img != nil {

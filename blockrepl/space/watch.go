@@ -6,10 +6,12 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -38,7 +40,7 @@ type Watch struct {
 	Data    string                          // the data directory, or the journal's own
 	Volumes int                             // expected number of volumes, used until all are registered
 	Journal func() (free, reserve int64)    // journal.Journal.Space
-	Free    func(dir string) (int64, error) // of dir's file system, in bytes
+	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
 	Logger  *slog.Logger
 
 	mu     sync.Mutex // guards rooms and their mutable fields
@@ -110,6 +112,9 @@ func far(a, b, takers int64) bool {
 // still has an earlier allowance in flight while the others have used theirs and received more.
 const shareParts = 4
 
+// poolParts divides the share further in a thin pool, where a small write may allocate a whole chunk.
+const poolParts = 4
+
 // share returns how much of a file system's room one image may use until the next check. The master delays
 // writes, without failing them, while more than the share minus SpaceReserve would be in flight. So all
 // images' writes in flight fit, except for one change of any size each, which the reserve covers.
@@ -121,13 +126,18 @@ func share(room, takers int64) int64 {
 }
 
 // dirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used
-// as is.
+// as is, and so is the name of a thin pool.
 func dirOf(path string) string {
+	if isPool(path) {
+		return path
+	}
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
 	}
 	return filepath.Dir(path)
 }
+
+func isPool(place string) bool { return strings.HasPrefix(place, lvm.Prefix) }
 
 // checkCache caches results during one check, so that each file system is queried once for all its images.
 type checkCache struct {
@@ -162,6 +172,9 @@ func (w *Watch) freeOf(r *Room, seen *checkCache) (now replica.Space, takers int
 	}
 	var still image.Room
 	still, reserve, takers = w.reserve(r, seen)
+	if isPool(r.dir) {
+		takers *= poolParts
+	}
 	// When space is short, keep a fully allocated image allocated. Blocks freed by TRIM could be taken by
 	// others before they are rewritten.
 	most := ImageReserve(still.Total)

@@ -100,6 +100,9 @@ func inSyncText(v *client.VolumeStatus) string {
 	for _, id := range v.InSync {
 		text += " " + id
 	}
+	if v.LogicalVolume != "" {
+		text += ", image in " + v.LogicalVolume
+	}
 	if v.Shared {
 		return text + ", shared"
 	}

@@ -46,7 +46,7 @@ var layers = map[string][]string{
 	"blockrepl/client":    {"nbd/nbdclient"},                     // what other programs import: no server code
 	"blockrepl":           {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
 	"blockrepl/datadir":   {"journal", "journal/record", "blockrepl/past", "blockrepl/replica/saved", "blockrepl/replica/writers", "blockrepl/roster", "blockrepl/wire"},
-	"blockrepl/space":     {"journal", "journal/record", "blockrepl/clock", "blockrepl/image", "blockrepl/replica", "blockrepl/wire"},
+	"blockrepl/space":     {"journal", "journal/record", "blockrepl/clock", "blockrepl/image", "blockrepl/lvm", "blockrepl/replica", "blockrepl/wire"},
 	"blockrepl/apply":     {"journal", "journal/record", "blockrepl/datadir", "blockrepl/image", "blockrepl/past", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/replica/writers", "blockrepl/space"},
 	"blockrepl/past":      {"journal", "journal/record", "blockrepl/image"},
 	"blockrepl/loglimit":  {"blockrepl/replica"},
@@ -67,8 +67,9 @@ var layers = map[string][]string{
 
 	"blockrepl/replica/":  {"journal/record", "blockrepl/replica/", "blockrepl/roster", "blockrepl/wire"}, // parts of replica that need no volume, nor replica itself
 	"blockrepl/placement": {},
+	"blockrepl/lvm":       {"blockrepl/image"},
 	"blockrepl/heal":      {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/lifecycle", "blockrepl/placement", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster"},
-	"blockrepl/lifecycle": {"journal/record", "blockrepl/placement", "blockrepl/clock", "blockrepl/datadir", "blockrepl/roster"},
+	"blockrepl/lifecycle": {"journal/record", "blockrepl/placement", "blockrepl/clock", "blockrepl/datadir", "blockrepl/lvm", "blockrepl/roster"},
 	"blockrepl/archive":   {"journal/record"},                                          // knows no server: a program can read archives with it
 	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // what servers say, in one picture
 

@@ -51,7 +51,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "keep", Usage: "keep records for servers that are away up to `SIZE` (default: 4GiB)"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
-			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory)"},
+			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory, or in each server's thin pool)"},
 			dryRunFlag(),
 			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has too little free space for its full size"},
 		),

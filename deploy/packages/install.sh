@@ -44,6 +44,7 @@ install -d "$share/bash-completion/completions" "$share/zsh/site-functions" "$sh
 
 doc=$prefix/share/doc/blockrepl
 for file in deploy/examples/*; do put "$file" "$doc/examples/${file##*/}"; done
+put deploy/systemd/lvm.conf "$doc/examples/lvm.conf"
 for file in deploy/grafana/*; do put "$file" "$doc/grafana/${file##*/}"; done
 for file in $(find deploy/ansible -type f); do put "$file" "$doc/${file#deploy/}"; done
 for file in README.md CHANGES.md docs/*.md; do put "$file" "$doc/$file"; done

@@ -243,6 +243,11 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"r.initializing = true", "r.initializing = false"},
 	}},
 
+	// Bookmarks of several volumes.
+	{"number changes during a freeze", test("replica.TestScripts/freeze"), edits{
+		{"r.inService() && !r.frozen() &&", "r.inService() &&"},
+	}},
+
 	// Advice.
 	{"advise a flag", model(62), edits{
 		{"switch {\n\tcase !p.Forced && p.NeedsCopy:", "if p.Forced { forget.Flags = []string{\"--force\"}; return []Advice{help, forget} }\nswitch {\n\tcase !p.Forced && p.NeedsCopy:"},

@@ -17,6 +17,7 @@ type Config struct {
 	ID       string        `toml:"id"`
 	Data     string        `toml:"data"`
 	Journal  string        `toml:"journal"` // a directory for the journal alone; "" = in Data
+	Images   string        `toml:"images"`  // where new images go: file: or lvm:GROUP/POOL
 	NBD      []client.Addr `toml:"nbd"`
 	Peers    client.Addr   `toml:"peers"`
 	Admin    client.Addr   `toml:"admin"`
@@ -126,6 +127,7 @@ type Hook struct {
 func Default() *Config {
 	return &Config{
 		Data:     "/var/lib/blockrepl",
+		Images:   "file:",
 		Admin:    "127.0.0.1:10811",
 		Log:      "text",
 		LogLevel: "info",

@@ -32,6 +32,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "id", EnvVars: Env("ID"), Usage: "this server's `ID`, 1 to 8 of a-z 0-9 -"},
 		&cli.StringFlag{Name: "data", EnvVars: Env("DATA"), Usage: "`DIR` for journal, images and identity (default: /var/lib/blockrepl)"},
 		&cli.StringFlag{Name: "journal", EnvVars: Env("JOURNAL"), Usage: "`DIR` for the journal, on a disk of its own (default: in the data directory)"},
+		&cli.StringFlag{Name: "images", EnvVars: Env("IMAGES"), Usage: "put new images in a thin pool, as `lvm:vg0/thin` (default: file:, in the data directory)"},
 		&cli.StringSliceFlag{Name: "nbd", EnvVars: Env("NBD"), Usage: "listen for NBD clients at `ADDR` (default: 127.0.0.1:10809; repeat for more)"},
 		&cli.StringFlag{Name: "peers", EnvVars: Env("PEERS"), Usage: "listen for other servers at `ADDR` (default: this server's addr)"},
 		&cli.StringFlag{Name: "admin", EnvVars: Env("ADMIN"), Usage: "listen for commands at `ADDR` (default: 127.0.0.1:10811)"},
@@ -59,7 +60,7 @@ func (c *Config) override(ctx *cli.Context) error {
 	for name, field := range map[string]*string{
 		"cluster": &c.Cluster, "id": &c.ID, "data": &c.Data, "journal": &c.Journal, "log": &c.Log, "log-level": &c.LogLevel,
 		"peers": (*string)(&c.Peers), "admin": (*string)(&c.Admin), "metrics": (*string)(&c.Metrics),
-		"nbd-tls": &c.NBDTLS.Mode,
+		"nbd-tls": &c.NBDTLS.Mode, "images": &c.Images,
 	} {
 		if s := ctx.String(name); s != "" {
 			*field = s

@@ -15,13 +15,14 @@ import (
 // check and reload.
 
 // images returns the volumes whose images need checking: all of them if no server is running.
+// findLogicalVolumes checks those in a thin pool.
 func (s *checker) images() []Volume {
 	if s.holds == nil && !s.dataUsable() {
 		return nil // the process that holds the data directory also holds the images
 	}
 	var list []Volume
 	for _, v := range s.declaredVolumes() {
-		if s.holds == nil || !s.holds(v.ImagePath(s.Data)) {
+		if path := v.ImagePath(s.Data); (s.holds == nil || !s.holds(path)) && !s.lvm().Holds(path) {
 			list = append(list, v)
 		}
 	}

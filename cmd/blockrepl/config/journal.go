@@ -72,6 +72,9 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 }
 
 func (c *Config) writesOnce(path string) string {
+	if c.lvm().Holds(path) {
+		return "large writes go to the disk twice, because the image is a logical volume"
+	}
 	if err := image.CanClone(path, c.recordsDir()); err != nil {
 		return fmt.Sprintf("large writes go to the disk twice, because %v. With journal and images on one XFS they are written once", err)
 	}

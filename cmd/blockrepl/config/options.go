@@ -21,6 +21,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 		DataDir:     c.Data,
 		JournalDir:  c.Journal,
 		WriteTwice:  !c.WriteOnce,
+		Pool:        c.pool(),
 		Peers:       string(c.Peers),
 		PeerTimeout: time.Duration(c.PeerTimeout),
 		IOTimeout:   time.Duration(c.IOTimeout),

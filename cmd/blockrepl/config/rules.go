@@ -41,6 +41,7 @@ var textRules = []rule{
 	{"TLS settings", fatal, true, inText((*Config).checkTLS)},
 	{"volumes", fatal, true, inText((*Config).checkVolumes)},
 	{"other settings", fatal, true, inText((*Config).checkRest)},
+	{"images", fatal, true, inText((*Config).checkImages)},
 	{"hook", fatal, true, inText((*Config).checkHook)},
 	{"archive", fatal, true, inText((*Config).checkArchive)},
 	{"what the replication takes", fatal, true, inText((*Config).checkOptions)},
@@ -62,6 +63,7 @@ var hostRules = []rule{
 	{"certificates' time", warning, false, findExpired},
 	{"permitted volumes", warning, true, findPermissions},
 	{"image", volumeOnly, true, findImages},
+	{"logical volumes", volumeOnly, false, findLogicalVolumes},
 	{"image of two volumes", volumeOnly, true, findSharedImages},
 	{"size of an image's file", volumeOnly, true, findLongImages},
 	{"saved state", volumeOnly, false, findSaved},
@@ -84,6 +86,8 @@ type checker struct {
 	created map[record.VolumeID]bool // the logs of volumes created by command, including removed ones
 	logsErr error
 	loaded  bool
+
+	notes []string // harmless findings of the rules
 }
 
 // dataUsable reports whether the data directory can be inspected. If not, findDataDir, findDataInUse or
@@ -120,7 +124,8 @@ func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
 	outdated = append(s.savedMembers(), c.removedTables()...) // first, because it sets Held
-	return s.find(hostRules, func(*rule) bool { return true }), outdated
+	wrong = s.find(hostRules, func(*rule) bool { return true })
+	return wrong, append(outdated, s.notes...)
 }
 
 // CheckStart returns the problems that prevent startup and those that are only logged. Volume problems are

@@ -106,6 +106,13 @@ var breakers = map[string]func(t *testing.T) broken{
 	"image": func(*testing.T) broken {
 		return broken{more: oneVolume("vol0", `image = "/tmp"`), want: "neither a file nor a block device"}
 	},
+	"images": func(*testing.T) broken {
+		return broken{top: `images = "vg0/thin"`, want: "want file: or lvm:GROUP/POOL"}
+	},
+	"logical volumes": func(t *testing.T) broken {
+		t.Setenv("PATH", t.TempDir())
+		return broken{top: `images = "lvm:vg0/thin"`, want: "images: the program lvm is missing: install lvm2"}
+	},
 	"image of two volumes": func(t *testing.T) broken {
 		dir := t.TempDir()
 		if err := os.Symlink("one", filepath.Join(dir, "two")); err != nil { // to a file that is not made yet

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/lvm"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -109,6 +110,9 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 			if at := created[i].Path(c.Data); v.Image == "" || blockrepl.ImageThere(at) == nil {
 				path = at // a renamed volume keeps its image path
 			}
+		}
+		if _, linked := lvm.Linked(path); linked {
+			continue // the server activates and grows it
 		}
 		err := image.Fits(path, cmp.Or(want.Size, int64(v.Size)), want.Grow)
 		if err == nil && want.Size != 0 {

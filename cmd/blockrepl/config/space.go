@@ -43,7 +43,7 @@ func (c *Config) SpaceWarnings() []string {
 		if slices.Contains(v.Witnesses, c.ID) {
 			continue // it holds no data
 		}
-		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") {
+		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") && !c.lvm().Holds(path) {
 			at(path).Add(image.RoomOf(path, int64(v.Size)))
 		}
 		if len(v.copies()) > 1 {

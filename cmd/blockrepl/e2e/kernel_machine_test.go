@@ -49,8 +49,9 @@ func kernelDir(t *testing.T, kernel string) string {
 	return dir
 }
 
-// boot starts a machine on the network of c, and waits until it takes commands.
-func (n *network) boot(c *cluster, kernel, name string) *machine {
+// boot starts a machine on the network of c, and waits until it takes commands. options go to the
+// kernel.
+func (n *network) boot(c *cluster, kernel, name string, options ...string) *machine {
 	t := n.t
 	t.Helper()
 	began, dir := time.Now(), kernelDir(t, kernel)
@@ -62,7 +63,7 @@ func (n *network) boot(c *cluster, kernel, name string) *machine {
 		}
 	}
 	console := filepath.Join(t.TempDir(), "console")
-	cmd := machineCommand(t, dir, tap, "NAME="+name, "ADDRESS="+address)
+	cmd := machineCommand(t, dir, tap, append(options, "NAME="+name, "ADDRESS="+address)...)
 	out, err := os.Create(console)
 	if err != nil {
 		t.Fatal(err)

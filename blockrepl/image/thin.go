@@ -1,0 +1,244 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Options.Thin. Does: makes a thinly provisioned device behave like a sparse file. Goes to: the
+// device, and the accounts of its pool.
+//
+// A pool allocates chunks when the page cache is written back. If it is full then, the kernel stalls the
+// writeback and finally drops the data, which would fail the image. So each write first reserves the chunks
+// that it touches, and gets ENOSPC like a write to a file. The next sync releases them, because from then on
+// the pool counts them itself. Overwrites reserve too: the kernel does not reveal which chunks are allocated.
+
+// Thin is a device in a thin pool. Unallocated and discarded chunks must read as zeroes, and so must the
+// unwritten part of a new chunk. Its methods must be safe for concurrent use.
+type Thin interface {
+	// Chunk returns the pool's unit of allocation, in bytes.
+	Chunk() int64
+	// Reserve claims n bytes of the pool, or returns false. With crowded, the caller should sync soon.
+	Reserve(n int64) (ok, crowded bool)
+	// Release returns claimed bytes whose writes have reached the device.
+	Release(n int64)
+	// Space measures the device and its pool.
+	Space() (ThinSpace, error)
+	// Grow makes the device at least size bytes long.
+	Grow(size int64) error
+}
+
+// ThinSpace is the allocation of a thin device, in bytes.
+type ThinSpace struct {
+	Allocated   int64
+	Free, Total int64  // of the pool
+	Pool        uint64 // the pool's device number
+}
+
+// settleLeast is the smallest claim, in bytes, for which an image syncs early because its pool is crowded.
+const settleLeast = 4 << 20
+
+// thin is a device of a thin pool as a disk.
+type thin struct {
+	*file
+	pool    Thin
+	chunk   int64
+	discard func(off, n int64) error
+
+	mu      sync.Mutex // guards touched and claimed; held over a write, so that no sync releases its claim early
+	touched map[int64]struct{}
+	claimed int64 // bytes; more than the chunks in touched after a discard
+
+	// syncing serializes syncs and guards failed. The kernel reports a lost write to one sync only, and that
+	// may be a write's instead of the checkpoint's.
+	syncing sync.Mutex
+	failed  error
+}
+
+// useThin wraps the device that openDevice has opened.
+func (im *Image) useThin(d *file, o *Options) error {
+	t := &thin{file: d, pool: o.Thin, chunk: o.Thin.Chunk(), discard: d.blkDiscard, touched: map[int64]struct{}{}}
+	if err := t.sync(); err != nil { // so that the pool has counted everything
+		return err
+	}
+	s, err := o.Thin.Space()
+	im.disk, im.blank, im.created = t, s.Allocated == 0, o.ThinIsNew
+	return err
+}
+
+func (t *thin) writev(bufs [][]byte, off int64) error {
+	end := off
+	for _, b := range bufs {
+		end += int64(len(b))
+	}
+	for settled := false; ; settled = true {
+		t.mu.Lock()
+		ok, crowded := t.claim(off, end)
+		var err error
+		if ok {
+			err = t.file.writev(bufs, off)
+		}
+		claimed := t.claimed
+		t.mu.Unlock()
+		switch {
+		case err != nil:
+			return err
+		case ok && crowded && claimed >= settleLeast:
+			return t.sync()
+		case ok:
+			return nil
+		case settled || claimed == 0:
+			return fmt.Errorf("its thin pool is full: %w", unix.ENOSPC)
+		}
+		if err := t.sync(); err != nil { // much of the claim may be for chunks that were allocated before
+			return err
+		}
+	}
+}
+
+// claim reserves the chunks of an extent that no write has touched since the last sync. The caller holds mu.
+func (t *thin) claim(off, end int64) (ok, crowded bool) {
+	var n int64
+	for i := off / t.chunk; i*t.chunk < end; i++ {
+		if _, touched := t.touched[i]; !touched {
+			n += t.chunk
+		}
+	}
+	if n == 0 {
+		return true, false
+	}
+	if ok, crowded = t.pool.Reserve(n); ok {
+		t.claimed += n
+		for i := off / t.chunk; i*t.chunk < end; i++ {
+			t.touched[i] = struct{}{}
+		}
+	}
+	return ok, crowded
+}
+
+func (t *thin) sync() error {
+	t.syncing.Lock()
+	defer t.syncing.Unlock()
+	t.mu.Lock()
+	claimed := t.claimed
+	t.touched, t.claimed = map[int64]struct{}{}, 0
+	t.mu.Unlock()
+	defer t.pool.Release(claimed)
+	if t.failed != nil {
+		return t.failed
+	}
+	if err := t.file.sync(); isNoSpace(err) { // data is lost, so waiting for space would not help
+		t.failed = errors.New("the kernel dropped writes because the thin pool was full")
+	} else {
+		t.failed = err
+	}
+	return t.failed
+}
+
+// zero discards whole chunks, since the kernel's zero-out would allocate them.
+func (t *thin) zero(off, n int64, _ bool) error {
+	lo, hi := (off+t.chunk-1)/t.chunk*t.chunk, (off+n)/t.chunk*t.chunk
+	if lo >= hi {
+		return t.clear(off, off+n)
+	}
+	for at, step := lo, max(zeroStep/t.chunk, 1)*t.chunk; at < hi; at += step {
+		if err := t.free(at, min(at+step, hi)); err != nil {
+			return err
+		}
+	}
+	if err := t.clear(off, lo); err != nil {
+		return err
+	}
+	return t.clear(hi, off+n)
+}
+
+// free discards whole chunks. A later write allocates them again, and so needs a new claim.
+func (t *thin) free(off, end int64) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := off / t.chunk; i < end/t.chunk && len(t.touched) > 0; i++ {
+		delete(t.touched, i)
+	}
+	if err := t.discard(off, end-off); err != nil {
+		return fmt.Errorf("discard: %w", err)
+	}
+	return nil
+}
+
+// clear writes zeroes over the parts of an extent that are not zero yet, and so allocates no new chunk.
+func (t *thin) clear(off, end int64) error {
+	buf := make([]byte, min(end-off, writeMax))
+	for off < end {
+		p := buf[:min(end-off, writeMax-off%writeMax)] // chunks are multiples of writeMax
+		if err := t.readAt(p, off); err != nil {
+			return err
+		}
+		if !record.IsZero(p) {
+			if err := t.writev([][]byte{zeroes[:len(p)]}, off); err != nil {
+				return err
+			}
+		}
+		off += int64(len(p))
+	}
+	return nil
+}
+
+func (d *file) blkDiscard(off, n int64) error {
+	extent := [2]uint64{uint64(off), uint64(n)}
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(d.fd), unix.BLKDISCARD, uintptr(unsafe.Pointer(&extent))); errno != 0 {
+		return errno
+	}
+	// Older kernels allow a readahead to cache the old content while the discard runs.
+	return unix.Fadvise(d.fd, off, n, unix.FADV_DONTNEED)
+}
+
+// prepare grows the device. A failure counts as lack of space, so that the volume waits and retries: the
+// resize has its number, and would fail every server that has the same problem.
+func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err error) {
+	if size <= t.size {
+		return false, nil
+	}
+	if err := t.pool.Grow(size); err != nil {
+		return false, fmt.Errorf("%w; waiting as for a full disk: %w", err, unix.ENOSPC)
+	}
+	return true, t.zero(t.size, size-t.size, true)
+}
+
+// segment knows no holes: the kernel does not reveal them.
+func (t *thin) segment(_, end int64) (int64, bool, error) { return end, false, nil }
+
+func (t *thin) holds(size int64) (missing int64, err error) {
+	u, err := t.usage()
+	return max(0, u.Missing(size)), err
+}
+
+func (t *thin) usage() (Usage, error) {
+	s, err := t.pool.Space()
+	return Usage{Allocated: s.Allocated, Free: s.Free}, err
+}
+
+func (t *thin) room() (Room, error) {
+	s, err := t.pool.Space()
+	return Room{Left: max(0, t.size-s.Allocated), Spare: unknownSpare, FileSystem: s.Pool, Total: s.Total}, err
+}
+
+// close releases the claims. The last close of a device writes its cache back.
+func (t *thin) close() error {
+	defer t.pool.Release(t.claimed)
+	return t.file.close()
+}
+
+// osFile returns the file or device below an image, or nil for a File.
+func (im *Image) osFile() *file {
+	if t, ok := im.disk.(*thin); ok {
+		return t.file
+	}
+	d, _ := im.disk.(*file)
+	return d
+}

@@ -1,0 +1,132 @@
+package lvm
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Comes from: store.go and check.go. Does: runs the program lvm, and parses its list of logical volumes. Goes
+// to: the caller.
+
+const (
+	// commandWait bounds a command. After it the command gets SIGTERM, and SIGKILL after killWait.
+	commandWait = time.Minute
+	killWait    = 10 * time.Second
+	// messageMax bounds the part of lvm's output that an error quotes, in bytes.
+	messageMax = 400
+	// listKept is how long a list of logical volumes serves to open images, so that a server with many
+	// of them starts quickly.
+	listKept = 5 * time.Second
+)
+
+// runLVM runs a command and returns its standard output. A stopping server waits for it, because an
+// interrupted command can leave a device suspended.
+func runLVM(args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), commandWait)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "lvm", args...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C", "LVM_SUPPRESS_FD_WARNINGS=1")
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, killWait
+	var complaints bytes.Buffer
+	cmd.Stderr = &complaints
+	out, err := cmd.Output()
+	switch text := strings.Join(strings.Fields(complaints.String()), " "); {
+	case err == nil:
+		return out, nil
+	case errors.Is(err, exec.ErrNotFound):
+		return nil, errors.New("the program lvm is missing: install lvm2")
+	case os.Geteuid() != 0 && strings.Contains(text, "Permission denied"):
+		return nil, fmt.Errorf("lvm %s: permission denied: run as root or, under systemd, install lvm.conf as docs/lvm.md describes", args[0])
+	default:
+		return nil, fmt.Errorf("lvm %s: %w: %s", args[0], err, text[max(0, len(text)-messageMax):])
+	}
+}
+
+// volume is a line of lvs.
+type volume struct {
+	Name     string `json:"lv_name"`
+	Type     string `json:"segtype"`
+	Tags     string `json:"lv_tags"`
+	Pool     string `json:"pool_lv"`
+	Origin   string `json:"origin"`
+	Bytes    string `json:"lv_size"`
+	Zero     string `json:"zero"`
+	Discards string `json:"discards"`
+}
+
+func (v *volume) has(tag string) bool { return slices.Contains(strings.Split(v.Tags, ","), tag) }
+
+func (v *volume) size() int64 {
+	n, _ := strconv.ParseInt(v.Bytes, 10, 64) // 0 leads to an lvextend, which reports the problem
+	return n
+}
+
+// listing holds the logical volumes of one volume group by name.
+type listing struct {
+	at      time.Time
+	volumes map[string]*volume
+}
+
+// find returns a logical volume, or nil if its group has none of that name. It may use a list of up to the
+// given age. The caller holds s.commands.
+func (s *Store) find(lv Name, age time.Duration) (*volume, error) {
+	if l := s.listings[lv.VG]; time.Since(l.at) < age {
+		return l.volumes[lv.LV], nil
+	}
+	out, err := s.run("lvs", "--reportformat", "json", "--binary", "--units", "b", "--nosuffix", "--options", "lv_name,segtype,lv_tags,pool_lv,origin,lv_size,zero,discards", lv.VG)
+	if err != nil {
+		return nil, err
+	}
+	// The fields of segments rename the list in some versions.
+	var parsed struct{ Report []struct{ LV, Seg []*volume } }
+	if err := json.Unmarshal(out, &parsed); err != nil || len(parsed.Report) != 1 {
+		return nil, fmt.Errorf("lvm lvs %s: unexpected output %q", lv.VG, out[:min(len(out), messageMax)])
+	}
+	l := listing{time.Now(), map[string]*volume{}}
+	for _, v := range slices.Concat(parsed.Report[0].LV, parsed.Report[0].Seg) {
+		l.volumes[v.Name] = v
+	}
+	s.listings[lv.VG] = l
+	return l.volumes[lv.LV], nil
+}
+
+// findOwn is like find, but refuses a logical volume that is not this server's.
+func (s *Store) findOwn(lv Name, age time.Duration) (*volume, error) {
+	v, err := s.find(lv, age)
+	if v != nil && (!v.has(s.tag) || v.Type != "thin") {
+		return nil, fmt.Errorf("logical volume %s is not a thin volume with the tag %s, so this server leaves it alone", lv, s.tag)
+	}
+	return v, err
+}
+
+// findPool returns an error unless a pool can hold images.
+func (s *Store) findPool(pool Name, age time.Duration) error {
+	switch v, err := s.find(pool, age); {
+	case err != nil:
+		return err
+	case v == nil || v.Type != "thin-pool":
+		return fmt.Errorf("there is no thin pool %s; to create it: lvcreate --type thin-pool --zero y --size SIZE --name %s %s", pool, pool.LV, pool.VG)
+	case v.Zero != "1":
+		return fmt.Errorf("thin pool %s does not zero new chunks, so volumes would read deleted data; type: lvchange --zero y %[1]s", pool)
+	case v.Discards == "ignore":
+		return fmt.Errorf("thin pool %s ignores discards; deactivate it, and type: lvchange --discards passdown %[1]s", pool)
+	}
+	return nil
+}
+
+// change runs a command that outdates the list of a volume group. The caller holds s.commands.
+func (s *Store) change(vg string, args ...string) error {
+	delete(s.listings, vg)
+	_, err := s.run(args...)
+	return err
+}

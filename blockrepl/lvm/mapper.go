@@ -1,0 +1,120 @@
+package lvm
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: pool.go. Does: reads and parses the state of thin pools and volumes, as `dmsetup status` and
+// `dmsetup table` print it. Goes to: the caller. The formats are in the kernel's
+// Documentation/admin-guide/device-mapper/thin-provisioning.rst.
+
+const sectorBytes = 512
+
+// target is the first target of a mapped device.
+type target struct {
+	device uint64
+	kind   string
+	params string
+}
+
+// askMapper returns a device's status or, with table, its table.
+func askMapper(device string, table bool) (target, error) {
+	control, err := os.OpenFile("/dev/mapper/control", os.O_RDWR, 0)
+	if err != nil {
+		return target{}, err
+	}
+	defer control.Close() // nothing was written
+	var q struct {
+		unix.DmIoctl
+		unix.DmTargetSpec
+		params [1024]byte
+	}
+	q.Version, q.Data_size, q.Data_start = [3]uint32{unix.DM_VERSION_MAJOR}, uint32(unsafe.Sizeof(q)), unix.SizeofDmIoctl
+	if q.Flags = unix.DM_NOFLUSH_FLAG; table { // a flush would commit the pool's metadata, and may block
+		q.Flags |= unix.DM_STATUS_TABLE_FLAG
+	}
+	copy(q.Name[:len(q.Name)-1], device)
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, control.Fd(), unix.DM_TABLE_STATUS, uintptr(unsafe.Pointer(&q))); errno != 0 {
+		return target{}, fmt.Errorf("ask the device mapper for %s: %w", device, errno)
+	}
+	if q.Target_count == 0 || q.Flags&unix.DM_BUFFER_FULL_FLAG != 0 || q.Data_start != unix.SizeofDmIoctl {
+		return target{}, fmt.Errorf("device %s has no table that can be read", device)
+	}
+	return target{q.Dev, unix.ByteSliceToString(q.Target_type[:]), unix.ByteSliceToString(q.params[:])}, nil
+}
+
+// poolSpace is a measurement of a pool, in bytes.
+type poolSpace struct {
+	free, total, chunk int64
+	device             uint64
+}
+
+// measurePool asks the device mapper. LVM puts a layer above a pool once it has thin volumes.
+func (s *Store) measurePool(pool Name) (poolSpace, error) {
+	device := pool.mapped() + "-tpool"
+	status, err := s.mapper(device, false)
+	if err != nil {
+		device = pool.mapped()
+		status, err = s.mapper(device, false)
+	}
+	if err != nil {
+		return poolSpace{}, err
+	}
+	table, err := s.mapper(device, true)
+	if err != nil {
+		return poolSpace{}, err
+	}
+	return parsePool(status, table)
+}
+
+const (
+	// mappingsPerBlock is how many chunks a half-full block of metadata maps.
+	mappingsPerBlock = 126
+	// metaSpareMost bounds the blocks of metadata that stay free for the copies made by a transaction.
+	metaSpareMost = 1024
+)
+
+// parsePool counts only the chunks that the metadata can still map: a pool without free metadata fails writes
+// at once. A pool that is read-only, damaged or unsuitable (see findPool) has no free space.
+func parsePool(status, table target) (poolSpace, error) {
+	var skip, mode string
+	var sectors, metaUsed, meta, used, chunks int64
+	if _, err := fmt.Sscan(table.params, &skip, &skip, &sectors); err != nil || table.kind != "thin-pool" || sectors <= 0 {
+		return poolSpace{}, fmt.Errorf("unexpected table: %s %s", table.kind, table.params)
+	}
+	s := poolSpace{chunk: sectors * sectorBytes, device: status.device}
+	if status.params == "Fail" || status.params == "Error" {
+		return s, nil
+	}
+	if _, err := fmt.Sscanf(status.params, "%s %d/%d %d/%d %s %s", &skip, &metaUsed, &meta, &used, &chunks, &skip, &mode); err != nil {
+		return poolSpace{}, fmt.Errorf("unexpected status: %s", status.params)
+	}
+	s.total = chunks * s.chunk
+	unfit := func(word string) bool {
+		return word == "needs_check" || word == "skip_block_zeroing" || word == "ignore_discard"
+	}
+	if mode != "ro" && !slices.ContainsFunc(strings.Fields(status.params+" "+table.params), unfit) {
+		mappable := (meta - metaUsed - min(meta/16, metaSpareMost)) * mappingsPerBlock
+		s.free = max(0, min(chunks-used, mappable)) * s.chunk
+	}
+	return s, nil
+}
+
+// Allocated returns the bytes that an active thin volume has in its pool. It runs no program.
+func (s *Store) Allocated(lv Name) (int64, error) {
+	status, err := s.mapper(lv.mapped(), false)
+	if err != nil {
+		return 0, err
+	}
+	var sectors int64
+	if _, err := fmt.Sscan(status.params, &sectors); err != nil || status.kind != "thin" {
+		return 0, fmt.Errorf("logical volume %s has the status %s %s", lv, status.kind, status.params)
+	}
+	return sectors * sectorBytes, nil
+}

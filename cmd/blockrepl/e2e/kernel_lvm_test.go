@@ -1,0 +1,93 @@
+package e2e
+
+import (
+	"path/filepath"
+	"testing"
+)
+
+// TestRecipeImagesInAThinPool runs a server with images = "lvm:…" on real LVM, as docs/lvm.md describes it, and
+// takes it through every way to get and lose a copy. Each step builds on the one before.
+func TestRecipeImagesInAThinPool(t *testing.T) {
+	inCampaign(t)
+	need(t, "qemu-io", "setpriv", "losetup")
+	functions, err := filepath.Abs("testdata/kernel/lvm.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := newNetwork(t).boot(new(cluster), "new", "host1", "mem=1400M")
+	for _, step := range []struct{ name, script string }{
+		{"PoolIsChecked", `prepare
+			blockrepl check --config /fs/a.toml
+			says 'there is no thin pool vg-0/none' blockrepl check --config /fs/a.toml --images lvm:vg-0/none
+			lvm lvchange --zero n vg-0/thin
+			says 'lvchange --zero y' blockrepl check --config /fs/a.toml
+			lvm lvchange --zero y vg-0/thin
+			lvm vgchange --activate n vg-0
+			start b; start c; start a; await says 'link up" peer=b' cat /fs/a.log; await says 'link up" peer=c' cat /fs/a.log`},
+		{"Create", `blockrepl volume create db 32MiB --servers a,b
+			has db; uses db 0; test -f /fs/b/data/images/db.img
+			says 'thin pool vg-0/thin lacks' blockrepl volume create huge 1GiB --servers a
+			io db -c 'write -P 1 0 16M' -c 'write -P 2 31M 512'
+			await uses db 16
+			says 'image in vg-0/blockrepl-db-' blockrepl status db`},
+		{"TrimFreesChunks", `io db -c 'discard 4100k 8M' -c 'write -z 20M 8M' -c 'read -P 1 0 4100k' -c 'read -P 0 4100k 8M' -c 'read -P 1 12292k 4092k'
+			await uses db 8`},
+		{"Grow", `blockrepl resize db 49MiB
+			io db -c 'read -P 0 32M 17M' -c 'write -P 3 48M 1M'
+			await uses db 9; blockrepl verify db --server b`},
+		{"Clone", `blockrepl bookmark db monday; blockrepl volume clone db@monday copy
+			has copy db; await uses copy 9; io copy -c 'read -P 3 48M 1M'`},
+		{"RenameRemoveAndRestore", `blockrepl volume rename copy old
+			blockrepl volume remove --yes old; has copy db
+			blockrepl volume restore old; healthy old; io old -c 'read -P 3 48M 1M'
+			blockrepl volume remove --yes old
+			blockrepl volume create copy 8MiB --servers a; has copy copy db
+			discard old; has copy db
+			blockrepl volume remove --yes copy
+			discard copy; has db`},
+		{"MemberAdd", `blockrepl volume create added 16MiB --servers b
+			qemu-io -f raw -c 'write -P 4 1M 2M' 'nbd://127.0.0.1:10002/added%3Fclient=test'
+			blockrepl member add added a; healthy added
+			has added db; await uses added 2; blockrepl verify added`},
+		{"DrainMovesACopyIntoThePool", `blockrepl volume create moved 16MiB --servers b,c
+			blockrepl server drain c
+			has added db moved; healthy moved`},
+		{"Reboot", `crash a; lvm vgchange --activate n vg-0
+			blockrepl check --config /fs/a.toml
+			start a; healthy db; io db -c 'read -P 3 48M 1M'; blockrepl verify db --server b; has added db moved`},
+		{"CrashAtCreation", `touch /fs/die-after-lvcreate
+			says . blockrepl volume create half 8MiB --servers b,a --admin 127.0.0.1:11002
+			await gone a; has added db half moved
+			start a; await has added db moved`},
+		{"CrashAtGrowth", `healthy db; touch /fs/die-after-lvextend
+			says . blockrepl resize db 64MiB
+			await gone a; start a; healthy db; io db -c 'read -P 0 49M 15M'`},
+		{"LostVolumeIsRefilledOnRequest", `crash a; lvm lvremove --yes "$(readlink /fs/a/data/images/added.img)"
+			start a; await says 'is missing; if it is lost' blockrepl status added --server a; has db moved
+			rm /fs/a/data/images/added.img; touch /fs/a/data/images/added.img
+			await has added db moved; await says 'forget added a' blockrepl status added --server b
+			blockrepl forget added a; healthy added; await uses added 2`},
+		// Each 4 KiB write takes a chunk of 64 KiB, and the page cache hides that from the pool.
+		{"FullPoolHoldsWrites", `blockrepl volume create big 256MiB --servers a --force
+			(qemu-img bench -f raw -w --pattern 5 -c 3200 -d 32 -s 4k -S 64k 'nbd://127.0.0.1:10001/big%3Fclient=test' && touch /fs/written) >/fs/bench.log 2>&1 &
+			await says 'in thin pool vg-0/thin' blockrepl status big
+			test ! -e /fs/written
+			lvm lvextend --size 400M vg-0/thin
+			await test -e /fs/written; healthy big; await uses big 200
+			io big -c 'read -P 5 204736k 4k' -c 'read -P 0 204740k 60k'
+			if dmesg | grep 'out-of-data-space\|I/O error'; then exit 1; fi`},
+		{"CopyLeaves", `blockrepl member remove moved a --yes
+			await blockrepl volume remove moved --copy a --yes; has added big db moved
+			discard moved; has added big db`},
+		{"ForeignVolumeIsLeftAlone", `lvm lvchange --deltag blockrepl:lab:a "$(readlink /fs/a/data/images/big.img)"
+			blockrepl volume remove --yes big
+			says 'leaves it alone' discard big
+			says blockrepl-big- lvm lvs; says foreign lvm lvs`},
+	} {
+		if out, err := m.try(". " + functions + "\n" + step.script); err != nil {
+			log, _ := m.try("tail -n 30 /fs/a.log")
+			t.Fatalf("%s: %v\n%s\nthe log of a:\n%s", step.name, err, out, log)
+		}
+		t.Log(step.name)
+	}
+}
