@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -127,8 +128,11 @@ func (f *fleet) zone(z int) (list cluster) {
 func (f *fleet) start() {
 	clear(f.gone)
 	clear(f.killed)
-	for _, s := range f.servers {
-		s.start()
+	f.servers[0].start()
+	// Each server gets its share of the processors. Otherwise their idle threads spin against each other.
+	share := fmt.Sprint("GOMAXPROCS=", max(1, runtime.NumCPU()/f.b.fleet))
+	for _, s := range f.servers[1:] {
+		s.proc = f.b.spawn(s.id, "env", share, f.b.binary, "serve", "--config", s.config)
 	}
 }
 
