@@ -138,17 +138,30 @@ type frame struct {
 
 // stream is one end of a tunnel. One goroutine receives, one runs runSender, and any may send.
 type stream struct {
-	conn net.Conn
-	in   *bufio.Reader
-	head [headerBytes]byte // the receiver's scratch
-	wake chan struct{}
+	conn   net.Conn
+	ctx    context.Context // the tunnel's lifetime
+	cancel context.CancelCauseFunc
+	in     *bufio.Reader
+	head   [headerBytes]byte // the receiver's scratch
+	wake   chan struct{}
+
+	check func([]frame) error // sees each batch before it is written; may be nil
+	sent  func(*frame)        // sees each frame afterwards; may be nil
+
+	writing sync.Mutex // guards out and batch; held while payloads are in use
+	out     *bufio.Writer
+	batch   []frame
 
 	mu    sync.Mutex
 	queue []frame // bounded by the requests in flight
 }
 
-func newStream(conn net.Conn) *stream {
-	return &stream{conn: conn, in: bufio.NewReaderSize(timedReader{conn}, bufferBytes), wake: make(chan struct{}, 1)}
+// newStream returns a stream that closes conn when it or ctx ends.
+func newStream(ctx context.Context, conn net.Conn) *stream {
+	s := &stream{conn: conn, in: bufio.NewReaderSize(timedReader{conn}, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes), wake: make(chan struct{}, 1)}
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(s.ctx, func() { conn.Close() })
+	return s
 }
 
 // timedReader fails after silenceMax without data.
@@ -173,12 +186,17 @@ func (s *stream) receive() (header, error) {
 	}
 }
 
-// send queues a frame. It never blocks.
-func (s *stream) send(f *frame) {
+// push queues a frame for the next flush.
+func (s *stream) push(f frame) {
 	f.size = len(f.payload)
 	s.mu.Lock()
-	s.queue = append(s.queue, *f)
+	s.queue = append(s.queue, f)
 	s.mu.Unlock()
+}
+
+// send queues a frame for the sender. It never blocks.
+func (s *stream) send(f frame) {
+	s.push(f)
 	signal(s.wake)
 }
 
@@ -189,40 +207,60 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// runSender writes the queued frames in batches until ctx ends or the connection fails. It passes each batch to
-// check before writing it, and each frame to sent afterwards; either may be nil.
-func (s *stream) runSender(ctx context.Context, check func([]frame) error, sent func(*frame)) error {
-	out := bufio.NewWriterSize(s.conn, bufferBytes)
+// runSender writes the queued frames until the stream ends. After it returns, no payload is in use.
+func (s *stream) runSender() {
 	ping := time.NewTicker(pingEvery)
 	defer ping.Stop()
-	var batch []frame
-	for {
+	for ended := false; !ended; {
 		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		case <-s.ctx.Done():
+			ended = true
 		case <-ping.C:
-			s.send(&frame{header: header{op: opPing}})
+			s.push(frame{header: header{op: opPing}})
 		case <-s.wake:
 		}
-		s.mu.Lock()
-		batch, s.queue = s.queue, batch[:0]
-		s.mu.Unlock()
-		if check != nil {
-			if err := check(batch); err != nil {
-				return err
-			}
+		s.writing.Lock()
+		s.flushLocked()
+		s.writing.Unlock()
+	}
+}
+
+// flushNow writes the queued frames itself unless the sender is at work. That saves a lone small request a
+// change of thread.
+func (s *stream) flushNow() {
+	if !s.writing.TryLock() {
+		signal(s.wake)
+		return
+	}
+	defer s.writing.Unlock()
+	_ = s.conn.SetWriteDeadline(time.Now().Add(silenceMax)) // the caller may be the one that watches for silence
+	s.flushLocked()
+	_ = s.conn.SetWriteDeadline(time.Time{}) // both fail only if the connection is closed
+}
+
+// flushLocked writes the queued frames in one batch. A failure ends the stream.
+func (s *stream) flushLocked() {
+	s.mu.Lock()
+	s.batch, s.queue = s.queue, s.batch[:0]
+	s.mu.Unlock()
+	defer clear(s.batch)
+	if s.check != nil {
+		if err := s.check(s.batch); err != nil {
+			s.cancel(err)
 		}
-		for i := range batch {
-			f := &batch[i]
-			_, _ = out.Write(f.append(out.AvailableBuffer())) // Flush returns the error
-			_, _ = out.Write(f.payload)
-			if sent != nil {
-				sent(f)
-			}
+	}
+	if s.ctx.Err() != nil {
+		return // the payloads may have other owners by now
+	}
+	for i := range s.batch {
+		f := &s.batch[i]
+		_, _ = s.out.Write(f.append(s.out.AvailableBuffer())) // Flush returns the error
+		_, _ = s.out.Write(f.payload)
+		if s.sent != nil {
+			s.sent(f)
 		}
-		clear(batch)
-		if err := out.Flush(); err != nil {
-			return err
-		}
+	}
+	if err := s.out.Flush(); err != nil {
+		s.cancel(err)
 	}
 }

@@ -41,6 +41,8 @@ const (
 	leaveTimeout = 200 * time.Millisecond
 	// bufferBytes is the size of a tunnel's read buffer and of its write buffer.
 	bufferBytes = 64 << 10
+	// loneBytes is the largest payload that its own goroutine sends while a tunnel is idle.
+	loneBytes = 16 << 10
 	// tunnelsMax bounds the tunnels that a member serves; a further one is closed.
 	tunnelsMax = 4096
 	// tunnelBytes bounds the requests in flight in one tunnel, each at its length plus requestCost. Beyond it the

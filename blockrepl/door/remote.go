@@ -22,8 +22,7 @@ import (
 // remote is a Link through a tunnel. A receiver and a sender run until the tunnel fails or is closed.
 type remote struct {
 	*stream
-	cancel context.CancelCauseFunc
-	ended  chan struct{} // closed when both goroutines have exited and all calls have ended
+	ended chan struct{} // closed when both goroutines have exited and all calls have ended
 
 	mu     sync.Mutex
 	calls  map[uint64]call // unanswered; nil once the tunnel has ended
@@ -68,23 +67,21 @@ func (d *Door) dial(ctx context.Context, to record.ServerID, c Client) (*remote,
 	if err != nil {
 		return nil, err
 	}
-	r := &remote{stream: newStream(conn), ended: make(chan struct{}), calls: map[uint64]call{}}
-	ctx, r.cancel = context.WithCancelCause(ctx)
-	context.AfterFunc(ctx, func() { conn.Close() })
-	go r.run(ctx, c)
-	return r, nil
-}
-
-func (r *remote) run(ctx context.Context, c Client) {
-	defer close(r.ended)
-	check := func(batch []frame) error {
+	r := &remote{stream: newStream(ctx, conn), ended: make(chan struct{}), calls: map[uint64]call{}}
+	r.check = func(batch []frame) error {
 		if slices.ContainsFunc(batch, func(f frame) bool { return changes[f.op] != 0 }) && c.Gone() {
 			return nbd.ErrPeerClosed
 		}
 		return nil
 	}
+	go r.run(r.ctx, c)
+	return r, nil
+}
+
+func (r *remote) run(ctx context.Context, c Client) {
+	defer close(r.ended)
 	var sender sync.WaitGroup
-	sender.Go(func() { r.cancel(r.runSender(ctx, check, nil)) })
+	sender.Go(r.runSender)
 	for ctx.Err() == nil {
 		if err := r.receiveReply(); err != nil {
 			r.cancel(err)
@@ -138,15 +135,21 @@ func (r *remote) receiveReply() error {
 // start sends a request. c is finished exactly once.
 func (r *remote) start(f *frame, c call) {
 	r.mu.Lock()
-	err := r.err
+	// With no other call, the socket has room, so writing cannot block.
+	err, lone := r.err, len(r.calls) == 0 && c.done == nil && len(f.payload) <= loneBytes
 	if err == nil {
 		r.lastID++
 		f.id, r.calls[r.lastID] = r.lastID, c
-		r.send(f)
+		r.push(*f)
 	}
 	r.mu.Unlock()
-	if err != nil {
+	switch {
+	case err != nil:
 		c.finish(nil, err)
+	case lone:
+		r.flushNow()
+	default:
+		signal(r.wake)
 	}
 }
 

@@ -25,11 +25,9 @@ type inbound struct {
 	from      record.ServerID
 	certified bool
 
-	ctx    context.Context // the tunnel's lifetime
-	cancel context.CancelCauseFunc
-	room   *semaphore.Weighted
-	wg     sync.WaitGroup       // the sender, and requests that may block
-	link   atomic.Pointer[Link] // nil until opConnect has succeeded
+	room *semaphore.Weighted
+	wg   sync.WaitGroup       // the sender, and requests that may block
+	link atomic.Pointer[Link] // nil until opConnect has succeeded
 }
 
 // Serve serves a tunnel until it or ctx ends. It is a peer.TunnelFunc.
@@ -39,15 +37,12 @@ func (d *Door) Serve(ctx context.Context, conn net.Conn, from record.ServerID, c
 	if d.tunnels.Add(1) > tunnelsMax {
 		return
 	}
-	t := &inbound{stream: newStream(conn), member: d.cfg.Member, from: from, certified: certified, room: semaphore.NewWeighted(tunnelBytes)}
-	t.ctx, t.cancel = context.WithCancelCause(ctx)
-	context.AfterFunc(t.ctx, func() { conn.Close() })
-	t.wg.Go(func() {
-		t.cancel(t.runSender(t.ctx, nil, func(f *frame) {
-			record.Free(f.payload)
-			t.room.Release(f.cost)
-		}))
-	})
+	t := &inbound{stream: newStream(ctx, conn), member: d.cfg.Member, from: from, certified: certified, room: semaphore.NewWeighted(tunnelBytes)}
+	t.sent = func(f *frame) {
+		record.Free(f.payload)
+		t.room.Release(f.cost)
+	}
+	t.wg.Go(t.runSender)
 	err := t.serveNext(true)
 	for err == nil {
 		err = t.serveNext(false)
@@ -116,7 +111,11 @@ func (t *inbound) serveNext(first bool) error {
 func (t *inbound) read(link Link, id uint64, cost int64, p []byte, off int64) {
 	if now, ok := link.(nbd.NowReader); ok {
 		if done, err := now.ReadNow(p, off); done || err != nil {
-			t.reply(id, cost, p, err)
+			if t.push(t.replyFrame(id, cost, p, err)); t.in.Buffered() == 0 && len(p) <= loneBytes {
+				t.flushNow()
+			} else {
+				signal(t.wake)
+			}
 			return
 		}
 	}
@@ -164,6 +163,10 @@ func (t *inbound) begin(op op, args *arguments) (any, error) {
 
 // reply queues a reply. It never blocks.
 func (t *inbound) reply(id uint64, cost int64, payload []byte, err error) {
+	t.send(t.replyFrame(id, cost, payload, err))
+}
+
+func (t *inbound) replyFrame(id uint64, cost int64, payload []byte, err error) frame {
 	f := frame{header: header{op: opReply, id: id}, payload: payload, cost: cost}
 	if err != nil {
 		record.Free(payload)
@@ -171,5 +174,5 @@ func (t *inbound) reply(id uint64, cost int64, payload []byte, err error) {
 	} else if l := t.link.Load(); l != nil {
 		f.at = (*l).Position()
 	}
-	t.send(&f)
+	return f
 }

@@ -1,21 +1,38 @@
 package peer
 
 import (
+	"bufio"
 	"crypto/tls"
 	"net"
 	"sync"
 )
 
 // batcher lies below TLS, which makes one system call for each record of 16 KiB. It gathers the records of a
-// large write, up to batchBytes at a time.
+// large write, up to batchBytes at a time, and reads ahead in a tunnel.
 type batcher struct {
 	net.Conn
+	in *bufio.Reader // nil: reads pass through
 
 	mu  sync.Mutex // TLS may send an alert or a key update from the reading goroutine
 	buf *[]byte    // nil: writes pass through
 }
 
 var batches = sync.Pool{New: func() any { return new(make([]byte, 0, batchBytes+2*recordBytesTLS)) }}
+
+// readAhead makes conn read several records at a time. No read may be under way.
+func readAhead(conn net.Conn) {
+	if t, ok := conn.(*tls.Conn); ok {
+		b := t.NetConn().(*batcher)
+		b.in = bufio.NewReaderSize(b.Conn, batchBytes/2)
+	}
+}
+
+func (b *batcher) Read(p []byte) (int, error) {
+	if b.in == nil {
+		return b.Conn.Read(p)
+	}
+	return b.in.Read(p)
+}
 
 func (b *batcher) Write(p []byte) (int, error) {
 	b.mu.Lock()

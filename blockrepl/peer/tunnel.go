@@ -75,6 +75,7 @@ func (ls *Links) DialTunnel(ctx context.Context, to record.ServerID) (_ net.Conn
 		raw.Close()
 		return nil, err
 	}
+	readAhead(conn)
 	return tunnel{conn, raw}, nil
 }
 
@@ -109,6 +110,7 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 	ls.handshakes.leave(raw)
 	defer raw.Close()
 	defer context.AfterFunc(p.gone, func() { raw.Close() })()
+	readAhead(conn)
 	_, secure := conn.(*tls.Conn)
 	ls.cfg.Tunnel(ls.ctx, tunnel{conn, raw}, from, secure)
 	return nil, errGuest
