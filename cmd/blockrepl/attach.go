@@ -124,6 +124,7 @@ func toUse(c *cli.Context, volume string, ids ...string) string {
 // port, as setup and join arrange. A non-empty ids restricts the servers.
 func attachHere(c *cli.Context, volume string, ids ...string) string {
 	var at struct {
+		Door   bool            `toml:"door"`
 		NBD    []client.Addr   `toml:"nbd"`
 		Server []config.Server `toml:"server"`
 	}
@@ -131,7 +132,7 @@ func attachHere(c *cli.Context, volume string, ids ...string) string {
 	if text, err := config.ReadText(cmp.Or(c.String("config"), config.DefaultFile)); err == nil && c.String("host") == "" {
 		if _, err := toml.Decode(text, &at); err == nil && len(at.NBD) > 0 {
 			host, port, err := net.SplitHostPort(string(at.NBD[0]))
-			if err != nil || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
+			if err != nil || at.Door || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
 				at.Server, servers = nil, string(at.NBD[0]) // each client uses the server on its own host
 			}
 			for _, s := range at.Server {

@@ -122,6 +122,8 @@ func serverState(v *client.ServerStatus) string {
 		return "drained"
 	case v.Draining:
 		return "draining"
+	case v.Door:
+		return "door, up " + term.Uptime(v.UpSeconds)
 	case v.UpSeconds == 0: // older versions do not report it
 		return "up"
 	}
