@@ -13,9 +13,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The fleet run: many servers on this host with ten volumes for each, and a door without copies, all with TLS. It
-// kills and drains servers while fleet_check.go watches the promises. Each server takes 200 MiB of disk for its
-// journal's ballast.
+// The fleet run: many servers on this host with ten volumes for each, and a door without copies. It kills and
+// drains servers while fleet_check.go watches the promises. Each server takes 200 MiB of disk for its journal's
+// ballast. There is no TLS: 100 servers begin 10,000 handshakes at once, and on two cores those time out.
 
 const (
 	fleetZones      = 5
@@ -40,9 +40,9 @@ type fleet struct {
 
 // fleetAddr gives each server its own loopback address. The ports lie below the ephemeral range, which thousands
 // of links draw from.
-func fleetAddr(server, port int) string { return fmt.Sprint(fleetHost(server), ":", port) }
-
-func fleetHost(server int) string { return fmt.Sprintf("127.77.%d.%d", server/200, 1+server%200) }
+func fleetAddr(server, port int) string {
+	return fmt.Sprintf("127.77.%d.%d:%d", server/200, 1+server%200, port)
+}
 
 func (b *bench) runFleet() {
 	if b.fleet < 4*fleetZones {
@@ -94,22 +94,19 @@ func (f *fleet) faults() {
 }
 
 func (f *fleet) configure() {
-	b, pki := f.b, subdir(f.b.tmp)+"/pki"
-	cert := []string{b.binary, "cert", "--dir", pki, "--cluster", "bench"}
+	b := f.b
 	for i := range b.fleet + 1 {
 		s := &server{b: b, id: fmt.Sprint("s", i), dir: subdir(b.dir), config: subdir(b.tmp) + "/blockrepl.toml", api: client.New(client.Addr(fleetAddr(i, 10811)))}
-		check(os.WriteFile(s.config, []byte(f.toml(i, s, pki+"/server-"+s.id)), 0o644))
-		f.servers, cert = append(f.servers, s), append(cert, "--server", s.id+"="+fleetHost(i))
+		check(os.WriteFile(s.config, []byte(f.toml(i, s)), 0o644))
+		f.servers = append(f.servers, s)
 	}
-	b.exec(cert...)
 }
 
-func (f *fleet) toml(i int, s *server, keys string) string {
+func (f *fleet) toml(i int, s *server) string {
 	var t strings.Builder
 	fmt.Fprintf(&t, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\nadmin = %q\npprof = true\npeer_timeout = %q\n",
 		s.id, s.dir, fleetAddr(i, 10809), fleetAddr(i, 10811), f.b.fleetTimeout)
 	fmt.Fprintf(&t, "door = %t\nplace = {zone = \"z%d\"}\nmoves_per_cluster = %d\nmoves_per_server = %d\n", i == 0, i%fleetZones, fleetMoves, fleetMovesEach)
-	fmt.Fprintf(&t, "[peer_tls]\ncert = %q\nkey = %q\nca = %q\n", keys+"/server-cert.pem", keys+"/server-key.pem", keys+"/ca-cert.pem")
 	for j := range f.b.fleet + 1 {
 		fmt.Fprintf(&t, "[[server]]\nid = \"s%d\"\naddr = %q\n", j, fleetAddr(j, 10810))
 	}
