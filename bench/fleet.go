@@ -176,7 +176,7 @@ func (f *fleet) insist(what string, step func()) {
 
 func (f *fleet) figure(name string, value float64, unit string) {
 	fmt.Fprintf(os.Stderr, "%4.0f s", time.Since(f.began).Seconds())
-	f.b.res.special("fleet: "+name, value, unit, fmt.Sprintf("%d servers and a door, %d volumes", f.b.fleet, f.volumes))
+	f.b.res.special("fleet: "+name, value, unit, fmt.Sprintf("%d servers and a door, %d volumes, peer_timeout %v", f.b.fleet, f.volumes, f.b.fleetTimeout))
 }
 
 // timed measures the time from the start of act until the cluster has settled.
