@@ -352,3 +352,22 @@ func TestReadStuckInTheLocalDiskDisconnectsTheClient(t *testing.T) {
 		t.Error("the client still waits for the hung disk")
 	}
 }
+
+func TestStateOfVersion1Opens(t *testing.T) {
+	const text = `{"Version":1,"Request":{"Export":{"Volume":"vol0"},"ID":"01000000-0000-0000-0000-000000000000","Identity":"vm"},` +
+		`"Trail":{"Gen":5},"Layout":{"Master":"a","Copies":["a","b"]}}`
+	s, err := ParseState([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		d, err := w.door.Resume(t.Context(), &s, new(fakeClient))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Close()
+		if w.expect(time.Second, "a claim"); w.trail.Gen != 5 {
+			t.Errorf("the claim names generation %d, want 5", w.trail.Gen)
+		}
+	})
+}
