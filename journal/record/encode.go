@@ -26,7 +26,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func NewWrite(offset int64, data []byte) *Record { return newWrite(offset, data, minSaving) }
 
 // NewClonedWrite is NewWrite for a payload that is written only once if it stays uncompressed. It compresses
-// only if that saves at least half.
+// only if that saves at least a quarter.
 func NewClonedWrite(offset int64, data []byte) *Record { return newWrite(offset, data, clonedSaving) }
 
 func newWrite(offset int64, data []byte, least saving) *Record {

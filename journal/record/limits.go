@@ -27,6 +27,7 @@ const (
 	minSaving saving = 8
 
 	// clonedSaving replaces minSaving for a payload that would be cloned into the image. Compressed to a
-	// fraction r, it costs 1+r on each disk and r on the network; uncompressed, 1 on both.
-	clonedSaving saving = 2
+	// fraction r, it costs 1+r on each disk and r on the network; uncompressed, 1 on both. Measured with
+	// three servers: at r = 1/2 cloning was no faster, and took 1.7 times the CPU.
+	clonedSaving saving = 4
 )

@@ -268,19 +268,19 @@ func TestStoredIsNeverLargerThanRaw(t *testing.T) {
 	}
 }
 
-func TestClonedWriteIsCompressedOnlyIfThatSavesHalf(t *testing.T) {
+func TestClonedWriteIsCompressedOnlyIfThatSavesAQuarter(t *testing.T) {
 	for _, c := range []struct {
-		noise        int // bytes of each 512
+		noise        int // bytes of each 1024
 		usual, clone Codec
-	}{{512, CodecNone, CodecNone}, {320, CodecS2, CodecNone}, {128, CodecS2, CodecS2}} {
+	}{{1024, CodecNone, CodecNone}, {832, CodecS2, CodecNone}, {512, CodecS2, CodecS2}} {
 		data := make([]byte, 1<<20)
 		rng := rand.NewChaCha8([32]byte{})
-		for at := 0; at < len(data); at += 512 {
+		for at := 0; at < len(data); at += 1024 {
 			rng.Read(data[at:][:c.noise])
 		}
 		usual, clone := NewWrite(0, bytes.Clone(data)), NewClonedWrite(0, bytes.Clone(data))
 		if got, err := clone.Payload(nil); usual.Codec != c.usual || clone.Codec != c.clone || err != nil || !bytes.Equal(got, data) {
-			t.Errorf("%d of 512 bytes are noise: %s and %s, want %s and %s; %v", c.noise, usual.Codec, clone.Codec, c.usual, c.clone, err)
+			t.Errorf("%d of 1024 bytes are noise: %s and %s, want %s and %s; %v", c.noise, usual.Codec, clone.Codec, c.usual, c.clone, err)
 		}
 	}
 }
