@@ -25,10 +25,13 @@ func (c *Config) journalHome() string {
 
 // checkJournal returns an error unless the journal is where the configuration says, or can be created there.
 func (c *Config) checkJournal() error {
-	if err := datadir.CheckJournal(c.Data, c.Journal); err != nil || c.journalHome() == c.Data {
+	err := datadir.CheckJournal(c.Data, c.Journal)
+	if c.journalHome() == c.Data {
 		return err
 	}
-	err := checkWritableDir("journal", c.journalHome())
+	if err == nil {
+		err = checkWritableDir("journal", c.journalHome())
+	}
 	if errors.Is(err, unix.EROFS) {
 		return fmt.Errorf("%w; under systemd add ReadWritePaths=%s with `systemctl edit blockrepl`", err, c.journalHome())
 	}
