@@ -114,7 +114,9 @@ func check(c *cli.Context) error {
 			return &term.Failure{Code: term.ExitUsage, Err: configs[0].JoinErrors(problems)}
 		}
 		notes = append(notes, configs[0].SpaceWarnings()...)
-		notes = append(notes, configs[0].WriteOnceNotes()...)
+		if !c.Bool("reload") {
+			notes = append(notes, configs[0].WriteOnceNotes()...)
+		}
 	}
 	for _, cfg := range configs {
 		fmt.Fprintf(c.App.Writer, "%s: good: cluster %s, server %s, %s, %s%s\n", cfg.Source(), cfg.Cluster, cfg.ID,
