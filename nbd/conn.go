@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"github.com/blockrepl/blockrepl/nbd/rawsock"
 )
 
 // Client identifies the other end of a connection. Its fields do not change once Exports sees it.
@@ -89,7 +87,7 @@ func newConn(s *Server, sock net.Conn, listener string) *conn {
 		Listener: listener, Since: time.Now(), conn: c,
 	}
 	c.log = s.log.With("client", c.client.ID, "addr", c.client.Addr)
-	c.in.conn, c.in.buf = rawsock.Wrap(sock), make([]byte, inputBytes)
+	c.in.conn, c.in.buf = sock, make([]byte, inputBytes)
 	c.suspension.ended = make(chan struct{})
 	c.ctx, c.cancel = context.WithCancelCause(s.ctx)
 	return c

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/blockrepl/blockrepl/nbd/rawsock"
 	"golang.org/x/sys/unix"
 )
 
@@ -242,15 +241,20 @@ func (o *outbox) write() (done bool, err error) {
 
 // sysWrite is one writev; false asks the poller to wait for room.
 func (o *outbox) sysWrite(fd uintptr) bool {
-	switch n, err := rawsock.Writev(fd, o.iov); err {
-	case 0:
-		o.n = n
-	case unix.EAGAIN:
-		return !o.waits
-	default:
-		o.err = err
+	for {
+		n, err := writev(fd, o.iov)
+		switch err {
+		case 0:
+			o.n = n
+			return true
+		case unix.EINTR:
+		case unix.EAGAIN:
+			return !o.waits
+		default:
+			o.err = err
+			return true
+		}
 	}
-	return true
 }
 
 // gather returns the beginning of cur as one slice: a large piece itself, or many small ones copied together,

@@ -12,6 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// writev writes the pieces of iov.
+func writev(fd uintptr, iov []unix.Iovec) (int, syscall.Errno) {
+	n, _, e := unix.Syscall(unix.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&iov[0])), uintptr(len(iov)))
+	return int(n), e
+}
+
 // rawConn returns the socket under conn, or nil if it has none (a pipe).
 func rawConn(conn net.Conn) syscall.RawConn {
 	sc, ok := conn.(syscall.Conn)
@@ -39,9 +45,8 @@ var peeks = sync.Pool{New: func() any {
 		// that was stopped and finds requests of a client that has long moved on. A peer that closes only its sending
 		// side is taken for gone as well: NBD has no half-open connections.
 		p.pfd[0] = unix.PollFd{Fd: int32(fd), Events: unix.POLLRDHUP}
-		var now unix.Timespec // the call cannot block, so it bypasses the scheduler
-		n, _, errno := unix.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&p.pfd[0])), 1, uintptr(unsafe.Pointer(&now)), 0, 0, 0)
-		p.gone = errno == 0 && n > 0
+		n, err := unix.Poll(p.pfd[:], 0)
+		p.gone = err == nil && n > 0
 	}
 	return p
 }}

@@ -119,7 +119,7 @@ func (c *conn) optStartTLS(data []byte) error {
 	if err := c.answerOption(proto.OptStartTLS, proto.RepAck, ""); err != nil {
 		return err
 	}
-	t := tls.Server(c.in.conn, setup.conf)
+	t := tls.Server(c.sock, setup.conf)
 	if err := t.HandshakeContext(c.ctx); err != nil {
 		return fmt.Errorf("starttls: %w", err)
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/blockrepl/blockrepl/nbd/rawsock"
 	"golang.org/x/sys/unix"
 )
 
@@ -104,7 +103,6 @@ func unpace(conn net.Conn) {
 
 // secure does the TLS handshake, when keys are configured.
 func (ls *Links) secure(ctx context.Context, conn net.Conn, dialled record.ServerID) (net.Conn, error) {
-	conn = rawsock.Wrap(conn)
 	cfg := ls.cfg.TLS
 	if cfg == nil {
 		return conn, nil

@@ -3,11 +3,11 @@ package peer
 import (
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/blockrepl/blockrepl/nbd/rawsock"
 )
 
 // runWriter sends until the link is closed. It holds at most one frame of records.
@@ -97,8 +97,9 @@ func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 		}
 	}
 	var err error
-	if sock, ok := l.conn.(*rawsock.Conn); ok {
-		err = sock.WriteBuffers(w.Buffers())
+	if tcp, ok := l.conn.(*net.TCPConn); ok {
+		bufs := net.Buffers(w.Buffers())
+		_, err = bufs.WriteTo(tcp)
 	} else {
 		flat = w.AppendTo(flat[:0])
 		_, err = writeBatched(l.conn, flat)

@@ -26,8 +26,7 @@ const (
 // layers is the house plan: what of ours each package may import. Tests may
 // import their own helpers besides.
 var layers = map[string][]string{
-	"nbd":                 {"nbd/internal/", "nbd/rawsock"},
-	"nbd/rawsock":         {},
+	"nbd":                 {"nbd/internal/"},
 	"nbd/nbdclient":       {"nbd/internal/proto"}, // programs that only open a volume link it
 	"nbd/":                {"nbd", "nbd/"},
 	"journal/record":      {},
@@ -53,7 +52,7 @@ var layers = map[string][]string{
 	"blockrepl/balance":   {"blockrepl/client", "blockrepl/clock"},
 	"blockrepl/hook":      {"blockrepl/client", "blockrepl/clock", "blockrepl/loglimit"},
 	"blockrepl/events":    {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/roster", "blockrepl/loglimit", "blockrepl/wire"},
-	"blockrepl/peer":      {"nbd/rawsock", "journal/record", "blockrepl/clock", "blockrepl/replica", "blockrepl/loglimit", "blockrepl/wire"},
+	"blockrepl/peer":      {"journal/record", "blockrepl/clock", "blockrepl/replica", "blockrepl/loglimit", "blockrepl/wire"},
 	"blockrepl/door":      {"nbd", "journal/record", "blockrepl", "blockrepl/client", "blockrepl/clock", "blockrepl/replica/epochs"},
 	"blockrepl/refill":    {"journal/record", "blockrepl", "blockrepl/"},
 	"blockrepl/group":     {"journal/record", "blockrepl", "blockrepl/"},
