@@ -88,8 +88,10 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		v.mixed.Add(1)
 	}
 	gen := v.in.generation()
+	l := v.s.links.To(o.To)
 	v.copier.Order(resync.Order{
 		ResyncOrder: *o,
+		Holes:       l != nil && l.Version() >= wire.HolesSince,
 		Ask:         func(q *wire.HashQuery) { v.s.links.Send(o.To, o.Session, v.tag, q) },
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(gen, p) },
 		Failed: func(err error) {

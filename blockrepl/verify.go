@@ -35,7 +35,7 @@ func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, 
 		return client.VerifyReport{}, fmt.Errorf("%w: no link to the master %s", replica.ErrRefused, master)
 	}
 	end := v.finding.Begin()
-	found, err := v.compare(ctx, &resync.Verification{Master: l, Epoch: view.Epoch, Repair: repair})
+	found, err := v.compare(ctx, &resync.Verification{Master: l, Epoch: view.Epoch, Repair: repair, Holes: l.Version() >= wire.HolesSince})
 	report := client.VerifyReport{Volume: v.Name(), Source: master.String(), ComparedBytes: found.Compared,
 		DifferentBytes: found.Bytes, Repaired: found.Repaired, Different: []client.DifferentExtent{}}
 	for _, x := range found.Extents {
@@ -57,6 +57,6 @@ func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, 
 func (v *Volume) compare(ctx context.Context, r *resync.Verification) (resync.Difference, error) {
 	w := v.works.Begin("verify", v.img.Size())
 	defer w.End()
-	r.Volume, r.Image, r.Tag, r.Answers, r.Progress, r.Log = resyncAdapter{v}, v.img, v.tag, &v.extents, w.Reach, v.logr
+	r.Volume, r.Image, r.Tag, r.Answers, r.Work, r.Log = resyncAdapter{v}, v.img, v.tag, &v.extents, w, v.logr
 	return r.Run(ctx)
 }

@@ -112,7 +112,8 @@ func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
 	if !a.v.Leads(m.Epoch) {
 		return nil // the peer retries
 	}
-	if m.Block != Block || m.Length <= 0 || m.Length > queryMax || int64(len(m.Hashes)) != (m.Length+m.Block-1)/m.Block {
+	holes := m.Block == 0 && len(m.Hashes) == 0
+	if m.Length <= 0 || !holes && (m.Block != Block || m.Length > queryMax || int64(len(m.Hashes)) != (m.Length+m.Block-1)/m.Block) {
 		l.Close("hash query of an unknown shape")
 		return nil
 	}
@@ -122,6 +123,11 @@ func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
 		return err
 	}
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
+	if holes {
+		a.listHoles(m, out)
+		a.send(l, out, 0)
+		return nil
+	}
 	read, err := a.compare(m, out)
 	if errors.Is(err, image.ErrNoSpace) {
 		return nil // the peer retries, and succeeds once the image is whole
@@ -131,15 +137,19 @@ func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
 		return nil // the peer retries
 	}
 	a.unstick(l.Peer(), m.Offset)
-	out.Applied = a.v.Applying()
-	if !a.v.Leads(m.Epoch) {
-		return nil // the loop publishes this before touching the image, so the data may be from another history
-	}
-	if err := a.pause(read); err != nil {
-		return nil
-	}
-	l.Send(a.tag, out)
+	a.send(l, out, read)
 	return nil
+}
+
+// send completes and sends an answer for which read bytes were read.
+func (a *Answerer) send(l Link, out *wire.ExtentData, read int64) {
+	out.Applied = a.v.Applying()
+	if !a.v.Leads(out.Epoch) {
+		return // the loop publishes this before touching the image, so the data may be from another history
+	}
+	if a.pause(read) == nil {
+		l.Send(a.tag, out)
+	}
 }
 
 // stick records that a query cannot be answered.

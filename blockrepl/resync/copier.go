@@ -34,6 +34,7 @@ type Target interface {
 // Order is a resync order with its callbacks, which must not block.
 type Order struct {
 	replica.ResyncOrder
+	Holes  bool                  // the source answers hole queries
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
 	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local
@@ -116,7 +117,5 @@ func (s *Copier) Progress() (Progress, bool) {
 	if c == nil || c.ctx.Err() != nil {
 		return Progress{}, false
 	}
-	done := c.copied.Load()
-	return Progress{Source: c.order.To, Done: done, Total: c.order.Size, Sent: c.sent.Load(),
-		Left: left(s.now().Sub(c.began), done-c.order.From, c.order.Size-done)}, true
+	return Progress{Source: c.order.To, Done: c.copied.Load(), Total: c.order.Size, Sent: c.sent.Load(), Left: c.effort.left(s.now().Sub(c.began))}, true
 }

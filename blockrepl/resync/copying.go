@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Comes from: a resync order (copier.go). Does: walks the image in windows, in three concurrent stages:
+// Comes from: a resync order (copier.go). Does: walks the image in windows, past the holes that it shares with the
+// master's (holes.go), in three concurrent stages:
 //
 //	hash   reads windows ahead of the answers, and hashes their blocks
 //	walk   sends the hashes, and writes what comes back different
@@ -35,12 +36,12 @@ type copying struct {
 
 	copied atomic.Int64 // everything below is copied
 	sent   atomic.Int64 // bytes that differed
+	effort effort
 
-	room   chan struct{} // semaphore: one slot per window, from hashing to completion
-	hashed chan *window  // closed by hash after the last window
-	saves  chan synced   // closed by walk after the last window
+	room  chan struct{} // semaphore: one slot per window, from hashing to completion
+	saves chan synced   // closed after the last window
 
-	// Owned by walk.
+	// Owned by copyAll, which calls walk.
 	windows []*window  // under way, ascending by offset
 	high    record.Seq // upper bound on the number of any data copied so far
 	unsaved int64      // bytes copied since the last fsync was ordered
@@ -77,24 +78,105 @@ func (c *copying) run() error {
 			return err
 		}
 	}
-	c.room, c.hashed, c.saves = make(chan struct{}, inFlight), make(chan *window), make(chan synced)
+	c.room, c.saves = make(chan struct{}, inFlight), make(chan synced)
 	g, ctx := errgroup.WithContext(c.ctx)
-	g.Go(func() error { return c.hash(ctx) })
-	g.Go(func() error { return c.walk(ctx) })
+	g.Go(func() error { return c.copyAll(ctx) })
 	g.Go(func() error { return c.save(ctx) })
 	return g.Wait()
 }
 
-// hash prepares the queries, at most inFlight ahead of what is copied.
-func (c *copying) hash(ctx context.Context) error {
-	defer close(c.hashed)
+// copyAll carries out one plan after another.
+func (c *copying) copyAll(ctx context.Context) error {
+	defer close(c.saves)
 	for off := c.order.From; off < c.order.Size; {
+		p, err := c.plan(ctx, off)
+		if err != nil {
+			return err
+		}
+		c.effort.rest.Store(p.work(c.order.Size))
+		hashed := make(chan *window)
+		g, stages := errgroup.WithContext(ctx)
+		g.Go(func() error { return c.hash(stages, p, hashed) })
+		g.Go(func() error { return c.walk(stages, hashed) })
+		if err := g.Wait(); err != nil {
+			return err
+		}
+		off = p.Hi
+		c.copied.Store(off)
+	}
+	return c.handOver(ctx, true)
+}
+
+// plan returns the next plan, from off on. A file gets the master's holes without being read. A device is compared
+// there too, because zeroing it may take longer and allocate it.
+func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
+	if !c.order.Holes {
+		return plan{Extent: record.Extent{Lo: off, Hi: c.order.Size}}, nil
+	}
+	theirs, err := c.askHoles(ctx, off)
+	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.holes); i++ {
+		err = c.clear(ctx, theirs.holes[i])
+	}
+	if err != nil {
+		return p, err
+	}
+	return theirs.shared(c.img)
+}
+
+// askHoles returns the master's holes from off on.
+func (c *copying) askHoles(ctx context.Context, off int64) (plan, error) {
+	id, answer := c.answers.Ask()
+	defer c.answers.Drop(id)
+	again := time.NewTicker(askAgain)
+	defer again.Stop()
+	for q := holeQuery(c.order.Epoch, id, off, c.order.Size); ; {
+		c.order.Ask(q)
+		select {
+		case m := <-answer:
+			c.high = max(c.high, m.Applied)
+			return planOf(q, m)
+		case <-again.C:
+		case <-ctx.Done():
+			return plan{}, ctx.Err()
+		}
+	}
+}
+
+// clear zeroes the data within x.
+func (c *copying) clear(ctx context.Context, x record.Extent) error {
+	for off := x.Lo; off < x.Hi && ctx.Err() == nil; {
+		to, hole, err := c.img.SegmentBefore(off, x.Hi)
+		if err == nil && !hole {
+			to = min(to, off+clearStep)
+			err = c.write(image.Change{Kind: record.KindTrim, Off: off, Len: to - off})
+		}
+		if err != nil {
+			return err
+		}
+		off = to
+	}
+	return ctx.Err()
+}
+
+// write applies a difference to the image.
+func (c *copying) write(ch image.Change) error {
+	if err := c.v.Await(c.ctx, func() error { return c.img.Apply([]image.Change{ch}) }); err != nil {
+		return err
+	}
+	c.sent.Add(ch.Len)
+	c.v.Wrote(ch.Off)
+	return nil
+}
+
+// hash prepares the queries of a plan, at most inFlight ahead of what is copied. It closes hashed after the last.
+func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error {
+	for x := range p.windows() {
 		select {
 		case c.room <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		w := &window{off: off, len: min(windowBytes, c.order.Size-off)}
+		w := &window{off: x.Lo, len: x.Len()}
 		err := c.v.Await(ctx, func() (err error) {
 			w.hashes, err = c.img.HashBlocks(nil, w.off, w.len, Block)
 			return err
@@ -102,19 +184,18 @@ func (c *copying) hash(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		off += w.len
 		select {
-		case c.hashed <- w:
+		case hashed <- w:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+	close(hashed)
 	return nil
 }
 
 // walk asks the master and writes its answers.
-func (c *copying) walk(ctx context.Context) error {
-	defer close(c.saves)
+func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 	defer func() {
 		for _, w := range c.windows {
 			c.answers.Drop(w.id)
@@ -122,7 +203,7 @@ func (c *copying) walk(ctx context.Context) error {
 	}()
 	again := time.NewTicker(askAgain / 4)
 	defer again.Stop()
-	for hashed := c.hashed; hashed != nil || len(c.windows) > 0; {
+	for hashed != nil || len(c.windows) > 0 {
 		select {
 		case w, ok := <-hashed:
 			if !ok {
@@ -145,7 +226,7 @@ func (c *copying) walk(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	return c.handOver(ctx, true)
+	return nil
 }
 
 func (c *copying) send(w *window) {
@@ -176,17 +257,16 @@ func (c *copying) take(m *wire.ExtentData) error {
 			return fmt.Errorf("answer %d: %w", m.ID, err)
 		}
 		c.plain = plain
-		if err := c.v.Await(c.ctx, func() error { return c.img.Apply([]image.Change{ch}) }); err != nil {
+		if err := c.write(ch); err != nil {
 			return err
 		}
-		c.sent.Add(ch.Len)
-		c.v.Wrote(ch.Off)
 	}
 	w.done, w.hashes = true, nil
 	c.high = max(c.high, m.Applied)
 	for len(c.windows) > 0 && c.windows[0].done {
 		c.copied.Store(c.windows[0].off + c.windows[0].len)
 		c.unsaved += c.windows[0].len
+		c.effort.spend(c.windows[0].len)
 		c.windows = c.windows[1:]
 		<-c.room
 	}

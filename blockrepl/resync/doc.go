@@ -5,7 +5,8 @@
 //	Answerer      the master's side of both
 //	Mender        fetches damaged journal records from any server
 //
-// Images are compared by block hashes, so only differing blocks are transferred.
+// Images are compared by block hashes, so only differing blocks are transferred. Holes that both images
+// have are skipped, whatever their length.
 //
 // The package sees a volume through small interfaces, declared next to their users, and a peer through Link.
 // It makes no decisions about numbers, epochs or the in-sync set: package replica orders a copy and is

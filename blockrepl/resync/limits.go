@@ -20,6 +20,14 @@ const (
 	// syncBytes is the number of bytes copied between fsyncs. The copy runs on during an fsync, and blocks at
 	// twice that amount.
 	syncBytes = 64 << 20
+	// holeMin is the length of the shortest hole that is worth skipping, in bytes.
+	holeMin = 1 << 20
+	// segmentsMax bounds the runs of holes and data that one plan maps; the next plan continues there.
+	// segmentsAtOnce are mapped at a time, while writes to the image wait.
+	segmentsMax    = 1 << 16
+	segmentsAtOnce = 64
+	// clearStep bounds the bytes that one change turns into a hole, so that a copy can be cancelled.
+	clearStep = 256 << 20
 	// narrowBlock is the granularity of reported read errors, in bytes. It is a page, because a smaller write
 	// would have to read the rest.
 	narrowBlock = 4096

@@ -46,15 +46,16 @@ type Place struct {
 // Otherwise the block is queried again. The argument needs one unbroken history, so the verify fails if a
 // resync drops the journal, or if a new epoch begins, which may discard data that the master's image held.
 type Verification struct {
-	Volume   Compared
-	Image    *image.Image
-	Tag      uint64
-	Master   Link
-	Answers  *Answers
-	Epoch    record.Epoch // of that master
-	Repair   bool
-	Progress func(done int64) // receives the number of bytes compared
-	Log      *slog.Logger
+	Volume  Compared
+	Image   *image.Image
+	Tag     uint64
+	Master  Link
+	Answers *Answers
+	Epoch   record.Epoch // of that master
+	Repair  bool
+	Holes   bool  // the master answers hole queries
+	Work    *Work // receives the progress
+	Log     *slog.Logger
 
 	found Difference
 }
@@ -71,11 +72,10 @@ type Difference struct {
 func (r *Verification) Run(ctx context.Context) (Difference, error) {
 	size := r.Image.Size()
 	r.Image.DropCache()
-	for off := int64(0); off < size; off += windowBytes {
-		if err := r.window(ctx, off, min(windowBytes, size-off)); err != nil {
-			return r.found, fmt.Errorf("at offset %d: %w", off, err)
+	for r.found.Compared < size {
+		if err := r.next(ctx, size); err != nil {
+			return r.found, fmt.Errorf("at offset %d: %w", r.found.Compared, err)
 		}
-		r.Progress(off + windowBytes)
 	}
 	if r.Repair && r.found.Bytes > 0 {
 		// Report a repair only once it would survive a power cut.
@@ -87,13 +87,52 @@ func (r *Verification) Run(ctx context.Context) (Difference, error) {
 	return r.found, nil
 }
 
+// next makes a plan from Compared on, and carries it out.
+func (r *Verification) next(ctx context.Context, size int64) error {
+	p, err := r.plan(ctx, r.found.Compared, size)
+	if err != nil {
+		return err
+	}
+	reach := func(off int64) {
+		r.found.Compared = off
+		r.Work.Reach(off)
+	}
+	r.Work.effort.rest.Store(p.work(size))
+	for x := range p.windows() {
+		reach(x.Lo)
+		if err := r.window(ctx, x.Lo, x.Len()); err != nil {
+			return err
+		}
+		r.Work.effort.spend(x.Len())
+	}
+	reach(p.Hi)
+	return nil
+}
+
+// plan skips the holes of both images. They are mapped at different times, but a record in between changes both
+// alike.
+func (r *Verification) plan(ctx context.Context, off, end int64) (plan, error) {
+	if !r.Holes {
+		return plan{Extent: record.Extent{Lo: off, Hi: end}}, nil
+	}
+	q := holeQuery(r.Epoch, 0, off, end)
+	m, err := r.exchange(ctx, q)
+	if err != nil {
+		return plan{}, err
+	}
+	p, err := planOf(q, m)
+	if err != nil {
+		return p, fmt.Errorf("the master answered wrongly: %w", err)
+	}
+	return p.shared(r.Image)
+}
+
 // window compares one window, and rechecks each mismatching block.
 func (r *Verification) window(ctx context.Context, off, n int64) error {
 	asked, m, err := r.ask(ctx, off, n)
 	if err != nil {
 		return err
 	}
-	r.found.Compared += n
 	for i := range m.Chunks {
 		k := &m.Chunks[i]
 		for at := k.Offset; at < k.Offset+k.Length; at += Block {
@@ -216,28 +255,33 @@ func (r *Verification) ask(ctx context.Context, off, n int64) (Place, *wire.Exte
 	if err != nil {
 		return asked, nil, err
 	}
+	m, err := r.exchange(ctx, &wire.HashQuery{Epoch: r.Epoch, Offset: off, Block: Block, Length: n, Hashes: hashes})
+	if err != nil {
+		return asked, nil, err
+	}
+	if m.Offset != off || m.Length != n {
+		return asked, nil, fmt.Errorf("the master answered for %d bytes at %d, asked were %d at %d", m.Length, m.Offset, n, off)
+	}
+	for i := range m.Chunks {
+		if err := within(&m.Chunks[i], off, n); err != nil {
+			return asked, nil, fmt.Errorf("the master answered wrongly: %w", err)
+		}
+	}
+	return asked, m, nil
+}
+
+// exchange gives q an ID, and sends it until the master answers.
+func (r *Verification) exchange(ctx context.Context, q *wire.HashQuery) (*wire.ExtentData, error) {
 	id, answer := r.Answers.Ask()
 	defer r.Answers.Drop(id)
+	q.ID = id
 	for range verifyAsks { // an overloaded master drops queries
-		r.Master.Send(r.Tag, &wire.HashQuery{Epoch: r.Epoch, ID: id, Offset: off, Block: Block, Length: n, Hashes: hashes})
-		m, err := r.await(ctx, answer)
-		if err != nil {
-			return asked, nil, err
+		r.Master.Send(r.Tag, q)
+		if m, err := r.await(ctx, answer); m != nil || err != nil {
+			return m, err
 		}
-		if m == nil {
-			continue
-		}
-		if m.Offset != off || m.Length != n {
-			return asked, nil, fmt.Errorf("the master answered for %d bytes at %d, asked were %d at %d", m.Length, m.Offset, n, off)
-		}
-		for i := range m.Chunks {
-			if err := within(&m.Chunks[i], off, n); err != nil {
-				return asked, nil, fmt.Errorf("the master answered wrongly: %w", err)
-			}
-		}
-		return asked, m, nil
 	}
-	return asked, nil, fmt.Errorf("%w: the master gave no answer for %v; its status and log may say why", replica.ErrTimeout, verifyAsks*askAgain)
+	return nil, fmt.Errorf("%w: the master gave no answer for %v; its status and log may say why", replica.ErrTimeout, verifyAsks*askAgain)
 }
 
 // outdated returns an error once the epoch has changed.

@@ -25,6 +25,7 @@ type slave struct {
 	records []*record.Record // through at.Seq
 	synced  int
 	held    int
+	holes   bool   // the master answers hole queries
 	reached func() // called by Reach; may be nil
 }
 
@@ -71,7 +72,7 @@ func (s *slave) verify(t *testing.T, repair bool, answer func(*wire.HashQuery) *
 	t.Helper()
 	var answers Answers
 	r := &Verification{Volume: s, Image: s.img, Tag: 1, Answers: &answers, Epoch: masters, Repair: repair,
-		Progress: func(int64) {}, Log: slog.New(slog.DiscardHandler)}
+		Holes: s.holes, Work: (&Works{Clock: now}).Begin("verify", s.img.Size()), Log: slog.New(slog.DiscardHandler)}
 	r.Master = newLink("a", func(msg wire.Message) {
 		if m := answer(msg.(*wire.HashQuery)); m != nil {
 			answers.Deliver(m.ID, m)

@@ -26,6 +26,19 @@ func left(took time.Duration, done, rest int64) time.Duration {
 	return time.Duration(float64(took) / float64(done) * float64(rest))
 }
 
+// effort counts the bytes that a pass has compared, and those that it expects to. Skipped holes take no time, so
+// they are in neither.
+type effort struct{ spent, rest atomic.Int64 }
+
+func (e *effort) spend(n int64) {
+	e.spent.Add(n)
+	e.rest.Add(-n)
+}
+
+func (e *effort) left(took time.Duration) time.Duration {
+	return left(took, e.spent.Load(), e.rest.Load())
+}
+
 // Works tracks long image operations for the status: a verify, an init, the scan of a new device, or the
 // zeroing of a grown one. If several run at once, it shows the newest.
 type Works struct {
@@ -42,6 +55,8 @@ type Work struct {
 	began replica.Time
 	done  atomic.Int64
 	waits atomic.Pointer[string]
+
+	effort effort // of a Verification, which skips holes
 }
 
 // Begin registers an operation on total bytes, until End.
@@ -74,6 +89,9 @@ func (s *Works) Progress() (Progress, bool) {
 	}
 	done := w.done.Load()
 	p := Progress{What: w.what, Done: done, Total: w.total, Left: left(s.Clock().Sub(w.began), done, w.total-done)}
+	if w.effort.spent.Load() > 0 {
+		p.Left = w.effort.left(s.Clock().Sub(w.began))
+	}
 	if why := w.waits.Load(); why != nil {
 		p.Waits = *why
 	}

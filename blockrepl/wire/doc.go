@@ -97,7 +97,8 @@
 //	18 HandoverReady  epoch, flag ok, text reason, pos last, state
 //	19 TakeOver       epoch
 //	20 Query          u64 id
-//	21 HashQuery      epoch, u64 id, size offset, size block, size length, list(u64) hashes
+//	21 HashQuery      epoch, u64 id, size offset, size block, size length, list(u64) hashes;
+//	                  since version 4, block 0 without hashes asks for the holes
 //	22 ExtentData     epoch, u64 id, size offset, size length, u64 applied,
 //	                  list(size offset, size length, flag zero, enum codec, blob data) chunks
 //	23 Leaving        text reason, flag failed, flag restart, epoch vow

@@ -53,3 +53,6 @@ const (
 
 // HealingSince is the first protocol version that carries roster.Healing.
 const HealingSince = 4
+
+// HolesSince is the first protocol version in which a HashQuery may ask for holes.
+const HolesSince = 4
