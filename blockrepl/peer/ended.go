@@ -14,18 +14,18 @@ import (
 )
 
 // probeExit notifies the volumes if nothing listens at p's addresses. Then p's process has exited, and a
-// takeover need not wait for the timeout. Flapping links are not probed, because each probe is another
+// takeover need not wait for the timeout. Flapping links are probed less often, because each probe is another
 // connection.
 func (ls *Links) probeExit(p *server) {
 	p.mu.Lock()
-	often := p.flaps.row >= flapMany
+	due := p.flaps.mayProbe(ls.cfg.Clock())
 	p.mu.Unlock()
-	if often || p.gone.Err() != nil {
+	if !due || p.gone.Err() != nil || !ls.ended(ls.ctx, p) {
 		return
 	}
-	if !ls.ended(ls.ctx, p) {
-		return
-	}
+	p.mu.Lock()
+	p.flaps.exited()
+	p.mu.Unlock()
 	for _, v := range ls.cfg.Volumes() {
 		if v.Concerns(p.id) {
 			v.Post(replica.Ended{Peer: p.id})

@@ -54,6 +54,8 @@ const (
 	flapLife  = 30 * time.Second
 	flapMany  = 5
 	flapEvery = time.Minute
+	// flapProbeEvery is the least interval between probes of a live peer whose link flaps.
+	flapProbeEvery = 2 * time.Second
 	// troubleEvery is how often each kind of connection failure is logged when several kinds alternate.
 	troubleEvery = time.Minute
 	// swapEvery is how often a change of a peer's data directory is logged.

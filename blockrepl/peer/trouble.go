@@ -49,6 +49,7 @@ type flaps struct {
 	lines  loglimit.Lines
 	last   replica.Time
 	reason string
+	probed replica.Time // the last probe during flapping that found the peer alive, or is under way
 }
 
 // broke records a closed link and its lifetime. It returns the number of flaps to log now, or 0.
@@ -72,6 +73,26 @@ func (f *flaps) broke(now replica.Time, lived time.Duration, reason string) (fre
 		return f.row
 	}
 	return left + 1
+}
+
+// mayProbe reports whether to check now if the peer's process has exited.
+func (f *flaps) mayProbe(now replica.Time) bool {
+	if f.row < flapMany {
+		return true
+	}
+	if f.probed != 0 && now.Sub(f.probed) < flapProbeEvery {
+		return false
+	}
+	f.probed = now
+	return true
+}
+
+// exited records that the peer's process has ended, which explains the broken links. Flapping that was already
+// logged lasts until a link holds.
+func (f *flaps) exited() {
+	if f.probed = 0; !f.going {
+		f.row = 0
+	}
 }
 
 // over ends the flapping, when a link is stable or none comes up. It returns the number of flaps, or 0 if
