@@ -129,8 +129,8 @@ func opOf(o *replica.Op) *op { return (*op)(unsafe.Pointer(o)) }
 
 // Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
 // Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
-// the connection is read-only. Connect returns ErrAborted if the volume has failed here or the wait exceeds
-// the I/O timeout, and an OldTokenError if this server knows a newer token of the client.
+// the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
+// stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	if info.Gone == nil {
 		info.Gone = func() bool { return false }
@@ -166,6 +166,10 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 		return nil, v.closed()
 	}
 	c.stop = context.AfterFunc(ctx, func() { c.abandon(ErrAborted) })
+	if c.stranded() { // after add, so that dismissStranded cannot miss it
+		c.Leave()
+		return nil, errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), strandedText), c.Close())
+	}
 	err = c.settle(ctx)
 	if err == nil && !info.rollback {
 		err = v.rollbackAbort() // a lagging server has learned of it only now

@@ -136,6 +136,22 @@ func (cs *clients) abortAll(reason string) {
 	}
 }
 
+const strandedText = "this server's disk is full or hangs, and the other servers continue without it"
+
+// stranded reports whether c's requests would wait here although another server could complete them.
+func (c *Conn) stranded() bool {
+	return c.v.stranded.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
+}
+
+// dismissStranded closes such connections. Their clients, or the door, continue at another server.
+func (cs *clients) dismissStranded() {
+	for _, c := range cs.list() {
+		if c.stranded() {
+			cs.abort(c.id, strandedText)
+		}
+	}
+}
+
 // runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
 // journal fsync blocks the loop.
 func (v *Volume) runSweep() {

@@ -23,6 +23,10 @@ func (v *Volume) Serves() bool {
 	}
 }
 
+// Stranded reports whether the other servers continue without this one, because its disk is full or hangs. It
+// then serves only stale reads.
+func (v *Volume) Stranded() bool { return v.stranded.Load() }
+
 // Ready returns a channel that is closed once Connect no longer waits for the volume's creation or redo.
 func (v *Volume) Ready() <-chan struct{} { return v.created }
 

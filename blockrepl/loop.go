@@ -181,6 +181,10 @@ func (v *Volume) publish() {
 	v.alone.Store(v.rep.Alone())
 	v.split.Store(v.rep.Split())
 	v.far.Store(v.rep.HasAsync())
+	if stranded := v.rep.Stranded(); stranded != v.stranded.Load() {
+		v.stranded.Store(stranded)
+		v.clients.dismissStranded()
+	}
 	v.shown.Store(v.rep.HasCopy())
 	if !v.replaced && v.rep.WantsImage() {
 		v.replaced = true

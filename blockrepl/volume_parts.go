@@ -61,6 +61,7 @@ type published struct {
 	mixedSeq atomic.Uint64 // Replica.Mixed
 	stale    atomic.Bool   // read-only exports may read the image
 	shown    atomic.Bool   // this server has a copy to export
+	stranded atomic.Bool   // replica.Stranded
 	alone    atomic.Bool   // no other server could serve a read
 	split    atomic.Bool   // this server knows of a split brain
 	far      atomic.Bool   // the volume has an asynchronous copy

@@ -131,6 +131,9 @@ func (r *Replica) excludeHung() {
 		full := r.short(nil, SpaceReserve) // a full disk is not merely slow
 		if (d > most || full) && r.othersCan() {
 			r.stepDown(health.Fact(health.WhyDiskSlow, d.Round(time.Second)))
+			for _, p := range r.peers { // see abdicated
+				r.send(p, r.greeting())
+			}
 		}
 		return
 	}

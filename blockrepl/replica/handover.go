@@ -99,6 +99,9 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {
 		return
 	}
+	if p.disk.Short() {
+		p.yielded = r.now
+	}
 	r.promote(Promote{})
 }
 

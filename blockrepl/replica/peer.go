@@ -78,8 +78,10 @@ type link struct {
 	// stale: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
 	// before it is joined.
 	stale bool
-	disk  wire.Disk  // as last announced, for status
-	named record.Seq // in a split brain: AsOf of the last writer table sent to it
+	disk  wire.Disk // as last announced, for status
+	// yielded is when it asked this server to take over while its disk was full; 0: it did not.
+	yielded Time
+	named   record.Seq // in a split brain: AsOf of the last writer table sent to it
 
 	joined       bool // it answered Join in this epoch
 	joining      bool // Join is sent or being prepared
@@ -285,6 +287,7 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 		r.greetedCandidate(p, g)
 	case wire.RoleSlave:
 		r.setState(p, health.Live, health.Reason{})
+		r.abdicated(p, g)
 		r.mayCreate()
 	}
 }

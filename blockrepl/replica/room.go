@@ -158,6 +158,15 @@ func (r *Replica) resume(master *peer) {
 	}
 }
 
+// Stranded reports whether a master continues without this server, whose disk is full or hangs. Nothing is applied
+// here then, so no request completes, and clients should use another server.
+func (r *Replica) Stranded() bool {
+	if r.role() != wire.RoleSlave || !r.slave.joined || inSync(&r.hard.State, r.cfg.Self) {
+		return false
+	}
+	return r.slave.full || r.free < SpaceReserve || r.diskHangs() > 0
+}
+
 // paused reports whether the stream to p is paused because p is full and no write waits for it.
 func (r *Replica) paused(p *peer) bool {
 	return p.free > 0 && p.free < SpaceReserve && !r.waited(p.id)
@@ -213,7 +222,8 @@ func (r *Replica) shed() {
 }
 
 // excludeFull handles an in-sync server that has stayed full for peer_timeout despite shed. If another server
-// has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting.
+// has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting. A server that
+// has just handed over has waited already.
 func (r *Replica) excludeFull() {
 	var to *peer // may take over
 	any := false
@@ -227,6 +237,8 @@ func (r *Replica) excludeFull() {
 		switch {
 		case !r.short(p, SpaceReserve):
 			*since = 0
+		case p != nil && p.yielded != 0 && r.now.Sub(p.yielded) <= r.cfg.PeerTimeout:
+			return any
 		case *since == 0:
 			*since = r.now
 		}

@@ -24,8 +24,10 @@ type takeover struct {
 	lastBeat Time // when the last heartbeat arrived; 0: never
 	asked    Time // start of the last automatic survey; 0: none since led
 	again    Time // earliest time of the next attempt
-	// ended is when the master's process was seen to exit; 0: it was not.
+	// ended is when the master's process was seen to exit, or the master to step down; 0: neither.
 	ended Time
+	// unfit is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
+	unfit record.ServerID
 	tries int
 	why   []health.Reason // why the last attempt was refused; nil: none was since led
 }
@@ -57,6 +59,15 @@ func (r *Replica) ended(id record.ServerID) {
 	}
 	r.takeover.ended = r.now
 	r.takeOver()
+}
+
+// abdicated does the same when the master's greeting shows that it has stepped down without a successor.
+func (r *Replica) abdicated(p *peer, g *wire.Greeting) {
+	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
+	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.ended == 0 {
+		r.takeover.ended, r.takeover.unfit = r.now, p.id
+		r.wake(r.now)
+	}
 }
 
 // takeOver starts an automatic promotion once this server's turn has come.

@@ -175,7 +175,7 @@ func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*tar
 func (e *exports) place(ctx context.Context, t *target) error {
 	v := e.server.Volume(t.Export.Volume)
 	if t.here = v != nil && v.Exported(); t.here {
-		usable := v.Serves() && (t.Export.Stale || e.ready(ctx, v))
+		usable := v.Serves() && (t.Export.Stale || !v.Stranded() && e.ready(ctx, v))
 		view, err := v.ViewSoon(ctx)
 		t.layout, t.holder = layoutOf(&view), view.Holder
 		t.layout.ID = v.UUID()
