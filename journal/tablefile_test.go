@@ -15,12 +15,12 @@ type fullFile struct {
 	vfs.File
 	rng   *rand.Rand
 	got   []byte
-	calls int
+	calls int // that succeeded; the number of retries is random
 }
 
 func (f *fullFile) Write(p []byte) (int, error) {
-	f.calls++
 	if f.rng.IntN(3) > 0 {
+		f.calls++
 		f.got = append(f.got, p...)
 		return len(p), nil
 	}
@@ -62,7 +62,7 @@ func TestTableIsWrittenInLargePieces(t *testing.T) {
 	if !bytes.Equal(disk.got, want) {
 		t.Errorf("the disk has %d bytes, want %d, or other ones", len(disk.got), len(want))
 	}
-	if disk.calls > blocks/8 {
+	if disk.calls > 3*len(want)/tableWrite { // two consecutive writes exceed tableWrite, but for a retry
 		t.Errorf("%d blocks took %d writes", blocks, disk.calls)
 	}
 }
