@@ -188,5 +188,5 @@ func checkNoRollback(v *blockrepl.Volume) error {
 
 func exists(volume string, b *client.Bookmark) *failure {
 	return &failure{Text: fmt.Sprintf("volume %s has a bookmark %q of %s", volume, b.Name, b.Time.Local().Format(time.DateTime)),
-		Next: fmt.Sprintf("choose another name, or remove it first: blockrepl bookmark remove %s %s", volume, b.Name)}
+		Next: fmt.Sprintf("choose another name, or if you no longer need that bookmark: blockrepl bookmark remove %s %s", volume, b.Name)}
 }

@@ -26,7 +26,7 @@ func bookmarkCommand() *cli.Command {
 		Description: `Names what VOLUME holds now. Clients go on writing; every server that holds a copy takes the
 bookmark at the same moment. From then on the servers keep what is overwritten.
 
-Several volumes, such as a database and its log, get the bookmark at one instant, or none gets it.
+Several volumes, such as a database and its log, get the bookmark at one instant, or none does.
 Their writes wait for that, usually for milliseconds and at most for a second at a time.
 
 To look at the volume as it was while it stays in use, on a client:

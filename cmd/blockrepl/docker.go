@@ -116,7 +116,7 @@ func dockerRelease(c *cli.Context) error {
 	switch {
 	case errors.Is(err, docker.ErrConnected):
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("docker release: %s has %s mounted, and is still connected", by, name),
-			Next: "stop its containers there, or add --force"}
+			Next: "stop its containers there; if they may lose their unsaved writes and hang, add --force"}
 	case err != nil:
 		return fmt.Errorf("docker release %s: %w", name, err)
 	case c.Bool("json"):
