@@ -28,6 +28,8 @@ type Thin interface {
 	Reserve(n int64) (ok, crowded bool)
 	// Release returns claimed bytes whose writes have reached the device.
 	Release(n int64)
+	// Writable reports whether the pool accepts changes at this moment.
+	Writable() bool
 	// Space measures the device and its pool.
 	Space() (ThinSpace, error)
 	// Grow makes the device at least size bytes long.
@@ -159,16 +161,24 @@ func (t *thin) zero(off, n int64, _ bool) error {
 }
 
 // free discards whole chunks. A later write allocates them again, and so needs a new claim.
+//
+// A read-only pool reports success for a discard and keeps the data. It may enter or leave that mode during the
+// discard, so it is asked before and after.
 func (t *thin) free(off, end int64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := off / t.chunk; i < end/t.chunk && len(t.touched) > 0; i++ {
 		delete(t.touched, i)
 	}
-	if err := t.discard(off, end-off); err != nil {
-		return fmt.Errorf("discard: %w", err)
+	if t.pool.Writable() {
+		if err := t.discard(off, end-off); err != nil {
+			return fmt.Errorf("discard: %w", err)
+		}
+		if t.pool.Writable() {
+			return nil
+		}
 	}
-	return nil
+	return fmt.Errorf("its thin pool is read-only, as when its metadata is full: %w", unix.ENOSPC)
 }
 
 // clear writes zeroes over the parts of an extent that are not zero yet, and so allocates no new chunk.

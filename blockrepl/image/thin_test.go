@@ -21,6 +21,7 @@ type filePool struct {
 	total            int64
 	counted, claimed int64
 	growErr          error
+	readOnly         bool
 }
 
 // allocated returns the bytes of the chunks that hold any data.
@@ -44,6 +45,8 @@ func (p *filePool) Reserve(n int64) (ok, crowded bool) {
 }
 
 func (p *filePool) Release(n int64) { p.claimed, p.counted = p.claimed-n, p.allocated() }
+
+func (p *filePool) Writable() bool { return !p.readOnly }
 
 func (p *filePool) Space() (ThinSpace, error) {
 	return ThinSpace{Allocated: p.counted, Free: p.total - p.counted, Total: p.total}, nil
@@ -73,6 +76,9 @@ func openThin(t *testing.T, size, total int64) (*Image, *filePool) {
 	im.disk.(*thin).discard = func(off, n int64) error {
 		if off%testChunk != 0 || n%testChunk != 0 {
 			t.Errorf("discard of %d bytes at %d: a pool ignores parts of chunks", n, off)
+		}
+		if p.readOnly {
+			return nil // as the kernel does
 		}
 		return p.d.fallocate(unix.FALLOC_FL_PUNCH_HOLE, off, n)
 	}
@@ -127,6 +133,31 @@ func TestThinImageWaitsIfItCannotGrow(t *testing.T) {
 	}
 	if missing, err := im.Holds(9 * testChunk); missing != testChunk || err != nil {
 		t.Errorf("%d bytes are missing, %v; want one chunk", missing, err)
+	}
+}
+
+func TestThinImageWaitsIfItsPoolIgnoresADiscard(t *testing.T) {
+	for _, during := range []bool{false, true} {
+		im, p := openThin(t, testChunk, 8*testChunk)
+		data := bytes.Repeat([]byte{1}, testChunk)
+		if err := im.Apply([]Change{{Kind: record.KindWrite, Len: testChunk, Data: data}}); err != nil {
+			t.Fatal(err)
+		}
+		d := im.disk.(*thin)
+		discard := d.discard
+		p.readOnly = !during
+		d.discard = func(off, n int64) error {
+			p.readOnly = true
+			return discard(off, n)
+		}
+		zero := []Change{{Kind: record.KindZero, Len: testChunk}}
+		if err := im.Apply(zero); !errors.Is(err, ErrNoSpace) {
+			t.Fatalf("got %v, want ErrNoSpace", err)
+		}
+		p.readOnly, d.discard = false, discard
+		if err := errors.Join(im.Apply(zero), im.ReadAt(data, 0)); err != nil || !record.IsZero(data) {
+			t.Errorf("zero %v, %v", record.IsZero(data), err)
+		}
 	}
 }
 

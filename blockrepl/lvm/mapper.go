@@ -53,6 +53,7 @@ func askMapper(device string, table bool) (target, error) {
 type poolSpace struct {
 	free, total, chunk int64
 	device             uint64
+	writable           bool // also without free chunks
 }
 
 // measurePool asks the device mapper. LVM puts a layer above a pool once it has thin volumes.
@@ -95,11 +96,11 @@ func parsePool(status, table target) (poolSpace, error) {
 	if _, err := fmt.Sscanf(status.params, "%s %d/%d %d/%d %s %s", &skip, &metaUsed, &meta, &used, &chunks, &skip, &mode); err != nil {
 		return poolSpace{}, fmt.Errorf("unexpected status: %s", status.params)
 	}
-	s.total = chunks * s.chunk
+	s.total, s.writable = chunks*s.chunk, mode != "ro"
 	unfit := func(word string) bool {
 		return word == "needs_check" || word == "skip_block_zeroing" || word == "ignore_discard"
 	}
-	if mode != "ro" && !slices.ContainsFunc(strings.Fields(status.params+" "+table.params), unfit) {
+	if s.writable && !slices.ContainsFunc(strings.Fields(status.params+" "+table.params), unfit) {
 		mappable := (meta - metaUsed - min(meta/16, metaSpareMost)) * mappingsPerBlock
 		s.free = max(0, min(chunks-used, mappable)) * s.chunk
 	}

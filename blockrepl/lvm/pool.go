@@ -106,6 +106,12 @@ func (d *device) Release(n int64) {
 	p.claimed, p.measured = p.claimed-n, time.Time{}
 }
 
+// Writable returns false if the pool cannot be measured.
+func (d *device) Writable() bool {
+	space, err := d.pool.measure(0)
+	return err == nil && space.writable
+}
+
 func (d *device) Space() (image.ThinSpace, error) {
 	space, err := d.pool.measure(measureKept)
 	if err != nil {

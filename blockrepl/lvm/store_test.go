@@ -274,6 +274,9 @@ func TestParsePool(t *testing.T) {
 		if (err != nil) != (c.free < 0) || err == nil && got.free != c.free*(64<<10) {
 			t.Errorf("%+v: %+v, %v", c, got, err)
 		}
+		if want := c.free >= 0 && c.status != "Fail" && !strings.Contains(c.status, " ro "); got.writable != want {
+			t.Errorf("%+v: writable %v", c, got.writable)
+		}
 	}
 }
 
