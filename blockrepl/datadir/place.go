@@ -40,7 +40,7 @@ type place struct {
 	ID      record.Incarnation `json:"id"`  // drawn at the creation and at each move
 	Dir     string             `json:"dir"` // where the journal was last seen
 	// Mover is the incarnation of the data directory whose move made this place, or zero. It lets the move
-	// recognize its own unfinished copy.
+	// recognize its own unfinished copy. The first start clears it in owner.
 	Mover record.Incarnation `json:"mover,omitzero"`
 	Sum   string             `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
@@ -170,6 +170,9 @@ func (p *place) checkOwner(files Files, data, dir string) error {
 // creation of the identity, which marks the data directory as used.
 func openPlace(o *Options, dir string) error {
 	p, err := checkPlace(o.Files, o.Dir, dir)
+	if err == nil && p != nil {
+		err = markUsed(o.Files, dir)
+	}
 	if err != nil {
 		return err
 	}
@@ -186,6 +189,18 @@ func openPlace(o *Options, dir string) error {
 		return err
 	}
 	return barDefault(o.Files, o.Dir)
+}
+
+// markUsed keeps later moves from taking the journal in dir for an unfinished copy. A backup of the data
+// directory from before the move has the same incarnation, and its move would delete the newer journal.
+func markUsed(files Files, dir string) error {
+	path := filepath.Join(dir, ownerName)
+	owner, err := readPlace(files, path)
+	if owner == nil || owner.Mover.IsZero() {
+		return err
+	}
+	owner.Mover = record.Incarnation{}
+	return owner.write(files, path)
 }
 
 // claim prepares the place's directory for a journal.

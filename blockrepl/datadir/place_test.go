@@ -134,6 +134,22 @@ func TestWrongJournalDirectoryIsRefused(t *testing.T) {
 	refused("plain", "empty", "its journal is missing")
 }
 
+func TestMoveKeepsAJournalThatAServerHasUsed(t *testing.T) {
+	files := OSFiles{}
+	t.Chdir(t.TempDir())
+	startWithJournal(t, files, "data", "")
+	err := errors.Join(os.CopyFS("backup", os.DirFS("data")), os.Mkdir("nvme", 0o755), move(files, "data", "nvme"), start(files, "data", "nvme"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := move(files, "backup", "nvme"); !errors.Is(err, ErrJournalPlace) {
+		t.Errorf("move of the backup's journal: %v, want ErrJournalPlace", err)
+	}
+	if err := start(files, "data", "nvme"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestPlaceOfVersion1IsRead(t *testing.T) {
 	p, err := readPlace(OSFiles{}, "testdata/journal-place-1.json")
 	if err != nil || p == nil || p.Dir != "/mnt/nvme/journal" || p.ID != (record.Incarnation{1}) || p.Mover != (record.Incarnation{2}) {
