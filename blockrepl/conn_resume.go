@@ -29,15 +29,18 @@ type Trail struct {
 	// AsOf is set for a Claim: the position just before it was sent. A claim that was delayed past another
 	// attachment fails, since the door may have repeated it elsewhere.
 	AsOf record.Seq
-	// Unsure lists the servers whose answer to a later Claim was lost. A newer attachment of the same client
-	// through one of them is its own.
+	// Lost lists the routes of later Claims whose answer was lost. An attachment with one of them is the door's own.
+	Lost []uint64 `json:",omitempty"`
+	// Unsure lists the servers of those Claims, since a member that has restarted may not know the route. It is
+	// set only for a client that cannot go elsewhere: any newer attachment of it there is then the door's own.
 	Unsure []record.ServerID
 }
 
 // check returns why a client with this trail may not continue on journal j, or nil. rolledBack is the generation
 // of the latest rollback.
 func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, rolledBack record.Seq) error {
-	own := rival.Identity == writers.Identity(identity) && slices.Contains(t.Unsure, rival.Server)
+	own := rival.Identity == writers.Identity(identity) &&
+		(rival.Route != 0 && slices.Contains(t.Lost, rival.Route) || slices.Contains(t.Unsure, rival.Server))
 	switch {
 	case !j.Includes(t.Seen):
 		return ErrDiverged

@@ -60,6 +60,31 @@ func TestAbortedWriteReturnsItsPayload(t *testing.T) {
 	})
 }
 
+// Bug: the master died between a claim and its answer. The door then took its own attachment for a rival, and
+// disconnected a client on another host.
+func TestDoorRecognizesItsUnansweredClaim(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1, 2)
+		claim := func(at int, route uint64, trail Trail) (record.Seq, error) {
+			return c.connectAs(at, ClientInfo{Identity: "vm", Route: route}).Claim(t.Context(), trail)
+		}
+		gen, err := claim(1, 11, Trail{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := claim(0, 13, Trail{Gen: gen}); err != nil { // its answer is lost
+			t.Fatal(err)
+		}
+		if _, err := claim(2, 15, Trail{Gen: gen, Lost: []uint64{13}}); err != nil { // so is this one
+			t.Fatalf("a claim after its own unanswered one: %v", err)
+		}
+		c.connect(2, "vm").write(0, []byte("the client has left the door"))
+		if _, err := claim(1, 17, Trail{Gen: gen, Lost: []uint64{13, 15}}); !errors.Is(err, ErrSuperseded) {
+			t.Errorf("a claim after the client attached elsewhere: got %v, want ErrSuperseded", err)
+		}
+	})
+}
+
 // The claim waited in a frozen member while the door repeated it at another.
 func TestDelayedClaimFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

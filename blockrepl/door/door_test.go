@@ -276,7 +276,7 @@ func TestLostClaimExcusesNoAttachmentOfARemoteClient(t *testing.T) {
 			w.write(w.open(patient), "data")
 			time.Sleep(time.Second)
 			w.locked(func() {
-				if strict := w.trail.Gen == 7 && len(w.trail.Unsure) == 0; strict == patient {
+				if strict := w.trail.Gen == 7 && len(w.trail.Unsure) == 0; strict == patient || len(w.trail.Lost) != 1 {
 					t.Errorf("patient %v: the second claim has the trail %+v", patient, w.trail)
 				}
 			})

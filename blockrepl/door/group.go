@@ -155,9 +155,12 @@ func (g *group) claim(l *link) error {
 	defer g.mu.Unlock()
 	switch {
 	case err == nil:
-		g.trail.Gen, g.trail.Unsure = gen, nil
-	case endsLink(err) && l.disk.patient && !slices.Contains(trail.Unsure, l.route.member):
-		g.trail.Unsure = append(slices.Clone(trail.Unsure), l.route.member)
+		g.trail.Gen, g.trail.Lost, g.trail.Unsure = gen, nil, nil
+	case endsLink(err):
+		g.trail.Lost = append(slices.Clone(trail.Lost[max(0, len(trail.Lost)+1-lostMax):]), l.route.id)
+		if l.disk.patient && !slices.Contains(trail.Unsure, l.route.member) {
+			g.trail.Unsure = append(slices.Clone(trail.Unsure), l.route.member)
+		}
 	}
 	return err
 }

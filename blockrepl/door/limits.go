@@ -3,6 +3,10 @@ package door
 import "time"
 
 const (
+	// lostMax bounds the unanswered claims that a group remembers. If an older one took effect, a client on
+	// another host is disconnected.
+	lostMax = 32
+
 	// stagger is the head start of each member over the next in a search.
 	stagger = 200 * time.Millisecond
 	// grace is how long a search waits for the preferred member after another has answered. When a new master

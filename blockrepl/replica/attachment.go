@@ -92,7 +92,7 @@ func (r *Replica) mark(m writers.Mark, a *attachment, gen uint64) *Op {
 func (r *Replica) attach(a *attachment, fence record.Seq) {
 	if !a.asking {
 		a.asking = true
-		r.route(r.mark(writers.Mark{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence}, a, 0))
+		r.route(r.mark(writers.Mark{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}, a, 0))
 	}
 }
 

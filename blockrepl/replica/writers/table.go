@@ -66,6 +66,8 @@ type Entry struct {
 	Server   record.ServerID // through which it writes
 	Token    uint64          // the highest seen
 	Attached bool            // false: ended, or taken over
+	// Route is the mark's. An encoded table has no room for it (entryBytes), so 0 also means unknown.
+	Route uint64 `json:"-"`
 }
 
 // Mark is the payload of a KindMark record.
@@ -77,6 +79,8 @@ type Mark struct {
 	// Fence, if not 0, makes the attachment conditional: the master rejects it if a rival (Table.Rival) has this
 	// generation or a later one. A delayed request therefore cannot displace its successor.
 	Fence record.Seq `json:"fence,omitempty"`
+	// Route identifies a door's claim, so that the door recognizes it after losing the answer.
+	Route uint64 `json:"route,omitempty"`
 	// Bookmark is sent with Detach set and no attachment, so that servers without bookmark support treat the
 	// mark as a no-op.
 	Bookmark *Bookmark `json:"bookmark,omitempty"`
@@ -229,7 +233,7 @@ func (t *Table) Apply(c *Change, shared bool) {
 			t.Entries[i].Attached = false
 		}
 	}
-	e := Entry{Identity: m.Identity, Gen: c.Seq, Server: c.origin, Token: m.Token, Attached: true}
+	e := Entry{Identity: m.Identity, Gen: c.Seq, Server: c.origin, Token: m.Token, Attached: true, Route: m.Route}
 	i, found := t.find(m.Identity)
 	if found {
 		e.Token = max(e.Token, t.Entries[i].Token)
