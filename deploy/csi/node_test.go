@@ -144,7 +144,8 @@ func TestKindsOfVolumes(t *testing.T) {
 		name string
 		run  func(t *testing.T, node1, node2 *driver)
 	}{
-		{"Encrypted", testEncrypted}, {"XFSBesideItsClone", testXFS}, {"ReadOnly", testReadOnly},
+		{"Encrypted", testEncrypted}, {"EncryptedRaw", testEncryptedRaw},
+		{"XFSBesideItsClone", testXFS}, {"ReadOnly", testReadOnly},
 		{"SharedRaw", testSharedRaw}, {"PodReturnsToItsOldNode", testReturn}, {"UnknownDataIsNotFormatted", testUnknownData},
 		{"RemovedVolumeFailsItsRequests", testRemoved},
 	} {
@@ -185,6 +186,18 @@ func testEncrypted(t *testing.T, node1, _ *driver) {
 	if bytes.Contains(node1.output(), []byte(passphrase)) {
 		t.Error("the log holds the passphrase")
 	}
+}
+
+func testEncryptedRaw(t *testing.T, node1, _ *driver) {
+	must(node1.machine.call("Run", "modprobe", "dm-crypt"))(t)
+	p := node1.schedule(node1.create(claim{name: "encrypted-raw", mib: 32, fs: raw, parameters: map[string]string{encryptionKey: luks}}), node1)
+	p.secrets = map[string]string{passphraseKey: "x"}
+	check(t, p.start().write("secret"))
+	check(t, p.stage())
+	p.expand(64)
+	p.wantAtLeast(48)
+	p.wantRead("secret")
+	p.stop()
 }
 
 func testXFS(t *testing.T, node1, _ *driver) {

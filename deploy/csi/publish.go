@@ -94,7 +94,8 @@ func (n *node) bind(source, target string, file, readOnly bool) (err error) {
 	if readOnly {
 		options = append(options, "ro")
 	}
-	if err := n.mounter.Mount(source, target, "", options); err != nil {
+	// mount would replace /dev/dm-0 with its node in /dev/mapper, which mounts.of does not recognize.
+	if err := n.mounter.MountSensitiveWithoutSystemdWithMountFlags(source, target, "", options, nil, []string{"--no-canonicalize"}); err != nil {
 		_ = mount.CleanupMountPoint(target, n.mounter, true) // it may be bound but still writable
 		return internal(err)
 	}
