@@ -41,7 +41,7 @@ func (n *node) openLUKS(d *device, passphrase string) error {
 	if d.decrypted() != "" {
 		return nil
 	}
-	format, err := n.format(d.path, false)
+	format, err := n.format(d)
 	switch {
 	case err != nil:
 		return err

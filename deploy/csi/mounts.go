@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -102,13 +103,26 @@ func attribute(device, name string) (n int64, err error) {
 	return n, internal(err)
 }
 
-// startsWithZeroes reports whether a device's first block is empty. It guards formatting, because blkid gives the
-// same answer for an empty device, unknown data and a read error.
-func startsWithZeroes(path string) (bool, error) {
-	head := make([]byte, 4096)
-	err := withDevice(path, func(f *os.File) error {
-		_, err := f.ReadAt(head, 0)
+// startsEmpty reports whether the first block of top is empty. It guards formatting, because blkid gives the same
+// answer for an empty device, unknown data and a read error. top is the device base, or decrypts it. A sector that was
+// never written then reads as noise, and is zero in base.
+func startsEmpty(top, base string) (bool, error) {
+	topSectors, topErr := attribute(top, "size")
+	baseSectors, baseErr := attribute(base, "size")
+	plain, plainErr := readBlock(top, 0)
+	stored, storedErr := readBlock(base, (baseSectors-topSectors)*sectorBytes)
+	for i := 0; i < len(plain); i += sectorBytes {
+		if slices.Max(plain[i:i+sectorBytes]) != 0 && slices.Max(stored[i:i+sectorBytes]) != 0 {
+			return false, nil
+		}
+	}
+	return true, cmp.Or(topErr, baseErr, plainErr, storedErr)
+}
+
+func readBlock(path string, offset int64) ([]byte, error) {
+	block := make([]byte, 4096)
+	return block, withDevice(path, func(f *os.File) error {
+		_, err := f.ReadAt(block, offset)
 		return err
 	})
-	return slices.Max(head) == 0, err
 }

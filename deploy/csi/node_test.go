@@ -302,6 +302,21 @@ func testUnknownData(t *testing.T, node1, _ *driver) {
 	p.VolumeContext, p.secrets = map[string]string{encryptionKey: luks}, map[string]string{passphraseKey: "x"}
 	wantCode(t, "stage with encryption", p.stage(), codes.FailedPrecondition)
 	node1.rig.wantData(c, []byte("precious"))
+
+	t.Log("the data is encrypted")
+	must(node1.machine.call("Run", "modprobe", "dm-crypt"))(t)
+	c = node1.create(claim{name: "unknown-encrypted", mib: 32, fs: raw, parameters: map[string]string{encryptionKey: luks}})
+	secrets := p.secrets
+	p = node1.schedule(c, node1)
+	p.secrets = secrets
+	check(t, p.start().write("precious"))
+	check(t, p.unpublish())
+	check(t, p.unstage())
+	c.fs = "ext4"
+	wantCode(t, "stage the decrypted device as ext4", p.stage(), codes.FailedPrecondition)
+	c.fs = raw
+	p.start().wantRead("precious")
+	p.stop()
 }
 
 // Without this the pod could never be deleted.

@@ -125,7 +125,7 @@ func (n *node) mountStaging(d *device, staging string, a access, passphrase stri
 	if a.block {
 		return n.bind(d.top(), stagedNode(staging), true, false)
 	}
-	format, err := n.format(d.top(), passphrase != "")
+	format, err := n.format(d)
 	fsType := cmp.Or(a.fs, format, "ext4")
 	switch {
 	case err != nil:
@@ -147,14 +147,15 @@ func (n *node) mountStaging(d *device, staging string, a access, passphrase stri
 	return internal(err)
 }
 
-// format returns what a device holds, or "" if it is safe to format. An empty decrypted device reads as noise.
-func (n *node) format(device string, decrypted bool) (string, error) {
+// format returns what the top of d holds, or "" if it is safe to format.
+func (n *node) format(d *device) (string, error) {
+	device := d.top()
 	format, err := n.mounter.GetDiskFormat(device)
 	if err != nil || format != "" {
 		return format, internal(err)
 	}
-	empty, err := startsWithZeroes(device)
-	if err == nil && !empty && !decrypted {
+	empty, err := startsEmpty(device, d.path)
+	if err == nil && !empty {
 		err = status.Errorf(codes.FailedPrecondition, "%s holds unknown data, which formatting would destroy; use it as a raw block volume", device)
 	}
 	return "", err
