@@ -2,6 +2,7 @@ package docker
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,8 @@ const (
 	// copyBytes is the largest write of a new file system.
 	copyBytes  = 4 << 20
 	blockBytes = 4096
+	// copiesDefault is the servers' choice in a cluster of three or more.
+	copiesDefault = 3
 )
 
 var optionNames = []string{"size", "copies", "tags", "apart", "history"}
@@ -79,8 +82,27 @@ func (p *plugin) Create(r *volume.CreateRequest) error {
 		case q.SizeBytes == 0:
 			return fmt.Errorf("a new volume needs a size: docker volume create -d blockrepl -o size=10GiB %s", r.Name)
 		}
+		if err := p.checkNotHidden(ctx, cmp.Or(q.Copies, copiesDefault)); err != nil {
+			return err
+		}
 		return p.create(ctx, r.Name, q)
 	})
+}
+
+// checkNotHidden returns an error if all copies of a volume could be on servers that do not answer. Containers would
+// otherwise start on an empty volume of the same name.
+func (p *plugin) checkNotHidden(ctx context.Context, copies int) error {
+	status, err := p.Admin.ClusterStatus(ctx, "")
+	var silent []string
+	for _, s := range status.Servers {
+		if !s.Answers && !s.Door {
+			silent = append(silent, s.Server)
+		}
+	}
+	if len(silent) >= copies {
+		return fmt.Errorf("it may exist on servers that do not answer; start or retire these: %s", strings.Join(silent, ", "))
+	}
+	return err
 }
 
 // create formats a volume under a name that only this host uses, and then renames it. No host ever sees it half made.

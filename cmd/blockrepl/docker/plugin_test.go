@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,8 +22,9 @@ import (
 
 // These tests need no kernel. TestKernelClient in package e2e mounts volumes.
 
-// startServer runs a server in this process, and returns the options of a plugin beside it.
-func startServer(t *testing.T) Options {
+// startServer runs a server in this process, and returns the options of a plugin beside it. The lines of
+// more end its configuration.
+func startServer(t *testing.T, more ...string) Options {
 	t.Helper()
 	if _, err := exec.LookPath("mkfs.ext4"); err != nil && os.Getenv("CI") == "" {
 		t.Skip("needs mkfs.ext4")
@@ -32,7 +34,7 @@ func startServer(t *testing.T) Options {
 	file := filepath.Join(dir, "a.toml")
 	text := fmt.Sprintf("cluster = \"test\"\nid = \"a\"\ndata = %q\nnbd = [%q]\nadmin = %q\npeers = \"127.0.0.1:0\"\nlog_level = \"warn\"\n",
 		filepath.Join(dir, "data"), nbd, admin)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(text+strings.Join(more, "\n")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	notify, next := cmdtest.NotifySocket(t)
@@ -174,6 +176,18 @@ func TestBadRequestsLeaveNothingBehind(t *testing.T) {
 	}
 	p.Admin = client.New("unix:" + client.Addr(filepath.Join(t.TempDir(), "none")))
 	wantError(t, create(p, "data", "size=16MiB"), "systemctl status blockrepl")
+}
+
+func TestVolumeThatADeadServerMayHaveIsNotCreatedAgain(t *testing.T) {
+	var servers []string
+	for _, id := range []string{"a", "b", "c"} {
+		mute, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		defer mute.Close()
+		servers = append(servers, fmt.Sprintf("[[server]]\nid = %q\naddr = %q", id, mute.Addr()))
+	}
+	p := newHost(t, startServer(t, servers...))
+	wantError(t, create(p, "data", "size=16MiB", "copies=1"), "start or retire these: b, c")
 }
 
 func TestVolumeWithOtherContentIsNeitherFormattedNorClaimed(t *testing.T) {
