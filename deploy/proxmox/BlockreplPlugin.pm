@@ -261,9 +261,19 @@ sub volume_size {
     return max(SIZE_MIN, 512 * int((checked('size', $bytes, '\d+') + 511) / 512));
 }
 
+# Only its own servers know a disk. If all of them are down, a new disk could take its name.
+sub check_none_hidden {
+    my ($scfg) = @_;
+    my @silent = map { $_->{server} } grep { !$_->{answers} && !$_->{door} } @{ run($scfg, qw(server list))->{servers} };
+    die "blockrepl: the new disk's name may be in use on servers that do not answer; start or retire these: @silent\n"
+        if @silent >= (setting($scfg, 'copies') // 3);
+    return;
+}
+
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $format, $name, $kib) = @_;
     die "blockrepl: format '$format' is not supported; use raw\n" if $format ne 'raw';
+    check_none_hidden($scfg) if !defined($name);
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
     my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', history => '--history');

@@ -194,6 +194,8 @@ func pveRunningVM(d, e *pveNode) {
 	migrate(e, d, d.blockdev(disk))
 	writes += d.awaitWrites(vmid)
 	quit()
+	d.scfg["blockrepl-copies"] = "1" // the dead server could hold the only copy of a disk
+	d.refuses("start or retire", "alloc_image", storageID, d.scfg, vmid, "raw", nil, 1024)
 
 	image, err := (&client.Opener{ReadOnly: true}).Open(t.Context(), volume, client.Addr(e.server.nbd))
 	if err != nil {
