@@ -107,7 +107,7 @@ type VolumeStatus struct {
 // SpaceStatus is the disk space of one copy of a volume.
 type SpaceStatus struct {
 	UsedBytes int64 `json:"used_bytes"` // allocated to the image; the volume's size for a device
-	FreeBytes int64 `json:"free_bytes"` // in the image's file system or thin pool; for a device, in the journal's
+	FreeBytes int64 `json:"free_bytes"` // in the image's file system or thin pool; for a device, in the data directory's
 }
 
 // MemberStatus is one server of a volume.
