@@ -83,16 +83,23 @@ func (h *Healer) sweep(ctx context.Context, volumes []observed) {
 				}
 			}
 		}
-		for _, reply := range replies {
+		for from, reply := range replies {
 			for id, change := range reply.Removed {
 				// A server that missed the volume's restoration reports an older change.
-				if e, _ := h.Host.Entry(id); open[id] != nil && change > e.Change {
+				if e, _ := h.Host.Entry(id); open[id] != nil && change > e.Change && open[id].believes(from) {
 					h.evict(ctx, open[id], func(own *roster.Roster) bool { return len(own.Forks) == 0 })
 					delete(open, id)
 				}
 			}
 		}
 	}
+}
+
+// believes reports whether a server's word that the volume was removed counts. One that is no member may have
+// removed only its outdated copy, with a list of members that is older than this server's.
+func (o *observed) believes(from record.ServerID) bool {
+	_, member := o.view.Config.Member(from)
+	return member || slices.Contains(o.view.Config.Evicted, o.view.Self)
 }
 
 // evict sets the local copy aside if may accepts its present roster.

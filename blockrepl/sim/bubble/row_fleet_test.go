@@ -366,3 +366,32 @@ func TestVolumeHealsAfterItsLostServerWasRetired(t *testing.T) {
 		f.settle(c)
 	})
 }
+
+// Bug: the new members took the removal of c's copy for the volume's, and set theirs aside during an outage.
+func TestRemovalAtAStaleServerCostsNoLiveCopy(t *testing.T) {
+	inFleet(t, seedOf(), 6, 2, func(f *fleet) {
+		c, q := f.host("c"), on("a b c")
+		q.HealAfterSeconds = new(int64(0))
+		f.create("v", q)
+		f.settle()
+		c.crash(100)
+		time.Sleep(3 * peerTimeout)
+		f.must("/v1/volumes/v/member", client.MemberRequest{Server: "d", Role: client.RoleCopy})
+		time.Sleep(5 * peerTimeout)
+		f.must("/v1/volumes/v/member", client.MemberRequest{Server: "c"})
+		for _, name := range []string{"a", "b"} {
+			f.must("/v1/drain", client.DrainRequest{Server: name})
+			f.settle(f.host(name))
+		}
+		f.wantMembers("v", "d e f")
+		f.restart(c)
+		time.Sleep(peerTimeout)
+		f.must("/v1/servers/c/volumes/v/remove", client.RemoveRequest{Force: true})
+		f.host("d").crash(100)
+		f.host("e").crash(100)
+		time.Sleep(30 * peerTimeout)
+		if f.host("f").process().srv.Volume("v") == nil {
+			f.fatalf("f has set its copy aside")
+		}
+	})
+}
