@@ -36,6 +36,7 @@ type world struct {
 	trail   blockrepl.Trail // of the last claim
 	disk    chan struct{}   // reads block until it is closed
 	stall   time.Duration   // of the query that precedes a claim
+	freeze  atomic.Int64    // the pause, in ns, of the next call of Position
 	rivals  atomic.Uint64   // records of other attachments
 	resumed atomic.Bool     // the last Connect carried a trail
 	calls   []string
@@ -141,6 +142,7 @@ func (m *fakeMember) SizeNow(context.Context) (int64, error) {
 }
 
 func (m *fakeMember) Position() epochs.Point {
+	time.Sleep(time.Duration(m.freeze.Swap(0)))
 	return epochs.Point{Seq: record.Seq(7 + m.rivals.Load())}
 }
 func (m *fakeMember) Leave()       {}
@@ -310,6 +312,22 @@ func TestStalledFirstWriteCannotOvertakeARemoteClient(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Bug: a freeze just after the check for a stall let the claim name a position that included the rival.
+func TestFreezeBeforeAFirstClaimCountsAsAStall(t *testing.T) {
+	inWorld(t, idA, func(t *testing.T, w *world) {
+		c := w.open(false)
+		time.Sleep(time.Second + time.Millisecond)
+		w.freeze.Store(int64(30 * time.Second))
+		w.write(c, "first")
+		time.Sleep(time.Second)
+		w.rivals.Add(1)
+		w.expect(time.Minute, "a claim", "a first")
+		if w.trail.Gen != 7 {
+			t.Errorf("the claim is %+v, want generation 7", w.trail)
+		}
+	})
 }
 
 // A thawed process ticks at once, and perhaps twice, before it reads the client's socket.

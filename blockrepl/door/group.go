@@ -140,11 +140,12 @@ func (g *group) claim(l *link) error {
 		g.pin(l.disk)
 		return err
 	}
+	asOf := l.Position().Seq // first, so that it covers a stall after the check
 	if at := l.disk.calm.Load(); time.Since(at.time) > calmFor {
 		g.pin(l.disk)
 	}
 	trail, _ := g.snapshot()
-	trail.AsOf = l.Position().Seq
+	trail.AsOf = asOf
 	gen, err := l.Claim(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
