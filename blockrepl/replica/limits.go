@@ -72,9 +72,9 @@ const (
 	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
-	// commitDelay is how long a commit number may wait for a frame to ride on. Under load its timer expires
-	// in vain, and each time wakes the loop. A slave that serves clients does not wait for it.
-	commitDelay = 10 * time.Millisecond
+	// commitDelay is how long a commit number may wait for a frame to ride on. 10 ms would save 3 % of the
+	// CPU at depth 1, but a slave would then refuse a client that arrives right after a rollback.
+	commitDelay = time.Millisecond
 	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the
 	// clients some throughput.
 	gatherFor   = 10 * time.Millisecond
