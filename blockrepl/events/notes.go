@@ -59,6 +59,7 @@ var notes = map[string]noted{
 
 	// Details.
 	replica.NotePeerIs:        {},
+	replica.NoteThawed:        {},
 	replica.NotePeerLeaves:    {},
 	replica.NoteAsks:          {},
 	replica.NotePromised:      {},
