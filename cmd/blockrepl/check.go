@@ -94,7 +94,7 @@ func check(c *cli.Context) error {
 	if c.Bool("online") && !here {
 		return term.Usagef("check: --online looks from this host: it wants one configuration, and no --offline")
 	}
-	var notes []string
+	var notes, disk []string // only a note asks the operator to act
 	if here {
 		problems := []error(nil)
 		if c.Bool("reload") {
@@ -115,7 +115,7 @@ func check(c *cli.Context) error {
 		}
 		notes = append(notes, configs[0].SpaceWarnings()...)
 		if !c.Bool("reload") {
-			notes = append(notes, configs[0].WriteOnceNotes()...)
+			disk = configs[0].WriteOnceNotes()
 		}
 	}
 	for _, cfg := range configs {
@@ -124,6 +124,9 @@ func check(c *cli.Context) error {
 		for _, text := range cfg.ExpiryWarnings(time.Now()) {
 			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.Source(), text)
 		}
+	}
+	for _, text := range disk {
+		fmt.Fprintf(c.App.Writer, "%s: disk: %s\n", configs[0].Source(), text)
 	}
 	for _, text := range notes {
 		fmt.Fprintf(c.App.Writer, "%s: note: %s\n", configs[0].Source(), text)
