@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,12 @@ func TestLinkThatBreaksAThousandTimesIsAFewLogLines(t *testing.T) {
 			before[m] = w.linesOf(m)
 		}
 		began := time.Now()
-		for i := range times {
+		flaps := func() int {
+			st, _ := a.status()
+			i := slices.IndexFunc(st.Peers, func(p client.PeerStatus) bool { return p.Server == "c" })
+			return int(st.Peers[i].LinkFlaps)
+		}
+		for i := 0; flaps() < times && i < 10*times; i++ { // probes for an exit make connections too
 			made := w.net.made("a", "c")
 			w.net.reset("a", "c")
 			w.await("a new link", answerMax, func() bool { return w.net.made("a", "c") > made })
@@ -59,7 +65,6 @@ func TestLinkThatBreaksAThousandTimesIsAFewLogLines(t *testing.T) {
 				w.fatalf("%s does not answer", m.name)
 			}
 			for _, p := range st.Peers {
-				// After the first ones each side looks whether the other has ended: that counts as made, too.
 				if p.Server == peer && (p.LinkFlaps < times-20 || !strings.Contains(p.Link, "breaks again and again") || !strings.Contains(p.Link, "the link broke")) {
 					w.errorf("%s says of %s: %d flaps, %q", m.name, peer, p.LinkFlaps, p.Link)
 				}
