@@ -3,6 +3,7 @@ package e2e
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -27,7 +28,12 @@ func TestKernelClientStaysOnItsSide(t *testing.T) {
 	for _, s := range []*server{a, b} {
 		r.c.awaitVolume(s, soon, "names the split brain", func(v *client.VolumeStatus) bool { return v.State == client.StateSplitBrain })
 	}
-	wantExit(t, a.command("resolve", volumeName, "--keep", a.id), 0)
+	resolved := a.command("resolve", volumeName, "--keep", a.id)
+	// TCP may still back off towards b. Each refusal has waited for b, and says to repeat the command.
+	for until := time.Now().Add(soon); strings.Contains(resolved.stderr, "type the same command again") && time.Now().Before(until); {
+		resolved = a.command("resolve", volumeName, "--keep", a.id)
+	}
+	wantExit(t, resolved, 0)
 	r.m.awaitSteps()
 	if lost := r.m.run(`echo 3 >/proc/sys/vm/drop_caches; cd %s
 		for i in $(seq 50); do [ "$(cat kept$i 2>/dev/null)" = $i ] || echo kept$i; done`, v.dir); lost != "" {
