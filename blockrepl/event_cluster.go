@@ -16,6 +16,14 @@ import (
 // Comes from: a request for the events of the cluster. Does: queries each peer's event log. Goes to: the
 // reply, with an error for each peer that did not answer.
 
+// Events returns the notes in this server's event log, oldest first.
+func (s *Server) Events() []client.StateChange {
+	if s.log == nil { // before Start
+		return nil
+	}
+	return s.log.Notes()
+}
+
 // EventLog returns this server's events and, unless here is set, those of its peers.
 func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) client.EventLog {
 	own := client.ServerEvents{Server: s.opt.ID.String(), Events: []client.StateChange{}}

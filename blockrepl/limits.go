@@ -43,8 +43,6 @@ const (
 	bookmarksWait = 1500 * time.Millisecond
 	// sweepEvery is the interval of the sweep.
 	sweepEvery = time.Second
-	// eventsMax bounds the recent state changes that GET /v1/events shows.
-	eventsMax = 1024
 	// commandTimeout bounds a command of the operator.
 	commandTimeout = 60 * time.Second
 	// transientRetry is how long a command is retried while another change of the volume blocks it.

@@ -32,7 +32,7 @@ func (v *Volume) note(n *replica.Note) {
 	v.lines.Write(v.s.opt.Clock(), kindOf(n.Text, n.Args), func(left int) {
 		args := unlogged(n.Args, left)
 		v.logr.Log(context.Background(), level, n.Text, args...)
-		v.s.recent.add(at, v.Name(), &replica.Note{Text: n.Text, Args: args, Warn: n.Warn})
+		v.s.log.AddNote(at, v.Name(), &replica.Note{Text: n.Text, Args: args, Warn: n.Warn})
 	})
 }
 

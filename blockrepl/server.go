@@ -43,7 +43,6 @@ type Server struct {
 	journal   *journal.Journal
 	ring      *apply.Budget
 	space     *space.Watch
-	recent    recent      // notes
 	log       *events.Log // nil until data is open
 	logMerger logMerger   // warnings of volumes
 	full      fullDisks
@@ -155,7 +154,7 @@ func (s *Server) openData() error {
 	if err != nil {
 		return err
 	}
-	s.log = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, Tell: o.OnEvent})
+	s.log = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent})
 	s.journal, err = o.OpenJournal(journal.Options{Dir: o.recordsDir(), Logger: o.Logger})
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)
@@ -216,9 +215,6 @@ func (s *Server) Go(f func(context.Context)) bool {
 	s.background.Go(func() { f(s.running) })
 	return true
 }
-
-// Events returns the recent state changes, oldest first.
-func (s *Server) Events() []client.StateChange { return s.recent.all() }
 
 // Linked returns the peers that have an open link.
 func (s *Server) Linked() (ids []record.ServerID) {

@@ -3,7 +3,7 @@
 //
 //	story.go   a volume's state machine: the changes of its roster, and its notes → events
 //	notes.go   which note is which kind of event
-//	log.go     the newest events, in memory and in a file that outlives a restart
+//	log.go     the newest events and notes; the events also go to a file that outlives a restart
 //
 // A server logs both its own actions and those it learns of, because the acting server may be gone when the
 // log is read. Package client removes the duplicates.

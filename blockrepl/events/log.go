@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"log/slog"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -20,6 +21,8 @@ import (
 const (
 	// keptMax bounds the encoded size of the events in memory; the oldest are dropped. The files hold more.
 	keptMax = 1 << 20
+	// notesMax bounds the notes in memory; the oldest are dropped. Notes and events never evict each other.
+	notesMax = 1024
 	// argMax bounds an event's text and each argument, in bytes; the rest is truncated.
 	argMax = 512
 	// topicsMax bounds the topics that are rate-limited separately. Each volume has a few.
@@ -35,17 +38,18 @@ const (
 
 // Options configure a Log.
 type Options struct {
-	Server record.ServerID
-	Data   string // the data directory
-	Files  datadir.Files
-	Wall   func() time.Time
-	Clock  func() replica.Time
-	Logger *slog.Logger
-	Tell   func(client.StateChange) // if set, receives each event in order; it must not block or call the Log
+	Server  record.ServerID
+	Data    string // the data directory
+	Files   datadir.Files
+	Wall    func() time.Time
+	Clock   func() replica.Time
+	Logger  *slog.Logger
+	OnEvent func(client.StateChange) // if set, receives each event in order; it must not block or call the Log
 }
 
-// Log is the event log of one server. Safe for concurrent use. One goroutine writes the file; it
-// begins with Open and ends with Close.
+// Log is the event log of one server. It also holds the newest notes, the log lines of its volumes, which get
+// no ID and stay in memory. Safe for concurrent use. One goroutine writes the file; it begins with Open and
+// ends with Close.
 type Log struct {
 	o     Options
 	file  *datadir.EventFile // owned by the goroutine
@@ -55,18 +59,23 @@ type Log struct {
 	done  chan struct{}
 
 	mu      sync.Mutex // never held during I/O
-	kept    []entry    // ascending by ID
-	bytes   int        // of their lines
+	kept    []*entry   // oldest first. Invariant: the IDs of the events ascend
+	bytes   int        // of the events' lines
+	notes   int        // how many entries are notes
 	last    int64      // the newest ID
 	opened  int64      // the newest ID at the start
 	written int64      // the newest ID in the file
 	ended   bool
 }
 
+// entry is an event or a note.
 type entry struct {
 	client.StateChange
-	line []byte // nil: too long for the file
+	line []byte // nil: a note, or too long for the file
 }
+
+func (e *entry) isNote() bool  { return e.ID == 0 }
+func (e *entry) isEvent() bool { return e.ID != 0 }
 
 // Open loads the stored events. Read errors are only logged.
 func Open(o Options) *Log {
@@ -79,7 +88,7 @@ func Open(o Options) *Log {
 	for _, line := range lines {
 		var e client.StateChange
 		if json.Unmarshal(line, &e) == nil && e.ID > l.last { // a retried write can leave duplicates
-			l.keep(entry{e, line})
+			l.keep(&entry{e, line})
 		}
 	}
 	l.opened, l.written = l.last, l.last
@@ -95,7 +104,7 @@ func (l *Log) Stopped() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := len(l.kept) - 1; i >= 0; i-- {
-		if e := &l.kept[i]; e.ID <= l.opened {
+		if e := l.kept[i]; e.isEvent() && e.ID <= l.opened {
 			return e.Kind == client.EventStopped
 		}
 	}
@@ -118,6 +127,18 @@ func (l *Log) Add(e client.StateChange) {
 		}
 		l.add(e)
 	})
+}
+
+// AddNote records a note without blocking. The caller limits the rate.
+func (l *Log) AddNote(at time.Time, volume string, n *replica.Note) {
+	e := &entry{StateChange: client.StateChange{Time: at, Volume: volume, Text: n.Text, Warn: n.Warn, Args: argsOf(n), Kind: notes[key(n.Text)].kind}}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.kept = append(l.kept, e)
+	if l.notes++; l.notes > notesMax {
+		l.evict((*entry).isNote)
+		l.notes--
+	}
 }
 
 // topic returns the key by which an event is rate-limited.
@@ -143,9 +164,9 @@ func (l *Log) add(e client.StateChange) {
 	if err != nil || len(line) > datadir.EventLineMax {
 		line = nil
 	}
-	l.keep(entry{e, line})
-	if l.o.Tell != nil {
-		l.o.Tell(e)
+	l.keep(&entry{e, line})
+	if l.o.OnEvent != nil {
+		l.o.OnEvent(e)
 	}
 	select {
 	case l.wake <- struct{}{}:
@@ -165,17 +186,33 @@ func short(s string) string {
 	return s[:n] + "…"
 }
 
-// keep appends e and evicts old entries. The caller holds mu, except in Open.
-func (l *Log) keep(e entry) {
+// keep appends an event and evicts old ones. The caller holds mu, except in Open.
+func (l *Log) keep(e *entry) {
 	l.kept, l.last, l.bytes = append(l.kept, e), e.ID, l.bytes+len(e.line)
-	n := 0
-	for ; l.bytes > keptMax; n++ {
-		l.bytes -= len(l.kept[n].line)
+	for l.bytes > keptMax {
+		l.bytes -= len(l.evict((*entry).isEvent).line)
 	}
-	if n > 0 {
-		clear(l.kept[:n]) // the slots are freed when the slice grows
-		l.kept = l.kept[n:]
+}
+
+// evict removes and returns the oldest entry that matches. There must be one.
+func (l *Log) evict(match func(*entry) bool) *entry {
+	i := slices.IndexFunc(l.kept, match)
+	e := l.kept[i]
+	copy(l.kept[1:], l.kept[:i])
+	l.kept[0], l.kept = nil, l.kept[1:] // the slot is freed when the slice grows
+	return e
+}
+
+// Notes returns the notes, oldest first.
+func (l *Log) Notes() (list []client.StateChange) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.kept {
+		if e.isNote() {
+			list = append(list, e.StateChange)
+		}
 	}
+	return list
 }
 
 // Read returns the matching events, oldest first, and the newest ID.
@@ -190,8 +227,8 @@ func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64)
 		after = l.opened
 	}
 	list = []client.StateChange{}
-	for i := range l.kept {
-		if e := &l.kept[i]; e.ID > after && !e.Time.Before(since) && (q.Volume == "" || e.Volume == q.Volume) {
+	for _, e := range l.kept {
+		if e.isEvent() && e.ID > after && !e.Time.Before(since) && (q.Volume == "" || e.Volume == q.Volume) {
 			list = append(list, e.StateChange)
 		}
 	}
@@ -213,7 +250,7 @@ func (l *Log) run() {
 				write.Reset(gather)
 			}
 		case <-due.C:
-			l.sayLate(false)
+			l.addSuppressed(false)
 		case <-write.C:
 			err := l.write()
 			if pending = err != nil; pending {
@@ -231,9 +268,9 @@ func (l *Log) run() {
 	}
 }
 
-func (l *Log) sayLate(all bool) {
-	for _, say := range l.limit.Due(l.o.Clock(), all) {
-		say()
+func (l *Log) addSuppressed(all bool) {
+	for _, add := range l.limit.Due(l.o.Clock(), all) {
+		add()
 	}
 }
 
@@ -242,13 +279,12 @@ func (l *Log) write() error {
 	l.mu.Lock()
 	var lines [][]byte
 	last := l.last
-	for i := len(l.kept) - 1; i >= 0 && l.kept[i].ID > l.written; i-- {
-		lines = append(lines, l.kept[i].line)
+	for _, e := range l.kept {
+		if e.isEvent() && e.ID > l.written {
+			lines = append(lines, e.line)
+		}
 	}
 	l.mu.Unlock()
-	for i, j := 0, len(lines)-1; i < j; i, j = i+1, j-1 {
-		lines[i], lines[j] = lines[j], lines[i]
-	}
 	if err := l.file.Append(lines); err != nil {
 		return err
 	}
@@ -265,7 +301,7 @@ func (l *Log) Close() {
 	l.ended = true
 	l.mu.Unlock()
 	if !ended {
-		l.sayLate(true)
+		l.addSuppressed(true)
 		close(l.quit)
 	}
 	t := time.NewTimer(closeWait)

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -166,6 +168,40 @@ func TestMemoryIsBoundedAndHoldsTheNewest(t *testing.T) {
 		list, _ := l.Read(&client.EventQuery{})
 		if l.bytes > keptMax || len(list) < 500 || list[len(list)-1].Volume != "4999" || len(list[0].Text) > argMax+3 {
 			t.Errorf("%d events of %d bytes, the last of volume %s, texts of %d bytes", len(list), l.bytes, list[len(list)-1].Volume, len(list[0].Text))
+		}
+	})
+}
+
+func TestNotesAndEventsShareTheLogWithoutEvictingEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, log := t.TempDir(), new(bytes.Buffer)
+		l := open(dir, datadir.OSFiles{}, log)
+		l.Add(client.StateChange{Kind: client.EventStarted, Text: "first"})
+		at := time.Now()
+		for i := range notesMax + 5 {
+			l.AddNote(at, "vol0", &replica.Note{Text: replica.NoteSilent, Args: []any{"peer", i}, Warn: true})
+		}
+		if got := texts(l, client.EventQuery{After: map[string]int64{"a": -1}}); !slices.Equal(got, []string{"first"}) {
+			t.Errorf("events among notes: got %q, want only the first", got)
+		}
+		if !l.Stopped() {
+			t.Error("a note counts as the last event before the start")
+		}
+		for i := range keptMax / argMax {
+			l.Add(client.StateChange{Volume: fmt.Sprint(i), Text: strings.Repeat("x", argMax)})
+		}
+		if slices.Contains(texts(l, client.EventQuery{}), "first") {
+			t.Error("the oldest event is not evicted")
+		}
+		want := client.StateChange{Time: at, Volume: "vol0", Text: replica.NoteSilent, Warn: true, Args: map[string]string{"peer": "5"}, Kind: client.EventSilent}
+		if got := l.Notes(); len(got) != notesMax || !reflect.DeepEqual(got[0], want) {
+			t.Errorf("got %d notes, from %+v; want %d, from %+v", len(got), got[:min(len(got), 1)], notesMax, want)
+		}
+		l.Close()
+		l = open(dir, datadir.OSFiles{}, log)
+		defer l.Close()
+		if got := l.Notes(); got != nil {
+			t.Errorf("%d notes survived a restart", len(got))
 		}
 	})
 }

@@ -96,11 +96,8 @@ func key(text string) string {
 	return text
 }
 
-// KindOf returns the event kind of a note, or "" for a detail.
-func KindOf(n *replica.Note) client.EventKind { return notes[key(n.Text)].kind }
-
-// Args returns the arguments of a note as strings.
-func Args(n *replica.Note) map[string]string {
+// argsOf returns the arguments of a note as strings.
+func argsOf(n *replica.Note) map[string]string {
 	if len(n.Args) < 2 {
 		return nil
 	}

@@ -38,7 +38,7 @@ func NewStory(self record.ServerID, saved *wire.State) *Story {
 
 // Noted returns the event for a note, if there is one.
 func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
-	args := Args(n)
+	args := argsOf(n)
 	switch n.Text {
 	case replica.NoteAsks:
 		if args["why"] != "promoting" {
