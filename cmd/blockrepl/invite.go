@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -139,42 +138,4 @@ func keysFor(dir, cluster, id string, addr client.Addr) (ca *cert.Authority, key
 	}
 	keys, err = readAll(own)
 	return ca, keys, err
-}
-
-func retireCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "retire",
-		Usage:     "take a server out of the cluster",
-		UsageText: "blockrepl retire SERVER [--force] [--admin ADDR | --host HOST]",
-		Description: `Has the other servers forget SERVER, which has joined by "blockrepl join". No volume may
-need it: "blockrepl member remove" sees to that first. Its data stays on its disks, and it
-can be invited again. One with a [[server]] table in the files of the others leaves when you
-take that out, and restart them.
-
-It refuses while another server is away, which may have a volume together with SERVER that
-no third one has. If that server is gone for good, add --force.
-
-EXAMPLES:
-   blockrepl retire d
-
-EXIT STATUS:
-   0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although other servers do not answer"}),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
-			var r client.RetireReport
-			ask := func(ctx context.Context, id string, _ struct{}) (client.RetireReport, error) {
-				return a.Retire(ctx, client.RetireRequest{Server: id, Force: c.Bool("force")})
-			}
-			return command(c, ask, c.Args().First(), struct{}{}, &r, func(w io.Writer) {
-				fmt.Fprintf(w, "server %s is out of the cluster; stop blockrepl on its host\n", r.Server)
-			})
-		},
-	}
 }

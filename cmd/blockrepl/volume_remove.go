@@ -93,32 +93,3 @@ func confirmRemoval(c *cli.Context, name string) error {
 	}
 	return nil
 }
-
-func volumeRestoreCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "restore",
-		Usage:     "bring a removed volume back",
-		UsageText: "blockrepl volume restore VOLUME",
-		Description: `Brings VOLUME back on all its servers, as it was when it was removed. Of several
-that had the name it is the last one; "blockrepl volume list" names the others.
-
-EXAMPLES:
-   blockrepl volume restore vol1
-   blockrepl volume restore vol1~1a2b3c4d
-` + volumeExits,
-		Flags: adminFlags(),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
-			var r client.RestoreReport
-			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{}, &r, func(w io.Writer) {
-				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, toUse(c, r.Volume))
-			})
-		},
-	}
-}
