@@ -445,7 +445,7 @@ func loseCopied(t *testing.T, found []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	logs, err := datadir.LogsByName(j)
+	logs, err := logsByName(j)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -301,7 +301,7 @@ func (c *cluster) lastOf(i int) record.Seq {
 		c.t.Fatal(err)
 	}
 	defer j.Close()
-	logs, err := datadir.LogsByName(j)
+	logs, err := logsByName(j)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -146,7 +146,7 @@ func (c *cluster) offline(i int, do func(*journal.Log)) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	logs, err := datadir.LogsByName(j)
+	logs, err := logsByName(j)
 	if err != nil {
 		c.t.Fatal(err)
 	}

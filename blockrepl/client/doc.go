@@ -15,21 +15,21 @@
 // When a server dies, hangs or is full, the disk waits and fails over to the next without returning an error;
 // use [Disk.WithContext] to bound calls. [Opener] has further options, such as TLS and the client's name.
 //
-//	status.go   Status and what is in it: GET /v1/status
-//	cluster.go  ClusterStatus: all servers and volumes, from any server
-//	events.go   what happened, and the kinds of events; event_log.go reads the logs of all servers
-//	volumes.go  creating, listing and removing volumes
-//	command.go  for each command its request, its report and its method
-//	bookmarks.go, diff.go, clone.go  looking back at a volume, what changed, and new volumes of it
-//	journal.go  records of a server's journal
-//	client.go   requests and their errors
-//	remote.go   requests to a server on another host
-//	addr.go     server addresses
-//	open.go     opening a volume
-//	disk.go     reading and writing it; session.go keeps its connection, dial.go makes one,
-//	            failover.go picks the server, flight.go the requests to send
-//	token.go    the numbers of a client's connections; exportname.go has its other options
-//	fence.go    raising a token from outside, so that a lost host can no longer write
+//	status.go           Status and its parts: GET /v1/status
+//	cluster.go          ClusterStatus: all servers and volumes, from any server
+//	events.go           events and their kinds; event_log.go reads the logs of all servers
+//	lifecycle.go        creating, listing and removing volumes
+//	command.go          for each command its request, its report and its method
+//	bookmarks.go        past states of a volume; diff.go compares them, clone.go makes a volume of one
+//	journal_records.go  records of a server's journal
+//	client.go           requests and their errors
+//	remote.go           requests to a server on another host
+//	addr.go             server addresses
+//	open.go             opening a volume
+//	disk.go             reading and writing it; session.go keeps its connection, dial.go makes one,
+//	                    failover.go picks the server, flight.go the requests to send
+//	token.go            the numbers of a client's connections; exportname.go has its other options
+//	fence.go            raising a token from outside, so that a lost host can no longer write
 //
 // The shapes are stable: fields are added, never renamed, and an older server leaves new
 // ones empty.

@@ -86,7 +86,7 @@ func (o *Opener) Open(ctx context.Context, volume string, addrs ...Addr) (*Disk,
 	case <-s.ended:
 		return nil, fmt.Errorf("open volume %s: %w", volume, s.err)
 	case <-ctx.Done():
-		err := s.waiting(ctx)
+		err := s.waitError(ctx)
 		s.close()
 		return nil, fmt.Errorf("open volume %s: %w", volume, err)
 	}

@@ -91,7 +91,7 @@ func (s *session) submit(ctx context.Context, r *request) error {
 	select {
 	case s.room <- struct{}{}:
 	case <-ctx.Done():
-		return s.waiting(ctx)
+		return s.waitError(ctx)
 	case <-s.ended:
 		return s.err
 	}
@@ -113,7 +113,7 @@ func (s *session) wait(ctx context.Context, r *request) error {
 		return r.Err
 	case <-ctx.Done():
 		s.leave(r)
-		return s.waiting(ctx)
+		return s.waitError(ctx)
 	}
 }
 
@@ -125,8 +125,8 @@ func (s *session) leave(r *request) {
 	}
 }
 
-// waiting wraps ctx.Err() with the reason for the wait.
-func (s *session) waiting(ctx context.Context) error {
+// waitError wraps ctx.Err() with the reason for the wait.
+func (s *session) waitError(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if why := s.failover.reason(); why != nil {

@@ -62,9 +62,9 @@ type Entry struct {
 	Also []string `json:"also,omitempty"`
 	// Members lists the volume's servers at the last change.
 	Members []record.ServerID `json:"members,omitempty"`
-	// Tell lists the members that have not acknowledged that change.
-	Tell []record.ServerID `json:"tell,omitempty"`
-	Sum  string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
+	// Unacked lists the members that have not acknowledged that change.
+	Unacked []record.ServerID `json:"tell,omitempty"`
+	Sum     string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
 // EntryState is a volume's lifecycle state.
@@ -249,9 +249,9 @@ func (c *Catalog) read(id record.VolumeID) (e Entry, err error) {
 	return e, nil
 }
 
-// TellApart updates logs to the volumes' current names. Removed volumes get their Aside names, since a live
+// ResolveNames updates logs to the volumes' current names. Removed volumes get their Aside names, since a live
 // volume may have reused theirs. It drops no log, and returns all uuids in the catalog.
-func (c *Catalog) TellApart(logs []NamedLog) (known map[record.VolumeID]bool, err error) {
+func (c *Catalog) ResolveNames(logs []NamedLog) (known map[record.VolumeID]bool, err error) {
 	list, damaged, err := c.Load()
 	known = map[record.VolumeID]bool{}
 	for id := range damaged {

@@ -19,7 +19,7 @@ func TestFileOfAVolumeIsReadAsItWas(t *testing.T) {
 		Witnesses: []record.ServerID{record.MustServerID("w")}, Async: []record.ServerID{record.MustServerID("far")},
 		OnDegraded: "majority", Keep: 1 << 30, Shared: true, Image: "/dev/vg/vol1", OwnImage: true, Table: true, Shadows: true,
 		State: EntryRemoved, Removed: time.Unix(1_797_000_000, 0).UTC(), Left: time.Hour, Change: 7,
-		Members: []record.ServerID{a, b}, Tell: []record.ServerID{b},
+		Members: []record.ServerID{a, b}, Unacked: []record.ServerID{b},
 	}
 	c := OpenCatalog("testdata", OSFiles{})
 	if *rewrite {

@@ -65,10 +65,10 @@ func (s search[T]) run(ctx context.Context) (value T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	results := make(chan attempt[T], len(s.members))
 	var all sync.WaitGroup
-	waiting := slices.Clone(s.members)
+	untried := slices.Clone(s.members)
 	start := func(id record.ServerID) {
-		if i := slices.Index(waiting, id); i >= 0 {
-			waiting = slices.Delete(waiting, i, i+1)
+		if i := slices.Index(untried, id); i >= 0 {
+			untried = slices.Delete(untried, i, i+1)
 			all.Go(func() {
 				value, err := s.try(ctx, id)
 				results <- attempt[T]{id, value, err}
@@ -85,8 +85,8 @@ func (s search[T]) run(ctx context.Context) (value T, err error) {
 	failed := new(searchError)
 	for len(failed.members) < len(s.members) {
 		var next <-chan time.Time
-		if len(waiting) > 0 {
-			start(waiting[0])
+		if len(untried) > 0 {
+			start(untried[0])
 			next = time.After(stagger)
 		}
 		select {

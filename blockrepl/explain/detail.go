@@ -46,7 +46,7 @@ var details = map[health.Why]string{
 	health.WhyNoPromise:     "it refuses the promise: {0}",
 	health.WhyNotItsEpoch:   "it takes itself for {1}",
 	health.WhyIsPromised:    "it has promised to follow another server already",
-	health.WhyImageFilled:   "its image has content: {0}",
+	health.WhyImageNotBlank: "its image has content: {0}",
 	health.WhyExistsIn:      "the volume exists on {0}",
 	health.WhyOtherHere:     "{0} has another volume of this name",
 	health.WhyServersDiffer: "the volume's servers, beginning with the one that creates it, are {0} on {1} and {2} on {3}",
@@ -80,7 +80,7 @@ var details = map[health.Why]string{
 	health.WhyBadState:      "what it says of itself does not fit together",
 	health.WhyNotAmong:      "{0} and {1} must be among the members, which are {2}",
 	health.WhyWasWitness:    "it was a witness, and opens its image first",
-	health.WhyFilling:       "an init is preparing its image",
+	health.WhyInitRunning:   "an init is preparing its image",
 
 	// Inconsistent messages from a peer, which close its link.
 	health.WhyCommitAbove:  "it calls number {0} committed; by its own word its last is {1}",

@@ -95,7 +95,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoWord:     "this witness hears nothing from {server}, the last master it knew",
 
 	// Why a command is refused.
-	health.WhyTold:        "{text}",
+	health.WhyQuoted:      "{text}",
 	health.WhyBlank:       "this server has never had the volume",
 	health.WhyWitness:     "this server is a witness and holds no data; promote one of {servers}",
 	health.WhyIsMaster:    "{server} is the master; promote another server first",

@@ -85,9 +85,9 @@ func (r *Runner) Set(o Options) {
 	r.options = o
 }
 
-// Tell queues an event without blocking. It skips events that originated on another server, which runs its
+// Enqueue queues an event without blocking. It skips events that originated on another server, which runs its
 // own hook.
-func (r *Runner) Tell(e client.StateChange) {
+func (r *Runner) Enqueue(e client.StateChange) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := &r.options

@@ -67,9 +67,9 @@ func read(t *testing.T, path string) string {
 func TestProgramGetsEachEventInOrder(t *testing.T) {
 	r, dir, log := script(t, `echo "$1 $#" >>DIR/args; cat >>DIR/events`, Options{Command: []string{"a b; $(reboot)"}, Events: []client.EventKind{client.EventMaster, client.EventExcluded}})
 	for i := range 5 {
-		r.Tell(client.StateChange{Kind: client.EventMaster, Text: fmt.Sprintf("%d \" $(x)\n", i)})
-		r.Tell(client.StateChange{Kind: client.EventMaster, Heard: true, Text: "another server's"})
-		r.Tell(client.StateChange{Kind: client.EventStarted, Text: "not wanted"})
+		r.Enqueue(client.StateChange{Kind: client.EventMaster, Text: fmt.Sprintf("%d \" $(x)\n", i)})
+		r.Enqueue(client.StateChange{Kind: client.EventMaster, Heard: true, Text: "another server's"})
+		r.Enqueue(client.StateChange{Kind: client.EventStarted, Text: "not wanted"})
 	}
 	end(r)
 	dec := json.NewDecoder(strings.NewReader(read(t, dir+"/events")))
@@ -107,7 +107,7 @@ func alive(t *testing.T, pidFile string) bool {
 
 func TestProgramThatHangsIsKilledWithItsChildren(t *testing.T) {
 	r, dir, log := script(t, "sleep 1000 & echo $! >DIR/child; echo 'cannot reach the mail server' >&2; wait", Options{Timeout: 500 * time.Millisecond})
-	r.Tell(client.StateChange{Kind: client.EventMaster, Volume: "vol0"})
+	r.Enqueue(client.StateChange{Kind: client.EventMaster, Volume: "vol0"})
 	end(r)
 	if alive(t, dir+"/child") {
 		t.Error("the child lives")
@@ -120,7 +120,7 @@ func TestProgramThatHangsIsKilledWithItsChildren(t *testing.T) {
 func TestNothingIsLeftInTheBackground(t *testing.T) {
 	r, dir, log := script(t, "sleep 1000 & echo $! >DIR/child", Options{})
 	began := time.Now()
-	r.Tell(client.StateChange{})
+	r.Enqueue(client.StateChange{})
 	end(r)
 	took := time.Since(began)
 	if lives := alive(t, dir+"/child"); lives || log.String() != "" || took > DefaultTimeout {
@@ -132,7 +132,7 @@ func TestSlowProgramBlocksNothing(t *testing.T) {
 	r, dir, log := script(t, "echo >>DIR/runs; while [ ! -e DIR/go ]; do sleep 0.01; done", Options{Timeout: time.Minute})
 	began := time.Now()
 	for range 10 * queueMax {
-		r.Tell(client.StateChange{Kind: client.EventSlow})
+		r.Enqueue(client.StateChange{Kind: client.EventSlow})
 	}
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("telling took %v", took)
@@ -149,7 +149,7 @@ func TestSlowProgramBlocksNothing(t *testing.T) {
 
 func TestStopKillsRunningPrograms(t *testing.T) {
 	r, dir, _ := script(t, "echo $$ >DIR/pid.new; mv DIR/pid.new DIR/pid; exec sleep 1000", Options{Timeout: time.Minute})
-	r.Tell(client.StateChange{})
+	r.Enqueue(client.StateChange{})
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); {
 		if _, err := os.Stat(dir + "/pid"); err == nil {
 			break
@@ -162,14 +162,14 @@ func TestStopKillsRunningPrograms(t *testing.T) {
 	if alive(t, dir+"/pid") {
 		t.Error("it lives")
 	}
-	r.Tell(client.StateChange{}) // runs nothing, and breaks nothing
+	r.Enqueue(client.StateChange{}) // runs nothing, and breaks nothing
 	end(r)
 }
 
 func TestFailureIsOneLine(t *testing.T) {
 	r, _, log := script(t, "echo first; echo 'no such recipient'; exit 3", Options{})
 	for range 100 {
-		r.Tell(client.StateChange{Kind: client.EventFailed})
+		r.Enqueue(client.StateChange{Kind: client.EventFailed})
 	}
 	end(r)
 	if n := strings.Count(log.String(), "\n"); n < 1 || n > 12 || !strings.Contains(log.String(), `err="exit status 3: no such recipient"`) {
@@ -182,7 +182,7 @@ func TestProgramRunsOnceForAnEventOfManyVolumes(t *testing.T) {
 	r, dir, log := script(t, `cat >>DIR/events`, Options{})
 	for _, kind := range []client.EventKind{client.EventExcluded, client.EventInSync} {
 		for i := range 3 * queueMax {
-			r.Tell(client.StateChange{Kind: kind, Volume: fmt.Sprint("v", i), Text: "c", Args: map[string]string{"member": "c"}})
+			r.Enqueue(client.StateChange{Kind: kind, Volume: fmt.Sprint("v", i), Text: "c", Args: map[string]string{"member": "c"}})
 		}
 	}
 	end(r)

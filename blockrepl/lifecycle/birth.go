@@ -55,7 +55,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 // reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
 // the writes it missed.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
-	kept.Name, kept.Also, kept.Former, kept.Change, kept.Tell = e.Name, e.Also, e.Former, e.Change, nil
+	kept.Name, kept.Also, kept.Former, kept.Change, kept.Unacked = e.Name, e.Also, e.Former, e.Change, nil
 	return l.restoreHere(kept)
 }
 

@@ -265,7 +265,7 @@ func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
 		next, _ := a.Entry(w.at(0).run.Volume("vol0").ID())
 		next.Also = []string{next.Name}
 		next.Rename("vol9")
-		next.Change, next.Members, next.Tell = next.Change+1, w.ids(), w.ids()[1:]
+		next.Change, next.Members, next.Unacked = next.Change+1, w.ids(), w.ids()[1:]
 		if err := a.applyNames(&next); err != nil {
 			t.Fatal(err)
 		}

@@ -61,7 +61,7 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry) (a Answer, 
 	}
 	next := own
 	next.Rename(e.Name)
-	next.Also, next.Change, next.Members, next.Tell = e.Also, e.Change, e.Members, without(e.Tell, l.ID)
+	next.Also, next.Change, next.Members, next.Unacked = e.Also, e.Change, e.Members, without(e.Unacked, l.ID)
 	v = l.Server.ByID(e.UUID)
 	switch {
 	case e.IsRemoved() && own.IsRemoved():
@@ -107,14 +107,14 @@ func (l *Volumes) unacked() (list []datadir.Entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
-		if len(e.Tell) > 0 || e.State == datadir.EntryGone && !e.Shadows {
+		if len(e.Unacked) > 0 || e.State == datadir.EntryGone && !e.Shadows {
 			list = append(list, e)
 		}
 	}
 	return list
 }
 
-// notify sends e to all reachable peers in e.Tell. If one has another volume with the new name, notify undoes
+// notify sends e to all reachable peers in e.Unacked. If one has another volume with the new name, notify undoes
 // the rename everywhere and returns an error.
 func (l *Volumes) notify(ctx context.Context, e datadir.Entry) error {
 	taken := l.notifyOnce(ctx, e)
@@ -130,9 +130,9 @@ func (l *Volumes) notify(ctx context.Context, e datadir.Entry) error {
 func (l *Volumes) notifyOnce(ctx context.Context, e datadir.Entry) (taken record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
-	acked, refused := make([]bool, len(e.Tell)), make([]bool, len(e.Tell))
+	acked, refused := make([]bool, len(e.Unacked)), make([]bool, len(e.Unacked))
 	var all sync.WaitGroup
-	for i, id := range e.Tell {
+	for i, id := range e.Unacked {
 		if !l.Server.Linked(id) {
 			continue
 		}
@@ -148,9 +148,9 @@ func (l *Volumes) notifyOnce(ctx context.Context, e datadir.Entry) (taken record
 	}
 	all.Wait()
 	if i := slices.Index(refused, true); i >= 0 {
-		return e.Tell[i]
+		return e.Unacked[i]
 	}
-	if slices.Contains(acked, true) || len(e.Tell) == 0 {
+	if slices.Contains(acked, true) || len(e.Unacked) == 0 {
 		l.recordAcks(ctx, &e, acked)
 	}
 	return taken
@@ -166,11 +166,11 @@ func (l *Volumes) recordAcks(ctx context.Context, e *datadir.Entry, acked []bool
 	if !ok || now.Change != e.Change || now.Name != e.Name {
 		return
 	}
-	now.Tell = slices.DeleteFunc(slices.Clone(now.Tell), func(id record.ServerID) bool {
-		i := slices.Index(e.Tell, id)
+	now.Unacked = slices.DeleteFunc(slices.Clone(now.Unacked), func(id record.ServerID) bool {
+		i := slices.Index(e.Unacked, id)
 		return i >= 0 && acked[i]
 	})
-	if now.State == datadir.EntryGone && len(now.Tell) == 0 && !now.Shadows {
+	if now.State == datadir.EntryGone && len(now.Unacked) == 0 && !now.Shadows {
 		err = l.forget(&now)
 	} else {
 		err = l.Keep(now)

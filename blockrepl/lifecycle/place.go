@@ -103,6 +103,6 @@ func (l *Volumes) Evict(ctx context.Context, v Volume) error {
 	if !ok {
 		e = v.Entry()
 	}
-	e.Members, e.Tell = nil, nil
+	e.Members, e.Unacked = nil, nil
 	return l.removeHere(v, &e)
 }

@@ -73,12 +73,12 @@ func (l *Volumes) remove(ctx context.Context, name string, force, copy bool) (ke
 		e = v.Entry()
 	}
 	was := e
-	e.Change, e.Members, e.Tell = e.Change+1, members, without(members, l.ID)
+	e.Change, e.Members, e.Unacked = e.Change+1, members, without(members, l.ID)
 	if err = l.removeHere(v, &e); err == nil {
 		l.Changed(&was, &e, false)
 	}
 	done()
-	if err == nil && len(e.Tell) > 0 {
+	if err == nil && len(e.Unacked) > 0 {
 		err = l.notify(ctx, e)
 	}
 	return e.State == datadir.EntryRemoved, err
@@ -97,7 +97,7 @@ func (l *Volumes) removeUntabled(ctx context.Context, name string) (kept bool, e
 		}
 		was := e
 		e.Change, e.Members = e.Change+1, serversOf(&e)
-		e.Tell = without(e.Members, l.ID)
+		e.Unacked = without(e.Members, l.ID)
 		if err = l.putAside(&e); err == nil {
 			l.Changed(&was, &e, false)
 		}
@@ -238,7 +238,7 @@ func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err e
 		return plain, fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
 	}
 	was := e
-	e.Change, e.Tell = e.Change+1, without(e.Members, l.ID)
+	e.Change, e.Unacked = e.Change+1, without(e.Members, l.ID)
 	if err = l.restoreHere(&e); err == nil {
 		l.Changed(&was, &e, false)
 	}
@@ -246,7 +246,7 @@ func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err e
 	if err != nil {
 		return plain, err
 	}
-	if len(e.Tell) > 0 {
+	if len(e.Unacked) > 0 {
 		if err := l.notify(ctx, e); err != nil {
 			return plain, err
 		}
@@ -424,7 +424,7 @@ func (l *Volumes) discard(e *datadir.Entry) error {
 		return err
 	}
 	l.Logger.Info("a removed volume is deleted for good", "volume", e.Name, "uuid", e.UUID.String())
-	if len(e.Tell) > 0 || e.Shadows {
+	if len(e.Unacked) > 0 || e.Shadows {
 		e.State = datadir.EntryGone
 		return l.Keep(*e)
 	}

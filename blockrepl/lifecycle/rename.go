@@ -98,7 +98,7 @@ func (l *Volumes) commitRename(ctx context.Context, e *datadir.Entry, to string)
 	next.Also = append(slices.DeleteFunc(slices.Clone(next.Also), func(name string) bool { return name == to }), next.Name)
 	was := next
 	next.Rename(to)
-	next.Change, next.Members, next.Tell = next.Change+1, life.Members, without(life.Members, l.ID)
+	next.Change, next.Members, next.Unacked = next.Change+1, life.Members, without(life.Members, l.ID)
 	if err = l.applyNames(&next); err == nil {
 		l.Changed(&was, &next, false)
 	}
@@ -145,7 +145,7 @@ func (l *Volumes) undoRename(ctx context.Context, e *datadir.Entry) {
 	}
 	next.Also = append(slices.Clone(next.Also[:len(next.Also)-1]), next.Name)
 	next.Rename(was)
-	next.Change, next.Tell = next.Change+1, without(next.Members, l.ID)
+	next.Change, next.Unacked = next.Change+1, without(next.Members, l.ID)
 	err = l.applyNames(&next)
 	done()
 	if err != nil {
@@ -160,7 +160,7 @@ func (l *Volumes) undoRename(ctx context.Context, e *datadir.Entry) {
 func (l *Volumes) freeNames(ctx context.Context) {
 	for _, e := range l.in(datadir.EntryLiving) {
 		v := l.Server.ByID(e.UUID)
-		if len(e.Also) == 0 || len(e.Tell) > 0 || v == nil {
+		if len(e.Also) == 0 || len(e.Unacked) > 0 || v == nil {
 			continue
 		}
 		if life, err := v.Life(ctx); err == nil && len(life.Members) > 0 && l.ID == slices.MinFunc(life.Members, record.ServerID.Compare) {
@@ -173,7 +173,7 @@ func (l *Volumes) freeNames(ctx context.Context) {
 func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
 	e, ok := l.Entry(id)
 	v := l.Server.ByID(id)
-	if !ok || v == nil || len(e.Also) == 0 || len(e.Tell) > 0 {
+	if !ok || v == nil || len(e.Also) == 0 || len(e.Unacked) > 0 {
 		return
 	}
 	life, err := v.Life(ctx)
@@ -199,7 +199,7 @@ func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
 		done()
 		return
 	}
-	next.Also, next.Change, next.Members, next.Tell = used, e.Change+1, life.Members, without(life.Members, l.ID)
+	next.Also, next.Change, next.Members, next.Unacked = used, e.Change+1, life.Members, without(life.Members, l.ID)
 	err = l.applyNames(&next)
 	done()
 	if err == nil {

@@ -22,7 +22,8 @@ import (
 //	GET /v1/errands/NAME       polls likewise, over any link
 //	DELETE /v1/errands/NAME    cancels the call; not answered
 //
-// An older server ignores the name, and answers within askTimeout or not at all.
+// "errand" is the name for a long call in the released protocol. An older server ignores the name,
+// and answers within askTimeout or not at all.
 
 const (
 	longKey  = "errand="

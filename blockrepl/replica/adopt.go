@@ -15,8 +15,8 @@ import (
 // same, and then they were acknowledged. Adopting the longer tail is correct in both cases and needs no extra
 // state: uncommitted records may be kept, and committed ones must be.
 
-// adopting reports whether the epoch must wait for records from a server in set, and requests them.
-func (r *Replica) adopting(set []roster.Server) bool {
+// awaitsTail reports whether the epoch must wait for records from a server in set, and requests them.
+func (r *Replica) awaitsTail(set []roster.Server) bool {
 	c := r.candidate
 	if c.ownTail {
 		return false
@@ -62,7 +62,7 @@ func (r *Replica) adopting(set []roster.Server) bool {
 	return true
 }
 
-// adopt appends the records that adopting requested. It returns false if a is not such a reply.
+// adopt appends the records that awaitsTail requested. It returns false if a is not such a reply.
 func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	c := r.candidate
 	if r.role() != wire.RoleCandidate || c.tail != p.id || a.Epoch != r.hard.Following {
@@ -70,7 +70,7 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	}
 	for _, rec := range a.Records {
 		if rec.Seq != r.last.Seq+1 {
-			continue // a duplicate, or a gap that adopting will request again
+			continue // a duplicate, or a gap that awaitsTail will request again
 		}
 		if rec.Prev != r.last.Sum || rec.Epoch.Compare(r.hard.Following) > 0 || rec.Volume != r.hard.State.UUID {
 			r.warn(NoteOtherTail, "peer", p.id.String(), "seq", uint64(rec.Seq))
@@ -84,9 +84,9 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	return true
 }
 
-// lendTail sends the end of this journal to the candidate that holds our promise. The promise guarantees that
+// sendTail sends the end of this journal to the candidate that holds our promise. The promise guarantees that
 // no older epoch extends the journal.
-func (r *Replica) lendTail(p *peer, q *wire.Request) {
+func (r *Replica) sendTail(p *peer, q *wire.Request) {
 	if q.From < r.first || q.From > q.To || q.To > r.durable {
 		r.closeLink(p, health.Fact(health.WhyAsksFor, q.From, q.To, r.first, r.durable))
 		return

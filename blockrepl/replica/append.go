@@ -25,19 +25,19 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 		return
 	}
 	for _, rec := range a.Records {
-		if !r.offer(p, rec) {
+		if !r.receiveRecord(p, rec) {
 			return
 		}
 	}
 	r.askMissing(p)
 	r.slave.floor = max(r.slave.floor, a.Floor)
 	r.learnCommit(a.Commit)
-	r.drawLine()
+	r.settleForwards()
 }
 
-// offer handles one record, which may be the next, a duplicate or early. It returns false if it closed the
+// receiveRecord handles one record, which may be the next, a duplicate or early. It returns false if it closed the
 // link.
-func (r *Replica) offer(p *peer, rec *record.Record) bool {
+func (r *Replica) receiveRecord(p *peer, rec *record.Record) bool {
 	switch {
 	case rec.Seq <= r.last.Seq:
 		r.count("records_duplicate", 1)
@@ -47,7 +47,7 @@ func (r *Replica) offer(p *peer, rec *record.Record) bool {
 			return false
 		}
 		return true
-	case r.refuses(rec):
+	case r.dropsForSpace(rec):
 		return true
 	case rec.Seq > r.last.Seq+1:
 		r.count("records_early", 1)
@@ -70,7 +70,7 @@ func (r *Replica) offer(p *peer, rec *record.Record) bool {
 
 // appendNext appends the next record if it continues our journal.
 func (r *Replica) appendNext(p *peer, rec *record.Record) bool {
-	if why := r.strays(rec); why.Why != "" {
+	if why := r.recordMismatch(rec); why.Why != "" {
 		r.warn(NoteStrayRecord, "peer", p.id.String(), "seq", uint64(rec.Seq), "epoch", rec.Epoch.String(), "reason", []health.Reason{why})
 		r.slave.window.Clear()
 		r.closeLink(p, why)
@@ -81,8 +81,8 @@ func (r *Replica) appendNext(p *peer, rec *record.Record) bool {
 	return true
 }
 
-// strays returns why the next record does not continue our journal, or the zero Reason.
-func (r *Replica) strays(rec *record.Record) health.Reason {
+// recordMismatch returns why the next record does not continue our journal, or the zero Reason.
+func (r *Replica) recordMismatch(rec *record.Record) health.Reason {
 	switch {
 	case rec.Volume != r.hard.State.UUID:
 		return health.Fact(health.WhyRecordVolume, rec.Seq, rec.Volume, r.hard.State.UUID)

@@ -24,7 +24,7 @@ type attachment struct {
 	conns    []uint64
 	server   bool            // the client is this server itself
 	there    record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
-	waiting  []*Op           // until gen is known
+	pending  []*Op           // until gen is known
 }
 
 // open adds a connection to its attachment. A new token starts a new attachment. The client acquires the
@@ -42,7 +42,7 @@ func (r *Replica) open(ev Open) {
 	a.takeover = a.takeover || ev.Takeover
 	a.conns = append(a.conns, ev.Conn)
 	a.server = a.server || ev.Own
-	if r.belongsThere(a) {
+	if r.markOtherSide(a) {
 		r.out.Abort = append(r.out.Abort, Abort{ev.Conn, health.Fact(health.WhyWroteThere, a.there)})
 	}
 }
@@ -66,7 +66,7 @@ func (r *Replica) gone(conn uint64) {
 	}
 	a.conns = slices.DeleteFunc(a.conns, func(id uint64) bool { return id == conn })
 	drop := func(op *Op) bool { return op.Conn == conn }
-	a.waiting, r.waiting = slices.DeleteFunc(a.waiting, drop), slices.DeleteFunc(r.waiting, drop)
+	a.pending, r.pending = slices.DeleteFunc(a.pending, drop), slices.DeleteFunc(r.pending, drop)
 	if len(a.conns) == 0 {
 		r.atts = slices.DeleteFunc(r.atts, func(b *attachment) bool { return a == b })
 		r.detach(a)
@@ -108,8 +108,8 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 		r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		return
 	}
-	ops := a.waiting
-	a.waiting = nil
+	ops := a.pending
+	a.pending = nil
 	for _, op := range ops {
 		r.dispatch(op)
 	}
@@ -150,15 +150,15 @@ func (r *Replica) changeTable(c writers.Change) {
 			r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		}
 	}
-	r.nameClients()
+	r.sendWriterTable()
 }
 
 // endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes
 // already forwarded are harmless: the master's table rejects their generation.
 func (r *Replica) endAttachment(a *attachment, why health.Reason) {
-	a.ended, a.waiting = true, nil
+	a.ended, a.pending = true, nil
 	r.abort(a, why)
-	r.waiting = slices.DeleteFunc(r.waiting, func(op *Op) bool { return op.att == a })
+	r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a })
 }
 
 func (r *Replica) abort(a *attachment, why health.Reason) {

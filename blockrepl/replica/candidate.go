@@ -234,7 +234,7 @@ func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 	case r.blank() && creates && differs.Why != "":
 		return health.Reason{Why: health.WhyConfigs, Cause: &differs}
 	case r.blank() && creates && r.forgot != "":
-		return health.Fact(health.WhyImageFilled, r.forgot)
+		return health.Fact(health.WhyImageNotBlank, r.forgot)
 	case !r.blank() && creates:
 		return health.Fact(health.WhyExistsIn, r.cfg.Self, st.Epoch)
 	case !r.blank() && q.State.UUID != st.UUID:

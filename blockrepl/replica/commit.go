@@ -36,7 +36,7 @@ func (r *Replica) onAck(p *peer, a *wire.Ack) {
 		if inSync(r.state(), p.id) {
 			r.master.pace.Acknowledged(p.id, p.durable, a.Durable.Seq, time.Duration(r.now))
 		}
-		p.catchUp.Takes(r.held(a.Durable.Seq), r.kept.Above(p.durable)-r.kept.Above(a.Durable.Seq))
+		p.catchUp.Takes(r.backlogOf(a.Durable.Seq), r.kept.Above(p.durable)-r.kept.Above(a.Durable.Seq))
 		p.durable, p.moved, p.stalled = a.Durable.Seq, r.now, 0
 		r.remember(p, a.Durable)
 	}

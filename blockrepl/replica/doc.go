@@ -20,9 +20,9 @@
 //	takeover.go   notices that no master leads
 //	promote.go    surveys the peers, for a takeover or the operator's command
 //	candidate.go  requests promises; a restarted master begins here
-//	elect.go      begins the epoch, after fetching any longer journal tail (adopt.go)
-//	progress.go   joins each slave at the last common record (slave.go on the other end)
-//	master.go     serves once the epoch record is committed and applied
+//	elect.go      begins the epoch, after fetching any longer journal tail (adopt.go), and starts serving
+//	join.go       joins each slave at the last common record
+//	master.go     runs the master's timers, and steps down
 //	change.go     changes the roster, for exclude.go, readmit.go, member.go and options.go
 //
 // handover.go replaces a live master, split.go detects and resolves a split brain, and resync.go rebuilds an

@@ -15,7 +15,7 @@ import (
 )
 
 // Comes from: promises. Does: begins the epoch once a majority has promised and no in-sync server is still
-// worth waiting for. Goes to: master.go (advanceMaster), which serves once the epoch record is applied.
+// worth waiting for, and starts serving once the epoch record is applied. Goes to: join.go, for each slave.
 
 // tryElect begins the epoch if enough promises have arrived (rule M4).
 func (r *Replica) tryElect() {
@@ -55,8 +55,8 @@ func (r *Replica) tryElect() {
 		}
 		return
 	}
-	first.InSync = slices.DeleteFunc(first.InSync, func(s roster.Server) bool { return s.ID != r.cfg.Self && !r.counts(s.ID) })
-	if r.adopting(first.InSync) {
+	first.InSync = slices.DeleteFunc(first.InSync, func(s roster.Server) bool { return s.ID != r.cfg.Self && !r.promiseCounts(s.ID) })
+	if r.awaitsTail(first.InSync) {
 		return
 	}
 	st := r.hard.State
@@ -97,15 +97,15 @@ func (r *Replica) mustWait() bool {
 // the operator gave up on.
 func (r *Replica) unpromised() (list []record.ServerID) {
 	for _, m := range r.candidate.vote.Newest().InSync {
-		if m.ID != r.cfg.Self && !r.counts(m.ID) && !contains(r.givenUp, m.ID) {
+		if m.ID != r.cfg.Self && !r.promiseCounts(m.ID) && !contains(r.givenUp, m.ID) {
 			list = append(list, m.ID)
 		}
 	}
 	return list
 }
 
-// counts reports whether a server has promised and still holds the journal that made it in sync.
-func (r *Replica) counts(id record.ServerID) bool {
+// promiseCounts reports whether a server has promised and still holds the journal that made it in sync.
+func (r *Replica) promiseCounts(id record.ServerID) bool {
 	p, g := r.peer(id), r.promiseOf(id)
 	if g == nil || contains(r.candidate.mute, id) {
 		return false
@@ -122,7 +122,7 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	e := st.Epoch
 	var s saved.Store
 	if line.Loss && r.forgot != "" {
-		s = r.takeWhole()
+		s = r.acceptOwnData()
 	}
 	rec := record.NewState(record.KindEpoch, st.Summary(st.Size, r.hard.KeptOut))
 	rec.Volume, rec.Origin = st.UUID, r.cfg.Self
@@ -166,6 +166,17 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	r.settle()
 	r.note(NoteBegins, "epoch", e.String(), "seq", uint64(first.Seq), "in_sync", roster.Names(roster.IDs(st.InSync)))
 	r.recheckSplit()
+}
+
+// beginServing starts to serve clients once the epoch record is committed and applied (rule M3), which requires
+// that the in-sync slaves have joined. advanceMaster calls it after every event.
+func (r *Replica) beginServing() {
+	if !r.master.serving && r.commit >= r.master.start && r.applied >= r.master.start {
+		r.master.serving = true
+		r.redo.pending = false
+		r.note(NoteServing, "epoch", r.epoch().String(), "seq", uint64(r.master.start))
+		r.routePending()
+	}
 }
 
 // notElected fails the pending Promote command with a timeout.
@@ -212,11 +223,11 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 	}
 }
 
-// takeWhole declares this distrusted server's remaining data to be the volume, on the operator's command. The
+// acceptOwnData declares this distrusted server's remaining data to be the volume, on the operator's command. The
 // image may be ahead of or behind the journal and matches no peer's state, so every peer joins by a full
 // resync. If the image is ahead, the journal restarts after it. Otherwise new records with those numbers
 // would count as applied and never reach the image.
-func (r *Replica) takeWhole() saved.Store {
+func (r *Replica) acceptOwnData() saved.Store {
 	r.trust()
 	r.hard.History, r.hard.Image = epochs.Unlike(r.hard.History), nil
 	at := record.Pos{Seq: max(r.hard.Checkpoint, r.tables.Applied.AsOf)}

@@ -246,7 +246,7 @@ type Stop struct {
 func (Tick) take(r *Replica)              { r.tick() }
 func (ev LinkUp) take(r *Replica)         { r.linkUp(ev) }
 func (ev LinkDown) take(r *Replica)       { r.linkDown(ev) }
-func (ev Ended) take(r *Replica)          { r.ended(ev.Peer) }
+func (ev Ended) take(r *Replica)          { r.onEnded(ev.Peer) }
 func (ev Received) take(r *Replica)       { r.received(ev) }
 func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
 func (ev Open) take(r *Replica)           { r.open(ev) }

@@ -87,7 +87,7 @@ func (r *Replica) autoExclude(p *peer, why ...health.Reason) {
 	case !enough && (!r.master.serving || !r.master.heir.IsZero()):
 		return
 	case !enough:
-		r.goOnAlone(why)
+		r.continueAlone(why)
 		return
 	case policy == roster.Continue:
 		r.warn(NoteOnContinue, "server", p.id.String(), "reason", why)
@@ -97,8 +97,8 @@ func (r *Replica) autoExclude(p *peer, why ...health.Reason) {
 	p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 }
 
-// goOnAlone forks, as on_degraded = continue allows when no majority is left.
-func (r *Replica) goOnAlone(why []health.Reason) {
+// continueAlone forks, as on_degraded = continue allows when no majority is left.
+func (r *Replica) continueAlone(why []health.Reason) {
 	out := slices.DeleteFunc(roster.IDs(r.state().InSync), func(id record.ServerID) bool { return id == r.cfg.Self })
 	r.warn(NoteOnContinue, "server", roster.Names(out), "reason", why)
 	for _, id := range out {
@@ -129,17 +129,17 @@ func (r *Replica) excludeHung() {
 	most := hungParts * r.cfg.PeerTimeout
 	if d := r.diskHangsFor(); d > r.cfg.PeerTimeout {
 		full := r.short(nil, SpaceReserve) // a full disk is not merely slow
-		if (d > most || full) && r.othersCan() {
+		if (d > most || full) && r.peersCanElect() {
 			r.stepDown(health.Fact(health.WhyDiskSlow, d.Round(time.Second)))
-			for _, p := range r.peers { // see abdicated
+			for _, p := range r.peers { // see detectStepDown
 				r.send(p, r.greeting())
 			}
 		}
 		return
 	}
 	for _, p := range r.peers {
-		if r.lags(p) && r.now.Sub(p.last()) > most || r.lacksRoster(p) && r.now.Sub(max(r.master.changed, p.since)) > most {
-			if at := r.gap(); at != 0 && at <= r.master.hole && r.othersCan() {
+		if r.blocksWrites(p) && r.now.Sub(p.last()) > most || r.lacksRoster(p) && r.now.Sub(max(r.master.changed, p.since)) > most {
+			if at := r.gap(); at != 0 && at <= r.master.hole && r.peersCanElect() {
 				r.failAt(at)
 				return
 			}
@@ -163,9 +163,9 @@ func (r *Replica) gap() record.Seq {
 	return at
 }
 
-// othersCan reports whether the responsive peers could elect a master: they form a majority and one is in
+// peersCanElect reports whether the responsive peers could elect a master: they form a majority and one is in
 // sync.
-func (r *Replica) othersCan() bool {
+func (r *Replica) peersCanElect() bool {
 	var list []roster.Server
 	able := false
 	for _, p := range r.peers {
@@ -222,7 +222,7 @@ func (r *Replica) forget(ev Forget) {
 		return
 	}
 	if newest := r.newest(); r.role() == wire.RoleCandidate && r.candidate.why == restarting && ev.Server != r.cfg.Self && inSync(newest, ev.Server) {
-		r.forgetUnheard(ev)
+		r.forgetUnpromised(ev)
 		return
 	}
 	p := r.peer(ev.Server)
@@ -243,10 +243,10 @@ func (r *Replica) forget(ev Forget) {
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
 	case r.dropped(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
-		r.master.asked = append(r.master.asked, asked{ev.ID, r.hard.State.Number, r.forgotten(p, &r.hard.State.Roster), ev.Force})
+		r.master.asked = append(r.master.asked, asked{ev.ID, r.hard.State.Number, r.forgetWarnings(p, &r.hard.State.Roster), ev.Force})
 		return
 	}
-	slow := r.slow(p)
+	slow := r.makesProgress(p)
 	if !r.exclude(p, ev) {
 		return
 	}
@@ -265,7 +265,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 		r.needsForce(ev, health.VotesOf(&next, have, need))
 		return false
 	}
-	if have >= need && r.propose(next, ev.ID, r.forgotten(p, &next)...) == nil {
+	if have >= need && r.propose(next, ev.ID, r.forgetWarnings(p, &next)...) == nil {
 		r.master.asked[len(r.master.asked)-1].force = ev.Force
 		return true
 	}
@@ -293,12 +293,12 @@ func (r *Replica) requiresForce(p *peer) bool {
 	return have < need
 }
 
-// forgetUnheard allows a candidate to begin without an in-sync server that has not promised. Even with a
+// forgetUnpromised allows a candidate to begin without an in-sync server that has not promised. Even with a
 // majority this requires --force, because the operator may have promoted that server. The exception is a
 // server that responds and has lost its data, which cannot be leading.
-func (r *Replica) forgetUnheard(ev Forget) {
+func (r *Replica) forgetUnpromised(ev Forget) {
 	have, need := r.candidate.vote.Votes()
-	lost := r.promiseOf(ev.Server) != nil && !r.counts(ev.Server)
+	lost := r.promiseOf(ev.Server) != nil && !r.promiseCounts(ev.Server)
 	if (have < need || !lost) && !ev.Force {
 		r.needsForce(ev, health.VotesOf(r.candidate.vote.Newest(), have, need))
 		return
@@ -319,9 +319,9 @@ func barred(list ...record.ServerID) []health.Reason {
 	return []health.Reason{{Why: health.WhyBarred, Servers: list}}
 }
 
-// forgotten returns the warnings for a Forget that results in roster next. A responsive peer is a good copy,
+// forgetWarnings returns the warnings for a Forget that results in roster next. A responsive peer is a good copy,
 // and may be the last one apart from ours.
-func (r *Replica) forgotten(p *peer, next *roster.Roster) []health.Reason {
+func (r *Replica) forgetWarnings(p *peer, next *roster.Roster) []health.Reason {
 	details := barred(p.id)
 	if p.state != health.Down && !p.needsCopy && leavesOneCopy(&r.state().Roster, next) {
 		return append([]health.Reason{health.Because(health.WhyOneCopy, r.cfg.Self)}, details...)

@@ -18,7 +18,7 @@ func (r *Replica) facts() *health.Facts {
 		Promised: r.hard.Promised, Unused: r.now >= r.promisedAt.Add(2*r.cfg.PeerTimeout), Takeover: r.takeover.why,
 	}
 	if r.blank() && r.cfg.First == r.cfg.Self {
-		f.Unasked, _ = r.unasked()
+		f.Unasked, _ = r.unconfirmed()
 	}
 	if p := r.peer(r.splitBy); p != nil {
 		f.SplitFrom = p.sideOf
@@ -33,7 +33,7 @@ func (r *Replica) facts() *health.Facts {
 	case wire.RoleMaster:
 		m := r.master
 		have, need := r.canAccept(&r.hard.State.Roster)
-		f.Needed = roomFor(r.largestWaiting())
+		f.Needed = roomFor(r.largestPending())
 		f.Master = health.Master{
 			Serving: m.serving, Stuck: !m.lead.Settled() && have < need, Hole: m.hole, Mending: m.mending, Slow: m.pace.Slow, Slowed: m.throttle.Slow,
 			Tight: m.imageWait.id, TightAt: m.imageWait.at, TightFor: r.overdue(m.imageWait.since),
@@ -72,7 +72,7 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 	b := &p.probation
 	f.Follows, f.Forced = p.ackEpoch == r.epoch(), r.requiresForce(p)
 	f.Matches = f.Follows && p.durable >= r.master.start
-	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.past.hole, r.hangs(p), r.lacksRosterFor(p), r.roomToCome(p), p.shed
+	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.past.hole, r.hangs(p), r.lacksRosterFor(p), r.roomToRejoin(p), p.shed
 	f.KeptOut, f.Stops, f.Unsteady, f.Probation, f.First = b.KeptOut, b.Stops, b.Unsteady(r.cfg.PeerTimeout), b.Lasts(r.cfg.PeerTimeout).Round(time.Second), b.First()
 	return f
 }

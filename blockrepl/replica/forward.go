@@ -44,7 +44,7 @@ func (r *Replica) sendForwards() {
 }
 
 // onForward orders the changes of a slave's clients. An out-of-order frame closes the link, and the next Join
-// settles the outstanding forwards (drawLine). A joining slave is served too: it forwards before it has sent
+// settles the outstanding forwards (settleForwards). A joining slave is served too: it forwards before it has sent
 // Joined, and dropping those changes would lose them for good.
 func (r *Replica) onForward(p *peer, f *wire.Forward) {
 	switch {
@@ -56,7 +56,7 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 	case f.Index != p.forwards+1:
 		r.closeLink(p, health.Fact(health.WhyForwardOrder, f.Index, p.forwards))
 		return
-	case len(r.waiting) >= waitingMax:
+	case len(r.pending) >= pendingMax:
 		r.closeLink(p, health.Fact(health.WhyManyForwards))
 		return
 	}
@@ -74,13 +74,13 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 
 // dropForwards discards the unnumbered forwards of p, or of all slaves if p is nil.
 func (r *Replica) dropForwards(p *peer) {
-	r.waiting = slices.DeleteFunc(r.waiting, func(op *Op) bool {
+	r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool {
 		return op.Rec.Origin != r.cfg.Self && (p == nil || op.Rec.Origin == p.id)
 	})
 }
 
-// answered removes and returns the forward that a Refuse or Idle refers to, or nil if it is not in flight.
-func (r *Replica) answered(p *peer, e record.Epoch, key opKey) *Op {
+// takeForward removes and returns the forward that a Refuse or Idle refers to, or nil if it is not in flight.
+func (r *Replica) takeForward(p *peer, e record.Epoch, key opKey) *Op {
 	op := r.sent[key]
 	if r.role() != wire.RoleSlave || p.id != r.slave.master || e != r.hard.Following || op == nil || op.seq != 0 {
 		return nil
@@ -91,14 +91,14 @@ func (r *Replica) answered(p *peer, e record.Epoch, key opKey) *Op {
 
 // onRefuse handles the master's rejection of a forwarded change.
 func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
-	if op := r.answered(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil {
+	if op := r.takeForward(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil {
 		r.refuseOp(op, m.Code, health.Quote(m.Reason))
 	}
 }
 
-// drawLine settles the forwards of earlier links once the journal reaches the line: the master's last number
+// settleForwards settles the forwards of earlier links once the journal reaches the line: the master's last number
 // at the Join (rule M8). A forward not found by then will never be numbered, so it is safe to retry.
-func (r *Replica) drawLine() {
+func (r *Replica) settleForwards() {
 	if r.slave.lined || r.last.Seq < r.slave.line {
 		return
 	}
@@ -149,7 +149,7 @@ func (r *Replica) forgetForwards() {
 		}
 		r.endAttachment(a, health.Fact(health.WhyJournalAnew))
 		if a.gen != 0 && r.tables.Applied.Live(a.gen) {
-			r.waiting = append(r.waiting, r.mark(writers.Mark{Detach: true}, nil, a.gen))
+			r.pending = append(r.pending, r.mark(writers.Mark{Detach: true}, nil, a.gen))
 		}
 	}
 }

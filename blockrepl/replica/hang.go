@@ -14,7 +14,7 @@ import (
 // hangs returns how long a connected, awaited peer has been behind without making anything durable, or 0 if
 // that is within peer_timeout.
 func (r *Replica) hangs(p *peer) time.Duration {
-	if !r.lags(p) {
+	if !r.blocksWrites(p) {
 		return 0
 	}
 	return r.overdue(p.last())
@@ -29,8 +29,8 @@ func (p *peer) last() Time {
 	return p.moved
 }
 
-// lags reports whether writes are waiting for a connected peer.
-func (r *Replica) lags(p *peer) bool {
+// blocksWrites reports whether writes are waiting for a connected peer.
+func (r *Replica) blocksWrites(p *peer) bool {
 	return r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
 }
 

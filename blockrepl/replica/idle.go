@@ -24,8 +24,8 @@ func (r *Replica) changesNothing(rec *record.Record, seen record.Seq) bool {
 	return seen != 0 && r.master.recent.Spare(rec.Extent(), seen) && r.leased()
 }
 
-// passOver completes a no-op that is ordered after number behind.
-func (r *Replica) passOver(op *Op, behind record.Seq) {
+// completeNoOp completes a no-op that is ordered after number behind.
+func (r *Replica) completeNoOp(op *Op, behind record.Seq) {
 	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
 		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: behind})
 		return
@@ -69,7 +69,7 @@ func (p *peer) sawZeroes(rec *record.Record) record.Seq {
 
 // onIdle completes a forwarded change that the master found to be a no-op.
 func (r *Replica) onIdle(p *peer, m *wire.Idle) {
-	if op := r.answered(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil && op.Conn != 0 {
-		r.passOver(op, m.Behind)
+	if op := r.takeForward(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil && op.Conn != 0 {
+		r.completeNoOp(op, m.Behind)
 	}
 }

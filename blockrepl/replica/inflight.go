@@ -16,7 +16,7 @@ type InFlight struct {
 	Lookups     int // pending lookups of old sums
 	Marks       int // table records above what is applied
 	Found       int // changes of this server's clients that have a number
-	Waiting     int // local changes that wait for a generation or a master
+	Pending     int // local changes that wait for a generation or a master
 	Sent        int // local changes that are forwarded or numbered, but not completed
 	Conns       int // clients' connections
 	Attachments int
@@ -39,12 +39,12 @@ func (r *Replica) InFlight() InFlight {
 	}
 	for _, a := range r.atts {
 		h.Conns += len(a.conns)
-		h.Waiting += len(a.waiting)
+		h.Pending += len(a.pending)
 	}
 	_, h.Reads = r.reads.Next()
-	for _, op := range r.waiting {
+	for _, op := range r.pending {
 		if op.Rec.Origin == r.cfg.Self {
-			h.Waiting++
+			h.Pending++
 		} else {
 			h.Early++
 		}
@@ -64,7 +64,7 @@ func (r *Replica) Overfull() string {
 		what   string
 		n, max int
 	}{
-		{"waiting forwards", h.Early, waitingMax + wire.MaxRecords},
+		{"pending forwards", h.Early, pendingMax + wire.MaxRecords},
 		// The ring grows past SumsMax while that many records are not durable.
 		{"header sums", h.Sums, max(tail.SumsMax, 2*above(r.durable))},
 		{"table records", h.Marks, above(min(r.applied, r.tables.Applied.AsOf))},

@@ -18,7 +18,7 @@ func TestHeldCountsWorkInFlightAndReturnsToZero(t *testing.T) {
 	b.frozen = true
 	op := a.write(a.open("db1", 0), 0, "x")
 	c.run()
-	if h := a.r.InFlight(); h.Conns != 1 || h.Attachments != 1 || h.Waiting != 1 || h.Sent != 1 || h.Marks != 1 || h.Found != 1 {
+	if h := a.r.InFlight(); h.Conns != 1 || h.Attachments != 1 || h.Pending != 1 || h.Sent != 1 || h.Marks != 1 || h.Found != 1 {
 		t.Errorf("with a write under way the master holds %+v", h)
 	}
 	if h := b.r.InFlight(); h.Storing == 0 {
@@ -30,7 +30,7 @@ func TestHeldCountsWorkInFlightAndReturnsToZero(t *testing.T) {
 	a.mustComplete(op)
 	for _, n := range c.nodes {
 		h := n.r.InFlight()
-		if h.Waiting+h.Sent+h.Marks+h.Found+h.Reads+h.Lookups+h.Window+h.Early > 0 {
+		if h.Pending+h.Sent+h.Marks+h.Found+h.Reads+h.Lookups+h.Window+h.Early > 0 {
 			t.Errorf("at rest %v holds %+v", n.id, h)
 		}
 		if what := n.r.Overfull(); what != "" {
@@ -42,8 +42,8 @@ func TestHeldCountsWorkInFlightAndReturnsToZero(t *testing.T) {
 func TestOverfullNamesTheExceededBound(t *testing.T) {
 	c := three(t, roster.Suspend)
 	for what, fill := range map[string]func(r *Replica){
-		"waiting forwards": func(r *Replica) {
-			r.waiting = slices.Repeat([]*Op{{Rec: &record.Record{}}}, waitingMax+wire.MaxRecords+1)
+		"pending forwards": func(r *Replica) {
+			r.pending = slices.Repeat([]*Op{{Rec: &record.Record{}}}, pendingMax+wire.MaxRecords+1)
 		},
 		"header sums": func(r *Replica) {
 			r.sums = tail.Sums{}

@@ -22,7 +22,7 @@ func (r *Replica) mayCreate() {
 			return // status says why
 		}
 	}
-	if list, next := r.unasked(); len(list) > 0 {
+	if list, next := r.unconfirmed(); len(list) > 0 {
 		r.wake(next)
 		return
 	}
@@ -81,7 +81,7 @@ func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
 		return false
 	}
 	r.elsewhere = j.Epoch
-	r.notJoined(p, j, false, health.Fact(health.WhyFilling))
+	r.notJoined(p, j, false, health.Fact(health.WhyInitRunning))
 	return true
 }
 

@@ -56,7 +56,7 @@ func TestResyncWaitsForTheEndOfAnInit(t *testing.T) {
 	if most := int(10*time.Second/a.cfg.PeerTimeout) * 8; joins < 2 || joins > most {
 		t.Errorf("b was asked to join %d times in 10 s, want 2 to %d", joins, most)
 	}
-	if p := a.r.peer(b.id); p.state != health.Probe || !strings.Contains(p.reason.String(), string(health.WhyFilling)) {
+	if p := a.r.peer(b.id); p.state != health.Probe || !strings.Contains(p.reason.String(), string(health.WhyInitRunning)) {
 		t.Errorf("a says that b is %v, %v", p.state, p.reason)
 	}
 	if n := strings.Count(strings.Join(a.notes, "\n"), "peer is resync"); n > 1 {

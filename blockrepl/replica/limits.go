@@ -31,9 +31,9 @@ const (
 	// into further ones.
 	forwardBytesMax   = 1 << 20
 	forwardRecordsMax = 256
-	// waitingMax bounds the changes that wait for a number. A link that forwards more is closed, and its
+	// pendingMax bounds the changes that wait for a number. A link that forwards more is closed, and its
 	// slave retries them.
-	waitingMax = 1 << 20
+	pendingMax = 1 << 20
 	// HistoryMax bounds the epoch history so that the saved state fits in one journal value. At the limit no
 	// mastership begins, and a peer that claims more entries is rejected. The history is pruned whenever all
 	// members are in sync, so only a very long absence reaches the limit.

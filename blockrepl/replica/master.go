@@ -68,12 +68,7 @@ func (r *Replica) advanceMaster() {
 	r.commitMore()
 	r.readmit()
 	r.advanceMove()
-	if !r.master.serving && r.commit >= r.master.start && r.applied >= r.master.start {
-		r.master.serving = true
-		r.redo.pending = false
-		r.note(NoteServing, "epoch", r.epoch().String(), "seq", uint64(r.master.start))
-		r.routeHeld()
-	}
+	r.beginServing()
 	r.advanceFreeze()
 	r.numberThrottled()
 	r.stream()
@@ -87,7 +82,7 @@ func (r *Replica) advanceMaster() {
 func (r *Replica) tickMaster() {
 	r.shortenHistory()
 	r.trackImageWait()
-	r.lookForSlow()
+	r.detectSlowServer()
 	r.adjustThrottle()
 	r.master.starved = 0
 	every := r.beatEvery()
@@ -130,7 +125,7 @@ func (r *Replica) tickMaster() {
 	if h := r.master.leaving; h != nil && r.now >= h.until {
 		r.warn(NoteNotTakenOver, "to", h.to.String())
 		r.cancelHandover()
-		r.routeHeld()
+		r.routePending()
 	}
 	r.takeover.hasLed(r.now)
 	r.makeRoom()

@@ -7,7 +7,7 @@ import (
 )
 
 // Comes from: commands that add a server to a live volume, change its role or remove it. Does: proposes the
-// new roster. Goes to: change.go. A new copy is resynced like one that lost its disk (progress.go), and
+// new roster. Goes to: change.go. A new copy is resynced like one that lost its disk (join_resync.go), and
 // writes wait for it only once it has caught up (readmit.go).
 
 // member handles a Member command.
@@ -18,7 +18,7 @@ func (r *Replica) member(ev Member) {
 	}
 	next := st.Appoint(ev.Server, ev.Role)
 	done := []health.Reason{{Why: health.WhyIsNow, Servers: []record.ServerID{ev.Server}, Role: ev.Role}}
-	unfit := r.unfit(ev.Server)
+	unfit := r.additionRefusal(ev.Server)
 	switch was, _ := st.Member(ev.Server); {
 	case ev.Server == r.cfg.Self:
 		r.refuse(ev.ID, health.Because(health.WhyIsMaster, ev.Server))

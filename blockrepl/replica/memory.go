@@ -10,7 +10,7 @@ import (
 
 // Comes from: greetings, acknowledgements and commit numbers. Does: remembers how far each server's journal
 // reached, and detects any server, including this one, that returns with less (rule M10). Goes to:
-// progress.go, which resyncs that server.
+// join_resync.go, which resyncs that server.
 
 // checkOwnPast distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
 // brain is ignored: the operator may have promoted a server restored from a copy, and must remain able to

@@ -22,7 +22,7 @@ func (r *Replica) move(ev Move) {
 		next, ok = st.Start(ev.Start)
 	}
 	have, need := r.canAccept(&next)
-	switch unfit := r.unfit(ev.Start.To); {
+	switch unfit := r.additionRefusal(ev.Start.To); {
 	case !ok || st.Epoch != ev.Epoch || st.Number != ev.Number || !r.master.lead.Settled() || r.master.leaving != nil:
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 	case unfit.Why != "":

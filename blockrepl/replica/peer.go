@@ -203,9 +203,9 @@ func (r *Replica) linkDown(ev LinkDown) {
 	}
 }
 
-// meet adopts the links of strangers that have turned out to be members. Their earlier messages were dropped,
+// adoptStrangers adopts the links of strangers that have turned out to be members. Their earlier messages were dropped,
 // so it requests a new greeting.
-func (r *Replica) meet() {
+func (r *Replica) adoptStrangers() {
 	if !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.session == 0 }) {
 		return // the usual case must not cost more in a large cluster
 	}
@@ -219,7 +219,7 @@ func (r *Replica) meet() {
 
 // unlink discards a peer's per-session state.
 func (r *Replica) unlink(p *peer, reason health.Reason) {
-	if p.stalled == 0 && r.master != nil && p.joined && r.lags(p) {
+	if p.stalled == 0 && r.master != nil && p.joined && r.blocksWrites(p) {
 		p.stalled = p.moved
 	}
 	p.link = link{}
@@ -264,7 +264,7 @@ func (r *Replica) durablePos() record.Pos {
 
 // onGreeting compares the peer's history with ours, then acts according to our role.
 func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
-	why := r.stranger(g)
+	why := r.volumeMismatch(g)
 	if p.foreign = why.Why != ""; p.foreign {
 		r.setState(p, health.Down, why)
 		return
@@ -287,7 +287,7 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 		r.greetedCandidate(p, g)
 	case wire.RoleSlave:
 		r.setState(p, health.Live, health.Reason{})
-		r.abdicated(p, g)
+		r.detectStepDown(p, g)
 		r.mayCreate()
 	}
 }
@@ -301,8 +301,8 @@ func (r *Replica) observeEpoch(g *wire.Greeting) {
 	}
 }
 
-// stranger returns why g belongs to another volume, or the zero Reason.
-func (r *Replica) stranger(g *wire.Greeting) health.Reason {
+// volumeMismatch returns why g belongs to another volume, or the zero Reason.
+func (r *Replica) volumeMismatch(g *wire.Greeting) health.Reason {
 	if g.Name != r.cfg.Create.Name {
 		return health.Fact(health.WhyOtherName, health.Name(g.Name))
 	}

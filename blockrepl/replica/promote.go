@@ -49,11 +49,11 @@ func (r *Replica) promote(ev Promote) {
 		r.refuse(ev.ID, health.Reason{Why: health.WhyWitness, Servers: roster.IDs(r.hard.State.InSync)})
 		return
 	}
-	r.askAll(survey{ask: ev, leads: leads})
+	r.beginSurvey(survey{ask: ev, leads: leads})
 }
 
-// askAll begins a survey with every server that has a link.
-func (r *Replica) askAll(s survey) {
+// beginSurvey begins a survey with every server that has a link.
+func (r *Replica) beginSurvey(s survey) {
 	s.open, s.until = true, r.now.Add(r.cfg.PeerTimeout/4)
 	r.survey = s
 	for _, p := range r.peers {
@@ -67,6 +67,17 @@ func (r *Replica) askAll(s survey) {
 	}
 	r.wake(r.survey.until)
 	r.judgeWhenDone()
+}
+
+// onQuery replies to a survey with a greeting. A slave with a live master first vouches for it with a
+// StateAck.
+func (r *Replica) onQuery(p *peer) {
+	st := &r.stable.State
+	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.ended == 0 &&
+		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts {
+		r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
+	}
+	r.send(p, r.greeting())
 }
 
 // surveyed notes an answer.
@@ -99,6 +110,43 @@ func (r *Replica) judgeWhenDone() {
 	default:
 		r.stand(rep.Needs != "")
 	}
+}
+
+// mayTakeOver reports whether this server may stand after an automatic survey. It yields to a live master and
+// to a candidate that got our promise during the survey, and never does anything that needs a flag.
+func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
+	switch {
+	case r.takeover.asked == 0 || r.promisedAt >= r.takeover.asked:
+		return false
+	case r.survey.led && r.takeover.ended == 0: // retry soon: the master may have just died, or may exclude us
+		r.takeover.tries, r.takeover.again = r.takeover.tries-1, r.now.Add(r.cfg.PeerTimeout/4)
+		return false
+	case rep.Graceful:
+		r.takeover.hasLed(r.now)
+		return false
+	case !rep.Allowed:
+		r.takeover.why = rep.Why
+		return false
+	case r.takeover.tries < triesMost && rep.Behind(r.hard.Following):
+		return false
+	}
+	r.warn(NoteTakesOver, "old_master", r.hard.State.Master().String(), "reason", rep.Why)
+	return true
+}
+
+// stand begins the candidacy. The old master may still serve reads, so our lease to it must expire first,
+// unless it hands over or the operator asserts that it is dead.
+func (r *Replica) stand(asserted bool) {
+	c := &candidate{why: promoting, command: r.survey.ask.ID, asserted: asserted, handover: r.survey.handing, report: r.survey.report}
+	if r.promoting() {
+		r.endSurvey(ErrRefused, health.Because(health.WhyPromoting))
+		return
+	}
+	if !asserted && !c.handover {
+		c.lease = r.lease.until
+	}
+	r.survey = survey{}
+	r.beginCandidacy(c)
 }
 
 // force begins an epoch on the operator's assertion, without promises.
@@ -141,21 +189,6 @@ func (r *Replica) promotion() *promotion.Case {
 // hasFollowed reports whether epoch e is part of this server's history.
 func (r *Replica) hasFollowed(e record.Epoch) bool {
 	return epochs.Knows(r.hard.History, e)
-}
-
-// stand begins the candidacy. The old master may still serve reads, so our lease to it must expire first,
-// unless it hands over or the operator asserts that it is dead.
-func (r *Replica) stand(asserted bool) {
-	c := &candidate{why: promoting, command: r.survey.ask.ID, asserted: asserted, handover: r.survey.handing, report: r.survey.report}
-	if r.promoting() {
-		r.endSurvey(ErrRefused, health.Because(health.WhyPromoting))
-		return
-	}
-	if !asserted && !c.handover {
-		c.lease = r.lease.until
-	}
-	r.survey = survey{}
-	r.beginCandidacy(c)
 }
 
 // promoted answers a promotion whose epoch has begun, naming the copies it excluded: they will lack

@@ -17,10 +17,10 @@ import (
 // A server that stops keeping up starts over. Probation is short after a long time in sync, and quadruples
 // whenever the server leaves soon after a readmission, so a flapping link blocks writes less and less often.
 
-// slow reports whether writes make any progress with p. The end of a complete stall is obvious, but a slow
+// makesProgress reports whether writes make any progress with p. The end of a complete stall is obvious, but a slow
 // server must prove that it has recovered.
-func (r *Replica) slow(p *peer) bool {
-	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToCome(p)) && r.master.imageWait.id != p.id
+func (r *Replica) makesProgress(p *peer) bool {
+	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToRejoin(p)) && r.master.imageWait.id != p.id
 }
 
 // unforget clears a server's probation penalty.
@@ -74,13 +74,13 @@ func (r *Replica) readmit() {
 		if !r.master.inForce || inSync(r.state(), p.id) || inSync(&r.hard.State, p.id) || p.role != roster.Copy {
 			continue
 		}
-		r.try(p)
+		r.updateProbation(p)
 	}
 	if !r.master.serving || !r.master.lead.Settled() || r.master.leaving != nil {
 		return
 	}
 	for _, p := range r.peers {
-		if inSync(&r.hard.State, p.id) || p.probation.At == probation.Behind || !p.probation.Passed(r.seen(p)) || r.oldVote(p) {
+		if inSync(&r.hard.State, p.id) || p.probation.At == probation.Behind || !p.probation.Passed(r.probationFacts(p)) || r.oldVote(p) {
 			continue
 		}
 		next, ok := r.admission(p)
@@ -90,22 +90,22 @@ func (r *Replica) readmit() {
 		}
 		p.probation.At = probation.Awaited
 		if r.hasCommitted(p.server()) {
-			r.takeBack(p, next)
+			r.proposeAdmission(p, next)
 			return
 		}
 	}
 }
 
-// try updates the probation of an out-of-sync peer.
-func (r *Replica) try(p *peer) {
-	fit := p.joined && p.state == health.Live && !p.resyncing && !p.probation.Stops && !r.short(p, r.roomToCome(p))
-	if p.probation.Try(r.seen(p), fit) {
+// updateProbation updates the probation of an out-of-sync peer.
+func (r *Replica) updateProbation(p *peer) {
+	fit := p.joined && p.state == health.Live && !p.resyncing && !p.probation.Stops && !r.short(p, r.roomToRejoin(p))
+	if p.probation.Try(r.probationFacts(p), fit) {
 		r.note(NoteFallsBehind, "peer", p.id.String(), "seq", uint64(p.durable))
 	}
 }
 
-// seen collects the input for package probation.
-func (r *Replica) seen(p *peer) *probation.Seen {
+// probationFacts collects the input for package probation.
+func (r *Replica) probationFacts(p *peer) *probation.Seen {
 	return &probation.Seen{
 		Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Live: r.now.Sub(p.since), Answered: time.Duration(p.answered),
 		Durable: p.durable, Applied: p.applied, Last: r.last.Seq, Committed: r.commit,
@@ -118,8 +118,8 @@ func (r *Replica) oldVote(p *peer) bool {
 	return ok && m.Votes && m.Server != p.server()
 }
 
-// takeBack proposes the roster that admits p or, in a move, makes way for it.
-func (r *Replica) takeBack(p *peer, next roster.Roster) {
+// proposeAdmission proposes the roster that admits p or, in a move, makes way for it.
+func (r *Replica) proposeAdmission(p *peer, next roster.Roster) {
 	if r.propose(next, 0) == nil && next.HasInSync(p.id) {
 		p.probation.Taken(time.Duration(r.now)) // it may leave before that is in force
 		r.note(NoteAdmits, "peer", p.id.String(), "seq", uint64(p.durable), "incarnation", p.incarnation.String())

@@ -74,7 +74,7 @@ type Replica struct {
 
 	// The changes of this server's clients, and of its slaves' as the master.
 	atts    []*attachment
-	waiting []*Op         // for a master, or for a number
+	pending []*Op         // for a master, or for a number
 	sent    map[opKey]*Op // forwarded or numbered here, and not completed
 	found   []*Op         // the numbered operations of sent, ascending
 	lastID  uint64        // newID
@@ -161,7 +161,7 @@ func (r *Replica) SetWall(ns int64) { r.wall = ns }
 func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	r.now, r.out = max(now, r.now), out
 	if r.stepped != 0 && r.now.Sub(r.stepped) > r.cfg.PeerTimeout/2 {
-		r.woke()
+		r.afterPause()
 	}
 	r.stepped = r.now
 	if r.role() != wire.RoleFailed {
@@ -173,7 +173,7 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 		r.advance()
 		r.sendForwards()
 	} else {
-		r.takeFailed(ev)
+		r.stepFailed(ev)
 	}
 	r.flush()
 	r.out = nil
@@ -336,8 +336,8 @@ func (r *Replica) fail(ev Failed) {
 	r.abortAll(health.Quote(r.failure))
 }
 
-// takeFailed handles the few events that a failed replica still answers.
-func (r *Replica) takeFailed(ev Event) {
+// stepFailed handles the few events that a failed replica still answers.
+func (r *Replica) stepFailed(ev Event) {
 	failed := func(id uint64) {
 		r.result(Result{ID: id, Err: ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: r.failure}}})
 	}

@@ -109,15 +109,15 @@ func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
 // SpaceReserve plus the server's own margin must absorb it.
 func (r *Replica) tightImage() (record.ServerID, record.Seq) {
 	for id, at := range r.rooms() {
-		if n := r.onWay(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
+		if n := r.bytesInFlight(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
 			return id, at.At
 		}
 	}
 	return record.ServerID{}, 0
 }
 
-// onWay returns how many bytes the records above seq write to an image.
-func (r *Replica) onWay(seq record.Seq) int64 {
+// bytesInFlight returns how many bytes the records above seq write to an image.
+func (r *Replica) bytesInFlight(seq record.Seq) int64 {
 	if seq >= r.last.Seq {
 		return 0
 	}
@@ -135,9 +135,9 @@ func (r *Replica) onSpace(ev Space) {
 	}
 }
 
-// refuses reports whether this slave drops rec for lack of space. It then drops all later records too, which
+// dropsForSpace reports whether this slave drops rec for lack of space. It then drops all later records too, which
 // would pile up in memory.
-func (r *Replica) refuses(rec *record.Record) bool {
+func (r *Replica) dropsForSpace(rec *record.Record) bool {
 	if !r.slave.full && takesRoom(rec) && r.short(nil, int64(len(rec.Raw))) {
 		r.slave.full = true
 		r.slave.window.Clear()
@@ -263,17 +263,17 @@ func (r *Replica) excludeFull() {
 	}
 }
 
-// roomToCome returns the spare space that p needs to be readmitted.
-func (r *Replica) roomToCome(p *peer) int64 {
+// roomToRejoin returns the spare space that p needs to be readmitted.
+func (r *Replica) roomToRejoin(p *peer) int64 {
 	if p.crowded {
 		return roomAgain
 	}
 	return SpaceReserve
 }
 
-// largestWaiting returns the size of the largest queued change.
-func (r *Replica) largestWaiting() (n int64) {
-	for _, op := range r.waiting {
+// largestPending returns the size of the largest queued change.
+func (r *Replica) largestPending() (n int64) {
+	for _, op := range r.pending {
 		if takesRoom(op.Rec) {
 			n = max(n, int64(len(op.Rec.Raw)))
 		}

@@ -257,7 +257,7 @@ func facts(list []health.Reason) string {
 		}
 		switch {
 		case r.Cause == nil || r.Cause.Why == "":
-		case r.Cause.Why == health.WhyTold:
+		case r.Cause.Why == health.WhyQuoted:
 			words = append(words, r.Cause.Text)
 		default:
 			words = append(words, "because of "+facts([]health.Reason{*r.Cause}))

@@ -43,8 +43,8 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 	p.split, p.parted = true, epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
 	r.noteSplit()
 	r.setState(p, health.Down, reason)
-	r.nameClients()
-	r.sendOff()
+	r.sendWriterTable()
+	r.dropSplitClients()
 	return true
 }
 
@@ -83,8 +83,8 @@ func (r *Replica) OtherSide() (list []record.ServerID) {
 	return list
 }
 
-// askSides polls the other side of a split brain, which may have joined ours since.
-func (r *Replica) askSides() {
+// pollOtherSide polls the other side of a split brain, which may have joined ours since.
+func (r *Replica) pollOtherSide() {
 	if r.splitBy.IsZero() || r.now.Sub(r.splitAt) < r.cfg.PeerTimeout {
 		return
 	}
@@ -120,7 +120,7 @@ func (r *Replica) recheckSplit() {
 // resolve keeps this server's side of a split brain if that is safe. It surveys the peers first, because they
 // may have excluded this server since their last greeting.
 func (r *Replica) resolve(ev Resolve) {
-	switch why := r.keepsNone(); {
+	switch why := r.resolveRefusal(); {
 	case len(why) > 0:
 		r.refuse(ev.ID, why...)
 	case r.promoting(), r.survey.open:
@@ -128,12 +128,12 @@ func (r *Replica) resolve(ev Resolve) {
 	case ev.AcceptLoss:
 		r.keepSide(ev.ID)
 	default:
-		r.askAll(survey{keep: ev.ID})
+		r.beginSurvey(survey{keep: ev.ID})
 	}
 }
 
-// keepsNone returns why Resolve cannot run on this server, or nil.
-func (r *Replica) keepsNone() []health.Reason {
+// resolveRefusal returns why Resolve cannot run on this server, or nil.
+func (r *Replica) resolveRefusal() []health.Reason {
 	st := r.state()
 	switch {
 	case r.splitBy.IsZero():
@@ -156,7 +156,7 @@ func (r *Replica) keepsNone() []health.Reason {
 func (r *Replica) judgeSide() {
 	id, silent := r.survey.keep, r.survey.asked
 	r.survey = survey{}
-	if why := r.keepsNone(); len(why) > 0 {
+	if why := r.resolveRefusal(); len(why) > 0 {
 		r.refuse(id, why...)
 		return
 	}

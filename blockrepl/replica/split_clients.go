@@ -17,8 +17,8 @@ import (
 // keptOffMax bounds the clients that status names.
 const keptOffMax = 8
 
-// nameClients sends our writer table to the other side whenever it has changed.
-func (r *Replica) nameClients() {
+// sendWriterTable sends our writer table to the other side whenever it has changed.
+func (r *Replica) sendWriterTable() {
 	if r.splitBy.IsZero() {
 		return
 	}
@@ -41,7 +41,7 @@ func (r *Replica) onClients(p *peer, m *wire.Clients) {
 			t.Since(p.clients)
 		}
 		p.clients = &t
-		r.sendOff()
+		r.dropSplitClients()
 	}
 }
 
@@ -70,17 +70,17 @@ func (r *Replica) KeepOff(identity string) record.ServerID {
 	return id
 }
 
-// sendOff closes the connections of clients that have written on the other side.
-func (r *Replica) sendOff() {
+// dropSplitClients closes the connections of clients that have written on the other side.
+func (r *Replica) dropSplitClients() {
 	for _, a := range r.atts {
-		if a.there.IsZero() && r.belongsThere(a) {
+		if a.there.IsZero() && r.markOtherSide(a) {
 			r.abort(a, health.Fact(health.WhyWroteThere, a.there))
 		}
 	}
 }
 
-// belongsThere records and reports whether an attachment's client wrote on the other side.
-func (r *Replica) belongsThere(a *attachment) bool {
+// markOtherSide records and reports whether an attachment's client wrote on the other side.
+func (r *Replica) markOtherSide(a *attachment) bool {
 	if !a.server {
 		a.there = r.KeepOff(a.identity)
 	}

@@ -60,7 +60,7 @@ func (r *Replica) unfind(last record.Seq) {
 // stream releases newly numbered records to every joined slave.
 func (r *Replica) stream() {
 	for _, p := range r.peers {
-		if p.joined && p.streamed < r.last.Seq && !r.paused(p) && !r.gathers(p) {
+		if p.joined && p.streamed < r.last.Seq && !r.paused(p) && !r.batchesFor(p) {
 			if p.durable >= p.streamed {
 				p.moved = r.now
 			}
@@ -71,9 +71,9 @@ func (r *Replica) stream() {
 	}
 }
 
-// gathers reports whether records for an asynchronous copy are held back to form a batch. No write waits for
+// batchesFor reports whether records for an asynchronous copy are held back to form a batch. No write waits for
 // that copy, and a frame, fsync and acknowledgement per write would slow the clients.
-func (r *Replica) gathers(p *peer) bool {
+func (r *Replica) batchesFor(p *peer) bool {
 	if p.role != roster.Async || p.eager {
 		p.gather = 0
 		return false

@@ -56,7 +56,7 @@ func (r *Replica) fromStranger(ev Received) {
 // configuration may be as old as the volume.
 func (r *Replica) learnMembers(g *wire.Greeting) {
 	st := &g.State
-	if _, ok := st.Member(r.cfg.Self); !ok && !r.blank() || g.UUID.IsZero() || r.stranger(g).Why != "" || !newer(st, &r.hard.State) {
+	if _, ok := st.Member(r.cfg.Self); !ok && !r.blank() || g.UUID.IsZero() || r.volumeMismatch(g).Why != "" || !newer(st, &r.hard.State) {
 		return
 	}
 	var known []roster.Member
@@ -66,10 +66,10 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 	r.setPeers(roster.Everyone(known, st.Members))
 }
 
-// unasked returns the servers of Config.Outside that have not yet denied having the volume. An empty
+// unconfirmed returns the servers of Config.Outside that have not yet denied having the volume. An empty
 // replacement for the volume's creator must not create a second one. Older versions never reply and a server
 // may be off, so each wait is bounded; next is the earliest deadline.
-func (r *Replica) unasked() (list []record.ServerID, next Time) {
+func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
 	for _, id := range r.cfg.Outside {
 		until := r.started.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
 		if i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id }); i >= 0 {
@@ -88,8 +88,8 @@ func (r *Replica) unasked() (list []record.ServerID, next Time) {
 	return list, next
 }
 
-// unfit returns a known reason why a server cannot be added, or the zero Reason.
-func (r *Replica) unfit(id record.ServerID) health.Reason {
+// additionRefusal returns a known reason why a server cannot be added, or the zero Reason.
+func (r *Replica) additionRefusal(id record.ServerID) health.Reason {
 	i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id })
 	if i < 0 || r.strangers[i].greeting == nil || r.strangers[i].greeting.UUID.IsZero() {
 		return health.Reason{}
@@ -104,7 +104,7 @@ func (r *Replica) unfit(id record.ServerID) health.Reason {
 }
 
 // Circle appends the servers whose links this replica needs. It needs all links if it has been forced to lead,
-// because a master that it no longer counts as a member must not add it again (see unfit).
+// because a master that it no longer counts as a member must not add it again (see additionRefusal).
 func (r *Replica) Circle(dst []record.ServerID) (ids []record.ServerID, all bool) {
 	for _, p := range r.peers {
 		dst = append(dst, p.id)

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/promotion"
 	"github.com/blockrepl/blockrepl/blockrepl/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -35,7 +34,7 @@ type takeover struct {
 const (
 	// takeOverParts is the time without a master, in quarters of PeerTimeout, after which the old master may
 	// lead again. Each further server waits another quarter. A server that has merely lost its own link to
-	// the master learns so from its peers (onQuery).
+	// the master learns that from its peers (onQuery in promote.go).
 	takeOverParts = 4
 	// vouchParts: a slave vouches for its master for PeerTimeout/vouchParts after a heartbeat. That is two
 	// intervals, so one heartbeat may be lost.
@@ -50,9 +49,9 @@ const (
 // hasLed records that a master leads, which resets all attempts.
 func (a *takeover) hasLed(now Time) { *a = takeover{led: now, lastBeat: a.lastBeat} }
 
-// ended starts a takeover without waiting for peer_timeout when the master's process has exited. A false
+// onEnded starts a takeover without waiting for peer_timeout when the master's process has exited. A false
 // report costs a change of master but is safe, because the lease must still expire.
-func (r *Replica) ended(id record.ServerID) {
+func (r *Replica) onEnded(id record.ServerID) {
 	p := r.peer(id)
 	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.ended != 0 {
 		return
@@ -61,8 +60,8 @@ func (r *Replica) ended(id record.ServerID) {
 	r.takeOver()
 }
 
-// abdicated does the same when the master's greeting shows that it has stepped down without a successor.
-func (r *Replica) abdicated(p *peer, g *wire.Greeting) {
+// detectStepDown starts a takeover early when the master's greeting shows that it has stepped down without a successor.
+func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
 	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
 	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.ended == 0 {
 		r.takeover.ended, r.takeover.unfit = r.now, p.id
@@ -103,17 +102,6 @@ func (r *Replica) takeOver() {
 	r.promote(Promote{automatic: true})
 }
 
-// onQuery replies to a survey with a greeting. A slave with a live master first vouches for it with a
-// StateAck.
-func (r *Replica) onQuery(p *peer) {
-	st := &r.stable.State
-	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.ended == 0 &&
-		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts {
-		r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
-	}
-	r.send(p, r.greeting())
-}
-
 // turn returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
 // server that believes itself out of sync still tries, but last, because it may have been admitted just
 // before the master died. A server that is full or whose image differs from a peer's also goes last.
@@ -128,26 +116,4 @@ func (r *Replica) turn() int {
 		}
 	}
 	return n
-}
-
-// mayTakeOver reports whether this server may stand after an automatic survey. It yields to a live master and
-// to a candidate that got our promise during the survey, and never does anything that needs a flag.
-func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
-	switch {
-	case r.takeover.asked == 0 || r.promisedAt >= r.takeover.asked:
-		return false
-	case r.survey.led && r.takeover.ended == 0: // retry soon: the master may have just died, or may exclude us
-		r.takeover.tries, r.takeover.again = r.takeover.tries-1, r.now.Add(r.cfg.PeerTimeout/4)
-		return false
-	case rep.Graceful:
-		r.takeover.hasLed(r.now)
-		return false
-	case !rep.Allowed:
-		r.takeover.why = rep.Why
-		return false
-	case r.takeover.tries < triesMost && rep.Behind(r.hard.Following):
-		return false
-	}
-	r.warn(NoteTakesOver, "old_master", r.hard.State.Master().String(), "reason", rep.Why)
-	return true
 }

@@ -23,8 +23,8 @@ import (
 func (r *Replica) numberThrottled() {
 	t := &r.master.throttle
 	t.Begin(time.Duration(r.now))
-	r.numberWaiting()
-	if next := t.End(); next != 0 && len(r.waiting) > 0 {
+	r.numberPending()
+	if next := t.End(); next != 0 && len(r.pending) > 0 {
 		r.wake(Time(next))
 	}
 }
@@ -32,12 +32,12 @@ func (r *Replica) numberThrottled() {
 // catchesUp reports whether clients may be throttled for p. During a resync that applies only once its
 // backlog exceeds Keep.
 func (r *Replica) catchesUp(p *peer) bool {
-	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.probation.KeptOut && !p.probation.Stops && !r.short(p, r.roomToCome(p)) &&
+	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.probation.KeptOut && !p.probation.Stops && !r.short(p, r.roomToRejoin(p)) &&
 		(!p.resyncing || r.kept.Above(p.durable) > r.state().Keep)
 }
 
-// held returns the position and backlog of a server that holds records through seq.
-func (r *Replica) held(seq record.Seq) *pace.Held {
+// backlogOf returns the position and backlog of a server that holds records through seq.
+func (r *Replica) backlogOf(seq record.Seq) *pace.Held {
 	return &pace.Held{Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Durable: seq, Last: r.last.Seq, Lag: r.kept.Above(seq)}
 }
 
@@ -46,7 +46,7 @@ func (r *Replica) adjustThrottle() {
 	var rate int64
 	var slow record.ServerID
 	for _, p := range r.peers {
-		if n := p.catchUp.Look(r.held(p.durable), r.catchesUp(p)); n > 0 && (rate == 0 || n < rate) {
+		if n := p.catchUp.Look(r.backlogOf(p.durable), r.catchesUp(p)); n > 0 && (rate == 0 || n < rate) {
 			rate, slow = n, p.id
 		}
 	}
@@ -71,8 +71,8 @@ func (r *Replica) forgetThrottling(ev Forget) {
 	r.result(Result{ID: ev.ID, Why: []health.Reason{health.Because(health.WhyNotSlowed, p.id)}})
 }
 
-// lookForSlow checks about once a second whether one server delays all writes, and logs any change.
-func (r *Replica) lookForSlow() {
+// detectSlowServer checks about once a second whether one server delays all writes, and logs any change.
+func (r *Replica) detectSlowServer() {
 	was, is := r.master.pace.Look(roster.IDs(r.hard.State.InSync), time.Duration(r.now))
 	switch {
 	case is.Server == was.Server:

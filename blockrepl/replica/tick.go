@@ -11,8 +11,8 @@ import (
 
 // tick runs the timers of all roles.
 func (r *Replica) tick() {
-	r.meet()
-	r.askSides()
+	r.adoptStrangers()
+	r.pollOtherSide()
 	r.departed()
 	r.tickSurvey()
 	switch r.role() {
@@ -57,10 +57,10 @@ func (r *Replica) tickCandidate() {
 	}
 }
 
-// woke is called after the process itself was paused, by a suspend, a VM migration or SIGSTOP. The peers were
+// afterPause is called after the process itself was paused, by a suspend, a VM migration or SIGSTOP. The peers were
 // not silent: their messages are waiting to be read, and may end this mastership. A master that timed them
 // out first would, with on_degraded = continue, lead alongside its successor.
-func (r *Replica) woke() {
+func (r *Replica) afterPause() {
 	for _, p := range r.peers {
 		p.lastHeard, p.probation.At = r.now, probation.Behind
 	}

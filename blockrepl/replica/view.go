@@ -172,7 +172,7 @@ func (r *Replica) reachedBy(p *peer) record.Seq {
 		return min(p.durable, r.last.Seq)
 	}
 	m := r.memory.Of(p.id)
-	if p.needsCopy || p.greeting != nil && r.lostPast(p, p.greeting).Why != "" || !r.hasFollowed(m.Epoch) {
+	if p.needsCopy || p.greeting != nil && r.lossOf(p, p.greeting).Why != "" || !r.hasFollowed(m.Epoch) {
 		return 0
 	}
 	last := min(m.Durable.Seq, r.last.Seq)

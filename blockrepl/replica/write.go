@@ -32,7 +32,7 @@ func (r *Replica) submit(ops []*Op) {
 			r.dispatch(op)
 		default:
 			op.ZeroAt = 0
-			a.waiting = append(a.waiting, op)
+			a.pending = append(a.pending, op)
 			r.attach(a, op.Fence)
 		}
 	}
@@ -62,7 +62,7 @@ func (r *Replica) route(op *Op) {
 	}
 }
 
-// order numbers a change on the master, refuses it, or queues it for numberWaiting. Local changes come from
+// order numbers a change on the master, refuses it, or queues it for numberPending. Local changes come from
 // route, and those of slaves from onForward.
 func (r *Replica) order(op *Op) {
 	rec := op.Rec
@@ -74,8 +74,8 @@ func (r *Replica) order(op *Op) {
 			r.refuseOp(op, code, why)
 			return
 		}
-		if len(r.waiting) == 0 && r.changesNothing(rec, op.ZeroAt) {
-			r.passOver(op, r.commit)
+		if len(r.pending) == 0 && r.changesNothing(rec, op.ZeroAt) {
+			r.completeNoOp(op, r.commit)
 			return
 		}
 		if r.hasRoom(rec) && !r.overtakes(rec) {
@@ -113,23 +113,23 @@ func (r *Replica) number(rec *record.Record) {
 // overtakes reports whether rec overlaps a queued change of the same attachment. A client that loses one
 // connection resends over another, and the first copy must not be ordered after its later writes.
 func (r *Replica) overtakes(rec *record.Record) bool {
-	return rec.Kind.ChangesImage() && slices.ContainsFunc(r.waiting, func(op *Op) bool {
+	return rec.Kind.ChangesImage() && slices.ContainsFunc(r.pending, func(op *Op) bool {
 		return op.Rec.Attachment == rec.Attachment && op.Rec.Kind.ChangesImage() && op.Rec.Extent().Overlaps(rec.Extent())
 	})
 }
 
-// numberWaiting retries the queued changes. While space is short it does so only when the queue's length has
+// numberPending retries the queued changes. While space is short it does so only when the queue's length has
 // changed.
-func (r *Replica) numberWaiting() {
-	held := r.waiting
+func (r *Replica) numberPending() {
+	held := r.pending
 	if len(held) == 0 || !r.numbering() || len(held) == r.master.starved && !r.lackingRoom(0).IsZero() {
 		return
 	}
-	r.waiting = nil
+	r.pending = nil
 	for _, op := range held {
 		r.order(op)
 	}
-	r.master.starved = len(r.waiting)
+	r.master.starved = len(r.pending)
 }
 
 // admissible validates a draft. It returns code 0 if the draft may be numbered.
@@ -192,14 +192,14 @@ func (r *Replica) away(id record.ServerID) bool {
 // hold queues a change until there is a master that can number it.
 func (r *Replica) hold(op *Op) {
 	op.ZeroAt = 0 // by then the history may be a different one
-	r.waiting = append(r.waiting, op)
+	r.pending = append(r.pending, op)
 }
 
-// routeHeld routes the changes that waited for a master. A new master also retries its own earlier forwards:
+// routePending routes the changes that waited for a master. A new master also retries its own earlier forwards:
 // any that are not in its journal will never be numbered (rule M8, with the epoch record as the line).
-func (r *Replica) routeHeld() {
-	held := r.waiting
-	r.waiting = nil
+func (r *Replica) routePending() {
+	held := r.pending
+	r.pending = nil
 	if r.inService() {
 		r.retryForwards()
 	}
@@ -226,7 +226,7 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 	default:
 		ops := []*Op{op}
 		if op.Conn == 0 { // the attach was refused; the next write retries it
-			ops, a.waiting, a.asking = a.waiting, nil, false
+			ops, a.pending, a.asking = a.pending, nil, false
 		}
 		for _, o := range ops {
 			r.out.Complete = append(r.out.Complete, Completion{Op: o, Err: fmt.Errorf("%w: %s", err, r.cfg.Say(why))})

@@ -22,7 +22,7 @@ func (s *Sim) holding(n *node) {
 		{"reads", h.Reads, len(n.rounds)},
 		{"stores", h.Storing, len(n.journal.pending)},
 		{"connections", h.Conns, n.opened + len(n.in.events)},
-		{"changes without a number", h.Waiting + h.Sent - h.Found, heldOpsMax}, // Overfull bounds the others
+		{"changes without a number", h.Pending + h.Sent - h.Found, heldOpsMax}, // Overfull bounds the others
 		{"lookups", h.Lookups, heldLookupsMax * len(s.nodes)},
 		{"links to strangers", h.Strangers, len(s.nodes)},
 		{"samples of its length", h.Kept, heldSamplesMax},
@@ -43,9 +43,9 @@ func (s *Sim) left(n *node) string {
 	}
 	h := n.rep.InFlight()
 	if s.prof.lose > 0 || s.prof.overtake > 0 {
-		h.Waiting, h.Sent = 0, 0
+		h.Pending, h.Sent = 0, 0
 	}
-	if h.Window+h.Early+h.Lookups+h.Marks+h.Found+h.Waiting+h.Sent > 0 {
+	if h.Window+h.Early+h.Lookups+h.Marks+h.Found+h.Pending+h.Sent > 0 {
 		return fmt.Sprintf("%+v", h)
 	}
 	return ""

@@ -103,7 +103,7 @@ func (s *stoppedJournal) logs() ([]datadir.NamedLog, error) {
 	if err != nil { // a partial list would look complete
 		return nil, fmt.Errorf("journal: %w", err)
 	}
-	if _, err := datadir.OpenCatalog(s.data, datadir.OSFiles{}).TellApart(logs); err != nil {
+	if _, err := datadir.OpenCatalog(s.data, datadir.OSFiles{}).ResolveNames(logs); err != nil {
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	return logs, nil

@@ -11,7 +11,7 @@
 //	topology.go          topology, placement near a pod, capacity; pure
 //	cluster.go           finding volumes, and translating the servers' errors
 //	create.go, jobs.go   creating and cloning, in the background
-//	volumes.go, locks.go the other controller calls for volumes; one call per volume at a time
+//	controller.go        the other calls for volumes; locks.go allows one per volume at a time
 //	snapshots.go, groups.go  bookmarks as snapshots and group snapshots
 //	lease.go             publishing to a node, and fencing the previous one
 //	node.go              the node service: information, statistics, expansion

@@ -43,14 +43,14 @@ const (
 
 // Why a promise is refused, or a handover.
 const (
-	WhyNoPromise     Why = "no-promise"     // the peer's text
-	WhyNotItsEpoch   Why = "not-its-epoch"  // epoch, server
-	WhyIsPromised    Why = "is-promised"    // epoch
-	WhyImageFilled   Why = "image-filled"   // the reason as text
-	WhyExistsIn      Why = "exists-in"      // server, epoch
-	WhyOtherHere     Why = "other-here"     // server, volumes
-	WhyServersDiffer Why = "servers-differ" // member list and server, twice
-	WhySizesDiffer   Why = "sizes-differ"   // size and server, twice
+	WhyNoPromise     Why = "no-promise"      // the peer's text
+	WhyNotItsEpoch   Why = "not-its-epoch"   // epoch, server
+	WhyIsPromised    Why = "is-promised"     // epoch
+	WhyImageNotBlank Why = "image-not-blank" // the reason as text
+	WhyExistsIn      Why = "exists-in"       // server, epoch
+	WhyOtherHere     Why = "other-here"      // server, volumes
+	WhyServersDiffer Why = "servers-differ"  // member list and server, twice
+	WhySizesDiffer   Why = "sizes-differ"    // size and server, twice
 	WhyResolveFirst  Why = "resolve-first"
 	WhyNotMaster     Why = "not-master"    // server, epoch
 	WhyNotServing    Why = "not-serving"   // epoch
@@ -82,7 +82,7 @@ const (
 	WhyBadState      Why = "bad-state"
 	WhyNotAmong      Why = "not-among" // two servers, the members
 	WhyWasWitness    Why = "was-witness"
-	WhyFilling       Why = "filling"
+	WhyInitRunning   Why = "init-running"
 )
 
 // Protocol violations, which close the link.
@@ -143,7 +143,7 @@ func Quote(text string) Reason {
 	if text == "" {
 		return Reason{}
 	}
-	return Reason{Why: WhyTold, Text: text}
+	return Reason{Why: WhyQuoted, Text: text}
 }
 
 // String formats the reason for traces. Package explain formats it for the operator.

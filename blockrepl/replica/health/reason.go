@@ -124,7 +124,7 @@ const (
 
 // Why a command is refused. Most kinds above are used for refusals too.
 const (
-	WhyTold        Why = "told"         // Text: an error, or a peer's message
+	WhyQuoted      Why = "quoted"       // Text: an error, or a peer's message
 	WhyBlank       Why = "blank"        // this server has never had the volume
 	WhyWitness     Why = "witness"      // this server holds no data; Servers do
 	WhyIsMaster    Why = "is-master"    // the command cannot apply to the master, Servers[0]

@@ -381,9 +381,22 @@ func hardOf(mem *vfs.MemFS) (h saved.Hard, ok bool, err error) {
 		return h, false, err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	logs, err := datadir.LogsByName(j)
+	logs, err := logsByName(j)
 	if err != nil || logs[volumeName] == nil {
 		return h, false, err
 	}
 	return datadir.LoadHard(logs[volumeName])
+}
+
+// logsByName returns the logs of a journal, and an error if any is damaged.
+func logsByName(j *journal.Journal) (map[string]*journal.Log, error) {
+	list, err := datadir.NamedLogs(j)
+	logs := map[string]*journal.Log{}
+	for _, n := range list {
+		if n.Err != nil {
+			return nil, n.Err
+		}
+		logs[n.Name] = n.Log
+	}
+	return logs, err
 }

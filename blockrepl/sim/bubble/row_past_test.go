@@ -135,7 +135,7 @@ func rawRecord(m *machine, seq record.Seq) (raw []byte, err error) {
 		return nil, fmt.Errorf("open journal of %s: %w", m.name, err)
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	logs, err := datadir.LogsByName(j)
+	logs, err := logsByName(j)
 	if err != nil {
 		return nil, err
 	}

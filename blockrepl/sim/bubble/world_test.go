@@ -337,7 +337,7 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, j.Close()) }()
-	logs, err := datadir.LogsByName(j)
+	logs, err := logsByName(j)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func (s *checker) saved() ([]datadir.NamedLog, error) {
 	s.journal, s.logsErr = journal.OpenReadOnly(journal.Options{Dir: s.recordsDir()})
 	if s.logsErr == nil {
 		s.logs, s.logsErr = datadir.NamedLogs(s.journal)
-		s.created, _ = datadir.OpenCatalog(s.Data, datadir.OSFiles{}).TellApart(s.logs) // findSaved reports damage
+		s.created, _ = datadir.OpenCatalog(s.Data, datadir.OSFiles{}).ResolveNames(s.logs) // findSaved reports damage
 	} else {
 		s.journal = nil
 	}

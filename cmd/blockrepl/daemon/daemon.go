@@ -115,7 +115,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	d.hook = hook.New(d.log)
 	defer d.endHook(0) // for the paths that do not reach stop
 	d.hook.Set(d.cfg.Hook.Options())
-	options.OnEvent, d.reloads.hook = d.hook.Tell, d.hook
+	options.OnEvent, d.reloads.hook = d.hook.Enqueue, d.hook
 	options.Tunnel = func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
 		d.exports.door.Serve(ctx, conn, from, certified)
 	}

@@ -117,25 +117,6 @@ func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
 	return j.DropVolume(uuid)
 }
 
-// LogsByName is like NamedLogs but fails on any damage.
-func LogsByName(j *journal.Journal) (map[string]*journal.Log, error) {
-	list, err := NamedLogs(j)
-	if err != nil {
-		return nil, err
-	}
-	logs := map[string]*journal.Log{}
-	for _, n := range list {
-		if n.Err != nil {
-			return nil, fmt.Errorf("volume %s: %w", n.Name, n.Err)
-		}
-		if other := logs[n.Name]; other != nil {
-			return nil, fmt.Errorf("the journal has two volumes called %q: %s and %s", n.Name, other.Volume(), n.Log.Volume())
-		}
-		logs[n.Name] = n.Log
-	}
-	return logs, nil
-}
-
 // FoundLogs indexes a journal's logs by name, for the configured volumes.
 type FoundLogs struct {
 	Whole    map[string]*journal.Log
@@ -143,7 +124,7 @@ type FoundLogs struct {
 	nameless []error // damage of logs whose volumes are not known
 }
 
-// FindLogs is LogsByName for startup: damage affects only its own volume. It skips volumes in the catalog,
+// FindLogs indexes the logs at startup. Damage affects only its own volume. It skips volumes in the catalog,
 // which are found by uuid.
 func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.VolumeID) bool, logr *slog.Logger) (*FoundLogs, error) {
 	f := &FoundLogs{Whole: map[string]*journal.Log{}, Damaged: map[string]error{}}
