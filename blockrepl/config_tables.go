@@ -74,7 +74,7 @@ func (s *Server) madeByTables() map[string]bool {
 // configuration's reader checks the table's other fields.
 func (s *Server) placeImage(list []datadir.Entry, o *VolumeOptions, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
-	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names none
+	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names no image
 	gone := !s.lifecycle.IsThere(o.Image) && !s.lifecycle.IsThere(list[i].Aside(o.Image))
 	switch {
 	case path == o.Image || usual && !gone:

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// This file holds what a server needs in order to export the volumes of other servers.
+// Package door uses these methods to export the volumes of other servers.
 
 // Serves reports whether this server has a copy of the volume that has neither failed nor stopped.
 func (v *Volume) Serves() bool {

@@ -428,7 +428,7 @@ func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Rol
 	}
 	e := lifecycleVolume{v}.Entry()
 	if v.inDataDir() {
-		e.Image = "" // after a rename it holds the path in this server's data directory
+		e.Image = "" // after a rename, Image is a path in this server's data directory
 	}
 	return v.s.lifecycle.Invite(ctx, e, &view.Config.Roster, id, role)
 }

@@ -30,7 +30,7 @@ func (s *Server) openImage(o image.Options) (img *image.Image, pool lvm.Name, er
 	return img, pool, err
 }
 
-// imagePlace returns the place that the image takes its space from: its pool's setting, or else its path.
+// imagePlace returns the source of the image's space: its thin pool as configured, or else its path.
 func (v *Volume) imagePlace() string {
 	if v.pool.IsZero() {
 		return v.opt.Image

@@ -46,13 +46,14 @@ type peerAdapter struct{ v *Volume }
 
 func (l peerAdapter) Tag() uint64 { return l.v.tag }
 
-// circle is the servers that a volume greets unasked.
+// circle is the set of servers that a volume greets on every new link.
 type circle struct {
 	ids []record.ServerID
 	all bool
 }
 
-// Concerns implements peer.Volume. A table's volume goes by its name, so any server may have a namesake.
+// Concerns implements peer.Volume. A volume from a [[volume]] table is identified by its name, so any
+// server may have one of the same name.
 func (l peerAdapter) Concerns(id record.ServerID) bool {
 	c := l.v.circle.Load()
 	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.table

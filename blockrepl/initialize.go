@@ -20,9 +20,9 @@ type Loader interface {
 	LoadVolume(context.Context) error
 }
 
-// Init sets the volume's initial content. what is client.InitKeep, InitZero or InitCopy; only
+// Init sets the volume's initial content. mode is client.InitKeep, InitZero or InitCopy; only
 // the last uses from.
-func (v *Volume) Init(ctx context.Context, what string, from Loader) (out client.InitReport, err error) {
+func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client.InitReport, err error) {
 	view, err := v.ViewSoon(ctx)
 	if err != nil {
 		return out, err
@@ -36,11 +36,11 @@ func (v *Volume) Init(ctx context.Context, what string, from Loader) (out client
 	defer v.initializing.Unlock()
 	v.loading.Store(true)
 	defer v.loading.Store(false)
-	if !view.Blank && what == client.InitCopy {
+	if !view.Blank && mode == client.InitCopy {
 		if err := from.LoadVolume(ctx); err != nil {
 			return out, err
 		}
-		return client.InitReport{Volume: v.Name(), Content: what, SizeBytes: v.Size(), Existed: true}, nil
+		return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.Size(), Existed: true}, nil
 	}
 	if !view.Blank {
 		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, view.Epoch)
@@ -49,23 +49,23 @@ func (v *Volume) Init(ctx context.Context, what string, from Loader) (out client
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {
 		return out, err
 	}
-	if err := v.prepareImage(ctx, what, from); err != nil {
+	if err := v.prepareImage(ctx, mode, from); err != nil {
 		return out, err
 	}
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
 		return out, err
 	}
 	v.check.Ask(1) // a swapped image goes undetected until the first checkpoint
-	return client.InitReport{Volume: v.Name(), Content: what, SizeBytes: v.size.Load()}, nil
+	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.size.Load()}, nil
 }
 
 // prepareImage writes the image's initial content. It has exclusive access: after InitStart this server
 // neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
 // also blocks a resync because that starts by resetting the applier.
-func (v *Volume) prepareImage(ctx context.Context, what string, from Loader) error {
+func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) error {
 	v.app.Hold()
 	defer v.app.Release()
-	switch what {
+	switch mode {
 	case client.InitZero:
 		return v.img.ZeroAll(ctx, nil)
 	case client.InitCopy:

@@ -232,7 +232,7 @@ func (o *Options) Check() error {
 		names[v.Name] = true
 		tag := v.tag()
 		if other, ok := tags[tag]; ok {
-			return fmt.Errorf("volumes %q and %q have names that frames cannot tell apart: rename one", other, v.Name)
+			return fmt.Errorf("volumes %q and %q have names that collide in messages between servers: rename one", other, v.Name)
 		}
 		tags[tag] = v.Name
 		if v.Image != "" && images[v.Image] != "" {

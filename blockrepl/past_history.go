@@ -66,7 +66,7 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 		return 0, false
 	}
 	if h.Wanted == 0 {
-		return v.opt.History, leads && v.opt.History > 0 // it is the first one
+		return v.opt.History, leads && v.opt.History > 0 // the first automatic bookmark turns the history on
 	}
 	if v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false

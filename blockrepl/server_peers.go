@@ -182,7 +182,7 @@ func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
 		if own, ok := n.table(s.opt.ID); ok && n.entry(s.opt.ID).ID.IsZero() {
 			for _, a := range list {
 				if a.ID == s.opt.ID && a.Addr != own {
-					n.put(datadir.Joined{ID: a.ID, Addr: own}) // as the others know it; moved does the rest
+					n.put(datadir.Joined{ID: a.ID, Addr: own}) // the old address, which moved then replaces
 				}
 			}
 		}

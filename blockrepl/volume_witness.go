@@ -27,7 +27,7 @@ func (v *Volume) holdsNothing(saved *saved.Start) bool {
 // openCopy replaces a witness volume with one that has an image.
 func (s *Server) openCopy(v *Volume) {
 	v.logr.Info("this server becomes a copy")
-	s.background.Go(func() { // before quit, which the loops outlive
+	s.background.Go(func() { // Stop cancels this before it ends the loops
 		again := s.replaceWitness(v)
 		for _, l := range s.links.Up() { // peers are waiting for replies to messages that the old volume dropped
 			l.Close("a witness became a copy here")

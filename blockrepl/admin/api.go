@@ -116,7 +116,7 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTT
 // that receives them.
 var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence"}
 
-// command registers do as the handler of POST /v1/volumes/{name}/what.
+// command registers do as the handler of POST /v1/volumes/{name}/{what}.
 func command[Request, Report any](d *API, what string, do func(context.Context, *blockrepl.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
@@ -155,7 +155,7 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 	})
 }
 
-// query serves GET /v1/volumes/{name}/what.
+// query serves GET /v1/volumes/{name}/{what}.
 func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *blockrepl.Volume) error) {
 	d.mux.HandleFunc("GET /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		v := d.find(w, r)

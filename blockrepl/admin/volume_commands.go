@@ -58,7 +58,7 @@ func (d *API) volumeCommands() {
 	}, nil)
 }
 
-// cluster serves POST /v1/volumes/{name}/what for a command that involves several servers. If has reports
+// cluster serves POST /v1/volumes/{name}/{what} for a command that involves several servers. If has reports
 // false, the request is forwarded to a server with the volume. With a nil has, any server can run it.
 func cluster[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))

@@ -17,7 +17,7 @@ import (
 // server may have overwritten it with an older one. The parts are authoritative, because a position in their
 // names hashes all earlier history. Only the head, however, records where the volume abandoned records.
 
-// Inventory lists what the store has of a volume.
+// Inventory lists a volume's objects in the store.
 type Inventory struct {
 	// Head has its lines reconciled with Parts.
 	Head  *Head

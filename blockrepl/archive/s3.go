@@ -230,7 +230,7 @@ func (s *bucket) failed(ctx context.Context, what, name string, err error) error
 	}
 	err = fmt.Errorf("%s %s in %s: %w", what, name, s, err)
 	if resp.Region != "" && resp.Region != s.region && (resp.Code == "AuthorizationHeaderMalformed" || resp.Code == "InvalidRegion") {
-		err = fmt.Errorf("%w; the store wants another region: add the option region=%s to the url", err, resp.Region)
+		err = fmt.Errorf("%w; the store expects another region: add the option region=%s to the url", err, resp.Region)
 	}
 	if refused(resp.StatusCode) && !slices.Contains(transientCodes, resp.Code) {
 		return refusal{err}

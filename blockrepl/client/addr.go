@@ -33,7 +33,7 @@ func (a Addr) Check() error {
 		path := a.Target()
 		switch {
 		case !strings.HasPrefix(path, "/"):
-			return fmt.Errorf("address %q: a unix socket wants an absolute path, as \"unix:/run/blockrepl/nbd.sock\"", a)
+			return fmt.Errorf("address %q: a unix socket needs an absolute path, as \"unix:/run/blockrepl/nbd.sock\"", a)
 		case len(path) > maxUnixPath:
 			return fmt.Errorf("address %q: the path has %d bytes, the kernel allows %d", a, len(path), maxUnixPath)
 		}

@@ -77,7 +77,7 @@ const (
 // CommandError is an error returned by a server: the JSON body of every non-2xx response.
 type CommandError struct {
 	Text string `json:"error"` // one line
-	Next string `json:"next"`  // what the operator can do, or ""
+	Next string `json:"next"`  // advice for the operator, or ""
 	Code string `json:"code"`  // CodeRefused, …; "" if the response is not from a blockrepl server
 	// Needs is the flag that would override the refusal, as in PromoteReport.
 	Needs string `json:"needs,omitempty"`

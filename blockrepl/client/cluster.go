@@ -22,7 +22,7 @@ type ServerStatus struct {
 	Answers   bool         `json:"answers"`
 	Linked    bool         `json:"linked"` // it is running, but cannot or may not be queried over its link
 	Reason    string       `json:"reason"` // why it does not answer, which of its disks are full, or which links it lacks
-	Next      string       `json:"next"`   // what to do about that
+	Next      string       `json:"next"`   // advice for the operator
 	Version   string       `json:"version"`
 	UpSeconds int64        `json:"up_seconds"` // since its start
 	FreeBytes int64        `json:"free_bytes"` // in the file system of its data directory

@@ -158,7 +158,7 @@ func (s *session) askSize(ctx context.Context) (int64, error) {
 			<-s.ended
 			return 0, s.err
 		case ctx.Err() != nil:
-			return 0, fmt.Errorf("%w; no server tells the size (%w)", ctx.Err(), search.reason())
+			return 0, fmt.Errorf("%w; no server reports the size (%w)", ctx.Err(), search.reason())
 		}
 	}
 }

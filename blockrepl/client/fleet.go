@@ -22,7 +22,7 @@ type CopyMove struct {
 	Cause     string    `json:"cause"`        // heal, drain or balance
 	State     MoveState `json:"state"`
 	Reason    string    `json:"reason,omitempty"` // why it waits or is blocked
-	Next      string    `json:"next,omitempty"`   // what the operator can do about that
+	Next      string    `json:"next,omitempty"`   // advice for the operator
 	DataBytes int64     `json:"data_bytes"`       // to copy; 0 for a witness
 	// LeftSeconds is the time until heal_after runs out or, for a running move in a MoveReport, until its
 	// copying ends. It is 0 if unknown.

@@ -87,7 +87,7 @@ type VolumeStatus struct {
 	Waits *WaitStatus `json:"waits,omitempty"`
 	// Resync is nil unless State is resyncing.
 	Resync *ResyncStatus `json:"resync,omitempty"`
-	// Work is nil unless a verify, an init, or the zeroing of what a device grew by is
+	// Work is nil unless a verify, an init, or the zeroing of a device's new part is
 	// under way here.
 	Work *WorkStatus `json:"work,omitempty"`
 	// Verify is set if a verify found that this image differs, until a later verify or a resync repairs it.

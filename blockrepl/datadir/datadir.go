@@ -7,9 +7,9 @@
 //	DATA/journal/      package journal: the records, and the volumes' states (persist.go);
 //	                   with the BALLAST that lets it start on a full disk
 //	DATA/journal.place where the journal is instead, if it has a directory of its own (place.go)
-//	DATA/events        what happened lately, and before that in events.old (events.go)
-//	DATA/volumes/      what was created or removed by command, a file a volume (catalog.go)
-//	DATA/servers       those that joined or left the cluster by command (servers.go)
+//	DATA/events        the newest events; older ones are in events.old (events.go)
+//	DATA/volumes/      one file for each volume that was created or removed by command (catalog.go)
+//	DATA/servers       the servers that joined or left the cluster by command (servers.go)
 //	DATA/fleet         whether the server is draining, and the places of its peers (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)
 //	DATA/images/N.img  the volume N, unless it was given another file

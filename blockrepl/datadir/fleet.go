@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 )
 
-// fleetFile is DATA/fleet: whether this server is draining, and what it last learned about its peers. It is
+// fleetFile is DATA/fleet: whether this server is draining, and the last known state of its peers. It is
 // encoded like the values of persist.go, and package heal defines its content.
 const fleetFile = "fleet"
 

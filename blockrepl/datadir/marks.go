@@ -338,7 +338,7 @@ func (k Mark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uin
 	return ""
 }
 
-// Forgotten describes what a volume's journal has lost since its mark was set, or returns "". It also
+// Forgotten describes the loss in a volume's journal since its mark was set, or returns "". It also
 // protects the mark from eviction.
 func (m *Marks) Forgotten(l *journal.Log, s *saved.Start) string {
 	k := m.Get(s.Hard.State.UUID)

@@ -15,15 +15,15 @@
 // # A stale write never wins
 //
 // A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
-// elsewhere and is overwritten. Four rules keep the first copy from taking effect:
+// elsewhere and is overwritten. Rules D1 to D4 keep the first copy from taking effect:
 //
-//  1. A door sends no write over a link before it has claimed a generation there. Every write is thus bound to a
+//   - D1. A door sends no write over a link before it has claimed a generation there. Every write is thus bound to a
 //     generation that any later attachment ends.
-//  2. Between the claim and the writes, the door asks the kernel whether its client is still connected. A client
+//   - D2. Between the claim and the writes, the door asks the kernel whether its client is still connected. A client
 //     that moves on after that check attaches later than the claim.
-//  3. A claim names the door's previous generation, and fails if anyone has attached since. The door then closes
+//   - D3. A claim names the door's previous generation, and fails if anyone has attached since. The door then closes
 //     the client's connection, even if it has not seen the client leave.
-//  4. A first claim has no previous generation. If it is late or fails, it names the position from before the
+//   - D4. A first claim has no previous generation. If it is late or fails, it names the position from before the
 //     write arrived, because a client on another host may have left unseen. A prompt one names none: the standby
 //     path of a multipath device connects early, and writes after the other path has attached.
 //

@@ -81,7 +81,7 @@ type Layout struct {
 	Shared bool
 }
 
-// Question selects what Query returns.
+// Question selects the answer that Query returns.
 type Question string
 
 // The questions, each named after the field of Answer that it fills.

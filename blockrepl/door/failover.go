@@ -261,7 +261,7 @@ func (d *Disk) serve(l *link) error {
 			continue
 		case err != nil:
 			l.cancel(err)
-		case d.client.Gone(): // rule 2 of the package
+		case d.client.Gone(): // rule D2
 			l.cancel(nbd.ErrPeerClosed)
 		}
 		if !d.resend(l) {

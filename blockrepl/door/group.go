@@ -127,7 +127,7 @@ func (g *group) setLayout(l Layout) {
 	}
 }
 
-// claim obtains a generation on l (rules 1 and 3 of the package).
+// claim obtains a generation on l (rules D1 and D3).
 func (g *group) claim(l *link) error {
 	if err := g.acquire(l.ctx); err != nil {
 		return err
@@ -166,7 +166,7 @@ func (g *group) claim(l *link) error {
 	return err
 }
 
-// pin is called when a first write has stalled (rule 4 of the package). Any attachment since its arrival then
+// pin is called when a first write has stalled (rule D4). Any attachment since its arrival then
 // supersedes the client.
 func (g *group) pin(d *Disk) {
 	g.mu.Lock()

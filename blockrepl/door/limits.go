@@ -50,7 +50,7 @@ const (
 	// tunnelsMax bounds the tunnels that a member serves; a further one is closed.
 	tunnelsMax = 4096
 	// tunnelBytes bounds the requests in flight in one tunnel, each at its length plus requestCost. Beyond it the
-	// member stops reading. It exceeds what package nbd admits for one connection.
+	// member stops reading. It exceeds package nbd's limit for one connection.
 	tunnelBytes = 80 << 20
 	requestCost = 16 << 10
 )

@@ -1,7 +1,7 @@
 // Package explain turns the state machine's findings into English: the reasons for a volume's state, advice
 // for the operator, and the replies to commands. It makes no decisions and uses no clock or disk.
 //
-// A reason states what happened, and to what. Advice ends with the command to type. The sentences are
+// A reason names the event and its subject. Advice ends with the command to type. The sentences are
 // templates in tables, with placeholders in braces.
 package explain
 

@@ -16,7 +16,7 @@ import (
 // reasons holds the templates. {server} is the first server, {servers} all of them, and {others} all but the
 // first. {because} is the cause in parentheses, if any.
 var reasons = map[health.Why]string{
-	// What keeps this server from taking part.
+	// Why this server cannot take part.
 	health.WhyFailed:      "{at}{text}",
 	health.WhySplit:       "this server and {server} each went on without the other",
 	health.WhyKeptOff:     "{text} must wait on this server, having written on the side of {server}",
@@ -40,7 +40,7 @@ var reasons = map[health.Why]string{
 	health.WhyPromisedOther:  "this server has left it to {server} to create the volume; was the order of the servers in the configuration changed?",
 	health.WhyAwaitsCreation: "{server} has not created the volume yet",
 
-	// What a master's writes wait for.
+	// Why a master's writes are blocked.
 	health.WhyLacksRecord: "writes are blocked: {server} needs record {number}, which this server can no longer read and no other server has",
 	health.WhyMending:     "writes are blocked: {server} needs record {number}, which is damaged in this server's journal; the other servers are asked for it",
 	health.WhyHeir:        "this server is stopping, and {server} may already have taken over",
@@ -56,7 +56,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoRoom:      "{server} has no room for more records{room}",
 	health.WhyImageHangs:  "writes are blocked: the image of {server} has taken nothing above number {number} for {time}, and pending writes might fill it",
 
-	// What a candidate needs.
+	// Why a candidate does not lead yet.
 	health.WhyForeign:  "it needs {server}, but {text}",
 	health.WhyLostData: "it needs {server}, which has lost data",
 	health.WhyTail:     "it waits for the records above number {number} from {server}",

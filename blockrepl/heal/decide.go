@@ -18,10 +18,10 @@ type Facts struct {
 	Members map[record.ServerID]Member // a missing entry is a member in good order
 	Least   time.Duration              // the minimum of every grace period
 	Pinned  string                     // why its copies must not move automatically, or ""
-	Level   record.ServerID            // the member that the operator wants moved, or zero
+	Level   record.ServerID            // the member that the operator asked to move, or zero
 }
 
-// Trouble is what keeps a member from doing its job, as a predicate.
+// Trouble is the reason to replace a member. It completes a sentence that begins with the server's name.
 type Trouble string
 
 // The kinds of trouble.
@@ -53,7 +53,7 @@ const (
 	OrderAll     Order = 2 // in all volumes
 )
 
-// Action is what a master does next.
+// Action is a master's next step.
 type Action uint8
 
 // The actions. Of a volume's members, the one with the highest action is served first.
@@ -87,7 +87,7 @@ type Decision struct {
 	Why, Next  string
 }
 
-// Decide returns what the master should do about the volume's members.
+// Decide returns the master's next step for the volume's members.
 func Decide(f *Facts) Decision {
 	d, master := f.mostUrgent(), f.Roster.Master()
 	if f.Roster.Move.Cause != 0 {

@@ -151,7 +151,7 @@ func (h *Healer) watchOutagesLocked(now time.Duration) {
 	}
 }
 
-// runDirectory announces this server's profile on new links and saves what it has learned. It is separate from
+// runDirectory announces this server's profile on new links and saves the peers' profiles. It is separate from
 // the main loop, which must not wait for a frozen peer or a slow disk.
 func (h *Healer) runDirectory(ctx context.Context) {
 	for failing := false; sleep(ctx, h.PeerTimeout, h.wakeDirectory); {

@@ -7,7 +7,7 @@
 // Volumes at rest cause no messages. A server announces its profile once per link and when it changes, and
 // loads are collected only to place a member.
 //
-//	decide.go     Decide: what one volume needs; pure
+//	decide.go     Decide: the next step for one volume; pure
 //	outage.go     whether too many servers left at once; pure
 //	slots.go      the cluster's limit on moves, and their order; pure
 //	directory.go  the other servers: profiles, absences, the operator's orders

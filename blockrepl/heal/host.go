@@ -58,7 +58,7 @@ type Host interface {
 	Unserved() []string
 	// Entry returns a volume's catalog entry, which outlasts its removal.
 	Entry(record.VolumeID) (datadir.Entry, bool)
-	// Load returns what the server holds, and why it has no room for any volume, if so.
+	// Load returns the server's load and, if it can take no further volume, the reason.
 	Load() (load placement.Load, unfit string)
 	Event(client.StateChange)
 }

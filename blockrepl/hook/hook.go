@@ -78,7 +78,7 @@ func New(log *slog.Logger) *Runner {
 	return r
 }
 
-// Set changes what is run from the next event on.
+// Set replaces the options from the next event on.
 func (r *Runner) Set(o Options) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -244,7 +244,7 @@ func environment(all []string) []string {
 	})
 }
 
-// tail keeps the end of what is written.
+// tail keeps the end of the program's output.
 type tail struct{ b []byte }
 
 func (t *tail) Write(p []byte) (int, error) {

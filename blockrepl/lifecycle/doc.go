@@ -20,7 +20,7 @@
 //	birth.go    a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid
 //	table.go    volumes that a table of the configuration makes
-//	remove.go   Remove and Restore; what is kept in between, and for how long
+//	remove.go   Remove and Restore; the files that are kept in between, and for how long
 //	notify.go   sending changes to peers, including those that were down
 //	rejoin.go   a server that lost its disk, or is new to a volume
 //	files.go    renaming and deleting images

@@ -17,7 +17,7 @@ import (
 //
 // The cluster has no directory of volumes: each volume's own servers are the only authority on it.
 
-// Location is one server's knowledge of where a volume lives.
+// Location is one server's answer to the question which servers have a volume.
 type Location struct {
 	Name    string            `json:"name"`
 	ID      record.VolumeID   `json:"id,omitzero"` // zero before its creation, and from a server of wire 3

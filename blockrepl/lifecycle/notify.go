@@ -142,7 +142,7 @@ func (l *Volumes) notifyOnce(ctx context.Context, e datadir.Entry) (taken record
 				_, err = l.applyChange(ctx, a.Entry)
 			}
 			if acked[i], refused[i] = err == nil && !a.Taken, a.Taken; err != nil {
-				l.Logger.Debug("server not told what became of a volume", "volume", e.Name, "peer", id.String(), "err", err)
+				l.Logger.Debug("cannot notify a server of a volume's change", "volume", e.Name, "peer", id.String(), "err", err)
 			}
 		})
 	}
@@ -176,6 +176,6 @@ func (l *Volumes) recordAcks(ctx context.Context, e *datadir.Entry, acked []bool
 		err = l.Keep(now)
 	}
 	if err != nil {
-		l.Logger.Warn("cannot save which servers know what became of a volume", "volume", e.Name, "err", err)
+		l.Logger.Warn("cannot save which servers have acknowledged a volume's change", "volume", e.Name, "err", err)
 	}
 }

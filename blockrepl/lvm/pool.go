@@ -29,7 +29,7 @@ type pool struct {
 	s    *Store
 	name Name
 
-	mu       sync.Mutex // guards what follows; held while the device mapper answers
+	mu       sync.Mutex // guards the fields below; held while the device mapper answers
 	claimed  int64      // bytes
 	space    poolSpace
 	measured time.Time // zero: space is outdated

@@ -32,7 +32,8 @@ var (
 	// validName matches LVM's names. None begins with a dash, so none is taken for an option.
 	validName = regexp.MustCompile(`^[A-Za-z0-9_+][A-Za-z0-9_+.-]{0,99}$`)
 	ownName   = regexp.MustCompile(`^blockrepl-[A-Za-z0-9.-]*-[0-9a-f]{12}$`)
-	// foreign matches what is replaced in names. Underscores go because LVM reserves words such as _tmeta.
+	// foreign matches the characters that are replaced in names. Underscores go because LVM reserves words such
+	// as _tmeta.
 	foreign = regexp.MustCompile(`[^A-Za-z0-9.-]`)
 )
 

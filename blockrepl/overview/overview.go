@@ -49,7 +49,7 @@ type Word struct {
 	Move        *client.CopyMove          `json:"move,omitempty"`
 }
 
-// Words explains a volume's state and what the operator can do.
+// Words explains a volume's state and advises the operator.
 type Words struct {
 	Seen  []string `json:"seen,omitempty"`  // reasons that any server may know
 	Local []string `json:"local,omitempty"` // reasons in one server's own disks and clients

@@ -45,7 +45,7 @@ const (
 	layRestMax = time.Second
 )
 
-var errNoLayout = errors.New("nobody wants it any more, or others want its room")
+var errNoLayout = errors.New("it is no longer used, or its space is needed")
 
 // Scratch is a file that is gone when it is closed, and after a crash.
 type Scratch interface {

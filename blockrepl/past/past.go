@@ -97,7 +97,7 @@ type credit struct {
 }
 
 const (
-	// creditFor is how long the journal may take to free what was trimmed.
+	// creditFor is how long the journal may take to free the space of trimmed records.
 	creditFor = 10 * time.Second
 	// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
 	spentMax = 10 * time.Minute

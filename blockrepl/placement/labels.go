@@ -19,7 +19,7 @@ const labelsMax = 8
 
 var word = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9._-]{0,31}$`)
 
-// CheckWord validates a tag, a label or a label's value. The error calls it what.
+// CheckWord validates a tag, a label or a label's value. The parameter what names it in the error.
 func CheckWord(what, text string) error {
 	if !word.MatchString(text) {
 		return fmt.Errorf("%s %q: want 1 to 32 of the characters a-z, A-Z, 0-9, ., _ and -, beginning with a letter or digit", what, text)

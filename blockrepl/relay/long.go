@@ -40,7 +40,7 @@ const (
 type longCalls struct {
 	started atomic.Uint64 // counts outgoing calls, to name them
 
-	mu   sync.Mutex           // guards what follows
+	mu   sync.Mutex           // guards the fields below
 	list map[string]*longCall // by the name that the caller chose
 }
 

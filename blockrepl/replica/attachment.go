@@ -24,7 +24,7 @@ type attachment struct {
 	conns    []uint64
 	server   bool            // the client is this server itself
 	there    record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
-	pending  []*Op           // until gen is known
+	pending  []*Op           // changes that wait until gen is known
 }
 
 // open adds a connection to its attachment. A new token starts a new attachment. The client acquires the

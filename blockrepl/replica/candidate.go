@@ -38,7 +38,7 @@ type candidate struct {
 	tail    record.ServerID
 	tailAt  Time
 	tailing Time              // when the fetch last made progress
-	mute    []record.ServerID // given up on after failing to send their tail; their promises do not count
+	mute    []record.ServerID // forgotten servers that failed to send their tail; their promises do not count
 	ownTail bool              // stop fetching and begin with our own tail
 }
 

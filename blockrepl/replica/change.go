@@ -148,7 +148,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		old, newcomer := r.hard.State, r.blank() && !witness
 		if err := r.accept(&st, witness); err != nil {
 			if errors.Is(err, roster.ErrOld) && st.Epoch.Less(r.hard.Promised) {
-				r.send(p, r.greeting()) // fences it
+				r.send(p, r.greeting()) // fences the old master
 			}
 			return
 		}

@@ -63,7 +63,7 @@ func (r *Replica) vow(command uint64) {
 		id := r.vowing
 		r.vowing = 0
 		if r.hard.State.Compare(&was) != 0 || in && r.hard.Vow != epoch {
-			r.depart(id) // meanwhile it was readmitted, led or rejoined, which cancels a vow
+			r.depart(id) // a readmission, a mastership or a new Join has canceled the vow meanwhile
 			return
 		}
 		r.result(Result{ID: id})

@@ -73,7 +73,7 @@ type Send struct {
 	Msg     wire.Message
 }
 
-// Stream tells a session's sender to send records From..End as fast as the link allows, in Append frames that
+// Stream orders a session's sender to send records From..End as fast as the link allows, in Append frames that
 // carry Epoch and the current commit number and floor. If From is zero, the sender continues from its cursor.
 type Stream struct {
 	To        record.ServerID
@@ -124,7 +124,7 @@ type Result struct {
 	Frozen time.Duration     // of Thaw: how long no change was numbered
 }
 
-// Note is a state change that an operator would want to read: one log line.
+// Note is one log line for the operator, about a state change.
 type Note struct {
 	Text string // one of note.go
 	Args []any  // slog key-value pairs; []Reason and []Advice among the values are for package explain

@@ -151,7 +151,7 @@ func (r *Replica) excludeHung() {
 
 // gap returns a damaged journal record that neither this image nor any joined peer holds, or 0. Excluding
 // peers would then leave only this server, which cannot apply past the record. The peers can lead without our
-// copy: either it was never committed or an absent one holds it.
+// copy of the record: either it was never committed, or an absent peer holds it.
 func (r *Replica) gap() record.Seq {
 	at := max(r.master.hole, r.master.mending)
 	for _, p := range r.peers {

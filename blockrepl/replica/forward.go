@@ -96,8 +96,9 @@ func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
 	}
 }
 
-// settleForwards settles the forwards of earlier links once the journal reaches the line: the master's last number
-// at the Join (rule M8). A forward not found by then will never be numbered, so it is safe to retry.
+// settleForwards decides the outcome of the forwards of earlier links once the journal reaches slave.line, the
+// master's last number at the Join (rule M8). A forward not found by then will never be numbered, so it is safe
+// to retry.
 func (r *Replica) settleForwards() {
 	if r.slave.lined || r.last.Seq < r.slave.line {
 		return

@@ -14,7 +14,7 @@ type InFlight struct {
 	Sums        int // header sums of recent records
 	Storing     int // Stores that are not durable yet
 	Lookups     int // pending lookups of old sums
-	Marks       int // table records above what is applied
+	Marks       int // table records above the applied number
 	Found       int // changes of this server's clients that have a number
 	Pending     int // local changes that wait for a generation or a master
 	Sent        int // local changes that are forwarded or numbered, but not completed

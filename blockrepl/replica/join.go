@@ -113,7 +113,7 @@ func (r *Replica) joinAt(p *peer, at record.Seq, join func(pos record.Pos, ok bo
 
 func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
 	p.joining, p.vowed, p.rosterSentAt = true, false, r.now
-	// Queued forwards would land above this Join's line, and the slave will resend them.
+	// Queued forwards would be numbered above Join.Last, where the slave does not look for them. It resends them.
 	r.dropForwards(p)
 	p.forwards, p.joinRoster = 0, r.stable.State.Number
 	j := &wire.Join{

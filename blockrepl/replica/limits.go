@@ -2,10 +2,10 @@ package replica
 
 import "time"
 
-// Bounds. Each says what happens when it is reached.
+// The state machine's limits, each with the behavior when it is reached.
 const (
 	// liveLag is how many records a slave may lack to count as Live and to be
-	// admitted: it will be waited for, so it must be near.
+	// admitted. Writes then wait for it, so it must be close behind.
 	liveLag = 8192
 	// liveLagBytes is the same limit in bytes. It must exceed tailMax, or a busy client could keep a slave
 	// out forever.
@@ -17,7 +17,7 @@ const (
 	// applied, since reads wait for those. Beyond them, completions wait too.
 	applyLagRecords = 1024
 	applyLagBytes   = 8 << 20
-	// SpaceReserve is what the master leaves free on every in-sync server, in
+	// SpaceReserve is the space that the master leaves free on every in-sync server, in
 	// bytes: for metadata, other volumes and records already under way.
 	SpaceReserve = 16 << 20
 	// roomLow is the spare space of an in-sync server, in bytes, below which records kept for out-of-sync
@@ -72,7 +72,7 @@ const (
 	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
-	// commitDelay is how long a commit number may wait for a frame to ride on. 10 ms would save 3 % of the
+	// commitDelay is how long a commit number may wait for a frame that carries it. 10 ms would save 3 % of the
 	// CPU at depth 1, but a slave would then refuse a client that arrives right after a rollback.
 	commitDelay = time.Millisecond
 	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the

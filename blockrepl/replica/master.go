@@ -193,8 +193,8 @@ func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 	if g.Forgot && p.joined { // it discovered its data loss after joining
 		p.joined, p.lease = false, 0
 	}
-	// join does nothing while a Join is outstanding: a second one would draw its line below forwards that are
-	// not numbered yet.
+	// join does nothing while a Join is outstanding: after a second one the slave would retry forwards that
+	// are still waiting here for a number.
 	r.join(p)
 }
 

@@ -16,7 +16,7 @@ type Op struct {
 
 	att    *attachment // nil for the server's own operations
 	seq    record.Seq  // 0: not numbered as far as this server knows
-	link   uint64      // over which it was forwarded
+	link   uint64      // slave.link at the time it was forwarded
 	result uint64      // the command to answer, when the operator asked for it
 }
 

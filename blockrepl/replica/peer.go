@@ -203,8 +203,8 @@ func (r *Replica) linkDown(ev LinkDown) {
 	}
 }
 
-// adoptStrangers adopts the links of strangers that have turned out to be members. Their earlier messages were dropped,
-// so it requests a new greeting.
+// adoptStrangers adopts the links of strangers that have turned out to be members. Their earlier messages were
+// dropped, so it requests a new greeting.
 func (r *Replica) adoptStrangers() {
 	if !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.session == 0 }) {
 		return // the usual case must not cost more in a large cluster

@@ -17,8 +17,8 @@ import (
 // A server that stops keeping up starts over. Probation is short after a long time in sync, and quadruples
 // whenever the server leaves soon after a readmission, so a flapping link blocks writes less and less often.
 
-// makesProgress reports whether writes make any progress with p. The end of a complete stall is obvious, but a slow
-// server must prove that it has recovered.
+// makesProgress reports whether writes make any progress with p. A forgotten server that was merely slow
+// gets a long probation; one that had stalled may return as soon as it responds.
 func (r *Replica) makesProgress(p *peer) bool {
 	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToRejoin(p)) && r.master.imageWait.id != p.id
 }

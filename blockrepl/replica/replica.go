@@ -39,7 +39,7 @@ type Replica struct {
 
 	failure string // why this server has failed; "": it has not
 	forgot  string // why this server is distrusted; "": it is trusted
-	unlike  bool   // forgot is saved.Start.Unlike
+	unlike  bool   // the distrust concerns only the image (saved.Start.Unlike), and is not persisted
 	// differing: this image is known to differ from a peer's. Either may be correct, so this only makes the
 	// server the last choice in a takeover.
 	differing bool
@@ -74,7 +74,7 @@ type Replica struct {
 
 	// The changes of this server's clients, and of its slaves' as the master.
 	atts    []*attachment
-	pending []*Op         // for a master, or for a number
+	pending []*Op         // changes that wait for a master, or for a number
 	sent    map[opKey]*Op // forwarded or numbered here, and not completed
 	found   []*Op         // the numbered operations of sent, ascending
 	lastID  uint64        // newID

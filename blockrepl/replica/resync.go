@@ -45,7 +45,8 @@ func (r *Replica) Mixed() record.Seq {
 	}
 }
 
-// beginResync drops this server's past. The caller stores the mark with the reset.
+// beginResync discards this server's journal and marks its image as inconsistent. The caller stores the mark
+// with the reset.
 func (r *Replica) beginResync(base record.Pos, t writers.Table) {
 	r.warn(NoteResync, "seq", uint64(base.Seq), "master", r.slave.master.String())
 	r.beginBehind(base, t)

@@ -53,7 +53,7 @@ import (
 //	forge a b beat EPOCH LAST COMMIT
 //	trim c1 t1                likewise a trim
 //	status                    the status of every server
-//	journal a, roster a, peers a   its records; who is in sync by it; its links
+//	journal a, roster a, peers a   its records; its in-sync set; its links
 //	and what happens to its host (script_host_test.go)
 //
 // "quietly COMMAND" prints nothing, and heartbeats and greetings are never printed. go test

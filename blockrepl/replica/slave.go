@@ -18,11 +18,11 @@ type slave struct {
 	lined  bool       // settleForwards has settled those forwards
 	window tail.Window
 	acked  record.Seq // the last number acknowledged
-	asked  record.Seq // requested up to here
+	asked  record.Seq // the last number requested after a gap
 	askAt  Time
 	beat   *wire.Heartbeat // the newest, for status
 	index  uint64          // Forwards sent on this link
-	link   uint64          // counts masters and links to them
+	link   uint64          // incremented for each new master or link to it
 	out    []*Op           // forwarded in this Step
 	floor  record.Seq
 	// stalled: records after stalledAt were missing at the last heartbeat. If none arrives before the next,

@@ -60,7 +60,8 @@ func (r *Replica) onEnded(id record.ServerID) {
 	r.takeOver()
 }
 
-// detectStepDown starts a takeover early when the master's greeting shows that it has stepped down without a successor.
+// detectStepDown starts a takeover early when the master's greeting shows that it has stepped down without a
+// successor.
 func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
 	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
 	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.ended == 0 {

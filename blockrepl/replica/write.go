@@ -191,12 +191,12 @@ func (r *Replica) away(id record.ServerID) bool {
 
 // hold queues a change until there is a master that can number it.
 func (r *Replica) hold(op *Op) {
-	op.ZeroAt = 0 // by then the history may be a different one
+	op.ZeroAt = 0 // another master may have changed the extent by then
 	r.pending = append(r.pending, op)
 }
 
 // routePending routes the changes that waited for a master. A new master also retries its own earlier forwards:
-// any that are not in its journal will never be numbered (rule M8, with the epoch record as the line).
+// any that are not in its journal will never be numbered (rule M8, with the epoch record as the limit).
 func (r *Replica) routePending() {
 	held := r.pending
 	r.pending = nil

@@ -30,7 +30,7 @@ type Source interface {
 // time, in a goroutine that the first query starts.
 //
 // Comes from: a peer's HashQuery, at the master. Does: compares the hashes with
-// its own image and reads what differs. Goes to: the peer, as ExtentData.
+// its own image and reads the blocks that differ. Goes to: the peer, as ExtentData.
 //
 // The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer
 // than the response's Applied, which is sampled after the last read.

@@ -18,8 +18,8 @@ import (
 // master's (holes.go), in three concurrent stages:
 //
 //	hash   reads windows ahead of the answers, and hashes their blocks
-//	walk   sends the hashes, and writes what comes back different
-//	save   fsyncs what was written
+//	walk   sends the hashes, and writes the differing blocks that come back
+//	save   fsyncs the written blocks
 //
 // Goes to: the loop, as ResyncProgress, so that the copy can resume after a reconnect. The master's side is
 // in answer.go.
@@ -168,7 +168,7 @@ func (c *copying) write(ch image.Change) error {
 	return nil
 }
 
-// hash prepares the queries of a plan, at most inFlight ahead of what is copied. It closes hashed after the last.
+// hash prepares the queries of a plan, at most inFlight ahead of the copy. It closes hashed after the last.
 func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error {
 	for x := range p.windows() {
 		select {

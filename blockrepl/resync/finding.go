@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Findings remembers what a Verification found in the image, until a later one finds it equal or repairs it, or a
-// Copier has compared the whole image.
+// Findings remembers the differences that a Verification found in the image, until a later one finds it equal or
+// repairs it, or a Copier has compared the whole image.
 //
 // Comes from: the end of a verify or a resync. Goes to: the status, and the journal, so that a differing
 // image does not appear healthy after a restart.

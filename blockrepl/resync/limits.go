@@ -5,7 +5,7 @@ import "time"
 // Block is the number of bytes per hash, and so the granularity of differences.
 const Block = 64 << 10
 
-// Limits of the package, and what happens when they are reached.
+// The package's limits, each with the behavior when it is reached.
 const (
 	// windowBytes is the range of one HashQuery, and inFlight the number of outstanding queries per copy. A
 	// master accepts ranges up to queryMax.

@@ -34,7 +34,7 @@ func (r Roster) Admit(s Server) Roster {
 }
 
 // Appoint sets a server's role, or removes the server if role is 0. A new copy starts out of sync.
-// A move that involves the server ends where it stands.
+// A move that involves the server ends without further steps.
 func (r Roster) Appoint(id record.ServerID, role Role) Roster {
 	r.Healing = r.release(id)
 	if role != Copy {

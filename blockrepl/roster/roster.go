@@ -58,7 +58,7 @@ type Server struct {
 	Incarnation record.Incarnation
 }
 
-// Role is what a member does. Zero is invalid.
+// Role is a member's function in the volume. Zero is invalid.
 type Role uint8
 
 // The roles.

@@ -303,7 +303,7 @@ func (n *node) complete(done *replica.Completion) {
 	}
 	bad := uint64(0)
 	if done.Err != nil && !errors.Is(done.Err, replica.ErrHeld) && !errors.Is(done.Err, replica.ErrRange) {
-		s.fail("no client is told of a server's trouble", "request %d is refused: %v", q.id, done.Err)
+		s.fail("a server's trouble causes no error at a client", "request %d is refused: %v", q.id, done.Err)
 	}
 	if done.Err != nil {
 		bad = 1

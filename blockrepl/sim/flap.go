@@ -73,7 +73,7 @@ func (s *Sim) stopping(n *node, v *replica.View) {
 		a.since, a.commit = s.now, v.Committed
 	}
 	if d := time.Duration(s.now - a.since); d > n.timeout*5/4+10*s.prof.latency {
-		s.fail("who is out of sync stops no write", "%v has number %d durable on all that are in sync, and has not committed it for %v", n.id, v.Committed+1, d)
+		s.fail("a server out of sync blocks no write", "%v has number %d durable on all that are in sync, and has not committed it for %v", n.id, v.Committed+1, d)
 	}
 }
 
@@ -103,7 +103,7 @@ func (s *Sim) departs(n *node) {
 		return
 	}
 	if inState(&h.State, n.id) && n.rep.Vow().IsZero() {
-		s.fail("who stops has left or vowed", "%v stops, in sync by its own disk (state %d of %v), without a vow", n.id, h.State.Number, h.State.Epoch)
+		s.fail("a stopping server has left or vowed", "%v stops, in sync by its own disk (state %d of %v), without a vow", n.id, h.State.Number, h.State.Epoch)
 	}
 }
 
@@ -118,7 +118,7 @@ func (s *Sim) leaving(n *node, old, st *wire.State) {
 		id := old.InSync[i].ID
 		if k := index(id); !inState(st, id) && !s.nodes[k].tidy {
 			if a.lefts[k]++; a.lefts[k] > 3 && s.now-a.leftAt[k] < int64(3*n.timeout) {
-				s.fail("who leaves often is taken back later", "%v leaves out %v for the %dth time, %v after the last", n.id, id, a.lefts[k], time.Duration(s.now-a.leftAt[k]))
+				s.fail("a flapping server is readmitted later", "%v leaves out %v for the %dth time, %v after the last", n.id, id, a.lefts[k], time.Duration(s.now-a.leftAt[k]))
 			}
 			a.leftAt[k] = s.now
 		}

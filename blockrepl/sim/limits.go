@@ -46,7 +46,7 @@ const (
 	calmForServer = 4 * time.Second
 	// restMost is how long a healthy cluster may take to drain its queues.
 	restMost = 10 * peerTimeout
-	// carelessMax is calmMax where the operator was careless, who has more to repair.
+	// carelessMax replaces calmMax after a careless operator, since there is more to repair.
 	carelessMax = 30 * time.Second
 	// decidingMost is how long the operator waits for a majority to recover automatically.
 	decidingMost = 6 * time.Second

@@ -422,7 +422,7 @@ func (o *operator) leftOut(s *Sim, n *node, r *replica.Result) {
 	st := n.rep.View(n.now()).Config
 	for _, line := range rep.Servers {
 		if m, _ := st.Member(line.Server); m.Role == roster.Copy && line.InSync && out(line.Server) && !barred(line.Server) {
-			s.fail("who is left out is named", "%v is promoted to %v without %v, which the report has in sync; told is %v", n.id, rep.Epoch, line.Server, r.Why)
+			s.fail("an excluded server is named", "%v is promoted to %v without %v, which the report has in sync; the result says %v", n.id, rep.Epoch, line.Server, r.Why)
 		}
 	}
 	forced := len(st.Voters()) == 1 || st.Epoch != rep.Epoch // it may follow another one already

@@ -36,7 +36,7 @@ func (s *Sim) checkStatus(n *node) {
 		a.serves = s.now
 	}
 	if v.Applied > v.Committed || v.Checkpoint > v.Applied || v.Role == wire.RoleMaster && (v.Committed > v.Last || v.Durable > v.Last) {
-		s.fail("status is true", "%v tells applied %d, committed %d, durable %d, last %d, checkpoint %d", n.id, v.Applied, v.Committed, v.Durable, v.Last, v.Checkpoint)
+		s.fail("status is true", "%v reports applied %d, committed %d, durable %d, last %d, checkpoint %d", n.id, v.Applied, v.Committed, v.Durable, v.Last, v.Checkpoint)
 		return
 	}
 	if gap > 2*int64(statusEvery) || v.Committed != a.commit || v.Committed == v.Last || v.State != health.Healthy {

@@ -50,5 +50,5 @@ func (n *Needs) Full() int64 {
 	return full.Now() + max(0, journal.SizesOf(n.Total).Reserve-n.Ballast)
 }
 
-// images returns the image reserve, capped at what the images can still use.
+// images returns the image reserve, capped at the space that the images can still use.
 func (n *Needs) images() int64 { return min(n.Left+n.Spare, ImageReserve(n.Total)) }

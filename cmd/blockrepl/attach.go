@@ -46,7 +46,7 @@ with one client name the one that was started first ends, with status 3.
 With --at the device shows what the volume held at a bookmark, or at a time such as -15m,
 while the volume stays in use. To mount it, add --writable: a file system's journal may still
 hold files that were synced before, and to replay it takes writes. The volume never sees them,
-and they are gone when the device is detached. XFS also wants mount -o nouuid.
+and they are gone when the device is detached. XFS also needs mount -o nouuid.
 
 With --connections the kernel gives each group of CPUs its own connection to the server, so a
 large read does not delay the small ones of other CPUs. All connections move together. The

@@ -59,7 +59,7 @@ EXIT STATUS:
 	}
 }
 
-// balanceReport is what --json prints.
+// balanceReport is the output of --json.
 type balanceReport struct {
 	Moves []doneMove     `json:"moves"`
 	Leads map[string]int `json:"leads"` // volumes led by each server after the moves

@@ -13,9 +13,9 @@ func detachCommand() *cli.Command {
 		UsageText: "blockrepl detach DEVICE",
 		Description: `Detaches DEVICE, such as /dev/nbd0, from its volume. A "blockrepl attach" that runs for it ends.
 
-A device in use stays attached, and the command says who uses it: a mount, swap, LVM, LUKS,
+A device in use stays attached, and the command names its user: a mount, swap, LVM, LUKS,
 multipath, RAID or a loop device on top of it, or a program that has it open. End that use
-first. It also stays when no server answers, since nobody can tell then.
+first. It also stays when no server answers, since the check needs one.
 
 EXAMPLES:
    umount /srv && blockrepl detach /dev/nbd0

@@ -19,10 +19,10 @@ func eventsCommand() *cli.Command {
 		Name:      "events",
 		Usage:     "show what happened to volumes and servers",
 		UsageText: "blockrepl events [VOLUME] [--follow] [--since TIME] [--admin ADDR] [--json]",
-		Description: `Prints a line for each event, the oldest first: who became master and why, who left the
-in-sync set and came back, which disk was full, what verify found. Each server keeps its
+		Description: `Prints a line for each event, the oldest first: a new master and the reason, a server that
+left the in-sync set or came back, a full disk, a finding of verify. Each server keeps its
 newest events, also over a restart. The command reads those of all servers, whichever is
-asked, and prints what several of them saw once. --server ID reads the log of one.
+asked, and prints an event once even if several saw it. --server ID reads the log of one.
 What happens to many volumes for one reason is one line, which names them.
 
 --since takes a time that has passed, such as 90m or 24h, or a date and time of this host:

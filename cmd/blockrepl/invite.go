@@ -56,7 +56,7 @@ EXIT STATUS:
 	}
 }
 
-// inviteReport is what --json prints.
+// inviteReport is the output of --json.
 type inviteReport struct {
 	Server string      `json:"server"`
 	Addr   client.Addr `json:"addr"` // of the server that invites

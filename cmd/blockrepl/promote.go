@@ -17,12 +17,12 @@ func promoteCommand() *cli.Command {
 		Usage:     "make a server the master of a volume",
 		UsageText: "blockrepl promote VOLUME [--admin ADDR] [--dry-run] [--old-master-dead] [--accept-loss]",
 		Description: `Asks the server at --admin to become the master of VOLUME. Look first with --dry-run: it
-changes nothing, and prints who answers, the last number that each server holds, and what
-could be missing.
+changes nothing, and prints the servers that answer, the last number that each holds, and
+the writes that could be missing.
 
 If the old master answers, it finishes its work and steps down. Nothing is lost, and
 clients wait for some milliseconds. If it does not answer, the server takes over if it can
-tell that it holds every completed write. Otherwise it asks you to assert what it cannot
+verify that it holds every completed write. Otherwise it asks you to assert what it cannot
 see:
 
    --old-master-dead   the old master is off, or cut off from clients and servers, and no
@@ -105,7 +105,7 @@ func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	return next
 }
 
-// showPromote prints the table of servers, what could be missing, and the outcome.
+// showPromote prints the table of servers, the possible loss, and the outcome.
 func showPromote(w io.Writer, r *client.PromoteReport, dryRun bool) {
 	t := term.NewTable(w)
 	t.Row("SERVER", "ANSWERS", "ROLE", "EPOCH", "LAST", "IN SYNC")

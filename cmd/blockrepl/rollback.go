@@ -34,7 +34,7 @@ with the old contents of any server that has them.
 The state before is kept as a bookmark, so that you can undo it, also while VOLUME is still on
 its way; or go back to another bookmark instead.
 
-On a terminal it asks for the volume's name; elsewhere it wants --yes.
+On a terminal it asks for the volume's name; elsewhere it needs --yes.
 
 EXAMPLES:
    blockrepl rollback vol0 --to before-upgrade --dry-run

@@ -18,7 +18,7 @@ func statusCommand() *cli.Command {
 		Usage:     "show all servers and volumes, and what to do",
 		UsageText: "blockrepl status [VOLUME] [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--watch] [--json]",
 		Description: `Prints a line for each server and each volume of the cluster, whichever server is asked.
-What needs you comes first, with the reason and the next command. CLIENTS names who may
+Problems come first, with the reason and the next command. CLIENTS names the client that may
 write, or counts connections. SLOWEST is the server for which writes waited longest in the
 last minute, and half of them for how long.
 

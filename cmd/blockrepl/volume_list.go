@@ -21,7 +21,7 @@ func volumeListCommand() *cli.Command {
 		Description: `Prints a line for each volume of the servers that can be reached: its size, how it is
 doing, which server leads it, and where its copies are, those in sync first. Servers that
 are in trouble stand above, marked with "!", then volumes that are not healthy. "blockrepl
-status" tells more. Below are removed volumes that can be restored.
+status" shows more. Below are removed volumes that can be restored.
 
 ` + filterHelp + `
 

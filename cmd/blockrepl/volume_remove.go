@@ -21,7 +21,7 @@ kept for seven days, in which "blockrepl volume restore" brings it back; then th
 free. A block device keeps its content until something else is written to it. A server that
 is away removes VOLUME when it is back.
 
-On a terminal it asks for the volume's name; elsewhere it wants --yes. It refuses while
+On a terminal it asks for the volume's name; elsewhere it needs --yes. It refuses while
 clients are attached, unless --force sends them away.
 
 EXAMPLES:

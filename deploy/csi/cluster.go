@@ -80,7 +80,7 @@ func (c cluster) removed(ctx context.Context, id string) (string, error) {
 }
 
 // rpcError translates a server's error, or nil. A refusal gets the code refused. "Not found" means "try again":
-// requests name only what a survey has just found, and the next survey settles whether it is gone.
+// requests name only a volume that a survey has just found, and the next survey settles whether it is gone.
 func rpcError(err error, refused codes.Code) error {
 	if err == nil {
 		return nil

@@ -181,7 +181,7 @@ func (n *creation) dropBookmark(ctx context.Context, s *survey) {
 	}
 }
 
-// finish checks that v is what the request asks for, and takes the steps that follow its creation.
+// finish checks that v matches the request, and takes the steps that follow its creation.
 func (n *creation) finish(ctx context.Context, s *survey, v *client.ClusterVolume) error {
 	r, cloned := n.request.GetCapacityRange(), n.request.GetVolumeContentSource() != nil
 	switch {

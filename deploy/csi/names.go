@@ -79,8 +79,8 @@ func groupMembers(volumes []string) string {
 	return digest(strings.Join(slices.Sorted(slices.Values(volumes)), ","), membersLength)
 }
 
-// snapshotID identifies a bookmark. The number tells it from a later one of the same name; an id that an operator
-// writes may omit it.
+// snapshotID identifies a bookmark. The number distinguishes it from a later one of the same name; an id that an
+// operator writes may omit it.
 type snapshotID struct {
 	volume, bookmark string
 	seq              uint64

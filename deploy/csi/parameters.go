@@ -137,7 +137,7 @@ func parseAccess(c *csi.VolumeCapability) (a access, err error) {
 	return a, nil
 }
 
-// needs is what a new volume must offer for all its capabilities.
+// needs lists the properties that a new volume must have for all its capabilities.
 type needs struct {
 	shared   bool
 	minBytes int64

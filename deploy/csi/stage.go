@@ -147,7 +147,7 @@ func (n *node) mountStaging(d *device, staging string, a access, passphrase stri
 	return internal(err)
 }
 
-// format returns what the top of d holds, or "" if it is safe to format.
+// format returns the kind of content at the top of d, or "" if it is safe to format.
 func (n *node) format(d *device) (string, error) {
 	device := d.top()
 	format, err := n.mounter.GetDiskFormat(device)

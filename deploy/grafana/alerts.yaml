@@ -29,8 +29,8 @@ groups:
           blockrepl:trouble unless on (cluster, kind) count by (cluster, kind) (blockrepl:trouble) > 3
           or count by (cluster, kind) (blockrepl:trouble) > 3
 
-      # Of servers that are all down the others below say nothing. One that is down tells its cluster no
-      # more: its last scrapes do.
+      # The alerts below stay silent if all servers are down. A server that is down exports no cluster
+      # label, so the label comes from its last scrapes.
       - alert: BlockreplServerDown
         expr: >
           (up{job="blockrepl"} == 0) + on (instance) group_left (cluster) 0 * topk by (instance) (1, count_over_time(blockrepl_ring_bytes[1d]))

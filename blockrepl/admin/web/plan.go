@@ -20,7 +20,7 @@ import (
 type plan struct {
 	Report  any    // of the dry run
 	Refusal string // why the report rules the command out, or ""
-	Danger  string // what it destroys; if set, the operator must type the volume's name
+	Danger  string // the data that it destroys; if set, the operator must type the volume's name
 	Command string
 	Result  string // link to the page that shows the effect
 	run     func(context.Context, progressFunc) (report any, err error)

@@ -41,9 +41,9 @@ func Parted(a, b *Side) bool {
 		return !roster.Follows(a.Server, &a.State.Roster, &b.State.Roster, true)
 	}
 	if at == b.Journal.Last {
-		return false // b has nothing of its side yet, or is a witness
+		return false // b holds no record of its own side yet, or is a witness
 	}
-	gaveUp := !b.State.Overruled.Less(a.Following) // the operator overruled a's journal, and a learned so before it could follow
+	gaveUp := !b.State.Overruled.Less(a.Following) // the operator overruled a's journal, and a learned of that before it could follow
 	behind := b.Following.Less(a.Following)        // b accepted its side's roster; its journal shows nothing of that side yet
 	return at < a.Committed && !gaveUp && !behind || !roster.Follows(a.Server, &a.State.Roster, &b.State.Roster, false)
 }

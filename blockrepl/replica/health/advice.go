@@ -36,12 +36,12 @@ const (
 
 // Actions other than commands.
 const (
-	DoWait         Do = "wait"          // for what is under way
+	DoWait         Do = "wait"          // for a change in progress
 	DoStopClients  Do = "stop-clients"  // of the volume
 	DoStart        Do = "start"         // Servers
 	DoStartMore    Do = "start-more"    // servers
 	DoStartAll     Do = "start-all"     // and find out why they stop
-	DoReach        Do = "reach"         // Servers: see who leads there, then start them or repair the network
+	DoReach        Do = "reach"         // Servers: check them for a master, then start them or repair the network
 	DoRestart      Do = "restart"       // or repair Servers[0]
 	DoCheck        Do = "check"         // the disk of Servers[0], and the network to it
 	DoCheckDisk    Do = "check-disk"    // of this server

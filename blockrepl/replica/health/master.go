@@ -95,18 +95,18 @@ func (f *Facts) cutOff(why ...Reason) []Reason {
 	return why
 }
 
-// startMore advises starting the given absent or stuck servers, or any further servers if who is nil. A
+// startMore advises starting the given absent or stuck servers, or any further servers if ids is nil. A
 // server that is cut off cannot know whether the others run or which one leads, so it advises checking there.
-func (f *Facts) startMore(who []record.ServerID) Advice {
+func (f *Facts) startMore(ids []record.ServerID) Advice {
 	if away := f.unheard(); len(away) > 0 {
 		return Advice{Do: DoReach, Servers: away}
 	}
-	if who == nil {
+	if ids == nil {
 		return Advice{Do: DoStartMore}
 	}
-	off := slices.DeleteFunc(slices.Clone(who), func(id record.ServerID) bool { p := f.Peer(id); return p != nil && p.Linked })
+	off := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { p := f.Peer(id); return p != nil && p.Linked })
 	if len(off) == 0 { // they run
-		return Advice{Do: DoRestart, Servers: who[:1]}
+		return Advice{Do: DoRestart, Servers: ids[:1]}
 	}
 	return Advice{Do: DoStart, Servers: off}
 }

@@ -102,7 +102,7 @@ func (k *Meter) find(seq record.Seq) (int, bool) {
 	})
 }
 
-// Acknowledged notes that a server that writes wait for has made from+1..to durable.
+// Acknowledged notes that an awaited server has made from+1..to durable.
 func (k *Meter) Acknowledged(id record.ServerID, from, to record.Seq, now time.Duration) {
 	i, _ := k.find(from + 1)
 	for ; i < len(k.marks) && k.marks[i].seq <= to; i++ {
@@ -141,7 +141,7 @@ func (k *Meter) Look(servers []record.ServerID, now time.Duration) (was, is Slow
 // slowest returns the slow server among servers, if there is one.
 func (k *Meter) slowest(servers []record.ServerID, now time.Duration) Slow {
 	switch recent, measured := k.outlier(servers, recentParts, now); {
-	case !measured && slices.Contains(servers, k.suspect): // too few writes to tell
+	case !measured && slices.Contains(servers, k.suspect): // too few writes for a verdict
 	case !measured || !recent.atLeast(slowLeast, slowTimes):
 		k.suspect = record.ServerID{}
 	case recent.Server != k.suspect:

@@ -127,7 +127,7 @@ func (c *Case) Judge() (*Report, *Tally) {
 				// name different records.
 				same, end = min(same, at), max(end, g.Last.Seq, c.Last)
 			case at < g.Last.Seq:
-				// Our side may have been forced on without these records while another server kept them.
+				// Our side may have been forced to lead without these records while another server kept them.
 				same, end = min(same, at), max(end, g.Last.Seq)
 			}
 		}
@@ -138,7 +138,7 @@ func (c *Case) Judge() (*Report, *Tally) {
 	}
 	c.verdict(rep, h)
 	if c.Led {
-		return rep, h // it loses nothing by going on
+		return rep, h // it loses nothing by continuing
 	}
 	if rep.Needs == "" {
 		same, end = c.Last, 0 // the rules guarantee that the diverged records were never committed

@@ -266,7 +266,7 @@ func TestGroupBookmarkOfADeadCoordinatorIsUndone(t *testing.T) {
 	})
 }
 
-// A complete group stays although no master hears of the outcome.
+// A complete group stays although no master learns the outcome.
 func TestGroupBookmarkOutlivesItsCoordinator(t *testing.T) {
 	inChain(t, func(c *chain) {
 		see := func(_ *machine, q *group.Step) bool { return q.Do != "end" }

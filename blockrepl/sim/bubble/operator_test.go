@@ -315,7 +315,7 @@ func (o *operator) obey() {
 		if !ok || !answers {
 			continue
 		}
-		if sim.Advises(v.Next, health.DoTakeBack) { // its trial may last longer than this
+		if sim.Advises(v.Next, health.DoTakeBack) { // its probation may last longer than this
 			o.run(m, "forget", client.ForgetRequest{Server: sim.Commands(v.Next)[0].Servers[0].String(), Undo: true}, nil)
 			o.finish()
 			return

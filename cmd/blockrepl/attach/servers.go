@@ -75,7 +75,7 @@ func refusedOnce(err error, refused bool) error {
 
 var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly")
 
-// dial connects to one server and checks that it offers what the device needs.
+// dial connects to one server and checks that it offers the features that the device needs.
 func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()

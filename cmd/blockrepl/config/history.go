@@ -31,7 +31,7 @@ func (h *History) UnmarshalText(b []byte) (err error) {
 	return err
 }
 
-// MarshalText writes what UnmarshalText reads.
+// MarshalText is the inverse of UnmarshalText.
 func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
 // String returns "off", or a form such as "24h" or "7d".

@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: member.go, for a client that asked for VOLUME?at=…. Does: serves what the volume held
-// then, read-only. Goes to: blockrepl.LookBack.
+// Comes from: member.go, for a client that asked for VOLUME?at=…. Does: serves the volume's content
+// at that time, read-only. Goes to: blockrepl.LookBack.
 
 // pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {

@@ -2,7 +2,7 @@
 // this host, real NBD clients, real file systems, kill -9, SIGSTOP and cut
 // networks. It holds tests only.
 //
-// What it promises: every run ends with all servers stopped, all images equal
+// Every run ends with all servers stopped, all images equal
 // byte by byte, all journals equal record by record and found whole by `blockrepl
 // journal verify`. Every completed write is read back, from each server.
 //
@@ -16,12 +16,12 @@
 //
 //	BLOCKREPL_E2E_RACE=1   build the program with the race detector
 //	BLOCKREPL_PROGRAM=PATH test this program and build none
-//	BLOCKREPL_NO_FUSE=1    leave out what needs root, /dev/fuse and loop devices
-//	BLOCKREPL_NO_NETNS=1   leave out what needs network namespaces
+//	BLOCKREPL_NO_FUSE=1    leave out the tests that need root, /dev/fuse and loop devices
+//	BLOCKREPL_NO_NETNS=1   leave out the tests that need network namespaces
 //	BLOCKREPL_CHAOS=30m    how long chaos goes on (default 30s)
-//	BLOCKREPL_NO_KERNEL=1  leave out what runs a kernel of its own
+//	BLOCKREPL_NO_KERNEL=1  leave out the tests that run a kernel of their own
 //	BLOCKREPL_KERNEL=old   run that of Debian's stable release in place of the newest
-//	BLOCKREPL_CAMPAIGN=1   also test what needs more programs and minutes (`make kernel`)
+//	BLOCKREPL_CAMPAIGN=1   also run the tests that need more programs and minutes (`make kernel`)
 //	BLOCKREPL_FAILOVERS=N  measure how long a program waits when its master fails, N times each way
 //	BLOCKREPL_PICTURES=DIR save screenshots of the web pages there
 //	BLOCKREPL_SEED=N       the seed of random tests

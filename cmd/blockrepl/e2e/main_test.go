@@ -111,7 +111,7 @@ func newRand(t *testing.T) *rand.Rand {
 }
 
 // portNext counts up from a place of this process's own, so that two runs at once
-// seldom meet; a port that is taken is passed over.
+// rarely collide; a port that is taken is passed over.
 var portNext atomic.Int64
 
 // The ports below 32768: the kernel takes those of outgoing connections above.
