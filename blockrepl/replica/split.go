@@ -146,7 +146,7 @@ func (r *Replica) resolveRefusal() []health.Reason {
 		// This server may lack writes that its own side acknowledged.
 		return []health.Reason{{Why: health.WhyPartOfSide, Servers: roster.IDs(st.InSync)}}
 	case r.role() == wire.RoleSlave && r.slave.joined:
-		// A slave may lack such writes too, since its master can exclude it without its knowledge.
+		// So a slave is refused too: its master can exclude it without its knowledge.
 		return []health.Reason{health.Because(health.WhyPartOfSide, r.slave.master)}
 	}
 	return nil
