@@ -210,5 +210,13 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if !bytes.Equal(c.connectTo(1, "test").read(0, len(want)), want) || c.servers[1].Volume("test").History() == nil {
 			t.Error("the clone has the wrong content or no history")
 		}
+		for server, want := range map[string]int{"b": http.StatusOK, "unknown": http.StatusConflict} {
+			rec := httptest.NewRecorder()
+			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/servers/"+server+"/volumes/vol0/clone?wait",
+				strings.NewReader(`{"at":"a","to":"via-`+server+`"}`)))
+			if whole := c.servers[1].Volume("via-"+server) != nil; rec.Code != want || whole != (want == http.StatusOK) {
+				t.Errorf("clone addressed to server %s: whole %v, answer %d %s", server, whole, rec.Code, rec.Body)
+			}
+		}
 	})
 }

@@ -44,12 +44,21 @@ func (d *API) volumeCommands() {
 	cluster(d, "rename", d.rename, isHere)
 	createPartial := clusterHandler(d, "clone", d.createPartial, isHere)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		// A relayed answer is buffered and could show no progress, so that client requests the steps itself.
+		// An older server may relay "wait". A relayed answer is buffered and could show no progress, so that
+		// server's client requests the steps itself.
 		if q := r.URL.Query(); q.Has("wait") && !q.Has(passed) {
 			d.clone(w, r)
 		} else {
 			createPartial(w, r)
 		}
+	})
+	d.mux.HandleFunc("POST /v1/servers/{server}/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("wait") { // the clone runs here, and only its first step is relayed
+			d.clone(w, r)
+			return
+		}
+		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
+		d.named(w, r)
 	})
 	cluster(d, "fill", d.copyPart, isHere)
 	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lifecycle().Restores(context.Background(), name) })
@@ -141,7 +150,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 		refuseVolume(w, err)
 		return
 	}
-	report, err := d.refill.Clone(r.Context(), r.PathValue("name"), q, func(report client.CloneReport, work client.WorkStatus) {
+	report, err := d.refill.Clone(r.Context(), r.PathValue("server"), r.PathValue("name"), q, func(report client.CloneReport, work client.WorkStatus) {
 		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
 	})

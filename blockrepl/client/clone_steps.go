@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// Comes from: Clone, when the server has only created the partial volume: it runs an older
-// version, or the request was addressed to it through another server.
+// Comes from: Clone, when a server of an older version has only created the partial volume.
 // Does: requests the remaining steps one by one. Goes to: the servers of the new volume.
 
 func (c *Client) cloneInSteps(ctx context.Context, r CloneReport, progress func(WorkStatus)) (CloneReport, error) {

@@ -38,10 +38,15 @@ const (
 // and after each part; from the first call on, errors are of type *client.CloneError.
 //
 // Each step is an admin request, because it may have to run on another server, even one of an
-// older version. This server need not have either volume.
-func (s *Service) Clone(ctx context.Context, source string, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (r client.CloneReport, err error) {
-	self := s.server.ID().String()
-	if err := s.post(ctx, self, source, "clone", q, &r); err != nil || q.DryRun { // served by CreatePartial
+// older version. This server need not have either volume. If creator is not "", that server creates the
+// partial volume.
+func (s *Service) Clone(ctx context.Context, creator, source string, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (r client.CloneReport, err error) {
+	self, path := s.server.ID().String(), "/v1"
+	if creator != "" {
+		path += "/servers/" + url.PathEscape(creator)
+	}
+	path += "/volumes/" + url.PathEscape(source) + "/clone" // served by CreatePartial
+	if err := s.server.Post(ctx, s.server.ID(), path, q, &r); err != nil || q.DryRun {
 		return r, err
 	}
 	if err = s.copyAll(ctx, &r, func(w client.WorkStatus) { progress(r, w) }); err == nil {
