@@ -162,7 +162,7 @@ race: deps
 	CGO_ENABLED=1 go test -race -p $(TESTPACKAGES) -timeout $(TESTTIME) $$(go list ./... | grep -v /e2e$$)
 
 ## bench: side by side with other servers, see bench/
-bench: build
+bench: deps build
 	go run ./bench
 
 ## fuzz: every fuzz target for FUZZTIME each

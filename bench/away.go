@@ -1,19 +1,13 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The target for the start after a crash is judged only with at least crashTarget bytes of kept records.
-const (
-	crashTarget      = 4 << 30
-	crashStartTarget = "start after a crash with 4 GiB"
-)
+const ofBareCopy = "of the rate of dd with fsync"
 
 // away measures four recoveries, each from a real kill -9:
 //
@@ -23,60 +17,55 @@ const (
 //	a dies, b is promoted → first write                             failover
 func (b *bench) away() {
 	const passes = 4
-	missed := passes * b.sizeMiB << 20
-	c := b.newCluster(3)
+	c, size := b.newCluster(3), sizeBytes()
 	defer c.remove()
-	c.up(clusterOptions{onDegraded: "continue", keepBytes: 3 * missed})
+	// The best of three copies without a server, because a disturbed one would flatter the servers.
+	copies := subdir(b.dir)
+	dd := func() { b.exec("dd", "if="+b.content, "of="+subdir(copies)+"/copy", "bs=1M", "conv=fsync") }
+	bareRate := float64(size) / min(timed(dd), timed(dd), timed(dd))
+	check(os.RemoveAll(copies))
+	c.up(volume{onDegraded: "continue", keepBytes: 3 * passes * size})
 	master, away := c[0], c[2]
 	lose := func() {
-		away.proc.stop(os.Kill)
+		c[2:].kill()
 		master.await("without "+away.id, func(v client.VolumeStatus) bool { return !slices.Contains(v.InSync, away.id) })
+	}
+	// The readmission is not timed, because the master delays it more after each absence.
+	comeBack := func(step string, bytes int64) {
+		b.exec("sync", "-f", b.dir) // exclude the writeback of earlier steps
+		rate := float64(bytes) / timed(func() {
+			c[2:].start()
+			master.awaitPeer(away, "joined by", func(p client.PeerStatus) bool { return p.State == "live" })
+			c[2:].settle()
+		})
+		b.record(step, figures{mbps: rate / 1e6, ofBareCopy: rate / bareRate})
+		master.awaitPeer(away, "in sync with", func(p client.PeerStatus) bool { return p.InSync })
 	}
 
 	lose()
-	began := time.Now()
 	for range passes {
 		b.exec("nbdcopy", "--allocated", b.content, master.uri())
 	}
-	b.res.special("write while one is away", float64(missed)/1e6/time.Since(began).Seconds(), "MB/s", "nbdcopy, two of three servers")
 	b.crashStart(c[:2])
-	b.comeBack(master, away, "catch-up", missed, "of kept records, as the client wrote them")
+	comeBack("catch-up", passes*size)
 	lose()
 	check(os.RemoveAll(away.dir))
-	b.comeBack(master, away, "resync", b.sizeMiB<<20, "of image onto an empty disk")
+	comeBack("resync", size)
 	b.failover(c)
 }
 
 func (b *bench) crashStart(c cluster) {
-	for _, s := range c {
-		s.proc.stop(os.Kill)
+	c.kill()
+	took := timed(func() {
+		c.start()
+		c[0].probe("vol0", func(c conn) { c.read(0) })
+	})
+	step, kept := "start after a crash", must(c[0].api.Status(b.brief())).Volumes[0].JournalBytes
+	if kept >= 4<<30 {
+		step += " with 4 GiB" // only this one has a target
 	}
-	began := time.Now()
-	for _, s := range c {
-		s.start()
-	}
-	c[0].probe("vol0", readBlock)
-	took := time.Since(began).Seconds()
-	kept := c[0].volumes()[0].JournalBytes
-	note := fmt.Sprintf("both servers killed with %d MiB of kept records; from start to the first read", kept>>20)
-	b.res.special("start after a crash", took, "s", note)
-	if kept >= crashTarget {
-		b.res.special(crashStartTarget, took, "s", note)
-	}
+	b.record(step, figures{"s": took, "MiB of kept records": float64(kept >> 20)})
 	c.settle()
-}
-
-// comeBack starts a server and measures the time until it has applied everything. Its readmission is
-// not timed, because the master delays that more after each absence.
-func (b *bench) comeBack(master, away *server, what string, bytes int64, note string) {
-	b.exec("sync", "-f", b.dir) // exclude the writeback of earlier steps
-	began := time.Now()
-	away.start()
-	master.awaitPeer(away, "joined by", func(p client.PeerStatus) bool { return p.State == "live" })
-	cluster{away}.settle()
-	took := time.Since(began).Seconds()
-	b.res.special(what, float64(bytes)/1e6/took, "MB/s", fmt.Sprintf("%d MiB %s, %.2f s from the start of the process", bytes>>20, note, took))
-	master.awaitPeer(away, "in sync with", func(p client.PeerStatus) bool { return p.InSync })
 }
 
 func (b *bench) failover(c cluster) {
@@ -85,9 +74,9 @@ func (b *bench) failover(c cluster) {
 		// A server that has just started makes no promise, since it may have granted a lease before.
 		c[0].awaitPeer(s, "linked for 3 s to", func(p client.PeerStatus) bool { return p.SinceMilli >= 3000 })
 	}
-	c[0].proc.stop(os.Kill)
-	killed := time.Now()
-	command(b, c[1].api.Promote, client.PromoteRequest{OldMasterDead: true})
-	c[1].probe("vol0", writeBlock)
-	b.res.special("failover", time.Since(killed).Seconds(), "s", "kill -9 of the master, promote at once, to the first answered write")
+	c[:1].kill()
+	b.record("failover", figures{"s": timed(func() {
+		must(c[1].api.Promote(b.brief(), "vol0", client.PromoteRequest{OldMasterDead: true}))
+		c[1].probe("vol0", writeBlock)
+	})})
 }

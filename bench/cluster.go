@@ -2,8 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -22,92 +20,97 @@ type cluster []*server
 
 type server struct {
 	b                *bench
-	id               string
-	dir, config      string
-	nbd, peer, admin string // ports
-	cpus             string // "": all
-	relay            string // if set, the delayed address for links to and from the far server
+	id, dir, config  string
+	nbd, peer, admin string // addresses
 	api              *client.Client
 	proc             *process // nil before the first start
+	killed           bool
+
+	// A scenario may set these before it configures the cluster.
+	keys    string            // more lines for the top of the configuration
+	routes  map[string]string // other addresses for its peers, by their id
+	wrapper []string          // a command that runs the server
+	guest   bool              // it is no member of the volumes at first
+	async   bool              // it may become an asynchronous copy
 }
 
-// clusterOptions override the defaults where they are not zero.
-type clusterOptions struct {
+// volume is a volume of the configuration. Zero values have defaults.
+type volume struct {
+	name, onDegraded     string
 	sizeBytes, keepBytes int64
-	volumes              int // named vol0, vol1, …
-	onDegraded           string
-	door                 *server // holds nothing, and listens on a unix socket
-	pki                  string  // the directory of `blockrepl cert`, for TLS between servers
-	far                  *server // is reached through relays, and is no member at first
 }
 
-// newCluster assigns directories and ports to n servers without starting them.
+func volumeName(i int) string { return fmt.Sprint("vol", i) }
+
+func (b *bench) newServer(id, nbd, peer, admin string) *server {
+	return &server{b: b, id: id, dir: subdir(b.dir), config: subdir(b.tmp) + "/blockrepl.toml",
+		nbd: nbd, peer: peer, admin: admin, api: client.New(client.Addr(admin)), routes: map[string]string{}}
+}
+
+// newCluster returns n servers named a, b, c and so on, without starting them.
 func (b *bench) newCluster(n int) (c cluster) {
-	for p := range slices.Chunk(freePorts(3*n), 3) {
-		c = append(c, &server{b: b, id: string(rune('a' + len(c))), dir: subdir(b.dir), config: subdir(b.tmp) + "/blockrepl.toml",
-			nbd: p[0], peer: p[1], admin: p[2], api: client.New(client.Addr(loopback(p[2])))})
+	for addrs := range slices.Chunk(freeAddrs(3*n), 3) {
+		c = append(c, b.newServer(string(rune('a'+len(c))), addrs[0], addrs[1], addrs[2]))
 	}
 	return c
 }
 
-// up configures and starts all servers, and waits until the members are healthy.
-func (c cluster) up(o clusterOptions) {
+func (c cluster) configure(volumes ...volume) {
 	for _, s := range c {
-		check(os.WriteFile(s.config, []byte(c.toml(s, o)), 0o644))
-		s.start()
+		var t strings.Builder
+		fmt.Fprintf(&t, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\npprof = true\n%s\n",
+			s.id, s.dir, s.nbd, s.peer, s.admin, s.keys)
+		members := ""
+		for _, m := range c {
+			fmt.Fprintf(&t, "[[server]]\nid = %q\naddr = %q\n", m.id, cmp.Or(s.routes[m.id], m.peer))
+			if !m.guest {
+				members += fmt.Sprintf("%q,", m.id)
+			}
+		}
+		for _, v := range volumes {
+			fmt.Fprintf(&t, "[[volume]]\nname = %q\nsize = \"%d\"\nservers = [%s]\non_degraded = %q\nkeep = \"%d\"\n",
+				cmp.Or(v.name, "vol0"), cmp.Or(v.sizeBytes, sizeBytes()), members, cmp.Or(v.onDegraded, "suspend"), cmp.Or(v.keepBytes, 1<<30))
+			if s.async {
+				fmt.Fprintf(&t, "async = [%q]\n", s.id)
+			}
+		}
+		check(os.WriteFile(s.config, []byte(t.String()), 0o644))
 	}
+}
+
+// up configures and starts all servers, and waits until the members are healthy.
+func (c cluster) up(volumes ...volume) {
+	c.configure(volumes...)
+	c.start()
 	for _, s := range c {
-		if s != o.far && s != o.door {
+		if !s.guest {
 			s.await("healthy", healthy)
 		}
 	}
 }
 
-func (c cluster) toml(s *server, o clusterOptions) string {
-	var b strings.Builder
-	nbd := loopback(s.nbd)
-	if s == o.door {
-		nbd = "unix:" + s.socket()
+func (c cluster) start() {
+	for _, s := range c {
+		s.proc, s.killed = s.b.spawn(s.id, slices.Concat(s.wrapper, []string{*binary, "serve", "--config", s.config})...), false
 	}
-	fmt.Fprintf(&b, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\npprof = true\n",
-		s.id, s.dir, nbd, loopback(s.peer), loopback(s.admin))
-	if o.pki != "" {
-		dir := o.pki + "/server-" + s.id
-		fmt.Fprintf(&b, "[peer_tls]\ncert = %q\nkey = %q\nca = %q\n", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
-	}
-	var members []string
-	for _, m := range c {
-		addr := loopback(m.peer)
-		if (m == o.far) != (s == o.far) {
-			addr = m.relay
-		}
-		fmt.Fprintf(&b, "[[server]]\nid = %q\naddr = %q\n", m.id, addr)
-		if m != o.far && m != o.door {
-			members = append(members, fmt.Sprintf("%q", m.id))
-		}
-	}
-	for i := range max(1, o.volumes) {
-		fmt.Fprintf(&b, "[[volume]]\nname = \"vol%d\"\nsize = \"%d\"\nservers = [%s]\non_degraded = %q\nkeep = \"%d\"\n",
-			i, cmp.Or(o.sizeBytes, s.b.sizeMiB<<20), strings.Join(members, ", "), cmp.Or(o.onDegraded, "suspend"), cmp.Or(o.keepBytes, 1<<30))
-		if s == o.far {
-			fmt.Fprintf(&b, "async = [%q]\n", s.id)
-		}
-	}
-	return b.String()
 }
 
-// remove stops the servers and deletes their data. SIGINT stops a master without a handover.
-func (c cluster) remove() {
-	var wg sync.WaitGroup
+// kill kills all servers at the same moment, and then waits for their exit.
+func (c cluster) kill() {
 	for _, s := range c {
-		wg.Go(func() {
-			if s.proc != nil {
-				s.proc.stop(os.Interrupt)
-			}
-			os.RemoveAll(s.dir)
-		})
+		if s.killed = true; s.proc != nil {
+			_ = s.proc.Kill() // fails only if it has exited
+			defer s.proc.kill()
+		}
 	}
-	wg.Wait()
+}
+
+// remove kills the servers and deletes their data.
+func (c cluster) remove() {
+	c.kill()
+	for _, s := range c {
+		os.RemoveAll(s.dir)
+	}
 }
 
 // settle waits until every server has applied all its records.
@@ -117,46 +120,36 @@ func (c cluster) settle() {
 	}
 }
 
-func (s *server) start() {
-	s.proc = s.b.spawn(s.id, on(s.cpus, s.b.binary, "serve", "--config", s.config)...)
-}
+func (s *server) uri() string { return "nbd://" + s.nbd + "/vol0" }
 
-func (s *server) socket() string { return s.config + ".sock" }
-
-func (s *server) uri() string { return "nbd://" + loopback(s.nbd) + "/vol0" }
-
-func (s *server) volumes() []client.VolumeStatus {
-	ctx, cancel := context.WithTimeout(s.b.ctx, waitMax)
-	defer cancel()
-	list := must(s.api.Status(ctx)).Volumes
-	if len(list) == 0 {
-		check(errors.New("no volume is open"))
+// startProfiles takes a CPU profile of each server for the length of a load, if -profile is set. Profiling costs a
+// few percent, so the figures of such a run are not comparable.
+func (b *bench) startProfiles(name string, c cluster) (wait func()) {
+	save := func(s *server) {
+		body := must(s.api.Get(b.brief(), fmt.Sprint("/debug/pprof/profile?seconds=", min(max(1, int(*seconds)), 60))))
+		defer body.Close()
+		check(os.MkdirAll(*profileDir, 0o755))
+		check(os.WriteFile(fmt.Sprintf("%s/%s-%s.pprof", *profileDir, name, s.id), must(io.ReadAll(body)), 0o644))
 	}
-	return list
+	var all sync.WaitGroup
+	for _, s := range c {
+		if *profileDir != "" {
+			all.Go(func() { b.problem(catch(func() { save(s) })) })
+		}
+	}
+	return all.Wait
 }
 
-// command sends a command for vol0 through a method of client.Client.
-func command[Q, R any](b *bench, method func(context.Context, string, Q) (R, error), q Q) {
-	ctx, cancel := context.WithTimeout(b.ctx, waitMax)
-	defer cancel()
-	must(method(ctx, "vol0", q))
-}
-
-// get fetches a page from the admin address. A profile takes as long as a load.
-func (s *server) get(path string) []byte {
-	ctx, cancel := context.WithTimeout(s.b.ctx, waitMax+time.Duration(s.b.seconds)*time.Second)
-	defer cancel()
-	body := must(s.api.Get(ctx, path))
-	defer body.Close()
-	return must(io.ReadAll(body))
-}
-
-// await waits until all volumes of the server satisfy ok.
+// await waits until the server has volumes and all of them satisfy ok.
 func (s *server) await(what string, ok func(client.VolumeStatus) bool) {
 	s.b.retry(s.proc, func() {
-		for _, v := range s.volumes() {
+		volumes := must(s.api.Status(s.b.brief())).Volumes
+		if len(volumes) == 0 {
+			failf("no volume is open")
+		}
+		for _, v := range volumes {
 			if !ok(v) {
-				check(fmt.Errorf("not %s: %s is %s as %s: %s", what, v.Name, v.State, v.Role, v.Reason))
+				failf("not %s: %s is %s as %s: %s", what, v.Name, v.State, v.Role, v.Reason)
 			}
 		}
 	})
@@ -171,22 +164,42 @@ func (s *server) awaitPeer(other *server, what string, ok func(client.PeerStatus
 
 func healthy(v client.VolumeStatus) bool { return v.State == client.StateHealthy }
 
-var (
-	readBlock  = nbdtest.Request{Cmd: 0, Length: 4096}
-	writeBlock = nbdtest.Request{Cmd: 1, Length: 4096, Data: make([]byte, 4096)}
-)
+const blockSize = 4096
 
-// probe reconnects until the server has answered one request. client.Open would add its back-off to
-// the measured time.
-func (s *server) probe(export string, r nbdtest.Request) {
+// conn is a plain NBD connection. client.Open would hide a broken one, and add its back-off to measured times.
+type conn struct {
+	*nbdtest.Client
+	export string
+}
+
+func (s *server) open(export string) conn {
+	socket := must(net.DialTimeout("tcp", s.nbd, waitMax))
+	check(socket.SetDeadline(time.Now().Add(waitMax)))
+	c := must(nbdtest.NewClient(socket, nbdtest.FixedNewstyle))
+	check(c.Go(export))
+	return conn{c, export}
+}
+
+func (c conn) read(block int) []byte        { return c.do(nbdtest.Request{Cmd: 0}, block) }
+func (c conn) write(block int, data []byte) { c.do(nbdtest.Request{Cmd: 1, Data: data}, block) }
+
+func (c conn) do(r nbdtest.Request, block int) []byte {
+	r.Off, r.Length = uint64(block)*blockSize, blockSize
+	check(c.Conn.SetDeadline(time.Now().Add(waitMax)))
+	reply, err := c.Do(r)
+	if err != nil || reply.Errno != 0 {
+		failf("block %d of %s: errno %d, %v", block, c.export, reply.Errno, err)
+	}
+	return reply.Data
+}
+
+// probe reconnects until the server has answered one request.
+func (s *server) probe(export string, request func(conn)) {
 	s.b.retry(s.proc, func() {
-		conn := must(net.DialTimeout("tcp", loopback(s.nbd), time.Second))
-		defer conn.Close()
-		check(conn.SetDeadline(time.Now().Add(waitMax)))
-		c := must(nbdtest.NewClient(conn, nbdtest.FixedNewstyle))
-		check(c.Go(export))
-		if reply := must(c.Do(r)); reply.Errno != 0 {
-			check(fmt.Errorf("request to %s: errno %d", export, reply.Errno))
-		}
+		c := s.open(export)
+		defer c.Conn.Close()
+		request(c)
 	})
 }
+
+func writeBlock(c conn) { c.write(0, make([]byte, blockSize)) }

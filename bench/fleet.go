@@ -3,12 +3,11 @@ package main
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
-	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -21,232 +20,152 @@ const (
 	fleetZones      = 5
 	fleetVolumeSize = 16 << 20
 	fleetHealAfter  = 15 * time.Second
-	fleetMoves      = 32 // moves_per_cluster
-	fleetMovesEach  = 2  // moves_per_server
-	fleetWait       = 3 * time.Minute
-	fleetWorkers    = 4  // that create or verify volumes
-	fleetTyped      = 10 // volumes that are created one by one, by the command
+	fleetLook       = 2 * time.Second // between two samples of the status
+	fleetWait       = 3 * time.Minute // for the cluster to settle
+	fleetMoves      = 32              // moves_per_cluster
+	fleetMovesEach  = 2               // moves_per_server
+	fleetWorkers    = 4               // that create or verify volumes
+	fleetTyped      = 10              // volumes that are created one by one, by the command
 )
 
 type fleet struct {
-	b       *bench
-	began   time.Time
-	servers cluster // the first is the door
-	volumes int
-	gone    map[string]bool // killed or drained
-	killed  map[string]bool
-	peak    int // the most moves seen at once
+	*bench
+	servers       cluster
+	door          *server // the first of servers
+	zones         [fleetZones]cluster
+	byID          map[string]*server
+	drained       map[string]bool
+	size, volumes int // the door does not count
+	mostMoves     int // seen at once
 }
 
-// fleetAddr gives each server its own loopback address. The ports lie below the ephemeral range, which thousands
-// of links draw from.
-func fleetAddr(server, port int) string {
-	return fmt.Sprintf("127.77.%d.%d:%d", server/200, 1+server%200, port)
-}
-
-func (b *bench) runFleet() {
-	if b.fleet < 4*fleetZones {
-		check(fmt.Errorf("-fleet %d: want at least %d servers", b.fleet, 4*fleetZones))
+func (b *bench) runFleet(size int) {
+	if size < 2*fleetZones {
+		failf("-fleet %d: want at least %d servers", size, 2*fleetZones)
 	}
-	f := &fleet{b: b, began: time.Now(), gone: map[string]bool{}, killed: map[string]bool{}}
-	f.configure()
+	b.logs = must(os.MkdirTemp(*outDir, "logs-")) // they explain a failed check
+	f := &fleet{bench: b, size: size, byID: map[string]*server{}, drained: map[string]bool{}}
+	for i := range size + 1 {
+		f.add(i)
+	}
 	defer f.servers.remove()
-	defer f.keepLogs()
-	defer f.kill(f.servers)
-	f.timed("first start", f.start)
+	f.servers.configure()
+	f.step("first start", f.servers.start)
 	f.create()
-	f.kill(f.servers)
-	f.timed("start after kill -9 of all", f.start)
+	f.servers.kill()
+	f.step("start after kill -9 of all", f.servers.start)
 	f.atRest()
 	f.faults()
-	if n := len(b.res.Problems); n > 0 {
-		check(fmt.Errorf("%d checks have failed; the first: %s", n, b.res.Problems[0]))
+}
+
+// add gives each server its own loopback address. The ports lie below the ephemeral range, which thousands of
+// links draw from.
+func (f *fleet) add(i int) {
+	host, zone := fmt.Sprintf("127.77.%d.%d", i/200, 1+i%200), i%fleetZones
+	s := f.newServer(fmt.Sprint("s", i), host+":10809", host+":10810", host+":10811")
+	s.keys = fmt.Sprintf("peer_timeout = %q\ndoor = %t\nplace = {zone = \"z%d\"}\nmoves_per_cluster = %d\nmoves_per_server = %d",
+		*fleetTimeout, i == 0, zone, fleetMoves, fleetMovesEach)
+	f.servers, f.byID[s.id] = append(f.servers, s), s
+	if i == 0 {
+		f.door = s
+		return
+	}
+	// Each server gets its share of the processors. Otherwise their idle threads spin against each other.
+	s.wrapper = []string{"env", fmt.Sprint("GOMAXPROCS=", max(1, runtime.NumCPU()/f.size))}
+	f.zones[zone] = append(f.zones[zone], s)
+}
+
+// create creates the volumes, and writes a block to each.
+func (f *fleet) create() {
+	f.volumes = 10 * f.size // from now on settle waits for them
+	n := f.volumes - fleetTyped
+	q := client.CreateRequest{SizeBytes: fleetVolumeSize, Apart: "zone", HealAfterSeconds: new(int64(fleetHealAfter.Seconds()))}
+	f.each(n, func(i int) { f.insist(func() { must(f.door.api.Create(f.ctx, volumeName(i), q)) }) })
+	for i := n; i < f.volumes; i++ {
+		f.cli("volume create", "volume", "create", volumeName(i), fmt.Sprint(fleetVolumeSize), "--apart", "zone", "--heal-after", fleetHealAfter.String())
+	}
+	st := f.settle()
+	f.each(f.volumes, func(i int) {
+		f.byID[st.ClusterVolume(volumeName(i)).Master].probe(volumeName(i)+"?client=bench", func(c conn) { c.write(0, blockOf(i, 0)) })
+	})
+	var copies []float64
+	for _, s := range st.Servers[1:] {
+		copies = append(copies, float64(s.Volumes))
+	}
+	f.record("copies on a server", figures{"at least": slices.Min(copies), "at most": slices.Max(copies)})
+}
+
+func (f *fleet) atRest() {
+	const calm, idle = 6 * time.Second, 8 * time.Second // the start ends with checkpoints
+	time.Sleep(calm)
+	var procs []*process
+	var memory []float64
+	for _, s := range f.servers {
+		procs, memory = append(procs, s.proc), append(memory, mib(s.proc.memory().RssAnon)) // the program's file is shared
+	}
+	before := cpuSeconds(procs...)
+	time.Sleep(idle)
+	cores := (cpuSeconds(procs...) - before) / idle.Seconds()
+	f.record("at rest", figures{"cores for all": cores, "MiB in the door": memory[0], "MiB in a server": median(memory[1:])})
+	f.startProfiles("rest-fleet", f.servers[1:2])()
+	for range 5 {
+		f.cli("status", "status")
 	}
 }
 
 // faults kills and drains servers. Those that die together are in one zone, so no fault alone takes a volume's
 // majority.
 func (f *fleet) faults() {
-	twentieth := f.b.fleet / 20
-	one, few, zone := f.zone(0)[:1], f.zone(1)[:twentieth], f.zone(2)
-	drained := slices.Concat(f.zone(3)[:twentieth], f.zone(4)[:twentieth])
+	twentieth := max(1, f.size/20)
+	one, few, zone := f.zones[0][:1], f.zones[1][:twentieth], f.zones[2]
+	drained := slices.Concat(f.zones[3][:twentieth], f.zones[4][:twentieth])
 	finish := f.startWriters(slices.Concat(one, few, zone, drained))
-	defer catch(func() { finish() }) // must not mask an earlier failure
-	f.timed(fmt.Sprintf("heal 1 server, heal_after %v", fleetHealAfter), func() { f.kill(one) })
-	f.timed(fmt.Sprintf("heal %d more", len(few)), func() { f.kill(few) })
-	f.kill(zone)
+	defer finish()
+	f.step(fmt.Sprintf("heal 1 server, heal_after %v", fleetHealAfter), one.kill)
+	f.step(fmt.Sprintf("heal %d more", len(few)), few.kill)
+	zone.kill()
 	f.wantNoHealing()
-	f.timed(fmt.Sprintf("heal a zone of %d, on command", len(zone)), func() {
-		f.insist("heal", func() {
-			if r := must(f.servers[0].api.Heal(f.b.ctx, client.HealRequest{})); len(r.Silent) > 0 {
-				check(fmt.Errorf("no answer from %v", r.Silent))
+	f.step(fmt.Sprintf("heal a zone of %d, on command", len(zone)), func() {
+		f.insist(func() {
+			if r := must(f.door.api.Heal(f.ctx, client.HealRequest{})); len(r.Silent) > 0 {
+				failf("heal: no answer from %v", r.Silent)
 			}
 		})
 	})
-	f.timed(fmt.Sprintf("drain %d servers", len(drained)), func() {
+	f.step(fmt.Sprintf("drain %d servers", len(drained)), func() {
 		for _, s := range drained {
-			f.insist("drain", func() { must(f.servers[0].api.Drain(f.b.ctx, client.DrainRequest{Server: s.id})) })
-			f.gone[s.id] = true
+			f.insist(func() { must(f.door.api.Drain(f.ctx, client.DrainRequest{Server: s.id})) })
+			f.drained[s.id] = true
 		}
 	})
-	f.figure("most moves at once", float64(f.peak), fmt.Sprint("of ", fleetMoves))
+	f.record("moves at once", figures{"at most": float64(f.mostMoves), "permitted": fleetMoves})
 	f.verifyCopies(finish())
 }
 
-func (f *fleet) configure() {
-	b := f.b
-	for i := range b.fleet + 1 {
-		s := &server{b: b, id: fmt.Sprint("s", i), dir: subdir(b.dir), config: subdir(b.tmp) + "/blockrepl.toml", api: client.New(client.Addr(fleetAddr(i, 10811)))}
-		check(os.WriteFile(s.config, []byte(f.toml(i, s)), 0o644))
-		f.servers = append(f.servers, s)
-	}
+// step records the time from the start of act until the cluster has settled.
+func (f *fleet) step(name string, act func()) {
+	f.record(name, figures{"s": timed(func() {
+		act()
+		f.settle()
+	})})
 }
 
-func (f *fleet) toml(i int, s *server) string {
-	var t strings.Builder
-	fmt.Fprintf(&t, "cluster = \"bench\"\nid = %q\ndata = %q\nnbd = [%q]\nadmin = %q\npprof = true\npeer_timeout = %q\n",
-		s.id, s.dir, fleetAddr(i, 10809), fleetAddr(i, 10811), f.b.fleetTimeout)
-	fmt.Fprintf(&t, "door = %t\nplace = {zone = \"z%d\"}\nmoves_per_cluster = %d\nmoves_per_server = %d\n", i == 0, i%fleetZones, fleetMoves, fleetMovesEach)
-	for j := range f.b.fleet + 1 {
-		fmt.Fprintf(&t, "[[server]]\nid = \"s%d\"\naddr = %q\n", j, fleetAddr(j, 10810))
-	}
-	return t.String()
+// cli records the time of a command at the door.
+func (f *fleet) cli(name string, args ...string) {
+	args = slices.Concat([]string{*binary}, args, []string{"--admin", f.door.admin})
+	f.insist(func() { f.record(name, figures{"s": timed(func() { f.exec(args...) })}) })
 }
 
-func (f *fleet) zone(z int) (list cluster) {
-	for i, s := range f.servers {
-		if i > 0 && i%fleetZones == z {
-			list = append(list, s)
-		}
-	}
-	return list
-}
+// insist repeats a request that an overloaded host may fail, so that one timeout does not cost the whole run.
+func (f *fleet) insist(request func()) { f.retry(f.door.proc, request) }
 
-func (f *fleet) start() {
-	clear(f.gone)
-	clear(f.killed)
-	f.servers[0].start()
-	// Each server gets its share of the processors. Otherwise their idle threads spin against each other.
-	share := fmt.Sprint("GOMAXPROCS=", max(1, runtime.NumCPU()/f.b.fleet))
-	for _, s := range f.servers[1:] {
-		s.proc = f.b.spawn(s.id, "env", share, f.b.binary, "serve", "--config", s.config)
-	}
-}
-
-func (f *fleet) kill(list cluster) {
-	for _, s := range list {
-		if f.gone[s.id], f.killed[s.id] = true, true; s.proc != nil {
-			_ = s.proc.Kill() // fails only if it has exited
-			defer s.proc.stop(os.Kill)
-		}
-	}
-}
-
-// keepLogs copies the servers' logs beside the results.
-func (f *fleet) keepLogs() {
-	for _, s := range f.servers {
-		if s.proc != nil {
-			cleanup("install", "-D", "-m", "644", s.proc.log, filepath.Join(f.b.out, "logs", s.id+".log"))
-		}
-	}
-}
-
-// cli runs a command at the door and returns its duration in seconds.
-func (f *fleet) cli(args ...string) (seconds float64) {
-	f.insist(args[0], func() {
-		began := time.Now()
-		f.b.exec(slices.Concat([]string{f.b.binary}, args, []string{"--admin", fleetAddr(0, 10811)})...)
-		seconds = time.Since(began).Seconds()
-	})
-	return seconds
-}
-
-// insist repeats a step that an overloaded host may fail, so that one timeout does not cost the whole run.
-func (f *fleet) insist(what string, step func()) {
-	for range 4 {
-		err := catch(step)
-		if check(f.b.ctx.Err()); err == nil {
-			return
-		}
-		fmt.Fprintf(os.Stderr, "    repeating %s: %v\n", what, err)
-		time.Sleep(fleetLook)
-	}
-	step()
-}
-
-func (f *fleet) figure(name string, value float64, unit string) {
-	fmt.Fprintf(os.Stderr, "%4.0f s", time.Since(f.began).Seconds())
-	f.b.res.special("fleet: "+name, value, unit, fmt.Sprintf("%d servers and a door, %d volumes, peer_timeout %v", f.b.fleet, f.volumes, f.b.fleetTimeout))
-}
-
-// timed measures the time from the start of act until the cluster has settled.
-func (f *fleet) timed(name string, act func()) {
-	began := time.Now()
-	act()
-	f.settle()
-	f.figure(name, time.Since(began).Seconds(), "s")
-}
-
-// each calls do for the numbers below n, a few at a time.
+// each calls do for the numbers below n, a few at a time, until one aborts.
 func (f *fleet) each(n int, do func(int)) {
-	var next atomic.Int64
-	check(parallel(fleetWorkers, func(int) {
-		defer next.Store(int64(n)) // a failure stops the others
-		for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
-			do(i)
-		}
-	})())
-}
-
-// create creates the volumes, and writes a block to each.
-func (f *fleet) create() {
-	n, began := 10*f.b.fleet, time.Now()
-	q := client.CreateRequest{SizeBytes: fleetVolumeSize, Apart: "zone", HealAfterSeconds: new(int64(fleetHealAfter.Seconds()))}
-	f.each(n-fleetTyped, func(i int) {
-		var r client.CreateReport
-		f.insist("create", func() { r = must(f.servers[0].api.Create(f.b.ctx, fleetVolume(i), q)) })
-		f.seed(i, f.index(r.Servers[0]))
-	})
-	f.volumes = n
-	f.figure(fmt.Sprintf("create %d volumes", n-fleetTyped), time.Since(began).Seconds(), "s")
-	var took, copies []float64
-	for i := n - fleetTyped; i < n; i++ {
-		took = append(took, f.cli("volume", "create", fleetVolume(i), fmt.Sprint(fleetVolumeSize), "--apart", "zone", "--heal-after", fleetHealAfter.String()))
-		f.seed(i, 0)
+	workers, ctx := errgroup.WithContext(f.ctx)
+	workers.SetLimit(fleetWorkers)
+	for i := 0; i < n && ctx.Err() == nil; i++ {
+		workers.Go(func() error { return catch(func() { do(i) }) })
 	}
-	f.figure("volume create, the last ones", newStat(took).median, "s")
-	for _, s := range f.settle().Servers[1:] {
-		copies = append(copies, float64(s.Volumes))
-	}
-	f.figure("fewest copies on a server", slices.Min(copies), "")
-	f.figure("most copies on a server", slices.Max(copies), "")
-}
-
-func (f *fleet) index(id string) int {
-	return slices.IndexFunc(f.servers, func(s *server) bool { return s.id == id })
-}
-
-func (f *fleet) atRest() {
-	const calm, idle = 6 * time.Second, 8 * time.Second // the start ends with checkpoints
-	cpu := func() (sum float64) {
-		for _, s := range f.servers {
-			sum += s.proc.cpuSeconds()
-		}
-		return sum
-	}
-	time.Sleep(calm)
-	before := cpu()
-	time.Sleep(idle)
-	f.figure("CPU at rest, all servers", (cpu()-before)/idle.Seconds(), "cores")
-	f.b.profileServer(f.servers[1], &Sample{Job: "rest", Peer: "fleet"})
-	var memory, status []float64
-	for _, s := range f.servers {
-		memory = append(memory, float64(s.proc.memory("RssAnon"))/mib) // the program's file is shared
-	}
-	f.figure("memory of the door", memory[0], "MiB")
-	f.figure("memory of a server", newStat(memory[1:]).median, "MiB")
-	for range 5 {
-		status = append(status, f.cli("status"))
-	}
-	f.figure("status", newStat(status).median, "s")
+	check(workers.Wait())
+	check(f.ctx.Err())
 }

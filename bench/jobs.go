@@ -1,99 +1,125 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
+	"strings"
 )
 
-// job is one load.
+// job is one load that runs on all peers.
 type job struct {
-	name  string
-	about string
-	quick bool // runs with -quick
-	rw    string
-	bs    string
-	depth int
-	conns int
-	fsync bool
-	rate  int    // requests a second at most; 0: as fast as it goes
-	cpus  string // for the client; "": all
-	// incompressible: random data instead of half-compressible.
-	incompressible bool
-	floor          bool // also runs on the floor peer
+	name    string
+	unit    string // of the figure by which it is compared
+	options string // for fio
+	flushed string // the job that adds a flush to each of its writes
 }
 
-// jobs are the loads in the order of the tables.
+const treeJob = "tree" // all others use fio
+
+// jobs are in the order of the tables.
 var jobs = []job{
-	{name: "randwrite-4k-qd32", about: "4 KiB random write, depth 32", quick: true, rw: "randwrite", bs: "4k", depth: 32},
-	{name: "randwrite-4k-qd1", about: "4 KiB random write, depth 1", quick: true, rw: "randwrite", bs: "4k", depth: 1, floor: true},
-	{name: "randread-4k-qd32", about: "4 KiB random read, depth 32", quick: true, rw: "randread", bs: "4k", depth: 32},
-	{name: "randread-4k-qd1", about: "4 KiB random read, depth 1", rw: "randread", bs: "4k", depth: 1, floor: true},
-	{name: "fsync-4k-qd1", about: "4 KiB random write + fsync, depth 1", quick: true, rw: "randwrite", bs: "4k", depth: 1, fsync: true, floor: true},
-	{name: "fsync-4k-qd32", about: "4 KiB random write + fsync, depth 32", quick: true, rw: "randwrite", bs: "4k", depth: 32, fsync: true},
-	{name: "fsync-1m-qd4", about: "1 MiB sequential write + fsync, depth 4", quick: true, rw: "write", bs: "1m", depth: 4, fsync: true, floor: true},
-	{name: "seqwrite-1m-qd4", about: "1 MiB sequential write, depth 4", quick: true, rw: "write", bs: "1m", depth: 4, floor: true},
-	{name: "seqread-1m-qd4", about: "1 MiB sequential read, depth 4", quick: true, rw: "read", bs: "1m", depth: 4, floor: true},
-	{name: "mixed-4k-qd32", about: "4 KiB random, 70 % read, depth 32", rw: "randrw", bs: "4k", depth: 32},
-	{name: "conns4-4k-qd8", about: "4 KiB random write, 4 connections, depth 8 each", rw: "randwrite", bs: "4k", depth: 8, conns: 4},
-	{name: "random-4k-qd32", about: "4 KiB random write of incompressible data, depth 32", rw: "randwrite", bs: "4k", depth: 32, incompressible: true},
-	{name: treeJob, about: "mkfs, unpack a tree, flush, through nbdfuse", quick: true, floor: true},
+	{"randwrite-4k-qd32", iops, "--rw=randwrite --bs=4k --iodepth=32", "fsync-4k-qd32"},
+	{"randwrite-4k-qd1", iops, "--rw=randwrite --bs=4k --iodepth=1", "fsync-4k-qd1"},
+	{"randread-4k-qd32", iops, "--rw=randread --bs=4k --iodepth=32", ""},
+	{"randread-4k-qd1", iops, "--rw=randread --bs=4k --iodepth=1", ""},
+	{"fsync-4k-qd1", iops, "--rw=randwrite --bs=4k --iodepth=1 --fsync=1", ""},
+	{"fsync-4k-qd32", iops, "--rw=randwrite --bs=4k --iodepth=32 --fsync=1", ""},
+	{"fsync-1m-qd4", mbps, "--rw=write --bs=1m --iodepth=4 --fsync=1", ""},
+	{"seqwrite-1m-qd4", mbps, "--rw=write --bs=1m --iodepth=4", "fsync-1m-qd4"},
+	{"seqread-1m-qd4", mbps, "--rw=read --bs=1m --iodepth=4", ""},
+	{"random-4k-qd32", iops, "--rw=randwrite --bs=4k --iodepth=32 --buffer_compress_percentage=0", ""},
+	{treeJob, "s", "", ""},
 }
 
-// treeJob is the load of fs.go; all others use fio.
-const treeJob = "tree"
+// durableOn returns the job that makes j's writes durable on a peer. Only blockrepl and Ceph need no flush.
+func (j job) durableOn(peer string) string {
+	if j.flushed != "" && (strings.HasPrefix(peer, "blockrepl") || peer == "ceph") {
+		return j.name
+	}
+	return j.flushed
+}
 
-// runRounds starts the peers and runs the jobs on them. The tree job runs after all rounds of the
-// others, because it replaces the common content.
-func (b *bench) runRounds() {
-	chosen := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !b.jobs.MatchString(j.name) || b.quick && !j.quick })
+// runJobs starts the peers and runs the jobs on them.
+func (b *bench) runJobs() {
+	chosen := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !onlyJobs.MatchString(j.name) })
 	var peers []*peer
 	for _, k := range kinds {
-		if len(chosen) > 0 && b.peers.MatchString(k.name) && (k.name != "ceph" || b.ceph) {
+		if len(chosen) > 0 && onlyPeers.MatchString(k.name) && (k.name != "ceph" || *withCeph) {
 			p := &peer{name: k.name, dir: subdir(b.dir)}
 			defer p.remove()
 			b.attempt("start "+k.name, func() {
 				k.start(b, p)
-				b.preload(p)
 				peers = append(peers, p)
 			})
 		}
 	}
-	for _, tree := range []bool{false, true} {
-		for round := range b.rounds {
+	for _, tree := range []bool{false, true} { // the tree job comes last, because it replaces the common content
+		for round := range *rounds {
 			for _, j := range chosen {
 				if tree == (j.name == treeJob) {
-					b.runJob(round, j, peers)
+					b.runRound(round, j, peers)
 				}
 			}
 		}
 	}
 }
 
-// runJob runs a job on each peer. A different peer goes first in each round.
-func (b *bench) runJob(round int, j job, peers []*peer) {
-	fmt.Fprintf(os.Stderr, "round %d/%d  %s\n", round+1, b.rounds, j.name)
+// runRound runs a job on each peer. A different peer goes first in each round.
+func (b *bench) runRound(round int, j job, peers []*peer) {
 	for i := range peers {
-		if p := peers[(i+round)%len(peers)]; p.uri != "" || p.file != "" && j.floor || p.engine != nil && j.name != treeJob {
-			b.attempt(j.name+" on "+p.name, func() { b.sample(round, j, p) })
+		if p := peers[(i+round)%len(peers)]; j.name != treeJob || p.name != "ceph" {
+			b.attempt(j.name+" on "+p.name, func() {
+				f := b.load(j, p)
+				b.res.Samples = append(b.res.Samples, sample{j.name, p.name, f})
+				fmt.Fprintf(os.Stderr, "round %d  %-18s %-12s %9s %s\n", round+1, j.name, p.name, compact(f[j.unit]), j.unit)
+			})
 		}
 	}
 }
 
-func (b *bench) sample(round int, j job, p *peer) {
-	s := &Sample{Round: round, Job: j.name, Peer: p.name}
-	before := b.readStages(p.cluster)
+func (b *bench) load(j job, p *peer) figures {
 	if j.name == treeJob {
-		b.sampleTree(p, s)
-	} else {
-		b.meter(p, s, func() {
-			wait := parallel(len(p.cluster), func(i int) { b.profileServer(p.cluster[i], s) })
-			b.runFio(j, p, s)
-			check(wait())
-		})
+		return b.tree(p)
 	}
-	s.StageMicros = b.readStages(p.cluster).since(before)
-	b.res.Samples = append(b.res.Samples, *s)
-	figure, unit, scale := mainFigure(j)
-	fmt.Fprintf(os.Stderr, "  %-12s %9s %s  CPU %.2f s\n", p.name, compact(figure(s)/scale), unit, s.cpu())
+	return b.withCost(p, func() figures {
+		defer b.startProfiles(j.name+"-"+p.name, p.cluster)()
+		return b.fio(p.engine, j.options)
+	})
+}
+
+// tree times mkfs, mount, unpacking the Go sources and a flush, on a loop device over nbdfuse. It needs root.
+func (b *bench) tree(p *peer) figures {
+	archive, file, mnt := b.tmp+"/tree.tar", p.dir+"/floor.img", subdir(b.tmp)
+	if _, err := os.Stat(archive); err != nil {
+		b.exec("tar", "-cf", archive, "-C", b.exec("go", "env", "GOROOT")+"/src", ".")
+		check(os.Truncate(archive, min(must(os.Stat(archive)).Size(), 100<<20, sizeBytes()*2/3))) // to fit the volume
+	}
+	if p.uri != "" {
+		file = subdir(b.tmp) + "/nbd"
+		fuse := b.spawn("nbdfuse", "nbdfuse", file, p.uri)
+		defer fuse.kill()
+		b.retry(fuse, func() { must(os.Stat(file)) })
+		defer cleanup("fusermount3", "-u", filepath.Dir(file))
+	}
+	loop := b.exec("losetup", "--find", "--show", file)
+	defer cleanup("losetup", "-d", loop)
+	defer cleanup("umount", mnt) // after its cost is measured
+	return b.withCost(p, func() figures {
+		device := stat(loop).Rdev
+		before := written(device)
+		took := timed(func() {
+			b.exec("mkfs.ext4", "-q", "-F", "-E", "nodiscard", loop)
+			b.exec("mount", "-o", "noatime", loop, mnt)
+			_, err := output(b.ctx, "tar", "-xf", archive, "-C", mnt)
+			if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 2 { // 2: the archive is truncated
+				check(err)
+			}
+			b.exec("sync", "-f", mnt)
+		})
+		return figures{"s": took, clientBytes: written(device) - before}
+	})
 }

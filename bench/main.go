@@ -1,23 +1,21 @@
-// Command bench measures blockrepl beside other NBD servers, in one run on one machine.
-// docs/performance.md describes the method.
+// Command bench measures blockrepl beside other servers. Only the figures of one run are comparable, since
+// absolute figures depend on the machine. docs/performance.md describes the method.
 //
-//	go run ./bench [-quick] [-stages] [-jobs REGEX] [-peers REGEX] [-rounds N] [-out DIR]
+//	go run ./bench [-jobs REGEX] [-peers REGEX] [-rounds N] [-out DIR]
 //	BENCH_DIR=/mnt/disk go run ./bench      use this file system instead of memory
-//	go run ./bench -fleet 100               a large cluster that heals and drains (fleet.go)
-//	go run ./bench -from FILE               redo the tables and the plot from a JSON file
+//	go run ./bench -fleet 100               a large cluster that heals and drains
+//	go run ./bench -from FILE               redo the tables from a JSON file
 //
-// Only the figures of one run are comparable: absolute figures depend on the machine.
+// `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// The path of a figure: place.go (the file system) → peers.go, cluster.go (the servers) → jobs.go,
-// fio.go, floor.go, fs.go, away.go, pairs.go, scale.go (the loads) → measure.go (their cost) →
-// result.go (the JSON) → targets.go, table.go, svg.go, report.go (the report).
+// A job (jobs.go) runs on all peers (peers.go). A scenario (away.go, pairs.go, scale.go, fleet.go) has its own
+// cluster (cluster.go). Both end in samples (result.go), which report.go compares with each other and with targets.go.
 //
 // A measurement is written like a test: check and must abort it at the first error, deferred calls
 // clean up, also after Ctrl-C, and bench.attempt records the error and continues with the next one.
 package main
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -25,40 +23,53 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"sync"
 	"syscall"
 	"time"
 )
 
+var (
+	onlyJobs, onlyPeers regexp.Regexp
+
+	withCeph     = flag.Bool("ceph", false, "also measure Ceph RBD, whose Debian packages are unpacked into bin/ceph")
+	rounds       = flag.Int("rounds", 3, "how often each job runs")
+	seconds      = flag.Float64("seconds", 3, "seconds of one load")
+	sizeMiB      = flag.Int64("size", 512, "MiB of the volume")
+	outDir       = flag.String("out", "bench/out", "write results.json and RESULTS.md into `DIR`")
+	fromFile     = flag.String("from", "", "read the samples of `FILE` instead of measuring")
+	binary       = flag.String("binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
+	profileDir   = flag.String("profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
+	fleetSize    = flag.Int("fleet", 0, "instead of the jobs, run `N` servers with ten times as many volumes, and kill and drain some")
+	fleetTimeout = flag.Duration("fleet-timeout", 2*time.Second, "peer_timeout of those servers")
+)
+
+func sizeBytes() int64 { return *sizeMiB << 20 }
+
 // bench is one run.
 type bench struct {
-	// The flags.
-	quick, stages, ceph        bool
-	jobs, peers                regexp.Regexp
-	rounds, fleet              int
-	fleetTimeout               time.Duration
-	seconds                    float64
-	sizeMiB                    int64
-	out, from, binary, profile string
-
 	ctx     context.Context // canceled by Ctrl-C
 	dir     string          // for the servers' data
+	logs    string          // for their logs
 	tmp     string          // for everything else
 	content string          // the file that is copied to every disk
-	res     *Result
+	res     *result
+	mu      sync.Mutex // guards res.Problems
+}
+
+// scenarios are selected by -jobs and -peers, like the jobs.
+var scenarios = []struct {
+	job, peer string
+	run       func(*bench)
+}{
+	{"away", "blockrepl-3", (*bench).away},
+	{"door", "blockrepl-3", (*bench).door},
+	{"far", "blockrepl-3", (*bench).far},
+	{"past", "blockrepl-1", func(b *bench) { b.past(1) }},
+	{"past", "blockrepl-2", func(b *bench) { b.past(2) }},
+	{"scale", "blockrepl-1", (*bench).scale},
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	b := &bench{ctx: ctx}
-	b.parseFlags()
-	if err := catch(b.run); err != nil {
-		fmt.Fprintln(os.Stderr, "bench:", err)
-		os.Exit(1)
-	}
-}
-
-func (b *bench) parseFlags() {
 	jobNames, peerNames := "", ""
 	for _, j := range jobs {
 		jobNames += " " + j.name
@@ -66,92 +77,66 @@ func (b *bench) parseFlags() {
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.BoolVar(&b.quick, "quick", false, "run only the main jobs, briefly: about 3 minutes")
-	flag.TextVar(&b.jobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past scale")
-	flag.TextVar(&b.peers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
-	flag.BoolVar(&b.ceph, "ceph", false, "also measure Ceph RBD, whose Debian packages are unpacked into bin/ceph")
-	flag.IntVar(&b.rounds, "rounds", 0, "rounds (default 3, quick 2)")
-	flag.Float64Var(&b.seconds, "seconds", 0, "seconds of one load (default 3, quick 1)")
-	flag.Int64Var(&b.sizeMiB, "size", 0, "MiB of the volume (default 512, quick 256)")
-	flag.StringVar(&b.out, "out", "bench/out", "write results.json, RESULTS.md and results.svg into `DIR`")
-	flag.StringVar(&b.from, "from", "", "read the samples of `FILE` instead of measuring")
-	flag.StringVar(&b.binary, "binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
-	flag.BoolVar(&b.stages, "stages", false, "also report how long each stage of a request takes in blockrepl")
-	flag.StringVar(&b.profile, "profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
-	flag.IntVar(&b.fleet, "fleet", 0, "instead of the jobs, run `N` servers with ten times as many volumes, and kill and drain some")
-	flag.DurationVar(&b.fleetTimeout, "fleet-timeout", 2*time.Second, "peer_timeout of those servers")
+	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past scale")
+	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
 	flag.Parse()
-	if flag.NArg() > 0 {
-		fmt.Fprintf(os.Stderr, "bench: unexpected argument %q; see -help\n", flag.Arg(0))
+	if flag.NArg() > 0 || *rounds < 1 || *seconds <= 0 || *sizeMiB < 1 {
+		fmt.Fprintln(os.Stderr, "bench: want only flags, and -rounds, -seconds and -size above 0; see -help")
 		os.Exit(2)
 	}
-	if b.quick {
-		b.rounds, b.seconds, b.sizeMiB = cmp.Or(b.rounds, 2), cmp.Or(b.seconds, 1), cmp.Or(b.sizeMiB, 256)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := catch((&bench{ctx: ctx}).run); err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
+		os.Exit(1)
 	}
-	b.rounds, b.seconds, b.sizeMiB = cmp.Or(b.rounds, 3), cmp.Or(b.seconds, 3), cmp.Or(b.sizeMiB, 512)
 }
 
 func (b *bench) run() {
-	check(os.MkdirAll(b.out, 0o755))
-	if b.from != "" {
-		readResult(b.from).report(b.out)
+	check(os.MkdirAll(*outDir, 0o755))
+	if *fromFile != "" {
+		readResult(*fromFile).report(*outDir)
 		return
 	}
-	b.installTools()
-	b.res = b.newResult()
-	b.tmp = must(os.MkdirTemp("", "blockrepl-bench-"))
+	b.res, b.tmp = b.newResult(), subdir("")
+	b.logs = b.tmp
 	defer os.RemoveAll(b.tmp)
-	if b.binary == "" {
-		b.binary = filepath.Join(b.tmp, "blockrepl")
-		b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", b.binary, "github.com/blockrepl/blockrepl/cmd/blockrepl")
+	if *binary == "" {
+		*binary = b.tmp + "/blockrepl"
+		b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", *binary, "github.com/blockrepl/blockrepl/cmd/blockrepl")
 	}
-	b.binary = must(filepath.Abs(b.binary))
-	b.makeContent()
-	err := catch(func() { b.withPlace(b.measureAll) })
-	if len(b.res.Samples)+len(b.res.Specials) > 0 { // partial results are worth keeping
-		b.res.write(filepath.Join(b.out, "results.json"))
-		if b.fleet == 0 { // it has printed its figures, and meets none of the report's targets
-			b.res.report(b.out)
-		}
+	b.problem(catch(func() { b.withPlace(b.measure) }))
+	if len(b.res.Samples) == 0 {
+		failf("nothing was measured; -help lists the jobs and peers")
 	}
-	check(err)
+	b.res.write(filepath.Join(*outDir, "results.json")) // partial results are worth keeping
+	b.res.report(*outDir)
+	if len(b.res.Problems) > 0 {
+		failf("%s; RESULTS.md lists all failures", b.res.Problems[0])
+	}
 }
 
-func (b *bench) measureAll() {
-	if b.fleet > 0 {
-		b.runFleet()
+func (b *bench) measure() {
+	if *fleetSize > 0 {
+		b.runFleet(*fleetSize)
 		return
 	}
-	if b.jobs.MatchString("floor") || b.peers.MatchString("floor") {
-		b.attempt("floor", b.floors)
-	}
-	b.runRounds()
-	for _, s := range []struct {
-		job, peer string
-		run       func()
-	}{
-		{"away", "blockrepl-3", b.away},
-		{"door", "blockrepl-3", b.door},
-		{"far", "blockrepl-3", b.far},
-		{"past", "blockrepl-1", func() { b.past(1) }},
-		{"past", "blockrepl-2", func() { b.past(2) }},
-		{"scale", "blockrepl-1", b.memoryUnderLoad},
-		{"scale", "blockrepl-1", b.manyVolumes},
-	} {
-		if b.jobs.MatchString(s.job) && b.peers.MatchString(s.peer) && (!b.quick || s.job == "away") {
-			b.attempt(s.job+" on "+s.peer, s.run)
+	b.makeContent()
+	b.runJobs()
+	for _, s := range scenarios {
+		if onlyJobs.MatchString(s.job) && onlyPeers.MatchString(s.peer) {
+			b.attempt(s.job+" on "+s.peer, func() { s.run(b) })
 		}
 	}
 }
 
-// attempt runs f and records a failure in the result, since a comparison with one figure missing is
-// better than none. After Ctrl-C it aborts its caller too.
+// attempt runs f and records a failure, since a comparison with one figure missing is better than none.
+// After Ctrl-C it aborts its caller too.
 func (b *bench) attempt(what string, f func()) {
 	err := catch(f)
 	check(b.ctx.Err())
 	if err != nil {
-		b.res.Problems = append(b.res.Problems, what+": "+err.Error())
-		fmt.Fprintf(os.Stderr, "bench: %s: %v\n", what, err)
+		b.problem(fmt.Errorf("%s: %w", what, err))
 	}
 }
 
@@ -164,6 +149,8 @@ func check(err error) {
 		panic(abort{err})
 	}
 }
+
+func failf(format string, args ...any) { check(fmt.Errorf(format, args...)) }
 
 func must[T any](v T, err error) T {
 	check(err)

@@ -1,105 +1,164 @@
 package main
 
 import (
-	"context"
 	"fmt"
+	"net"
 	"os"
 	"runtime"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 const (
-	farCost = "write with a far copy, against one without"
-	farAway = 40 * time.Millisecond // round trip
-	// farRate leaves the CPUs mostly idle. Otherwise the master would delay the other servers, which it
-	// cannot do on separate hosts.
-	farRate = 400
-	// farPairs is enough to distinguish 5 % from the noise of one-second loads.
-	farPairs  = 24
+	rateRatio, latencyRatio = "× the rate without", "× the latency without"
+
+	farPairs  = 24 // enough to distinguish 5 % from the noise of one-second loads
 	pastPairs = 12
 )
 
-func pastCost(servers int) string {
-	return fmt.Sprintf("writes behind a bookmark, against those without, servers: %d", servers)
+// pairs runs a load n times with and without a feature, and records the differences. Other work on the host
+// affects both loads of a pair alike, and their order alternates. had says whether the load before had the feature.
+func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) {
+	had := false
+	for i := range n {
+		got := map[bool]figures{}
+		for _, with := range []bool{i%2 == 0, i%2 != 0} {
+			got[with], had = load(had, with), with
+		}
+		with, without := got[true], got[false]
+		b.record(feature, figures{rateRatio: with[iops] / without[iops], latencyRatio: with[p50] / without[p50], "µs longer": with[p50] - without[p50]})
+	}
+}
+
+// door measures a client on the unix socket of a server without a copy, beside one connected to the master. The
+// servers speak TLS, so the cost includes encrypting the client's data.
+func (b *bench) door() {
+	c, pki, socket := b.newCluster(4), subdir(b.tmp)+"/pki", subdir(b.tmp)+"/door.sock"
+	defer c.remove()
+	master, door := c[0], c[3]
+	door.guest, door.nbd = true, "unix:"+socket
+	for _, s := range c {
+		b.exec(*binary, "cert", "--dir", pki, "--cluster", "bench", "--server", s.id+"=127.0.0.1")
+		dir := pki + "/server-" + s.id
+		s.keys = fmt.Sprintf("peer_tls = {cert = %q, key = %q, ca = %q}", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
+	}
+	c.up(volume{})
+	b.preload(&peer{cluster: c[:3]}, master.uri())
+	for _, load := range []string{
+		"--rw=randwrite --bs=4k --iodepth=1", "--rw=randwrite --bs=4k --iodepth=32", "--rw=write --bs=1m --iodepth=4",
+		"--rw=randread --bs=4k --iodepth=1", "--rw=randread --bs=4k --iodepth=32", "--rw=read --bs=1m --iodepth=4",
+	} {
+		b.pairs("door "+load, *rounds, func(_, with bool) figures {
+			path, uri := "direct", master.uri()
+			if with { // both paths use one identity, so that neither finds the volume held by the other
+				path, uri = "door", "nbd+unix:///vol0%3Fclient=127.0.0.1?socket="+socket
+			}
+			c[:3].settle()
+			defer b.startProfiles(path+strings.ReplaceAll(load, " ", ""), cluster{master, door})()
+			return b.fio(nbdEngine(uri), load)
+		})
+	}
 }
 
 // far measures the write latency that an asynchronous copy in another city adds.
 func (b *bench) far() {
-	ctx, closeRelays := context.WithCancel(b.ctx)
-	defer closeRelays()
+	const roundTrip = 40 * time.Millisecond
+	// The rate leaves the CPUs mostly idle. Otherwise the master would delay the other servers, which it cannot do
+	// on separate hosts.
+	const options = "--rw=randwrite --bs=4k --iodepth=8 --rate_iops=400 "
 	c := b.newCluster(4)
 	defer c.remove()
-	defer b.splitCPUs(c)()
+	pinClient, unpin := b.splitCPUs(c)
+	defer unpin()
 	master, far := c[0], c[3]
-	far.dir = subdir(b.tmp) // on another file system
-	for _, s := range c {
-		s.relay = relay(ctx, loopback(s.peer), farAway/2)
+	far.guest, far.async, far.dir = true, true, subdir(b.tmp) // on another file system
+	for _, s := range c[:3] {
+		s.routes[far.id], far.routes[s.id] = relay(far.peer, roundTrip/2), relay(s.peer, roundTrip/2)
 	}
-	c.up(clusterOptions{far: far})
-	load := job{name: "far", about: fmt.Sprintf("latency of 4 KiB writes, depth 8, %d a second", farRate), rw: "randwrite", bs: "4k", depth: 8, rate: farRate}
-	b.pairs(farCost, farPairs, master, load, p50, func(had, with bool) {
+	c.up(volume{})
+	b.pairs("far copy", farPairs, func(had, with bool) figures {
 		switch {
 		case had && !with:
-			command(b, master.api.Member, client.MemberRequest{Server: far.id})
+			must(master.api.Member(b.brief(), "vol0", client.MemberRequest{Server: far.id}))
 		case with && !had:
-			command(b, master.api.Member, client.MemberRequest{Server: far.id, Role: client.RoleAsync})
+			must(master.api.Member(b.brief(), "vol0", client.MemberRequest{Server: far.id, Role: client.RoleAsync}))
 			master.awaitPeer(far, "joined by", func(p client.PeerStatus) bool { return p.State == "live" && p.LagRecords == 0 })
 		}
+		return b.fio(nbdEngine(master.uri()), options+pinClient)
 	})
+}
+
+// relay returns an address that forwards connections to another one, with a delay in each direction.
+// It listens until the program ends.
+func relay(to string, delay time.Duration) string {
+	ln := listen()
+	go func() {
+		for in, err := ln.Accept(); err == nil; in, err = ln.Accept() {
+			if out, err := net.Dial("tcp", to); err != nil {
+				in.Close()
+			} else {
+				go forward(in, out, delay)
+				go forward(out, in, delay)
+			}
+		}
+	}()
+	return ln.Addr().String()
+}
+
+// forward closes to when from ends. That also ends the other direction.
+func forward(from, to net.Conn, delay time.Duration) {
+	queue := make(chan func(), 256) // holds more than 40 ms of a gigabit link
+	go func() {
+		defer to.Close()
+		for send := range queue {
+			send()
+		}
+	}()
+	defer close(queue)
+	data := make([]byte, 64<<10)
+	for n, err := from.Read(data); err == nil; n, err = from.Read(data) {
+		due, chunk := time.Now().Add(delay), slices.Clone(data[:n])
+		queue <- func() {
+			time.Sleep(time.Until(due))
+			_, _ = to.Write(chunk) // the other direction notices a failure
+		}
+	}
 }
 
 // past measures the cost of a fresh bookmark: each block is saved before its first overwrite.
 func (b *bench) past(servers int) {
 	c := b.newCluster(servers)
 	defer c.remove()
-	defer b.splitCPUs(c)()
-	c.up(clusterOptions{})
-	b.preload(&peer{uri: c[0].uri(), cluster: c})
-	b.pairs(pastCost(servers), pastPairs, c[0], jobs[0], iops, func(had, with bool) {
+	pinClient, unpin := b.splitCPUs(c)
+	defer unpin()
+	c.up(volume{})
+	b.preload(&peer{cluster: c}, c[0].uri())
+	b.pairs(fmt.Sprint("fresh bookmark, servers: ", servers), pastPairs, func(had, with bool) figures {
 		if had {
-			command(b, c[0].api.Bookmark, client.BookmarkRequest{Name: "past", Remove: true})
+			must(c[0].api.Bookmark(b.brief(), "vol0", client.BookmarkRequest{Name: "past", Remove: true}))
 		}
 		if with {
-			command(b, c[0].api.Bookmark, client.BookmarkRequest{Name: "past"})
+			must(c[0].api.Bookmark(b.brief(), "vol0", client.BookmarkRequest{Name: "past"}))
 		}
 		c.settle()
+		return b.fio(nbdEngine(c[0].uri()), "--rw=randwrite --bs=4k --iodepth=32 "+pinClient)
 	})
 }
 
-// pairs runs a load n times with and without a feature, which toggle switches, and records the median
-// ratio of a figure. Other work on the host affects both loads of a pair alike, and their order alternates.
-func (b *bench) pairs(name string, n int, at *server, load job, figure func(*Sample) float64, toggle func(had, with bool)) {
-	load.cpus = at.cpus
-	var ratios []float64
-	had := false
-	for i := range n {
-		got := map[bool]float64{}
-		for _, with := range []bool{i%2 == 0, i%2 != 0} {
-			toggle(had, with)
-			var s Sample
-			b.runFio(load, &peer{uri: at.uri()}, &s)
-			got[with], had = figure(&s), with
-		}
-		fmt.Fprintf(os.Stderr, "  pair %d/%d  %s: %.0f with, %.0f without\n", i+1, n, load.name, got[true], got[false])
-		ratios = append(ratios, got[true]/got[false])
-	}
-	low, high := medianWithin(ratios)
-	b.res.special(name, newStat(ratios).median, "×", fmt.Sprintf("%s; median of %d pairs, with 95 %% confidence between %.3f and %.3f", load.about, n, low, high))
-}
-
 // splitCPUs reserves half of the CPUs for the last server, as if it had its own host, and for this
-// program, which runs the relays.
-func (b *bench) splitCPUs(c cluster) (undo func()) {
-	n, last := runtime.NumCPU(), c[len(c)-1]
+// program, which runs the relays. It returns fio's option for the other half.
+func (b *bench) splitCPUs(c cluster) (option string, undo func()) {
+	n, self := runtime.NumCPU(), fmt.Sprint(os.Getpid())
 	if n < 2 || len(c) < 2 {
-		return func() {}
+		return "", func() {}
 	}
-	for _, s := range c {
-		s.cpus = fmt.Sprintf("0-%d", n/2-1)
+	near, far := fmt.Sprintf("0-%d", n/2-1), fmt.Sprintf("%d-%d", n/2, n-1)
+	for _, s := range c[:len(c)-1] {
+		s.wrapper = []string{"taskset", "-c", near}
 	}
-	last.cpus = fmt.Sprintf("%d-%d", n/2, n-1)
-	b.exec("taskset", "-acp", last.cpus, fmt.Sprint(os.Getpid()))
-	return func() { cleanup("taskset", "-acp", fmt.Sprintf("0-%d", n-1), fmt.Sprint(os.Getpid())) }
+	b.exec("taskset", "-acp", far, self) // the last server inherits this
+	return "--cpus_allowed=" + near, func() { cleanup("taskset", "-acp", fmt.Sprintf("0-%d", n-1), self) }
 }

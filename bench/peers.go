@@ -5,42 +5,40 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
-	"syscall"
+	"regexp"
+	"strings"
 )
 
-// peer is one running contender: an NBD server or, for the floor, a plain file.
+// peer is one running contender.
 type peer struct {
-	name      string
-	uri       string   // "" for the floor
-	file      string   // of the floor
-	engine    []string // fio's options for Ceph, which has neither
-	dir       string
+	name, dir string
+	engine    []string // fio's options that reach it
+	uri       string   // if it is an NBD server
 	procs     []*process
-	peerPorts []string // on which its servers accept each other
+	links     []string // the addresses on which its servers accept each other
 	cluster   cluster  // empty unless it is blockrepl
 }
 
-// kinds lists the peers in the order of the tables.
+// kinds lists the peers in the order of the tables. Each starts with the common content, so that no read finds a hole.
 var kinds = []struct {
-	name, about string
-	start       func(*bench, *peer)
+	name  string
+	start func(*bench, *peer)
 }{
-	{"floor", "pwrite and pread in a loop, no server at all", startFloor},
-	{"nbdkit", "nbdkit's file plugin, 1 copy, durable only after a flush", startNbdkit},
-	{"qemu-nbd", "qemu-nbd --cache=writeback, 1 copy, durable only after a flush", startQemuNBD},
-	{"quorum", "qemu-storage-daemon, quorum driver over a local file and two qemu-nbd, 3 copies", startQuorum},
-	{"ceph", "Ceph RBD, three OSDs on files, rbd_cache = false, every write durable on all when acknowledged; only with -ceph", startCeph},
-	{"blockrepl-1", "blockrepl, 1 server, every write durable when acknowledged", startBlockrepl(1)},
-	{"blockrepl-2", "blockrepl, 2 servers, every write durable on both when acknowledged", startBlockrepl(2)},
-	{"blockrepl-3", "blockrepl, 3 servers, every write durable on all when acknowledged", startBlockrepl(3)},
+	{"floor", startFloor},
+	{"nbdkit", func(b *bench, p *peer) { b.preload(p, "nbd://"+b.serve(p, "nbdkit", nbdkit)) }},
+	{"qemu-nbd", func(b *bench, p *peer) { b.preload(p, "nbd://"+b.serve(p, "qemu-nbd", qemuNBD)) }},
+	{"quorum", startQuorum},
+	{"ceph", startCeph},
+	{"blockrepl-1", startBlockrepl(1)},
+	{"blockrepl-2", startBlockrepl(2)},
+	{"blockrepl-3", startBlockrepl(3)},
 }
 
-// remove stops the peer, even a half-started one, and deletes its data.
+// remove kills the peer, even a half-started one, and deletes its data.
 func (p *peer) remove() {
 	p.cluster.remove()
-	for _, proc := range slices.Backward(p.procs) {
-		proc.stop(syscall.SIGTERM)
+	for _, proc := range p.procs {
+		proc.kill()
 	}
 	os.RemoveAll(p.dir)
 }
@@ -49,73 +47,130 @@ func (p *peer) remove() {
 // each fsync also allocates blocks, which a long-running server does not do.
 const journalWarmMiB = 384
 
-// preload copies the common content to a peer, so that no read finds a hole, and warms its journal.
-func (b *bench) preload(p *peer) {
-	if p.engine != nil {
-		return // startCeph has imported it
-	}
-	if p.uri == "" {
-		b.exec("cp", "--sparse=never", b.content, p.file)
-		return
-	}
-	b.exec("nbdcopy", "--allocated", b.content, p.uri)
+// preload points p at an NBD server, copies the common content to it, and warms its journals.
+func (b *bench) preload(p *peer, uri string) {
+	p.uri, p.engine = uri, nbdEngine(uri)
+	b.exec("nbdcopy", "--allocated", b.content, uri)
 	// Half of the content compresses away, and only small requests go into the journal's log.
-	for done := int64(0); p.cluster != nil && done < journalWarmMiB; done += max(1, b.sizeMiB/2) {
-		b.exec("nbdcopy", "--allocated", "--request-size=65536", b.content, p.uri)
+	for done := int64(0); p.cluster != nil && done < journalWarmMiB; done += max(1, *sizeMiB/2) {
+		b.exec("nbdcopy", "--allocated", "--request-size=65536", b.content, uri)
 	}
 	p.cluster.settle()
 }
 
-func startFloor(_ *bench, p *peer) { p.file = filepath.Join(p.dir, "disk.img") }
-
-// serve starts a process that serves a new image, points p.uri at it and returns its port.
-func (b *bench) serve(p *peer, role string, args func(port, file string) []string) string {
-	port, file := freePorts(1)[0], filepath.Join(p.dir, role+".img")
-	b.exec("truncate", "-s", fmt.Sprint(b.sizeMiB<<20), file)
-	proc := b.spawn(role, args(port, file)...)
-	p.procs, p.uri = append(p.procs, proc), "nbd://"+loopback(port)
-	b.retry(proc, func() { must(net.Dial("tcp", loopback(port))).Close() })
-	return port
+// startFloor needs no server: fio calls pread and pwrite on a file, always at depth 1.
+func startFloor(b *bench, p *peer) {
+	b.exec("cp", "--sparse=never", b.content, p.dir+"/floor.img")
+	p.engine = []string{"--ioengine=psync", "--iodepth=1", "--filename=" + p.dir + "/floor.img", fmt.Sprint("--size=", sizeBytes())}
 }
 
-func startNbdkit(b *bench, p *peer) {
-	b.serve(p, "nbdkit", func(port, file string) []string {
-		return []string{"nbdkit", "--foreground", "--exit-with-parent", "-i", "127.0.0.1", "-p", port, "file", file}
-	})
-}
+// The command lines of other servers. serve fills in PORT and FILE.
+const (
+	nbdkit  = "nbdkit --foreground --exit-with-parent -i 127.0.0.1 -p PORT file FILE"
+	qemuNBD = "qemu-nbd --persistent --shared=0 --format=raw --cache=writeback --discard=unmap --bind=127.0.0.1 --port=PORT FILE"
+	quorum  = `qemu-storage-daemon --blockdev driver=file,node-name=local,filename=FILE
+		--blockdev driver=nbd,node-name=child1,server.type=inet,server.host=127.0.0.1,server.port=%s
+		--blockdev driver=nbd,node-name=child2,server.type=inet,server.host=127.0.0.1,server.port=%s
+		--blockdev driver=quorum,node-name=q,vote-threshold=2,children.0=local,children.1=child1,children.2=child2
+		--nbd-server addr.type=inet,addr.host=127.0.0.1,addr.port=PORT,max-connections=0
+		--export type=nbd,id=e,node-name=q,name=vol0,writable=on`
+)
 
-func qemuNBD(port, file string) []string {
-	return []string{"qemu-nbd", "--persistent", "--shared=0", "--format=raw", "--cache=writeback", "--discard=unmap",
-		"--bind=127.0.0.1", "--port=" + port, file}
+// serve starts a process that serves a new image, and returns its address.
+func (b *bench) serve(p *peer, role, commandLine string) string {
+	addr, file := freeAddrs(1)[0], filepath.Join(p.dir, role+".img")
+	b.exec("truncate", "-s", fmt.Sprint(sizeBytes()), file)
+	args := strings.Fields(commandLine)
+	for i := range args {
+		args[i] = strings.NewReplacer("PORT", port(addr), "FILE", file).Replace(args[i])
+	}
+	proc := b.spawn(role, args...)
+	p.procs = append(p.procs, proc)
+	b.retry(proc, func() { must(net.Dial("tcp", addr)).Close() })
+	return addr
 }
-
-func startQemuNBD(b *bench, p *peer) { b.serve(p, "qemu-nbd", qemuNBD) }
 
 // startQuorum builds RAID-1 over NBD with QEMU: it writes to three copies and compares them on reads.
 func startQuorum(b *bench, p *peer) {
-	args := []string{"qemu-storage-daemon"}
-	for _, child := range []string{"child1", "child2"} {
-		port := b.serve(p, child, qemuNBD)
-		p.peerPorts = append(p.peerPorts, port)
-		args = append(args, "--blockdev", "driver=nbd,node-name="+child+",server.type=inet,server.host=127.0.0.1,server.port="+port)
-	}
-	b.serve(p, "daemon", func(port, file string) []string {
-		return append(args,
-			"--blockdev", "driver=file,node-name=local,filename="+file,
-			"--blockdev", "driver=quorum,node-name=q,vote-threshold=2,children.0=local,children.1=child1,children.2=child2",
-			"--nbd-server", "addr.type=inet,addr.host=127.0.0.1,addr.port="+port+",max-connections=0",
-			"--export", "type=nbd,id=e,node-name=q,name=vol0,writable=on")
-	})
-	p.uri += "/vol0"
+	p.links = []string{b.serve(p, "child1", qemuNBD), b.serve(p, "child2", qemuNBD)}
+	b.preload(p, "nbd://"+b.serve(p, "daemon", fmt.Sprintf(quorum, port(p.links[0]), port(p.links[1])))+"/vol0")
 }
 
 func startBlockrepl(servers int) func(*bench, *peer) {
 	return func(b *bench, p *peer) {
 		p.cluster = b.newCluster(servers)
-		p.cluster.up(clusterOptions{})
-		p.uri = p.cluster[0].uri()
+		p.cluster.up(volume{})
 		for _, s := range p.cluster {
-			p.procs, p.peerPorts = append(p.procs, s.proc), append(p.peerPorts, s.peer)
+			p.procs, p.links = append(p.procs, s.proc), append(p.links, s.peer)
 		}
+		b.preload(p, p.cluster[0].uri())
 	}
+}
+
+// cephConfig takes the directory of the data, the monitor's address, the libraries' directory and the size of an OSD.
+// The cluster has no keys, and listens on loopback only. Its image has no lock, which each short load would have to take.
+const cephConfig = `[global]
+fsid = 0b10c4e9-0000-4000-8000-00000000be9c
+mon_host = v2:%[2]s
+auth_cluster_required = none
+auth_service_required = none
+auth_client_required = none
+run_dir = %[1]s
+crash_dir = %[1]s
+admin_socket =
+log_file =
+mon_cluster_log_to_file = false
+mon_data = %[1]s/mon
+osd_data = %[1]s/osd$id
+plugin_dir = %[3]s/ceph
+erasure_code_dir = %[3]s/ceph/erasure-code
+osd_class_dir = %[3]s/rados-classes
+bluestore_block_size = %[4]d
+osd_crush_chooseleaf_type = 0
+osd_pool_default_size = 3
+osd_pool_default_pg_autoscale_mode = off
+rbd_cache = false
+rbd_default_features = layering
+[osd]
+public_addr = 127.0.0.1
+cluster_addr = 127.0.0.1
+`
+
+// unpackCeph unpacks Ceph and the packages that it lacks here, since installing them would start services.
+func (b *bench) unpackCeph() string {
+	root := filepath.Dir(b.exec("go", "env", "GOMOD"))
+	args := []string{root + "/.ci/unpack", root + "/bin/ceph", "ceph-mon", "ceph-osd", "ceph-base", "ceph-common", "python3-rados", "python3-ceph-argparse"}
+	plan := b.exec("apt-get", "--simulate", "--no-install-recommends", "install", "ceph-mon", "ceph-osd")
+	for _, m := range regexp.MustCompile(`(?m)^Inst (\S+) \(`).FindAllStringSubmatch(plan, -1) {
+		args = append(args, m[1])
+	}
+	b.exec(args...)
+	return root + "/bin/ceph/usr"
+}
+
+// startCeph starts one monitor and three OSDs on files, and imports the common content as an image.
+func startCeph(b *bench, p *peer) {
+	usr, conf := b.unpackCeph(), p.dir+"/ceph.conf"
+	lib := filepath.Dir(must(filepath.Glob(usr + "/lib/*/rados-classes"))[0])
+	check(os.WriteFile(conf, fmt.Appendf(nil, cephConfig, p.dir, freeAddrs(1)[0], lib, max(1<<30, 4*sizeBytes())), 0o644))
+	check(os.Setenv("CEPH_CONF", conf)) // for fio too
+	ceph := func(program string, args ...string) []string {
+		return append([]string{"env", "LD_LIBRARY_PATH=" + lib + ":" + lib + "/ceph", "PYTHONPATH=" + usr + "/lib/python3/dist-packages", usr + "/bin/" + program}, args...)
+	}
+	b.exec(ceph("ceph-mon", "--mkfs", "--id=a")...)
+	p.procs = append(p.procs, b.spawn("mon", ceph("ceph-mon", "-d", "--id=a")...))
+	for range 3 {
+		id := b.exec(ceph("ceph", "--connect-timeout=60", "osd", "create")...)
+		check(os.Mkdir(p.dir+"/osd"+id, 0o755))
+		b.exec(ceph("ceph-osd", "--mkfs", "--id="+id)...)
+		p.procs = append(p.procs, b.spawn("osd"+id, ceph("ceph-osd", "-d", "--id="+id)...))
+	}
+	b.retry(p.procs[3], func() {
+		if stat := b.exec(ceph("ceph", "osd", "stat")...); !strings.Contains(stat, " 3 up") {
+			failf("%s", stat)
+		}
+	})
+	b.exec(ceph("ceph", "osd", "pool", "create", "rbd", "32")...)
+	b.exec(append([]string{"timeout", "300"}, ceph("rbd", "import", "--no-progress", "--sparse-size=0", b.content, "vol0")...)...)
+	p.engine = []string{"--ioengine=rbd", "--pool=rbd", "--rbdname=vol0"}
 }

@@ -1,84 +1,135 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
+	"text/tabwriter"
 )
 
-// report writes RESULTS.md and results.svg and prints the two tables that matter.
-func (r *Result) report(dir string) {
-	check(os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(r.markdown()), 0o644))
-	check(os.WriteFile(filepath.Join(dir, "results.svg"), []byte(r.svg()), 0o644))
-	durable, plain := r.comparisons()
-	if len(durable) > 0 {
-		fmt.Printf("Durable when acknowledged:\n%s\nAs it is:\n", r.speedTable(durable))
+// report writes RESULTS.md, and prints its most important tables.
+func (r *result) report(dir string) {
+	summary := r.jobTable("durable when acknowledged", "", true) + r.jobTable("each job as it is", "", false) +
+		r.scenarioTable() + r.targetTable()
+	text := "# Results\n\nSee docs/performance.md. A cell has the median, ± half the range, × the ratio to nbdkit.\n\n" + summary
+	for _, unit := range []string{p50, p99, p999, cpuPerRequest, cpuPerMiB, clientBusy, resident, diskPerByte, slavePerByte} {
+		text += r.jobTable(unit, unit, false)
 	}
-	fmt.Printf("%s\n%s\n", r.speedTable(plain), r.targetTable())
-	fmt.Printf("The full report is in %s.\n", dir)
+	text += "## The run\n\n- " + strings.Join(slices.Concat(r.About, r.Problems), "\n- ") + "\n"
+	path := filepath.Join(dir, "RESULTS.md")
+	check(os.WriteFile(path, []byte(text), 0o644))
+	fmt.Printf("%sThe full report is %s.\n", summary, path)
 }
 
-const methodText = `See docs/performance.md. A figure is the median of the rounds, ± half their range; a range after a ratio shows the
-extremes that the samples allow. The floor uses fio's psync engine at depth 1. The quorum driver compares all copies on reads.
-
-CPU covers all server processes, including work after the last acknowledgement. Disk bytes are all writes to the block device
-between a sync before the load and one after it. Peer bytes are the traffic between servers in both directions (not counted for Ceph). The client
-bytes of the tree job are the writes to its loop device.
-`
-
-// markdown is the whole report.
-func (r *Result) markdown() string {
-	var b strings.Builder
-	p := func(format string, args ...any) { fmt.Fprintf(&b, format, args...) }
-	p("# Results\n\nWritten by `%s` (package bench) at %s. Do not edit: run it again.\n\n", r.Command, r.When.Format("2006-01-02 15:04 MST"))
-	lastMinute, _, _ := strings.Cut(r.Machine.Load, " ")
-	if load, err := strconv.ParseFloat(lastMinute, 64); err == nil && load > float64(r.Machine.Cores)/2 {
-		p("**The machine was busy** before this run began (load %.1f on %d cores), so others had a part of every figure. Such a "+
-			"run is hard on what needs many processes for one answer. Where the spread is wide, the figure says little.\n\n", load, r.Machine.Cores)
-	}
-	p("![plot](results.svg)\n\n## Targets\n\nBound: of writes, the most that nbdkit itself would reach in this run if it waited, as a server of ours does, until a log "+
-		"of every copy is durable, and all else cost nothing; of reads, the most that the client would reach if it never waited for a server.\n\n%s\n", r.targetTable())
-	durable, plain := r.comparisons()
-	if len(durable) > 0 {
-		p("## Durable writes\n\nEach write is on the disks of all copies when it is acknowledged: the others flush after "+
-			"each one, and the floor opens its file with O_DSYNC. Median ±spread ×ratio to nbdkit.\n\n%s\n", r.speedTable(durable))
-	}
-	p("## Speed\n\nMedian ±spread ×ratio to nbdkit.\n\n%s\n", r.speedTable(plain))
-	p("## Special figures\n\n%s\n", r.specialTable())
-	p("## Latency\n\n%s\n", r.detailTable("p50 / p99 / p99.9, µs", r.medians(p50, p99, p999)))
-	p("## CPU of the servers\n\n%s\n", r.detailTable("µs a request", r.medians(cpuPerRequest)))
-	p("%s\n", r.detailTable("seconds a GiB", r.medians(cpuPerGiB)))
-	p("%s\n", r.breakdownTable("process", "seconds", func(s *Sample) map[string]float64 { return s.CPUSeconds }))
-	p("%s\n", r.detailTable("share of its time that the client ran", r.medians(clientBusy)))
-	p("## Memory, disk, wire\n\n%s\n", r.detailTable("MiB resident, largest server", r.medians(func(s *Sample) float64 { return memory(s) / (1 << 20) })))
-	p("%s\n", r.detailTable("disk bytes a client byte", r.medians(diskPerByte)))
-	p("%s\n", r.detailTable("peer bytes a client byte", r.medians(peerPerByte)))
-	if t := r.breakdownTable("server and stage", "mean, µs", func(s *Sample) map[string]float64 { return s.StageMicros }); len(t) > 1 {
-		p("## Stages\n\nWhere the time of a request goes in each server, by its own histograms.\n\n%s\n", t)
-	}
-	if len(r.Problems) > 0 {
-		p("## What did not run\n\n")
-		for _, text := range r.Problems {
-			p("- %s\n", text)
-		}
-		p("\n")
-	}
-	p("## Peers\n\n")
+// jobTable has a row for each job and a column for each peer. Without a unit it shows each job's own figure.
+func (r *result) jobTable(title, unit string, durable bool) string {
+	head, rows := []string{title}, [][]string{}
 	for _, k := range kinds {
-		p("- **%s**: %s\n", k.name, k.about)
+		if slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Peer == k.name }) {
+			head = append(head, k.name)
+		}
 	}
-	p("\n## Method\n\n%s\n## Machine\n\n", methodText)
-	m := r.Machine
-	p("- %s, %d cores, %d GiB, Linux %s\n- data on: %s\n- volume %d MiB, %d rounds, %g s a load\n- load averages before: %s\n",
-		m.CPU, m.Cores, m.MemoryGiB, m.Kernel, r.Place, r.SizeMiB, r.Rounds, r.Seconds, m.Load)
-	var versions []string
-	for name, v := range m.Versions {
-		versions = append(versions, name+": "+v)
+	for _, j := range jobs {
+		values := func(peer string) []float64 {
+			if durable {
+				return r.values(j.durableOn(peer), peer, j.unit)
+			}
+			return r.values(j.name, peer, cmp.Or(unit, j.unit))
+		}
+		row := []string{j.name + ", " + cmp.Or(unit, j.unit)}
+		for _, peer := range head[1:] {
+			row = append(row, cell(values(peer), values("nbdkit")))
+		}
+		if strings.Join(row[1:], "") != "" {
+			rows = append(rows, row)
+		}
 	}
-	slices.Sort(versions)
-	p("- %s\n", strings.Join(versions, "; "))
-	return b.String()
+	return table(head, rows)
+}
+
+func (r *result) scenarioTable() string {
+	var rows [][]string
+	for i, s := range r.Samples {
+		if s.Peer != "" || slices.ContainsFunc(r.Samples[:i], func(earlier sample) bool { return earlier.Job == s.Job }) {
+			continue
+		}
+		for _, unit := range slices.Sorted(maps.Keys(s.Figures)) {
+			values := r.values(s.Job, "", unit)
+			text := cell(values, nil)
+			if low, high, ok := medianWithin(values); ok {
+				text = fmt.Sprintf("%s (%s to %s with 95 %% confidence)", compact(median(values)), compact(low), compact(high))
+			}
+			rows = append(rows, []string{s.Job, text, unit})
+		}
+	}
+	return table([]string{"scenario", "median", "unit"}, rows)
+}
+
+// targetTable lists the targets for which the run has all figures.
+func (r *result) targetTable() string {
+	all, rows := targets, [][]string{}
+	if r.OnDisk {
+		all = append(all, diskTargets...)
+	}
+	for _, t := range all {
+		got, goal := median(r.values(t.job, t.peer, t.unit)), fmt.Sprint(t.rule, " ", t.goal)
+		if t.times != "" {
+			best := 0.0
+			for peer := range strings.SplitSeq(t.times, " or ") {
+				best = max(best, median(r.values(t.job, peer, t.unit)))
+			}
+			got, goal = got/best, goal+" × "+t.times
+		}
+		verdict := "met"
+		if t.rule == "≥" && got < t.goal || t.rule == "≤" && got > t.goal {
+			verdict = "missed"
+		}
+		if !math.IsNaN(got) {
+			rows = append(rows, []string{t.job, t.peer, t.unit, goal, compact(got), verdict})
+		}
+	}
+	return table([]string{"target", "on", "figure", "goal", "measured", ""}, rows)
+}
+
+// cell returns "median ±spread ×ratio", as far as there are values for each.
+func cell(sorted, base []float64) string {
+	if len(sorted) == 0 {
+		return ""
+	}
+	mid := median(sorted)
+	text := compact(mid)
+	if len(sorted) > 1 && mid > 0 {
+		text += fmt.Sprintf(" ±%.0f%%", 50*(sorted[len(sorted)-1]-sorted[0])/mid)
+	}
+	if median(base) > 0 {
+		text += fmt.Sprintf(" ×%.2f", mid/median(base))
+	}
+	return text
+}
+
+// compact formats a figure with at least three significant digits.
+func compact(v float64) string {
+	if v >= 100 || v <= -100 {
+		return fmt.Sprintf("%.0f", v)
+	}
+	return fmt.Sprintf("%.3g", v)
+}
+
+// table returns Markdown that is aligned, so that it reads well as plain text too. Without rows it is empty.
+func table(head []string, rows [][]string) string {
+	if len(rows) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 1, ' ', 0)
+	for _, row := range append([][]string{head, slices.Repeat([]string{"---"}, len(head))}, rows...) {
+		fmt.Fprintf(w, "| %s\t|\n", strings.Join(row, "\t| "))
+	}
+	w.Flush()
+	return b.String() + "\n"
 }

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"strconv"
+	"syscall"
+
+	"github.com/prometheus/procfs"
+	"github.com/prometheus/procfs/blockdevice"
+	"golang.org/x/sys/unix"
+)
+
+// The units of the servers' figures.
+const (
+	cpuPerRequest, cpuPerMiB  = "µs of CPU a request", "ms of CPU a MiB"
+	diskPerByte, slavePerByte = "disk bytes a client byte", "bytes a slave and client byte"
+	resident, peakMemory      = "MiB in the largest server", "MiB at the peak"
+)
+
+// withCost runs a load, and adds to its figures what it cost all the peer's servers, including the work that they
+// do after the last reply.
+func (b *bench) withCost(p *peer, load func() figures) figures {
+	disk, sent, cpu := b.diskBytes(), b.peerBytes(p), cpuSeconds(p.procs...)
+	f := load()
+	p.cluster.settle()
+	cpu = cpuSeconds(p.procs...) - cpu
+	f[cpuPerMiB] = cpu * 1e3 / (f[clientBytes] / (1 << 20))
+	if f[requests] > 0 { // the tree job does not count them
+		f[cpuPerRequest] = cpu * 1e6 / f[requests]
+	}
+	for _, proc := range p.procs {
+		f[resident] = max(f[resident], mib(proc.memory().VmRSS))
+	}
+	f[diskPerByte] = (b.diskBytes() - disk) / f[clientBytes]
+	if len(p.links) > 1 {
+		sent = max(0, b.peerBytes(p)-sent) // a reconnected link counts from 0
+		f[slavePerByte] = sent / float64(len(p.procs)-1) / f[clientBytes]
+	}
+	return f
+}
+
+func cpuSeconds(procs ...*process) (sum float64) {
+	for _, p := range procs {
+		sum += must(must(procfs.NewProc(p.Pid)).Stat()).CPUTime()
+	}
+	return sum
+}
+
+func (p *process) memory() procfs.ProcStatus { return must(must(procfs.NewProc(p.Pid)).NewStatus()) }
+
+func mib(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
+
+var socketBytes = regexp.MustCompile(`bytes_(?:sent|received):(\d+)`)
+
+// peerBytes returns the traffic between a peer's servers, in both directions. It reads only the accepting
+// sockets, so that each byte counts once.
+func (b *bench) peerBytes(p *peer) (sum float64) {
+	for _, addr := range p.links {
+		for _, m := range socketBytes.FindAllStringSubmatch(b.exec("ss", "-tinH", "src", addr), -1) {
+			sum += must(strconv.ParseFloat(m[1], 64))
+		}
+	}
+	return sum
+}
+
+// diskBytes flushes the servers' file system, so that no load pays for the one before, and returns
+// the bytes written to its device.
+func (b *bench) diskBytes() float64 {
+	b.exec("sync", "-f", b.dir)
+	return written(stat(b.dir).Dev)
+}
+
+func stat(path string) *syscall.Stat_t { return must(os.Stat(path)).Sys().(*syscall.Stat_t) }
+
+// written returns the bytes written to a block device, or 0 for another kind of device.
+func written(device uint64) float64 {
+	for _, d := range must(must(blockdevice.NewDefaultFS()).ProcDiskstats()) {
+		if unix.Mkdev(d.MajorNumber, d.MinorNumber) == device {
+			return float64(d.WriteSectors * 512)
+		}
+	}
+	return 0
+}
