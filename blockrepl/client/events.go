@@ -38,43 +38,43 @@ type EventKind string
 // The kinds, with the keys of Args in parentheses.
 const (
 	EventStarted    EventKind = "started"     // the server started (version)
-	EventStopped    EventKind = "stopped"     // it stopped in order
+	EventStopped    EventKind = "stopped"     // the server stopped cleanly
 	EventDiskFull   EventKind = "disk-full"   // a disk of the server has no room; writes wait, or the others go on without it (path, free_bytes, need_bytes)
 	EventDiskRoom   EventKind = "disk-room"   // it has room again (path)
-	EventCreated    EventKind = "created"     // the volume came into being (master)
+	EventCreated    EventKind = "created"     // the volume was created (master)
 	EventRemoved    EventKind = "removed"     // it was removed
-	EventRestored   EventKind = "restored"    // it was brought back
+	EventRestored   EventKind = "restored"    // it was restored
 	EventRenamed    EventKind = "renamed"     // it has another name (from, to)
 	EventResized    EventKind = "resized"     // it has grown (size_bytes)
 	EventOptions    EventKind = "options"     // its options changed (on_degraded, keep_bytes)
-	EventMember     EventKind = "member"      // it has one more server, or one with another role (member, role)
-	EventMemberGone EventKind = "member-gone" // a server was taken out of it (member)
+	EventMember     EventKind = "member"      // a member was added, or its role changed (member, role)
+	EventMemberGone EventKind = "member-gone" // a member was removed (member)
 	EventMaster     EventKind = "master"      // a server became its master (master, reason)
-	EventExcluded   EventKind = "excluded"    // writes wait for a server no longer: it is out of sync (member, reason)
+	EventExcluded   EventKind = "excluded"    // a server left the in-sync set, so writes no longer wait for it (member, reason)
 	EventInSync     EventKind = "in-sync"     // a server is in sync, and writes wait for it (member)
 	EventWaiting    EventKind = "waiting"     // writes have waited for some seconds, and still do (reason, next)
-	EventWaitOver   EventKind = "wait-over"   // they go on
+	EventWaitOver   EventKind = "wait-over"   // blocked writes resumed
 	EventSilent     EventKind = "silent"      // a server in sync does not answer, and writes wait (member)
-	EventSlow       EventKind = "slow"        // a server in sync is slow, and holds writes up (member)
-	EventSlowOver   EventKind = "slow-over"   // none does any more
+	EventSlow       EventKind = "slow"        // a server in sync is slow, and delays writes (member)
+	EventSlowOver   EventKind = "slow-over"   // no server delays writes any longer
 	EventResync     EventKind = "resync"      // the server's image is being copied from the master's
-	EventResyncOver EventKind = "resync-over" // its image is whole again
-	EventSplit      EventKind = "split-brain" // two masters went on; people must choose a side
+	EventResyncOver EventKind = "resync-over" // the resync has ended
+	EventSplit      EventKind = "split-brain" // two masters accepted writes; the operator must choose a side
 	EventSplitOver  EventKind = "split-over"  // a side was chosen
 	EventSetAside   EventKind = "set-aside"   // records that the master lacks went into a quarantine
 	EventDistrusted EventKind = "distrusted"  // the server lost records that it had acknowledged
 	EventDiffers    EventKind = "differs"     // verify found that the image differs from the master's (bytes, first, repaired)
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet: the volume takes no part on the server (what, err)
-	EventRecovered  EventKind = "recovered"   // its image could be opened after all
+	EventRecovered  EventKind = "recovered"   // the image opened on a retry
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)
-	// EventBookmarkGone: the server could not keep a bookmark, or its time is over (bookmark, reason).
+	// EventBookmarkGone: the server could not keep a bookmark, or its retention has ended (bookmark, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 
 	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)
 	EventMove         EventKind = "move"          // a server began to replace a member (from, to, cause, reason)
-	EventMoveCanceled EventKind = "move-canceled" // that was called off (from, to, cause, reason)
+	EventMoveCanceled EventKind = "move-canceled" // the replacement was canceled (from, to, cause, reason)
 	EventMoveBlocked  EventKind = "move-blocked"  // a member is due for replacement, but stays (from, cause, reason)
 	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because it was replaced
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away

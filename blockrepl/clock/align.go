@@ -8,8 +8,8 @@ import "time"
 // UntilBeat returns the time until the next multiple of period.
 func UntilBeat(age, period time.Duration) time.Duration { return period - age%period }
 
-// AtLeast returns a wait of period to 9/8 of it, for a timer that must never fire early. Timers that wait so
-// converge on common beats. Those are a little more than period apart, so that a slight delay misses none.
+// AtLeast returns a wait of period to 9/8 of it, for a timer that must never fire early. Such timers
+// converge on common instants. These are a little more than period apart, so that a slight delay skips none.
 func AtLeast(age, period time.Duration) time.Duration {
 	beat := period + period/16
 	return period + min(UntilBeat(age+period, beat)%beat, period/8)

@@ -23,7 +23,7 @@ const copyBytes = 1 << 20
 type Move struct {
 	Files Files
 	Data  string
-	To    string             // as the key journal has it
+	To    string             // the value of the configuration key journal
 	ID    record.Incarnation // random
 }
 
@@ -72,7 +72,7 @@ func (m *Move) out(from string, old, next *place) (copied int64, err error) {
 	case err != nil:
 	case owner != nil && old != nil && owner.ID == old.ID:
 		err = misplaced("%s is %s, or a copy of it: name an empty directory", next.Dir, old.Dir)
-	case owner != nil && owner.Mover == next.Mover: // an earlier move left it
+	case owner != nil && owner.Mover == next.Mover: // left over from an earlier move
 		err = m.removeDir(records)
 	}
 	if err == nil {

@@ -211,10 +211,10 @@ func (p *place) claim(files Files) error {
 	if err := files.MkdirAll(filepath.Join(p.Dir, recordsName)); err != nil {
 		return fmt.Errorf("make journal directory: %w", err)
 	}
-	return files.SyncDir(p.Dir) // MkdirAll may have found it, made by a process that was killed
+	return files.SyncDir(p.Dir) // a killed process may have created it without an fsync
 }
 
-// barDefault puts the text file in the place of DATA/journal/, unless it is there.
+// barDefault creates a text file at the path DATA/journal, unless it exists.
 func barDefault(files Files, data string) error {
 	if f, err := files.Open(JournalDir(data)); err == nil {
 		return f.Close()

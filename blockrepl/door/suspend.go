@@ -24,7 +24,7 @@ type State struct {
 
 var _ nbd.Suspender = (*Disk)(nil)
 
-// Suspendable implements nbd.Suspender. Other clients do better to go elsewhere.
+// Suspendable implements nbd.Suspender. Only a client that cannot fail over by itself is suspended.
 func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token == 0 }
 
 // State implements nbd.Suspender.

@@ -38,7 +38,7 @@ type moment struct {
 }
 
 // follows reports whether the process has run for about one tick between last and m. Only then has it surely read
-// a write that lay in the client's socket at last.
+// a write that was in the client's socket at the moment last.
 func (m *moment) follows(last *moment) bool {
 	return (m.time.Sub(last.time) - watchEvery).Abs() <= watchEvery/2
 }
