@@ -37,7 +37,7 @@ type cluster struct {
 
 const (
 	testSize = 16 << 20
-	// testTimeout ends what hangs. It is less than the io timeout, and more than anything takes
+	// testTimeout ends a hung test. It is less than the io timeout, and more than anything takes
 	// on a machine that has little time for a test.
 	testTimeout = 45 * time.Second
 )

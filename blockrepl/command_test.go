@@ -82,7 +82,7 @@ func TestForgetWithoutAMajorityNamesItsRequirements(t *testing.T) {
 	})
 }
 
-// The same of set: what was asked for is in force.
+// The same holds for set: the requested options are in force.
 func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)

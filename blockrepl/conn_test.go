@@ -151,7 +151,7 @@ func TestConnectionWithAnOlderTokenIsRefused(t *testing.T) {
 	})
 }
 
-// What a connection sent before its client gave it up must not be numbered.
+// Requests that a connection sent before its client gave it up must not be numbered.
 func TestWritesOfAGoneClientAreDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
@@ -376,7 +376,7 @@ func TestConnectionBeginsBeforeItEnds(t *testing.T) {
 	}
 }
 
-// What a dead master left unanswered is sent again to a server only when that has let the client in. Others
+// Requests that a dead master left unanswered are resent only after a server has admitted the client. Others
 // wait for a master, as long as one may come, for the size of after a resize.
 func TestClientThatComesAgainNeedNotWaitForAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -333,7 +333,7 @@ func TestServerComesAndGoesByItsOwnCommands(t *testing.T) {
 	}
 }
 
-// What c gave up of vol1 was listed in the place of vol1, and "volume restore" brought it back.
+// The copy of vol1 that c gave up was listed in the place of vol1, and "volume restore" brought it back.
 func TestFormerCopyIsNotTheVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)

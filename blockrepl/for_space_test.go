@@ -52,7 +52,7 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 		cl := c.connect(0, "client")
 		one := bytes.Repeat([]byte("1"), 4096)
 		cl.write(0, one)
-		// It stays so: what is trimmed must not be had by others before it is written again.
+		// It stays so: trimmed space must not go to others before it is written again.
 		if err := cl.change(OpTrim, 0, nil, testSize); err != nil {
 			t.Fatalf("trim: %v", err)
 		}
@@ -64,7 +64,7 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 		cl.wantRead(8192, one)
 		c.awaitHealthy(0)
 
-		// With space it gives back what is trimmed, and then needs it again.
+		// With space it frees trimmed space, and then needs it again.
 		free.Store(1 << 40)
 		c.await(0, "blocks given back", func(VolumeStatus) bool {
 			if err := cl.change(OpTrim, 0, nil, testSize); err != nil {
@@ -101,7 +101,7 @@ func smallFS(t *testing.T) string {
 	return dir
 }
 
-// fillUp begins to write what compresses well, many writes at once, until the connection
+// fillUp begins to write compressible data, many writes at once, until the connection
 // ends: no write may end with anything else than success before.
 func (tc *testConn) fillUp(all *sync.WaitGroup, writers int, size int64) {
 	one := bytes.Repeat([]byte{0xff}, 4<<20)
@@ -133,7 +133,7 @@ type stillness struct {
 	looks int
 }
 
-// full reports whether they have done so for long: none was numbered, and what was is applied.
+// full reports whether they have done so for long: no further write was numbered, and all numbered ones are applied.
 func (s *stillness) full(v *Volume) bool {
 	st := statusOf(v)
 	if st.State != StateSuspended || st.Applied != st.Last || st.Last != s.last {
@@ -179,7 +179,7 @@ func TestVolumesShareTheFreeSpaceOfAFileSystem(t *testing.T) {
 	}
 }
 
-// Space was reserved for an image by a record's encoded bytes. Of what compresses well
+// Space was reserved for an image by a record's encoded bytes. Of compressible data
 // far more was committed than the image's file system could take before anybody looked at
 // it again: every server left the volume, and none came back before there was room.
 func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {

@@ -134,7 +134,7 @@ func TestAnotherVolumeOfTheNameIsNamedAndLeftAlone(t *testing.T) {
 		c.await(0, "writes wait", func(s VolumeStatus) bool {
 			return s.State == StateSuspended && strings.Contains(s.Reason, "another volume of this name") && strings.Contains(s.Next, "forget vol0 b")
 		})
-		// The forgetting does not touch what b holds.
+		// Forgetting b does not touch its data.
 		if err := c.forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}

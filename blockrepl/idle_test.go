@@ -12,7 +12,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// slotBytes is what one request of the tests below covers.
+// slotBytes is the size of one request in the tests below.
 const slotBytes = 64 << 10
 
 // Uploading an empty disk image was a record, and an fsync everywhere, for each 32 MiB of it.
@@ -34,7 +34,7 @@ func TestZeroesWhereThereAreNoneButZeroesNeedNoRecord(t *testing.T) {
 			if more := c.status(i).Last - before.Last; more > testSize/slotBytes/4 {
 				t.Errorf("server %d: %d records for %d times zeroes over a hole", i, more, testSize/slotBytes)
 			}
-			// What is no hole is zeroed; a trim frees space, and is done everywhere.
+			// A range that is no hole is zeroed; a trim frees space, and is done everywhere.
 			last := c.status(i).Last
 			for _, kind := range []OpKind{OpHole, OpTrim, OpZero} {
 				if err := cl.change(kind, 0, nil, slotBytes); err != nil {
@@ -133,7 +133,7 @@ func TestZeroesWithoutARecordHaveTheirPlaceAmongWrites(t *testing.T) {
 	c.equalImages(0, 1, 2)
 }
 
-// What was seen in an image before it was another one must not count.
+// A hole that was seen before the image was replaced must not count.
 func TestProbeOfAReplacedImageIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)

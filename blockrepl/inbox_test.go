@@ -85,7 +85,7 @@ func TestHungVolumeLeavesTheOthersTheLink(t *testing.T) {
 	})
 }
 
-// While the loop hung (a disk), what a client had sent stayed in the inbox after the
+// While the loop hung (a disk), a client's requests stayed in the inbox after the
 // client had gone and its share of opsBytesMax was given to the next one.
 func TestHungLoopHoldsNoMoreThanTheBoundOfOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -60,7 +60,7 @@ func twoWithContent(t *testing.T, openB func(path string) (image.File, error)) (
 }
 
 // With an init under way on each server the resync from the one that was done first
-// wrote to the image that the other one was still filling: what was filled in last
+// wrote to the image that the other one was still writing: the data written last
 // stayed in an image that counted as in sync.
 func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 	gate := gated{once: new(sync.Once), began: make(chan struct{}), open: make(chan struct{})}

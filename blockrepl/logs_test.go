@@ -64,7 +64,7 @@ func TestDamagedJournalStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 			uuid := *c.vol(0).uuid.Load()
 			c.kill(1)
 			c.spoilState(1, uuid, all)
-			for range 2 { // the second time from what the first has noted
+			for range 2 { // the second run uses the findings of the first
 				c.start(1)
 				st := c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
 				if !strings.Contains(st.Next, "blockrepl forget vol0 b") {
@@ -221,7 +221,7 @@ func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 }
 
 // A volume that was removed from the journals of all its servers may come again under its
-// name, and knows nothing of the old one. What had been promised and remembered before the
+// name, and knows nothing of the old one. The promises and memories from before the
 // old one existed kept the new one from coming into being.
 func TestRemovedVolumeMayComeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -102,7 +102,7 @@ func TestWritesAfterAnAcceptedLossReachAnImageAheadOfItsJournal(t *testing.T) {
 			cl.write(i*4096, p)
 			cl.wantRead(i*4096, p) // the image holds it
 		}
-		c.kill(0) // a checkpoint could trim what is cut here
+		c.kill(0) // a checkpoint could trim the records that are cut here
 		o := c.options(0)
 		j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(o.DataDir), Logger: o.Logger})
 		if err != nil {

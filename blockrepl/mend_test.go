@@ -32,7 +32,7 @@ func (c *cluster) damage(i int, seq record.Seq) {
 	c.spoil(i, seq, func(v []byte) { v[len(v)-1] ^= 1 })
 }
 
-// spoil changes what a stopped server's journal holds of one record.
+// spoil damages one record in a stopped server's journal.
 func (c *cluster) spoil(i int, seq record.Seq, change func(v []byte)) {
 	c.t.Helper()
 	c.spoilOf(i, record.VolumeID{}, seq, change)
@@ -207,7 +207,7 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 		for _, seq := range []record.Seq{last - 1, last} {
 			c.spoilOf(1, uuid, seq, func(v []byte) { clear(v) })
 		}
-		for range 2 { // the second time from what the first has noted
+		for range 2 { // the second run uses the findings of the first
 			c.start(1)
 			c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
 			second.write(1<<20, one)

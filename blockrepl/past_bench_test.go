@@ -19,7 +19,7 @@ import (
 // pastBytes is how much of the volume these benchmarks use, in bytes.
 const pastBytes = 256 << 20
 
-// fill writes noise to what the benchmarks use: holes would cost nothing to keep.
+// fill writes noise to the range that the benchmarks use: holes would cost nothing to keep.
 func fill(b *testing.B, conn *Conn) {
 	r := rand.New(rand.NewPCG(3, 3))
 	done := make(chan error, 1)
@@ -172,7 +172,7 @@ func benchReadPast(b *testing.B, conn *Conn, backup bool) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// cpuTime is what this process has used, with the kernel's work for it.
+// cpuTime returns the CPU time of this process, including the kernel's work for it.
 func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

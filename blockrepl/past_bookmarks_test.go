@@ -19,7 +19,7 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 		c.awaitHealthy(0, 1)
 		conn, v := c.connect(0, "client"), c.vol(1)
 		for _, q := range []struct {
-			ahead uint64 // of what is applied
+			ahead uint64 // of the applied records
 			write time.Duration
 			want  time.Duration
 		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, bookmarksWait, bookmarksWait / 2}} {

@@ -9,14 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// state is what a volume held from a time on.
+// state is a volume's content from a time on.
 type state struct {
 	since time.Time
 	seq   uint64 // 0: any that has this content
 	held  []byte
 }
 
-// wantMoment compares what server i shows of what at names.
+// wantMoment compares the moment at as server i shows it.
 func (c *cluster) wantMoment(i int, at string, want *state, name string) {
 	c.t.Helper()
 	l, err := c.vol(i).LookBack(c.t.Context(), at)

@@ -22,7 +22,7 @@ func (c *cluster) bookmark(i int, name string) {
 	}
 }
 
-// wantPast compares what server i has of a bookmark, and gives that.
+// wantPast compares a bookmark's content on server i, and returns it.
 func (c *cluster) wantPast(i int, name string, want []byte) past.Bookmark {
 	c.t.Helper()
 	var found past.Bookmark
@@ -82,7 +82,7 @@ func TestBookmarkIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 	})
 }
 
-// What a resynced server had is gone: its image was changed by other means than records. It takes
+// A resynced server loses its bookmarks: its image was changed by other means than records. It takes
 // the next bookmark as the others do.
 func TestResyncedServerHasNoPastBeforeIt(t *testing.T) {
 	inBubble(t, 3, patient, func(t *testing.T, c *cluster) {
@@ -118,7 +118,7 @@ func TestResyncedServerHasNoPastBeforeIt(t *testing.T) {
 	})
 }
 
-// An older program changes the image and keeps nothing. Its hand is seen by what it stores.
+// An older program changes the image and keeps nothing. The state that it stores reveals that.
 func TestBookmarksGoWhenAnOlderVersionChangedTheImage(t *testing.T) {
 	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
 		r := seeded(t)

@@ -170,7 +170,7 @@ func TestServerThatWasTakenOutOfAVolumeStaysOut(t *testing.T) {
 	})
 }
 
-// The image of a's table lies on a's host. c opened the same path on its own, and would have filled what is there.
+// The image of a's table lies on a's host. c opened the same path on its own, and would have overwritten the file there.
 func TestMemberHasItsOwnPlaceForTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)

@@ -34,7 +34,7 @@ func TestServerPassesACommandOn(t *testing.T) {
 		if _, _, err := c.servers[0].Ask(ctx, mustID("x"), http.MethodGet, "/v1/status", nil); err == nil || !strings.Contains(err.Error(), "knows no server x") {
 			t.Errorf("a asks a server that nobody knows: %v", err)
 		}
-		// What no message can carry does not close the link, for which writes would wait.
+		// A request too large for any message does not close the link, for which writes would wait.
 		was := c.servers[0].links.To(mustID("b"))
 		for _, path := range []string{"/v1/" + strings.Repeat("x", 2000), "/v1/\xff"} {
 			if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, path, nil); err == nil {
@@ -75,7 +75,7 @@ func TestAnyServerTakesACommandForAnother(t *testing.T) {
 	})
 }
 
-// The master may die while it does what another server was asked for, and the next one go on with it.
+// The master may die during a command that another server received, and the next master continue it.
 func TestLostReplyIsNotARefusal(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {

@@ -115,7 +115,7 @@ func TestServerThatIsAddedWhileItIsOffTakesPartWhenItStarts(t *testing.T) {
 	}
 }
 
-// What the file of the new machine says of the volume is as old as the volume, or older, or nothing.
+// The new machine's configuration of the volume is as old as the volume, older, or missing.
 func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 	table := func(o *Options, servers ...string) {
 		o.Volumes = []VolumeOptions{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}

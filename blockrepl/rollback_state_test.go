@@ -49,7 +49,7 @@ func (c *cluster) rollback(i int, body string) (client.RollbackReport, error) {
 	return command[client.RollbackReport](c.t.Context(), c.vol(i), "rollback", body)
 }
 
-// beginRollback has the master begin to go back, and gives what ends the command.
+// beginRollback has the master begin to go back, and returns a function that ends the command.
 func (c *cluster) beginRollback(master int, to string, seenBy ...int) (end func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	v, answered := c.vol(master), make(chan struct{})
@@ -80,8 +80,8 @@ func (c *cluster) wantNobodyLetIn(i int) {
 	}
 }
 
-// gone is a cluster of which a alone has what the volume held at bookmark "old": b and c were replaced since. a
-// died on the way back there, and b leads. It gives what the volume held at the bookmark, and before the way back.
+// gone is a cluster of which a alone has the content of bookmark "old": b and c were replaced since. a
+// died on the way back there, and b leads. It returns the content at the bookmark, and that before the rollback.
 func (c *cluster) gone() (old, now []byte) {
 	c.t.Helper()
 	r := seeded(c.t)
@@ -158,7 +158,7 @@ func TestServerResyncedDuringARollbackLearnsOfIt(t *testing.T) {
 	})
 }
 
-// The server with the old content is gone for good. What the volume held before the rollback is the way out.
+// The server with the old content is gone for good. The bookmark from before the rollback is the way out.
 func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// wantVolume compares what the volume holds on all servers.
+// wantVolume compares the volume's content on all servers.
 func (c *cluster) wantVolume(want []byte, which ...int) {
 	c.t.Helper()
 	for _, i := range which {
@@ -28,7 +28,7 @@ func (c *cluster) wantVolume(want []byte, which ...int) {
 	c.equalImages(which...)
 }
 
-// spoilVolume writes and trims at random, and gives what the volume holds then.
+// spoilVolume writes and trims at random, and returns the volume's new content.
 func (c *cluster) spoilVolume(r *rand.Rand, held []byte) []byte {
 	now := bytes.Clone(held)
 	cl := c.connect(1, "db1")
@@ -142,7 +142,7 @@ func TestRollbackOutlivesTheMaster(t *testing.T) {
 	}
 }
 
-// Bug: a rollback began on a disk without room for what it would keep, and nobody was let in until somebody made some.
+// Bug: a rollback began on a disk without room for its undo data, and no client was admitted until space was freed.
 func TestRollbackIsRefusedWhereAServerLacksRoom(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
 		var free atomic.Int64 // on b's disk

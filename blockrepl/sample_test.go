@@ -78,7 +78,7 @@ func TestOtherDiskIsNotMistakenForTheImage(t *testing.T) {
 		}
 		c.awaitHealthy(0)
 		c.stop(0, false)
-		c.start(0) // what the operator took for the whole is believed from now on
+		c.start(0) // the image that the operator accepted is trusted from now on
 		c.awaitHealthy(0)
 	})
 }

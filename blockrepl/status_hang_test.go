@@ -16,7 +16,7 @@ import (
 )
 
 // The master of which the image's disk hung called itself healthy, while all reads waited.
-// What its status advises must help.
+// The advice of its status must help.
 func TestMasterWithAHungImageReportsItAndCanBeReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written atomic.Pointer[func()]
@@ -59,7 +59,7 @@ func TestMasterWithAHungImageReportsItAndCanBeReplaced(t *testing.T) {
 	})
 }
 
-// Writes waited for ever until the slave's image had taken what was numbered, which might
+// Writes waited for ever until the slave's image had taken the numbered records, which might
 // have filled it; the master, whose clients waited, called itself healthy.
 func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

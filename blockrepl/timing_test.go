@@ -30,7 +30,7 @@ func observed(t *testing.T, o prometheus.Observer) (uint64, float64) {
 	return h.GetSampleCount(), h.GetSampleSum()
 }
 
-// What is acknowledged in another epoch, twice, or by half is not measured again.
+// A batch that is acknowledged in another epoch, twice, or by half is not measured again.
 func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	epoch := record.Epoch{Counter: 3, Server: a}

@@ -34,7 +34,7 @@ func rotten(t *testing.T) *cluster {
 	return c
 }
 
-// wantFinding waits until server i says what verify found.
+// wantFinding waits until server i reports the finding of verify.
 func (c *cluster) wantFinding(i int, next string) {
 	c.t.Helper()
 	st := c.await(i, "degraded by what verify found", func(s VolumeStatus) bool {
@@ -140,7 +140,7 @@ func TestMasterReportsFindingsFromItsTimeAsASlave(t *testing.T) {
 	c.wantFinding(1, "on another server in sync: blockrepl promote vol0; then here: blockrepl verify vol0 --repair")
 }
 
-// Bug: a flipped bit in what verify had found, which is for status only, kept the server
+// Bug: a flipped bit in the finding of verify, which is for status only, kept the server
 // out of the volume.
 func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

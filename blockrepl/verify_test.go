@@ -64,7 +64,7 @@ func (l fakeMaster) Send(_ uint64, msg wire.Message) {
 	l.v.extents.Deliver(m.ID, m)
 }
 
-// What a master had answered was written into an image that followed another one by then,
+// A master's answer was written into an image that followed another one by then,
 // which had given up the record that these bytes were of: nothing said so any more.
 func TestVerifyRepairsNothingAcrossAnAcceptedLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -36,7 +36,7 @@ func fullAfterACrash(t *testing.T, size int64) (Options, []*record.Record) {
 	return o, recs
 }
 
-// A server whose disk was full did not start: pebble had no room for what its logs held.
+// A server whose disk was full did not start: pebble had no room for the content of its logs.
 func TestJournalOpensOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, recs := fullAfterACrash(t, 1<<30)

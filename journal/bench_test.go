@@ -89,8 +89,8 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// BenchmarkWriteTrim streams batches of 32 records and trims what is older than
-// keep bytes, as a healthy volume does, and counts what reaches the disk for a byte
+// BenchmarkWriteTrim streams batches of 32 records and trims those older than
+// keep bytes, as a healthy volume does, and counts the bytes that reach the disk for a byte
 // of records.
 func BenchmarkWriteTrim(b *testing.B) {
 	for _, size := range []int{4 << 10, 1 << 20} {
@@ -193,7 +193,7 @@ func BenchmarkLargeRecords(b *testing.B) {
 	}
 }
 
-// cpuTime is what this process has used, with the kernel's work for it.
+// cpuTime returns the CPU time of this process, including the kernel's work for it.
 func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

@@ -36,7 +36,7 @@ func TestRunsInOneBubbleAfterTheOther(t *testing.T) {
 	}
 }
 
-// tableBytes is what tables and the small keys in them take.
+// tableBytes returns the size of the tables, including their small keys.
 func tableBytes(j *Journal) int64 {
 	m := j.db.Metrics()
 	return int64(m.Table.Local.LiveSize)

@@ -21,7 +21,7 @@ var (
 	crashSeeds = flag.Int("crash.seeds", 8, "how many seeds are drawn")
 )
 
-// image is what a log should be after a step.
+// image is a log's expected state after a step.
 type image struct {
 	origin      record.Pos       // of the last reset
 	recs        []*record.Record // since then, trimmed ones too
@@ -177,7 +177,7 @@ func (c *crasher) waitFor(i int) {
 	c.wait, c.at = slices.Delete(c.wait, i, i+1), slices.Delete(c.at, i, i+1)
 }
 
-// crash takes what a power cut leaves, opens it and compares.
+// crash takes the state after a power cut, opens it and compares.
 func (c *crasher) crash() {
 	sure := c.sure // durable before the cut
 	fs := c.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: c.rng.IntN(101), RNG: c.rng})

@@ -59,7 +59,7 @@ func (f *faults) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-// run writes until something fails, and checks what a crash then leaves.
+// run writes until something fails, and checks the state after a crash.
 func (f *faults) run(t *testing.T) (result string) {
 	fs := vfs.NewCrashableMem()
 	o := options(t, errorfs.Wrap(fs, f))

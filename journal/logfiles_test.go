@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// diskBytes is what the files below dir have allocated.
+// diskBytes returns the space that the files below dir have allocated.
 func diskBytes(t *testing.T, dir string) (sum int64) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
@@ -118,7 +118,7 @@ func TestZeroesBehindTheLogAreItsEndAfterACrash(t *testing.T) {
 	checkHolds(t, mustLog(t, mustOpen(t, crashed), vol1), record.Pos{}, recs)
 }
 
-// Bug: what was written while room was short counted as not written, and got zeroes over it.
+// Bug: data written while room was short counted as not written, and got zeroes over it.
 func TestZeroesNeverOverwriteData(t *testing.T) {
 	tight := false
 	l := newLogFiles(vfs.Default, t.TempDir(), func() bool { return tight })

@@ -109,7 +109,7 @@ func TestSalvageFindsALogWithoutItsState(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustWrite(t, l, Batch{})
-			mustClose(t, j) // deletes what was trimmed
+			mustClose(t, j) // deletes the trimmed records
 			j = mustOpen(t, o)
 			l = mustLog(t, j, vol1)
 			for seq := record.Seq(1); seq <= c.trim; seq++ {

@@ -36,7 +36,7 @@ func TestSweptRangeSparesWritesAfterOpen(t *testing.T) {
 	checkHolds(t, l, old[49].Pos(), fresh)
 }
 
-// A Reset of a log whose end was damaged left the new records among what was to be
+// A Reset of a log whose end was damaged left the new records among those to be
 // freed.
 func TestResetOfADamagedLogSparesTheNewRecords(t *testing.T) {
 	o := options(t, vfs.NewMem())
@@ -64,7 +64,7 @@ func TestResetOfADamagedLogSparesTheNewRecords(t *testing.T) {
 	checkHolds(t, l, begin, fresh)
 }
 
-// A volume that was dropped and came again lost what it wrote before the janitor
+// A volume that was dropped and came again lost the records that it wrote before the janitor
 // had freed the old records.
 func TestDroppedVolumeMayComeAgainAtOnce(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))

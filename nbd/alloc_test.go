@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-// quietDisk serves from one buffer and allocates nothing, so that what is left is the server's.
+// quietDisk serves from one buffer and allocates nothing, so that all allocations are the server's.
 type quietDisk struct {
 	nbdtest.MemDisk
 	data, payload []byte

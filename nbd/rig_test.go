@@ -27,7 +27,7 @@ const patience = 30 * time.Second
 
 const diskSize = 8 << 20
 
-// logLines keeps what a server logs, for tests that look at it.
+// logLines keeps a server's log, for tests that look at it.
 type logLines struct {
 	mu sync.Mutex
 	b  strings.Builder

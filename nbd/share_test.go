@@ -32,12 +32,12 @@ func TestExportThatHangsLeavesBuffersToTheOthers(t *testing.T) {
 		}
 	}
 	for range size / 2 / large {
-		<-arrived // what is left to it is used
+		<-arrived // its remaining share is used
 	}
 	read(t, other, 0, large)
 	close(release)
 	var wg sync.WaitGroup
-	for _, c := range hung { // at once: what one does not read keeps the others waiting
+	for _, c := range hung { // at once: one client's unread replies keep the others waiting
 		wg.Go(func() {
 			for range 4 {
 				if rep, err := c.Recv(); err != nil || rep.Errno != 0 {

@@ -234,7 +234,7 @@ func TestWrongClientCertificatesAreRefused(t *testing.T) {
 	}
 }
 
-// What was negotiated in plain text must not count under TLS.
+// Options negotiated in plain text must not count under TLS.
 func TestStartTLSResetsNegotiation(t *testing.T) {
 	a := newAuthority(t)
 	s, _ := serveTLS(t, nbd.TLSAllow, a)

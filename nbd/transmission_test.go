@@ -55,7 +55,7 @@ func TestZeroesAreReadAsHoles(t *testing.T) {
 		for _, tc := range []struct {
 			name          string
 			off, n        int
-			data          [][2]int // offset and length of what holds data
+			data          [][2]int // offset and length of the ranges with data
 			chunks, holes int
 		}{
 			{"a small hole", 0, 4096, nil, 1, 1},
@@ -98,7 +98,7 @@ func TestDFReadIsOneChunkWithoutHoles(t *testing.T) {
 	})
 }
 
-// calls records what a disk is asked.
+// calls records the calls to a disk.
 func calls(d *nbdtest.MemDisk) <-chan nbdtest.Call {
 	ch := make(chan nbdtest.Call, 64)
 	d.SetFault(func(_ context.Context, c nbdtest.Call) error { ch <- c; return nil })

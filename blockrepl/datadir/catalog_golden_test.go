@@ -11,7 +11,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden file anew; never that of a released version")
 
-// TestFileOfAVolumeIsReadAsItWas reads what the first version that had such files wrote.
+// TestFileOfAVolumeIsReadAsItWas reads a file of the first version that had such files.
 func TestFileOfAVolumeIsReadAsItWas(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	want := Entry{

@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// afterCut is what a power cut leaves: nothing that was not synced.
+// afterCut returns the files after a power cut, which loses all unsynced data.
 func afterCut(mem *vfs.MemFS) memFiles { return memFiles{mem.CrashClone(vfs.CrashCloneCfg{})} }
 
 // memFiles is Files on pebble's file system in memory.

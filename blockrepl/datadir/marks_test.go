@@ -89,7 +89,7 @@ func TestForgot(t *testing.T) {
 	}
 }
 
-// tornFile fails a write after it has destroyed what was there.
+// tornFile fails a write after it has destroyed the old content.
 type tornFile struct {
 	File
 	fail bool

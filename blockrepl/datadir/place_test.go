@@ -157,7 +157,7 @@ func TestPlaceOfVersion1IsRead(t *testing.T) {
 	}
 }
 
-// interrupted runs do on a copy of base and fails its nth change and all later ones. It returns what is left
+// interrupted runs do on a copy of base and fails its nth change and all later ones. It returns the state
 // after a kill, a power cut and a power cut that spares some, or nil if do has fewer changes.
 func interrupted(t *testing.T, base *vfs.MemFS, n int, do func(Files) error) []*vfs.MemFS {
 	mem, calls := base.CrashClone(vfs.CrashCloneCfg{}), 0

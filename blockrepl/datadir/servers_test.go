@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestListOfJoinedServersIsReadAsItWas reads what the first version that had such a file wrote.
+// TestListOfJoinedServersIsReadAsItWas reads the file of the first version that had one.
 func TestListOfJoinedServersIsReadAsItWas(t *testing.T) {
 	want := []Joined{{ID: record.MustServerID("d"), Addr: "10.0.0.4:10810", Change: 1}, {ID: record.MustServerID("e"), Addr: "host-e:1", Change: 3, Left: true}}
 	if *rewrite {

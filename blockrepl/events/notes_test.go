@@ -55,7 +55,7 @@ func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *str
 	if err != nil {
 		t.Fatal(err)
 	}
-	named := map[string][]string{} // what constants and variables are set to
+	named := map[string][]string{} // the values of constants and variables
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.ValueSpec:

@@ -262,7 +262,7 @@ func TestExtentsOutsideAreRefusedBeforeAnythingIsDone(t *testing.T) {
 }
 
 // Reads waited while a device that grew was zeroed, for minutes of a large one; and a
-// power cut could bring back what it had held, under a size that the journal knew.
+// power cut could bring back its old content, under a size that the journal knew.
 func TestGrownDeviceIsZeroedDurablyWhileReadsContinue(t *testing.T) {
 	const small, size = 1 << 20, 4 << 20
 	backing := filepath.Join(t.TempDir(), "backing")

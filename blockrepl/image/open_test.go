@@ -462,7 +462,7 @@ func TestOpenedImageIsReadFromItsDisk(t *testing.T) {
 	}
 }
 
-// After a crash a file may be longer than its volume was at the checkpoint: it holds what came behind a resize,
+// After a crash a file may be longer than its volume was at the checkpoint: it holds the writes after a resize,
 // which is made again.
 func TestFileHidesBytesBeyondItsVolume(t *testing.T) {
 	f := &memFile{b: bytes.Repeat([]byte{1}, 3*4096)}

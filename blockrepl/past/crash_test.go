@@ -56,14 +56,14 @@ func (s *step) record() *record.Record {
 	}
 }
 
-// machine is a disk with its journal and image, and what of the volume a restart finds.
+// machine is a disk with its journal and image, and the volume's state after a restart.
 type machine struct {
 	t    *testing.T
 	seed uint64
 	rng  *rand.Rand
 
 	steps []step   // number 1 is steps[0]
-	held  [][]byte // what the volume held behind each number, 0 included
+	held  [][]byte // the volume's content after each number, 0 included
 
 	mem        *vfs.MemFS
 	checkpoint record.Seq // fsynced in the image
@@ -82,7 +82,7 @@ type machine struct {
 
 func TestBookmarksOutlivePowerCuts(t *testing.T) {
 	seeds := []uint64{*oneSeed}
-	if *oneSeed == 0 { // a view of the volume after it grew once held what was written there later
+	if *oneSeed == 0 { // a view of the volume after it grew once showed data that was written there later
 		seeds[0] = 16426225624645414815
 	}
 	for *oneSeed == 0 && len(seeds) <= *histories {
@@ -320,7 +320,7 @@ func (m *machine) layOut(v *View) {
 	}
 }
 
-// crash goes on with what the power cut left; without one the machine is switched off in order.
+// crash continues with the state after the power cut; without one the machine is switched off in order.
 func (m *machine) crash() {
 	m.off()
 	if m.after != nil {

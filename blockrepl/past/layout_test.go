@@ -86,7 +86,7 @@ func (h *head) keepLocked(file string, x record.Extent) {
 	h.ahead[file] = x
 }
 
-// readAhead is what a kernel does on a hint.
+// readAhead imitates the kernel's response to a hint.
 func (h *head) readAhead(file string, off, n int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -44,7 +44,7 @@ func TestBlocksReplacedAtRandomAreOneRunOfData(t *testing.T) {
 				t.Errorf("the data are %d segments, want 1", runs)
 			}
 		}
-		if runs > 4 { // the data, a hole, what was replaced in it, the rest
+		if runs > 4 { // the data, a hole, its replaced part, the rest
 			t.Errorf("%d segments, want 4 at most", runs)
 		}
 	}

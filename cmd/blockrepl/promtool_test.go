@@ -10,7 +10,7 @@ import (
 )
 
 // Prometheus itself reads the alerts, and the dashboard's queries as if they were rules. Then it
-// plays what testdata/alerts.yaml has happen.
+// plays the scenarios of testdata/alerts.yaml.
 func TestPromtoolTakesAlertsAndDashboard(t *testing.T) {
 	promtool := os.Getenv("BLOCKREPL_PROMTOOL")
 	if promtool == "" {

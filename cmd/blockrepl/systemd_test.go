@@ -135,8 +135,8 @@ func (s *systemd) write(name, text string) {
 	}
 }
 
-// install copies a unit of the project and enables it. Of its service or socket only what
-// decides about starts and stops stays, and what own replaces.
+// install copies a unit of the project and enables it. Of its service or socket only the settings that
+// decide about starts and stops stay, with the replacements of own.
 func (s *systemd) install(name string, own map[string]string) {
 	s.t.Helper()
 	stays := []string{"Type", "NotifyAccess", "Restart", "RestartPreventExitStatus", "TimeoutStopSec", "FileDescriptorName", "FileDescriptorStoreMax", "Environment"}
@@ -186,7 +186,7 @@ func (s *systemd) do(args ...string) {
 	}
 }
 
-// await waits until the service shows what is wanted, as "SubState=running".
+// await waits until the service shows the wanted property, such as "SubState=running".
 func (s *systemd) await(want ...string) {
 	s.t.Helper()
 	s.awaitUnit("blockrepl.service", want...)

@@ -111,7 +111,7 @@ var (
 // placed is a file and the names that follow it, which it is said to hold.
 var placed = regexp.MustCompile("`([\\w/]+\\.go)`((?:,? `[a-z]\\w*`)+)")
 
-// checkPlaces looks for what the line's tables say that a file holds in that file.
+// checkPlaces checks that each file in a table row holds the names listed after it.
 func (n *names) checkPlaces(t *testing.T, line string) {
 	t.Helper()
 	if !strings.HasPrefix(line, "|") {

@@ -93,7 +93,7 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 	}
 }
 
-// What a page quotes with an underscore is a key of the configuration or of the set command.
+// A quoted word with an underscore is a key of the configuration or of the set command.
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	keys := slices.Clone(setKeys)
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"server"}, {"volume"}} {

@@ -23,7 +23,7 @@ const (
 	longestTests = 1200
 )
 
-// layers is the house plan: what of ours each package may import. Tests may
+// layers is the house plan: which of our packages each may import. Tests may
 // import their own helpers besides.
 var layers = map[string][]string{
 	"nbd":                 {"nbd/internal/"},
@@ -86,7 +86,7 @@ var layers = map[string][]string{
 // pebbleUsers are the packages that may know pebble.
 var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
 
-// impure is what a package of pure decisions must not import.
+// impure lists the packages that a package of pure decisions must not import.
 var impure = map[string]bool{"net": true, "os": true, "sync": true, "sync/atomic": true, "math/rand": true, "math/rand/v2": true,
 	"crypto/rand": true, "syscall": true, "golang.org/x/sys/unix": true, "log/slog": true}
 
@@ -167,7 +167,7 @@ func listPackages(t *testing.T) []goPackage {
 	return list
 }
 
-// forbidden is what has no place in the project, in pieces so that this file
+// forbidden lists the text that has no place in the project, in pieces so that this file
 // does not hold it itself.
 var forbidden = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)/wor` + `k/(main|shared|\.)`),

@@ -13,7 +13,7 @@ import (
 )
 
 // FuzzDecode feeds Decode arbitrary bytes: it must neither panic nor allocate from an unchecked length, and
-// what it accepts must encode to the same bytes again.
+// accepted input must encode to the same bytes again.
 func FuzzDecode(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.hex")
 	if err != nil || len(files) == 0 {

@@ -45,7 +45,7 @@ func annotate(r *Record) string {
 	return b.String()
 }
 
-// parse reads what annotate wrote.
+// parse is the inverse of annotate.
 func parse(text string) ([]byte, error) {
 	var all strings.Builder
 	for line := range strings.Lines(text) {
@@ -55,8 +55,8 @@ func parse(text string) ([]byte, error) {
 	return hex.DecodeString(all.String())
 }
 
-// goldens are the records pinned in testdata. What a compressor makes of data may
-// change, what is stored must mean the same for ever.
+// goldens are the records pinned in testdata. A compressor's output may
+// change, but stored bytes must mean the same for ever.
 func goldens(t *testing.T) map[string]struct {
 	rec     *Record
 	payload []byte
@@ -102,7 +102,7 @@ func goldens(t *testing.T) map[string]struct {
 	return m
 }
 
-// The layout is what is on disks. A file of testdata is never regenerated: a change
+// The layout exists on users' disks. A file of testdata is never regenerated: a change
 // of the format gets a new version and new files, and the old ones still decode.
 func TestGoldenRecordsAreEncodedAndDecodedAsEver(t *testing.T) {
 	for name, g := range goldens(t) {

@@ -14,14 +14,14 @@ import (
 )
 
 // Bookmarks are taken while faults strike. At the end every server that has one must hold the same
-// for it, and where a journal still has all records, what they make.
+// for it, and where a journal still has all records, their result.
 
-// unmarked are faults of which schedules with bookmarks have none. What rots in an image is kept as it
+// unmarked are faults of which schedules with bookmarks have none. Rot in an image is kept as it
 // is; the others make fsyncs take time. Old contents are a second writer of a journal, which waits for a
 // mutex while pebble ends a WAL: a bubble's time would stand still.
 var unmarked = []string{"image rot", "hang", "pause", "usurp", stranded}
 
-// mark decides whether there are bookmarks. Seeds that are played for what they try have none.
+// mark decides whether there are bookmarks. Seeds that are played for their coverage have none.
 func (s *schedule) mark() {
 	w := s.w
 	if w.seed <= max(coverSeeds, slices.Max(always)) || w.rand('b').IntN(3) > 0 {
@@ -50,7 +50,7 @@ func (s *schedule) takeBookmarks(stop <-chan struct{}) {
 	}
 }
 
-// readBookmarks notes what each was, and compares the servers.
+// readBookmarks notes the content of each, and compares the servers.
 func (s *schedule) readBookmarks() {
 	w := s.w
 	w.past = map[record.Seq][]byte{}

@@ -2,7 +2,7 @@ package bubble
 
 import "github.com/blockrepl/blockrepl/blockrepl/client"
 
-// What a careless operator does.
+// The actions of a careless operator.
 
 // rash notes that the command to come may lose writes.
 func (o *operator) rash() {
@@ -20,7 +20,7 @@ func (o *operator) isWild() bool {
 	return o.wild
 }
 
-// sober ends it: what status asks for from now on is what a careful one does.
+// sober ends it: from now on the operator follows the advice of status carefully.
 func (o *operator) sober() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -46,7 +46,7 @@ func (o *operator) resolve(m *machine) {
 	o.run(m, "resolve", client.ResolveRequest{Keep: m.name, Force: true}, nil)
 }
 
-// insist does in the calm what status says, with the flags that the answers ask for,
+// insist follows the advice of status in the calm, with the flags that the answers ask for,
 // since nobody else will do it.
 func (o *operator) insist(m *machine) {
 	o.tried[m]++

@@ -11,7 +11,7 @@ import (
 )
 
 // nbdClient is one identity with one connection at a time, as the kernel's NBD driver
-// with `blockrepl attach`: what is not answered is sent again over the next
+// with `blockrepl attach`: unanswered requests are sent again over the next
 // connection, which carries a newer token.
 type nbdClient struct {
 	w        *world
@@ -119,7 +119,7 @@ func (c *nbdClient) anyCopy() *machine {
 	return list[c.rng.IntN(len(list))]
 }
 
-// attach connects to a machine and sends again what has no answer.
+// attach connects to a machine and resends the unanswered requests.
 func (c *nbdClient) attach(ctx context.Context, m *machine) bool {
 	p := m.process()
 	if p == nil || p.dead() || m.shunned.Load() {
@@ -158,7 +158,7 @@ func (c *nbdClient) attach(ctx context.Context, m *machine) bool {
 	c.mu.Lock()
 	for _, o := range c.pending {
 		if o.lo+o.n > a.sectors() {
-			// Without a master a server may offer what the volume was before it grew.
+			// Without a master a server may offer the size from before the volume grew.
 			c.mu.Unlock()
 			p.whenAwake(a.cancel)
 			return false

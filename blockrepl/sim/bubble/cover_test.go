@@ -41,7 +41,7 @@ func (c cover) String() string {
 	return b.String()
 }
 
-// doing is what a server is doing when a fault meets it.
+// doing is a server's activity when a fault meets it.
 func (m *machine) doing() string {
 	p := m.process()
 	switch {

@@ -30,7 +30,7 @@ const (
 type disk struct {
 	mem  *vfs.MemFS
 	fs   vfs.FS
-	free atomic.Int64 // bytes; what statfs says
+	free atomic.Int64 // bytes, as statfs reports
 	slow atomic.Int64 // nanoseconds up to which an fsync of log and marks takes
 	hung atomic.Int64 // until when none of them ends, in nanoseconds since 1970
 
@@ -205,7 +205,7 @@ func contains(kinds []errorfs.OpKind, k errorfs.OpKind) bool {
 	return false
 }
 
-// cut is what a crash leaves: keep percent of what was not synced.
+// cut returns the disk after a crash, with keep percent of the unsynced data.
 func (d *disk) cut(keep int, rng *rand.Rand) *vfs.MemFS {
 	return d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng})
 }

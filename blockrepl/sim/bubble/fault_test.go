@@ -197,7 +197,7 @@ func (s *schedule) fault(name string) {
 			p.die(100, false) // somebody restarts it
 		})
 	case "take over":
-		// The master dies, with what was under way, and another one takes its place.
+		// The master dies, with requests in flight, and another one takes its place.
 		keep := []int{100, 0, r.IntN(100)}[r.IntN(3)]
 		wait, away := time.Duration(r.ExpFloat64()*float64(time.Second)), time.Duration(r.ExpFloat64()*float64(3*time.Second))
 		p.die(keep, r.IntN(2) == 0)
@@ -233,7 +233,7 @@ func (s *schedule) fault(name string) {
 		})
 	case "resize":
 		size := w.size() + int64(8+r.IntN(64))*sector
-		if size <= sectorsMost*sector && !s.op.careless { // else a size could be among what is lost
+		if size <= sectorsMost*sector && !s.op.careless { // otherwise a resize could be lost
 			s.op.run(m, "resize", client.ResizeRequest{SizeBytes: size}, nil)
 		}
 	case "accept loss":

@@ -2,8 +2,8 @@ package bubble
 
 import "testing"
 
-// What was answered before all was settled may lie above a write that was not yet; what
-// was done since may not be lost again.
+// A write answered before all was settled may lie above an unanswered one; writes
+// done since must not be lost again.
 func TestLostWritesAreSkippedAndLaterOnesJudged(t *testing.T) {
 	h := &history{}
 	write := func(client int) *operation {

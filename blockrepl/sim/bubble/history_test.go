@@ -28,7 +28,7 @@ func word(id uint64, i int) uint64 {
 	return id ^ uint64(i)*0x9e3779b97f4a7c15*id
 }
 
-// value is what a sector holds, false when it holds no operation's bytes.
+// value returns a sector's value, false when it holds no operation's bytes.
 func value(p []byte) (uint64, bool) {
 	id := binary.LittleEndian.Uint64(p)
 	for i := 0; i < sector; i += 8 {
@@ -64,7 +64,7 @@ type operation struct {
 	err  error         // set before
 }
 
-// history is what clients did and saw, in the order of one logical clock.
+// history holds the clients' operations and results, in the order of one logical clock.
 type history struct {
 	mu    sync.Mutex
 	clock int64
@@ -80,7 +80,7 @@ type history struct {
 	lost, settled int64
 }
 
-// lose notes that an operator does what may lose writes.
+// lose notes that an operator runs a command that may lose writes.
 func (h *history) lose() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -130,7 +130,7 @@ func (h *history) end(o *operation, where string) {
 }
 
 // refused takes out a change that was answered with an error: nobody may ever read
-// it. What an earlier copy did is not known; then it stays, without an end.
+// it. The effect of an earlier copy is unknown; then it stays, without an end.
 func (h *history) refused(o *operation) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -152,7 +152,7 @@ type step struct {
 }
 
 const (
-	// anything is what a sector holds when it is not known what was lost.
+	// anything is a sector's value when the lost writes are unknown.
 	anything = math.MaxUint64
 	// stepsMost bounds the work for one sector, in steps of the model: some seconds.
 	stepsMost = 8 << 20
@@ -181,9 +181,9 @@ func register(init uint64, spent *bool) porcupine.Model {
 	}
 }
 
-// check says what is wrong with the history: each sector must have been one register
-// for all clients on all servers. Where writes may have been lost, what ended before
-// must have been one, and what began behind another that may have held anything first.
+// check describes any fault in the history: each sector must have been one register
+// for all clients on all servers. Where writes may have been lost, the part before
+// must have been one, and the part after them another that may have held anything first.
 func (h *history) check() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -206,7 +206,7 @@ func (h *history) check() error {
 		case o.call[0] > h.settled:
 			after = append(after, o)
 		case !o.read:
-			// It may have been done before, and what is there first be newer.
+			// It may have been done before, and the first content be newer.
 			late := *o
 			late.ret = 0
 			after = append(after, &late)
@@ -221,7 +221,7 @@ func (h *history) check() error {
 func (h *history) judge(init uint64, all []*operation) error {
 	bySector := make([][]porcupine.Operation, sectorsMost)
 	returns := make([][]int64, sectorsMost)
-	seen := make([]map[uint64]bool, sectorsMost) // what reads of the sector gave
+	seen := make([]map[uint64]bool, sectorsMost) // the results of reads of the sector
 	for i := range seen {
 		seen[i] = map[uint64]bool{}
 	}

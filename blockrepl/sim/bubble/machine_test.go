@@ -38,11 +38,11 @@ type machine struct {
 	mem   *vfs.MemFS // the disk of a machine that is off
 	proc  *process   // nil: off
 	boots uint64
-	wall  atomic.Int64 // nanoseconds; what its clock on the wall is wrong by
+	wall  atomic.Int64 // nanoseconds; the error of its wall clock
 
-	read    []byte       // what a client read there last, whole
+	read    []byte       // the last full read of a client there
 	rotten  []record.Seq // of which a bit was flipped; only the schedule looks at it
-	damaged atomic.Bool  // its disk lost what it had called durable; until it is healthy again
+	damaged atomic.Bool  // its disk lost fsynced data; until it is healthy again
 	old     *vfs.MemFS   // a copy of its data directory
 	shunned atomic.Bool  // its image is rotten: no client goes there until it is repaired
 }
@@ -70,7 +70,7 @@ type process struct {
 
 	once sync.Once
 	gone chan struct{} // closed when it is dead, although its goroutines may still run
-	left *vfs.MemFS    // what it leaves on disk; set before gone is closed
+	left *vfs.MemFS    // the state that it leaves on disk; set before gone is closed
 }
 
 func (m *machine) process() *process {
@@ -187,7 +187,7 @@ func (m *machine) options(p *process) blockrepl.Options {
 }
 
 // die ends the process at this very moment, as seen from outside: nothing it does
-// from now on has an effect. Of what was not synced keep percent are left; 100 is
+// from now on has an effect. Of the unsynced data keep percent are left; 100 is
 // a killed process, less is a power cut. It may be called from any goroutine, also
 // from within a call of the disk.
 func (p *process) die(keep int, silent bool) {
@@ -302,7 +302,7 @@ func (m *machine) status() (st client.VolumeStatus, ok bool) {
 	return st, ok && answered
 }
 
-// view is what the status says, as data; false while the server is off or paused.
+// view returns the status as data; false while the server is off or paused.
 func (m *machine) view() (v replica.View, ok bool) {
 	p := m.process()
 	if p == nil || p.paused.Load() != nil {
@@ -373,7 +373,7 @@ func (m *machine) hard() (h saved.Hard, ok bool, err error) {
 	return hardOf(mem)
 }
 
-// hardOf is what a disk says of the volume.
+// hardOf reads the volume's saved state from a disk.
 func hardOf(mem *vfs.MemFS) (h saved.Hard, ok bool, err error) {
 	clone := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 	j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(dataDir), FS: clone, ReserveBytes: -1})

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// socketBytes is what a connection holds on its way, in bytes. Beyond it Write waits.
+// socketBytes bounds a connection's data in flight, in bytes. Beyond it Write waits.
 const socketBytes = 256 << 10
 
 // network carries the links between machines. One goroutine, drive, moves bytes;
@@ -30,7 +30,7 @@ type network struct {
 	due       deliveries
 	order     uint64
 
-	// What happens to bytes on their way; changed by the schedule.
+	// The faults of bytes in flight; changed by the schedule.
 	delay   time.Duration    // up to
 	narrow  map[string]int64 // bytes a second to a machine; 0: any
 	corrupt float64          // probability that a segment has a flipped bit
@@ -55,7 +55,7 @@ type half struct {
 	buf  []byte // delivered
 	eof  bool
 	err  error // reset
-	dead bool  // the writing process died: what it writes now goes nowhere
+	dead bool  // the writing process died: its further writes are dropped
 }
 
 // connection is two halves; it is forgotten when both ends are closed.
@@ -189,7 +189,7 @@ func (n *network) armLocked(h *half) {
 	heap.Push(&n.due, delivery{at, n.order, h})
 }
 
-// deliver delivers what is due, one segment; else it gives the time until then.
+// deliver delivers one segment that is due, or else returns the time until then.
 func (n *network) deliver() (time.Duration, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -217,7 +217,7 @@ func (n *network) deliver() (time.Duration, bool) {
 	return 0, true
 }
 
-// heldLocked reports whether what is in a half stays there for now.
+// heldLocked reports whether the data in a half stays there for now.
 func (n *network) heldLocked(h *half) bool {
 	return n.blocked[[2]string{h.from, h.to}] || n.paused[h.from] || n.paused[h.to]
 }

@@ -21,7 +21,7 @@ import (
 //   - --old-master-dead is said only when the server of the newest mastership is
 //     off, and it stays off until the command is answered, and only of a server in
 //     the in-sync set;
-//   - what was forgotten, or left out by --old-master-dead, is not promoted before it
+//   - a server that was forgotten, or left out by --old-master-dead, is not promoted before it
 //     is in sync again;
 //   - one promotion at a time.
 //
@@ -31,7 +31,7 @@ import (
 // A careless one, in some schedules, breaks the first two: promotes with --accept-loss,
 // asserts of a running master that it is dead, and chooses a side of the split brain that
 // comes of it. From then until all are healthy again writes may be lost, and history
-// judges what was before, and what comes after, each as a disk of its own.
+// judges the time before and the time after, each as a disk of its own.
 type operator struct {
 	w  *world
 	wg sync.WaitGroup // commands under way
@@ -54,7 +54,7 @@ type operator struct {
 	tried    map[*machine]int // promotions that status asked for since; only obey looks at it
 }
 
-// said is what a status has been saying, since when.
+// said is the advice of a status, and when it began.
 type said struct {
 	next  string
 	since time.Time
@@ -240,7 +240,7 @@ func (o *operator) newest() (st, proposed *wire.State, ok bool) {
 	return st, proposed, true
 }
 
-// accepted reports whether a roster may be in force, by what each server has accepted.
+// accepted reports whether a roster may be in force, judging by each server's accepted roster.
 func accepted(st *wire.State, all map[record.ServerID]*wire.State) bool {
 	var list []roster.Server
 	for _, m := range st.Members {
@@ -307,7 +307,7 @@ func (w *world) machine(name string) *machine {
 	panic("bubble: bug: no server " + name)
 }
 
-// obey looks at every status and does what one has been saying for a while.
+// obey looks at every status and follows advice that has lasted for a while.
 func (o *operator) obey() {
 	for _, m := range o.w.machines {
 		st, ok := m.status()
@@ -410,7 +410,7 @@ func (o *operator) replace(master, by *machine) {
 	o.wg.Go(func() { o.restart(master) })
 }
 
-// letGo forgets a server, with the flag where the refusal names it and what that asserts is so.
+// letGo forgets a server, with the flag where the refusal names it and its assertion is true.
 func (o *operator) letGo(at *machine, lost string) {
 	err := at.command("forget", client.ForgetRequest{Server: lost}, nil)
 	o.w.tracef("operator: forget %s at %s: %v", lost, at.name, err)

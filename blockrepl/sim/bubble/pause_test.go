@@ -7,7 +7,7 @@ import (
 
 // A pause is what SIGSTOP and SIGCONT, or a virtual machine that is not scheduled, do to
 // a server: nothing of it goes on, its sockets fill, and when it wakes up it finds that
-// time has passed, and acts on what it held for true.
+// time has passed, and acts on outdated beliefs.
 //
 // A bubble cannot stop a goroutine, so a pause freezes everything observable instead: network traffic,
 // requests, replies and log fsyncs wait, and the boot-time clock barely moves and then jumps. Unlike in a
@@ -22,7 +22,7 @@ type pause struct {
 }
 
 // creep is how much slower the clock of a paused process goes. It must not stand still:
-// a timer that is set for what is left until a moment, by that clock, would be set for
+// a timer that is set for the time left until a moment, by that clock, would be set for
 // the same again and again.
 const creep = 1000
 

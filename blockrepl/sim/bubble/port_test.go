@@ -13,7 +13,7 @@ import (
 )
 
 // A machine's end of the network: what the server under test dials, listens on, reads
-// and writes. What happens to bytes on their way is decided in net_test.go.
+// and writes. net_test.go decides the fate of bytes in flight.
 
 // port is a process's network: it dies with it.
 type port struct {

@@ -19,8 +19,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Power fails while volumes are created, renamed and removed. What was begun is finished or undone, equally on
-// all servers, and what is removed at the end leaves nothing in images, catalogs and journals.
+// Power fails while volumes are created, renamed and removed. Each command is finished or undone, equally on
+// all servers, and a volume removed at the end leaves nothing in images, catalogs and journals.
 func TestVolumesThatComeAndGoUnderPowerCutsLeaveNoTrace(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {
 		w.bootAll()
@@ -104,7 +104,7 @@ func (w *world) changeVolume(p *process, r *rand.Rand, name, to string) {
 	})
 }
 
-// removeOthers removes all volumes but the cluster's, and lets the time of what is kept pass.
+// removeOthers removes all volumes but the cluster's, and waits until their retention has ended.
 func (w *world) removeOthers() {
 	servers := make([]*blockrepl.Server, len(w.machines))
 	for i, m := range w.machines {
@@ -127,7 +127,7 @@ func (w *world) removeOthers() {
 	time.Sleep(10 * time.Second) // for messages in flight
 }
 
-// traces are what a machine that is off has of other volumes than the cluster's.
+// traces lists the remains of other volumes on a machine that is off.
 func (m *machine) traces() (left []string) {
 	for _, dir := range []string{"images", "volumes"} {
 		names, _ := m.mem.List(path.Join(dataDir, dir)) // there may be none

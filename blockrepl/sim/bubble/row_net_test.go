@@ -203,7 +203,7 @@ func TestOldMasterThatReturnsAfterHoursFollows(t *testing.T) {
 }
 
 // The first copy of a write lies in a slave that cannot reach the master; the
-// client writes elsewhere what the first copy must not revert.
+// client writes data elsewhere that the first copy must not revert.
 func TestForwardStalledInASlaveNeverRevertsNewerWrites(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		cl.moveTo(c)

@@ -64,7 +64,7 @@ func TestSaved(t *testing.T) {
 	c.end()
 }
 
-// TestCoverage plays fixed seeds and looks what they tried: a fault that never strikes
+// TestCoverage plays fixed seeds and checks their coverage: a fault that never strikes
 // proves nothing.
 func TestCoverage(t *testing.T) {
 	if testing.Short() {
@@ -86,7 +86,7 @@ func TestCoverage(t *testing.T) {
 	}
 }
 
-// campaign counts what a test played.
+// campaign counts the schedules that a test played.
 type campaign struct {
 	t      *testing.T
 	began  time.Time
@@ -324,7 +324,7 @@ func (s *schedule) calm() {
 	}
 }
 
-// settle ends what a careless operator has lost: from now on nothing may be. Copies of
+// settle ends the losses of a careless operator: from now on nothing may be lost. Copies of
 // requests that were answered before lie nowhere any more.
 func (s *schedule) settle() {
 	w := s.w

@@ -75,7 +75,7 @@ func (m *machine) forgets(mem *vfs.MemFS) {
 	m.mem, m.old = mem, nil
 }
 
-// start starts a machine on what is left of its disk; when its server refuses that, on
+// start starts a machine on the remains of its disk; when its server refuses that, on
 // an empty one, as the operator would: the others have everything.
 func (s *schedule) start(m *machine) {
 	err := m.boot()
@@ -89,7 +89,7 @@ func (s *schedule) start(m *machine) {
 	}
 }
 
-// quiet ends what is under way and reports whether all are healthy then.
+// quiet ends the current faults and reports whether all are healthy then.
 func (s *schedule) quiet() bool {
 	w := s.w
 	s.later.Wait()

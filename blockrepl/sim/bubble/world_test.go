@@ -39,7 +39,7 @@ const (
 	healthyMax     = 2 * time.Minute
 	commandTimeout = 30 * time.Second
 	journalReserve = 1 << 20
-	traceMax       = 4000 // lines kept of what happened; shown when a run fails
+	traceMax       = 4000 // lines of the trace that are kept; shown when a run fails
 )
 
 // world is a cluster in a bubble.
@@ -60,7 +60,7 @@ type world struct {
 
 	history  history
 	replayed int                   // journals whose replay was compared with their image
-	past     map[record.Seq][]byte // what the volume held at bookmarks
+	past     map[record.Seq][]byte // the volume's content at bookmarks
 
 	mu     sync.Mutex
 	trace  []string
@@ -134,7 +134,7 @@ func (w *world) report(t *testing.T) {
 	t.Errorf("seed %d:\n%s\n--- what happened last\n%s", w.seed, strings.Join(w.failed, "\n"), strings.Join(shown, "\n"))
 }
 
-// tracef notes what happened.
+// tracef adds a line to the trace.
 func (w *world) tracef(format string, args ...any) {
 	line := fmt.Sprintf("%12.6f ", time.Since(w.begin).Seconds()) + fmt.Sprintf(format, args...)
 	w.mu.Lock()
@@ -295,7 +295,7 @@ func (w *world) awaitHealthy() {
 }
 
 // equal stops all servers in order and compares images and journals on their disks: each
-// with the others, an image with what was read there last, and with the replay of its
+// with the others, an image with the last read there, and with the replay of its
 // journal where that still begins with the first record.
 func (w *world) equal() {
 	for _, m := range w.machines {
@@ -345,12 +345,12 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 	if l == nil {
 		return errors.New("the volume is not there")
 	}
-	// What rotted below the image, and nobody has read since, stays so.
+	// Rot below the image stays until it is read.
 	sound := func(c *journal.CorruptError) bool { return !slices.Contains(m.rotten, c.Seq) }
 	if d := l.Damage(); slices.ContainsFunc(d, sound) {
 		return fmt.Errorf("damage: %v", d)
 	}
-	// What was set aside because it is damaged stays so until the operator drops it.
+	// A damaged quarantine stays until the operator drops it.
 	qs, err := l.Quarantines()
 	for _, q := range qs {
 		if err == nil && strings.HasPrefix(q.Reason, "damaged") {
@@ -393,7 +393,7 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 	return nil
 }
 
-// redo does what a record says to an image that holds all before it.
+// redo applies a record to an image that holds all earlier ones.
 func redo(img []byte, r *record.Record) error {
 	if !r.Kind.ChangesImage() {
 		return nil

@@ -24,7 +24,7 @@ import (
 )
 
 // fakeKernel is the NBD driver with one device, nbd0, as a program sees it: netlink, and files
-// below /sys, /proc and /dev. It does what Linux 6.1 and 6.12 were seen to do.
+// below /sys, /proc and /dev. It imitates the observed behavior of Linux 6.1 and 6.12.
 type fakeKernel struct {
 	t      *testing.T
 	dir    string

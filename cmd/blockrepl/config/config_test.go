@@ -64,7 +64,7 @@ func TestConfigurationOfTheManualIsGood(t *testing.T) {
 }
 
 // Each case changes one thing of the good configuration (old to new; an empty
-// old appends) and names what the one message must hold.
+// old appends) and names the text that the one message must hold.
 func TestConfigurationMistakesAreNamed(t *testing.T) {
 	const server, volume = "[[server]]\nid = \"b\"\naddr = \"127.0.0.1:10820\"\n", "[[volume]]\n"
 	tests := []struct{ name, from, to, want string }{

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Zeroes stayed allocated whatever the client allowed, and what had been read of them
+// Zeroes stayed allocated whatever the client allowed, and the part that had been read
 // was shown as data by block status.
 func TestZeroesBecomeAHoleWhereTheClientAllowsIt(t *testing.T) {
 	for _, tt := range []struct {

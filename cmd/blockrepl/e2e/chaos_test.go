@@ -127,7 +127,7 @@ type chaos struct {
 	disks     map[string]*disk
 	full      map[string]bool // whose disk is
 	clocks    bool            // servers can have clocks of their own
-	mend      []func()        // undo what this round did
+	mend      []func()        // undo this round's faults
 	done      map[string]int
 }
 

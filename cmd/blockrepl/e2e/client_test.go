@@ -40,7 +40,7 @@ func (s *server) connect() (net.Conn, error) {
 	return net.DialTimeout(addr.Network(), addr.Target(), dialWait)
 }
 
-// dial opens the volume at a server; query is what follows "?" in the export name.
+// dial opens the volume at a server; query is the part after "?" in the export name.
 func dial(s *server, query string) (*nbdClient, error) { return dialWithin(s, query, openWait) }
 
 func dialWithin(s *server, query string, within time.Duration) (*nbdClient, error) {

@@ -52,7 +52,7 @@ type fsLoad struct {
 	cancel context.CancelFunc
 	over   chan struct{} // closed when the load has ended
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	state fsLoadState
 	began time.Time // of the step under way, zero when there is none
 }

@@ -137,7 +137,7 @@ func pveTemplates(d, e *pveNode) {
 	e.io(clone, nil, "read -P 3 0 4k")
 	wantSame(t, "bookmarks of the template", d.bookmarks(base), "")
 
-	// This is what clone_image leaves when its time is up.
+	// clone_image leaves this state when it times out.
 	const late = "vm-302-disk-0"
 	wantExit(t, d.server.command("bookmark", "br."+base, "clone-"+late), 0)
 	wantExit(t, d.server.command("volume", "create", "br."+late+".partial", "1MiB"), 0)

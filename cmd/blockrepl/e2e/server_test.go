@@ -231,7 +231,7 @@ func (s *server) image() string { return s.imageOf(volumeName) }
 
 func (s *server) imageOf(volume string) string { return filepath.Join(s.dir, "images", volume+".img") }
 
-// uri is the volume at this server; query is what follows "?" in the export name.
+// uri is the volume at this server; query is the part after "?" in the export name.
 func (s *server) uri(query string) string {
 	uri := "nbd://" + s.nbd + "/" + volumeName
 	if query != "" {
