@@ -1,9 +1,7 @@
 package image
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -11,7 +9,7 @@ import (
 )
 
 // comes from: records that are committed, in order
-// does:       cuts them into groups, joins neighbours, writes each group under its stripes
+// does:       cuts them into groups, and writes each group under its stripes, as plan.go arranges it
 // goes to:    the file or device; the caller then counts them as applied
 
 // Change is one record's effect on the image.
@@ -174,79 +172,4 @@ func (im *Image) write(r *run) error {
 		return im.disk.writev(r.bufs, r.lo)
 	}
 	return im.disk.zero(r.lo, r.hi-r.lo, r.kind == record.KindTrim)
-}
-
-// run is changes of one kind that lie one behind the other: one call to the disk.
-type run struct {
-	kind   record.Kind
-	lo, hi int64
-	bufs   [][]byte // of a write
-	from   *Origin  // of a write that may be cloned; it is a run of its own
-}
-
-func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }
-
-// plan turns a group into runs; it keeps its memory from group to group.
-type plan struct {
-	order []*Change
-	runs  []run
-}
-
-// runsOf returns the runs of a group. If no changes overlap, their order is invisible to readers, so it sorts
-// them and merges all neighbours. Otherwise it keeps the order and merges only consecutive changes.
-func (p *plan) runsOf(group []Change) []run {
-	p.inOrder(group)
-	byOffset := func(a, b *Change) int { return cmp.Compare(a.Off, b.Off) }
-	if !slices.IsSortedFunc(p.order, byOffset) {
-		slices.SortFunc(p.order, byOffset)
-	}
-	for i := 1; i < len(p.order); i++ {
-		if p.order[i].Off < p.order[i-1].Off+p.order[i-1].Len {
-			p.inOrder(group)
-			break
-		}
-	}
-	return p.join()
-}
-
-// inOrder lists the changes of a group as they came.
-func (p *plan) inOrder(group []Change) {
-	p.order = p.order[:0]
-	for i := range group {
-		if group[i].Len > 0 {
-			p.order = append(p.order, &group[i])
-		}
-	}
-}
-
-// join merges adjacent changes in p.order into runs.
-func (p *plan) join() []run {
-	runs := p.runs[:0]
-	for _, c := range p.order {
-		last := len(runs) - 1
-		if last < 0 || runs[last].kind != c.Kind || runs[last].hi != c.Off || c.From != nil || runs[last].from != nil {
-			if last++; last < cap(runs) {
-				runs = runs[:last+1]
-			} else {
-				runs = append(runs, run{})
-			}
-			runs[last] = run{kind: c.Kind, lo: c.Off, bufs: runs[last].bufs[:0], from: c.From}
-		}
-		r := &runs[last]
-		r.hi = c.Off + c.Len
-		if c.Kind == record.KindWrite {
-			r.bufs = append(r.bufs, c.Data)
-		}
-	}
-	p.runs = runs
-	return runs
-}
-
-// forget drops the references to the group's data but keeps the slices' capacity.
-func (p *plan) forget() {
-	clear(p.order)
-	for i := range p.runs {
-		clear(p.runs[i].bufs)
-		p.runs[i].from = nil
-	}
 }

@@ -150,7 +150,11 @@ func TestNeighboursBecomeOneRun(t *testing.T) {
 		{"out of order", []Change{write(1024, c), write(0, a), write(512, b)}, "write[0,2048)x3"},
 		{"two streams", []Change{write(0, a), write(8192, b), write(512, d), write(8704, a)}, "write[0,1024)x2 write[8192,9216)x2"},
 		{"overlap", []Change{write(512, c), write(0, a), write(1024, b)}, "write[512,1536)x1 write[0,512)x1 write[1024,1536)x1"},
-		{"overlap with followers", []Change{write(0, a), write(512, b), write(0, d)}, "write[0,1024)x2 write[0,512)x1"},
+		{"overlap with followers", []Change{write(0, a), write(512, b), write(0, d)}, "write[0,1024)x2"},
+		{"overlap in part", []Change{write(0, c), write(1024, b), write(512, d)}, "write[0,1536)x2 write[512,1024)x1"},
+		{"one block often", []Change{write(0, a), write(4096, c), write(0, b), write(0, d)}, "write[0,512)x1 write[4096,5120)x1"},
+		{"trimmed since", []Change{write(512, a), zero(1024, 512), trim(0, 4096)}, "trim[0,4096)x0"},
+		{"written since", []Change{trim(0, 4096), write(512, a)}, "trim[0,4096)x0 write[512,1024)x1"},
 		{"zeroes", []Change{zero(512, 512), zero(0, 512), trim(1024, 512)}, "zero[0,1024)x0 trim[1024,1536)x0"},
 		{"kinds differ", []Change{write(0, a), zero(512, 512), write(1024, b)}, "write[0,512)x1 zero[512,1024)x0 write[1024,1536)x1"},
 		{"nothing", []Change{zero(5, 0)}, ""},
@@ -168,6 +172,35 @@ func TestNeighboursBecomeOneRun(t *testing.T) {
 				t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
 			}
 			p.forget()
+		}
+	}
+}
+
+func TestRunsHaveTheResultOfTheirChanges(t *testing.T) {
+	seed := rand.Uint64()
+	t.Logf("seed %d", seed)
+	r := rand.New(rand.NewPCG(seed, 0))
+	const size = 24
+	var p plan
+	for range 20000 {
+		// A byte holds the number of its last write, or the kind of change that cleared it.
+		var want, got [size]byte
+		group := make([]Change, 1+r.IntN(12))
+		for i := range group {
+			off := r.Int64N(size)
+			n := min(1+r.Int64N(1+r.Int64N(size)), size-off)
+			c := []Change{write(off, fill(n, byte(100+i))), zero(off, n), trim(off, n)}[r.IntN(3)]
+			copy(want[off:], fill(n, byte(c.Kind)))
+			copy(want[off:], c.Data)
+			group[i] = c
+		}
+		for _, run := range p.runsOf(group) {
+			copy(got[run.lo:], fill(run.hi-run.lo, byte(run.kind)))
+			copy(got[run.lo:], bytes.Join(run.bufs, nil))
+		}
+		p.forget()
+		if got != want {
+			t.Fatalf("%+v: got %v, want %v", group, got, want)
 		}
 	}
 }

@@ -121,7 +121,7 @@ func TestClonesOnXFS(t *testing.T) {
 	}
 	t.Run("mix with other changes, and leave their origin alone", func(t *testing.T) {
 		im, from, rng := open(t), newLender(t, dir), seeded(t)
-		model, lent := make([]byte, size), []byte(nil)
+		model, lent, cloned := make([]byte, size), []byte(nil), int64(0)
 		for range 30 {
 			var changes []Change
 			for range 1 + rng.IntN(6) {
@@ -138,10 +138,15 @@ func TestClonesOnXFS(t *testing.T) {
 					lent = append(lent, fill(n, v)...)
 				}
 			}
+			for _, r := range new(plan).runsOf(changes) { // without the writes that later changes cover
+				if r.from != nil {
+					cloned += r.hi - r.lo
+				}
+			}
 			applyAndCompare(t, im, model, changes...)
 		}
-		if got, err := os.ReadFile(from.f.Name()); err != nil || !bytes.Equal(got, lent) || im.Cloned() != int64(len(lent)) {
-			t.Errorf("%d of %d bytes were cloned; the origin is unchanged: %t, %v", im.Cloned(), len(lent), bytes.Equal(got, lent), err)
+		if got, err := os.ReadFile(from.f.Name()); err != nil || !bytes.Equal(got, lent) || im.Cloned() != cloned || cloned == 0 {
+			t.Errorf("%d of %d bytes were cloned; the origin is unchanged: %t, %v", im.Cloned(), cloned, bytes.Equal(got, lent), err)
 		}
 		if err := errors.Join(from.f.Truncate(0), im.Resize(2*size, nil)); err != nil {
 			t.Fatal(err)

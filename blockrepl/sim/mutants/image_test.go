@@ -18,7 +18,10 @@ var image = room{"blockrepl/image", []mutation{
 		{"z := zeroes[:min(n, zeroBuffer)]\n\t\tif err := d.write(", "if n < zeroBuffer { return nil }\nz := zeroes[:min(n, zeroBuffer)]\n\t\tif err := d.write("},
 	}},
 	{"sort changes that overlap", bubble(0), edits{
-		{"if p.order[i].Off < p.order[i-1].Off+p.order[i-1].Len {", "if false {"},
+		{"overlaps = overlaps || c.Off < end", "overlaps = false"},
+	}},
+	{"drop a change that an earlier one covers", test("TestRunsHaveTheResultOfTheirChanges"), edits{
+		{"if c.Off+c.Len <= end && c.turn < far.turn {", "if c.Off+c.Len <= end && far.Len > 0 {"},
 	}},
 	{"change the image beside its readers", test("TestReadsSeeSomePrefixWhileChangesAreApplied"), edits{
 		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tfor i := range runs", "for i := range runs"},

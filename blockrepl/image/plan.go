@@ -1,0 +1,104 @@
+package image
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: one group of changes
+// does:       finds few calls to the disk that have the same result
+// goes to:    applyGroup
+
+// run is changes of one kind that lie one behind the other: one call to the disk.
+type run struct {
+	kind   record.Kind
+	lo, hi int64
+	bufs   [][]byte // of a write
+	from   *Origin  // of a write that may be cloned; it is a run of its own
+}
+
+func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }
+
+// plan turns a group into runs; it keeps its memory from group to group.
+type plan struct {
+	order []placed
+	runs  []run
+}
+
+// placed is a change with its position in the group.
+type placed struct {
+	*Change
+	turn int
+}
+
+// runsOf returns the runs of a group. Readers see only its result, so it leaves out each change that a later one
+// covers. If the others do not overlap, it sorts them and merges all neighbours. Otherwise it keeps their order
+// and merges only consecutive changes.
+func (p *plan) runsOf(group []Change) []run {
+	p.order = p.order[:0]
+	for i := range group {
+		if group[i].Len > 0 {
+			p.order = append(p.order, placed{&group[i], i})
+		}
+	}
+	slices.SortFunc(p.order, func(a, b placed) int {
+		return cmp.Or(cmp.Compare(a.Off, b.Off), cmp.Compare(b.Len, a.Len), cmp.Compare(b.turn, a.turn))
+	})
+	if overlaps := p.dropCovered(); overlaps {
+		slices.SortFunc(p.order, func(a, b placed) int { return cmp.Compare(a.turn, b.turn) })
+	}
+	return p.join()
+}
+
+// dropCovered removes changes that lie within a later one, and reports whether any of the rest overlap. It
+// compares each only with the change that reaches farthest so far, so it may keep some in a tangle of overlaps.
+// p.order must be sorted by offset, the longest and then the latest first.
+func (p *plan) dropCovered() (overlaps bool) {
+	var far placed
+	var end int64
+	p.order = slices.DeleteFunc(p.order, func(c placed) bool {
+		if c.Off+c.Len <= end && c.turn < far.turn {
+			return true
+		}
+		overlaps = overlaps || c.Off < end
+		if c.Off+c.Len > end {
+			far, end = c, c.Off+c.Len
+		}
+		return false
+	})
+	return overlaps
+}
+
+// join merges adjacent changes in p.order into runs.
+func (p *plan) join() []run {
+	runs := p.runs[:0]
+	for _, c := range p.order {
+		last := len(runs) - 1
+		if last < 0 || runs[last].kind != c.Kind || runs[last].hi != c.Off || c.From != nil || runs[last].from != nil {
+			if last++; last < cap(runs) {
+				runs = runs[:last+1]
+			} else {
+				runs = append(runs, run{})
+			}
+			runs[last] = run{kind: c.Kind, lo: c.Off, bufs: runs[last].bufs[:0], from: c.From}
+		}
+		r := &runs[last]
+		r.hi = c.Off + c.Len
+		if c.Kind == record.KindWrite {
+			r.bufs = append(r.bufs, c.Data)
+		}
+	}
+	p.runs = runs
+	return runs
+}
+
+// forget drops the references to the group's data but keeps the slices' capacity.
+func (p *plan) forget() {
+	clear(p.order)
+	for i := range p.runs {
+		clear(p.runs[i].bufs)
+		p.runs[i].from = nil
+	}
+}
