@@ -20,6 +20,7 @@ type file struct {
 	device bool
 	size   int64 // of the volume; for segment and zero
 	block  int64 // of a device: what zero-out must be aligned to; else 1
+	step   int   // the most bytes that one call writes
 
 	keeps atomic.Bool // zero takes no block from the file
 
@@ -71,10 +72,20 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	return false, nil
 }
 
-// writev writes at most writeMax bytes a call: see there.
+// stepOf returns file.step for a descriptor. XFS and tmpfs keep no list of a folio's blocks, so large folios
+// cost them nothing later.
+func stepOf(fd int, device bool) int {
+	var fs unix.Statfs_t
+	if !device && unix.Fstatfs(fd, &fs) == nil && (fs.Type == unix.XFS_SUPER_MAGIC || fs.Type == unix.TMPFS_MAGIC) {
+		return writeWide
+	}
+	return writeMax
+}
+
+// writev writes bufs one behind the other, at most d.step bytes a call.
 func (d *file) writev(bufs [][]byte, off int64) error {
 	for len(bufs) > 0 {
-		n := upTo(bufs, writeMax)
+		n := upTo(bufs, d.step)
 		if n <= 1 {
 			if err := d.write(bufs[0], off); err != nil {
 				return err
@@ -119,7 +130,7 @@ func upTo(bufs [][]byte, limit int) int {
 
 func (d *file) write(p []byte, off int64) error {
 	for len(p) > 0 {
-		n, err := ignoringEINTR(func() (int, error) { return unix.Pwrite(d.fd, p[:min(len(p), writeMax)], off) })
+		n, err := ignoringEINTR(func() (int, error) { return unix.Pwrite(d.fd, p[:min(len(p), d.step)], off) })
 		if err != nil {
 			return err
 		}

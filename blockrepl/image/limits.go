@@ -21,6 +21,8 @@ const (
 	// size, and every later 4 KiB write into one walks all its blocks: 32 of them
 	// took 80–150 µs after writes of 1 MiB, 21–40 µs after writes of 64 KiB.
 	writeMax = 64 << 10
+	// writeWide replaces writeMax on file systems without that cost.
+	writeWide = 1 << 20
 
 	// writeBackLeast is the smallest write, in bytes, whose writeback starts at once. That shortens the
 	// image's next fsync, and so the delay of client writes behind it. Smaller writes would constantly
