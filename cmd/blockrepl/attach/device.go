@@ -68,6 +68,19 @@ func (d nbdDevice) size() int64 {
 	return sectors * sectorBytes
 }
 
+// requestKiB is the least limit for the size of a request. Servers store larger writes with less work, and
+// clone them from 1 MiB on. Older kernels split at 128 KiB by default.
+const requestKiB = 1024
+
+// widenRequests raises the device's limit to requestKiB. A failure costs only speed.
+func (d nbdDevice) widenRequests() {
+	name := d.file("queue/max_sectors_kb")
+	text, _ := os.ReadFile(name)
+	if kib, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && kib < requestKiB {
+		_ = os.WriteFile(name, []byte(strconv.Itoa(requestKiB)), 0o644)
+	}
+}
+
 // number returns the device number as major:minor.
 func (d nbdDevice) number() string {
 	text, err := os.ReadFile(d.file("dev"))

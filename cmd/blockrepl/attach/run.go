@@ -183,7 +183,9 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	} else {
 		a.Connections = len(conn.sockets)
 		a.resendOnly = !a.several() && a.device.setResend(a.timeout(), func() error { return nil }) == nil
-		err = a.kernel.connect(a.config(), conn)
+		if err = a.kernel.connect(a.config(), conn); err == nil {
+			a.device.widenRequests()
+		}
 	}
 	a.keep(conn, rest, err == nil && len(rest) < len(conn.sockets))
 	if err != nil {

@@ -53,6 +53,21 @@ func TestAttachGrowsAMountedDeviceOnTheConnectionThatStands(t *testing.T) {
 }
 
 // O_EXCL sees mounts only: a database or a virtual machine lost its disk.
+func TestAttachAllowsRequestsOfAMegabyte(t *testing.T) {
+	r := startServer(t)
+	for limit, want := range map[string]string{"128\n": "1024", "4096\n": "4096\n"} {
+		k := newFakeKernel(t)
+		k.put("sys/nbd0/queue/max_sectors_kb", limit)
+		p := k.attach(false, r.addr)
+		p.awaitLine("is vol0")
+		if got, err := os.ReadFile(k.device().file("queue/max_sectors_kb")); string(got) != want {
+			t.Errorf("a limit of %q became %q, %v; want %q", limit, got, err, want)
+		}
+		p.stop()
+		p.wait()
+	}
+}
+
 func TestAttachStaysWhileTheDeviceIsOpen(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
