@@ -103,6 +103,7 @@ func TestServerThatIsAddedWhileItIsOffTakesPartWhenItStarts(t *testing.T) {
 						t.Fatal("the removed copy is back")
 					}
 					c.kill(2)
+					synctest.Wait() // until a has noticed that the link is gone
 					c.appoint(0, "c", "copy")
 					c.start(2)
 					c.whole("vol0", 0, 1, 2)
