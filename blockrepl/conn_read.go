@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,11 +40,12 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 	if errors.Is(err, image.ErrNoSpace) {
 		return false, nil
 	}
-	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(mixed) {
+	now := c.v.s.opt.Clock()
+	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(mixed, now) {
 		return false, err
 	}
 	c.reads.Add(1)
-	c.v.times.answered(opRead, int64(len(p)), c.v.s.opt.Clock().Sub(began))
+	c.v.times.answered(opRead, int64(len(p)), now.Sub(began))
 	return true, nil
 }
 
@@ -106,12 +108,13 @@ func (c *Conn) isCurrent() (mixed uint64, ok bool) {
 	return 0, v.lease.Load() != 0 && uint64(v.app.Applied()) >= v.commit.Load()
 }
 
-func (c *Conn) wasCurrent(mixed uint64) bool {
+// wasCurrent reports whether the image stayed current. now must be read after the image.
+func (c *Conn) wasCurrent(mixed uint64, now replica.Time) bool {
 	v := c.v
 	if c.info.StaleOK {
 		return v.stale.Load() && v.mixed.Load() == mixed
 	}
-	return int64(v.s.opt.Clock()) < v.lease.Load()
+	return int64(now) < v.lease.Load()
 }
 
 // tryRead runs see if the image is current now, and reports whether it still was
@@ -126,7 +129,7 @@ func (c *Conn) tryRead(see func() error) (bool, error) {
 		return false, nil // a change is half applied until space is freed
 	}
 	err = c.v.readError(err)
-	return c.wasCurrent(mixed), err
+	return c.wasCurrent(mixed, c.v.s.opt.Clock()), err
 }
 
 // readError turns an image error into ErrAborted and fails the volume on this server, as a write error

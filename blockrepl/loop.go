@@ -45,7 +45,7 @@ func (v *Volume) runLoop() {
 func (v *Volume) round() {
 	t := v.in.take()
 	now := v.s.opt.Clock()
-	v.rep.SetWall(v.s.opt.Wall().UnixNano())
+	v.rep.SetWall(v.wallAt(now))
 	// Disk completions come first, because this round's events may change the meaning of their numbers.
 	if t.stored > 0 {
 		v.times.stored(v.s.opt.ID, t.stored, now)
@@ -81,6 +81,15 @@ func (v *Volume) round() {
 	}
 	v.retry()
 	v.finish()
+}
+
+// wallAt returns the wall-clock time in ns. It reads that clock at most once in wallEvery, and otherwise adds
+// the time that has passed.
+func (v *Volume) wallAt(now replica.Time) int64 {
+	if v.wall.at == 0 || now.Sub(v.wall.at) >= wallEvery {
+		v.wall = wallReading{v.s.opt.Wall().UnixNano(), now}
+	}
+	return v.wall.ns + int64(now.Sub(v.wall.at))
 }
 
 // tickAfter returns the time until the next Tick. The volumes of a server tick together, so that it wakes once
@@ -263,7 +272,7 @@ func (v *Volume) store(s *saved.Store) {
 		return
 	}
 	v.clientsWrote(s.Records)
-	v.times.numbered(v.s.opt.ID, v.rep.Epoch(), s, v.s.opt.Clock())
+	v.times.numbered(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))
 		return
@@ -287,7 +296,7 @@ func (v *Volume) clientsWrote(recs []*record.Record) {
 		}
 	}
 	if n > 0 {
-		v.busyAt.Store(int64(v.s.opt.Clock()))
+		v.busyAt.Store(int64(v.roundAt))
 		v.catchUp.Wrote(n)
 		v.recorded.Add(n)
 	}
@@ -371,7 +380,7 @@ func (cs *clients) complete(done replica.Completion) {
 	o := opOf(done.Op)
 	if err, ok := cs.errno(done.Err); ok {
 		if err == nil && o.Fence == 0 {
-			cs.v.times.answered(o.kind, o.cost-opCost, cs.v.s.opt.Clock().Sub(o.at))
+			cs.v.times.answered(o.kind, o.cost-opCost, cs.v.roundAt.Sub(o.at))
 		}
 		cs.finish(o, err)
 	} else {

@@ -63,8 +63,8 @@ const boundless = math.MaxInt64 / 4
 
 // lookLocked returns the free bytes, from the last check if that is recent.
 func (s *space) lookLocked() (int64, error) {
-	now := time.Now()
-	if s.at.IsZero() || s.disk || s.written > spaceEveryBytes || now.Sub(s.at) > spaceEvery || s.known-s.written < 2*s.reserve {
+	if s.at.IsZero() || s.disk || s.written > spaceEveryBytes || time.Since(s.at) > spaceEvery || s.known-s.written < 2*s.reserve {
+		now := time.Now()
 		free, err := s.ask()
 		if err != nil {
 			return 0, fmt.Errorf("ask for free space: %w", err)

@@ -4,6 +4,7 @@ package clock
 import (
 	"context"
 	"fmt"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,8 @@ type Clock struct {
 	now  func() (wall, mono int64) // ns
 	boot func() int64              // ns
 	last atomic.Pointer[reading]
+
+	direct bool // the system call is the cheaper way
 }
 
 // reading holds the offsets between the clocks, in ns.
@@ -36,13 +39,30 @@ const leastStep = int64(time.Millisecond)
 // New returns a Clock for this host.
 func New() *Clock {
 	start := time.Now()
-	return &Clock{
+	c := &Clock{
 		now: func() (wall, mono int64) {
 			t := time.Now()
 			return t.UnixNano(), int64(t.Sub(start))
 		},
 		boot: bootTime,
 	}
+	c.choose()
+	return c
+}
+
+// choose picks the cheaper way to read the time. Some clock sources (Xen's, HPET, that of User-mode Linux)
+// cannot be read from user space. There the wall and the monotonic clock cost a system call each, and the
+// boot-time clock only one.
+func (c *Clock) choose() {
+	cached, direct := int64(math.MaxInt64), int64(math.MaxInt64)
+	for range 8 { // the minimum ignores preemptions
+		_, t0 := c.now()
+		_, t1 := c.now()
+		c.boot()
+		_, t2 := c.now()
+		cached, direct = min(cached, t1-t0), min(direct, t2-t1)
+	}
+	c.direct = direct-cached < cached
 }
 
 // bootTime asks the kernel.
@@ -56,6 +76,9 @@ func bootTime() int64 {
 
 // Now is the time since boot. Safe for concurrent use.
 func (c *Clock) Now() replica.Time {
+	if c.direct {
+		return replica.Time(c.boot())
+	}
 	wall, mono := c.now()
 	r := c.last.Load()
 	if r != nil && abs(wall-mono-r.wall) < leastStep {

@@ -88,3 +88,26 @@ func BenchmarkClock(b *testing.B) {
 		}
 	})
 }
+
+func TestClockTakesTheCheaperWay(t *testing.T) {
+	for _, tc := range []struct {
+		name       string
+		both, boot int64 // the costs of reading two clocks and the boot-time clock
+		direct     bool
+	}{
+		{"clocks in user space", 50, 150, false},
+		{"a system call for each clock", 60000, 30000, true},
+	} {
+		var mono, calls int64
+		c := &Clock{
+			now:  func() (int64, int64) { mono += tc.both; return mono, mono },
+			boot: func() int64 { mono += tc.boot; calls++; return mono },
+		}
+		c.choose()
+		c.Now()
+		calls = 0
+		if now := int64(c.Now()); now < mono-tc.boot || (calls > 0) != tc.direct {
+			t.Errorf("%s: read %d at %d with %d system calls", tc.name, now, mono, calls)
+		}
+	}
+}

@@ -41,7 +41,7 @@ type Link struct {
 	lastCheck atomic.Int64  // replica.Time of watch's last check
 	done      chan struct{} // closed when the link has fully shut down
 	written   chan struct{} // closed when the writer has ended
-	renewed   time.Time     // when the writer last set its deadline
+	renewed   replica.Time  // when the writer last set its deadline
 
 	users users
 	out   outbox

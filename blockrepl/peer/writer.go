@@ -90,9 +90,11 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 
 // write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
-	if now := time.Now(); now.Sub(l.renewed) >= writeTimeout/16 { // a new deadline may wake another thread
+	now := l.links.cfg.Clock()
+	l.lastWrite.Store(int64(now))
+	if l.renewed == 0 || now.Sub(l.renewed) >= writeTimeout/16 { // a new deadline may wake another thread
 		l.renewed = now
-		if err := l.conn.SetWriteDeadline(now.Add(writeTimeout)); err != nil {
+		if err := l.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 			return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
 		}
 	}
@@ -107,7 +109,6 @@ func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 	if err != nil {
 		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
 	}
-	l.lastWrite.Store(int64(l.links.cfg.Clock()))
 	if cap(flat) > flatMax {
 		flat = nil
 	}
