@@ -24,6 +24,8 @@ const (
 	// holeCheckMax is how long an image write may have been running before zeroAt skips its check. The
 	// client's zeroes then get a record.
 	holeCheckMax = 50 * time.Millisecond
+	// applyLinger is how long writes gather while nobody reads (replica/linger.go).
+	applyLinger = 25 * time.Millisecond
 	// wallEvery is how long a change of the wall clock may go unnoticed in the times of records.
 	wallEvery = 100 * time.Millisecond
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if

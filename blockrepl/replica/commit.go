@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -111,28 +112,26 @@ func (r *Replica) lagging(seq record.Seq) bool {
 
 // sendCommit sends the commit number in an empty Append if no record carries it soon enough.
 func (r *Replica) sendCommit() {
-	due := r.master.commitDue != 0 && r.now >= r.master.commitDue
-	behind := false
+	due := r.linger.ended || r.master.commitDue != 0 && r.now >= r.master.commitDue
+	var next Time // when the first commit number that still waits is due
 	for _, p := range r.peers {
 		if !p.joined || p.commitSent >= r.commit || p.gather != 0 {
 			continue
 		}
 		if !due && !p.eager {
-			behind = true
+			at := r.now.Add(r.commitDelay(p))
+			next = min(cmp.Or(next, at), at)
 			continue
 		}
 		p.commitSent = r.commit
 		r.send(p, &wire.Append{Epoch: r.epoch(), Commit: r.commit, Floor: r.Floor()})
 	}
-	switch {
-	case !behind:
+	if next == 0 {
 		r.master.commitDue = 0
-	case r.master.commitDue == 0 || due:
-		r.master.commitDue = r.now.Add(commitDelay)
+		return
 	}
-	if r.master.commitDue != 0 {
-		r.wake(r.master.commitDue)
-	}
+	r.master.commitDue = min(cmp.Or(r.master.commitDue, next), next)
+	r.wake(r.master.commitDue)
 }
 
 // advanceApply releases records to the image once they are committed and durable here, so the image never
@@ -145,7 +144,7 @@ func (r *Replica) advanceApply() {
 	if r.stable.Following != r.hard.Following {
 		return // after a crash we would not know which epoch changed the image
 	}
-	if to > r.applyTo {
+	if to > r.applyTo && !r.lingers(to) {
 		r.applyTo = to
 		r.out.Apply = to
 	}

@@ -26,6 +26,9 @@ type Config struct {
 	Outside []record.ServerID
 	// History is how many entries of the epoch history survive pruning; 0 means 64.
 	History int
+	// Linger is how long committed writes may gather before they are applied, and their commit number before
+	// it is sent, while nothing waits for either (linger.go). 0 applies them at once.
+	Linger time.Duration
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
 	// OpBase is a random base for operation IDs, so that they cannot collide with those of an earlier run.

@@ -108,6 +108,7 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 // stop prepares a graceful stop. With Handover a master asks a live in-sync slave to take over, and finishes
 // once it follows that server.
 func (r *Replica) stop(ev Stop) {
+	r.linger.ended = true
 	if r.role() == wire.RoleMaster && r.master.serving && ev.Handover {
 		if h := r.master.leaving; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
 			r.cancelHandover() // otherwise onHandover would refuse the next successor

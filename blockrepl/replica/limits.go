@@ -72,9 +72,13 @@ const (
 	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
-	// commitDelay is how long a commit number may wait for a frame that carries it. 10 ms would save 3 % of the
-	// CPU at depth 1, but a slave would then refuse a client that arrives right after a rollback.
-	commitDelay = time.Millisecond
+	// commitDelayMin is how long any commit number may wait for a frame that carries it.
+	commitDelayMin = time.Millisecond
+	// lingerRecords and lingerBytes (uncompressed) bound the writes that gather before they are applied, and so
+	// the wait of the first read. After a read, none gather for lingerRest.
+	lingerRecords = 256
+	lingerBytes   = 1 << 20
+	lingerRest    = 5 * time.Second
 	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the
 	// clients some throughput.
 	gatherFor   = 10 * time.Millisecond

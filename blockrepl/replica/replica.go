@@ -80,6 +80,7 @@ type Replica struct {
 	lastID  uint64        // newID
 
 	reads    reads.Queue
+	linger   linger
 	redo     redo
 	resync   resync
 	takeover takeover

@@ -16,6 +16,7 @@ import (
 //	witness c, spare d        c holds no data; d is none of the volume's servers yet: for all
 //	servers b a b             b's own configuration names these, in this order
 //	size b N, timeout b 10s   its configuration: the volume's size, peer_timeout
+//	linger a 25ms             Config.Linger, from now on
 //	content a [gone]          its image holds something that its journal knows nothing of
 //	doubt a                   its marks file, when it starts, says that its journal held more
 //	space a N                 so many MiB are free, of which 100 are kept in reserve
@@ -95,6 +96,12 @@ func (s *script) configure(n *node, what string, args []string) bool {
 		n.cfg.Create.Members = roster.Members(roster.Copy, list...)
 	case "size":
 		n.cfg.Create.Size = s.number(args[0])
+	case "linger":
+		d, err := time.ParseDuration(args[0])
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		n.cfg.Linger, n.r.cfg.Linger = d, d
 	case "timeout":
 		d, err := time.ParseDuration(args[0])
 		if err != nil {

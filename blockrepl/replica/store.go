@@ -34,6 +34,9 @@ func (r *Replica) push(rec *record.Record) {
 	r.kept.Add(rec.Seq, int64(len(rec.Raw)))
 	r.plain.Add(rec.Seq, rec.PlainBytes())
 	r.batch = append(r.batch, rec)
+	if !rec.Kind.ChangesImage() {
+		r.linger.urgent = rec.Seq
+	}
 	if c, ok := writers.ChangeOf(rec); ok {
 		r.changeTable(c)
 	}

@@ -133,6 +133,9 @@ func report(f *Failure, opt Options) string {
 		if opt.Restless {
 			line += " -restless"
 		}
+		if opt.Prompt {
+			line += " -prompt"
+		}
 		if opt.KeepCache {
 			line += " -keep-cache"
 		}

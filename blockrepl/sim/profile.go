@@ -15,6 +15,9 @@ type Options struct {
 	Restless bool          // masterships change hands all the time
 	Marks    *Marks        // counts fault × state; nil: not wanted
 
+	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
+	Prompt bool
+
 	// KeepCache makes a resync compare the page cache for sectors whose writeback failed (failSync), since
 	// the kernel keeps them across a process restart. Equal bytes are then not copied and never reach the
 	// disk, a known gap (seed 1672). By default a resync sees the disk's content.
@@ -53,6 +56,7 @@ type profile struct {
 	full   time.Duration // between disks that fill up; 0: none (drawFull)
 	swap   time.Duration // between starts on another image; 0: none (drawSwap)
 	differ float64       // of starts: the configuration differs from the others'
+	linger time.Duration // replica.Config.Linger
 	blunt  bool          // servers stop in order without handing over
 }
 

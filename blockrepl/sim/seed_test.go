@@ -12,13 +12,14 @@ var (
 	seedFlag   = flag.Uint64("seed", 0, "replay this seed with its whole trace")
 	offFlag    = flag.String("off", "", "faults that never strike, by name, separated by commas")
 	restless   = flag.Bool("restless", false, "play schedules in which masterships change hands all the time")
+	prompt     = flag.Bool("prompt", false, "servers apply each record at once, instead of letting writes gather")
 	keepCache  = flag.Bool("keep-cache", false, "let a resync compare what the page cache shows after a failed fsync, which breaks rules")
 	faultsFlag = flag.Duration("faults-for", 0, "how long faults strike; 0: drawn from the seed")
 )
 
 // options returns the Options set by flags.
 func options() Options {
-	opt := Options{Length: *faultsFlag, Restless: *restless, KeepCache: *keepCache}
+	opt := Options{Length: *faultsFlag, Restless: *restless, Prompt: *prompt, KeepCache: *keepCache}
 	if *offFlag != "" {
 		opt.Off = strings.Split(*offFlag, ",")
 	}
@@ -30,10 +31,10 @@ func options() Options {
 func TestSeed(t *testing.T) {
 	if *seedFlag == 0 {
 		for _, seed := range savedSeeds {
-			replaySaved(t, seed, Options{})
+			replaySaved(t, seed, Options{Prompt: true})
 		}
 		for _, seed := range savedRestless {
-			replaySaved(t, seed, Options{Restless: true})
+			replaySaved(t, seed, Options{Restless: true, Prompt: true})
 		}
 		return
 	}

@@ -183,6 +183,9 @@ func New(seed uint64, opt Options) *Sim {
 	s.prof.drawParted(stream(17), opt)
 	s.prof.drawStranded(s.dice.here, opt)
 	s.prof.drawFlaps(stream(30), opt)
+	if !opt.Prompt {
+		s.prof.linger = pick(stream(50), 0, peerTimeout/80, peerTimeout/8)
+	}
 	s.drawMembers(opt)
 	s.reqs = append(s.reqs, nil) // request 0 is none
 	s.conns = append(s.conns, nil)

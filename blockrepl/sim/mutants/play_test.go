@@ -69,6 +69,9 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 		return "", fmt.Errorf("%s passes", f.test)
 	}
 	schedules := func(args ...string) (string, error) {
+		if f.in == model(0).in {
+			args = append(args, "-prompt") // keeps the schedules of the saved seeds
+		}
 		return ps.run(ctx, f.in, m.rule, schedulesTime, append(args, "-test.run", exactly("TestSchedules"), "-shorten=false")...)
 	}
 	if f.seed != 0 {

@@ -1,0 +1,49 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A committed write is safe in the journal, and only a reader needs it in the image. So a server that nobody
+// reads from lets writes gather for Config.Linger. The applier then wakes once for all of them, merges
+// neighbours, and writes a block that changed several times only once. No promise depends on the delay.
+
+// linger tracks the reasons to apply at once.
+type linger struct {
+	due    Time       // when the gathered writes must be applied; 0: there are none
+	read   Time       // until when this server counts as being read from
+	urgent record.Seq // the newest record that changes the volume's state instead of its image
+	ended  bool       // the server is stopping, and leaves nothing behind
+}
+
+// lingers reports whether the records through to may wait, and asks for a Tick when they are due.
+func (r *Replica) lingers(to record.Seq) bool {
+	if r.linger.due == 0 {
+		r.linger.due = r.now.Add(r.cfg.Linger)
+	}
+	if r.now >= r.linger.due || r.linger.ended || r.imageAwaited() || to-r.applyTo >= lingerRecords || r.plain.Above(r.applyTo) >= lingerBytes {
+		r.linger.due = 0
+		return false
+	}
+	r.wake(r.linger.due)
+	return true
+}
+
+// imageAwaited reports whether something waits for records to be applied, or soon will.
+func (r *Replica) imageAwaited() bool {
+	_, reads := r.reads.Next()
+	forwarded := r.role() != wire.RoleMaster && len(r.sent) > 0
+	return reads > 0 || r.now < r.linger.read || forwarded || r.linger.urgent > r.applyTo || r.redo.pending || r.hard.Resync != nil
+}
+
+// commitDelay returns how long the commit number may wait for a frame that carries it. A change of state must not
+// wait long: a slave that has not seen the end of a rollback, for example, refuses clients.
+func (r *Replica) commitDelay(p *peer) time.Duration {
+	if r.linger.urgent > p.commitSent {
+		return commitDelayMin
+	}
+	return max(commitDelayMin, r.cfg.Linger)
+}
