@@ -161,7 +161,7 @@ func (c *baseSource) upto() (record.Seq, error) {
 	return c.v.app.Applying(), nil
 }
 
-func (c *baseSource) whole() bool { return c.v.stale.Load() && c.v.mixed.Load() == c.mixed }
+func (c *baseSource) whole() bool { return c.v.consistent.Load() && c.v.mixed.Load() == c.mixed }
 
 // unarchived lowers the trim point upto so that unarchived records stay in the journal. It runs on the
 // volume's loop. Writes never wait for the archive, so records stay only within the volume's keep limit and

@@ -203,7 +203,7 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	ok = ok && !a.v.isScratch()
 	a.keeps.Store(ok)
 	a.keep.Store(view.Config.Keep)
-	if !ok || !a.v.stale.Load() {
+	if !ok || !a.v.consistent.Load() {
 		a.resetLag()
 		a.dropBase(ctx)
 		a.setSending(false)

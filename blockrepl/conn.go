@@ -61,7 +61,7 @@ type ClientInfo struct {
 	Abort func(error)
 }
 
-// OpKind is what a Write does.
+// OpKind is the kind of a Write.
 type OpKind uint8
 
 // The kinds; zero is invalid.
@@ -175,7 +175,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 		err = v.rollbackAbort() // a lagging server has learned of it only now
 	}
 	if err == nil && !readOnly {
-		// Now this server has seen what the client wrote elsewhere.
+		// Now this server has seen the client's writes through other servers.
 		err = v.checkToken(ctx, info)
 	}
 	if err != nil {

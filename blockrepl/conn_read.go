@@ -73,7 +73,7 @@ func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
 	v := c.v
 	mixed = v.mixed.Load()
 	at = v.app.Applied()
-	if !v.stale.Load() || v.app.Waits() > holeCheckMax {
+	if !v.consistent.Load() || v.app.Waits() > holeCheckMax {
 		return 0, mixed
 	}
 	hole := false
@@ -103,7 +103,7 @@ func (c *Conn) isCurrent() (mixed uint64, ok bool) {
 	v := c.v
 	if c.info.StaleOK {
 		mixed = v.mixed.Load()
-		return mixed, v.stale.Load()
+		return mixed, v.consistent.Load()
 	}
 	return 0, v.lease.Load() != 0 && uint64(v.app.Applied()) >= v.commit.Load()
 }
@@ -112,7 +112,7 @@ func (c *Conn) isCurrent() (mixed uint64, ok bool) {
 func (c *Conn) wasCurrent(mixed uint64, now replica.Time) bool {
 	v := c.v
 	if c.info.StaleOK {
-		return v.stale.Load() && v.mixed.Load() == mixed
+		return v.consistent.Load() && v.mixed.Load() == mixed
 	}
 	return int64(now) < v.lease.Load()
 }

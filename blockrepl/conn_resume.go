@@ -22,7 +22,7 @@ var (
 	ErrDiverged = errors.New("this copy lacks writes that the client has seen, after a split brain or an accepted loss")
 )
 
-// Trail is what a client has done on earlier connections.
+// Trail records a client's progress on earlier connections.
 type Trail struct {
 	Seen epochs.Point // the newest committed record that it knows of
 	Gen  record.Seq   // its last generation; 0 if it has not written

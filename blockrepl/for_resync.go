@@ -56,7 +56,7 @@ func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
 // The master's side of a resync or verification.
 
 func (r resyncAdapter) Leads(epoch record.Epoch) bool {
-	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.epoch.Load() == epoch && r.v.stale.Load()
+	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.epoch.Load() == epoch && r.v.consistent.Load()
 }
 
 func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {

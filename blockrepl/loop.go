@@ -186,7 +186,7 @@ func (v *Volume) publish() {
 		e := v.rep.Vow()
 		v.vow.Store(&e)
 	}
-	v.stale.Store(v.rep.StaleReadable())
+	v.consistent.Store(v.rep.StaleReadable())
 	v.alone.Store(v.rep.Alone())
 	v.split.Store(v.rep.Split())
 	v.far.Store(v.rep.HasAsync())
@@ -195,7 +195,7 @@ func (v *Volume) publish() {
 		v.clients.dismissStranded()
 	}
 	v.shown.Store(v.rep.HasCopy())
-	if !v.replaced && v.rep.WantsImage() {
+	if !v.replaced && v.rep.NeedsImage() {
 		v.replaced = true
 		v.s.openCopy(v)
 	}

@@ -61,23 +61,23 @@ type wallReading struct {
 // published is updated by the loop before it executes a round's effects, so it reflects a commit before any
 // client or peer learns of it.
 type published struct {
-	commit   atomic.Uint64
-	floor    atomic.Uint64
-	lease    atomic.Int64 // replica.Time; 0: none
-	size     atomic.Int64
-	mixedSeq atomic.Uint64 // Replica.Mixed
-	stale    atomic.Bool   // read-only exports may read the image
-	shown    atomic.Bool   // this server has a copy to export
-	stranded atomic.Bool   // replica.Stranded
-	alone    atomic.Bool   // no other server could serve a read
-	split    atomic.Bool   // this server knows of a split brain
-	far      atomic.Bool   // the volume has an asynchronous copy
-	epoch    atomic.Pointer[record.Epoch]
-	vow      atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
-	uuid     atomic.Pointer[record.VolumeID]
-	history  atomic.Pointer[[]wire.EpochStart]
-	circle   atomic.Pointer[circle]
-	back     atomic.Pointer[writers.Back] // the pending rollback, or nil
+	commit     atomic.Uint64
+	floor      atomic.Uint64
+	lease      atomic.Int64 // replica.Time; 0: none
+	size       atomic.Int64
+	mixedSeq   atomic.Uint64 // Replica.Mixed
+	consistent atomic.Bool   // the image is the state after some record, so stale=ok may read it
+	shown      atomic.Bool   // this server has a copy to export
+	stranded   atomic.Bool   // replica.Stranded
+	alone      atomic.Bool   // no other server could serve a read
+	split      atomic.Bool   // this server knows of a split brain
+	far        atomic.Bool   // the volume has an asynchronous copy
+	epoch      atomic.Pointer[record.Epoch]
+	vow        atomic.Pointer[record.Epoch] // sent to peers at a graceful stop
+	uuid       atomic.Pointer[record.VolumeID]
+	history    atomic.Pointer[[]wire.EpochStart]
+	circle     atomic.Pointer[circle]
+	back       atomic.Pointer[writers.Back] // the pending rollback, or nil
 	// mixed is incremented whenever the image stops being the state after a prefix of the log. Reads in
 	// flight are then repeated.
 	mixed  atomic.Uint64

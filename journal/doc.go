@@ -12,7 +12,7 @@
 // # What it does not promise
 //
 // It never guesses. A flipped bit near the end of a database that was not closed looks like the torn tail of
-// a crash, and pebble drops what follows. The journal cannot detect that; the caller must remember the last
+// a crash, and pebble drops the rest. The journal cannot detect that; the caller must remember the last
 // number elsewhere (peers, a mark in another file) and compare it with Log.Last. A full disk is refused with
 // ErrNoSpace before pebble meets it, unless another writer fills it after the ballast is gone.
 //
@@ -32,7 +32,7 @@
 //	'l' volume[16]                       the log's state, below
 //	'm' volume[16] key                   a meta value
 //	'p' file u32                         whose payloads a payload file holds, below
-//	'q' volume[16] name                  a quarantine: JSON of what was cut, below
+//	'q' volume[16] name                  a quarantine: JSON about the cut records, below
 //	'r' volume[16] segment u32 number u64   offset u64 little-endian, then the record verbatim
 //
 // The offset is the total of record bytes written to this log, including this record. Subtracting two offsets
@@ -91,12 +91,12 @@
 //
 // Trim moves the begin mark at once; keys are deleted by DeleteRange about every
 // MiB while they are still in the memtable, so that the flush drops them and they
-// reach the disk once, in the WAL. What was flushed before is freed by Excise,
+// reach the disk once, in the WAL. Records flushed earlier are freed by Excise,
 // after the mark is durable. Records below the mark are ignored; those that a
 // power cut brings back are removed when the log is opened. Flushed tables end at
 // the border of a volume and of the small keys, so that a freed range frees files.
-// Records are never compacted: what is kept is written twice (WAL and table), what
-// is trimmed within a memtable's time once.
+// Records are never compacted: a kept record is written twice (WAL and table), and one
+// that is trimmed while still in the memtable only once.
 //
 // # Room
 //

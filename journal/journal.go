@@ -359,7 +359,7 @@ func (j *Journal) Err() error {
 	return nil
 }
 
-// Close syncs what was written, ends all goroutines and releases the directory. It waits for reads that are
+// Close syncs all writes, ends all goroutines and releases the directory. It waits for reads that are
 // under way, but not for their callbacks; later ones get ErrClosed. Nothing else may run or be called after
 // it. A second Close does nothing.
 func (j *Journal) Close() error {

@@ -186,7 +186,7 @@ func (l *Log) beforeTorn(segment uint32, last record.Seq) (record.Seq, error) {
 	return last, nil
 }
 
-// syncFound syncs what an earlier process wrote.
+// syncFound syncs the files of an earlier process.
 func (f *payloadFile) syncFound() error {
 	if f.last < f.first {
 		return nil

@@ -17,7 +17,7 @@ const (
 
 	// BatchBytes is the size up to which a Batch is atomic even when it has a cut
 	// or reset and meta at once, in bytes: a quarter of pebble's memtable, beyond
-	// which pebble batches waste what is left of the memtable before them.
+	// which pebble batches waste the rest of the memtable before them.
 	BatchBytes = memTableSize / 4
 
 	// LendBytes is the smallest payload that Log.Lend lends, in bytes. A lent payload's file is not reused,
@@ -43,7 +43,7 @@ const (
 	// would keep nothing.
 	cacheBytes = 8 << 20
 
-	// largestRecord is what a pebble batch must at least be able to hold.
+	// largestRecord is the size that a pebble batch must at least hold.
 	largestRecord = record.HeaderSize + record.MaxPayload
 
 	// batchKeptBytes is the largest batch whose memory is used again, in bytes.
@@ -61,7 +61,7 @@ const (
 	// keys, whose tables lie above each other. Each costs one early flush.
 	compactEvery = 32
 
-	// tailRecords and tailBytes bound what is verified of a log's end when it is
+	// tailRecords and tailBytes bound the check of a log's end when it is
 	// opened; Verify looks at everything.
 	tailRecords = 1024
 	tailBytes   = 16 << 20
@@ -84,7 +84,7 @@ const (
 	// tables' own keys and sums.
 	slackBytes = 8 << 20
 
-	// freeingBytes is what the deletion of a range writes at most, in bytes.
+	// freeingBytes bounds the writes caused by the deletion of a range, in bytes.
 	freeingBytes = 1 << 20
 
 	// logAhead is how far a log is allocated ahead of its end, in bytes. The next stretch is zero-filled if

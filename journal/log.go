@@ -33,7 +33,7 @@ type Log struct {
 	garbage       garbage
 	large         largeRecords
 
-	mu     sync.RWMutex // guards what follows; no I/O under it
+	mu     sync.RWMutex // guards the fields below; no I/O under it
 	state  state
 	last   record.Pos
 	offset uint64 // of last

@@ -46,7 +46,7 @@ type Options struct {
 }
 
 // pebbleOptions are the options whose default does not suit a log of large values
-// that are written once, read seldom and trimmed soon. Pebble's defaults cost 5 to
+// that are written once, rarely read and trimmed soon. Pebble's defaults cost 5 to
 // 11 times the CPU of a plain file.
 func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{

@@ -14,7 +14,7 @@ import (
 )
 
 // A large record is written verbatim into a payload file (payloadfiles.go), and pebble
-// keeps its header with the place. What goes through pebble is copied four times (batch,
+// keeps its header with the place. Data that goes through pebble is copied four times (batch,
 // memtable, WAL, table), which costs three times the CPU from 128 KiB on.
 const (
 	placeLen = 8 // behind the header, in the value of a large record

@@ -71,7 +71,7 @@ type payloadFile struct {
 	written atomic.Uint64 // number of the last record written
 	synced  atomic.Uint64 // all up to this number are on disk. Invariant: synced <= written
 
-	mu   sync.Mutex // held over a sync; guards what follows, with the log's write
+	mu   sync.Mutex // held over a sync; guards the fields below, with the log's write
 	file vfs.File   // nil: closed, all is synced
 }
 
@@ -208,7 +208,7 @@ func (p *payloads) make(n uint32) bool {
 }
 
 // allocatePayloads allocates a new payload file, except on btrfs. That would make it one extent, and frees an
-// extent only as a whole: a single payload that lives on in an image would pin the space of the file.
+// extent only as a whole: a single payload that an image still shares would pin the space of the file.
 func allocatePayloads(f vfs.File, n int64) error {
 	var on unix.Statfs_t
 	if fd := f.Fd(); fd != vfs.InvalidFd && unix.Fstatfs(int(fd), &on) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {

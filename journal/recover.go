@@ -15,13 +15,13 @@ import (
 //  1. the state: begin mark and segments
 //  2. the last key of the last segment that has one: the log's end
 //  3. of the payloads that were not synced when the journal was last written, the first that
-//     is not whole ends the log before it; what else is not whole is damage
+//     is not whole ends the log before it; any other incomplete one is damage
 //  4. the end itself must be whole; else the end is not known, *CorruptError
 //  5. the first record must be there and follow the begin mark
 //  6. the last tailRecords must be whole and chained; damage is listed
-//  7. what lies outside of begin..end and of the quarantines is garbage: trimmed and
-//     not freed, or brought back by a power cut. The janitor gets what is below the
-//     end, what is above is deleted at once: new records will lie there
+//  7. records outside of begin..end and of the quarantines are garbage: trimmed and
+//     not freed, or brought back by a power cut. The janitor gets those below the
+//     end; those above are deleted at once: new records will lie there
 func (l *Log) open() error {
 	l.state = newState()
 	l.large.files = l.j.payloads.of(l.v)
@@ -36,7 +36,7 @@ func (l *Log) open() error {
 		err = l.checkEnds()
 	}
 	if err2 := l.sweep(err); err2 != nil {
-		if err != nil { // not a *CorruptError: Reset and Salvage would not know what they may overwrite
+		if err != nil { // not a *CorruptError: Reset and Salvage would not know which keys they may overwrite
 			return fmt.Errorf("open journal of volume %s: %w; %v", l.v, err2, err)
 		}
 		return fmt.Errorf("open journal of volume %s: %w", l.v, err2)

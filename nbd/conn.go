@@ -181,7 +181,7 @@ func (c *conn) logRefused(h *header, errno uint32, err error) {
 		"len", h.length, "errno", errnoText(errno), "err", err, "unlogged", c.server.logLimit.skipped())
 }
 
-// drain stops reading requests; what has been read is still answered.
+// drain stops reading requests; those already read are still answered.
 func (c *conn) drain() {
 	c.draining.Store(true)
 	_ = c.sock.SetReadDeadline(time.Unix(1, 0)) // wakes the reader; an error means it is awake

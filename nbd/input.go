@@ -51,7 +51,7 @@ func (in *input) fill(n int) error {
 	return nil
 }
 
-// poll reads what the socket holds now, without waiting; false if that is nothing. An end or an error of the stream is
+// poll reads the socket's available bytes without waiting, and returns false if there are none. An end or an error of the stream is
 // left to the next fill.
 func (in *input) poll(raw syscall.RawConn) bool {
 	if in.r == in.w {
@@ -82,7 +82,7 @@ func (in *input) take(n int) []byte {
 	return p
 }
 
-// readFull fills p, the middle of a message: first what is buffered, the rest straight from the socket.
+// readFull fills p, the middle of a message: first from the buffer, then straight from the socket.
 func (in *input) readFull(p []byte) error {
 	n := copy(p, in.buf[in.r:in.w])
 	in.r += n

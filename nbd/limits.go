@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Bounds that are not configurable: part of what the server promises.
+// These bounds are not configurable, because they are part of the server's promise.
 const (
 	// MaxPayloadDefault is the longest READ or WRITE in bytes, the size every client may rely on (specification, "Size
 	// constraints"). A longer one is refused, its payload skipped.
@@ -13,7 +13,7 @@ const (
 	// maxOptionBytes bounds the data of one option that is looked at: two strings and some lists. Longer ones are skipped
 	// and answered TOO_BIG.
 	maxOptionBytes = 16 << 10
-	// maxOptionSkip bounds what is skipped of one option. A client that announces more is cut off.
+	// maxOptionSkip bounds the skipped bytes of one option. A client that announces more is cut off.
 	maxOptionSkip = 1 << 20
 	// maxQueries bounds the metadata queries of one option; more are answered TOO_BIG.
 	maxQueries = 64

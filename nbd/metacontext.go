@@ -61,9 +61,9 @@ func parseMeta(data []byte) (m metaRequest, ok bool) {
 	return m, len(rest) == 0 && validName(name)
 }
 
-// wants reports whether the queries ask for a context. Unknown ones are ignored; a beginning that ends with a colon, or
+// asksFor reports whether the queries ask for a context. Unknown ones are ignored; a beginning that ends with a colon, or
 // no query at all, lists but does not select.
-func (m *metaRequest) wants(opt uint32, name string) bool {
+func (m *metaRequest) asksFor(opt uint32, name string) bool {
 	list := opt == proto.OptListMetaContext
 	return list && len(m.queries) == 0 || slices.ContainsFunc(m.queries, func(q string) bool {
 		return q == name || list && strings.HasSuffix(q, ":") && strings.HasPrefix(name, q)
@@ -122,7 +122,7 @@ func (c *conn) contextsOf(opt uint32, m *metaRequest) ([]string, error) {
 			return nil, err
 		}
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return !validName(name) || !m.wants(opt, name) }), nil
+	return slices.DeleteFunc(names, func(name string) bool { return !validName(name) || !m.asksFor(opt, name) }), nil
 }
 
 // statusBytes is the largest BLOCK_STATUS chunk.

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// Exports decides what a client sees and opens. The program implements it; its methods are called
+// Exports decides which exports a client sees and opens. The program implements it; its methods are called
 // concurrently, one call at a time for each connection, and may block until ctx ends (when the client goes
 // away).
 type Exports interface {
@@ -164,6 +164,6 @@ var (
 	ErrStalled = errors.New("the client stalled")
 	// ErrLimit ends a connection, or refuses one, at a bound of limits.go.
 	ErrLimit = errors.New("limit reached")
-	// ErrServerClosed is what Serve returns after Shutdown or Close.
+	// ErrServerClosed is returned by Serve after Shutdown or Close.
 	ErrServerClosed = errors.New("server closed")
 )

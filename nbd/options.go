@@ -79,7 +79,7 @@ func parseGo(data []byte) (g goRequest, ok bool) {
 	return g, validName(name)
 }
 
-func (g *goRequest) wants(info uint16) bool {
+func (g *goRequest) asksFor(info uint16) bool {
 	for _, i := range g.infos {
 		if i == info {
 			return true
@@ -124,13 +124,13 @@ func (c *conn) appendInfos(opt uint32, g *goRequest, s *session) {
 	}
 	b := binary.BigEndian.AppendUint64(nil, uint64(s.info.Size))
 	item(proto.InfoExport, binary.BigEndian.AppendUint16(b, s.transmissionFlags())...)
-	if g.wants(proto.InfoName) {
+	if g.asksFor(proto.InfoName) {
 		item(proto.InfoName, []byte(s.info.Name)...)
 	}
-	if g.wants(proto.InfoDescription) && s.info.Description != "" {
+	if g.asksFor(proto.InfoDescription) && s.info.Description != "" {
 		item(proto.InfoDescription, []byte(s.info.Description)...)
 	}
-	if g.wants(proto.InfoBlockSize) || s.info.MinBlock > 1 || s.info.MaxPayload < MaxPayloadDefault {
+	if g.asksFor(proto.InfoBlockSize) || s.info.MinBlock > 1 || s.info.MaxPayload < MaxPayloadDefault {
 		b := binary.BigEndian.AppendUint32(nil, s.info.MinBlock)
 		b = binary.BigEndian.AppendUint32(b, s.info.PreferredBlock)
 		item(proto.InfoBlockSize, binary.BigEndian.AppendUint32(b, s.info.MaxPayload)...)

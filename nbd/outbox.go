@@ -142,7 +142,7 @@ func (o *outbox) kick() {
 	}
 }
 
-// flush writes what is queued as far as the socket takes it now; the writer goroutine does the rest.
+// flush writes as many queued replies as the socket takes now; the writer goroutine does the rest.
 func (o *outbox) flush() {
 	if o.raw == nil {
 		o.kick()

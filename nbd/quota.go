@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// quota counts what the requests of one connection hold, from being read until their reply is written (or dropped).
+// quota counts the memory that the requests of one connection hold, from being read until their reply is written (or dropped).
 //
 // Only the reader of the connection acquires; any goroutine releases. Usage beyond the connection's reserve
 // is taken from the server's budget, so that the sum over all connections is bounded and a connection with

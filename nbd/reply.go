@@ -46,7 +46,7 @@ func appendHole(b []byte, flags uint16, cookie, off uint64, n int) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n))
 }
 
-// appendReadHead appends what precedes the n bytes of a read answered in one piece.
+// appendReadHead appends the header before the n bytes of a read answered in one piece.
 func (s *session) appendReadHead(b []byte, h *header) []byte {
 	if s.structured {
 		return appendData(b, proto.ChunkFlagDone, h.cookie, h.off, int(h.length))

@@ -20,7 +20,7 @@ type Options struct {
 	Exports Exports      // required
 	Logger  *slog.Logger // nil = slog.Default()
 	TLSMode TLSMode
-	// TLS has the server's certificate and, with ClientAuth and ClientCAs, what clients must show. A MinVersion of 0 means
+	// TLS has the server's certificate and, with ClientAuth and ClientCAs, the requirements for clients' certificates. A MinVersion of 0 means
 	// TLS 1.2.
 	TLS    *tls.Config
 	Limits Limits
@@ -87,7 +87,7 @@ func NewServer(o Options) (*Server, error) {
 
 // Serve accepts connections from ln until ctx ends or the server is shut down or closed; it always closes ln. When ctx
 // ends, the connections that came through ln are closed without a reply; use Shutdown to let them finish. The error is
-// ErrServerClosed, the cause of ctx, or what ended the listener.
+// ErrServerClosed, the cause of ctx, or the listener's error.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	if err := s.addListener(ln); err != nil {
 		_ = ln.Close()
@@ -236,7 +236,7 @@ func (s *Server) leave(c *conn) {
 
 // Shutdown ends the server gracefully: no connection is accepted and no request read any more, requests that were read
 // are answered, then the connections are closed. When ctx ends first, the rest is dropped without a reply and the error is
-// that of ctx; clients send again what was not answered.
+// that of ctx; clients resend the unanswered requests.
 func (s *Server) Shutdown(ctx context.Context) error {
 	for _, c := range s.stop() {
 		c.drain()

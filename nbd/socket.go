@@ -121,7 +121,7 @@ func giveUp(t *net.TCPConn, after time.Duration) {
 }
 
 // unpace turns off pacing congestion control, such as BBR, on a connection within this host: there is no
-// bottleneck to find, and its timers and losses cost a third of what a large read takes (1 MiB, depth 4: 2.75
+// bottleneck to find, and its timers and losses cost a third of a large read's time (1 MiB, depth 4: 2.75
 // GB/s with BBR, 3.9 without).
 func unpace(t *net.TCPConn) {
 	local, remote := t.LocalAddr().(*net.TCPAddr), t.RemoteAddr().(*net.TCPAddr)

@@ -101,8 +101,8 @@ func verifyClient(certs []*x509.Certificate, pool *x509.CertPool, now func() tim
 // optStartTLS switches the connection to TLS.
 //
 // No plain-text state may carry over (the class of CVE-2021-3716, where options injected in plain text were
-// executed as if they had come under TLS): a byte behind the option ends the connection, what the client
-// negotiated is wiped, and the reader starts with an empty buffer on the TLS stream.
+// executed as if they had come under TLS): a byte behind the option ends the connection, the client's earlier
+// negotiation is wiped, and the reader starts with an empty buffer on the TLS stream.
 func (c *conn) optStartTLS(data []byte) error {
 	setup := c.server.tls.Load()
 	switch {

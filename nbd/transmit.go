@@ -107,7 +107,7 @@ func (c *conn) handle(h *header) error {
 // grow refreshes the export's size. A client that learned of a resize elsewhere uses the new space on its
 // existing connection, and refusing that would cause an I/O error in its file system.
 func (c *conn) grow() error {
-	c.flush() // what we wait for may depend on the client getting these
+	c.flush() // the wait may not end until the client has these replies
 	size, err := c.grower.SizeNow(c.ctx)
 	if err != nil {
 		return fmt.Errorf("ask for the size of export %q: %w", c.info.Name, c.ended(err))
@@ -121,7 +121,7 @@ func (c *conn) admit(cost int64) error {
 	if c.quota.tryAcquire(cost) {
 		return nil
 	}
-	c.flush() // what we wait for may depend on the client getting these
+	c.flush() // the wait may not end until the client has these replies
 	if err := c.quota.acquire(c.ctx, cost); err != nil {
 		return c.ended(err)
 	}
@@ -284,7 +284,7 @@ func (c *conn) submit(r *request) {
 	c.disk.Submit(c.ctx, &r.w)
 }
 
-// stillThere refuses to submit what a client has sent before it closed the connection: it may have sent the same change
+// stillThere refuses a request that a client sent before it closed the connection: it may have sent the same change
 // to another server meanwhile, and newer ones after it. The kernel is asked each time: a cached answer would be wrong
 // exactly when this process was stopped in between.
 func (c *conn) stillThere() error {
@@ -391,8 +391,8 @@ func (c *conn) hang(err error) bool {
 	return true
 }
 
-// pushBatch moves the batch to the outbox. One that has to wait there gets a buffer of its size, since that is what its
-// requests were charged for.
+// pushBatch moves the batch to the outbox. One that has to wait there gets a buffer of its size, since its
+// requests were charged for that size.
 func (c *conn) pushBatch() {
 	if c.batch.buf == nil {
 		return
@@ -412,7 +412,7 @@ func (c *conn) pushBatch() {
 	c.out.push(p)
 }
 
-// flush sends what the reader has answered so far.
+// flush sends the reader's replies so far.
 func (c *conn) flush() {
 	c.pushBatch()
 	c.out.flush()

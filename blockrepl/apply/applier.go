@@ -317,7 +317,7 @@ func fits(recs []*record.Record, plainMax int64) int {
 	return len(recs)
 }
 
-// payload decompresses into scratch that lives until the changes are flushed. A
+// payload decompresses into scratch that stays valid until the changes are flushed. A
 // growing scratch leaves earlier payloads where they are.
 func (a *Applier) payload(rec *record.Record) ([]byte, error) {
 	if rec.Codec == record.CodecNone {

@@ -6,7 +6,7 @@
 //	Checkpointer  fsyncs the image, so that records need not be kept
 //	Sampler       hashes a few blocks, to recognize the image after a restart
 //
-// It makes no decisions: the volume's state machine determines what is committed and what may be trimmed.
+// It makes no decisions: the volume's state machine determines which records are committed or may be trimmed.
 // Progress is reported as a number through which all work is done.
 package apply
 

@@ -34,7 +34,7 @@ type Writer struct {
 	log        func() *journal.Log
 	wall       func() time.Time
 	clones     func() bool
-	waiting    backlog
+	pending    backlog
 	checkpoint record.Seq // the last checkpoint written to the journal
 	dead       bool       // failed: another batch would leave a hole in the journal
 }
@@ -73,14 +73,14 @@ func (w *Writer) Dead() bool { return w.dead }
 
 // Fail marks the writer as dead, and returns err with the batch's details.
 func (w *Writer) Fail(s *saved.Store, err error) error {
-	w.dead, w.waiting = true, backlog{}
+	w.dead, w.pending = true, backlog{}
 	return fmt.Errorf("store batch %d of %d records: %w", s.ID, len(s.Records), err)
 }
 
 // Write submits a batch. If it returns full, this batch and all later ones are queued until Retry finds
 // space. A non-nil failed is final.
 func (w *Writer) Write(s *saved.Store) (full, failed error) {
-	if len(w.waiting.list) > 0 {
+	if len(w.pending.list) > 0 {
 		return nil, w.postpone(s)
 	}
 	err := w.write(s)
@@ -116,10 +116,10 @@ func (w *Writer) write(s *saved.Store) error {
 
 // postpone keeps a batch until there is space.
 func (w *Writer) postpone(s *saved.Store) (failed error) {
-	w.waiting.list = append(w.waiting.list, *s)
-	w.waiting.bytes += size(s)
-	if w.waiting.bytes > backlogMax {
-		return w.Fail(s, fmt.Errorf("%d bytes wait for space: %w", w.waiting.bytes, journal.ErrNoSpace))
+	w.pending.list = append(w.pending.list, *s)
+	w.pending.bytes += size(s)
+	if w.pending.bytes > backlogMax {
+		return w.Fail(s, fmt.Errorf("%d bytes wait for space: %w", w.pending.bytes, journal.ErrNoSpace))
 	}
 	return nil
 }
@@ -135,8 +135,8 @@ func size(s *saved.Store) int64 {
 
 // Retry writes the queued batches. found is true if this call emptied the backlog.
 func (w *Writer) Retry() (found bool, failed error) {
-	for len(w.waiting.list) > 0 {
-		s := &w.waiting.list[0]
+	for len(w.pending.list) > 0 {
+		s := &w.pending.list[0]
 		err := w.write(s)
 		if errors.Is(err, journal.ErrNoSpace) {
 			return false, nil
@@ -144,13 +144,13 @@ func (w *Writer) Retry() (found bool, failed error) {
 		if err != nil {
 			return false, w.Fail(s, err)
 		}
-		w.waiting.bytes -= size(s)
-		w.waiting.list[0] = saved.Store{}
-		w.waiting.list = w.waiting.list[1:]
-		found = len(w.waiting.list) == 0
+		w.pending.bytes -= size(s)
+		w.pending.list[0] = saved.Store{}
+		w.pending.list = w.pending.list[1:]
+		found = len(w.pending.list) == 0
 	}
 	if found {
-		w.waiting = backlog{}
+		w.pending = backlog{}
 	}
 	return found, nil
 }
@@ -163,8 +163,8 @@ func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 		return 0, nil
 	}
 	log := w.log()
-	if len(w.waiting.list) > 0 {
-		if slices.ContainsFunc(w.waiting.list, func(s saved.Store) bool { return s.Cut != nil || s.Reset != nil }) {
+	if len(w.pending.list) > 0 {
+		if slices.ContainsFunc(w.pending.list, func(s saved.Store) bool { return s.Cut != nil || s.Reset != nil }) {
 			return 0, nil // upto refers to the journal after the queued cut or reset
 		}
 		upto = min(upto, w.checkpoint, log.Last().Seq)
@@ -179,3 +179,61 @@ func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 
 // Close ends Run, once all that was written is durable or failed.
 func (w *Writer) Close() { close(w.queue) }
+
+// committer waits, in order, until each batch is fsynced, and reports it to the loop (Stored) and the marks
+// file. It is one goroutine a volume.
+//
+// While one fsync runs, the loop submits further batches, and the next fsync covers them all. Group commit
+// needs no timer.
+type committer struct {
+	v     Journaled
+	clock func() replica.Time
+	took  func(time.Duration)
+	queue chan storing // closed by the loop, its only sender
+	at    datadir.Mark // the durable position, for the marks file
+	lower bool         // the mark may move back, because data was lost or is being resynced
+}
+
+// Journaled is the Writer's view of its volume. No method may block.
+type Journaled interface {
+	// Stored reports that a batch and all earlier ones are fsynced.
+	Stored(id uint64)
+	// Mark records the journal's position in the marks file. With lower, it may move back.
+	Mark(k datadir.Mark, lower bool)
+	// Fail fails the volume on this server. what is "journal".
+	Fail(what string, err error)
+}
+
+// storing is a batch that awaits its fsync.
+type storing struct {
+	id      uint64
+	pending *journal.Pending
+	last    record.Pos   // the journal's end after the batch
+	hard    *saved.Hard  // when the batch carries it
+	at      replica.Time // when the journal got it
+}
+
+// Run ends when queue is closed and everything in it is durable or failed.
+func (c *committer) Run() {
+	failed := false
+	for s := range c.queue {
+		if failed {
+			continue
+		}
+		if err := s.pending.Wait(); err != nil {
+			// A failed fsync is final, since a retry proves nothing. No later batch may be reported as
+			// durable.
+			failed = true
+			c.v.Fail("journal", err)
+			continue
+		}
+		c.took(c.clock().Sub(s.at))
+		c.at.Durable = s.last
+		if s.hard != nil {
+			c.at.Following, c.at.Promised = s.hard.Following, s.hard.Promised
+			c.lower = s.hard.Resync != nil || s.hard.Forgot != ""
+		}
+		c.v.Mark(c.at, c.lower)
+		c.v.Stored(s.id)
+	}
+}

@@ -122,7 +122,7 @@ var details = map[health.Why]string{
 	health.WhyHeldMore:       "the journal ends at {0}; it once held {1}",
 	health.WhyImageHolds:     "the image holds number {0}; the journal ends at {1}",
 	health.WhyBeginsBehind:   "the journal ends at {2}; it once held {1}",
-	health.WhyInitFills:      "init gives the image its content, or was interrupted while it did",
+	health.WhyInitWrites:     "init gives the image its content, or was interrupted while it did",
 	health.WhyInitCreates:    "init creates the volume",
 	health.WhyImageLacks:     "record {0}, which its image lacks, is damaged in its journal, and no other server has it",
 }

@@ -5,7 +5,7 @@
 // never change n+1 without n; that zeroed and trimmed extents read back as zeroes on any backing store; that
 // no other program that takes locks has the file open; and that after a failed fsync, or a failed write,
 // nothing is read, written or synced any more. It promises nothing about power loss before Sync: the caller
-// applies again what came after the last one.
+// applies the changes since the last one again.
 //
 //	Apply   one caller, changes in order ──┐ exclusive on the stripes of a group
 //	ReadAt  any number ────────────────────┤ shared on the stripes of the read
@@ -15,11 +15,11 @@
 //
 // # Stripes
 //
-// Offset o belongs to stripe (o >> 20) mod 64, a read-write lock. Apply cuts what it is given into groups,
+// Offset o belongs to stripe (o >> 20) mod 64, a read-write lock. Apply cuts its changes into groups,
 // takes all stripes of a group, in ascending order, before the first byte is written, and releases them after
 // the last. A read takes all of its own before the first byte. So a read sees, of every group that shares a
 // stripe with it, all or nothing, and as groups follow each other, a prefix. The locks are held over I/O:
-// that is what they are for. Writes and reads go through the page cache, so that a group is mostly a copy in
+// that is their purpose. Writes and reads go through the page cache, so that a group is mostly a copy in
 // memory.
 //
 // # Below

@@ -19,7 +19,7 @@ type file struct {
 	fd     int
 	device bool
 	size   int64 // of the volume; for segment and zero
-	block  int64 // of a device: what zero-out must be aligned to; else 1
+	block  int64 // the alignment of a device's zero-out; 1 for a file
 	step   int   // the most bytes that one call writes
 
 	keeps atomic.Bool // zero takes no block from the file

@@ -41,7 +41,7 @@ type Image struct {
 	// well. Read under any stripe, so that nothing touches disk after Close.
 	halt atomic.Pointer[halt]
 
-	// changing guards what follows, and is held through Apply, Resize and ZeroAll.
+	// changing guards the fields below, and is held through Apply, Resize and ZeroAll.
 	changing sync.Mutex
 	plan     plan
 	torn     torn

@@ -8,8 +8,8 @@ const (
 	stripes     = 64
 	stripeShift = 20
 
-	// groupBytes and groupChanges bound what Apply writes under one taking of
-	// stripes: how long a read may have to wait. A larger change is a group of its own.
+	// groupBytes and groupChanges bound the changes that Apply writes while it holds its
+	// stripes, and so the wait of a read. A larger change is a group of its own.
 	groupBytes   = 4 << 20
 	groupChanges = 1024
 
@@ -45,7 +45,7 @@ const (
 	// keep the caller's thread copying for too long.
 	readNowMax = 256 << 10
 
-	// scanBuffer is what HashBlocks and IsZero read at once, in bytes, and so how
+	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and so how
 	// long they keep a stripe.
 	scanBuffer = 1 << 20
 
@@ -60,12 +60,12 @@ const (
 	// not yet applied.
 	cloneSpare = 64 << 20
 
-	// cloneBlock is what the offsets and lengths of clones are multiples of, in bytes.
+	// cloneBlock is the alignment of the offsets and lengths of clones, in bytes.
 	cloneBlock = 4096
 
 	// unknownSpare is Room.Spare where writes may take any amount, in bytes.
 	unknownSpare = 1 << 60
 
-	// sector is what sizes are a multiple of, in bytes.
+	// sector is the alignment of sizes, in bytes.
 	sector = 512
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// plain is a File as a disk. It knows neither holes nor vectors; what lies behind
-// the file's end is zero, and stays unwritten when it is zeroed.
+// plain is a File as a disk. It knows neither holes nor vectors; the range beyond
+// the file's end reads as zeroes, and stays unwritten when it is zeroed.
 type plain struct {
 	f    File
 	size int64

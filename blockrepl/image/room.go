@@ -78,7 +78,7 @@ func roomOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) Room {
 
 // spareOf returns Room.Spare for a file system's magic number, which depends on whether it overwrites in
 // place. ext4 and tmpfs do, and ext4 keeps blocks of its own back for the extents of preallocated space. xfs
-// does unless the file was cloned (cp --reflink), which cannot be asked cheaply: what is on its way to the
+// does unless the file was cloned (cp --reflink), which cannot be asked cheaply: all changes on their way to the
 // image must fit. btrfs, zfs, f2fs and bcachefs take new blocks for old ones; of all others nothing is known.
 func spareOf(magic int64) int64 {
 	switch magic {

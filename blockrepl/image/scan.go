@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Segment is a run of the image. A hole reads as zeroes and takes no space; what
-// is no hole may read as anything.
+// Segment is a run of the image. A hole reads as zeroes and takes no space; any
+// other run may read as anything.
 type Segment struct {
 	record.Extent
 	Hole bool // not allocated

@@ -16,7 +16,7 @@ import (
 //	device, hole   zero-out with unmap, else without, else written
 //	file, keeps    ZERO_RANGE, else written
 //
-// Each of them defines what is read afterwards; a device's discard alone does not
+// Each of them defines the content afterwards; a device's discard alone does not
 // and is not used. Few bytes that stay allocated are written: that costs less.
 func (d *file) zero(off, n int64, hole bool) error {
 	if n <= 0 {

@@ -2,7 +2,7 @@ package peer
 
 import "time"
 
-// Limits of links, and what happens when they are reached.
+// The limits of links, each with the behavior when it is reached.
 const (
 	// FrameBytes is how many record bytes one Append carries; a single larger
 	// record goes alone. Control messages wait behind at most one such frame.

@@ -177,8 +177,8 @@ func (r *Replica) peersCanElect() bool {
 	return able && have >= need && r.state().OnDegraded == roster.Majority
 }
 
-// missing tries to exclude a peer that is silent or stopping gracefully.
-func (r *Replica) missing(p *peer, silent bool) {
+// excludeIfAbsent tries to exclude a peer that is silent or stopping gracefully.
+func (r *Replica) excludeIfAbsent(p *peer, silent bool) {
 	if p.probation.Stops {
 		r.autoExclude(p, health.Because(health.WhyStopping, p.id))
 	} else if silent {

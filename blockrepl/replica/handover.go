@@ -93,7 +93,7 @@ func (r *Replica) notHandedOver() {
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
 		p.probation.Stops = true
-		r.missing(p, false)
+		r.excludeIfAbsent(p, false)
 		return
 	}
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {

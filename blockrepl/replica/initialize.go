@@ -42,7 +42,7 @@ func (r *Replica) initStart(ev InitStart) {
 	if !r.mayInit(ev.ID) {
 		return
 	}
-	r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitFills)), false
+	r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitWrites)), false
 	r.hard.Forgot = r.forgot
 	r.initializing = true
 	r.saveHard(func() {

@@ -104,7 +104,7 @@ func (r *Replica) tickMaster() {
 			r.setState(p, health.Live, health.Reason{})
 		}
 		if silent || p.probation.Stops {
-			r.missing(p, silent)
+			r.excludeIfAbsent(p, silent)
 		}
 		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
 		waits := p.refused != 0 && r.now.Sub(p.refused) < r.cfg.PeerTimeout/4

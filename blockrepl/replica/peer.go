@@ -333,6 +333,6 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
 	}
 	if m.Restart && r.role() == wire.RoleMaster {
-		r.missing(p, false) // no need to wait for peer_timeout
+		r.excludeIfAbsent(p, false) // no need to wait for peer_timeout
 	}
 }

@@ -31,8 +31,8 @@ func (r *Replica) witnessCommits(h *wire.Heartbeat) {
 	}
 }
 
-// WantsImage reports whether a server that opened no image now needs one.
-func (r *Replica) WantsImage() bool {
+// NeedsImage reports whether a server that opened no image now needs one.
+func (r *Replica) NeedsImage() bool {
 	return r.cfg.Imageless && (r.asCopy || r.HasCopy() && !r.blank())
 }
 

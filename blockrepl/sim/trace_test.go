@@ -131,7 +131,7 @@ func listen(s *Sim) *digest {
 			Alone, Stale bool
 			Image, Copy  bool
 			Writers      []string
-		}{r.Lease(), r.Floor(), r.Vow(), r.Alone(), r.StaleReadable(), r.WantsImage(), r.HasCopy(), r.Writers()}))
+		}{r.Lease(), r.Floor(), r.Vow(), r.Alone(), r.StaleReadable(), r.NeedsImage(), r.HasCopy(), r.Writers()}))
 	}
 	return d
 }

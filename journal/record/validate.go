@@ -38,7 +38,7 @@ func (h *Header) validateCommon() error {
 	return h.validateKind()
 }
 
-// validateKind checks what each kind allows for extent, codec and payload.
+// validateKind checks extent, codec and payload against the record's kind.
 func (h *Header) validateKind() error {
 	if h.Offset < 0 || h.Length < 0 || h.Length > MaxSize || h.Offset > MaxSize-h.Length {
 		return h.bad("extent out of bounds")

@@ -1,7 +1,7 @@
 // Package nbdclient implements the client side of NBD.
 //
 // It handles one connection and starts no goroutine. The caller sets timeouts, through the net.Conn's
-// deadlines, and decides what to resend elsewhere when the connection ends:
+// deadlines, and decides which requests to resend elsewhere when the connection ends:
 //
 //	Greet → StartTLS → StructuredReplies → Info → Go → Send, Recv, …
 //
@@ -28,7 +28,7 @@ const (
 	answerMax = 16 << 10
 	// answersMax bounds the answers to one option: one for each piece of information, and the last.
 	answersMax = 64
-	// bufferBytes is what is read and written in one system call where requests are small.
+	// bufferBytes is how much is read or written in one system call where requests are small.
 	bufferBytes = 64 << 10
 )
 
@@ -143,7 +143,7 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	data = binary.BigEndian.AppendUint16(data, 2) // items requested beside the mandatory one
 	data = binary.BigEndian.AppendUint16(data, proto.InfoDescription)
 	data = binary.BigEndian.AppendUint16(data, proto.InfoName)
-	told := false
+	sized := false
 	err = h.option(option, data, func(kind uint32, data []byte) error {
 		if kind != proto.RepInfo || len(data) < 2 {
 			return fmt.Errorf("%w: answer %d of %d bytes about an export", ErrProtocol, kind, len(data))
@@ -166,11 +166,11 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 		if size == 0 || size > math.MaxInt64 {
 			return fmt.Errorf("%w: the export has %d bytes", ErrProtocol, size)
 		}
-		told, e.Size, e.Flags = true, int64(size), binary.BigEndian.Uint16(data[10:])
+		sized, e.Size, e.Flags = true, int64(size), binary.BigEndian.Uint16(data[10:])
 		return nil
 	})
-	if err == nil && !told {
-		err = fmt.Errorf("%w: it does not tell the export's size", ErrProtocol)
+	if err == nil && !sized {
+		err = fmt.Errorf("%w: it does not report the export's size", ErrProtocol)
 	}
 	return e, err
 }

@@ -160,7 +160,7 @@ func (c *Client) StructuredReplies() error {
 	return err
 }
 
-// StartTLS switches to TLS; what was negotiated before is forgotten.
+// StartTLS switches to TLS; earlier negotiations are forgotten.
 func (c *Client) StartTLS(conf *tls.Config) error {
 	if _, err := c.Option(proto.OptStartTLS, nil); err != nil {
 		return err

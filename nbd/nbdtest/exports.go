@@ -1,4 +1,4 @@
-// Package nbdtest has what tests and benchmarks of an NBD server need: a small strict client, a disk in memory that fails
+// Package nbdtest supports tests and benchmarks of an NBD server: a small strict client, a disk in memory that fails
 // and waits on command, a plain file as a disk, and exports to serve them.
 package nbdtest
 

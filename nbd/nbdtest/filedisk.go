@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// FileDisk serves a plain file: what nbdkit's file plugin and qemu-nbd do, and the measure for this server's own cost.
+// FileDisk serves a plain file, like nbdkit's file plugin and qemu-nbd, to measure this server's own cost.
 // Reads that the page cache holds are served without waiting. Many connections may share one.
 type FileDisk struct {
 	f    *os.File
@@ -55,7 +55,7 @@ func (d *FileDisk) ReadAt(_ context.Context, p []byte, off int64) error {
 	return nil
 }
 
-// ReadNow implements nbd.NowReader by preadv2 with RWF_NOWAIT: what is not in the page cache is refused by the kernel.
+// ReadNow implements nbd.NowReader by preadv2 with RWF_NOWAIT: the kernel refuses data that is not in the page cache.
 func (d *FileDisk) ReadNow(p []byte, off int64) (bool, error) {
 	n, err := preadNow(d.f, p, off)
 	return err == nil && n == len(p), nil // whatever else it is, ReadAt will meet it
@@ -77,7 +77,7 @@ func (d *FileDisk) Free(p []byte) {
 	}
 }
 
-// Submit implements nbd.Disk. Writes go into the page cache at once; what waits for the disk does so in a goroutine.
+// Submit implements nbd.Disk. Writes go into the page cache at once; requests that wait for the disk run in a goroutine.
 func (d *FileDisk) Submit(_ context.Context, w *nbd.Write) {
 	if w.Op == nbd.OpWrite && !w.FUA {
 		_, err := d.f.WriteAt(w.Data, w.Off)

@@ -130,7 +130,7 @@ const (
 	WhyHeldMore       Why = "held-more"       // numbers, epoch
 	WhyImageHolds     Why = "image-holds"     // numbers
 	WhyBeginsBehind   Why = "begins-behind"   // epoch, numbers
-	WhyInitFills      Why = "init-fills"      // init is writing the image, or was interrupted
+	WhyInitWrites     Why = "init-writes"     // init is writing the image, or was interrupted
 	WhyInitCreates    Why = "init-creates"
 	WhyImageLacks     Why = "image-lacks" // number
 )

@@ -164,7 +164,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"if !r.master.inForce {\n\t\treturn\n\t}\n\tto :=", "to :="},
 	}},
 	{"shrink without the authority", model(0), edits{
-		{"func (r *Replica) missing(p *peer, silent bool) {", "func (r *Replica) missing(p *peer, silent bool) {\nif silent && inSync(&r.hard.State, p.id) {\n\t\t\tp.ackEpoch, p.durable = r.epoch(), r.last.Seq\n\t\t\treturn\n\t\t}"},
+		{"func (r *Replica) excludeIfAbsent(p *peer, silent bool) {", "func (r *Replica) excludeIfAbsent(p *peer, silent bool) {\nif silent && inSync(&r.hard.State, p.id) {\n\t\t\tp.ackEpoch, p.durable = r.epoch(), r.last.Seq\n\t\t\treturn\n\t\t}"},
 	}},
 	{"go on without a majority", test("replica.TestScripts/majority"), edits{
 		{"switch enough := have >= need; {", "switch enough := have >= need || true; {"},
@@ -237,7 +237,7 @@ var replica = room{"blockrepl/replica", []mutation{
 		{"if r.candidate.alone {\n\t\t\tcontinue", "if r.candidate.alone || g == nil {\n\t\t\tcontinue"},
 	}},
 	{"create while an init fills an image", model(4226), edits{
-		{`r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitFills)), false`, ""},
+		{`r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitWrites)), false`, ""},
 	}},
 	{"join while an init fills an image", model(120), edits{
 		{"r.initializing = true", "r.initializing = false"},
