@@ -19,7 +19,7 @@ import (
 const (
 	module       = "github.com/blockrepl/blockrepl"
 	repository   = "../.."
-	longestFile  = 600 // lines, without tests: two rooms in one beyond it
+	longestFile  = 500 // lines, without tests: two rooms in one beyond it
 	longestTests = 1200
 )
 
