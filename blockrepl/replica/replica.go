@@ -370,6 +370,8 @@ func (r *Replica) stepFailed(ev Event) {
 		failed(ev.ID)
 	case Member:
 		failed(ev.ID)
+	case Move:
+		failed(ev.ID)
 	case InitStart:
 		failed(ev.ID)
 	case Init:
