@@ -204,53 +204,58 @@ func TestOptionsOfAVolumeChangeOnAllServersAndStay(t *testing.T) {
 	})
 }
 
+// A resync sends only the differing blocks, while a client keeps writing.
 func TestServerAwayBeyondKeepIsResyncedUnderLoad(t *testing.T) {
-	c := newCluster(t, 3, patient)
-	c.volume.Keep = 1 << 20
-	r := seeded(t)
-	c.start(0, 1, 2)
-	cl := c.connect(0, "client")
-	base := noise(r, 8<<20)
-	for off := 0; off < len(base); off += 1 << 20 {
-		cl.write(int64(off), base[off:off+1<<20])
-	}
-	c.awaitHealthy(0, 1, 2)
-	c.kill(2)
-	if err := c.forget(0, "c", false); err != nil {
-		t.Fatal(err)
-	}
-	for range 200 {
-		cl.write(int64(4096*r.IntN(256)), noise(r, 64<<10))
-	}
-	// The checkpoint lets records go.
-	c.await(0, "trimmed", func(s VolumeStatus) bool { return s.FirstKept > 100 })
-	c.start(2)
-	stop := make(chan struct{})
-	written := make(chan int)
-	go func() {
-		n := 0
-		for {
-			select {
-			case <-stop:
-				written <- n
-				return
-			default:
-				p := bytes.Repeat([]byte(fmt.Sprint(n)), 512)
-				if err := cl.change(OpWrite, int64(4096*(n%2048)), p, 0); err != nil {
-					t.Errorf("write %d: %v", n, err)
-				}
-				n++
-			}
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, patient)
+		c.volume.Keep = 1 << 20
+		r := seeded(t)
+		c.start(0, 1, 2)
+		cl := c.connect(0, "client")
+		base := noise(r, 8<<20)
+		for off := 0; off < len(base); off += 1 << 20 {
+			cl.write(int64(off), base[off:off+1<<20])
 		}
-	}()
-	c.await(2, "resynced", func(s VolumeStatus) bool { return s.State == StateHealthy })
-	close(stop)
-	t.Logf("%d writes went on during the resync", <-written)
-	st := c.status(0)
-	if n := st.Counters["resync_bytes"]; n == 0 || n > 12<<20 {
-		t.Errorf("resync sent %d bytes of an image of %d", n, testSize)
-	}
-	c.equalImages(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		c.equalImages(0, 1, 2) // unapplied records would count as differences
+		c.kill(2)
+		if err := c.forget(0, "c", false); err != nil {
+			t.Fatal(err)
+		}
+		const changed, loaded = 1<<20 + 64<<10, 1 << 20 // bytes
+		for range 200 {
+			cl.write(int64(4096*r.IntN(256)), noise(r, 64<<10))
+		}
+		// The checkpoint lets records go.
+		c.await(0, "trimmed", func(s VolumeStatus) bool { return s.FirstKept > 100 })
+		c.start(2)
+		stop := make(chan struct{})
+		written := make(chan int)
+		go func() {
+			n := 0
+			for {
+				select {
+				case <-stop:
+					written <- n
+					return
+				case <-time.After(time.Millisecond):
+					p := bytes.Repeat([]byte(fmt.Sprint(n)), 512)
+					if err := cl.change(OpWrite, int64(12<<20+4096*n%loaded), p, 0); err != nil {
+						t.Errorf("write %d: %v", n, err)
+					}
+					n++
+				}
+			}
+		}()
+		c.await(2, "resynced", func(s VolumeStatus) bool { return s.State == StateHealthy })
+		close(stop)
+		t.Logf("%d writes went on during the resync", <-written)
+		st := c.status(0)
+		if n := st.Counters["resync_bytes"]; n < changed/2 || n > changed+loaded {
+			t.Errorf("resync sent %d bytes, want about the %d that differ and at most %d", n, changed, changed+loaded)
+		}
+		c.equalImages(0, 1, 2)
+	})
 }
 
 func (c *cluster) verify(i int, repair bool) client.VerifyReport {

@@ -120,3 +120,23 @@ func TestEventsNameTheSuccessorOfADeadMaster(t *testing.T) {
 		return slices.Equal(all, followed), fmt.Sprintf("\nthe logs  %q\nfollowed  %q", all, followed)
 	})
 }
+
+// awaitMasterBut waits until another server than old leads the volume.
+func (c *cluster) awaitMasterBut(old *server) (leads *server) {
+	c.t.Helper()
+	c.await(soon, "another master than "+old.id, func() (bool, string) {
+		var last string
+		for _, s := range c.others(old) {
+			v, err := s.volume()
+			if err == nil && v.Role == "master" {
+				leads = s
+				return true, ""
+			}
+			if last = "it does not answer"; err == nil {
+				last = summary(v)
+			}
+		}
+		return false, last
+	})
+	return leads
+}

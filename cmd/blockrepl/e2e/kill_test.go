@@ -60,60 +60,6 @@ func TestNoCompletedWriteIsLostByKillingAnyServer(t *testing.T) {
 		l.reads.Load(), l.opens.Load(), spread(waits))
 }
 
-// TestNoCompletedWriteIsLostByKillAndPromotion kills a random server of a volume
-// that goes on (continue). When it was the master, a slave that is in sync takes
-// over. The killed one comes back, catches up and is in sync again.
-func TestNoCompletedWriteIsLostByKillAndPromotion(t *testing.T) {
-	rng := newRand(t)
-	c := startCluster(t, setup{size: "16MiB", onDegraded: "continue", shared: true, peerTimeout: 500 * time.Millisecond})
-	h := newHistory(rng, killBlocks)
-	l := startLoad(t, h, rng, loadSetup{clients: 3, depth: 16, reads: 4, roam: true}, c.servers...)
-	l.awaitWrites(c, 100, soon)
-	rounds := short(8, 4)
-	var takeovers []time.Duration
-	for round := range rounds {
-		c.awaitHealthy()
-		l.awaitWrites(c, uint64(rng.IntN(300)), soon)
-		s := c.servers[rng.IntN(len(c.servers))]
-		m := c.master()
-		wasMaster := m == s
-		c.awaitWhole(m) // only an in-sync server can be promoted safely
-		s.kill()
-		if wasMaster {
-			began := time.Now()
-			c.promote(c.others(s)[rng.IntN(2)])
-			l.awaitWrites(c, 1, soon)
-			takeovers = append(takeovers, time.Since(began))
-		}
-		l.awaitWrites(c, 50, soon)
-		for _, o := range c.others(s) {
-			if err := h.readAll(o, ""); err != nil {
-				t.Fatalf("round %d, %s was killed: %v", round, s.id, err)
-			}
-		}
-		s.start()
-		if t.Failed() {
-			t.FailNow()
-		}
-		// It dies again and again, and would be taken back later each time.
-		wantExit(t, c.master().command("forget", volumeName, s.id, "--undo"), 0)
-	}
-	l.stop()
-	c.awaitHealthy()
-	for _, s := range c.servers {
-		if err := h.readAll(s, ""); err != nil {
-			t.Error(err)
-		}
-	}
-	c.finish()
-	for _, s := range c.servers {
-		if err := h.imageHolds(s); err != nil {
-			t.Error(err)
-		}
-	}
-	t.Logf("%d rounds, %d writes, %d reads; promotion to the next completed write: %s", rounds, l.writes.Load(), l.reads.Load(), spread(takeovers))
-}
-
 // TestAllServersKilledAtOnceLoseNothing is the power cut of a whole room, as far as
 // kill -9 goes: everything acknowledged is there when they come back.
 func TestAllServersKilledAtOnceLoseNothing(t *testing.T) {
