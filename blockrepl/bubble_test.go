@@ -99,7 +99,7 @@ func inMemory(o *Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 // a short timeout.
 func inBubble(t *testing.T, n int, change func(*Options), f func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := memCluster(t, n, change)
+		c, _ := clusterOn(t, n, change, vfs.NewMem)
 		defer func() {
 			for i := range c.servers {
 				c.kill(i)
@@ -111,7 +111,7 @@ func inBubble(t *testing.T, n int, change func(*Options), f func(t *testing.T, c
 
 // newMemCluster is newCluster for a test in a bubble.
 func newMemCluster(t *testing.T, n int, change func(*Options)) *cluster {
-	c, _ := memCluster(t, n, change)
+	c, _ := clusterOn(t, n, change, vfs.NewMem)
 	c.volume.Size = testSize
 	t.Cleanup(func() {
 		for i := range c.servers {
@@ -134,15 +134,20 @@ func newDiskCluster(t *testing.T, n int, change func(*Options)) *cluster {
 // virtualClock is for Options.Clock in a bubble.
 func virtualClock() replica.Time { return replica.Time(time.Now().UnixNano()) }
 
-// memCluster is a cluster for a bubble, and the disks of its servers.
+// memCluster is a cluster for a bubble, and the disks of its servers. They can lose their power, which makes
+// them slow: each fsync copies the whole file.
 func memCluster(t *testing.T, n int, change func(*Options)) (*cluster, []*vfs.MemFS) {
+	return clusterOn(t, n, change, vfs.NewCrashableMem)
+}
+
+func clusterOn(t *testing.T, n int, change func(*Options), newDisk func() *vfs.MemFS) (*cluster, []*vfs.MemFS) {
 	mem := new(peertest.Net)
 	c := &cluster{t: t, servers: make([]*Server, n), volume: VolumeOptions{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 	var disks []*vfs.MemFS
 	for _, id := range []string{"a", "b", "c"}[:n] {
 		c.addrs = append(c.addrs, ServerAddr{ID: mustID(id), Addr: id})
 		c.volume.Servers = append(c.volume.Servers, mustID(id))
-		disks = append(disks, vfs.NewCrashableMem())
+		disks = append(disks, newDisk())
 	}
 	dir := t.TempDir() // nothing is there, but what a test's own options open for real
 	c.memory = func(o *Options) {

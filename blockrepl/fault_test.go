@@ -232,47 +232,49 @@ func TestServerWithAFailedImageLeavesTheSet(t *testing.T) {
 func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
 	for i, name := range []string{"master", "slave"} {
 		t.Run(name, func(t *testing.T) {
-			var free atomic.Int64
-			free.Store(1 << 40)
-			c := newCluster(t, 3, nil)
-			c.change = func(o *Options) {
-				o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
-					j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
-					if o.ID == c.addrs[i].ID {
-						j.FreeBytes = func() (int64, error) { return free.Load(), nil }
+			synctest.Test(t, func(t *testing.T) {
+				var free atomic.Int64
+				free.Store(1 << 40)
+				c := newDiskCluster(t, 3, nil)
+				c.change = func(o *Options) {
+					o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+						j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
+						if o.ID == c.addrs[i].ID {
+							j.FreeBytes = func() (int64, error) { return free.Load(), nil }
+						}
+						return journal.Open(j)
 					}
-					return journal.Open(j)
 				}
-			}
-			c.start(0, 1, 2)
-			cl := c.connect(0, "client")
-			one := bytes.Repeat([]byte("1"), 4096)
-			cl.write(0, one)
-			for mib := range 2 { // free space is reported below the reserve too
-				free.Store(int64(12-mib) << 20)
-				for at := range 2 { // both the master's status and its own name it
-					c.await([]int{0, i}[at], "suspended", func(s VolumeStatus) bool {
-						return s.State == StateSuspended && strings.Contains(s.Reason, fmt.Sprintf("%d MiB are free", 12-mib)) && strings.Contains(s.Next, c.options(i).DataDir)
-					})
+				c.start(0, 1, 2)
+				cl := c.connect(0, "client")
+				one := bytes.Repeat([]byte("1"), 4096)
+				cl.write(0, one)
+				for mib := range 2 { // free space is reported below the reserve too
+					free.Store(int64(12-mib) << 20)
+					for at := range 2 { // both the master's status and its own name it
+						c.await([]int{0, i}[at], "suspended", func(s VolumeStatus) bool {
+							return s.State == StateSuspended && strings.Contains(s.Reason, fmt.Sprintf("%d MiB are free", 12-mib)) && strings.Contains(s.Next, c.options(i).DataDir)
+						})
+					}
 				}
-			}
-			last := c.status(0).Last
-			waits := cl.begin(OpWrite, 4096, one, 0)
-			// What frees room does not wait behind it, nor do reads.
-			if err := cl.change(OpTrim, 8192, nil, 4096); err != nil {
-				t.Errorf("trim: %v", err)
-			}
-			cl.wantRead(0, one)
-			if st := c.status(0); st.Last != last+1 {
-				t.Errorf("without room %d changes got a number, want that of the trim", st.Last-last)
-			}
-			free.Store(1 << 40)
-			if err := <-waits; err != nil {
-				t.Errorf("write that waited for room: %v", err)
-			}
-			cl.wantRead(4096, one)
-			c.awaitHealthy(0, 1, 2)
-			c.equalImages(0, 1, 2)
+				last := c.status(0).Last
+				waits := cl.begin(OpWrite, 4096, one, 0)
+				// What frees room does not wait behind it, nor do reads.
+				if err := cl.change(OpTrim, 8192, nil, 4096); err != nil {
+					t.Errorf("trim: %v", err)
+				}
+				cl.wantRead(0, one)
+				if st := c.status(0); st.Last != last+1 {
+					t.Errorf("without room %d changes got a number, want that of the trim", st.Last-last)
+				}
+				free.Store(1 << 40)
+				if err := <-waits; err != nil {
+					t.Errorf("write that waited for room: %v", err)
+				}
+				cl.wantRead(4096, one)
+				c.awaitHealthy(0, 1, 2)
+				c.equalImages(0, 1, 2)
+			})
 		})
 	}
 }
@@ -280,85 +282,89 @@ func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
 // A client that has waited for the io timeout may find a server that it reaches better, or
 // ask again here.
 func TestWriteThatWaitsForRoomIsNotAnsweredInTheEnd(t *testing.T) {
-	var free atomic.Int64
-	free.Store(1 << 40)
-	c := newCluster(t, 1, nil)
-	c.change = func(o *Options) { o.Files, o.IOTimeout = scarce{free: &free}, 500*time.Millisecond }
-	c.start(0)
-	one := bytes.Repeat([]byte("1"), 4096)
-	c.connect(0, "client").write(0, one)
-	free.Store(1 << 20)
-	c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })
-	if err := c.connect(0, "client").change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
-		t.Errorf("told %v, want ErrAborted", err)
-	}
-	full := c.awaitEvent(0, client.EventDiskFull, "")
-	free.Store(1 << 40)
-	c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(OpWrite, 4096, one, 0) == nil })
-	if room := c.awaitEvent(0, client.EventDiskRoom, ""); room.Args["path"] != full.Args["path"] || room.ID < full.ID {
-		t.Errorf("told %+v, then %+v", full, room)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var free atomic.Int64
+		free.Store(1 << 40)
+		c := newDiskCluster(t, 1, nil)
+		c.change = func(o *Options) { o.Files, o.IOTimeout = scarce{free: &free}, 500*time.Millisecond }
+		c.start(0)
+		one := bytes.Repeat([]byte("1"), 4096)
+		c.connect(0, "client").write(0, one)
+		free.Store(1 << 20)
+		c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		if err := c.connect(0, "client").change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
+			t.Errorf("told %v, want ErrAborted", err)
+		}
+		full := c.awaitEvent(0, client.EventDiskFull, "")
+		free.Store(1 << 40)
+		c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(OpWrite, 4096, one, 0) == nil })
+		if room := c.awaitEvent(0, client.EventDiskRoom, ""); room.Args["path"] != full.Args["path"] || room.ID < full.ID {
+			t.Errorf("told %+v, then %+v", full, room)
+		}
+	})
 }
 
 // Once a batch that found no space made the server fail for good.
 func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 	for i, full := range []string{"master", "slave"} {
 		t.Run(full, func(t *testing.T) {
-			var free atomic.Int64
-			free.Store(1 << 40)
-			c := newCluster(t, 3, nil)
-			c.change = func(o *Options) {
-				o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
-					j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
-					j.FreeBytes = func() (int64, error) {
-						// The watch, which would have the master refuse in time, sees nothing.
-						if o.ID != c.addrs[i].ID || strings.Contains(string(debug.Stack()), "space.(*Watch)") {
-							return 1 << 40, nil
+			synctest.Test(t, func(t *testing.T) {
+				var free atomic.Int64
+				free.Store(1 << 40)
+				c := newDiskCluster(t, 3, nil)
+				c.change = func(o *Options) {
+					o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+						j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
+						j.FreeBytes = func() (int64, error) {
+							// The watch, which would have the master refuse in time, sees nothing.
+							if o.ID != c.addrs[i].ID || strings.Contains(string(debug.Stack()), "space.(*Watch)") {
+								return 1 << 40, nil
+							}
+							return free.Load(), nil
 						}
-						return free.Load(), nil
+						return journal.Open(j)
 					}
-					return journal.Open(j)
 				}
-			}
-			c.start(0, 1, 2)
-			cl := c.connect(0, "client")
-			one := bytes.Repeat([]byte("1"), 1<<20)
-			cl.write(0, one)
-			c.awaitHealthy(0, 1, 2)
-			free.Store(1 << 20)
-			write := func(off int64, data []byte) error { // as long as there is no space, and the io timeout lets it
-				answer := make(chan error, 1)
-				w := &Write{Kind: OpWrite, Off: off, Len: int64(len(data)), Data: cl.Alloc(len(data)), Done: func(err error) { answer <- err }}
-				copy(w.Data, data)
-				cl.Submit(t.Context(), w)
-				return <-answer
-			}
-			done := make(chan error, 8)
-			for n := range int64(8) {
-				data := noise(rand.New(rand.NewPCG(1, uint64(n))), 1<<20)
-				go func() {
-					var err error
-					for range 4 { // one batch may still be judged by an older look at the free space
-						err = errors.Join(err, write(n<<20, data))
+				c.start(0, 1, 2)
+				cl := c.connect(0, "client")
+				one := bytes.Repeat([]byte("1"), 1<<20)
+				cl.write(0, one)
+				c.awaitHealthy(0, 1, 2)
+				free.Store(1 << 20)
+				write := func(off int64, data []byte) error { // as long as there is no space, and the io timeout lets it
+					answer := make(chan error, 1)
+					w := &Write{Kind: OpWrite, Off: off, Len: int64(len(data)), Data: cl.Alloc(len(data)), Done: func(err error) { answer <- err }}
+					copy(w.Data, data)
+					cl.Submit(t.Context(), w)
+					return <-answer
+				}
+				done := make(chan error, 8)
+				for n := range int64(8) {
+					data := noise(rand.New(rand.NewPCG(1, uint64(n))), 1<<20)
+					go func() {
+						var err error
+						for range 4 { // one batch may still be judged by an older look at the free space
+							err = errors.Join(err, write(n<<20, data))
+						}
+						done <- err
+					}()
+				}
+				st := c.await(i, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended && strings.Contains(s.Reason, "room") })
+				if st.Next == "" {
+					t.Error("status does not say what to do")
+				}
+				c.kill(2) // a new link must not find a hole where batches wait
+				c.start(2)
+				free.Store(1 << 40)
+				for range 8 {
+					if err := <-done; err != nil {
+						t.Errorf("write that waited for space: %v", err)
 					}
-					done <- err
-				}()
-			}
-			st := c.await(i, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended && strings.Contains(s.Reason, "room") })
-			if st.Next == "" {
-				t.Error("status does not say what to do")
-			}
-			c.kill(2) // a new link must not find a hole where batches wait
-			c.start(2)
-			free.Store(1 << 40)
-			for range 8 {
-				if err := <-done; err != nil {
-					t.Errorf("write that waited for space: %v", err)
 				}
-			}
-			cl.write(8<<20, one)
-			c.awaitHealthy(0, 1, 2)
-			c.equalImages(0, 1, 2)
+				cl.write(8<<20, one)
+				c.awaitHealthy(0, 1, 2)
+				c.equalImages(0, 1, 2)
+			})
 		})
 	}
 }
@@ -422,13 +428,15 @@ func TestReadThatTheImageFailsIsNotAnswered(t *testing.T) {
 // The mark of a resync says which extents the image has. They are gone with it.
 func TestImageLostInTheMiddleOfAResyncIsCopiedWhole(t *testing.T) {
 	for name, found := range map[string]int{"empty": 0, "another one": testSize} {
-		t.Run(name, func(t *testing.T) { loseCopied(t, noise(seeded(t), found)) })
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { loseCopied(t, noise(seeded(t), found)) })
+		})
 	}
 }
 
 // loseCopied lets a server find another image than the one it was copying to.
 func loseCopied(t *testing.T, found []byte) {
-	c := newCluster(t, 3, patient)
+	c := newDiskCluster(t, 3, patient)
 	r := seeded(t)
 	c.start(0, 1, 2)
 	cl := c.connect(0, "client")

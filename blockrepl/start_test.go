@@ -192,25 +192,27 @@ func TestServerStartsThoughAllItsImagesComeLate(t *testing.T) {
 func TestDamagedStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 	for _, key := range []string{"hard", "table", "memory"} { // the volume's name is in the first
 		t.Run(key, func(t *testing.T) {
-			c := newCluster(t, 2, nil)
-			c.two()
-			c.start(0, 1)
-			c.awaitHealthy(0, 1)
-			c.connectTo(0, "vol0").write(0, []byte("1"))
-			c.connectTo(0, "vol1").write(0, []byte("1"))
-			v := c.servers[1].Volume("vol1")
-			c.awaitOf(v, "the state stored", func(VolumeStatus) bool {
-				_, ok, err := v.log.Load().Meta(key)
-				return ok && err == nil
+			synctest.Test(t, func(t *testing.T) {
+				c := newDiskCluster(t, 2, nil)
+				c.two()
+				c.start(0, 1)
+				c.awaitHealthy(0, 1)
+				c.connectTo(0, "vol0").write(0, []byte("1"))
+				c.connectTo(0, "vol1").write(0, []byte("1"))
+				v := c.servers[1].Volume("vol1")
+				c.awaitOf(v, "the state stored", func(VolumeStatus) bool {
+					_, ok, err := v.log.Load().Meta(key)
+					return ok && err == nil
+				})
+				uuid := *v.uuid.Load()
+				c.stop(1, false)
+				c.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), key...))
+				for range 2 { // the first start changed nothing
+					c.start(1)
+					c.wantFailed("saved state is damaged")
+					c.stop(1, true)
+				}
 			})
-			uuid := *v.uuid.Load()
-			c.stop(1, false)
-			c.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), key...))
-			for range 2 { // the first start changed nothing
-				c.start(1)
-				c.wantFailed("saved state is damaged")
-				c.stop(1, true)
-			}
 		})
 	}
 }

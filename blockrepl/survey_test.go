@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/peer"
 )
 
 // survey gives what a server says of the cluster: the servers that answer, and the others in brackets.
@@ -68,7 +69,7 @@ func TestEveryServerShowsTheSameCluster(t *testing.T) {
 
 // apart is a network in which one address cannot be reached.
 type apart struct {
-	tcpNet
+	peer.Net
 	from string
 }
 
@@ -76,33 +77,35 @@ func (n apart) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if addr == n.from {
 		return nil, errors.New("no route to host")
 	}
-	return n.tcpNet.Dial(ctx, addr)
+	return n.Net.Dial(ctx, addr)
 }
 
 // An unreachable server is queried through a third one, and the missing link is reported.
 func TestServerIsAskedThroughAnother(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.volume.Servers = c.volume.Servers[:2]
-	c.change = func(o *Options) {
-		o.PeerTimeout = 12 * time.Second
-		switch o.ID.String() {
-		case "a":
-			o.Net = apart{from: c.addrs[2].Addr}
-		case "c":
-			o.Net, o.Volumes, o.Unlisted = apart{from: c.addrs[0].Addr}, nil, o.Volumes
-		}
-	}
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1)
-	for _, i := range []int{0, 2} {
-		for deadline := time.Now().Add(testTimeout); ; {
-			st, there := c.survey(i)
-			if there == "a b c" && strings.HasPrefix(st.Servers[0].Reason, "no link to c") && st.ClusterVolumes[0].State == client.StateHealthy {
-				break
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("server %d says %s, %+v", i, there, st)
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, nil)
+		c.volume.Servers = c.volume.Servers[:2]
+		c.change = func(o *Options) {
+			o.PeerTimeout = 12 * time.Second
+			switch o.ID.String() {
+			case "a":
+				o.Net = apart{o.Net, c.addrs[2].Addr}
+			case "c":
+				o.Net, o.Volumes, o.Unlisted = apart{o.Net, c.addrs[0].Addr}, nil, o.Volumes
 			}
 		}
-	}
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1)
+		for _, i := range []int{0, 2} {
+			for deadline := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
+				st, there := c.survey(i)
+				if there == "a b c" && strings.HasPrefix(st.Servers[0].Reason, "no link to c") && st.ClusterVolumes[0].State == client.StateHealthy {
+					break
+				}
+				if time.Now().After(deadline) {
+					t.Fatalf("server %d says %s, %+v", i, there, st)
+				}
+			}
+		}
+	})
 }
