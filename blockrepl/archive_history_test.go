@@ -35,6 +35,9 @@ func TestArchiveHistories(t *testing.T) {
 	if first == 0 {
 		first = rand.Uint64N(1e12) + 1
 	}
+	if testing.Short() {
+		*archiveHistories = min(*archiveHistories, 1)
+	}
 	for n := range uint64(*archiveHistories) {
 		t.Run(fmt.Sprint(first+n), func(t *testing.T) {
 			t.Logf("to repeat: -archive-histories 1 -archive-seed %d", first+n)

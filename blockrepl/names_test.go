@@ -26,7 +26,11 @@ func TestNamesThatAreUsedAgainLoseNoVolume(t *testing.T) {
 	if seed == 0 {
 		seed = rand.Uint64()
 	}
-	for n := range uint64(12) {
+	histories := uint64(12)
+	if testing.Short() {
+		histories = 3
+	}
+	for n := range histories {
 		synctest.Test(t, func(t *testing.T) {
 			t.Logf("seed %d", seed+n)
 			h := &history{t: t, r: rand.New(rand.NewPCG(seed+n, 0)), living: map[string]*being{}}

@@ -189,7 +189,11 @@ func modelCheck(t *testing.T, c *nbdtest.Client, rnd *rand.Rand, base uint64) {
 		delete(want, rep.Cookie)
 		return true
 	}
-	for range 2000 {
+	steps := 2000
+	if testing.Short() {
+		steps = 400
+	}
+	for range steps {
 		waitAnew(t, c.Conn)
 		lo := rnd.IntN(blocks)
 		hi := min(blocks, lo+1+rnd.IntN(40))

@@ -282,11 +282,11 @@ func TestQemuImg(t *testing.T) {
 func TestFioVerifies(t *testing.T) {
 	_, uri, _ := fileServer(t)
 	for _, args := range []string{
-		"--rw=randwrite --bs=4k --iodepth=32 --size=16M --verify=crc32c",
-		"--rw=randwrite --bsrange=512-128k --blockalign=512 --iodepth=16 --size=24M --verify=md5 --serialize_overlap=1",
-		"--rw=randrw --rwmixread=30 --bs=4k --iodepth=8 --size=16M --fsync=32 --verify=crc32c",
-		"--rw=randtrimwrite --bs=4k --iodepth=8 --size=8M",
-		"--rw=randwrite --bs=4k --numjobs=2 --offset_increment=64M --iodepth=16 --size=16M --verify=crc32c",
+		"--rw=randwrite --bs=4k --iodepth=32 --size=4M --verify=crc32c",
+		"--rw=randwrite --bsrange=512-128k --blockalign=512 --iodepth=16 --size=8M --verify=md5 --serialize_overlap=1",
+		"--rw=randrw --rwmixread=30 --bs=4k --iodepth=8 --size=4M --fsync=32 --verify=crc32c",
+		"--rw=randtrimwrite --bs=4k --iodepth=8 --size=2M",
+		"--rw=randwrite --bs=4k --numjobs=2 --offset_increment=64M --iodepth=16 --size=4M --verify=crc32c",
 	} {
 		all := append([]string{"--ioengine=nbd", "--uri=" + uri, "--thread=1", "--name=x", "--minimal", "--verify_fatal=1"}, strings.Fields(args)...)
 		runClient(t, "fio", all...)

@@ -65,7 +65,7 @@ func (w *world) spans() (list [][2]record.Seq) {
 // A slow server's stale head overwrites newer ones on a store without conditional writes, after the journals
 // were trimmed. Nothing is lost, whether or not a server survives.
 func TestOldHeadLosesNothing(t *testing.T) {
-	for range 8 {
+	for range short(8, 2) {
 		seed := rand.Uint64()
 		t.Logf("seed %d", seed)
 		m := newMemoryStore()

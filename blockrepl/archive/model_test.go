@@ -18,6 +18,14 @@ import (
 
 var seedFlag = flag.Uint64("archive-seed", 0, "play one history of TestRestoreIsTheVolumeAtEachNumber")
 
+// short picks the smaller amount with -short.
+func short(long, short int) int {
+	if testing.Short() {
+		return short
+	}
+	return long
+}
+
 // world models a volume whose masters abandon records, whose journal is trimmed, and whose store fails.
 type world struct {
 	t       *testing.T
@@ -122,7 +130,7 @@ func change(t *testing.T, image []byte, r *record.Record) []byte {
 }
 
 func (w *world) at(seq record.Seq) []byte {
-	image := make([]byte, imageSize)
+	image := make([]byte, imageSize, max(imageSize, w.size))
 	for _, r := range w.recs[:seq] {
 		image = change(w.t, image, r)
 	}
@@ -394,6 +402,9 @@ func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
 	}
 	points, restored, refused := 0, 0, 0
 	for _, seed := range seeds {
+		if testing.Short() && points > 0 {
+			break
+		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Logf("again: -archive-seed %d", seed)
 			var key Key
@@ -403,7 +414,7 @@ func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
 			m := newMemoryStore()
 			m.versioned, m.unconditional = seed%2 == 0, seed%5 == 0
 			w := newWorld(t, seed, key, m)
-			for range 3 {
+			for range short(3, 2) {
 				w.play(60)
 				if _, err := w.up[0].Archive.Head(t.Context()); err == nil {
 					points += w.check()

@@ -33,10 +33,13 @@ func TestFollowingAdviceLosesNothing(t *testing.T) {
 	t.Log("seed", *seed)
 	dice := rand.New(rand.NewPCG(*seed, 0))
 	seen, advised := map[string]bool{}, map[health.Do]bool{}
-	ways := 0
+	ways, parts := 0, pairsParts
+	if testing.Short() {
+		parts *= 5
+	}
 	for _, layout := range slices.Sorted(maps.Keys(layouts())) {
 		for _, list := range misfortunes(len(newWorld(t, layout).nodes)) {
-			if len(list) > 1 && !*pairs && dice.IntN(pairsParts) > 0 {
+			if len(list) > 1 && !*pairs && dice.IntN(parts) > 0 {
 				continue
 			}
 			w := newWorld(t, layout)

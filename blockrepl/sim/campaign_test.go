@@ -34,6 +34,9 @@ func TestSchedules(t *testing.T) {
 	if c.first == 0 {
 		c.first = uint64(c.began.UnixNano())
 	}
+	if testing.Short() {
+		*lengthFlag = min(*lengthFlag, 3*time.Second)
+	}
 	t.Logf("first seed %d", c.first)
 	c.note("# campaign from seed %d", c.first)
 	advised := c.began

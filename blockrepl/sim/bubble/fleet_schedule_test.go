@@ -18,6 +18,9 @@ var fleets = flag.Int("fleets", 2, "how many random fleets run")
 // lost at a time, so every volume must survive.
 func TestFleetsHealAndDrain(t *testing.T) {
 	first := seedOf()
+	if testing.Short() {
+		*fleets = 1
+	}
 	for seed := first; seed < first+uint64(*fleets) && !t.Failed(); seed++ {
 		inFleet(t, seed, 8, 1+int(seed%3), func(f *fleet) {
 			s := &fleetSchedule{fleet: f, rng: f.rand('f')}

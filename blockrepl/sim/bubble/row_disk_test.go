@@ -160,7 +160,7 @@ func TestMasterWithAFailedDiskSendsItsClientsAway(t *testing.T) {
 // Every call of the journal and of the image fails once, in turn.
 func TestEachCallOfADiskMayFail(t *testing.T) {
 	for _, place := range []string{"journal", "images", "other"} {
-		for n := range 40 {
+		for _, n := range some(40) {
 			t.Run(fmt.Sprintf("%s %d", place, n), func(t *testing.T) {
 				row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 					ft := &fault{place: place, after: n, err: syscall.EIO}

@@ -153,7 +153,7 @@ func rawRecord(m *machine, seq record.Seq) (raw []byte, err error) {
 // Bits rot in a journal: what is damaged is never applied, sent or taken for whole.
 func TestBitRotInAJournalNeverReachesAnImage(t *testing.T) {
 	for _, who := range []string{"a", "b"} {
-		for back := range 6 {
+		for _, back := range some(6) {
 			t.Run(who+" "+string(rune('0'+back)), func(t *testing.T) {
 				row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 					for range 10 {

@@ -23,6 +23,18 @@ func seedOf() uint64 {
 	return rand.Uint64()
 }
 
+// some returns the cases 0 to n-1. With -short it returns every fourth, from a random one on.
+func some(n int) (cases []int) {
+	first, step := 0, 1
+	if testing.Short() {
+		first, step = rand.IntN(4), 4
+	}
+	for i := first; i < n; i += step {
+		cases = append(cases, i)
+	}
+	return cases
+}
+
 // row runs body with three servers that are healthy and a client at the first.
 func row(t *testing.T, body func(w *world, a, b, c *machine, cl *nbdClient)) {
 	t.Helper()
