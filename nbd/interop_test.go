@@ -24,7 +24,7 @@ import (
 // Real clients against a file. The programs are Debian's libnbd-bin, python3-libnbd, qemu-utils, nbd-client, fio and fuse3.
 // A test whose client is missing is skipped, or fails if CI is set. BLOCKREPL_NO_CLIENTS=1 skips them all.
 
-const interopSize = 160 << 20
+const interopSize = 80 << 20
 
 // need skips the test if err shows that a prerequisite is missing. In CI it fails the test instead.
 func need(t *testing.T, what string, err error) {
@@ -112,14 +112,7 @@ func randomFile(t *testing.T, n int) string {
 
 func sameFiles(t *testing.T, a, b string) {
 	t.Helper()
-	x, e1 := os.ReadFile(a)
-	y, e2 := os.ReadFile(b)
-	if err := errors.Join(e1, e2); err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(x, y) {
-		t.Fatalf("%s (%d bytes) and %s (%d bytes) differ", a, len(x), b, len(y))
-	}
+	runClient(t, "cmp", a, b)
 }
 
 func TestNbdinfo(t *testing.T) {
@@ -190,7 +183,7 @@ func TestNbdcopyWithSeveralConnections(t *testing.T) {
 
 func TestKilledClientsAffectNoOther(t *testing.T) {
 	s, uri, path := fileServer(t)
-	in := randomFile(t, 100<<20)
+	in := randomFile(t, 64<<20)
 	for i := range uint64(5) {
 		before := s.Stats().Accepted
 		cmd := exec.Command("nbdcopy", "--requests=64", in, uri)

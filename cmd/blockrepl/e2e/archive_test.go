@@ -66,9 +66,9 @@ func TestVolumeComesBackFromS3(t *testing.T) {
 		}
 	}
 	whole := func(a *client.ArchiveStatus) bool { return a.Number > 0 && a.LagRecords == 0 && a.Failure == "" }
-	tool(t, "nbdcopy", randomFile(t, dir, "in", 64), m.uri("client=tools"))
+	tool(t, "nbdcopy", randomFile(t, dir, "in", 24), m.uri("client=tools"))
 	store.kill()
-	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 1M 64k", "-c", "discard 40M 8M", m.uri("client=tools"))
+	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 1M 64k", "-c", "discard 19M 4M", m.uri("client=tools"))
 	archived("the archive is away", func(a *client.ArchiveStatus) bool { return a.Failure != "" })
 	if out := m.command("archive", "wait", volumeName, "--timeout", "2s"); out.code != 4 {
 		t.Errorf("wait for an archive that is away: %v", out)

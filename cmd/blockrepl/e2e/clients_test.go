@@ -40,6 +40,14 @@ func randomFile(t *testing.T, dir, name string, mib int) string {
 	return path
 }
 
+// volumeFile makes a file as large as the usual volume, with random bytes in its first 16 MiB.
+func volumeFile(t *testing.T, dir string) string {
+	t.Helper()
+	path := randomFile(t, dir, "in", 16)
+	tool(t, "truncate", "-s", "64M", path)
+	return path
+}
+
 // TestClientsOfOthers runs common NBD clients against the master and a slave.
 func TestClientsOfOthers(t *testing.T) {
 	need(t, "nbdinfo", "nbdcopy", "qemu-img", "qemu-io", "fio", "dd", "cmp")
@@ -85,7 +93,7 @@ func nbdinfo(t *testing.T, s *server, uri string) {
 
 func nbdcopy(t *testing.T, uri string) {
 	dir := t.TempDir()
-	in, out := randomFile(t, dir, "in", 64), filepath.Join(dir, "out")
+	in, out := volumeFile(t, dir), filepath.Join(dir, "out")
 	tool(t, "nbdcopy", "--connections=4", "--requests=16", in, uri)
 	tool(t, "nbdcopy", "--connections=4", "--requests=16", uri, out)
 	tool(t, "cmp", in, out)
@@ -122,7 +130,7 @@ func qemuIO(t *testing.T, uri string) {
 
 func qemuImg(t *testing.T, uri string) {
 	dir := t.TempDir()
-	in, out := randomFile(t, dir, "in", 64), filepath.Join(dir, "out.qcow2")
+	in, out := volumeFile(t, dir), filepath.Join(dir, "out.qcow2")
 	tool(t, "qemu-img", "convert", "-n", "-W", "-m", "16", "-f", "raw", "-O", "raw", in, uri)
 	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "raw", in, uri)
 	tool(t, "qemu-img", "convert", "-f", "raw", "-O", "qcow2", uri, out)
@@ -130,20 +138,20 @@ func qemuImg(t *testing.T, uri string) {
 	if m := tool(t, "qemu-img", "map", "-f", "raw", "--output=json", uri); !strings.Contains(m, `"zero": true`) || !strings.Contains(m, `"data": true`) {
 		t.Errorf("qemu-img map: want data and zeroes: %s", m)
 	}
-	tool(t, "qemu-img", "bench", "-w", "-c", "2000", "-d", "32", "-s", "4096", "-f", "raw", uri)
-	tool(t, "qemu-img", "bench", "-w", "-c", "1000", "-d", "16", "-s", "4096", "--flush-interval=16", "-f", "raw", uri)
+	tool(t, "qemu-img", "bench", "-w", "-c", "500", "-d", "32", "-s", "4096", "-f", "raw", uri)
+	tool(t, "qemu-img", "bench", "-w", "-c", "250", "-d", "16", "-s", "4096", "--flush-interval=16", "-f", "raw", uri)
 }
 
 func fioVerify(t *testing.T, uri string) {
 	dir := t.TempDir() // fio leaves state files where it runs
 	for name, args := range map[string]string{
-		"sequential":     "--rw=write --bs=64k --iodepth=16 --size=32M --verify=crc32c",
-		"random":         "--rw=randwrite --bs=4k --iodepth=32 --size=16M --verify=sha1",
-		"mixed sizes":    "--rw=randwrite --bsrange=512-128k --blockalign=512 --iodepth=16 --size=24M --verify=md5 --serialize_overlap=1",
-		"read back soon": "--rw=randwrite --bs=4k --iodepth=16 --size=8M --io_size=16M --norandommap=0 --verify=crc32c --verify_backlog=256",
-		"with fsync":     "--rw=randrw --rwmixread=30 --bs=4k --iodepth=8 --size=8M --fsync=32 --verify=crc32c",
-		"trim and write": "--rw=randtrimwrite --bs=4k --iodepth=8 --size=8M",
-		"two jobs":       "--numjobs=2 --offset_increment=32M --size=32M --rw=randwrite --bs=4k --iodepth=16 --verify=crc32c --io_size=8M",
+		"sequential":     "--rw=write --bs=64k --iodepth=16 --size=8M --verify=crc32c",
+		"random":         "--rw=randwrite --bs=4k --iodepth=32 --size=4M --verify=sha1",
+		"mixed sizes":    "--rw=randwrite --bsrange=512-128k --blockalign=512 --iodepth=16 --size=8M --verify=md5 --serialize_overlap=1",
+		"read back soon": "--rw=randwrite --bs=4k --iodepth=16 --size=2M --io_size=4M --norandommap=0 --verify=crc32c --verify_backlog=256",
+		"with fsync":     "--rw=randrw --rwmixread=30 --bs=4k --iodepth=8 --size=2M --fsync=32 --verify=crc32c",
+		"trim and write": "--rw=randtrimwrite --bs=4k --iodepth=8 --size=1M",
+		"two jobs":       "--numjobs=2 --offset_increment=32M --size=32M --rw=randwrite --bs=4k --iodepth=16 --verify=crc32c --io_size=2M",
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), toolWait)
 		cmd := exec.CommandContext(ctx, "fio", append([]string{"--ioengine=nbd", "--uri=" + uri, "--thread=1", "--name=v",

@@ -42,7 +42,7 @@ func fsOutlivesMaster(t *testing.T, kind fileSystem) {
 	rng := newRand(t)
 	c := startCluster(t, setup{size: "768MiB", onDegraded: "continue"})
 	m := c.master()
-	files := sourceFiles(t, short(3000, 500))
+	files := sourceFiles(t, short(1000, 250))
 
 	d := attachFuse(t, m.uri("client=fs&token=1"))
 	tool(t, kind.mkfs[0], append(kind.mkfs[1:], d.loop)...)

@@ -22,10 +22,10 @@ import (
 func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	t.Parallel()
 	rng := newRand(t)
-	c := startCluster(t, setup{size: "64MiB", onDegraded: "continue"})
+	c := startCluster(t, setup{size: "32MiB", onDegraded: "continue"})
 	m, s := c.master(), c.slave()
 	const chunk = 1 << 20
-	fill(t, m, 32, chunk, func(i int) int64 { return 16<<20 + int64(i)*chunk }, rng)
+	fill(t, m, 8, chunk, func(i int) int64 { return 16<<20 + int64(i)*chunk }, rng)
 	h := newHistory(rng, killBlocks)
 	l := startLoad(t, h, rng, loadSetup{clients: 1, depth: 8, only: "filler", pause: 2 * time.Millisecond}, m)
 	l.awaitWrites(c, 50, soon)

@@ -94,7 +94,7 @@ func (r *packageRoot) copyTool(name string) {
 func (r *packageRoot) dpkg(args ...string) (said, asked string) {
 	r.t.Helper()
 	_ = os.Remove(r.path("asked")) // the first time it is not there
-	cmd := exec.CommandContext(r.t.Context(), "dpkg", append([]string{"--root=" + r.dir, "--log=" + r.path("log")}, args...)...)
+	cmd := exec.CommandContext(r.t.Context(), "dpkg", append([]string{"--root=" + r.dir, "--log=" + r.path("log"), "--force-unsafe-io"}, args...)...)
 	cmd.Env = append(os.Environ(), r.env...)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -109,9 +109,6 @@ func (r *packageRoot) dpkg(args ...string) (said, asked string) {
 func buildPackage(t *testing.T, dir, version string) string {
 	t.Helper()
 	for _, name := range []string{"blockrepl", "blockrepl-linux-" + runtime.GOARCH} {
-		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			continue
-		}
 		if err := os.Symlink(program, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -120,12 +117,22 @@ func buildPackage(t *testing.T, dir, version string) string {
 	return filepath.Join(dir, fmt.Sprintf("blockrepl_%s_%s.deb", version, runtime.GOARCH))
 }
 
+// repack returns an uncompressed copy of a package with another version. That takes a fraction of a build.
+func repack(t *testing.T, deb, version string) string {
+	t.Helper()
+	tree := filepath.Join(t.TempDir(), "tree")
+	tool(t, "dpkg-deb", "--raw-extract", deb, tree)
+	tool(t, "sed", "-i", "s/^Version: .*/Version: "+version+"/", filepath.Join(tree, "DEBIAN", "control"))
+	tool(t, "dpkg-deb", "--build", "-Znone", tree)
+	return tree + ".deb"
+}
+
 // TestPackageOperationsKeepData installs the Debian package in a root directory of its
 // own, runs three servers from there, upgrades, removes and purges it.
 func TestPackageOperationsKeepData(t *testing.T) {
 	r := newPackageRoot(t)
-	dir := t.TempDir()
-	first, second := buildPackage(t, dir, "1.0.0"), buildPackage(t, dir, "1.1.0")
+	first := buildPackage(t, t.TempDir(), "1.0.0")
+	second := repack(t, first, "1.1.0")
 
 	said, asked := r.dpkg("--install", first)
 	if !strings.Contains(said, "blockrepl setup") {

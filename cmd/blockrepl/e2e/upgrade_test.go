@@ -184,7 +184,7 @@ func releasedProgram(t *testing.T, commit string) string {
 	}
 	dir := t.TempDir()
 	tool(t, "sh", "-c", "git -C \"$(git rev-parse --show-toplevel)\" archive "+commit+" | tar -x -C "+dir)
-	build := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(dir, "released"), "./cmd/blockrepl") // cacheable across directories
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", filepath.Join(dir, "released"), "./cmd/blockrepl") // cacheable across directories
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", commit, err, out)
