@@ -33,7 +33,7 @@ type sharingDisk struct {
 
 func newSharingDisk(t *testing.T, kind string) *sharingDisk {
 	t.Helper()
-	leftOut(t, "BLOCKREPL_NO_FUSE", exists("/dev/loop-control"), "loop devices")
+	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/loop-control"), "root and loop devices")
 	need(t, "mkfs."+kind, "mount", "umount", "losetup")
 	d := &sharingDisk{t: t, file: filepath.Join(t.TempDir(), "disk"), dir: t.TempDir()}
 	tool(t, "truncate", "-s", "3G", d.file)
