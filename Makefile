@@ -59,8 +59,9 @@ run: build
 ## test: all tests. Those that lack root or a client are skipped and listed at the end; with CI=true they fail.
 ## Random and repeated tests play fewer rounds than in `make ci`, unless you add SHORT=
 test: deps $(if $(CI),s3 uml)
-	BLOCKREPL_KERNEL=$(KERNEL) .ci/test -p $(TESTPACKAGES) -timeout $(TESTTIME) $(SHORT) $(TESTFLAGS)
-	@.ci/deps list $(PACKAGES)
+	@BLOCKREPL_KERNEL=$(KERNEL) .ci/test -p $(TESTPACKAGES) -timeout $(TESTTIME) $(SHORT) $(TESTFLAGS); status=$$?; \
+	[ -z '$(SHORT)' ] || echo 'Random and repeated tests played fewer rounds. To play all: make test SHORT='; \
+	.ci/deps list $(PACKAGES) && exit $$status
 
 ## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so the tests skip them
 ci: export CI := true

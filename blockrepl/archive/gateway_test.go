@@ -45,7 +45,7 @@ func gateway(t *testing.T) string {
 		_ = cmd.Wait()
 	})
 	s := open(t, "s3://backups/block/repl?endpoint=http://"+addr)
-	for end := time.Now().Add(10 * time.Second); ; {
+	for end := time.Now().Add(time.Minute); ; {
 		_, err := s.Get(t.Context(), "none", 1)
 		if errors.Is(err, ErrMissing) {
 			return "s3://backups/block/repl?endpoint=http://" + addr

@@ -34,7 +34,12 @@
 // Tests that mostly wait call t.Parallel. A test must not do so if it measures pauses, compiles, moves
 // much data, or creates a network: all networks of a process share one subnet.
 //
-// With -short each test does less; all together take about a minute.
+// .ci/test runs the tests named TestKernel... in a process of their own, beside those of other packages.
+//
+// A test belongs here only if a kernel, a disk, a signal, a socket, the command line or a foreign client
+// matters. Everything else is proved in virtual time, in blockrepl/sim/bubble or blockrepl.
+//
+// With -short random and repeated tests play fewer rounds.
 //
 // Goroutines: each load starts one a client and its stop waits for them; each
 // process has one that waits for its end.

@@ -27,7 +27,8 @@ func TestMain(m *testing.M) {
 }
 
 func buildAndRun(m *testing.M) int {
-	if program = os.Getenv("BLOCKREPL_PROGRAM"); program != "" {
+	race := os.Getenv("BLOCKREPL_E2E_RACE") == "1"
+	if program = os.Getenv("BLOCKREPL_PROGRAM"); program != "" && !race {
 		return m.Run()
 	}
 	dir, err := os.MkdirTemp("", "blockrepl-e2e-")
@@ -38,7 +39,7 @@ func buildAndRun(m *testing.M) int {
 	defer os.RemoveAll(dir)
 	program = filepath.Join(dir, "blockrepl")
 	args, cgo := []string{"build", "-o", program}, "CGO_ENABLED=0"
-	if os.Getenv("BLOCKREPL_E2E_RACE") == "1" {
+	if race {
 		args, cgo = append(args, "-race"), "CGO_ENABLED=1"
 	}
 	build := exec.Command("go", append(args, "github.com/blockrepl/blockrepl/cmd/blockrepl")...)
