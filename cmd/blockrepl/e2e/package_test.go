@@ -31,10 +31,6 @@ func newPackageRoot(t *testing.T) *packageRoot {
 		lacks(t, "root")
 	}
 	need(t, append(packageTools, "dpkg", "dpkg-deb", "ldd", "gzip")...)
-	// The first call builds nfpm, which can take minutes.
-	if out, err := exec.CommandContext(t.Context(), "../../../deploy/packages/nfpm", "--version").CombinedOutput(); err != nil {
-		lacks(t, fmt.Sprintf("nfpm (%v: %s)", err, lastLine(string(out))))
-	}
 	r := &packageRoot{t: t, dir: t.TempDir()}
 	for _, dir := range []string{"var/lib/dpkg/info", "var/lib/dpkg/updates", "run/systemd/system", "usr/bin", "etc/systemd/system/multi-user.target.wants", "proc", "dev"} {
 		r.mkdir(dir)
@@ -108,6 +104,10 @@ func (r *packageRoot) dpkg(args ...string) (said, asked string) {
 // buildPackage packs the tested program.
 func buildPackage(t *testing.T, dir, version string) string {
 	t.Helper()
+	// The first call builds nfpm, which can take minutes.
+	if out, err := exec.CommandContext(t.Context(), "../../../deploy/packages/nfpm", "--version").CombinedOutput(); err != nil {
+		lacks(t, fmt.Sprintf("nfpm (%v: %s)", err, lastLine(string(out))))
+	}
 	for _, name := range []string{"blockrepl", "blockrepl-linux-" + runtime.GOARCH} {
 		if err := os.Symlink(program, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
@@ -130,6 +130,9 @@ func repack(t *testing.T, deb, version string) string {
 // TestPackageOperationsKeepData installs the Debian package in a root directory of its
 // own, runs three servers from there, upgrades, removes and purges it.
 func TestPackageOperationsKeepData(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds nfpm, which takes minutes the first time; `make test SHORT=` runs it")
+	}
 	r := newPackageRoot(t)
 	first := buildPackage(t, t.TempDir(), "1.0.0")
 	second := repack(t, first, "1.1.0")
