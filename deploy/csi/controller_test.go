@@ -141,6 +141,12 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 		if list := must(r.admin.Volumes(t.Context()))(t); len(list.Volumes) < 2 || list.Volumes[0].State != client.StateHealthy {
 			return errors.New("no partial volume")
 		}
+		// A kill before the creation has returned may restart the volume, and give it another master.
+		partial := volumeName(want.name) + client.PartialSuffix
+		s := must(r.admin.ClusterStatus(t.Context(), partial))(t)
+		if v := s.ClusterVolume(partial); v != nil && (v.Detail == nil || v.Detail.Committed < 2) {
+			return errors.New("nothing is copied yet")
+		}
 		return nil
 	})
 	d.kill()
