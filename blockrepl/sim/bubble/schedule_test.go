@@ -38,7 +38,7 @@ func (w *world) refuse(err error) { w.errorf("a client was told an error: %v", e
 func TestSchedules(t *testing.T) {
 	c := &campaign{t: t, began: time.Now(), hits: map[string]int{}, cover: cover{}}
 	if testing.Short() {
-		*schedules = min(*schedules, 6)
+		*schedules = min(*schedules, 3)
 	}
 	first := *fromFlag
 	if first == 0 {
