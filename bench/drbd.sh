@@ -13,18 +13,21 @@ host() {
 
 			Both machines run DRBD 8.4 (protocol C) and a blockrepl server. The first one runs the same fio jobs
 			on /dev/drbd0 and /dev/nbd0 in turn, with O_DIRECT. Half of every block is random and half zero.
+			/dev/nbd1 is nbdkit's memory plugin, with one copy and no journal: the cost of NBD alone.
 
 			  BIN      the program (default bin/blockrepl)
 			  ROUNDS   rounds, of which the table shows the median (default 3)
 			  RUNTIME  seconds of one load (default 3)
 
-			Needs root, Debian on amd64, fio and 4 GiB of memory. The kernel and DRBD's tools go into bin/kernel.
+			Needs root, Debian on amd64, 'make deps' and 4 GiB of memory. The kernel and DRBD's tools go into bin/kernel.
 		END
 		exit 2
 	fi
 	BIN=$(realpath -e "${BIN:-$root/bin/blockrepl}") || die "run make build first"
 	[[ $EUID == 0 ]] || die "run it as root"
-	command -v fio >/dev/null || die "fio is missing; run make deps"
+	for tool in fio nbdkit nbd-client; do
+		PATH=$PATH:/usr/sbin command -v $tool >/dev/null || die "$tool is missing; run make deps"
+	done
 	"$root/.ci/kernel" "$root/bin/kernel" new
 	"$root/.ci/unpack" "$root/bin/kernel/drbd" drbd-utils
 	BIN=$BIN DRBD_BENCH=network exec unshare --net --pid --fork --kill-child "$self"
@@ -60,11 +63,11 @@ table() {
 	done
 	[[ $samples == *"all rounds are done"* ]] || die "the measurement failed; see the console above"
 	median() { sed -n "s/^$job $1 //p" <<<"$samples" | sort -n | awk '{ v[NR] = $1 } END { printf "%.0f", (v[int((NR + 1) / 2)] + v[int(NR / 2) + 1]) / 2 }'; }
-	printf '| median, requests a second | DRBD | blockrepl | ratio |\n|---|--:|--:|--:|\n'
+	printf '| median, requests a second | DRBD | nbdkit | blockrepl | ratio to DRBD |\n|---|--:|--:|--:|--:|\n'
 	for job in "${jobs[@]}"; do
 		read -r rw bs depth <<<"$job"
 		theirs=$(median drbd0) ours=$(median nbd0)
-		echo "| $rw, $bs, depth $depth | $theirs | $ours | $(awk "BEGIN { printf \"%.2f\", $ours / $theirs }") |"
+		echo "| $rw, $bs, depth $depth | $theirs | $(median nbd1) | $ours | $(awk "BEGIN { printf \"%.2f\", $ours / $theirs }") |"
 	done
 }
 
@@ -104,6 +107,8 @@ machine() {
 	await blockrepl status vol0
 	blockrepl attach /dev/nbd0 vol0 10.77.0.1:10809 10.77.0.2:10809 >/run/attach.log 2>&1 &
 	await grep -vx 0 /sys/block/nbd0/size
+	nbdkit --ipaddr 127.0.0.1 --port 10900 --threads 1 memory 200M
+	await nbd-client 127.0.0.1 10900 /dev/nbd1 -name disk
 	measure
 	grep -q ds:UpToDate/UpToDate /proc/drbd || die "DRBD lost a copy: $(</proc/drbd)"
 	blockrepl status vol0 >/run/status || die "blockrepl lost a copy: $(</run/status)"
@@ -111,7 +116,7 @@ machine() {
 }
 
 measure() {
-	local devices=(drbd0 nbd0) job rw bs depth device round
+	local devices=(drbd0 nbd0 nbd1) job rw bs depth device round
 	load() { fio --name=load --filename="/dev/$1" --size=190M --direct=1 --ioengine=libaio --refill_buffers --buffer_compress_percentage=50 --minimal "${@:2}"; }
 	# A machine's memory is slow at its first use, and so is a new journal.
 	for device in "${devices[@]}"; do
@@ -126,7 +131,7 @@ measure() {
 					awk -F';' -v name="$job $device" '$1 == 3 { print name, $8 + $49 }' # IOPS of reads and writes
 			done
 		done
-		devices=("${devices[1]}" "${devices[0]}")
+		devices=("${devices[@]:1}" "${devices[0]}")
 	done
 }
 

@@ -3,6 +3,7 @@
 //
 //	go run ./bench [-jobs REGEX] [-peers REGEX] [-rounds N] [-out DIR]
 //	BENCH_DIR=/mnt/disk go run ./bench      use this file system instead of memory
+//	BENCH_JOURNAL=/mnt/disk go run ./bench  use it only for the journals of the jobs
 //	go run ./bench -fleet 100               a large cluster that heals and drains
 //	go run ./bench -from FILE               redo the tables from a JSON file
 //
@@ -47,13 +48,14 @@ func sizeBytes() int64 { return *sizeMiB << 20 }
 
 // bench is one run.
 type bench struct {
-	ctx     context.Context // canceled by Ctrl-C
-	dir     string          // for the servers' data
-	logs    string          // for their logs
-	tmp     string          // for everything else
-	content string          // the file that is copied to every disk
-	res     *result
-	mu      sync.Mutex // guards res.Problems
+	ctx      context.Context // canceled by Ctrl-C
+	dir      string          // for the servers' data
+	journals string          // for their journals; "": with the data
+	logs     string          // for their logs
+	tmp      string          // for everything else
+	content  string          // the file that is copied to every disk
+	res      *result
+	mu       sync.Mutex // guards res.Problems
 }
 
 // scenarios are selected by -jobs and -peers, like the jobs.

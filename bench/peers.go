@@ -99,6 +99,11 @@ func startQuorum(b *bench, p *peer) {
 func startBlockrepl(servers int) func(*bench, *peer) {
 	return func(b *bench, p *peer) {
 		p.cluster = b.newCluster(servers)
+		for _, s := range p.cluster {
+			if b.journals != "" {
+				s.keys = fmt.Sprintf("journal = %q", subdir(b.journals))
+			}
+		}
 		p.cluster.up(volume{})
 		for _, s := range p.cluster {
 			p.procs, p.links = append(p.procs, s.proc), append(p.links, s.peer)

@@ -26,6 +26,10 @@ func (b *bench) withPlace(f func()) {
 		defer cleanup("umount", "-l", b.dir)
 		place = "data on ext4 on a loop device in memory"
 	}
+	if given := os.Getenv("BENCH_JOURNAL"); given != "" {
+		b.journals, b.res.OnDisk, place = subdir(given), true, place+", journals on a disk of their own"
+		defer os.RemoveAll(b.journals)
+	}
 	b.res.About = append(b.res.About, place)
 	f()
 }

@@ -21,7 +21,7 @@ const resultVersion = 2
 type result struct {
 	Version  int      `json:"version"`
 	About    []string `json:"about"`   // the command, the machine and the versions
-	OnDisk   bool     `json:"on_disk"` // BENCH_DIR was set
+	OnDisk   bool     `json:"on_disk"` // the journals were on a disk
 	Problems []string `json:"problems"`
 	Samples  []sample `json:"samples"`
 }

@@ -34,7 +34,7 @@ var targets = []target{
 	{"1 TiB volume", "", peakMemory, "≤", 400, ""},
 }
 
-// diskTargets are judged only with BENCH_DIR, since an fsync in memory is nearly free.
+// diskTargets are judged only with BENCH_DIR or BENCH_JOURNAL, since an fsync in memory is nearly free.
 var diskTargets = []target{
 	{"fsync-4k-qd1", "blockrepl-3", p50, "≤", 2, "floor"},
 	{"fsync-4k-qd32", "blockrepl-3", iops, "≥", 8, "floor"},
