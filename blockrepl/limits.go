@@ -26,8 +26,6 @@ const (
 	holeCheckMax = 50 * time.Millisecond
 	// applyLinger is how long writes gather while nobody reads (replica/linger.go).
 	applyLinger = 25 * time.Millisecond
-	// wallEvery is how long a change of the wall clock may go unnoticed in the times of records.
-	wallEvery = 100 * time.Millisecond
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
 	// the loop stalls for inboxPatience, streamed records are dropped instead.
 	inboxBytesMax = 64 << 20

@@ -45,7 +45,7 @@ func (v *Volume) runLoop() {
 func (v *Volume) round() {
 	t := v.in.take()
 	now := v.s.opt.Clock()
-	v.rep.SetWall(v.wallAt(now))
+	v.rep.SetWall(v.s.opt.Wall().UnixNano())
 	// Disk completions come first, because this round's events may change the meaning of their numbers.
 	if t.stored > 0 {
 		v.times.stored(v.s.opt.ID, t.stored, now)
@@ -81,15 +81,6 @@ func (v *Volume) round() {
 	}
 	v.retry()
 	v.finish()
-}
-
-// wallAt returns the wall-clock time in ns. It reads that clock at most once in wallEvery, and otherwise adds
-// the time that has passed.
-func (v *Volume) wallAt(now replica.Time) int64 {
-	if v.wall.at == 0 || now.Sub(v.wall.at) >= wallEvery {
-		v.wall = wallReading{v.s.opt.Wall().UnixNano(), now}
-	}
-	return v.wall.ns + int64(now.Sub(v.wall.at))
 }
 
 // tickAfter returns the time until the next Tick. The volumes of a server tick together, so that it wakes once

@@ -24,8 +24,7 @@ func TestLagIsTheAgeOfTheOldestRecordThatAServerLacks(t *testing.T) {
 		conn.write(0, noise(seeded(t), 4096))
 		c.awaitHealthy(0, 1)
 		c.kill(1)
-		skip := func(d time.Duration) { later.Add(int64(d)); time.Sleep(wallEvery) }
-		skip(24 * time.Hour) // while nothing is written
+		later.Store(int64(24 * time.Hour)) // while nothing is written
 		conn.write(0, noise(seeded(t), 4096))
 		c.await(0, "going on without b", func(s VolumeStatus) bool { return s.State == StateDegraded })
 		lag := func(what string, least time.Duration) {
@@ -36,7 +35,7 @@ func TestLagIsTheAgeOfTheOldestRecordThatAServerLacks(t *testing.T) {
 			}
 		}
 		lag("a write behind", 0)
-		skip(time.Hour)
+		later.Add(int64(time.Hour))
 		conn.write(0, noise(seeded(t), 4096))
 		lag("an hour later, with another write", time.Hour)
 		c.kill(0)

@@ -49,13 +49,6 @@ type machine struct {
 	isCreated bool          // created is closed
 	replaced  bool          // openCopy was called
 	story     *events.Story
-	wall      wallReading
-}
-
-// wallReading is the wall-clock time, in ns, at a moment of the boot-time clock.
-type wallReading struct {
-	ns int64
-	at replica.Time
 }
 
 // published is updated by the loop before it executes a round's effects, so it reflects a commit before any
