@@ -84,7 +84,7 @@ var details = map[health.Why]string{
 
 	// Inconsistent messages from a peer, which close its link.
 	health.WhyCommitAbove:  "it calls number {0} committed; by its own word its last is {1}",
-	health.WhyJoinAbove:    "to join epoch {0} it tells of number {1}; by its own word its last is {2}",
+	health.WhyJoinAbove:    "it joins epoch {0} at number {1}, but reports {2} as its last",
 	health.WhyJoinedAbove:  "it joined at number {0}, above our last {1}",
 	health.WhyAcksAbove:    "it acknowledges number {0}; the last is {1}",
 	health.WhyAsksFor:      "it requests {0}..{1}; kept are {2}..{3}",

@@ -84,7 +84,7 @@ const (
 var notableNames = [notables]string{"two lines", "accepted loss", "wrong old-master-dead", "promoted against the warning",
 	"split brain named", "split brain resolved", "resolve refused", "committed records set aside",
 	"created by init", "init refused", "crash in init", "record mended", "record not mended", "failed at a record", "second promotion", "hung into the calm", "hung disk repaired",
-	"image fsync failed", "fsync of a resync failed", "image write failed", "image full", "image read failed", "client told of failed read", "resync waited for a bad sector",
+	"image fsync failed", "fsync of a resync failed", "image write failed", "image full", "image read failed", "client got a read error", "resync waited for a bad sector",
 	"configurations differed", "taken over by itself", "left out by a majority", "obeyed where cut off", "majority aided",
 	"left out for want of room", "handed over for want of room", "kept records given up", "records refused for want of room", "trim without a record", "taken back by command"}
 
