@@ -30,6 +30,8 @@ func (a applyAdapter) Synced(gen uint64, seq record.Seq, image []saved.Sample) {
 	a.v.in.synced(gen, seq, image)
 }
 
+func (a applyAdapter) Awaited() { a.v.in.post(replica.Awaited{}) }
+
 func (a applyAdapter) Mend(damage error) bool { return a.v.repairer.Mend(damage) }
 
 func (a applyAdapter) Unreadable(seq record.Seq, damage error) {

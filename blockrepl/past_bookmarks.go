@@ -173,7 +173,7 @@ var errOlder = errors.New("it runs an older version, which knows no bookmarks")
 func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
 	path := "/v1/volumes/" + url.PathEscape(v.Name()) + "/bookmarks?" + OwnOnly
 	if v.app != nil { // otherwise a lagging peer could list a removed bookmark and block the reuse of its name
-		path += fmt.Sprintf("&%s=%d", Behind, v.app.Applied())
+		path += fmt.Sprintf("&%s=%d", Behind, max(v.app.Applied(), record.Seq(v.commit.Load())))
 	}
 	if at != (client.Moment{}) {
 		path += "&" + AtMoment + "=" + url.QueryEscape(at.String())

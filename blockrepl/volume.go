@@ -235,6 +235,7 @@ func (v *Volume) Size() int64 { return v.size.Load() }
 
 // handOver asks the state machine to stop, and waits up to handoverTimeout for its answer.
 func (v *Volume) handOver(ctx context.Context, handover bool) {
+	v.awaitCommit(ctx)
 	wait, cancel := context.WithTimeout(ctx, handoverTimeout)
 	var watch sync.WaitGroup
 	watch.Go(func() { v.s.links.WhenAlone(wait, cancel) })
@@ -243,6 +244,16 @@ func (v *Volume) handOver(ctx context.Context, handover bool) {
 	_, err := v.Command(wait, func(id uint64) replica.Event { return replica.Stop{ID: id, Handover: handover} })
 	if err != nil && !errors.Is(err, ErrStopped) {
 		v.logr.Warn("stopping without handover", "err", err)
+	}
+}
+
+// awaitCommit waits briefly until the whole journal is applied. A slave learns late that its newest records are
+// committed, and its image should hold them after a stop.
+func (v *Volume) awaitCommit(ctx context.Context) {
+	if log := v.log.Load(); log != nil && v.img != nil {
+		wait, cancel := context.WithTimeout(ctx, 4*applyLinger)
+		defer cancel()
+		_ = v.app.Reach(wait, log.Last().Seq) // the rest may never commit
 	}
 }
 

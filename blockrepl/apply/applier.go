@@ -416,6 +416,9 @@ var ErrStopped = errors.New("server has stopped")
 
 // Reach waits until the image holds everything through seq.
 func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
+	if a.Applied() < seq {
+		a.v.Awaited()
+	}
 	stop := context.AfterFunc(ctx, func() {
 		a.mu.Lock()
 		a.wake.Broadcast()

@@ -29,6 +29,8 @@ type Volume interface {
 	Applied(gen uint64, seq record.Seq, missed []*record.Record)
 	// Synced reports that the image is fsynced through seq, with samples of its blocks.
 	Synced(gen uint64, seq record.Seq, image []saved.Sample)
+	// Awaited reports that somebody waits for records to be applied.
+	Awaited()
 
 	// Mend fetches a damaged record from a peer. It returns false if none has it.
 	Mend(damage error) bool

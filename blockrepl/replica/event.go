@@ -73,6 +73,9 @@ type Gone struct{ Conn uint64 }
 // Read: a read is waiting. Effects.Reads lists ID once it may access the image.
 type Read struct{ ID uint64 }
 
+// Awaited: something other than a read waits for the image, such as a verify.
+type Awaited struct{}
+
 // Stored: the Store with this ID and all before it are durable.
 type Stored struct{ ID uint64 }
 
@@ -252,6 +255,7 @@ func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
 func (ev Open) take(r *Replica)           { r.open(ev) }
 func (ev Gone) take(r *Replica)           { r.gone(ev.Conn) }
 func (ev Read) take(r *Replica)           { r.read(ev.ID) }
+func (Awaited) take(r *Replica)           { r.hurry() }
 func (ev Stored) take(r *Replica)         { r.stored(ev.ID) }
 func (ev Applied) take(r *Replica)        { r.onApplied(ev) }
 func (ev ImageSynced) take(r *Replica)    { r.imageSynced(ev.Seq, ev.Image) }

@@ -72,7 +72,7 @@ const (
 	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
-	// commitDelayMin is how long any commit number may wait for a frame that carries it.
+	// commitDelayMin is how long an urgent commit number may wait for a frame that carries it.
 	commitDelayMin = time.Millisecond
 	// lingerRecords and lingerBytes (uncompressed) bound the writes that gather before they are applied, and so
 	// the wait of the first read. After a read, none gather for lingerRest.

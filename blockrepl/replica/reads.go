@@ -30,7 +30,7 @@ func (r *Replica) noteLease() {
 
 // read queues a read that missed the shell's fast path.
 func (r *Replica) read(id uint64) {
-	r.linger.read = r.now.Add(lingerRest)
+	r.hurry()
 	r.reads.Add(id)
 	r.askRound()
 }
