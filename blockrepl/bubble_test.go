@@ -149,7 +149,7 @@ func clusterOn(t *testing.T, n int, change func(*Options), newDisk func() *vfs.M
 		c.volume.Servers = append(c.volume.Servers, mustID(id))
 		disks = append(disks, newDisk())
 	}
-	dir := t.TempDir() // nothing is there, but what a test's own options open for real
+	dir := t.TempDir() // empty, except for real files that a test's options open
 	c.memory = func(o *Options) {
 		o.DataDir = dir
 		inMemory(o, disks[o.ID[0]-'a'], mem, 1)

@@ -36,7 +36,7 @@ func (c *cluster) cloneTo(i int, at, to string) (client.CloneReport, error) {
 	return r, nil
 }
 
-// Whatever an earlier try has left, the clone holds what the bookmark did; and it has its name only then.
+// The clone gets its name only once it equals the bookmark, whatever an earlier try has left.
 func TestCloneMatchesItsBookmark(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.volume.Size = 8 << 20

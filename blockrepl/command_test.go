@@ -48,7 +48,7 @@ func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 		close(goOn)
 		st := c.status(0)
 		if err != nil || got.Warning == "" {
-			t.Errorf("in sync are %v, so it was done; told was %+v, %v", st.InSync, got, err)
+			t.Errorf("in sync are %v, so it was done; the result was %+v, %v", st.InSync, got, err)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 		got, err := command[client.SetReport](ctx, v, "set", `{"on_degraded":"continue"}`)
 		close(goOn)
 		if err != nil || got.OnDegraded != "continue" {
-			t.Errorf("told was %+v, %v; status says %s", got, err, c.status(0).OnDegraded)
+			t.Errorf("the result was %+v, %v; status says %s", got, err, c.status(0).OnDegraded)
 		}
 	})
 }

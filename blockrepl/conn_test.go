@@ -312,15 +312,15 @@ func TestErrorWithoutANumberIsNotReported(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
 		cl := c.connect(0, "client")
-		var told error
-		o := &op{conn: cl.Conn, done: func(err error) { told = err }}
+		var reported error
+		o := &op{conn: cl.Conn, done: func(err error) { reported = err }}
 		o.Conn = cl.id
 		if !cl.push(o) {
 			t.Fatal("the connection is dead")
 		}
 		c.vol(0).clients.complete(replica.Completion{Op: &o.Op, Err: replica.ErrFenced})
-		if !errors.Is(told, ErrAborted) {
-			t.Errorf("told %v, want ErrAborted", told)
+		if !errors.Is(reported, ErrAborted) {
+			t.Errorf("reported %v, want ErrAborted", reported)
 		}
 	})
 }

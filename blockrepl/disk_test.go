@@ -23,7 +23,7 @@ func TestServersLearnOfEachOthersDisks(t *testing.T) {
 		}
 		if m, ok := f.Message.(*wire.Disk); ok {
 			if m.Free == 0 || !strings.HasPrefix(m.Path, c.options(1).DataDir) {
-				t.Errorf("told %+v", m)
+				t.Errorf("reported %+v", m)
 			}
 			return
 		}

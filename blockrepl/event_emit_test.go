@@ -42,7 +42,7 @@ func TestEachServerReportsMasterAndExclusions(t *testing.T) {
 		c.kill(0)
 		own, heard := c.awaitEvent(1, client.EventExcluded, "a"), c.awaitEvent(2, client.EventExcluded, "a")
 		if own.Heard == heard.Heard || own.Fact != heard.Fact || own.Order != heard.Order {
-			t.Errorf("one fact is told as two:\n%+v\n%+v", own, heard)
+			t.Errorf("one fact is reported as two:\n%+v\n%+v", own, heard)
 		}
 		c.start(0)
 		c.awaitEvent(0, client.EventInSync, "a")
@@ -56,7 +56,7 @@ func TestEachServerReportsMasterAndExclusions(t *testing.T) {
 		}
 		for _, s := range log.Servers {
 			if s.Error != "" || len(s.Events) == 0 || s.Last != s.Events[len(s.Events)-1].ID {
-				t.Errorf("server %s tells %+v", s.Server, s)
+				t.Errorf("server %s reports %+v", s.Server, s)
 			}
 		}
 	})
@@ -72,17 +72,17 @@ func TestWritesThatWaitAreReported(t *testing.T) {
 		time.Sleep(time.Minute)
 		e := c.awaitEvent(0, client.EventWaiting, "")
 		if !e.Warn || e.Heard || !strings.HasPrefix(e.Text, "writes wait: ") || !strings.Contains(e.Args["reason"], "c") {
-			t.Errorf("told %+v", e)
+			t.Errorf("reported %+v", e)
 		}
 		c.start(2)
 		c.awaitHealthy(0)
 		if over := c.awaitEvent(0, client.EventWaitOver, ""); over.ID < e.ID {
-			t.Errorf("told %+v before %+v", over, e)
+			t.Errorf("reported %+v before %+v", over, e)
 		}
 		c.kill(0) // no master; b reports it, and c marks its event as second-hand
 		time.Sleep(time.Minute)
 		if b, c := c.awaitEvent(1, client.EventWaiting, ""), c.awaitEvent(2, client.EventWaiting, ""); b.Heard || !c.Heard || b.Fact != c.Fact {
-			t.Errorf("told\n%+v\n%+v", b, c)
+			t.Errorf("reported\n%+v\n%+v", b, c)
 		}
 	})
 }
@@ -108,7 +108,7 @@ func toldFull(t *testing.T, c *cluster) {
 	list, _ := s.log.Read(&client.EventQuery{After: map[string]int64{"a": before}})
 	text, err := json.Marshal(list)
 	if err != nil || len(list) != 2 || list[0].Kind != client.EventDiskFull || list[1].Kind != client.EventDiskRoom || list[1].Args["path"] != full {
-		t.Errorf("told %s, %v", text, err)
+		t.Errorf("reported %s, %v", text, err)
 	}
 	if st, _ := c.survey(0); st.Servers[0].Reason != "" {
 		t.Errorf("the cluster sees %+v", st.Servers[0])

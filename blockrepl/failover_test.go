@@ -190,7 +190,7 @@ func TestOptionsOfAVolumeChangeOnAllServersAndStay(t *testing.T) {
 		if status != http.StatusOK || set.OnDegraded != "continue" || set.KeepBytes != 12345678 {
 			t.Fatalf("set: %d %+v", status, set)
 		}
-		c.await(1, "told", func(s VolumeStatus) bool { return s.OnDegraded == "continue" && s.KeepBytes == 12345678 })
+		c.await(1, "aware of the new options", func(s VolumeStatus) bool { return s.OnDegraded == "continue" && s.KeepBytes == 12345678 })
 		c.kill(1)
 		cl.write(4096, noise(r, 4096)) // goes on alone
 		c.kill(0)

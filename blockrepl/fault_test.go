@@ -259,7 +259,7 @@ func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
 				}
 				last := c.status(0).Last
 				waits := cl.begin(OpWrite, 4096, one, 0)
-				// What frees room does not wait behind it, nor do reads.
+				// Reads and changes that free room do not wait behind it.
 				if err := cl.change(OpTrim, 8192, nil, 4096); err != nil {
 					t.Errorf("trim: %v", err)
 				}
@@ -293,13 +293,13 @@ func TestWriteThatWaitsForRoomIsNotAnsweredInTheEnd(t *testing.T) {
 		free.Store(1 << 20)
 		c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		if err := c.connect(0, "client").change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
-			t.Errorf("told %v, want ErrAborted", err)
+			t.Errorf("reported %v, want ErrAborted", err)
 		}
 		full := c.awaitEvent(0, client.EventDiskFull, "")
 		free.Store(1 << 40)
 		c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(OpWrite, 4096, one, 0) == nil })
 		if room := c.awaitEvent(0, client.EventDiskRoom, ""); room.Args["path"] != full.Args["path"] || room.ID < full.ID {
-			t.Errorf("told %+v, then %+v", full, room)
+			t.Errorf("reported %+v, then %+v", full, room)
 		}
 	})
 }

@@ -26,7 +26,7 @@ func countLines(o *Options, id, text string, n *atomic.Int64) {
 // without a reason.
 func TestServerReportsAMissingVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told atomic.Int64
+		var reported atomic.Int64
 		c := newMemCluster(t, 2, nil)
 		c.two()
 		both := c.change
@@ -36,7 +36,7 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 			if o.ID == mustID("b") && lacks {
 				o.Volumes = o.Volumes[:1]
 			}
-			countLines(o, "b", "counts on this one", &told)
+			countLines(o, "b", "counts on this one", &reported)
 		}
 		c.start(0, 1)
 		c.awaitHealthy(0, 1) // vol0 goes on
@@ -52,7 +52,7 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 		// The same of a volume that exists, after a configuration that has lost it.
 		lacks = true
 		c.stop(1, false)
-		told.Store(0)
+		reported.Store(0)
 		c.start(1)
 		c.awaitOf(v, "writes wait, and why", func(s VolumeStatus) bool {
 			return s.State == StateSuspended && named(s) && strings.Contains(s.Next, "forget vol1 b")
@@ -61,8 +61,8 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 		c.start(0)
 		v = c.servers[0].Volume("vol1")
 		c.awaitOf(v, "why, after a restart", named)
-		if n := told.Load(); n != 1 {
-			t.Errorf("b told it %d times, want once", n)
+		if n := reported.Load(); n != 1 {
+			t.Errorf("b logged it %d times, want once", n)
 		}
 		lacks = false
 		c.stop(1, false)
@@ -74,7 +74,7 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 // A volume that two of three servers have is no business of the third.
 func TestServerThatIsNotCountedOnStaysSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told atomic.Int64
+		var reported atomic.Int64
 		c := newMemCluster(t, 3, nil)
 		c.two()
 		both := c.change
@@ -85,15 +85,15 @@ func TestServerThatIsNotCountedOnStaysSilent(t *testing.T) {
 			} else {
 				o.Volumes[1].Servers = o.Volumes[1].Servers[:2]
 			}
-			countLines(o, "c", "counts on this one", &told)
+			countLines(o, "c", "counts on this one", &reported)
 		}
 		c.start(2, 1) // b, blank, greets c too
 		c.await(1, "linked", func(s VolumeStatus) bool { return s.Peers[1].State != "down" })
 		c.start(0)
 		c.awaitHealthy(0, 1, 2)
 		c.awaitOf(c.servers[0].Volume("vol1"), "created", func(s VolumeStatus) bool { return s.State == StateHealthy })
-		if n := told.Load(); n != 0 {
-			t.Errorf("c told %d times that it is counted on", n)
+		if n := reported.Load(); n != 0 {
+			t.Errorf("c logged %d times that it is counted on", n)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestAnotherVolumeOfTheNameIsNamedAndLeftAlone(t *testing.T) {
 // nothing, and nothing said so.
 func TestAnotherSizeInTheConfigurationIsReportedAndChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told atomic.Int64
+		var reported atomic.Int64
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
 		c.awaitHealthy(0, 1)
@@ -167,14 +167,14 @@ func TestAnotherSizeInTheConfigurationIsReportedAndChangesNothing(t *testing.T) 
 				o.Volumes = []VolumeOptions{o.Volumes[0]}
 				o.Volumes[0].Size = testSize / 2
 			}
-			countLines(o, "b", "another size than the configuration", &told)
+			countLines(o, "b", "another size than the configuration", &reported)
 		}
 		c.stop(1, false)
 		c.start(1)
 		c.awaitHealthy(0, 1)
 		c.connectAs(1, ClientInfo{Identity: "client", Takeover: true}).write(testSize-4096, bytes.Repeat([]byte("1"), 4096))
-		if st := c.status(1); st.SizeBytes != testSize || told.Load() != 1 {
-			t.Errorf("b says %d bytes, and tells it %d times", st.SizeBytes, told.Load())
+		if st := c.status(1); st.SizeBytes != testSize || reported.Load() != 1 {
+			t.Errorf("b says %d bytes, and logs it %d times", st.SizeBytes, reported.Load())
 		}
 		c.equalImages(0, 1)
 	})

@@ -67,20 +67,20 @@ func TestServerThatLiesIsCutOffWithTheReason(t *testing.T) {
 		}},
 	} {
 		t.Run(lie.name, func(t *testing.T) {
-			var told atomic.Int64
+			var reported atomic.Int64
 			c := newCluster(t, 2, nil)
-			c.change = func(o *Options) { countLines(o, string(rune('a'+1-lie.by)), lie.reason, &told) }
+			c.change = func(o *Options) { countLines(o, string(rune('a'+1-lie.by)), lie.reason, &reported) }
 			c.start(0, 1)
 			cl := c.connect(master, "client")
 			cl.write(0, []byte("true"))
 			c.equalImages(0, 1)
-			if told.Load() != 0 {
-				t.Fatal("the reason was told before the lie")
+			if reported.Load() != 0 {
+				t.Fatal("the reason was reported before the lie")
 			}
 			v := c.vol(lie.by)
 			var l *peer.Link
-			c.await(1-lie.by, "told: "+lie.reason, func(s VolumeStatus) bool {
-				if told.Load() > 0 {
+			c.await(1-lie.by, "reported: "+lie.reason, func(s VolumeStatus) bool {
+				if reported.Load() > 0 {
 					return true
 				}
 				// Again where a newer link has just taken the place of the one that it went over.

@@ -265,25 +265,25 @@ func TestRemovedVolumeMayComeAgain(t *testing.T) {
 func TestVolumeThatIsNotConfiguredIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		var told atomic.Int32
+		var reported atomic.Int32
 		c.change = func(o *Options) {
 			o.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line []byte) {
 				if bytes.Contains(line, []byte("not in the configuration")) && bytes.Contains(line, []byte("volume=vol0")) {
-					told.Add(1)
+					reported.Add(1)
 				}
 			}), nil))
 		}
 		c.start(0)
 		c.awaitHealthy(0)
 		c.stop(0, false)
-		if told.Load() != 0 {
-			t.Error("told of a volume that is configured")
+		if reported.Load() != 0 {
+			t.Error("logged a volume that is configured")
 		}
 		c.volume.Name, c.volume.Size = "other", 2*testSize // of the same size it would be taken for a new name (datadir.Renamed)
 		c.start(0)
 		c.awaitHealthy(0)
-		if told.Load() != 1 {
-			t.Errorf("told %d times of the volume that is gone, want once", told.Load())
+		if reported.Load() != 1 {
+			t.Errorf("logged the volume that is gone %d times, want once", reported.Load())
 		}
 	})
 }

@@ -240,7 +240,7 @@ func (h *history) wantRemoved() {
 	h.t.Helper()
 	s := h.c.servers[0]
 	for _, b := range h.gone {
-		for _, s := range h.c.servers { // also what only the table of one server has begun to make
+		for _, s := range h.c.servers { // including volumes that only one server's table has begun to create
 			for _, v := range s.all() {
 				if _, err := s.lifecycle.Remove(h.t.Context(), v.Name(), true); err != nil {
 					h.t.Fatal(err)
@@ -395,7 +395,7 @@ func TestServerReportsAVolumeThatNoTableNames(t *testing.T) {
 	})
 }
 
-// What a table of one server has begun to make is gone with the table, or by command, and its name is free: another
+// A volume that one server's table has begun to create goes with that table, or by command, and frees its name: another
 // server's table would else bring it into being later, and its empty image kept a new volume away.
 func TestVolumeThatATableHasOnlyBegunLeavesItsNameFree(t *testing.T) {
 	for _, how := range []string{"reload", "remove", "restart"} {

@@ -135,7 +135,7 @@ func TestRestartCountsHistoryForNoOtherServer(t *testing.T) {
 			}
 			all := start.Bytes
 			if err := hideHistory(log, &start); err != nil || all < 6<<20 || start.Bytes < 2<<20 || start.Bytes > 2<<20+128<<10 || uint64(start.First) < seq+50 {
-				t.Errorf("of %d bytes of records %d are told of, from number %d on; %v", all, start.Bytes, start.First, err)
+				t.Errorf("of %d bytes of records %d are reported, from number %d on; %v", all, start.Bytes, start.First, err)
 			}
 		})
 		c.start(0, 1)

@@ -65,7 +65,7 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 		states := []state{write()}
 		var looks []*LookBack
 		for i := range 3 {
-			c.await(i, "told that it is committed", func(VolumeStatus) bool { return c.vol(i).commit.Load() >= states[0].seq })
+			c.await(i, "aware of the commit", func(VolumeStatus) bool { return c.vol(i).commit.Load() >= states[0].seq })
 			l, err := c.vol(i).LookBack(t.Context(), strconv.FormatUint(states[0].seq, 10))
 			if err != nil {
 				t.Fatal(err)

@@ -66,12 +66,12 @@ func TestMemberOfATablesVolumeGetsItWheneverItComes(t *testing.T) {
 	for _, role := range []string{"copy", "witness", "async"} {
 		t.Run(role, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var told atomic.Int64
+				var reported atomic.Int64
 				c := guest(t)
 				table := c.change
 				c.change = func(o *Options) {
 					table(o)
-					countLines(o, "c", "counts on this one", &told)
+					countLines(o, "c", "counts on this one", &reported)
 				}
 				c.start(0, 1)
 				c.awaitHealthy(0, 1)
@@ -97,8 +97,8 @@ func TestMemberOfATablesVolumeGetsItWheneverItComes(t *testing.T) {
 				c.kill(2)
 				c.start(2)
 				c.takesPart(role)
-				if n := told.Load(); n > 0 {
-					t.Errorf("people are told %d times to add the volume to the file of c", n)
+				if n := reported.Load(); n > 0 {
+					t.Errorf("the log advises %d times to add the volume to the file of c", n)
 				}
 			})
 		})

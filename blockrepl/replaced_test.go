@@ -223,7 +223,7 @@ func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 		c.whole("vol0", 0, 1)
 		c.appoint(0, "c", "copy")
 		c.start(2)
-		st := c.await(0, "told why", func(s VolumeStatus) bool { return strings.Contains(s.Reason, "server c has vol0") })
+		st := c.await(0, "giving the reason", func(s VolumeStatus) bool { return strings.Contains(s.Reason, "server c has vol0") })
 		t.Logf("%s; next: %s", st.Reason, st.Next)
 		if strings.Contains(st.Next, "start c") {
 			t.Errorf("people are to start c, which runs: %s", st.Next)

@@ -114,7 +114,7 @@ func TestRollbackReadsOldContentFromAnyServer(t *testing.T) {
 			if c.vol(1).PendingRollback() == nil {
 				return // a was faster
 			}
-			c.await(1, "told that nobody can show it", func(VolumeStatus) bool { return c.vol(1).rollbackStall.Load() != nil })
+			c.await(1, "reporting a stalled rollback", func(VolumeStatus) bool { return c.vol(1).rollbackStall.Load() != nil })
 			if lost := c.vol(1).Local().RollbackStall; len(lost.Silent) != 1 || lost.Silent[0] != "a" || lost.Undo == "" {
 				t.Errorf("nobody can show the old content: %+v", lost)
 			}
@@ -167,7 +167,7 @@ func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 		if c.vol(1).PendingRollback() == nil {
 			return
 		}
-		c.await(1, "told that nobody can show it", func(VolumeStatus) bool { return c.vol(1).rollbackStall.Load() != nil })
+		c.await(1, "reporting a stalled rollback", func(VolumeStatus) bool { return c.vol(1).rollbackStall.Load() != nil })
 		undo := c.vol(1).PendingRollback().Name
 		if r, err := c.rollback(1, `{"to":"`+undo+`"}`); err != nil || !r.Done || r.Undo != "" {
 			t.Fatalf("undo a rollback that is under way: %+v, %v", r, err)

@@ -98,7 +98,7 @@ func TestTableOfTheConfigurationCounts(t *testing.T) {
 		t.Errorf("the servers are %s", got)
 	}
 	if n.moved(mustID("e")) || n.moved(mustID("a")) || !n.moved(mustID("d")) || n.moved(mustID("d")) {
-		t.Error("only d has another address than it joined with, until the others are told")
+		t.Error("only d has another address than it joined with, until the others learn it")
 	}
 	if got := n.entry(mustID("d")); got.Addr != "d:1" || got.Change != 2 {
 		t.Errorf("the others hear %+v", got)

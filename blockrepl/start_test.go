@@ -84,7 +84,7 @@ func (c *cluster) has(i int, name string) *Volume {
 	return nil
 }
 
-// takeAway puts directories into the place of images of server i, and gives what puts them back.
+// takeAway puts directories into the place of images of server i, and returns a function that undoes it.
 func (c *cluster) takeAway(i int, images ...string) (back func()) {
 	c.t.Helper()
 	var paths []string
@@ -187,7 +187,7 @@ func TestServerStartsThoughAllItsImagesComeLate(t *testing.T) {
 	})
 }
 
-// A flipped bit in what the journal keeps beside one volume's records kept the server
+// A flipped bit in one volume's saved state kept the server
 // from starting, with all its volumes; one in its records did not.
 func TestDamagedStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 	for _, key := range []string{"hard", "table", "memory"} { // the volume's name is in the first

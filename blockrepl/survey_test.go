@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/peer"
 )
 
-// survey gives what a server says of the cluster: the servers that answer, and the others in brackets.
+// survey returns a server's view of the cluster: the servers that answer, and the others in brackets.
 func (c *cluster) survey(i int) (client.ClusterStatus, string) {
 	c.t.Helper()
 	st, _ := ask[client.ClusterStatus](c.t, c.servers[i], "GET", "/v1/status?cluster=1&detail=vol0", "")

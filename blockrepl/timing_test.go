@@ -152,7 +152,7 @@ func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
 				peers += m[1]
 			}
 			if peers != want {
-				t.Errorf("server %d tells the lag in %s of %q, want %q", i, name, peers, want)
+				t.Errorf("server %d reports the lag in %s of %q, want %q", i, name, peers, want)
 			}
 		}
 	}

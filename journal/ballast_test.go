@@ -43,7 +43,7 @@ func TestJournalOpensOnAFullDisk(t *testing.T) {
 		j := mustOpen(t, o)
 		l := mustLog(t, j, vol1)
 		checkHolds(t, l, record.Pos{}, recs)
-		o.FS.(*smallDisk).size.Add(-4 << 20) // what the tables gained on the logs
+		o.FS.(*smallDisk).size.Add(-4 << 20) // the tables are smaller than the logs by this much
 		if got := j.Free(); got != 0 {
 			t.Errorf("Free = %d, want nothing for clients", got)
 		}

@@ -15,13 +15,13 @@ import (
 )
 
 func TestFatalfNeverReturns(t *testing.T) {
-	var told error
-	l := &logger{log: slog.New(slog.DiscardHandler), fatal: func(err error) { told = err }}
+	var reported error
+	l := &logger{log: slog.New(slog.DiscardHandler), fatal: func(err error) { reported = err }}
 	defer func() {
 		var f *FatalError
 		err, _ := recover().(error)
-		if !errors.As(err, &f) || f.Reason != "manifest 7" || !errors.Is(told, f) {
-			t.Errorf("panic with %v, hook told %v", err, told)
+		if !errors.As(err, &f) || f.Reason != "manifest 7" || !errors.Is(reported, f) {
+			t.Errorf("panic with %v, hook reported %v", err, reported)
 		}
 	}()
 	l.Fatalf("manifest %d", 7)

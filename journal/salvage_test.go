@@ -81,7 +81,7 @@ func TestSalvageFindsALogWithoutItsState(t *testing.T) {
 	for name, c := range map[string]struct {
 		trim       record.Seq
 		damaged    []record.Seq // of 1..50, in segments 1..30 and 31..50
-		first, end record.Seq   // of what is found; end 0: nothing
+		first, end record.Seq   // of the records found; end 0: none
 		aside      record.Seq   // the last number that is set aside, 0: nothing is
 	}{
 		"whole":                          {0, nil, 1, 50, 0},

@@ -158,7 +158,7 @@ func TestReadErrorReportsItsOffset(t *testing.T) {
 		d.SetFault(func(context.Context, nbdtest.Call) error { return &nbd.OffsetError{Off: tc.at, Err: nbdtest.ErrDisk} })
 		rep := do(t, c, nbdtest.Request{Cmd: proto.CmdRead, Off: 4096, Length: 4096}, proto.EIO)
 		if !rep.Located || rep.ErrOff != uint64(tc.want) {
-			t.Errorf("the disk failed at %d: the client was told %d (%v), want %d", tc.at, rep.ErrOff, rep.Located, tc.want)
+			t.Errorf("the disk failed at %d: the client got %d (%v), want %d", tc.at, rep.ErrOff, rep.Located, tc.want)
 		}
 	}
 }

@@ -157,7 +157,7 @@ func TestNonDefaultBlockSizesAreSentUnasked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.Export.MinBlock != 512 || c.Export.Preferred != 4096 {
-		t.Fatalf("told %+v, want blocks of 512 and 4096", c.Export)
+		t.Fatalf("reported %+v, want blocks of 512 and 4096", c.Export)
 	}
 }
 
@@ -370,7 +370,7 @@ func TestRefusalsOfExportsReachTheClient(t *testing.T) {
 		for _, err := range []error{errList, errInfo, c.Go("disk")} {
 			wantOption(t, err, tc.typ)
 			if !strings.Contains(err.Error(), tc.text) || strings.Contains(err.Error(), "secret") {
-				t.Errorf("%v: the client was told %v", tc.err, err)
+				t.Errorf("%v: the client got %v", tc.err, err)
 			}
 		}
 	}

@@ -65,7 +65,7 @@ func TestProbesTakeNoRoomInTheLogFromClients(t *testing.T) {
 		c := attach(t, ours, false)
 		synctest.Wait()
 		if !strings.Contains(log.String(), "nbd client attached") {
-			t.Errorf("no line tells of the client:\n%s", log.String())
+			t.Errorf("no line names the client:\n%s", log.String())
 		}
 		if err := c.Conn.Close(); err != nil {
 			t.Fatal(err)

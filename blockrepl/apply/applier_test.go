@@ -193,6 +193,6 @@ func TestRecordPostedToTheLoopIsNotFreed(t *testing.T) {
 		t.Fatalf("applied through %d: %v", last, failed)
 	}
 	if len(a.found) != 1 || !bytes.Equal(a.found[0].Raw, recs[1].Raw) {
-		t.Errorf("the loop is told of %d records, or of other bytes", len(a.found))
+		t.Errorf("the loop got %d records, or of other bytes", len(a.found))
 	}
 }

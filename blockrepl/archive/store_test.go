@@ -211,7 +211,7 @@ func TestAddressesThatAreRefused(t *testing.T) {
 			t.Errorf("open %q: %v, want %q", address, err, says)
 		}
 		if err != nil && strings.Contains(err.Error(), "sesame") {
-			t.Errorf("the error tells the secret: %v", err)
+			t.Errorf("the error reveals the secret: %v", err)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func TestSilentServerThatIsExcludedAtOnceIsOneEvent(t *testing.T) {
 	other.Volume, late.Time = "v1", at(30)
 	for _, list := range [][]StateChange{{silent, other, excluded}, {silent, late}, {silent}} {
 		if got := Gather(list); got[0].Kind != EventSilent || got[0].Volume != list[len(list)/2].Volume || len(got[0].Volumes) != 1 {
-			t.Errorf("of %+v only %+v is told", list, got)
+			t.Errorf("of %+v only %+v is reported", list, got)
 		}
 	}
 	// Each volume reports both events, in any order of the volumes.

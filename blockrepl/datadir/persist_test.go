@@ -98,7 +98,7 @@ func TestSumOfADamagedRecordIsTheTrueOneOrUnknown(t *testing.T) {
 		}
 	}
 	if got, ok := sumOf(&saved, 6); !ok || got != recs[5].Sum {
-		t.Errorf("sum of record 6, which record 7 tells: %016x, %v", got, ok)
+		t.Errorf("sum of record 6, which record 7 carries: %016x, %v", got, ok)
 	}
 }
 

@@ -40,7 +40,7 @@ func state(text string) *wire.State {
 
 func note(text string, args ...any) *replica.Note { return &replica.Note{Text: text, Args: args} }
 
-func told(list []client.StateChange) (out []string) {
+func sentences(list []client.StateChange) (out []string) {
 	for _, e := range list {
 		out = append(out, string(e.Kind)+": "+e.Text)
 	}
@@ -77,14 +77,14 @@ func TestMasterReportsChangesWithReasons(t *testing.T) {
 		s := NewStory(id("b"), state(c.was))
 		for _, n := range c.notes {
 			if e, ok := s.Noted(n); ok {
-				t.Errorf("%s: the note tells %+v", c.name, e)
+				t.Errorf("%s: the note reports %+v", c.name, e)
 			}
 		}
-		if got := told(s.Leads(state(c.is))); !slices.Equal(got, c.want) {
+		if got := sentences(s.Leads(state(c.is))); !slices.Equal(got, c.want) {
 			t.Errorf("%s:\ngot  %q\nwant %q", c.name, got, c.want)
 		}
 		if again := s.Leads(state(c.is)); len(again) > 0 {
-			t.Errorf("%s: is told again: %q", c.name, told(again))
+			t.Errorf("%s: is reported again: %q", c.name, sentences(again))
 		}
 	}
 }
@@ -93,10 +93,10 @@ func TestMasterReportsChangesWithReasons(t *testing.T) {
 func TestOwnRosterIsReportedOnlyOnceInForce(t *testing.T) {
 	s := NewStory(id("b"), state("1.b/4 abc/abc"))
 	if got := s.Heard(&saved.Hard{State: *state("1.b/5 abc/b")}); len(got) > 0 {
-		t.Errorf("told %q", told(got))
+		t.Errorf("reported %q", sentences(got))
 	}
 	want := []string{"master: server a is the master"}
-	if got := told(s.Heard(&saved.Hard{State: *state("2.a/1 abc/abc")})); !slices.Equal(got, want) {
+	if got := sentences(s.Heard(&saved.Hard{State: *state("2.a/1 abc/abc")})); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

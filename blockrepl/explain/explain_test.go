@@ -142,7 +142,7 @@ func TestRefusalGivesReasonAndAdvice(t *testing.T) {
 		}
 	}
 	if err := say.Refusal(&replica.Result{Why: []health.Reason{{Why: health.WhyBarred, Servers: servers("b")}}}); err != nil {
-		t.Errorf("what is done is told as an error: %v", err)
+		t.Errorf("a success is reported as an error: %v", err)
 	}
 	for _, x := range []struct {
 		want string

@@ -203,10 +203,10 @@ func TestProgramRunsOnceForAnEventOfManyVolumes(t *testing.T) {
 
 func TestRepeatsAreHeldBackLonger(t *testing.T) {
 	h := held{events: client.Gathering{Gap: holdMost}}
-	now, told := time.Now(), []int{}
+	now, reported := time.Now(), []int{}
 	second := func() {
 		if list := h.take(now); len(list) > 0 {
-			told = append(told, len(list[0].Volumes))
+			reported = append(reported, len(list[0].Volumes))
 		}
 		now = now.Add(time.Second)
 	}
@@ -216,17 +216,17 @@ func TestRepeatsAreHeldBackLonger(t *testing.T) {
 			second()
 		}
 	}
-	if len(told) > 25 || told[0] != 1 || told[len(told)-1] < 3 {
-		t.Errorf("60 volumes are told as %v", told)
+	if len(reported) > 25 || reported[0] != 1 || reported[len(reported)-1] < 3 {
+		t.Errorf("60 volumes are reported as %v", reported)
 	}
 	for range 300 {
 		second()
 	}
-	told = nil
+	reported = nil
 	h.add(now, &client.StateChange{Time: now, Kind: client.EventInSync, Volume: "v0"})
 	second()
 	second()
-	if len(told) != 1 {
+	if len(reported) != 1 {
 		t.Error("after a pause an event waits for longer than a second")
 	}
 }

@@ -328,15 +328,15 @@ func TestResizeReportsZeroingProgress(t *testing.T) {
 	const small = 1<<20 + 512
 	const size = small + 2*zeroStep + 1<<20
 	im := at(t, Options{Path: loop(t, size), Size: small})
-	var told []int64
+	var reported []int64
 	err := im.Resize(size, func(done, total int64) {
 		if total != size-small || im.Size() != small {
 			t.Errorf("%d bytes are to be zeroed, want %d; the size is %d already", total, int64(size-small), im.Size())
 		}
-		told = append(told, done)
+		reported = append(reported, done)
 	})
-	if want := []int64{0, zeroStep, 2 * zeroStep}; err != nil || !slices.Equal(told, want) {
-		t.Errorf("told %d, %v; want %d", told, err, want)
+	if want := []int64{0, zeroStep, 2 * zeroStep}; err != nil || !slices.Equal(reported, want) {
+		t.Errorf("reported %d, %v; want %d", reported, err, want)
 	}
 	never := func(done, total int64) {
 		t.Errorf("%d of %d bytes are zeroed where there is nothing to zero", done, total)

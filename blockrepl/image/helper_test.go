@@ -201,7 +201,7 @@ func fill(n int64, v byte) []byte {
 	return b
 }
 
-// replay does to model what Apply does to the image.
+// replay applies the changes to the model.
 func replay(model []byte, changes []Change) {
 	for _, c := range changes {
 		if c.Kind == record.KindWrite {

@@ -334,7 +334,7 @@ func TestCallbackRunsBeforeAFileIsCreated(t *testing.T) {
 		asked := 0
 		o.OnCreate = func(e bool) error {
 			if asked++; e != empty {
-				t.Errorf("told that a file is there: %t, want %t", e, empty)
+				t.Errorf("reported that a file is there: %t, want %t", e, empty)
 			}
 			return nil
 		}

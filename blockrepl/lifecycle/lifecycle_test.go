@@ -270,7 +270,7 @@ func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := a.notify(ctx, next); !errors.Is(err, ErrExists) {
-			t.Errorf("told it: %v", err)
+			t.Errorf("reported: %v", err)
 		}
 		time.Sleep(5 * time.Second)
 		for i := range 3 {

@@ -71,7 +71,7 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 			a master 3.a healthy a,b
 			b slave 3.a catching-up a,b | this server has reached number 5 of 6 |`,
 			"healthy by a, master a | |"},
-		{"a failed disk is told beside what the master sees", "a", `
+		{"a failed disk is reported beside what the master sees", "a", `
 			a master 3.a degraded a | b is not in sync | start b
 			b failed 3.a failed a | b: fsync: input/output error | repair the disk`,
 			"degraded by a, master a | b is not in sync; b: fsync: input/output error | start b"},

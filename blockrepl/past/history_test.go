@@ -93,7 +93,7 @@ func TestRecordsOfHistoryGoBeforeItsBookmarks(t *testing.T) {
 			}
 		}
 		if h.Exact.Name != "" && h.Exact.Seq != r.records.First()-1 {
-			t.Errorf("records from %d are there, and %d is told", r.records.First(), h.Exact.Seq)
+			t.Errorf("records from %d are there, and %d is reported", r.records.First(), h.Exact.Seq)
 		}
 	}
 	if got, want := strings.Join(steps, ", "), "22 of 0 10 20, 43 of 0 10 20, 63 of 0 10 20, 63 of 10 20, 63 of 20, 63 of "; got != want {

@@ -111,7 +111,7 @@ func TestOtherDataDirectoryOfAServerIsNamed(t *testing.T) {
 			}
 			a.await("b")
 			if got := a.log.count("another data directory answers"); got != int(inc-1) {
-				t.Errorf("with data directory %d it was told %d times that there is another one", inc, got)
+				t.Errorf("with data directory %d it heard %d times that there is another one", inc, got)
 			}
 			b.Stop(false)
 			synctest.Wait()
@@ -129,7 +129,7 @@ func TestForeignClusterIsRefused(t *testing.T) {
 			t.Errorf("the status says %q", why)
 		}
 		if got := a.log.count("does not agree"); got != 1 {
-			t.Errorf("it was told %d times in a minute, want once", got)
+			t.Errorf("it heard %d times in a minute, want once", got)
 		}
 	})
 }

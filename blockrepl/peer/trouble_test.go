@@ -37,10 +37,10 @@ func TestBrokenLinkIsReportedOnceAMinute(t *testing.T) {
 			}
 		}
 		if !slices.Equal(got, tt.want) {
-			t.Errorf("%s: told %v, want %v", tt.name, got, tt.want)
+			t.Errorf("%s: reported %v, want %v", tt.name, got, tt.want)
 		}
 		if row := f.over(); row > 0 != (tt.want != nil) || f.over() != 0 {
-			t.Errorf("%s: at the end %d are told", tt.name, row)
+			t.Errorf("%s: at the end %d are reported", tt.name, row)
 		}
 	}
 }
@@ -85,6 +85,6 @@ func TestTroubleThatLastsIsTheLogsLastWord(t *testing.T) {
 	l.checkStable(now.Add(flapLife))
 	log.Reset()
 	if p.troubled(ls, dial); !strings.Contains(log.String(), "not reached") {
-		t.Error("a server that is gone, after a link that held, was not told")
+		t.Error("a server that is gone, after a link that held, was not reported")
 	}
 }

@@ -38,7 +38,7 @@ func TestEveryServerReportsAPeersLowSpace(t *testing.T) {
 	b.step(Space{Free: 1 << 40, Disk: near})
 	c.run()
 	if got := seen("a"); got != short {
-		t.Errorf("a was told of 2 MiB more: %+v", got)
+		t.Errorf("a heard of 2 MiB more: %+v", got)
 	}
 	near.Free = near.Need
 	b.step(Space{Free: 1 << 40, Disk: near})

@@ -21,12 +21,12 @@ import (
 //	doubt a                   its marks file, when it starts, says that its journal held more
 //	space a N                 so many MiB are free, of which 100 are kept in reserve
 //	differ a                  verify finds that its image differs
-//	lag a, apply a            its image takes nothing, and what it should hold
+//	lag a, apply a            its image stops taking records; it catches up
 //	slow-copy a               extents copied to it take long: until the next commands
 //	copied a [N|part]         all extents are there, of its last copying or its Nth; or some are
 //	checkpoint a              its image, stopped, holds all of its journal
 //	lose a N                  its journal, stopped, ends with number N
-//	unnoted a b               nor is there what these noted lately of the others' journals
+//	unnoted a b               they also lose their latest notes about the others' journals
 //	spoil a N… [lent]         records of its journal cannot be read, and nobody has them, or another
 //	                          server does; without numbers: all can be read again
 //	replace a [journal]       its data directory, stopped, is replaced; or its journal is emptied

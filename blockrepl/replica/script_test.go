@@ -38,7 +38,7 @@ import (
 //	fsync a                   one of those ends
 //	drag b 50ms               for a minute c1 writes now and then, and b's fsyncs take so long
 //	drop TYPE to a, deliver   messages of a type are lost on their way to a; each may be "any"
-//	choke c, unchoke c        records do not reach c, nor what is behind them on the same link
+//	choke c, unchoke c        records do not reach c, nor do later messages on the same link
 //	pass 1s                   time passes
 //	open a c1 NAME [TOKEN]    client NAME connects to a: connection c1
 //	write c1 w1 [N], close c1 a write through it, of N KiB; the connection ends
@@ -54,7 +54,7 @@ import (
 //	trim c1 t1                likewise a trim
 //	status                    the status of every server
 //	journal a, roster a, peers a   its records; its in-sync set; its links
-//	and what happens to its host (script_host_test.go)
+//	script_host_test.go has the commands that affect a host
 //
 // "quietly COMMAND" prints nothing, and heartbeats and greetings are never printed. go test
 // ./blockrepl/replica -run TestScripts -rewrite updates the expected output; review the diff before

@@ -214,7 +214,7 @@ func TestOneRunOfDamagedRecordsIsFetchedAtATime(t *testing.T) {
 		}
 		close(answer)
 		if one, two := <-mended, <-mended; !one || !two {
-			t.Error("a reader was told that the records cannot be had")
+			t.Error("a reader heard that the records cannot be had")
 		}
 		if m.Count() != 2 || len(asked) != 2 {
 			t.Errorf("%d records were mended, want 2; %d asked for", m.Count(), len(asked))

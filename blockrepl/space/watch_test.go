@@ -106,7 +106,7 @@ func TestWriteWithoutRoomIsReportedAtOnceAndRetried(t *testing.T) {
 			return image.ErrNoSpace
 		}
 		if !rooms[0].Full(InImage) || d.reported[len(d.reported)-1].Free != 1 {
-			t.Errorf("full: %v, told %+v", rooms[0].Full(InImage), d.reported)
+			t.Errorf("full: %v, reported %+v", rooms[0].Full(InImage), d.reported)
 		}
 		return nil
 	})
@@ -115,10 +115,10 @@ func TestWriteWithoutRoomIsReportedAtOnceAndRetried(t *testing.T) {
 	}
 	reported := len(d.reported)
 	if w.check(); len(d.reported) != reported+1 || d.reported[reported].Free == 1 {
-		t.Error("the next look tells nothing, though it found room")
+		t.Error("the next look reports nothing, though it found room")
 	}
 	if w.check(); len(d.reported) != reported+1 {
-		t.Error("what did not change is told again")
+		t.Error("an unchanged state is reported again")
 	}
 }
 
@@ -153,7 +153,7 @@ func TestSmallChangeOfAmpleSpaceWakesOnlyWriters(t *testing.T) {
 		free = step.free
 		busy.applied++
 		if w.check(); len(idle.reported) != step.idle || len(busy.reported) != step.busy {
-			t.Errorf("%d MiB free: the idle one was told %d times and the busy one %d times, want %d and %d", free/mib, len(idle.reported), len(busy.reported), step.idle, step.busy)
+			t.Errorf("%d MiB free: the idle one was reported %d times and the busy one %d times, want %d and %d", free/mib, len(idle.reported), len(busy.reported), step.idle, step.busy)
 		}
 	}
 }

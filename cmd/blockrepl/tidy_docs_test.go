@@ -205,7 +205,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	if got := next(); got != "READY=1" {
 		t.Fatalf("message %q", got)
 	}
-	writeBlockOf(t, filepath.Join(dir, "nbd.sock"), "own", 1) // and what a client's write leaves
+	writeBlockOf(t, filepath.Join(dir, "nbd.sock"), "own", 1) // creates the files that need a client's write
 	body, err := client.New(client.Addr(addr)).Get(t.Context(), "/metrics")
 	if err != nil {
 		t.Fatal(err)

@@ -32,7 +32,7 @@ var layers = map[string][]string{
 	"journal/record":      {},
 	"journal":             {"journal/record"},
 	"blockrepl/replica":   {"journal/record", "blockrepl/replica/", "blockrepl/roster", "blockrepl/wire"},                            // wire: the messages, which are plain structs
-	"blockrepl/explain":   {"journal/record", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster", "blockrepl/wire"}, // what replica finds, in English
+	"blockrepl/explain":   {"journal/record", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster", "blockrepl/wire"}, // replica's findings in English
 	"blockrepl/roster":    {"journal/record"},
 	"blockrepl/image":     {"journal/record"},
 	"blockrepl/wire":      {"journal/record", "blockrepl/roster"},
@@ -42,7 +42,7 @@ var layers = map[string][]string{
 	"blockrepl/admin":     {"journal", "journal/record", "blockrepl", "blockrepl/"},
 	"blockrepl/admin/web": {"blockrepl/client", "blockrepl/units"},
 	"blockrepl/units":     {},
-	"blockrepl/client":    {"nbd/nbdclient"},                     // what other programs import: no server code
+	"blockrepl/client":    {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":           {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
 	"blockrepl/datadir":   {"journal", "journal/record", "blockrepl/past", "blockrepl/replica/saved", "blockrepl/replica/writers", "blockrepl/roster", "blockrepl/wire"},
 	"blockrepl/space":     {"journal", "journal/record", "blockrepl/clock", "blockrepl/image", "blockrepl/lvm", "blockrepl/replica", "blockrepl/wire"},
@@ -70,7 +70,7 @@ var layers = map[string][]string{
 	"blockrepl/heal":      {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/lifecycle", "blockrepl/placement", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster"},
 	"blockrepl/lifecycle": {"journal/record", "blockrepl/placement", "blockrepl/clock", "blockrepl/datadir", "blockrepl/lvm", "blockrepl/roster"},
 	"blockrepl/archive":   {"journal/record"},                                          // knows no server: a program can read archives with it
-	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // what servers say, in one picture
+	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // merges the servers' reports
 
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},

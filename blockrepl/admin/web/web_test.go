@@ -157,7 +157,7 @@ func TestWatchersShareOneSurvey(t *testing.T) {
 				t.Errorf("news has %d points, want the new one", len(got))
 			}
 			if len(v.shown) != 1 {
-				t.Errorf("an event is told %d times", len(v.shown))
+				t.Errorf("an event is shown %d times", len(v.shown))
 			}
 		}
 		time.Sleep(time.Hour)

@@ -61,7 +61,7 @@ func (s *schedule) pause(m *machine, least time.Duration) {
 	})
 }
 
-// met counts a fault, by what the server was doing.
+// met counts a fault by the server's state.
 func (s *schedule) met(name string, m *machine) {
 	state := m.doing()
 	s.mu.Lock()

@@ -37,7 +37,7 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 					open = unanswered(open)
 					return m.is(client.StateSuspended) && len(open) > 0
 				})
-				w.stays("nobody fails, and nobody is told", 5*time.Second, func() bool { return !m.is(client.StateFailed) && cl.attached() })
+				w.stays("nobody fails, and no client notices", 5*time.Second, func() bool { return !m.is(client.StateFailed) && cl.attached() })
 				w.readAll(w.machines[2])
 				d.disarm()
 				d.leave(whole)
@@ -229,7 +229,7 @@ func TestPowerCutOfAllLosesNothingAcknowledged(t *testing.T) {
 	}
 }
 
-// What a resync has copied is on disk before it is noted as copied: after a power cut
+// A resync syncs its copies before it records its progress: after a power cut
 // the rest is copied, and not that.
 func TestCopiedExtentsOutliveAPowerCut(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {

@@ -72,8 +72,8 @@ func TestRestoredOldCopyIsDistrusted(t *testing.T) {
 func TestServerWithoutItsPastIsResynced(t *testing.T) {
 	for _, lost := range []struct {
 		what   string
-		itself client.VolumeState // what b says of itself
-		why    string             // what a says of b
+		itself client.VolumeState // b's own report
+		why    string             // a's reason for b
 	}{
 		{dataDir, client.StateSuspended, "its data directory was replaced"},
 		{dataDir + "/journal", client.StateDiverged, "its own marks say"},
@@ -150,7 +150,7 @@ func rawRecord(m *machine, seq record.Seq) (raw []byte, err error) {
 	return bytes.Clone(rec.Raw), nil
 }
 
-// Bits rot in a journal: what is damaged is never applied, sent or taken for whole.
+// Bits rot in a journal. A damaged record is never applied, sent or trusted.
 func TestBitRotInAJournalNeverReachesAnImage(t *testing.T) {
 	for _, who := range []string{"a", "b"} {
 		for _, back := range some(6) {
@@ -196,7 +196,7 @@ func TestMarksThatRotAreNoReasonToForget(t *testing.T) {
 			w.fatalf("b does not start: %v", err)
 		}
 		if w.logged("b", "marks file is damaged") != 1 {
-			w.errorf("the damage of the marks is not told")
+			w.errorf("the damage of the marks is not reported")
 		}
 		cl.must(0, 4)
 		w.end()

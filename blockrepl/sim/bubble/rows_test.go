@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// What the rows share: a cluster of three, and a client that does one thing after
+// The rows share a cluster of three, and a client that does one thing after
 // the other.
 
 // answerMax is how long a row waits for an answer that must come.
@@ -162,7 +162,7 @@ func (w *world) end() {
 	w.equal()
 }
 
-// obeyed lets the operator do what status says until all are healthy.
+// obeyed lets the operator follow the advice of status until all are healthy.
 func (w *world) obeyed() {
 	o := newOperator(w)
 	w.await("every server healthy", healthyMax, func() bool {

@@ -31,7 +31,7 @@ var (
 
 // refuse fails the test for an error reply to a change. Even a full disk must not cause one, since it would
 // abort a file system's journal.
-func (w *world) refuse(err error) { w.errorf("a client was told an error: %v", err) }
+func (w *world) refuse(err error) { w.errorf("a client got an error: %v", err) }
 
 // TestSchedules: clients write, read and move while servers, disks and links fail;
 // then everything heals, and every server must hold one disk's worth of bytes.
@@ -224,7 +224,7 @@ func (s *schedule) run(w *world, rng *rand.Rand) {
 	w.equal()
 }
 
-// profile draws what kind of cluster this is.
+// profile draws the kind of cluster.
 func (s *schedule) profile() {
 	w, r := s.w, s.rng
 	w.volume.Shared = r.IntN(2) == 0

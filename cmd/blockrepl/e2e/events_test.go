@@ -105,14 +105,14 @@ func TestEventsNameTheSuccessorOfADeadMaster(t *testing.T) {
 	var list []client.StateChange
 	for _, s := range c.servers {
 		list = eventsOf(t, s.command("events", "vol0", "--json").stdout)
-		var told []string
+		var reported []string
 		for _, e := range list {
 			if e.Order != "" && e.Order < "000000000003" { // of rosters, before all were killed
-				told = append(told, fmt.Sprint(e.Kind, " ", e.Args["master"], e.Args["member"]))
+				reported = append(reported, fmt.Sprint(e.Kind, " ", e.Args["master"], e.Args["member"]))
 			}
 		}
-		if want := []string{"created " + old.id, "master " + next.id, "excluded " + old.id, "in-sync " + old.id}; !slices.Equal(told, want) {
-			t.Errorf("server %s tells %q, want %q", s.id, told, want)
+		if want := []string{"created " + old.id, "master " + next.id, "excluded " + old.id, "in-sync " + old.id}; !slices.Equal(reported, want) {
+			t.Errorf("server %s reports %q, want %q", s.id, reported, want)
 		}
 	}
 	c.await(soon, "who follows has all", func() (bool, string) {

@@ -40,10 +40,10 @@ type server struct {
 	store             *fdStore // nil: it runs without systemd
 	program           string   // another one than is tested; "": that
 
-	cmd  *exec.Cmd     // nil when it does not run
-	told bool          // to stop: its end is no surprise
-	done chan struct{} // closed, after exit is set, when the process ended
-	exit error
+	cmd      *exec.Cmd     // nil when it does not run
+	signaled bool          // its end is no surprise
+	done     chan struct{} // closed, after exit is set, when the process ended
+	exit     error
 }
 
 // start runs the program; it does not wait for anything.
@@ -69,7 +69,7 @@ func (s *server) start() {
 	if err := cmd.Start(); err != nil {
 		s.t.Fatalf("start server %s: %v", s.id, err)
 	}
-	s.cmd, s.told, s.done, s.exit = cmd, false, make(chan struct{}), nil
+	s.cmd, s.signaled, s.done, s.exit = cmd, false, make(chan struct{}), nil
 	done := s.done
 	go func() { // ends with the process; kill and stop wait for it
 		s.exit = cmd.Wait()
@@ -96,7 +96,7 @@ func (s *server) signal(sig syscall.Signal) {
 	if s.cmd == nil {
 		s.t.Fatalf("signal %v: server %s does not run", sig, s.id)
 	}
-	s.told = s.told || sig == syscall.SIGTERM || sig == syscall.SIGINT
+	s.signaled = s.signaled || sig == syscall.SIGTERM || sig == syscall.SIGINT
 	if err := s.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		s.t.Fatalf("signal %v to server %s: %v", sig, s.id, err)
 	}
@@ -141,7 +141,7 @@ func (s *server) awaitStopped(began time.Time) {
 
 // died reports that the process ended by itself.
 func (s *server) died() bool {
-	if s.cmd == nil || s.told {
+	if s.cmd == nil || s.signaled {
 		return false
 	}
 	select {
