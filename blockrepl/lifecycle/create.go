@@ -94,8 +94,12 @@ func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, er
 	}
 	defer done()
 	own, ok := l.Entry(e.UUID)
-	if !ok || l.Server.ByID(e.UUID) == nil {
+	v := l.Server.ByID(e.UUID)
+	if !ok || v == nil {
 		return false, nil
+	}
+	if life, err := v.Life(ctx); err == nil && !life.Unborn {
+		return true, nil // undoCreate would find the same, but only after stopping the volume's master
 	}
 	gone, err := l.undoCreate(&own, func(life Life) bool { return life.Unborn })
 	return !gone, err

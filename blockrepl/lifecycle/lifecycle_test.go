@@ -106,6 +106,23 @@ func (w *world) wantNoTrace() {
 	}
 }
 
+// A caller may give up just after its creation has committed.
+func TestLateWithdrawalDoesNotRestartTheVolume(t *testing.T) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		if err := w.create(t.Context(), 0, "vol0"); err != nil {
+			t.Fatal(err)
+		}
+		master := w.at(0)
+		v := master.run.Volume("vol0").(*volume)
+		if !master.manager().withdrawAll(Request{Entry: v.e}) {
+			t.Error("a committed creation was withdrawn")
+		}
+		if master.run.Volume("vol0") != v {
+			t.Error("the volume was restarted")
+		}
+	})
+}
+
 func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()
