@@ -13,13 +13,12 @@ import (
 
 // Of each byte the first piece that was added answers, however many there are, in memory and in files.
 func TestFirstPieceAnswers(t *testing.T) {
-	merged := 0
-	rapid.Check(t, func(t *rapid.T) {
-		const size = 4000
-		a := extentMap{scratch: scratch, most: rapid.IntRange(20, 4000).Draw(t, "in memory")}
+	const size = 4000
+	check := func(t rapid.TB, inMemory, pieces int, at int64) (merged int) {
+		a := extentMap{scratch: scratch, most: inMemory}
 		defer a.close()
 		plain := make([]record.Seq, size)
-		for seq := range record.Seq(rapid.IntRange(1, 3000).Draw(t, "pieces")) {
+		for seq := range record.Seq(pieces) {
 			lo := int64(seq*7919) % size
 			hi := min(size, lo+1+int64(seq%13)*int64(seq%3))
 			if a.add(piece{record.Extent{Lo: lo, Hi: hi}, seq + 1}) {
@@ -44,7 +43,6 @@ func TestFirstPieceAnswers(t *testing.T) {
 				}
 			}
 		}
-		at := rapid.Int64Range(0, size).Draw(t, "from")
 		for e, err := range ascending(&a, at) {
 			if err != nil || e.Lo < at {
 				t.Fatalf("behind byte %d comes one from %d on; %v", at, e.Lo, err)
@@ -66,10 +64,14 @@ func TestFirstPieceAnswers(t *testing.T) {
 		if len(a.newest.runs) > 12 || len(a.files) > 4*mergeFiles {
 			t.Fatalf("there are %d runs and %d files", len(a.newest.runs), len(a.files))
 		}
-	})
-	if merged < 2 {
+		return merged
+	}
+	if merged := check(t, 20, 3000, 0); merged < 2 {
 		t.Errorf("no file was merged more than %d times", merged)
 	}
+	rapid.Check(t, func(t *rapid.T) {
+		check(t, rapid.IntRange(20, 4000).Draw(t, "in memory"), rapid.IntRange(1, 3000).Draw(t, "pieces"), rapid.Int64Range(0, size).Draw(t, "from"))
+	})
 }
 
 // Without room for a file the answers stay in memory, in their order of age.
