@@ -65,12 +65,12 @@ type Server struct {
 	running     context.Context    // for background work that may open or add volumes
 	stopRunning context.CancelFunc // cancels it; nil before Start
 
-	mu      sync.Mutex
-	started bool
-	ended   bool          // closed for good
-	stopped chan struct{} // closed when Stop has done everything
-	stop    sync.Once
-	stopErr error
+	mu       sync.Mutex
+	started  bool
+	ended    bool          // closed for good
+	stopped  chan struct{} // closed when Stop has done everything
+	stopping atomic.Bool   // Stop was called
+	stopErr  error
 }
 
 // NewServer checks the options. Nothing is opened before Start.
@@ -240,21 +240,22 @@ func (s *Server) CheckReach(id record.ServerID) error {
 // to take over. Client connections are closed without a reply. Stop returns within ten seconds unless a disk
 // hangs; ctx can only shorten that. Later calls wait for the first.
 func (s *Server) Stop(ctx context.Context, handover bool) error {
-	s.stop.Do(func() {
-		defer close(s.stopped)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if !s.started || s.ended {
-			s.ended = true
-			return
-		}
-		s.stopOpening()
-		s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
-		s.drain(ctx, handover)
-		s.stopErr = s.closeAll(ctx.Err() == nil)
-		s.opt.Logger.Info("server stopped", "server", s.opt.ID.String())
-	})
-	<-s.stopped
+	if s.stopping.Swap(true) { // not a sync.Once: virtual time stands still while a goroutine waits for a mutex
+		<-s.stopped
+		return s.stopErr
+	}
+	defer close(s.stopped)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.started || s.ended {
+		s.ended = true
+		return nil
+	}
+	s.stopOpening()
+	s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
+	s.drain(ctx, handover)
+	s.stopErr = s.closeAll(ctx.Err() == nil)
+	s.opt.Logger.Info("server stopped", "server", s.opt.ID.String())
 	return s.stopErr
 }
 
