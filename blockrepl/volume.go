@@ -247,8 +247,8 @@ func (v *Volume) handOver(ctx context.Context, handover bool) {
 	}
 }
 
-// awaitCommit waits briefly until the whole journal is applied. A slave learns late that its newest records are
-// committed, and its image should hold them after a stop.
+// awaitCommit waits until the whole journal is applied, but only briefly. A slave receives the commit number up to
+// applyLinger late, and its image should hold every answered write after a stop.
 func (v *Volume) awaitCommit(ctx context.Context) {
 	if log := v.log.Load(); log != nil && v.img != nil {
 		wait, cancel := context.WithTimeout(ctx, 4*applyLinger)

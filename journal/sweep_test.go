@@ -36,8 +36,7 @@ func TestSweptRangeSparesWritesAfterOpen(t *testing.T) {
 	checkHolds(t, l, old[49].Pos(), fresh)
 }
 
-// A Reset of a log whose end was damaged left the new records among those to be
-// freed.
+// Bug: after a Reset of a log with a damaged end, the janitor freed the new records too.
 func TestResetOfADamagedLogSparesTheNewRecords(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	o.Logger = nil

@@ -15,9 +15,9 @@ import (
 // linger tracks the reasons to apply at once.
 type linger struct {
 	due    Time       // when the gathered writes must be applied; 0: there are none
-	prompt Time       // until when no writes gather, because somebody waited for the image
+	prompt Time       // no writes gather before this time; hurry sets it
 	urgent record.Seq // the newest record that changes the volume's state instead of its image
-	ended  bool       // the server is stopping, and leaves nothing behind
+	ended  bool       // the server is stopping, so no writes gather
 }
 
 // hurry stops writes from gathering for a while. One read or comparison is usually followed by more.

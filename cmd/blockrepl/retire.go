@@ -15,20 +15,19 @@ func retireCommand() *cli.Command {
 		Name:      "retire",
 		Usage:     "take a server out of the cluster",
 		UsageText: "blockrepl retire SERVER [--force] [--admin ADDR | --host HOST]",
-		Description: `Has the other servers forget SERVER, which has joined by "blockrepl join". No volume may
-need it: "blockrepl member remove" sees to that first. Its data stays on its disks, and it
-can be invited again. One with a [[server]] table in the files of the others leaves when you
-take that out, and restart them.
+		Description: `Removes a server that joined by "blockrepl join". First take it out of its volumes with
+"blockrepl member remove". Its data stays on its disks, and you can invite it again. If the
+other servers list it in a [[server]] table instead, delete that table and restart them.
 
-It refuses while another server is away, which may have a volume together with SERVER that
-no third one has. If that server is gone for good, add --force.
+The command refuses while another server is away, because that server and SERVER may hold the
+only copies of a volume. If that server is gone for good, add --force.
 
 EXAMPLES:
    blockrepl retire d
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although other servers do not answer"}),
+		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "continue although other servers do not answer"}),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
 				return err

@@ -68,7 +68,7 @@ func (d nbdDevice) size() int64 {
 	return sectors * sectorBytes
 }
 
-// requestKiB is the least limit for the size of a request. Servers store larger writes with less work, and
+// requestKiB is the request size that the device must allow. Servers store large writes with less work, and
 // clone them from 1 MiB on. Older kernels split at 128 KiB by default.
 const requestKiB = 1024
 
