@@ -26,7 +26,7 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 		return nil, err
 	}
 	unpace(raw)
-	admit := func(h *wire.Hello) error { return ls.others()[h.Server].admit(ls, h.Incarnation) }
+	admit := func(h *wire.Hello) error { return ls.others()[h.Server].admit(h.Incarnation) }
 	side := wire.Side{Known: append(ls.Others(), ls.cfg.Self), Admit: admit, Hello: wire.Hello{
 		VersionMin: wire.OldestVersion, VersionMax: wire.Version, Server: ls.cfg.Self,
 		Incarnation: ls.cfg.Incarnation, Nonce: ls.nonce, Cluster: ls.cfg.Cluster, Software: ls.cfg.Software,

@@ -18,7 +18,7 @@ const (
 	// recordBytesTLS is the largest payload of a TLS record. batchBytes of records go out in one system call.
 	recordBytesTLS = 16 << 10
 	batchBytes     = 256 << 10
-	// writeTimeout bounds one write to a link. The peer or the network hangs. A write may get a sixteenth less.
+	// writeTimeout bounds one write to a link. Beyond it the link is closed: the peer or the network hangs.
 	writeTimeout = 30 * time.Second
 
 	// dialTimeout and handshakeTimeout bound the opening of a link.
@@ -78,7 +78,7 @@ const (
 	leaveTimeout = 500 * time.Millisecond
 	// aloneEvery is how often a stopping server checks whether any link is left.
 	aloneEvery = 50 * time.Millisecond
-	// deadAfter is the number of silent timeouts after which a link is closed. An idle link carries one
-	// heartbeat per timeout.
+	// deadAfter is the number of silent timeouts after which a link is closed. An idle link carries a
+	// heartbeat every two timeouts.
 	deadAfter = 4
 )

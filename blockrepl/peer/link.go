@@ -10,10 +10,8 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,21 +26,18 @@ import (
 // watchdog. Closing the link stops all three. run waits for the other two and then posts LinkDown, the
 // session's last event.
 type Link struct {
-	links     *Links
-	server    *server
-	session   uint64
-	inc       record.Incarnation
-	up        replica.Time
-	version   uint16 // negotiated protocol version
-	conn      net.Conn
-	raw       net.Conn      // below TLS: closing it never waits
-	lastRead  atomic.Int64  // replica.Time of the last bytes from the peer
-	lastWrite atomic.Int64  // likewise to the peer
-	lastCheck atomic.Int64  // replica.Time of watch's last check
-	done      chan struct{} // closed when the link has fully shut down
-	written   chan struct{} // closed when the writer has ended
-	renewed   replica.Time  // when the writer last set its deadline
+	links   *Links
+	server  *server
+	session uint64
+	inc     record.Incarnation
+	up      replica.Time
+	version uint16 // negotiated protocol version
+	conn    net.Conn
+	raw     net.Conn      // below TLS: closing it never waits
+	done    chan struct{} // closed when the link has fully shut down
+	written chan struct{} // closed when the writer has ended
 
+	pulse pulse
 	users users
 	out   outbox
 
@@ -135,11 +130,11 @@ func (l *Link) run() {
 	l.links.wg.Go(func() { l.links.probeExit(l.server) })
 }
 
-// Read reads from the connection for wire.Reader and records when data last arrived.
+// Read reads from the connection for wire.Reader and notes that data has arrived.
 func (l *Link) Read(p []byte) (int, error) {
 	n, err := l.conn.Read(p)
 	if n > 0 {
-		l.lastRead.Store(int64(l.links.cfg.Clock()))
+		l.pulse.heard.Store(true)
 	}
 	return n, err
 }
@@ -239,39 +234,4 @@ func (l *Link) deny(tag uint64, m *wire.Leaving) bool {
 	}
 	l.Send(tag, m)
 	return true
-}
-
-// watch closes a silent link, and sends heartbeats on an idle one so that the peer does not consider it dead.
-func (l *Link) watch(quit chan struct{}) {
-	timeout := l.links.cfg.Timeout
-	t := time.NewTimer(timeout)
-	defer t.Stop()
-	for {
-		t.Reset(clock.UntilBeat(l.links.cfg.Clock().Sub(l.links.began), timeout))
-		select {
-		case <-quit:
-			return
-		case <-t.C:
-		}
-		now := l.links.cfg.Clock()
-		silent := l.silent(now)
-		l.lastCheck.Store(int64(now))
-		if silent > deadAfter*timeout {
-			l.Close("nothing was heard for too long")
-			return
-		}
-		if now.Sub(replica.Time(l.lastWrite.Load())) >= timeout {
-			l.out.control(0, &wire.Heartbeat{})
-		}
-		l.checkStable(now)
-	}
-}
-
-// silent returns how long nothing has arrived from the peer. It restarts the count if watch is overdue: then
-// this process was paused, and data may be waiting to be read.
-func (l *Link) silent(now replica.Time) time.Duration {
-	if now.Sub(replica.Time(l.lastCheck.Load())) > 2*l.links.cfg.Timeout {
-		l.lastRead.Store(int64(now))
-	}
-	return now.Sub(replica.Time(l.lastRead.Load()))
 }

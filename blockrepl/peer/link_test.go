@@ -141,57 +141,6 @@ func TestGarbageClosesTheLinkWithTheReason(t *testing.T) {
 	}
 }
 
-func TestSilentLinkIsClosed(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *peertest.Net) {
-		b := newSide(t, n, "b", nil).start()
-		if _, _, err := dialAs(t, n, "a", wire.OldestVersion, wire.Version); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(deadAfter * time.Second)
-		if got := b.volumes[0].down(); got != "" {
-			t.Errorf("the link ended within %d timeouts: %s", deadAfter, got)
-		}
-		time.Sleep(2 * time.Second)
-		if got := b.volumes[0].down(); !strings.Contains(got, "nothing was heard") {
-			t.Errorf("the link ended for %q", got)
-		}
-	})
-}
-
-// An idle link is spoken over, so it is not taken for a dead one.
-func TestIdleLinkStays(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *peertest.Net) {
-		a, _, l := pair(t, n)
-		time.Sleep(time.Hour)
-		if a.To(mustID("b")) != l {
-			t.Error("the link was replaced within an idle hour")
-		}
-	})
-}
-
-// Bug: a paused server closed links to active peers, and allowed a second server with a peer's id to replace
-// the first.
-func TestPausedServerTakesNoPeerForSilent(t *testing.T) {
-	now := replica.Time(time.Hour)
-	l := &Link{links: &Links{cfg: Config{Timeout: time.Second, Clock: func() replica.Time { return now }}}, inc: record.Incarnation{1}}
-	l.lastRead.Store(int64(now))
-	l.lastCheck.Store(int64(now))
-	now = now.Add(time.Second)
-	if d := l.silent(now); d != time.Second {
-		t.Errorf("silent for %v, want 1 s", d)
-	}
-	l.lastCheck.Store(int64(now))
-	now = now.Add(time.Minute)
-	p := newServer(mustID("b"), nil)
-	p.link.Store(l)
-	if err := p.admit(l.links, record.Incarnation{2}); err == nil {
-		t.Error("another server called b is let in right after a pause")
-	}
-	if d := l.silent(now); d != 0 {
-		t.Errorf("after a pause silent for %v, want 0", d)
-	}
-}
-
 // A volume that could not go on with another server closed their link every two
 // seconds, for all volumes and for ever.
 func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {

@@ -40,7 +40,7 @@ type Config struct {
 	Listen      string             // address
 	Servers     []ServerAddr       // this server may be among them
 
-	Timeout time.Duration // also the heartbeat interval of an idle link
+	Timeout time.Duration // also the period at which links are checked
 	TLS     *tls.Config   // nil: plain TCP
 	Net     Net
 	Clock   func() replica.Time

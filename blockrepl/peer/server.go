@@ -100,14 +100,14 @@ func (p *server) holdBack(v Volume, now replica.Time) time.Duration {
 	return min(holdBackMin<<min(c.times-2, 16), holdBackMax)
 }
 
-// admit rejects a second server with p's id while the first is alive. It runs in the handshake so that the
+// admit rejects a second server with p's id while the first is linked. It runs in the handshake so that the
 // second server's operator sees the reason.
-func (p *server) admit(ls *Links, inc record.Incarnation) error {
+func (p *server) admit(inc record.Incarnation) error {
 	if p == nil || p.gone.Err() != nil { // removed since the handshake checked the id
 		return errLeft
 	}
 	old := p.link.Load()
-	if old == nil || old.inc == inc || old.silent(ls.cfg.Clock()) > deadAfter*ls.cfg.Timeout {
+	if old == nil || old.inc == inc {
 		return nil
 	}
 	return &wire.RefusedError{Peer: p.id, Cause: wire.CauseSameID,
@@ -125,7 +125,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	p.installing.Lock()
 	defer p.installing.Unlock()
 	inc := l.inc
-	if err := p.admit(ls, inc); err != nil {
+	if err := p.admit(inc); err != nil {
 		return nil, err
 	}
 	now := ls.cfg.Clock()
@@ -139,9 +139,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	l.links, l.server, l.session = ls, p, ls.sessions.Add(1)
 	l.up = now
 	l.done, l.written = make(chan struct{}), make(chan struct{})
-	l.lastRead.Store(int64(now))
-	l.lastWrite.Store(int64(now))
-	l.lastCheck.Store(int64(now))
+	l.pulse.heard.Store(true) // the handshake
 	l.out.init(l.Close)
 	p.link.Store(l)
 	p.mu.Lock()

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -90,14 +89,8 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 
 // write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
-	now := l.links.cfg.Clock()
-	l.lastWrite.Store(int64(now))
-	if l.renewed == 0 || now.Sub(l.renewed) >= writeTimeout/16 { // a new deadline may wake another thread
-		l.renewed = now
-		if err := l.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-			return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
-		}
-	}
+	l.pulse.writes.Add(1)
+	defer l.pulse.writes.Add(1)
 	var err error
 	if tcp, ok := l.conn.(*net.TCPConn); ok {
 		bufs := net.Buffers(w.Buffers())
