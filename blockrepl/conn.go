@@ -86,7 +86,8 @@ type Conn struct {
 	opened   replica.Time
 
 	reads, writes         atomic.Uint64
-	firstWrite, lastWrite atomic.Int64 // replica.Time; 0: none
+	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none
+	stamped               atomic.Uint64 // the round for which lastWrite was read
 	habit                 record.Habit
 
 	mu    sync.Mutex
@@ -153,8 +154,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		return
 	}
 	c.writes.Add(1)
-	o := &op{conn: c, done: w.Done, kind: w.Kind, cost: opCost + int64(len(w.Data)), at: c.v.s.opt.Clock()}
-	c.lastWrite.Store(int64(o.at))
+	o := &op{conn: c, done: w.Done, kind: w.Kind, cost: opCost + int64(len(w.Data)), at: c.arrival()}
 	if c.firstWrite.Load() == 0 {
 		c.firstWrite.CompareAndSwap(0, int64(o.at))
 	}
@@ -168,6 +168,16 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		o.ZeroAt, o.mixed = c.zeroAt(w.Off, w.Len)
 	}
 	c.enqueue(o)
+}
+
+// arrival returns the time at which a write arrives. Writes that wait for the same round of the loop share one
+// reading of the clock.
+func (c *Conn) arrival() replica.Time {
+	if next := c.v.in.rounds.Load() + 1; c.stamped.Load() != next {
+		c.lastWrite.Store(int64(c.v.s.opt.Clock()))
+		c.stamped.Store(next)
+	}
+	return replica.Time(c.lastWrite.Load())
 }
 
 // enqueue passes an operation to the volume's loop.

@@ -3,6 +3,7 @@ package blockrepl
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/replica"
@@ -29,7 +30,7 @@ type inbox struct {
 	// dropped.
 	gen uint64
 	// rounds counts calls of take. stuck is set when the inbox has been full for inboxPatience without one.
-	rounds uint64
+	rounds atomic.Uint64
 	stuck  bool
 }
 
@@ -45,6 +46,20 @@ type arrivals struct {
 	missed  []*record.Record // with applied
 	synced  record.Seq
 	image   []saved.Sample // of the image, with synced
+}
+
+// onlyReplicates reports whether the round has nothing but disk completions, streamed records and
+// acknowledgements.
+func (t *arrivals) onlyReplicates() bool {
+	for _, ev := range t.events {
+		m, _ := ev.(replica.Received)
+		switch m.Msg.(type) {
+		case *wire.Append, *wire.Ack:
+		default:
+			return false
+		}
+	}
+	return len(t.ops) == 0 && len(t.calls) == 0
 }
 
 func newInbox() *inbox {
@@ -70,7 +85,7 @@ func (in *inbox) take() *arrivals {
 	clear(t.reads)
 	clear(t.calls)
 	*t = arrivals{events: t.events[:0], ops: t.ops[:0], reads: t.reads[:0], calls: t.calls[:0]}
-	in.rounds++
+	in.rounds.Add(1)
 	in.stuck = false
 	if in.spare.recv > 0 {
 		in.room.Broadcast()
@@ -118,11 +133,11 @@ func (in *inbox) receive(ev replica.Received, n int) {
 
 // awaitRoomLocked waits for the next take, for at most inboxPatience.
 func (in *inbox) awaitRoomLocked() {
-	rounds := in.rounds
+	rounds := in.rounds.Load()
 	late := time.AfterFunc(inboxPatience, func() {
 		in.mu.Lock()
 		defer in.mu.Unlock()
-		if in.rounds == rounds {
+		if in.rounds.Load() == rounds {
 			in.stuck = true
 			in.room.Broadcast()
 		}

@@ -45,7 +45,11 @@ func (v *Volume) runLoop() {
 func (v *Volume) round() {
 	t := v.in.take()
 	now := v.s.opt.Clock()
-	v.rep.SetWall(v.s.opt.Wall().UnixNano())
+	// Most rounds create no record. If one numbers a write that was held back, the time is still later than that
+	// write's arrival, and at most a tick old.
+	if !t.onlyReplicates() || now >= v.nextTick {
+		v.rep.SetWall(v.s.opt.Wall().UnixNano())
+	}
 	// Disk completions come first, because this round's events may change the meaning of their numbers.
 	if t.stored > 0 {
 		v.times.stored(v.s.opt.ID, t.stored, now)
@@ -263,7 +267,7 @@ func (v *Volume) store(s *saved.Store) {
 		return
 	}
 	v.clientsWrote(s.Records)
-	v.times.numbered(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
+	v.times.storing(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))
 		return

@@ -50,8 +50,8 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		return n
 	}
 	const ms = replica.Time(time.Millisecond)
-	m.numbered(a, epoch, batch(1, 5, 7), 1*ms)
-	m.numbered(a, epoch, batch(2, 8, 8), 2*ms)
+	m.storing(a, epoch, batch(1, 5, 7), 1*ms)
+	m.storing(a, epoch, batch(2, 8, 8), 2*ms)
 	ack(record.Epoch{Counter: 2, Server: a}, 8, 3*ms)
 	ack(epoch, 6, 3*ms)
 	if n := counted(b); n != 0 {
@@ -72,7 +72,7 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		t.Errorf("%d commits measured, %v s together, want 3 of 8 ms", n, sum)
 	}
 	// A slave numbers nothing.
-	m.numbered(b, epoch, batch(3, 9, 9), 10*ms)
+	m.storing(b, epoch, batch(3, 9, 9), 10*ms)
 	m.committed(9, 11*ms)
 	if n, _ := observed(t, m.commit()); n != 4 {
 		t.Errorf("%d commits measured, want 4", n)
