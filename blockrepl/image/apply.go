@@ -137,6 +137,9 @@ func (im *Image) applyGroup(group []Change) error {
 	defer im.plan.forget()
 	im.locks.lock(s)
 	defer im.locks.unlock(s)
+	if d, plain := im.disk.(*file); plain && !im.plan.overlaps {
+		d.scatter(runs)
+	}
 	for i := range runs {
 		r := &runs[i]
 		if err := im.write(r); err != nil {
@@ -165,6 +168,9 @@ func (im *Image) tear(err error) error {
 }
 
 func (im *Image) write(r *run) error {
+	if r.written {
+		return r.err
+	}
 	if r.from != nil && im.clone(r) {
 		return nil
 	}

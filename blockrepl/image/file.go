@@ -21,6 +21,7 @@ type file struct {
 	size   int64 // of the volume; for segment and zero
 	block  int64 // the alignment of a device's zero-out; 1 for a file
 	step   int   // the most bytes that one call writes
+	memory bool  // the file is on tmpfs
 
 	keeps atomic.Bool // zero takes no block from the file
 
@@ -48,10 +49,13 @@ func (d *file) readAt(p []byte, off int64) error {
 }
 
 // readNow reads from the page cache with RWF_NOWAIT. It cannot block, so it uses a raw system call that
-// bypasses the scheduler.
+// bypasses the scheduler. tmpfs rejects that flag, and has no disk to wait for.
 func (d *file) readNow(p []byte, off int64) (bool, error) {
 	if len(p) == 0 {
 		return true, nil
+	}
+	if d.memory {
+		return d.readAt(p, off) == nil, nil
 	}
 	if d.noNowait.Load() {
 		return false, nil
@@ -72,14 +76,17 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	return false, nil
 }
 
-// stepOf returns file.step for a descriptor. XFS and tmpfs keep no list of a folio's blocks, so large folios
+// adapt fits the calls to the file system. XFS and tmpfs keep no list of a folio's blocks, so large folios
 // cost them nothing later.
-func stepOf(fd int, device bool) int {
+func (d *file) adapt() {
+	d.step = writeMax
 	var fs unix.Statfs_t
-	if !device && unix.Fstatfs(fd, &fs) == nil && (fs.Type == unix.XFS_SUPER_MAGIC || fs.Type == unix.TMPFS_MAGIC) {
-		return writeWide
+	if d.device || unix.Fstatfs(d.fd, &fs) != nil {
+		return
 	}
-	return writeMax
+	if d.memory = fs.Type == unix.TMPFS_MAGIC; d.memory || fs.Type == unix.XFS_SUPER_MAGIC {
+		d.step = writeWide
+	}
 }
 
 // writev writes bufs one behind the other, at most d.step bytes a call.

@@ -24,6 +24,12 @@ const (
 	// writeWide replaces writeMax on file systems without that cost.
 	writeWide = 1 << 20
 
+	// scatterLeast is the number of runs from which they share a system call, and scatterMax the most that do.
+	// queuesMax bounds the images that make such a call at the same time; the others write run by run.
+	scatterLeast = 4
+	scatterMax   = 128
+	queuesMax    = 4
+
 	// writeBackLeast is the smallest write, in bytes, whose writeback starts at once. That shortens the
 	// image's next fsync, and so the delay of client writes behind it. Smaller writes would constantly
 	// collide with the journal's fsyncs.

@@ -316,7 +316,7 @@ func (im *Image) openDevice(o *Options) (err error) {
 func (im *Image) use(d *file) {
 	dropCache(d.fd)
 	d.probe()
-	d.step = stepOf(d.fd, d.device)
+	d.adapt()
 	im.disk = d
 	im.size.Store(d.size)
 }

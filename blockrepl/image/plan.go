@@ -17,6 +17,9 @@ type run struct {
 	lo, hi int64
 	bufs   [][]byte // of a write
 	from   *Origin  // of a write that may be cloned; it is a run of its own
+
+	written bool  // by scatter
+	err     error // of that write
 }
 
 func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }
@@ -25,6 +28,8 @@ func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} 
 type plan struct {
 	order []placed
 	runs  []run
+	// overlaps is set if the last runs must be written in their order.
+	overlaps bool
 }
 
 // placed is a change with its position in the group.
@@ -46,7 +51,7 @@ func (p *plan) runsOf(group []Change) []run {
 	slices.SortFunc(p.order, func(a, b placed) int {
 		return cmp.Or(cmp.Compare(a.Off, b.Off), cmp.Compare(b.Len, a.Len), cmp.Compare(b.turn, a.turn))
 	})
-	if overlaps := p.dropCovered(); overlaps {
+	if p.overlaps = p.dropCovered(); p.overlaps {
 		slices.SortFunc(p.order, func(a, b placed) int { return cmp.Compare(a.turn, b.turn) })
 	}
 	return p.join()
