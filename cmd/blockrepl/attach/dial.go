@@ -105,40 +105,44 @@ func hungUp(socket *os.File) bool {
 	return err == nil && n > 0
 }
 
-// kernelSocket returns a blocking duplicate of c's descriptor for the kernel. TCP keepalive closes an idle
-// connection to a silent host; the device's timeout covers in-flight requests. TCP_USER_TIMEOUT is not set,
-// because it also drops a live server whose receive window is briefly closed.
+// kernelSocket returns a blocking duplicate of c's descriptor for the kernel. Go's poller must not watch it, or
+// every reply to the kernel would wake this process too. So it cannot come from c's File method.
 func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	filer, ok := c.(interface{ File() (*os.File, error) })
+	socket, ok := c.(syscall.Conn)
 	if !ok {
 		return nil, fmt.Errorf("connection of type %T has no descriptor", c)
 	}
-	f, err := filer.File()
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
-	if _, ok := c.(*net.TCPConn); !ok {
-		return f, nil
+	var fd int
+	var dupErr error
+	err = raw.Control(func(own uintptr) { fd, dupErr = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) })
+	if err = errors.Join(err, dupErr); err != nil {
+		return nil, err
 	}
-	raw, err := f.SyscallConn()
+	err = unix.SetNonblock(fd, false)
+	if _, tcp := c.(*net.TCPConn); tcp {
+		err = errors.Join(err, tuneTCP(fd, silence))
+	}
 	if err != nil {
-		return nil, errors.Join(err, f.Close())
+		return nil, errors.Join(err, unix.Close(fd))
 	}
-	var setErr error
-	err = raw.Control(func(fd uintptr) {
-		setErr = errors.Join(
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
-			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 1),
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 1),
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPCNT, max(1, int(silence/time.Second)-1)),
-			syscall.SetNonblock(int(fd), false))
-	})
-	if err = errors.Join(err, setErr); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
+	return os.NewFile(uintptr(fd), "nbd socket"), nil
+}
+
+// tuneTCP turns on keepalive, which closes an idle connection to a silent host; the device's timeout covers
+// in-flight requests. TCP_USER_TIMEOUT is not set, because it also drops a live server whose receive window is
+// briefly closed.
+func tuneTCP(fd int, silence time.Duration) error {
+	return errors.Join(
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 1),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 1),
+		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, max(1, int(silence/time.Second)-1)))
 }

@@ -1,7 +1,11 @@
 package attach
 
 import (
+	"fmt"
+	"net"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -56,6 +60,46 @@ func TestAttachGivesAdviceOnARefusal(t *testing.T) {
 	} {
 		if err := refusedNBD(&nbdclient.Refusal{Kind: tt.kind, Text: tt.text}); !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v, want %q", err, tt.want)
+		}
+	}
+}
+
+// polled reports whether an epoll instance of this process watches the descriptor.
+func polled(t *testing.T, fd uintptr) bool {
+	t.Helper()
+	infos, err := filepath.Glob("/proc/self/fdinfo/*")
+	if err != nil {
+		t.Fatal(err)
+	}
+	watch := regexp.MustCompile(fmt.Sprintf(`(?m)^tfd:\s+%d\s`, fd))
+	for _, name := range infos {
+		if info, _ := os.ReadFile(name); watch.Match(info) { // it may have been closed meanwhile
+			return true
+		}
+	}
+	return false
+}
+
+// Bug: each reply to the kernel also woke attach.
+func TestKernelSocketIsNotPolled(t *testing.T) {
+	for network, addr := range map[string]string{"tcp": "127.0.0.1:0", "unix": filepath.Join(t.TempDir(), "s")} {
+		ln, err := net.Listen(network, addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer ln.Close()
+		c, err := net.Dial(network, ln.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		socket, err := kernelSocket(c, time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer socket.Close()
+		if polled(t, socket.Fd()) {
+			t.Errorf("%s: the poller watches the kernel's socket", network)
 		}
 	}
 }
