@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // A bookmark that was just removed must not be found at a server that has yet to apply that: its name would be
@@ -35,6 +37,29 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 				t.Errorf("%+v: answer %d after %v", q, rec.Code, took)
 			}
 			time.Sleep(2 * bookmarksWait) // in the bubble: the write is over
+		}
+	})
+}
+
+// A clone or a backup right after a write must see it on every server, although nobody has applied it yet.
+func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		conn := c.connect(0, "client")
+		conn.write(0, noise(seeded(t), 4096))
+		time.Sleep(time.Minute) // in the bubble: writes gather again
+		conn.write(0, noise(seeded(t), 4096))
+		answered := record.Seq(c.vol(0).commit.Load())
+		if got := c.vol(0).app.Applied(); got >= answered {
+			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
+		}
+		if list, _ := c.vol(0).AllBookmarks(t.Context()); len(list.Silent) > 0 {
+			t.Fatal(list.Silent)
+		}
+		if got := c.vol(1).app.Applied(); got < answered {
+			t.Errorf("b answered at %d, before write %d", got, answered)
 		}
 	})
 }

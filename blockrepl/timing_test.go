@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -67,6 +68,9 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 	if n := counted(a); n != 3 {
 		t.Errorf("%d records of a measured, want 3", n)
 	}
+	if n, sum := observed(t, m.journal()); n != 1 || sum < 0.0049 || sum > 0.0051 {
+		t.Errorf("%d fsyncs measured, %v s together, want one of 5 ms", n, sum)
+	}
 	m.committed(7, 9*ms)
 	if n, sum := observed(t, m.commit()); n != 3 || sum < 0.0239 || sum > 0.0241 {
 		t.Errorf("%d commits measured, %v s together, want 3 of 8 ms", n, sum)
@@ -77,6 +81,34 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 	if n, _ := observed(t, m.commit()); n != 4 {
 		t.Errorf("%d commits measured, want 4", n)
 	}
+}
+
+// The loop and the connections skip some readings of the clocks. A write must never get the time of an earlier one.
+func TestWritesCarryTheirOwnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		for i := range 2 { // the slave forwards its writes
+			conn := c.connect(i, "client")
+			for range 3 {
+				time.Sleep(7 * time.Millisecond) // in the bubble; less than a tick
+				sent := time.Now()
+				conn.write(0, noise(seeded(t), 4096))
+				last := record.Seq(c.vol(0).commit.Load())
+				recs, err := c.vol(0).records(nil, last, last, 1, 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if at := time.Unix(0, recs[0].Time); at.Before(sent) || at.After(time.Now()) {
+					t.Errorf("server %d: a write sent at %v has the time %v", i, sent, at)
+				}
+			}
+			if n, sum := observed(t, c.vol(i).times.requests[OpWrite]()); n != 3 || sum >= 0.007 {
+				t.Errorf("server %d: %d writes took %v s, which includes the pauses between them", i, n, sum)
+			}
+		}
+	})
 }
 
 func TestMetricsTimeEachStage(t *testing.T) {
