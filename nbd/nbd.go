@@ -29,6 +29,9 @@ type Info struct {
 	Rotational bool // a hint for the client's scheduler
 	MultiConn  bool // a flush on one connection covers the completed writes of all connections
 	FastZero   bool // OpZero with FastZero set is answered at once: done, or ENOTSUP with nothing changed
+	// WriteThrough is set if every change is on stable storage when its Done is called. The server then answers
+	// a flush at once, and never calls Disk.Flush.
+	WriteThrough bool
 	// AsksGone is set if the disk checks Client.Gone itself before a change takes effect. Otherwise the
 	// server checks before each Submit, at one system call per change.
 	AsksGone bool

@@ -282,6 +282,29 @@ func TestNothingAfterDisconnectIsDone(t *testing.T) {
 	}
 }
 
+func TestFlushOfAWriteThroughDiskIsAnsweredAtOnce(t *testing.T) {
+	for _, socket := range []bool{false, true} {
+		d := nbdtest.NewMemDisk(nbd.Info{Size: diskSize, WriteThrough: true})
+		s := serveDisk(t, d)
+		c := attach(t, pipe(t, s, socket), true)
+		do(t, c, nbdtest.Request{Cmd: proto.CmdFlush, Length: 1}, proto.EINVAL)
+		arrived, release := hold(d, "write")
+		send(t, c, nbdtest.Request{Cmd: proto.CmdFlush}, nbdtest.Request{Cmd: proto.CmdWrite, Data: pattern(512, 1)})
+		<-arrived
+		if rep, err := c.Recv(); err != nil || rep.Errno != 0 || rep.Request.Cmd != proto.CmdFlush {
+			t.Fatalf("the flush before a held write: %+v, %v", rep, err)
+		}
+		release()
+		if rep, err := c.Recv(); err != nil || rep.Errno != 0 {
+			t.Fatalf("the write: %+v, %v", rep, err)
+		}
+		await(t, "no request is in flight", func() bool { return s.Stats().Conns[0].InFlight == 0 })
+		if n := d.Flushes(); n != 0 {
+			t.Errorf("the disk was flushed %d times", n)
+		}
+	}
+}
+
 func TestMultiConnFlushCoversAllConnections(t *testing.T) {
 	d := memDisk()
 	s := serveDisk(t, d)

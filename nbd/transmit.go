@@ -25,8 +25,8 @@ type batch struct {
 // transmit is the reader of a connection: comes from input, goes to the disk and the outbox. It ends with the reason why
 // no more requests are read.
 //
-// Requests that the disk can serve at once (ReadNow) are answered here, a batch of them with one system call; writes are
-// submitted from here; everything else waits in a worker.
+// Requests that need no waiting (ReadNow, Info.WriteThrough) are answered here, a batch of them with one system call;
+// writes are submitted from here; everything else waits in a worker.
 func (c *conn) transmit() error {
 	for {
 		if c.in.buffered() < proto.RequestLen {
@@ -92,6 +92,9 @@ func (c *conn) handle(h *header) error {
 		return c.write(h)
 	case proto.CmdTrim, proto.CmdWriteZeroes:
 		return c.change(h)
+	}
+	if h.cmd == proto.CmdFlush && c.info.WriteThrough {
+		return c.confirm(h)
 	}
 	cost := int64(0)
 	if h.cmd == proto.CmdBlockStatus {
@@ -176,17 +179,33 @@ func (c *conn) read(h *header) error {
 	return nil
 }
 
-// readSmall reads straight behind the reply's header in the batch.
-func (c *conn) readSmall(h *header, cost int64) bool {
-	n, head := int(h.length), c.readHeadLen()
-	if c.batch.buf != nil && cap(c.batch.p.b)-len(c.batch.p.b) < head+n {
+// confirm answers a request that leaves nothing to do.
+func (c *conn) confirm(h *header) error {
+	if err := c.admit(0); err != nil {
+		return err
+	}
+	p := c.batchFor(smallMax)
+	p.b = appendSimple(p.b, h.cookie, 0)
+	p.reqs++
+	return nil
+}
+
+// batchFor returns the batch, with room for n more bytes.
+func (c *conn) batchFor(n int) *piece {
+	if c.batch.buf != nil && cap(c.batch.p.b)-len(c.batch.p.b) < n {
 		c.flush()
 	}
 	if c.batch.buf == nil {
 		c.batch.buf = getBuffer(batchBytes)
 		c.batch.p = piece{b: c.batch.buf.b[:0], buf: c.batch.buf}
 	}
-	p := &c.batch.p
+	return &c.batch.p
+}
+
+// readSmall reads straight behind the reply's header in the batch.
+func (c *conn) readSmall(h *header, cost int64) bool {
+	n, head := int(h.length), c.readHeadLen()
+	p := c.batchFor(head + n)
 	at := len(p.b)
 	data := p.b[at+head : at+head+n]
 	done, err := c.now.ReadNow(data, int64(h.off))

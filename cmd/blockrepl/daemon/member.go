@@ -165,12 +165,13 @@ func publicAddresses(cfg *config.Config) (list []client.Addr) {
 func (m *member) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd.Info {
 	return nbd.Info{
 		Name:        v.Name(),
-		Description: "blockrepl volume " + v.Name() + ", " + m.about,
+		Description: "blockrepl volume " + v.Name() + ", " + m.about, // attach knows a volume by these words
 		Size:        size,
 		ReadOnly:    readOnly,
 		// Completed writes are durable and visible on every connection to any server, so one flush covers
 		// all. Only a stale=ok connection may read older data.
-		MultiConn: !stale,
+		MultiConn:    !stale,
+		WriteThrough: true,
 		// A zero is a record without payload, so its speed depends only on the local image.
 		FastZero: v.FastZero(),
 		AsksGone: true, // the volume checks liveness once per batch
