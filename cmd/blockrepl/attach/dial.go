@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -20,6 +21,18 @@ type nbdConn struct {
 	resolved client.Addr // the address that answered, since a host name may stand for several servers
 	info     nbdclient.Export
 	sockets  sockets
+}
+
+// flushFlags are NBD_FLAG_SEND_FLUSH and NBD_FLAG_SEND_FUA.
+const flushFlags = 1<<2 | 1<<3
+
+// kernelFlags returns the export's flags for the driver. A volume's completed writes are durable, so its device has
+// no write cache, and each fsync saves the round trip of a flush. Any other NBD server keeps its flushes.
+func kernelFlags(e nbdclient.Export) uint16 {
+	if strings.HasPrefix(e.Description, "blockrepl volume ") {
+		return e.Flags &^ flushFlags
+	}
+	return e.Flags
 }
 
 // dialNBD connects and negotiates up to the transmission phase, where the kernel takes over. It does not

@@ -32,6 +32,9 @@ func TestAttachNegotiatesWithAServer(t *testing.T) {
 	if conn.info.Size != 1<<20 || conn.info.ReadOnly() {
 		t.Errorf("export: %+v, want 1 MiB, writable", conn.info)
 	}
+	if dropped := conn.info.Flags ^ kernelFlags(conn.info); dropped != flushFlags {
+		t.Errorf("the kernel does not get the flags %#x, want %#x", dropped, flushFlags)
+	}
 	reader, err := dialNBD(t.Context(), door, "", "vol0?client=db2&token=8&readonly", time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -61,6 +64,12 @@ func TestAttachGivesAdviceOnARefusal(t *testing.T) {
 		if err := refusedNBD(&nbdclient.Refusal{Kind: tt.kind, Text: tt.text}); !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v, want %q", err, tt.want)
 		}
+	}
+}
+
+func TestForeignServerKeepsItsFlushes(t *testing.T) {
+	if got := kernelFlags(nbdclient.Export{Flags: 1 | flushFlags, Description: "a cache"}); got != 1|flushFlags {
+		t.Errorf("flags %#x", got)
 	}
 }
 

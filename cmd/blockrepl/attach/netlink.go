@@ -138,7 +138,7 @@ func (k *nbdKernel) connect(c deviceConfig, conn *nbdConn) error {
 		e.Uint64(nbdAttrSize, uint64(conn.info.Size))
 		// 512 always: a file system made on 512-byte sectors must stay mountable.
 		e.Uint64(nbdAttrBlockSize, sectorBytes)
-		e.Uint64(nbdAttrServerFlags, uint64(conn.info.Flags))
+		e.Uint64(nbdAttrServerFlags, uint64(kernelFlags(conn.info)))
 		e.String(nbdAttrBackend, c.backend)
 		encodeTimes(e, c)
 		encodeSockets(e, conn.sockets...)

@@ -16,6 +16,8 @@ func TestKernelClient(t *testing.T) {
 	r.m.mount(volumeName, "ext4")
 	r.m.mount("vol1", "xfs", "--connections", "4")
 
+	r.scenario("DevicesAreTuned", r.checkQueues)
+
 	var full string
 	for _, u := range []upset{
 		{"MasterIsKilled", (*server).kill, (*server).start},
@@ -36,6 +38,13 @@ func TestKernelClient(t *testing.T) {
 	r.scenario("DockerVolumesAreMounted", r.mountDockerVolumes)
 	r.scenario("PlainClientMovesToAnotherServer", r.movePlainClient)
 	r.c.finish()
+}
+
+// checkQueues checks that the kernel sends the devices large requests whole, and no flushes.
+func (r *rig) checkQueues() {
+	for _, v := range r.m.mounts {
+		r.m.run(`cd /sys/block/%s/queue && grep -x 'write through' write_cache && [ "$(cat max_sectors_kb)" -ge 1024 ]`, v.device)
+	}
 }
 
 // grow enlarges each volume and the file system on it.
