@@ -58,7 +58,7 @@ func (v *Volume) newPipeline(start *saved.Start) {
 		Image: v.img, Samples: v.seen, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
 	})
-	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Wall: o.Wall, Clones: v.clones})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe, Clones: v.clones})
 }
 
 // clones reports whether the image takes large writes from the journal without copying them.

@@ -1,7 +1,6 @@
 package blockrepl
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,7 +28,6 @@ type times struct {
 	read, written atomic.Uint64 // their bytes
 
 	batches batches
-	stores  []batch // that the journal has not synced yet, oldest first; owned by the loop
 }
 
 // opRead indexes reads beside the kinds of changes.
@@ -112,11 +110,8 @@ func (b batch) observe(h prometheus.Observer, now replica.Time) {
 // batchesMax bounds the tracked batches; further ones are not measured.
 const batchesMax = 1024
 
-// storing notes a batch for the journal of self, which is in epoch.
-func (t *times) storing(self record.ServerID, epoch record.Epoch, s *saved.Store, now replica.Time) {
-	if len(t.stores) < batchesMax {
-		t.stores = append(t.stores, batch{id: s.ID, at: now})
-	}
+// numbered notes a batch that self has numbered in epoch.
+func (t *times) numbered(self record.ServerID, epoch record.Epoch, s *saved.Store, now replica.Time) {
 	b := &t.batches
 	if epoch != b.epoch {
 		*b = batches{epoch: epoch, list: b.list[:0], acked: map[record.ServerID]record.Seq{}}
@@ -128,11 +123,6 @@ func (t *times) storing(self record.ServerID, epoch record.Epoch, s *saved.Store
 
 // stored notes that this server's journal has the batches through id.
 func (t *times) stored(self record.ServerID, id uint64, now replica.Time) {
-	done := 0
-	for ; done < len(t.stores) && t.stores[done].id <= id; done++ {
-		t.journal.observe(now.Sub(t.stores[done].at))
-	}
-	t.stores = slices.Delete(t.stores, 0, done)
 	for _, b := range t.batches.list {
 		if b.id > id {
 			return

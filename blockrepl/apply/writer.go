@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -48,7 +49,9 @@ type backlog struct {
 type WriterOptions struct {
 	Log   func() *journal.Log // must return a log by the first batch
 	Saved *saved.Start        // the journal's state at startup
+	Clock func() replica.Time
 	Wall  func() time.Time
+	Took  func(time.Duration) // receives each batch's commit latency
 	// Clones, if not nil, reports whether the image clones payloads from the journal.
 	Clones func() bool
 }
@@ -59,7 +62,7 @@ func NewWriter(v Journaled, o WriterOptions) *Writer {
 	return &Writer{
 		log: o.Log, wall: o.Wall, clones: o.Clones, checkpoint: hard.Checkpoint,
 		committer: committer{
-			v: v, queue: make(chan storing, storesMax),
+			v: v, clock: o.Clock, took: o.Took, queue: make(chan storing, storesMax),
 			at: datadir.Mark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
 		},
 	}
@@ -104,7 +107,7 @@ func (w *Writer) write(s *saved.Store) error {
 	if err != nil {
 		return err
 	}
-	w.queue <- storing{id: s.ID, pending: p, last: log.Last(), hard: s.Hard}
+	w.queue <- storing{id: s.ID, pending: p, last: log.Last(), hard: s.Hard, at: w.clock()}
 	if s.Hard != nil {
 		w.checkpoint = s.Hard.Checkpoint
 	}
@@ -184,6 +187,8 @@ func (w *Writer) Close() { close(w.queue) }
 // needs no timer.
 type committer struct {
 	v     Journaled
+	clock func() replica.Time
+	took  func(time.Duration)
 	queue chan storing // closed by the loop, its only sender
 	at    datadir.Mark // the durable position, for the marks file
 	lower bool         // the mark may move back, because data was lost or is being resynced
@@ -203,8 +208,9 @@ type Journaled interface {
 type storing struct {
 	id      uint64
 	pending *journal.Pending
-	last    record.Pos  // the journal's end after the batch
-	hard    *saved.Hard // when the batch carries it
+	last    record.Pos   // the journal's end after the batch
+	hard    *saved.Hard  // when the batch carries it
+	at      replica.Time // when the journal got it
 }
 
 // Run ends when queue is closed and everything in it is durable or failed.
@@ -221,6 +227,7 @@ func (c *committer) Run() {
 			c.v.Fail("journal", err)
 			continue
 		}
+		c.took(c.clock().Sub(s.at))
 		c.at.Durable = s.last
 		if s.hard != nil {
 			c.at.Following, c.at.Promised = s.hard.Following, s.hard.Promised

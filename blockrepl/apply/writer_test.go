@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/blockrepl/blockrepl/blockrepl/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -30,7 +31,8 @@ func TestBatchesWaitForSpaceInOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := newVolume(t)
-	w := NewWriter(v, WriterOptions{Log: func() *journal.Log { return log }, Saved: &saved.Start{}, Wall: time.Now})
+	w := NewWriter(v, WriterOptions{Log: func() *journal.Log { return log }, Saved: &saved.Start{},
+		Clock: func() replica.Time { return 1 }, Wall: time.Now, Took: func(time.Duration) {}})
 	var run sync.WaitGroup
 	run.Go(w.Run)
 

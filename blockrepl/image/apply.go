@@ -137,20 +137,31 @@ func (im *Image) applyGroup(group []Change) error {
 	defer im.plan.forget()
 	im.locks.lock(s)
 	defer im.locks.unlock(s)
-	if d, plain := im.disk.(*file); plain && !im.plan.overlaps {
-		d.scatter(runs)
+	r, err := im.writeAll(runs)
+	switch { // within the stripes, so that no read comes between
+	case err == nil:
+		return nil
+	case isNoSpace(err):
+		return im.tear(im.wrap("apply", r.extent(), err))
 	}
-	for i := range runs {
-		r := &runs[i]
-		if err := im.write(r); err != nil {
-			// Within the stripes, so that no read comes between.
-			if isNoSpace(err) {
-				return im.tear(im.wrap("apply", r.extent(), err))
-			}
-			return im.fail("apply", r.extent(), err)
+	return im.fail("apply", r.extent(), err)
+}
+
+// writeAll writes the runs of the plan. It stops at an error, and returns the run that failed.
+func (im *Image) writeAll(runs []run) (*run, error) {
+	if d, plain := im.disk.(*file); plain && !im.plan.overlaps {
+		if r, err := d.scatter(runs); err != nil {
+			return r, err
 		}
 	}
-	return nil
+	for i := range runs {
+		if r := &runs[i]; !r.written {
+			if err := im.write(r); err != nil {
+				return r, err
+			}
+		}
+	}
+	return nil, nil
 }
 
 // tear refuses reads until the changes are made again. A Sync that failed meanwhile
@@ -168,9 +179,6 @@ func (im *Image) tear(err error) error {
 }
 
 func (im *Image) write(r *run) error {
-	if r.written {
-		return r.err
-	}
 	if r.from != nil && im.clone(r) {
 		return nil
 	}

@@ -49,7 +49,7 @@ func (d *file) readAt(p []byte, off int64) error {
 }
 
 // readNow reads from the page cache with RWF_NOWAIT. It cannot block, so it uses a raw system call that
-// bypasses the scheduler. tmpfs rejects that flag, and has no disk to wait for.
+// bypasses the scheduler. tmpfs rejects that flag; it can wait only for swap, as the process itself can.
 func (d *file) readNow(p []byte, off int64) (bool, error) {
 	if len(p) == 0 {
 		return true, nil
@@ -76,7 +76,7 @@ func (d *file) readNow(p []byte, off int64) (bool, error) {
 	return false, nil
 }
 
-// adapt fits the calls to the file system. XFS and tmpfs keep no list of a folio's blocks, so large folios
+// adapt sets step and memory for the file system. XFS and tmpfs keep no list of a folio's blocks, so large folios
 // cost them nothing later.
 func (d *file) adapt() {
 	d.step = writeMax

@@ -24,7 +24,7 @@ const (
 	// writeWide replaces writeMax on file systems without that cost.
 	writeWide = 1 << 20
 
-	// scatterLeast is the number of runs from which they share a system call, and scatterMax the most that do.
+	// scatterLeast is the fewest runs worth one io_submit, and scatterMax the most that it gets.
 	// queuesMax bounds the images that make such a call at the same time; the others write run by run.
 	scatterLeast = 4
 	scatterMax   = 128

@@ -13,13 +13,11 @@ import (
 
 // run is changes of one kind that lie one behind the other: one call to the disk.
 type run struct {
-	kind   record.Kind
-	lo, hi int64
-	bufs   [][]byte // of a write
-	from   *Origin  // of a write that may be cloned; it is a run of its own
-
-	written bool  // by scatter
-	err     error // of that write
+	kind    record.Kind
+	lo, hi  int64
+	bufs    [][]byte // of a write
+	from    *Origin  // of a write that may be cloned; it is a run of its own
+	written bool     // by scatter
 }
 
 func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }
@@ -28,7 +26,7 @@ func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} 
 type plan struct {
 	order []placed
 	runs  []run
-	// overlaps is set if the last runs must be written in their order.
+	// overlaps is set if the runs from the latest runsOf must be written in their order.
 	overlaps bool
 }
 

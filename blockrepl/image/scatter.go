@@ -1,7 +1,6 @@
 package image
 
 import (
-	"runtime"
 	"sync"
 	"unsafe"
 
@@ -17,27 +16,65 @@ import (
 // Through the page cache that call is not asynchronous: it makes the same copies as pwrite, one after the other.
 // It saves only the trips into the kernel. io_uring would hand such writes to other threads on ext4.
 
-// scatter writes as many of the runs as it can, and marks them as written. It leaves out a run that was written
-// only in part, and all runs if the kernel refuses the calls.
-func (d *file) scatter(runs []run) {
-	if len(runs) < scatterLeast {
-		return
+// scatter writes the small runs and marks them as written. It leaves out a run that was written only in part,
+// and all runs if the kernel refuses the calls. After an error it starts no further call, and returns the run
+// that failed.
+func (d *file) scatter(runs []run) (*run, error) {
+	if !d.worthScattering(runs) {
+		return nil, nil
 	}
 	q := queues.take()
 	if q == nil {
-		return
+		return nil, nil
 	}
 	defer queues.put(q)
-	for i := range runs {
-		r := &runs[i]
-		if r.kind != record.KindWrite || r.from != nil || len(r.bufs) != 1 || len(r.bufs[0]) > d.step {
-			continue
+	for next := 0; next < len(runs) && q.id != 0; {
+		n := 0
+		for ; next < len(runs) && n < scatterMax; next++ {
+			if d.small(&runs[next]) {
+				q.set(n, d.fd, next, &runs[next])
+				n++
+			}
 		}
-		if q.add(d.fd, i, r); q.n == scatterMax && !q.submit(runs) {
-			return
+		if failed, err := settle(runs, q.submit(n)); err != nil {
+			return failed, err
 		}
 	}
-	q.submit(runs)
+	return nil, nil
+}
+
+// small reports whether r is a write that one pwrite would do.
+func (d *file) small(r *run) bool {
+	return r.kind == record.KindWrite && r.from == nil && len(r.bufs) == 1 && len(r.bufs[0]) <= d.step
+}
+
+// worthScattering reports whether enough runs are small. A group with a trim keeps its order, because on a full
+// disk the writes after the trim may need its space.
+func (d *file) worthScattering(runs []run) bool {
+	n := 0
+	for i := range runs {
+		if runs[i].kind == record.KindTrim {
+			return false
+		}
+		if d.small(&runs[i]) {
+			n++
+		}
+	}
+	return n >= scatterLeast
+}
+
+// settle marks the runs that were written whole, and returns the gravest error. No error may be left to a
+// second attempt, since some file systems report each only once.
+func settle(runs []run, outcomes []outcome) (failed *run, err error) {
+	for _, o := range outcomes {
+		r := &runs[o.index]
+		r.written = o.result == r.hi-r.lo
+		errno := unix.Errno(-o.result)
+		if o.result < 0 && errno != unix.EINTR && errno != unix.EAGAIN && (err == nil || isNoSpace(err)) {
+			failed, err = r, errno
+		}
+	}
+	return failed, err
 }
 
 // request is Linux's struct iocb, and outcome its struct io_event.
@@ -66,59 +103,43 @@ const opPwrite = 1 // IOCB_CMD_PWRITE
 // queue is a context of Linux's asynchronous I/O, with the memory for one call.
 type queue struct {
 	id       uintptr // 0: broken
-	n        int     // requests added
 	requests [scatterMax]request
 	list     [scatterMax]*request
 	outcomes [scatterMax]outcome
 }
 
-func (q *queue) add(fd, index int, r *run) {
+// set makes the nth request a write of r, the run with that index. r must keep its data alive until submit returns.
+func (q *queue) set(n, fd, index int, r *run) {
 	p := r.bufs[0]
-	q.requests[q.n] = request{index: uint64(index), op: opPwrite, fd: uint32(fd),
+	q.requests[n] = request{index: uint64(index), op: opPwrite, fd: uint32(fd),
 		buf: uint64(uintptr(unsafe.Pointer(unsafe.SliceData(p)))), length: uint64(len(p)), off: r.lo}
-	q.list[q.n] = &q.requests[q.n]
-	q.n++
+	q.list[n] = &q.requests[n]
 }
 
-// submit makes the added writes, and notes their outcomes in runs. It reports whether the kernel took them all.
-// No write is under way when it returns.
-func (q *queue) submit(runs []run) bool {
-	defer runtime.KeepAlive(runs) // the requests hold only the addresses of the data
-	added := uintptr(q.n)
-	if added == 0 {
-		return true
+// submit makes the first n requests, or as many as the kernel takes, and returns their outcomes. No write is under
+// way when it returns.
+func (q *queue) submit(n int) []outcome {
+	if n == 0 {
+		return nil
 	}
-	q.n = 0
-	taken, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, q.id, added, uintptr(unsafe.Pointer(&q.list)))
+	taken, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, q.id, uintptr(n), uintptr(unsafe.Pointer(&q.list)))
 	if errno != 0 {
-		return false
+		return nil
 	}
-	for left := taken; left > 0; {
-		n, _, errno := unix.Syscall6(unix.SYS_IO_GETEVENTS, q.id, left, left, uintptr(unsafe.Pointer(&q.outcomes)), 0, 0)
-		if errno == unix.EINTR {
-			continue
-		}
-		if errno != 0 {
+	for done := uintptr(0); done < taken; {
+		left := taken - done
+		got, _, errno := unix.Syscall6(unix.SYS_IO_GETEVENTS, q.id, left, left, uintptr(unsafe.Pointer(&q.outcomes[done])), 0, 0)
+		switch errno {
+		case 0:
+			done += got
+		case unix.EINTR:
+		default:
 			_, _, _ = unix.Syscall(unix.SYS_IO_DESTROY, q.id, 0, 0) // waits for the writes
 			q.id = 0
-			return false
+			return q.outcomes[:done]
 		}
-		for _, o := range q.outcomes[:n] {
-			runs[o.index].note(o.result)
-		}
-		left -= n
 	}
-	return taken == added
-}
-
-// note records the result of a request for r. An error counts, because some file systems report each only once.
-func (r *run) note(result int64) {
-	switch errno := unix.Errno(-result); {
-	case result >= 0:
-		r.written = result == r.hi-r.lo
-	case errno != unix.EINTR && errno != unix.EAGAIN:
-		r.written, r.err = true, errno
-	}
+	return q.outcomes[:taken]
 }
 
 // queuePool lends queues to all images of the process, because the kernel limits their total size on a host
@@ -126,7 +147,7 @@ func (r *run) note(result int64) {
 type queuePool struct {
 	mu   sync.Mutex
 	idle []*queue
-	made int // includes failed attempts, so a kernel that refuses is not asked for ever
+	made int // counts failed attempts too, which bounds them
 }
 
 var queues queuePool

@@ -42,18 +42,14 @@ func TestScatteredWritesReachEveryKindOfImage(t *testing.T) {
 func TestScatterWritesOnlySmallSingleWrites(t *testing.T) {
 	needQueue(t)
 	const slots = scatterMax + 1
-	im := sparse(t, 8<<20)
+	im, model := sparse(t, 8<<20), make([]byte, 8<<20)
 	small := scattered(seeded(t), slots)
-	runs := new(plan).runsOf(append(small, trim(3<<20, 4096), write(4<<20, fill(writeWide+1, 1)), write(6<<20, fill(512, 1)), write(6<<20+512, fill(512, 2))))
-	im.disk.(*file).scatter(runs)
-	for i, r := range runs {
-		if r.written != (i < slots) || r.err != nil {
-			t.Errorf("%s of %s: written is %t, %v", r.kind, r.extent(), r.written, r.err)
+	applyAndCompare(t, im, model, append(small, zero(3<<20, 4096), write(4<<20, fill(writeWide+1, 1)), write(6<<20, fill(512, 1)), write(6<<20+512, fill(512, 2)))...)
+	for i, r := range im.plan.runs {
+		if r.written != (i < slots) {
+			t.Errorf("%s of %s: written is %t", r.kind, r.extent(), r.written)
 		}
 	}
-	model := make([]byte, 8<<20)
-	replay(model, small)
-	whole(t, im, model)
 }
 
 func TestWritesGoOnWhileAllQueuesAreTaken(t *testing.T) {
@@ -87,21 +83,43 @@ func TestScatteredWritesWaitForSpace(t *testing.T) {
 	applyAndCompare(t, im, make([]byte, size), batch...)
 }
 
-func TestOutcomeOfAScatteredWrite(t *testing.T) {
+// The first write fits, and the trim makes room for the others.
+func TestWritesDoNotOvertakeATrimOnAFullDisk(t *testing.T) {
+	const size = 2 << 20
+	im, model := at(t, Options{Path: tmpfs(t, 1<<20) + "/image", Size: size, Create: true}), make([]byte, size)
+	applyAndCompare(t, im, model, write(512<<10, fill(1<<20-8192, 1)))
+	batch := []Change{write(0, fill(4096, 2)), write(4096, fill(4096, 3)), trim(512<<10, 1<<20)}
+	for slot := range int64(8) {
+		batch = append(batch, write(1600<<10+slot<<14, fill(4096, 4)))
+	}
+	applyAndCompare(t, im, model, batch...)
+}
+
+func TestOutcomesOfScatteredWrites(t *testing.T) {
+	const full, broken = -int64(syscall.ENOSPC), -int64(syscall.EIO)
 	for _, c := range []struct {
 		name    string
-		result  int64
-		written bool
+		results []int64
 		err     error
+		failed  int
 	}{
-		{"whole", 4096, true, nil},
-		{"short", 512, false, nil},
-		{"interrupted", -int64(syscall.EINTR), false, nil},
-		{"failed", -int64(syscall.EIO), true, syscall.EIO},
+		{"whole and short", []int64{4096, 512}, nil, 0},
+		{"interrupted", []int64{-int64(syscall.EINTR), 4096}, nil, 0},
+		{"full", []int64{4096, full}, syscall.ENOSPC, 1},
+		{"full and broken", []int64{full, broken, full}, syscall.EIO, 1},
 	} {
-		r := run{lo: 512, hi: 512 + 4096}
-		if r.note(c.result); r.written != c.written || r.err != c.err {
-			t.Errorf("%s: written is %t, %v", c.name, r.written, r.err)
+		var runs []run
+		var outcomes []outcome
+		for i, result := range c.results {
+			runs, outcomes = append(runs, run{lo: 512, hi: 512 + 4096}), append(outcomes, outcome{index: uint64(i), result: result})
+		}
+		if failed, err := settle(runs, outcomes); err != c.err || err != nil && failed != &runs[c.failed] {
+			t.Errorf("%s: %v, want %v at run %d", c.name, err, c.err, c.failed)
+		}
+		for i, r := range runs {
+			if r.written != (c.results[i] == 4096) {
+				t.Errorf("%s: run %d: written is %t", c.name, i, r.written)
+			}
 		}
 	}
 }
