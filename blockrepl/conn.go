@@ -171,7 +171,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 }
 
 // arrival returns the time at which a write arrives. Writes that wait for the same round of the loop share one
-// reading of the clock.
+// reading of the clock. While the loop stalls, the later ones therefore seem to have waited as long as the first.
 func (c *Conn) arrival() replica.Time {
 	if next := c.v.in.rounds.Load() + 1; c.stamped.Load() != next {
 		c.lastWrite.Store(int64(c.v.s.opt.Clock()))

@@ -267,7 +267,7 @@ func (v *Volume) store(s *saved.Store) {
 		return
 	}
 	v.clientsWrote(s.Records)
-	v.times.storing(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
+	v.times.numbered(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))
 		return

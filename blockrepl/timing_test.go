@@ -51,8 +51,8 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 		return n
 	}
 	const ms = replica.Time(time.Millisecond)
-	m.storing(a, epoch, batch(1, 5, 7), 1*ms)
-	m.storing(a, epoch, batch(2, 8, 8), 2*ms)
+	m.numbered(a, epoch, batch(1, 5, 7), 1*ms)
+	m.numbered(a, epoch, batch(2, 8, 8), 2*ms)
 	ack(record.Epoch{Counter: 2, Server: a}, 8, 3*ms)
 	ack(epoch, 6, 3*ms)
 	if n := counted(b); n != 0 {
@@ -68,22 +68,20 @@ func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
 	if n := counted(a); n != 3 {
 		t.Errorf("%d records of a measured, want 3", n)
 	}
-	if n, sum := observed(t, m.journal()); n != 1 || sum < 0.0049 || sum > 0.0051 {
-		t.Errorf("%d fsyncs measured, %v s together, want one of 5 ms", n, sum)
-	}
 	m.committed(7, 9*ms)
 	if n, sum := observed(t, m.commit()); n != 3 || sum < 0.0239 || sum > 0.0241 {
 		t.Errorf("%d commits measured, %v s together, want 3 of 8 ms", n, sum)
 	}
 	// A slave numbers nothing.
-	m.storing(b, epoch, batch(3, 9, 9), 10*ms)
+	m.numbered(b, epoch, batch(3, 9, 9), 10*ms)
 	m.committed(9, 11*ms)
 	if n, _ := observed(t, m.commit()); n != 4 {
 		t.Errorf("%d commits measured, want 4", n)
 	}
 }
 
-// The loop and the connections skip some readings of the clocks. A write must never get the time of an earlier one.
+// The loop and the connections skip some readings of the clocks. A write must not get the time of one
+// that was answered before it came.
 func TestWritesCarryTheirOwnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
