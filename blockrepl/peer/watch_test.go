@@ -39,7 +39,7 @@ func TestIdleLinkStays(t *testing.T) {
 	})
 }
 
-// To a server that wakes from a pause, the clock has jumped, and the peer's bytes are still unread.
+// To a server that wakes from a pause, the clock has jumped, and it has heard nothing meanwhile.
 func TestPausedServerKeepsItsLinks(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		var paused atomic.Int64
@@ -50,6 +50,7 @@ func TestPausedServerKeepsItsLinks(t *testing.T) {
 		if _, _, err := dialAs(t, n, "a", wire.OldestVersion, wire.Version); err != nil {
 			t.Fatal(err)
 		}
+		b.await("a")
 		paused.Store(int64(time.Minute))
 		time.Sleep(2 * time.Second)
 		if got := b.volumes[0].down(); got != "" {

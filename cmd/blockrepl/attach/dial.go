@@ -27,7 +27,8 @@ type nbdConn struct {
 const flushFlags = 1<<2 | 1<<3
 
 // kernelFlags returns the export's flags for the driver. A volume's completed writes are durable, so its device has
-// no write cache, and each fsync saves the round trip of a flush. Any other NBD server keeps its flushes.
+// no write cache, and each fsync saves the round trip of a flush. A device that is attached to any other NBD
+// server keeps its flushes.
 func kernelFlags(e nbdclient.Export) uint16 {
 	if strings.HasPrefix(e.Description, "blockrepl volume ") {
 		return e.Flags &^ flushFlags

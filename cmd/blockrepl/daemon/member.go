@@ -165,7 +165,7 @@ func publicAddresses(cfg *config.Config) (list []client.Addr) {
 func (m *member) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd.Info {
 	return nbd.Info{
 		Name:        v.Name(),
-		Description: "blockrepl volume " + v.Name() + ", " + m.about, // attach knows a volume by these words
+		Description: "blockrepl volume " + v.Name() + ", " + m.about, // attach looks for this prefix
 		Size:        size,
 		ReadOnly:    readOnly,
 		// Completed writes are durable and visible on every connection to any server, so one flush covers
