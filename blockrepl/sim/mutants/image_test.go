@@ -24,7 +24,13 @@ var image = room{"blockrepl/image", []mutation{
 		{"if c.Off+c.Len <= end && c.turn < far.turn {", "if c.Off+c.Len <= end && far.Len > 0 {"},
 	}},
 	{"change the image beside its readers", test("TestReadsSeeSomePrefixWhileChangesAreApplied"), edits{
-		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tfor i := range runs", "for i := range runs"},
+		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tr, err := im.writeAll(runs)", "r, err := im.writeAll(runs)"},
+	}},
+	{"scatter changes that overlap", test("TestScatteredWritesReachEveryKindOfImage"), edits{
+		{"plain && !im.plan.overlaps {", "plain {"},
+	}},
+	{"take a short scattered write for whole", test("TestOutcomesOfScatteredWrites"), edits{
+		{"r.written = o.result == r.hi-r.lo", "r.written = o.result > 0"},
 	}},
 	{"hash half of a block", test("TestEveryReadPathSeesAppliedRecords"), edits{
 		{"return xxh3.Hash(block)\n", "return xxh3.Hash(block[:len(block)/2])\n"},
