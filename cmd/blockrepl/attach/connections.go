@@ -126,16 +126,6 @@ func unknownOption(err error) bool {
 	return ok && strings.Contains(refusal.Text, "unknown option")
 }
 
-// offer passes sockets to the kernel until it has no dead one left to replace, and returns the rest.
-func (a *attachment) offer(list sockets) (rest sockets, err error) {
-	for ; len(list) > 0; list = list[1:] {
-		if taken, err := a.kernel.reconfigure(a.config(), list[0]); !taken {
-			return list, err
-		}
-	}
-	return nil, nil
-}
-
 // onDeadLink handles the kernel's report of a dead connection. With several, the report may concern one that was
 // replaced already, or one whose place a spare can now take.
 func (a *attachment) onDeadLink(ctx context.Context) (err error) {

@@ -110,9 +110,15 @@ func (a *attachment) run(ctx context.Context) error {
 			a.leaveSilent(time.Now())
 		case now := <-silent.C:
 			a.leaveSilent(now)
+			if now.Sub(a.connected) < checkEvery {
+				a.offerAgain()
+			}
 		case now := <-look.C:
 			if err = a.checkOwned(); err == nil && a.endedQuietly() {
 				err = a.reconnect(ctx)
+			}
+			if err == nil {
+				a.offerAgain()
 			}
 			a.switchToResendOnly(now)
 		}
@@ -242,8 +248,11 @@ func (a *attachment) reconnect(ctx context.Context) error {
 		return err
 	}
 	rest := conn.sockets
-	if !a.resendOnly || a.sockets.hungUp() {
-		rest, err = a.offer(rest)
+	switch {
+	case cut, a.resendOnly && a.sockets.hungUp():
+		rest, err = a.offer(rest) // if the kernel drops them, offerAgain repeats this
+	case !a.resendOnly:
+		rest, err = a.offerPatiently(ctx, rest)
 	}
 	taken := err == nil && (cut || len(rest) < len(conn.sockets)) // after a cut, the kernel will ask for the rest
 	a.keep(conn, rest, taken)
