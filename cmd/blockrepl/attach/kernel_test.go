@@ -38,7 +38,6 @@ type fakeKernel struct {
 	openers int           // excluding the code under test
 	atClose bool          // disconnect at the last close
 	sockets int           // taken so far
-	ignored int           // offered while none was dead
 	timeout time.Duration // of the device; 0: no connection ends by it
 }
 
@@ -186,8 +185,6 @@ func (k *fakeKernel) take(fds []int) {
 	for _, fd := range fds {
 		if slot := slices.Index(k.slots, nil); slot >= 0 {
 			k.install(slot, fd)
-		} else {
-			k.ignored++
 		}
 	}
 }

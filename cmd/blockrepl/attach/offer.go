@@ -1,18 +1,26 @@
 package attach
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // The driver announces a dead connection a moment before it marks it as dead. If its thread is held up in between,
 // it drops the replacement without an error, and never announces anything again. So one offer is not enough.
 
-// offerWait bounds how long offerPatiently waits for the driver, and offerPoll is its interval.
-const (
-	offerWait = 2 * time.Second
-	offerPoll = 20 * time.Millisecond
-)
+// standbyFor is how long a standby connection is offered, and so the longest such delay that is survived.
+const standbyFor = 30 * time.Second
+
+// standby is a connection that the kernel did not take while it had one from an earlier process. This process cannot
+// see whether that one is dead. The zero value is none.
+type standby struct {
+	conn  *nbdConn
+	until time.Time
+}
+
+func (s *standby) close() {
+	if s.conn != nil {
+		s.conn.sockets.close()
+	}
+	*s = standby{}
+}
 
 // offer passes sockets to the kernel until it has no dead one left to replace, and returns the rest.
 func (a *attachment) offer(list sockets) (rest sockets, err error) {
@@ -24,26 +32,29 @@ func (a *attachment) offer(list sockets) (rest sockets, err error) {
 	return nil, nil
 }
 
-// offerPatiently repeats an offer until the kernel takes a socket. It needs a device with a timeout, since only
-// then can it tell.
-func (a *attachment) offerPatiently(ctx context.Context, list sockets) (rest sockets, err error) {
-	for end := time.Now().Add(offerWait); ; {
-		rest, err = a.offer(list)
-		if err != nil || len(rest) < len(list) || time.Now().After(end) || pause(ctx, offerPoll) != nil {
-			return rest, err
-		}
-	}
-}
-
-// offerAgain offers the current sockets that the kernel may lack. That is harmless if it has them: it shuts a
-// socket down before it replaces it, so an open one never gets a second place. checkOwned finds the cause of an
-// error.
+// offerAgain offers the sockets that the kernel may lack. That is harmless if it has them: it shuts a socket down
+// before it replaces it, so an open one never gets a second place. The caller has checked that the device is ours,
+// and its next check finds the cause of an error.
 func (a *attachment) offerAgain() {
 	switch {
+	case a.standby.conn != nil:
+		a.offerStandby()
 	case a.sockets.hungUp():
 	case a.resendOnly:
 		_, _ = a.offer(a.sockets)
 	default:
 		a.spare, _ = a.offer(a.spare)
+	}
+}
+
+// offerStandby offers it even if it has ended, because the kernel then announces a dead link again.
+func (a *attachment) offerStandby() {
+	conn := a.standby.conn
+	if rest, _ := a.offer(conn.sockets); len(rest) < len(conn.sockets) {
+		a.standby = standby{}
+		a.keep(conn, rest, true)
+		a.logf("%s continues at %s", a.device.path, conn.server)
+	} else if time.Now().After(a.standby.until) {
+		a.standby.close()
 	}
 }

@@ -49,20 +49,25 @@ func TestDroppedConnectionsOfSeveralAreOfferedAgain(t *testing.T) {
 	k.awaitAllAt(b)
 }
 
-// A restarted program has no socket whose end it could see.
+// A restarted program has no socket whose end it could see. The report may also have come before it listened.
 func TestDroppedConnectionIsOfferedAgainAfterARestart(t *testing.T) {
 	r := startServer(t)
-	k := newFakeKernel(t)
-	p := k.attach(false, r.addr)
-	p.awaitLine("is vol0")
-	k.others(func() { k.openers = 1 })
-	p.stop()
-	p.wait()
-	p = k.attach(false, r.addr)
-	p.awaitLine("over the connection that it had")
-	var before int
-	k.others(func() { before = k.ignored })
-	k.announceEarly()
-	k.await("a socket is dropped", func() bool { return k.ignored > before })
-	k.markDead()
+	for _, reported := range []bool{true, false} {
+		k := newFakeKernel(t)
+		p := k.attach(false, r.addr)
+		p.awaitLine("is vol0")
+		k.others(func() { k.openers = 1 })
+		p.stop()
+		p.wait()
+		p = k.attach(false, r.addr)
+		p.awaitLine("over the connection that it had")
+		if reported {
+			k.announceEarly()
+			p.awaitLine("keeps its connection")
+		}
+		k.markDead()
+		p.awaitLine("continues at")
+		p.stop()
+		p.wait()
+	}
 }

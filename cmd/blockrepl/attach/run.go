@@ -50,6 +50,7 @@ type attachment struct {
 	connected time.Time
 	leaving   bool // leaveSilent has shut them down
 
+	standby standby
 	lookout client.Lookout
 	// resendOnly means that the kernel's timer never closes the connection (silence.go). Invariant: it
 	// implies sockets != nil.
@@ -72,6 +73,7 @@ func (a *attachment) run(ctx context.Context) error {
 		return err
 	}
 	defer a.known.Close()
+	defer a.standby.close()
 	if err := a.start(ctx); err != nil {
 		if ctx.Err() == nil {
 			return err
@@ -110,7 +112,7 @@ func (a *attachment) run(ctx context.Context) error {
 			a.leaveSilent(time.Now())
 		case now := <-silent.C:
 			a.leaveSilent(now)
-			if now.Sub(a.connected) < checkEvery {
+			if now.Sub(a.connected) < checkEvery && a.checkOwned() == nil {
 				a.offerAgain()
 			}
 		case now := <-look.C:
@@ -195,15 +197,21 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	}
 	a.keep(conn, rest, err == nil && len(rest) < len(conn.sockets))
 	if err != nil {
+		a.standby.close()
 		return nil, a.kernelFailure(err)
 	}
 	return conn, nil
 }
 
-// keep records conn as current if the kernel adopted it, and closes it otherwise.
+// keep records conn as current if the kernel adopted it. Otherwise conn is closed, or becomes the standby.
 func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	a.known.Follow(new(client.Opener), a.Volume, conn.server)
-	if !taken {
+	a.standby.close()
+	switch {
+	case !taken && a.sockets == nil:
+		a.standby = standby{conn, time.Now().Add(standbyFor)}
+		return
+	case !taken:
 		conn.sockets.close()
 		return
 	}
@@ -248,11 +256,8 @@ func (a *attachment) reconnect(ctx context.Context) error {
 		return err
 	}
 	rest := conn.sockets
-	switch {
-	case cut, a.resendOnly && a.sockets.hungUp():
-		rest, err = a.offer(rest) // if the kernel drops them, offerAgain repeats this
-	case !a.resendOnly:
-		rest, err = a.offerPatiently(ctx, rest)
+	if !a.resendOnly || a.sockets.hungUp() {
+		rest, err = a.offer(rest) // offerAgain repeats this if it came too early
 	}
 	taken := err == nil && (cut || len(rest) < len(conn.sockets)) // after a cut, the kernel will ask for the rest
 	a.keep(conn, rest, taken)
