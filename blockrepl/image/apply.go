@@ -147,19 +147,33 @@ func (im *Image) applyGroup(group []Change) error {
 	return im.fail("apply", r.extent(), err)
 }
 
-// writeAll writes the runs of the plan. It stops at an error, and returns the run that failed.
+// writeAll writes the runs of the plan. It stops at an error, and returns the run that failed. If their order is
+// free, trims go first, because on a full disk the writes may need that space.
 func (im *Image) writeAll(runs []run) (*run, error) {
-	if d, plain := im.disk.(*file); plain && !im.plan.overlaps {
-		if r, err := d.scatter(runs); err != nil {
+	if !im.plan.overlaps {
+		if r, err := im.writeEach(runs, true); err != nil {
 			return r, err
 		}
-	}
-	for i := range runs {
-		if r := &runs[i]; !r.written {
-			if err := im.write(r); err != nil {
+		if d, plain := im.disk.(*file); plain {
+			if r, err := d.scatter(runs); err != nil {
 				return r, err
 			}
 		}
+	}
+	return im.writeEach(runs, false)
+}
+
+// writeEach writes the runs that are not written yet, or only the trims among them.
+func (im *Image) writeEach(runs []run, onlyTrims bool) (*run, error) {
+	for i := range runs {
+		r := &runs[i]
+		if r.written || onlyTrims && r.kind != record.KindTrim {
+			continue
+		}
+		if err := im.write(r); err != nil {
+			return r, err
+		}
+		r.written = true
 	}
 	return nil, nil
 }

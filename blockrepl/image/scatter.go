@@ -48,14 +48,10 @@ func (d *file) small(r *run) bool {
 	return r.kind == record.KindWrite && r.from == nil && len(r.bufs) == 1 && len(r.bufs[0]) <= d.step
 }
 
-// worthScattering reports whether enough runs are small. A group with a trim keeps its order, because on a full
-// disk the writes after the trim may need its space.
+// worthScattering reports whether enough runs are small.
 func (d *file) worthScattering(runs []run) bool {
 	n := 0
 	for i := range runs {
-		if runs[i].kind == record.KindTrim {
-			return false
-		}
 		if d.small(&runs[i]) {
 			n++
 		}

@@ -42,13 +42,30 @@ func TestScatteredWritesReachEveryKindOfImage(t *testing.T) {
 func TestScatterWritesOnlySmallSingleWrites(t *testing.T) {
 	needQueue(t)
 	const slots = scatterMax + 1
-	im, model := sparse(t, 8<<20), make([]byte, 8<<20)
+	im := sparse(t, 8<<20)
 	small := scattered(seeded(t), slots)
-	applyAndCompare(t, im, model, append(small, zero(3<<20, 4096), write(4<<20, fill(writeWide+1, 1)), write(6<<20, fill(512, 1)), write(6<<20+512, fill(512, 2)))...)
-	for i, r := range im.plan.runs {
+	runs := new(plan).runsOf(append(small, zero(3<<20, 4096), write(4<<20, fill(writeWide+1, 1)), write(6<<20, fill(512, 1)), write(6<<20+512, fill(512, 2))))
+	if _, err := im.disk.(*file).scatter(runs); err != nil {
+		t.Fatal(err)
+	}
+	for i, r := range runs {
 		if r.written != (i < slots) {
 			t.Errorf("%s of %s: written is %t", r.kind, r.extent(), r.written)
 		}
+	}
+	model := make([]byte, 8<<20)
+	replay(model, small)
+	whole(t, im, model)
+}
+
+func TestApplyScatters(t *testing.T) {
+	needQueue(t)
+	q := queues.take()
+	q.outcomes[0] = outcome{}
+	queues.put(q) // it is the next to be taken
+	applyAndCompare(t, sparse(t, 1<<20), make([]byte, 1<<20), scattered(seeded(t), scatterLeast)...)
+	if q.outcomes[0].result == 0 {
+		t.Error("no write went through the queue")
 	}
 }
 
@@ -83,12 +100,12 @@ func TestScatteredWritesWaitForSpace(t *testing.T) {
 	applyAndCompare(t, im, make([]byte, size), batch...)
 }
 
-// The first write fits, and the trim makes room for the others.
+// The trim makes room for the writes on both sides of it.
 func TestWritesDoNotOvertakeATrimOnAFullDisk(t *testing.T) {
 	const size = 2 << 20
 	im, model := at(t, Options{Path: tmpfs(t, 1<<20) + "/image", Size: size, Create: true}), make([]byte, size)
-	applyAndCompare(t, im, model, write(512<<10, fill(1<<20-8192, 1)))
-	batch := []Change{write(0, fill(4096, 2)), write(4096, fill(4096, 3)), trim(512<<10, 1<<20)}
+	applyAndCompare(t, im, model, write(512<<10, fill(1<<20, 1)))
+	batch := []Change{trim(512<<10, 1<<20), write(0, fill(4096, 2))}
 	for slot := range int64(8) {
 		batch = append(batch, write(1600<<10+slot<<14, fill(4096, 4)))
 	}

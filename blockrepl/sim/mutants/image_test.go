@@ -27,7 +27,7 @@ var image = room{"blockrepl/image", []mutation{
 		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tr, err := im.writeAll(runs)", "r, err := im.writeAll(runs)"},
 	}},
 	{"scatter changes that overlap", test("TestScatteredWritesReachEveryKindOfImage"), edits{
-		{"plain && !im.plan.overlaps {", "plain {"},
+		{"if !im.plan.overlaps {", "if true {"},
 	}},
 	{"take a short scattered write for whole", test("TestOutcomesOfScatteredWrites"), edits{
 		{"r.written = o.result == r.hi-r.lo", "r.written = o.result > 0"},
