@@ -257,7 +257,7 @@ func TestArchiveUsesTheCurrentVolumeName(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * DefaultArchiveEvery) // virtual time
-			a := archive.Archive{Store: store, Volume: c.servers[0].Volume("db").rep.View(0).Config.UUID}
+			a := archive.Archive{Store: store, Volume: c.servers[0].Volume("db").UUID()}
 			if h, err := a.Head(t.Context()); err != nil || h.Name != "db" {
 				t.Errorf("the archive calls it %+v, %v", h, err)
 			}

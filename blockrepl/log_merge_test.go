@@ -1,9 +1,9 @@
 package blockrepl
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,8 +12,8 @@ import (
 
 func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b bytes.Buffer
-		text := slog.NewTextHandler(&b, &slog.HandlerOptions{ReplaceAttr: func(_ []string, at slog.Attr) slog.Attr {
+		logged := make(chan string, 16)
+		text := slog.NewTextHandler(lineWriter(func(line []byte) { logged <- strings.TrimSpace(string(line)) }), &slog.HandlerOptions{ReplaceAttr: func(_ []string, at slog.Attr) slog.Attr {
 			if at.Key == slog.TimeKey {
 				return slog.Attr{}
 			}
@@ -29,10 +29,13 @@ func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
 		want := func(lines ...string) {
 			t.Helper()
 			synctest.Wait()
-			if got := strings.TrimSpace(b.String()); got != strings.Join(lines, "\n") {
-				t.Errorf("got\n%s\nwant\n%s", got, strings.Join(lines, "\n"))
+			var got []string
+			for len(logged) > 0 {
+				got = append(got, <-logged)
 			}
-			b.Reset()
+			if !slices.Equal(got, lines) {
+				t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(lines, "\n"))
+			}
 		}
 		for i, log := range logs {
 			log.Warn("image fails", "path", fmt.Sprintf("/disks/v%d.img", i), "at", i)
