@@ -117,8 +117,8 @@ func (n *creation) near(ctx context.Context, s *survey, name string, q client.Cr
 	if err != nil {
 		return nil, nil
 	}
-	q = client.CreateRequest{SizeBytes: q.SizeBytes, Servers: moveNear(&plan, s, &n.parameters, place), Witnesses: plan.Witnesses, DryRun: true}
-	if q.Servers == nil {
+	q = client.CreateRequest{SizeBytes: q.SizeBytes, DryRun: true}
+	if q.Servers, q.Witnesses = moveNear(&plan, s, &n.parameters, place); q.Servers == nil {
 		return nil, nil
 	}
 	if _, err := n.admin.Create(ctx, name, q); err != nil {

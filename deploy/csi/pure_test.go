@@ -146,16 +146,17 @@ func TestMoveNearKeepsTheSpread(t *testing.T) {
 	for _, test := range []struct{ copies, witnesses, zone, rack, want string }{
 		{"a b c", "", "west", "r1", "c a b"},
 		{"a b c", "", "south", "r2", "e a c"},
-		{"a b c", "", "south", "r3", ""}, // only a door
-		{"a b c", "", "north", "r2", ""}, // no room
-		{"a b", "c", "west", "r2", ""},   // the witness's zone
-		{"a b", "c", "west", "r1", ""},   // the witness itself
+		{"a b c", "", "south", "r3", ""},    // only a door
+		{"a b c", "", "north", "r2", ""},    // no room
+		{"a b", "c", "west", "r2", "g a b"}, // the witness's zone
+		{"a b", "c", "west", "r1", "c a b"}, // the witness itself
 		{"a", "", "west", "r2", "g"},
 	} {
 		plan := &client.CreateReport{SizeBytes: 2, Servers: strings.Fields(test.copies), Witnesses: strings.Fields(test.witnesses)}
 		r := &csi.TopologyRequirement{Preferred: []*csi.Topology{
 			topologyOf("elsewhere", map[string]string{"zone": "north"}), topologyOf("", map[string]string{"zone": test.zone, "rack": test.rack})}}
-		if got := moveNear(plan, s, &parameters{}, preferredPlace("", r)); !slices.Equal(got, strings.Fields(test.want)) {
+		servers, witnesses := moveNear(plan, s, &parameters{}, preferredPlace("", r))
+		if got := slices.Concat(servers, witnesses); !slices.Equal(got, strings.Fields(test.want)) || servers != nil && len(servers) != len(plan.Servers) {
 			t.Errorf("%+v: got %v", test, got)
 		}
 	}

@@ -66,9 +66,9 @@ func takesCopies(s *client.ServerStatus, p *parameters) bool {
 }
 
 // moveNear changes the servers' plan so that the first copy, the master, is at a place. If no planned copy is there,
-// the emptiest server there replaces the copy that is closest to it, which keeps the spread. moveNear returns nil
-// if there is no such server.
-func moveNear(plan *client.CreateReport, s *survey, p *parameters, place map[string]string) []string {
+// the emptiest server there replaces the copy that is closest to it, which keeps the spread. If a witness is closer,
+// the last copy's server becomes that witness. moveNear returns no servers if none at the place can take a copy.
+func moveNear(plan *client.CreateReport, s *survey, p *parameters, place map[string]string) (servers, witnesses []string) {
 	var best *client.ServerStatus
 	for i := range s.Servers {
 		server := &s.Servers[i]
@@ -76,14 +76,14 @@ func moveNear(plan *client.CreateReport, s *survey, p *parameters, place map[str
 			continue
 		}
 		if at := slices.Index(plan.Servers, server.Server); at >= 0 {
-			return replace(plan.Servers, at, server.Server)
+			return replace(plan.Servers, at, server.Server), plan.Witnesses
 		}
 		if takesCopies(server, p) && server.FreeBytes >= plan.SizeBytes && (best == nil || server.FreeBytes > best.FreeBytes) {
 			best = server
 		}
 	}
 	if best == nil {
-		return nil
+		return nil, nil
 	}
 	closeness := func(id string) (n int) {
 		for _, key := range []string{p.apart(), "zone", "rack"} { // by falling weight
@@ -94,10 +94,12 @@ func moveNear(plan *client.CreateReport, s *survey, p *parameters, place map[str
 		return n
 	}
 	closest := slices.MaxFunc(plan.Servers, func(a, b string) int { return cmp.Compare(closeness(a), closeness(b)) })
-	if slices.ContainsFunc(plan.Witnesses, func(id string) bool { return id == best.Server || closeness(id) > closeness(closest) }) {
-		return nil
+	at, witnesses := slices.Index(plan.Servers, closest), slices.Clone(plan.Witnesses)
+	if w := slices.IndexFunc(witnesses, func(id string) bool { return id == best.Server || closeness(id) > closeness(closest) }); w >= 0 {
+		at = len(plan.Servers) - 1
+		witnesses[w] = plan.Servers[at]
 	}
-	return replace(plan.Servers, slices.Index(plan.Servers, closest), best.Server)
+	return replace(plan.Servers, at, best.Server), witnesses
 }
 
 func contains(all, some map[string]string) bool {
