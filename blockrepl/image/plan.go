@@ -17,7 +17,7 @@ type run struct {
 	lo, hi  int64
 	bufs    [][]byte // of a write
 	from    *Origin  // of a write that may be cloned; it is a run of its own
-	written bool
+	written bool     // writeAll has done it
 }
 
 func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }

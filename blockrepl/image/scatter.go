@@ -11,7 +11,7 @@ import (
 
 // comes from: the runs of a group, if none overlaps another
 // does:       writes the small ones with one system call, io_submit
-// goes to:    applyGroup, which writes the rest
+// goes to:    writeAll, which writes the rest
 //
 // Through the page cache that call is not asynchronous: it makes the same copies as pwrite, one after the other.
 // It saves only the trips into the kernel. io_uring would hand such writes to other threads on ext4.
@@ -28,7 +28,7 @@ func (d *file) scatter(runs []run) (*run, error) {
 		return nil, nil
 	}
 	defer queues.put(q)
-	for next := 0; next < len(runs) && q.id != 0; {
+	for next := 0; next < len(runs); {
 		n := 0
 		for ; next < len(runs) && n < scatterMax; next++ {
 			if d.small(&runs[next]) {
@@ -113,7 +113,7 @@ func (q *queue) set(n, fd, index int, r *run) {
 }
 
 // submit makes the first n requests, or as many as the kernel takes, and returns their outcomes. No write is under
-// way when it returns.
+// way when it returns. If it cannot collect the outcomes, it reports an I/O error.
 func (q *queue) submit(n int) []outcome {
 	if n == 0 {
 		return nil
@@ -132,7 +132,9 @@ func (q *queue) submit(n int) []outcome {
 		default:
 			_, _, _ = unix.Syscall(unix.SYS_IO_DESTROY, q.id, 0, 0) // waits for the writes
 			q.id = 0
-			return q.outcomes[:done]
+			// The outcomes of the other writes are lost, and one may have been an error.
+			q.outcomes[done] = outcome{index: q.requests[done].index, result: -int64(unix.EIO)}
+			return q.outcomes[:done+1]
 		}
 	}
 	return q.outcomes[:taken]
@@ -143,7 +145,7 @@ func (q *queue) submit(n int) []outcome {
 type queuePool struct {
 	mu   sync.Mutex
 	idle []*queue
-	made int // counts failed attempts too, which bounds them
+	made int // attempts to make one, including those that failed
 }
 
 var queues queuePool
