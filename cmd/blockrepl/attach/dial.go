@@ -149,9 +149,9 @@ func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "nbd socket"), nil
 }
 
-// tuneTCP turns on keepalive, which closes an idle connection to a silent host; the device's timeout covers
-// in-flight requests. TCP_USER_TIMEOUT is not set, because it also drops a live server whose receive window is
-// briefly closed.
+// tuneTCP turns on keepalive, which closes an idle connection to a silent host. The device's timeout covers
+// requests in flight. TCP_USER_TIMEOUT stays off, because it would also drop a live server that stops reading
+// for a moment.
 func tuneTCP(fd int, silence time.Duration) error {
 	return errors.Join(
 		unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),

@@ -5,7 +5,7 @@ import "time"
 // The driver announces a dead connection a moment before it marks it as dead. If its thread is held up in between,
 // it drops the replacement without an error, and never announces anything again. So one offer is not enough.
 
-// standbyFor is how long a standby connection is offered, and so the longest such delay that is survived.
+// standbyFor is how long a standby connection is offered. It bounds the delay that a restarted process survives.
 const standbyFor = 30 * time.Second
 
 // standby is a connection that the kernel did not take while it had one from an earlier process. This process cannot
@@ -47,7 +47,7 @@ func (a *attachment) offerAgain() {
 	}
 }
 
-// offerStandby offers it even if it has ended, because the kernel then announces a dead link again.
+// offerStandby offers the standby, even an ended one, because the kernel then announces a dead link again.
 func (a *attachment) offerStandby() {
 	conn := a.standby.conn
 	if rest, _ := a.offer(conn.sockets); len(rest) < len(conn.sockets) {

@@ -49,7 +49,7 @@ func TestDroppedConnectionsOfSeveralAreOfferedAgain(t *testing.T) {
 	k.awaitAllAt(b)
 }
 
-// A restarted program has no socket whose end it could see. The report may also have come before it listened.
+// A restarted program cannot watch the kernel's socket, and may have missed the report of its death.
 func TestDroppedConnectionIsOfferedAgainAfterARestart(t *testing.T) {
 	r := startServer(t)
 	for _, reported := range []bool{true, false} {
