@@ -3,8 +3,8 @@ package sim
 import (
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 )
 
 // The operators of both simulators follow status advice as data, just as a person would follow the sentence

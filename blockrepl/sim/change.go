@@ -3,8 +3,8 @@ package sim
 import (
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
 // server returns the node's current incarnation.

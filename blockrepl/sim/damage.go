@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
 // Comes from: faults.go. Does: destroys acknowledged data on one server, in cases that the product must

@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
 // fault is the kind of a fault or of an operator's act.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
 // In some schedules images start with content, and the operator creates the volume by init: keeping one

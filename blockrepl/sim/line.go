@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

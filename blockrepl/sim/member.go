@@ -1,9 +1,9 @@
 package sim
 
 import (
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // In some schedules the last server is a witness, and the operator makes servers asynchronous or removes them

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

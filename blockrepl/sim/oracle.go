@@ -5,8 +5,8 @@ import (
 	"runtime/debug"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

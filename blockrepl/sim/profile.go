@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // Options constrain the schedule that a seed generates.

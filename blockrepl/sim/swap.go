@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 )
 
 // Comes from: the heap. Does: restarts a server with the wrong image, as if its disk were not mounted or a

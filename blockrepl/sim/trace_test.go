@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -119,7 +119,7 @@ func TestCheckSeesAnImageThatIsTooSmall(t *testing.T) {
 
 // The server does not recreate a missing image that had content, and check did not report it.
 func TestCheckSeesAnImageThatIsMissing(t *testing.T) {
-	checkpointed := func(s *blockrepl.Server) error { return s.Stop(t.Context(), false) }
+	checkpointed := func(s *server.Server) error { return s.Stop(t.Context(), false) }
 	data, _ := cmdtest.TwoVolumesWith(t, checkpointed)
 	image := filepath.Join(data, "images", "vol1.img")
 	checkOf(t, data, "size=1MiB")
@@ -160,10 +160,10 @@ func TestCheckSeesADataDirectoryOfAnotherServer(t *testing.T) {
 // to do.
 func TestWayOutOfADataDirectoryWithAnotherName(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
-	o := blockrepl.Options{Cluster: "typo", ID: a, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
-		Servers: []blockrepl.ServerAddr{{ID: a, Addr: "127.0.0.1:0"}, {ID: b, Addr: "127.0.0.1:1"}},
-		Volumes: []blockrepl.VolumeOptions{{Name: "vol0", Size: 1 << 20, Servers: []record.ServerID{a, b}}}}
-	s, err := blockrepl.NewServer(o)
+	o := server.Options{Cluster: "typo", ID: a, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
+		Servers: []server.ServerAddr{{ID: a, Addr: "127.0.0.1:0"}, {ID: b, Addr: "127.0.0.1:1"}},
+		Volumes: []server.VolumeOptions{{Name: "vol0", Size: 1 << 20, Servers: []record.ServerID{a, b}}}}
+	s, err := server.NewServer(o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )

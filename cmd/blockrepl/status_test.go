@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )

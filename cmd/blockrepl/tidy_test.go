@@ -26,61 +26,76 @@ const (
 // layers is the house plan: which of our packages each may import. Tests may
 // import their own helpers besides.
 var layers = map[string][]string{
-	"nbd":                 {"nbd/internal/"},
-	"nbd/nbdclient":       {"nbd/internal/proto"}, // programs that only open a volume link it
-	"nbd/":                {"nbd", "nbd/"},
-	"journal/record":      {},
-	"journal":             {"journal/record"},
-	"blockrepl/replica":   {"journal/record", "blockrepl/replica/", "blockrepl/roster", "blockrepl/wire"},                            // wire: the messages, which are plain structs
-	"blockrepl/explain":   {"journal/record", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster", "blockrepl/wire"}, // replica's findings in English
-	"blockrepl/roster":    {"journal/record"},
-	"blockrepl/image":     {"journal/record"},
-	"blockrepl/wire":      {"journal/record", "blockrepl/roster"},
-	"blockrepl/clock":     {"blockrepl/replica"},
-	"blockrepl/pending":   {},
-	"blockrepl/resync":    {"journal", "journal/record", "blockrepl/clock", "blockrepl/client", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/image", "blockrepl/pending", "blockrepl/wire"},
-	"blockrepl/admin":     {"journal", "journal/record", "blockrepl", "blockrepl/"},
-	"blockrepl/admin/web": {"blockrepl/client", "blockrepl/units"},
-	"blockrepl/units":     {},
-	"blockrepl/client":    {"nbd/nbdclient"},                     // other programs import it, so it has no server code
-	"blockrepl":           {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
-	"blockrepl/datadir":   {"journal", "journal/record", "blockrepl/past", "blockrepl/replica/saved", "blockrepl/replica/writers", "blockrepl/roster", "blockrepl/wire"},
-	"blockrepl/space":     {"journal", "journal/record", "blockrepl/clock", "blockrepl/image", "blockrepl/lvm", "blockrepl/replica", "blockrepl/wire"},
-	"blockrepl/apply":     {"journal", "journal/record", "blockrepl/datadir", "blockrepl/image", "blockrepl/past", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/replica/writers", "blockrepl/space"},
-	"blockrepl/past":      {"journal", "journal/record", "blockrepl/image"},
-	"blockrepl/loglimit":  {"blockrepl/replica"},
-	"blockrepl/balance":   {"blockrepl/client", "blockrepl/clock"},
-	"blockrepl/hook":      {"blockrepl/client", "blockrepl/clock", "blockrepl/loglimit"},
-	"blockrepl/events":    {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/replica", "blockrepl/replica/saved", "blockrepl/roster", "blockrepl/loglimit", "blockrepl/wire"},
-	"blockrepl/peer":      {"journal/record", "blockrepl/clock", "blockrepl/replica", "blockrepl/loglimit", "blockrepl/wire"},
-	"blockrepl/door":      {"nbd", "journal/record", "blockrepl", "blockrepl/client", "blockrepl/clock", "blockrepl/replica/epochs"},
-	"blockrepl/refill":    {"journal/record", "blockrepl", "blockrepl/"},
-	"blockrepl/group":     {"journal/record", "blockrepl", "blockrepl/"},
-	"blockrepl/relay":     {"journal/record", "blockrepl/client", "blockrepl/clock", "blockrepl/peer", "blockrepl/pending", "blockrepl/replica", "blockrepl/wire"},
-	"blockrepl/peer/":     {},
-	"blockrepl/sim/":      {"journal", "journal/record", "blockrepl", "blockrepl/"},
-	"blockrepl/sim":       {"journal", "journal/record", "blockrepl", "blockrepl/"},
-	"cmd/blockrepl/e2e":   {"blockrepl", "blockrepl/client", "journal", "journal/record", "nbd/"},
-	"bench":               {"nbd", "nbd/", "journal", "journal/", "blockrepl", "blockrepl/", "cmd/"},
-	"deploy":              {},
+	"nbd":                       {"nbd/internal/"},
+	"nbd/nbdclient":             {"nbd/internal/proto"}, // programs that only open a volume link it
+	"nbd/":                      {"nbd", "nbd/"},
+	"journal/record":            {},
+	"journal":                   {"journal/record"},
+	"blockrepl/core/replica":    {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                 // wire: the messages, which are plain structs
+	"blockrepl/report/explain":  {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
+	"blockrepl/core/roster":     {"journal/record"},
+	"blockrepl/store/image":     {"journal/record"},
+	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
+	"blockrepl/base/clock":      {"blockrepl/core/replica"},
+	"blockrepl/base/pending":    {},
+	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire"},
+	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
+	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/base/units"},
+	"blockrepl/base/units":      {},
+	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
+	"blockrepl":                 {},                                    // only the map of the floors
+	"blockrepl/server":          {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
+	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire"},
+	"blockrepl/store/space":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/store/apply":     {"journal", "journal/record", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
+	"blockrepl/store/past":      {"journal", "journal/record", "blockrepl/store/image"},
+	"blockrepl/base/loglimit":   {"blockrepl/core/replica"},
+	"blockrepl/cluster/balance": {"blockrepl/client", "blockrepl/base/clock"},
+	"blockrepl/report/hook":     {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
+	"blockrepl/report/events":   {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire"},
+	"blockrepl/link/peer":       {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
+	"blockrepl/front/door":      {"nbd", "journal/record", "blockrepl/server", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/replica/epochs"},
+	"blockrepl/front/refill":    {"journal/record", "blockrepl/"},
+	"blockrepl/front/group":     {"journal/record", "blockrepl/"},
+	"blockrepl/link/relay":      {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/link/peer/":      {},
+	"blockrepl/sim/":            {"journal", "journal/record", "blockrepl/"},
+	"blockrepl/sim":             {"journal", "journal/record", "blockrepl/"},
+	"cmd/blockrepl/e2e":         {"blockrepl/server", "blockrepl/client", "journal", "journal/record", "nbd/"},
+	"bench":                     {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
+	"deploy":                    {},
 
-	"blockrepl/replica/":  {"journal/record", "blockrepl/replica/", "blockrepl/roster", "blockrepl/wire"}, // parts of replica that need no volume, nor replica itself
-	"blockrepl/placement": {},
-	"blockrepl/lvm":       {"blockrepl/image"},
-	"blockrepl/heal":      {"journal/record", "blockrepl/client", "blockrepl/datadir", "blockrepl/lifecycle", "blockrepl/placement", "blockrepl/replica", "blockrepl/replica/health", "blockrepl/roster"},
-	"blockrepl/lifecycle": {"journal/record", "blockrepl/placement", "blockrepl/clock", "blockrepl/datadir", "blockrepl/lvm", "blockrepl/roster"},
-	"blockrepl/archive":   {"journal/record"},                                          // knows no server: a program can read archives with it
-	"blockrepl/overview":  {"journal/record", "blockrepl/client", "blockrepl/explain"}, // merges the servers' reports
+	"blockrepl/core/replica/":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
+	"blockrepl/core/placement":    {},
+	"blockrepl/store/lvm":         {"blockrepl/store/image"},
+	"blockrepl/cluster/heal":      {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
+	"blockrepl/cluster/lifecycle": {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/lvm", "blockrepl/core/roster"},
+	"blockrepl/store/archive":     {"journal/record"},                                                 // knows no server: a program can read archives with it
+	"blockrepl/report/overview":   {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
 
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/term"},
-	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
-	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
+	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
+	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term"},
-	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term"},
+	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term"},
 	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
-	"cmd/blockrepl/term":   {"blockrepl/units"},
+	"cmd/blockrepl/term":   {"blockrepl/base/units"},
 
-	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl", "blockrepl/", "cmd/blockrepl/cert"},
+	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},
+}
+
+// floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
+// further down this list.
+var floors = []string{"sim", "front", "server", "cluster", "link", "report", "store", "base", "core", "client"}
+
+// floorOf returns a package's index in floors, or -1 for a package outside them.
+func floorOf(name string) int {
+	rest, ok := strings.CutPrefix(name, "blockrepl/")
+	if !ok {
+		return -1
+	}
+	floor, _, _ := strings.Cut(rest, "/")
+	return slices.Index(floors, floor)
 }
 
 // pebbleUsers are the packages that may know pebble.
@@ -110,9 +125,11 @@ func TestTidyPackages(t *testing.T) {
 			switch {
 			case isOurs && !matches(allowed, ours):
 				t.Errorf("%s imports %s, which the house plan does not allow", name, ours)
+			case isOurs && floorOf(ours) >= 0 && floorOf(ours) < floorOf(name):
+				t.Errorf("%s imports %s from a higher floor", name, ours)
 			case strings.HasPrefix(imported, "github.com/cockroachdb/") && !pebbleUsers[name]:
 				t.Errorf("%s imports %s: only the journal knows pebble", name, imported)
-			case (strings.HasPrefix(name, "blockrepl/replica") || name == "blockrepl/roster" || name == "blockrepl/overview") && impure[imported]:
+			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/report/overview") && impure[imported]:
 				t.Errorf("%s imports %s: decisions are pure", name, imported)
 			}
 		}

@@ -24,7 +24,7 @@ part() {
 echo "blockrepl comes under the Apache License 2.0, which follows. The program also holds the works"
 echo "below it, each under its own licence."
 part blockrepl LICENSE
-for file in blockrepl/admin/web/assets/LICENSE.*; do part "${file##*/LICENSE.}" "$file"; done
+for file in blockrepl/front/admin/web/assets/LICENSE.*; do part "${file##*/LICENSE.}" "$file"; done
 part "Go $(go env GOVERSION | tr -d a-z)" "$(go env GOROOT)/LICENSE"
 CGO_ENABLED=0 go list -C "${1:-cmd/blockrepl}" -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' . |
 	sort -u >"$seen/modules"

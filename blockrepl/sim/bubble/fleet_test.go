@@ -13,12 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 const (
@@ -54,7 +54,7 @@ func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
 		f := &fleet{world: w, limit: limit, ctx: ctx}
 		defer f.running.Wait()
 		defer cancel()
-		w.change = func(m *machine, o *blockrepl.Options) {
+		w.change = func(m *machine, o *server.Options) {
 			o.Volumes = nil
 			o.Fleet = heal.Settings{Place: map[string]string{"zone": fmt.Sprint("z", m.i%3)}, MovesPerCluster: limit}
 			o.OnEvent = func(e client.StateChange) {
@@ -265,11 +265,11 @@ func (c *fleetClient) run() {
 }
 
 // session writes and verifies through one server for a few seconds.
-func (c *fleetClient) session(ctx context.Context, p *process, v *blockrepl.Volume) error {
+func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*peerTimeout)
 	defer cancel()
 	c.token++
-	conn, err := v.Connect(ctx, blockrepl.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})
+	conn, err := v.Connect(ctx, server.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})
 	if err != nil {
 		return err
 	}
@@ -288,9 +288,9 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *blockrepl.Volu
 	}
 }
 
-func (c *fleetClient) write(ctx context.Context, conn *blockrepl.Conn) error {
+func (c *fleetClient) write(ctx context.Context, conn *server.Conn) error {
 	done := make(chan error, 1)
-	w := &blockrepl.Write{Kind: blockrepl.OpWrite, Off: int64(c.off), Len: sector, Data: conn.Alloc(sector), Done: func(err error) { done <- err }}
+	w := &server.Write{Kind: server.OpWrite, Off: int64(c.off), Len: sector, Data: conn.Alloc(sector), Done: func(err error) { done <- err }}
 	copy(w.Data, c.content[c.off:])
 	conn.Submit(ctx, w)
 	select {

@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/group"
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/front/group"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 var groups = flag.Int("groups", 2, "how many schedules with group bookmarks run")
@@ -85,7 +85,7 @@ func (c *chain) once(at, step string, do func() bool) {
 
 // link is the writer's connection to one volume.
 type link struct {
-	conn *blockrepl.Conn
+	conn *server.Conn
 	ctx  context.Context // ends with the connection
 	end  context.CancelFunc
 }
@@ -113,7 +113,7 @@ func (c *chain) connect(m *machine, name string, token uint64) (l link) {
 		l.ctx, l.end = context.WithCancel(ctx)
 		defer time.AfterFunc(peerTimeout, l.end).Stop()
 		if v, end := p.srv.Volume(name), l.end; v != nil && v.Exported() {
-			l.conn, _ = v.Connect(l.ctx, blockrepl.ClientInfo{Addr: name, Identity: name, Token: token, Gone: func() bool { return false }, Abort: func(error) { end() }})
+			l.conn, _ = v.Connect(l.ctx, server.ClientInfo{Addr: name, Identity: name, Token: token, Gone: func() bool { return false }, Abort: func(error) { end() }})
 		}
 	})
 	if l.conn == nil {
@@ -130,12 +130,12 @@ func (c *chain) write(l *link, n uint64) bool {
 	ctx, cancel := context.WithTimeout(l.ctx, 3*peerTimeout)
 	defer cancel()
 	done := make(chan error, 1)
-	w := &blockrepl.Write{Kind: blockrepl.OpWrite, Len: sector, Data: l.conn.Alloc(sector), Done: func(err error) { done <- err }}
+	w := &server.Write{Kind: server.OpWrite, Len: sector, Data: l.conn.Alloc(sector), Done: func(err error) { done <- err }}
 	binary.BigEndian.PutUint64(w.Data, n)
 	l.conn.Submit(ctx, w)
 	select {
 	case err := <-done:
-		if err != nil && ctx.Err() == nil && !errors.Is(err, blockrepl.ErrAborted) && !errors.Is(err, blockrepl.ErrStopped) {
+		if err != nil && ctx.Err() == nil && !errors.Is(err, server.ErrAborted) && !errors.Is(err, server.ErrStopped) {
 			c.errorf("write %d: %v", n, err)
 		}
 		return err == nil

@@ -16,13 +16,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/image"
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -52,7 +52,7 @@ type process struct {
 	m    *machine
 	disk *disk
 	port *port
-	srv  *blockrepl.Server
+	srv  *server.Server
 	door *admin.API
 
 	// Status queries and commands in progress keep the process from being closed.
@@ -105,7 +105,7 @@ func (m *machine) start(prepare func(*process)) error {
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.disk = newDisk(m.mem, m.w.seed^uint64(m.i)<<56, m.boots)
 	prepare(p)
-	srv, err := blockrepl.NewServer(m.options(p))
+	srv, err := server.NewServer(m.options(p))
 	if err == nil {
 		p.door = admin.New(srv, admin.Options{})
 		err = srv.Start(context.Background())
@@ -143,12 +143,12 @@ func (m *machine) dying(f *fault, keep int) *process {
 	return born
 }
 
-func (m *machine) options(p *process) blockrepl.Options {
+func (m *machine) options(p *process) server.Options {
 	w := m.w
 	rng := rand.New(rand.NewPCG(w.seed, 'r'<<40|uint64(m.i)<<32|m.boots))
 	var mu sync.Mutex
 	begin, offset := time.Now(), replica.Time(rng.Int64N(int64(time.Hour))) // the boot-time clock
-	o := blockrepl.Options{
+	o := server.Options{
 		Cluster: "lab", ID: m.id, DataDir: dataDir, Peers: m.name + ":1", Insecure: true,
 		PeerTimeout: peerTimeout, IOTimeout: ioTimeout, RingBytes: w.ring, Version: "bubble",
 		Logger: slog.New(logHandler{w: w, name: m.name}),
@@ -170,7 +170,7 @@ func (m *machine) options(p *process) blockrepl.Options {
 		o.OpenImage = func(o image.Options) (*image.Image, error) { return p.disk.openCloningImage(o, w.clones) }
 	}
 	for _, x := range w.machines {
-		o.Servers = append(o.Servers, blockrepl.ServerAddr{ID: x.id, Addr: x.name + ":1"})
+		o.Servers = append(o.Servers, server.ServerAddr{ID: x.id, Addr: x.name + ":1"})
 	}
 	v := w.volume
 	for _, x := range w.copies() {
@@ -179,7 +179,7 @@ func (m *machine) options(p *process) blockrepl.Options {
 	if w.witness != nil {
 		v.Witnesses = []record.ServerID{w.witness.id}
 	}
-	o.Volumes = []blockrepl.VolumeOptions{v}
+	o.Volumes = []server.VolumeOptions{v}
 	if w.change != nil {
 		w.change(m, &o)
 	}

@@ -50,7 +50,7 @@ func (p *port) kill(silent bool) {
 	}
 }
 
-// Listen is part of blockrepl.Net.
+// Listen is part of server.Net.
 func (p *port) Listen(_ context.Context, addr string) (net.Listener, error) {
 	n := p.n
 	n.mu.Lock()
@@ -67,7 +67,7 @@ func (p *port) Listen(_ context.Context, addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// Dial is part of blockrepl.Net. A partition leaves it without an answer. A machine
+// Dial is part of server.Net. A partition leaves it without an answer. A machine
 // that stands still is connected to, as its kernel would do it, and says nothing.
 func (p *port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	to := hostOf(addr)

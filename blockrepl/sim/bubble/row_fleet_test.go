@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 func on(servers string) client.CreateRequest {
@@ -234,7 +234,7 @@ func TestLevelFillsEmptyServers(t *testing.T) {
 func TestDoorsReceiveNothing(t *testing.T) {
 	inFleet(t, seedOf(), 3, 2, func(f *fleet) {
 		door, usual := f.host("a"), f.change
-		f.change = func(m *machine, o *blockrepl.Options) {
+		f.change = func(m *machine, o *server.Options) {
 			usual(m, o)
 			o.Door = m == door
 		}
@@ -321,7 +321,7 @@ func (d imageDisk) Free(dir string) (int64, error) {
 func TestHealingOfAFullServerKeepsTheLastContentOfABookmark(t *testing.T) {
 	inFleet(t, seedOf(), 5, 2, func(f *fleet) {
 		var full atomic.Bool
-		f.change = func(m *machine, o *blockrepl.Options) { o.Volumes, o.Files = nil, imageDisk{o.Files, &full} }
+		f.change = func(m *machine, o *server.Options) { o.Volumes, o.Files = nil, imageDisk{o.Files, &full} }
 		f.host("c").crash(100)
 		f.restart(f.host("c"))
 		time.Sleep(3 * peerTimeout)
@@ -345,9 +345,9 @@ func TestHealingOfAFullServerKeepsTheLastContentOfABookmark(t *testing.T) {
 func TestVolumeHealsAfterItsLostServerWasRetired(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		usual, c := f.change, f.host("c")
-		f.change = func(m *machine, o *blockrepl.Options) { // only a server without a table can be retired
+		f.change = func(m *machine, o *server.Options) { // only a server without a table can be retired
 			usual(m, o)
-			o.Servers = slices.DeleteFunc(o.Servers, func(s blockrepl.ServerAddr) bool { return s.ID == c.id && m != c })
+			o.Servers = slices.DeleteFunc(o.Servers, func(s server.ServerAddr) bool { return s.ID == c.id && m != c })
 		}
 		for _, m := range f.machines {
 			m.crash(100)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -82,7 +82,7 @@ func (w *world) useVolumes(i int) {
 
 func (w *world) changeVolume(p *process, r *rand.Rand, name, to string) {
 	what, do := "create", func(ctx context.Context) error {
-		_, err := p.srv.CreateVolume(ctx, blockrepl.VolumeOptions{Name: name, Size: 1 << 16}, false)
+		_, err := p.srv.CreateVolume(ctx, server.VolumeOptions{Name: name, Size: 1 << 16}, false)
 		return err
 	}
 	switch r.IntN(4) {
@@ -106,7 +106,7 @@ func (w *world) changeVolume(p *process, r *rand.Rand, name, to string) {
 
 // removeOthers removes all volumes but the cluster's, and waits until their retention has ended.
 func (w *world) removeOthers() {
-	servers := make([]*blockrepl.Server, len(w.machines))
+	servers := make([]*server.Server, len(w.machines))
 	for i, m := range w.machines {
 		servers[i] = m.process().srv
 		admin.New(servers[i], admin.Options{})

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // isolate cuts a machine off from all others, both ways.
@@ -147,7 +147,7 @@ func TestOldMasterThatReturnsAfterHoursFollows(t *testing.T) {
 		t.Run([]string{"by records", "by a resync"}[min(keep, 1)], func(t *testing.T) {
 			inBubble(t, seedOf(), 3, func(w *world) {
 				w.volume.Keep = keep
-				w.change = func(_ *machine, o *blockrepl.Options) { o.PeerTimeout = 10 * peerTimeout } // fewer heartbeats in all these hours
+				w.change = func(_ *machine, o *server.Options) { o.PeerTimeout = 10 * peerTimeout } // fewer heartbeats in all these hours
 				w.bootAll()
 				cl := w.client(0, "db1")
 				defer cl.leave(false)

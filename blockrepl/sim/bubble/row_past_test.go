@@ -13,9 +13,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -229,7 +229,7 @@ func TestWallClockAYearWrongDecidesNothing(t *testing.T) {
 
 func TestServerOfAnotherClusterIsRefusedWithTheReason(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {
-		w.change = func(m *machine, o *blockrepl.Options) {
+		w.change = func(m *machine, o *server.Options) {
 			if m.name == "c" {
 				o.Cluster = "other"
 			}
@@ -271,7 +271,7 @@ func (w *world) lines(name, level, text string) (n int) {
 func TestTwoServersWithOneIDAreNamed(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		twin := &machine{w: w, i: 3, id: a.id, name: "a2", mem: vfs.NewCrashableMem()}
-		w.change = func(m *machine, o *blockrepl.Options) {
+		w.change = func(m *machine, o *server.Options) {
 			if m == twin {
 				o.Peers = "a2:1"
 			}

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // A server that is far behind catches up over a link slower than the clients' writes, without stopping them.

@@ -18,10 +18,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -49,14 +49,14 @@ type world struct {
 	net      *network
 	machines []*machine
 	witness  *machine // one of them, which holds no data; nil: none
-	volume   blockrepl.VolumeOptions
+	volume   server.VolumeOptions
 	ring     int64
 	memTable uint64
 	large    int64         // journal.Options.LargeBytes
 	clones   *atomic.Int64 // counts the payloads that images clone; nil: they cannot
 	slow     time.Duration // fsyncs of a log take up to
 	still    atomic.Bool   // clients ask for nothing new
-	change   func(*machine, *blockrepl.Options)
+	change   func(*machine, *server.Options)
 
 	history  history
 	replayed int                   // journals whose replay was compared with their image
@@ -75,7 +75,7 @@ func inBubble(t *testing.T, seed uint64, n int, body func(w *world)) {
 	var w *world
 	synctest.Test(t, func(*testing.T) {
 		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, ring: 1 << 20, memTable: 1 << 20}
-		w.volume = blockrepl.VolumeOptions{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
+		w.volume = server.VolumeOptions{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
 		for i := range n {
 			name := string(rune('a' + i))
 			w.machines = append(w.machines, &machine{w: w, i: i, id: record.MustServerID(name), name: name, mem: vfs.NewCrashableMem()})

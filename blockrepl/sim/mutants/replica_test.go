@@ -1,7 +1,7 @@
 package mutants
 
 // replica are the rules of the state machine.
-var replica = room{"blockrepl/replica", []mutation{
+var replica = room{"blockrepl/core/replica", []mutation{
 	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{
 		{"durable := r.durable // fsynced here", "durable := r.last.Seq"},

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: the [archive] table. Does: validates it. Goes to: package blockrepl, which uploads the records.
+// Comes from: the [archive] table. Does: validates it. Goes to: package server, which uploads the records.
 
 // Archive configures the archive that receives all volumes' records outside the cluster.
 type Archive struct {
@@ -23,7 +23,7 @@ type Archive struct {
 }
 
 func defaultArchive() Archive {
-	return Archive{Every: term.Duration(blockrepl.DefaultArchiveEvery), Bases: term.Duration(blockrepl.DefaultArchiveBases), KeepBases: 2}
+	return Archive{Every: term.Duration(server.DefaultArchiveEvery), Bases: term.Duration(server.DefaultArchiveBases), KeepBases: 2}
 }
 
 func (c *Config) checkArchive(p *problems) {
@@ -86,7 +86,7 @@ func (a *Archive) Probe(ctx context.Context) (note string, err error) {
 }
 
 // Options opens the store and reads the key. It returns nil if no archive is configured.
-func (a *Archive) Options() (*blockrepl.ArchiveOptions, error) {
+func (a *Archive) Options() (*server.ArchiveOptions, error) {
 	if a.URL == "" {
 		return nil, nil
 	}
@@ -98,6 +98,6 @@ func (a *Archive) Options() (*blockrepl.ArchiveOptions, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &blockrepl.ArchiveOptions{Store: store, Key: key, Every: time.Duration(a.Every), Bases: time.Duration(a.Bases),
+	return &server.ArchiveOptions{Store: store, Key: key, Every: time.Duration(a.Every), Bases: time.Duration(a.Bases),
 		Keep: archive.Keep{Age: time.Duration(a.Keep), Count: a.KeepBases}}, nil
 }

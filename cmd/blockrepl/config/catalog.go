@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 // Comes from: the data directory's catalog of volumes created or removed by command. Does: compares it with

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -106,8 +106,8 @@ func (c *Config) checkAddresses(p *problems) {
 }
 
 func (c *Config) checkServers(p *problems) {
-	if len(c.Servers) > blockrepl.MaxServers {
-		p.addf("%d servers: at most %d are allowed", len(c.Servers), blockrepl.MaxServers)
+	if len(c.Servers) > server.MaxServers {
+		p.addf("%d servers: at most %d are allowed", len(c.Servers), server.MaxServers)
 	}
 	ids, addrs := map[string]bool{}, map[client.Addr]string{}
 	for _, s := range c.Servers {
@@ -294,7 +294,7 @@ func (c *Config) checkRest(p *problems) {
 	}
 }
 
-// checkOptions runs package blockrepl's validation, so that check never accepts a configuration that the
+// checkOptions runs package server's validation, so that check never accepts a configuration that the
 // server rejects. That validation requires valid ids and stops at the first error, so it runs only if nothing
 // else was found.
 func (c *Config) checkOptions(p *problems) {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 

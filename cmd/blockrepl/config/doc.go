@@ -6,5 +6,5 @@
 // rules from the tables in rules.go, so that check, serve and a reload agree. [Compare] finds conflicts
 // between the files of different servers.
 //
-// [Config.ServerOptions] converts a valid configuration for package blockrepl.
+// [Config.ServerOptions] converts a valid configuration for package server.
 package config

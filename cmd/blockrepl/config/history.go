@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/units"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -22,7 +22,7 @@ func ParseHistory(text string) (History, error) {
 	if err != nil {
 		return 0, fmt.Errorf(`history %q: use hours or days, such as 24h or 7d, or off`, text)
 	}
-	return History(d), blockrepl.CheckHistory(d)
+	return History(d), server.CheckHistory(d)
 }
 
 // UnmarshalText reads ParseHistory's form.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"golang.org/x/sys/unix"
 )

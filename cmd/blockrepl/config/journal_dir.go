@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"golang.org/x/sys/unix"
 )
 

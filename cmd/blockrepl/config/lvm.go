@@ -3,8 +3,8 @@ package config
 import (
 	"path/filepath"
 
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
 // Comes from: the key images, and the links in the data directory. Does: checks the thin pool and the logical

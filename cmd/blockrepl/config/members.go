@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // Comes from: a volume's current members. Does: compares them with the file, which applies only at creation
@@ -26,11 +26,11 @@ func (c *Config) MarkHeld(takesPart func(volume string) bool) {
 func (s *checker) savedMembers() (lines []string) {
 	logs, _ := s.saved() // findSaved reports the error
 	s.MarkHeld(func(volume string) bool {
-		state := blockrepl.SavedState(logs, volume)
+		state := server.SavedState(logs, volume)
 		return state != nil && slices.ContainsFunc(admin.Members(state), func(m client.MemberStatus) bool { return m.Server == s.ID })
 	})
 	for _, v := range s.LocalVolumes() {
-		if state := blockrepl.SavedState(logs, v.Name); state != nil {
+		if state := server.SavedState(logs, v.Name); state != nil {
 			if text := v.MembersWarning(s.ID, s.Config, admin.Members(state)); text != "" {
 				lines = append(lines, text)
 			}

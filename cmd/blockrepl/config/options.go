@@ -6,16 +6,16 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// ServerOptions converts a validated configuration for package blockrepl. The caller sets Version and
+// ServerOptions converts a validated configuration for package server. The caller sets Version and
 // Archive.
-func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Options {
-	o := blockrepl.Options{
+func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Options {
+	o := server.Options{
 		Cluster:     c.Cluster,
 		ID:          record.MustServerID(c.ID),
 		DataDir:     c.Data,
@@ -35,7 +35,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) blockrepl.Op
 	own := c.LocalVolumes()
 	for _, v := range c.Volumes {
 		policy, _ := roster.ParseOnDegraded(v.OnDegraded) // checked by Config.Check
-		vo := blockrepl.VolumeOptions{Name: v.Name, Size: int64(v.Size), OnDegraded: policy, Keep: int64(v.Keep), History: time.Duration(v.History), Shared: v.Shared, Image: v.Image}
+		vo := server.VolumeOptions{Name: v.Name, Size: int64(v.Size), OnDegraded: policy, Keep: int64(v.Keep), History: time.Duration(v.History), Shared: v.Shared, Image: v.Image}
 		vo.Servers, vo.Witnesses, vo.Async = idsOf(v.Servers), idsOf(v.Witnesses), idsOf(v.Async)
 		if slices.ContainsFunc(own, func(o Volume) bool { return o.Name == v.Name }) {
 			o.Volumes = append(o.Volumes, vo)
@@ -51,10 +51,10 @@ func (c *Config) Fleet() heal.Settings {
 	return heal.Settings{Place: c.Place, Tags: c.Tags, MovesPerServer: c.MovesPerServer, MovesPerCluster: c.MovesPerCluster}
 }
 
-// ServerAddrs converts validated servers for package blockrepl.
-func ServerAddrs(list []Server) (addrs []blockrepl.ServerAddr) {
+// ServerAddrs converts validated servers for package server.
+func ServerAddrs(list []Server) (addrs []server.ServerAddr) {
 	for _, s := range list {
-		addrs = append(addrs, blockrepl.ServerAddr{ID: record.MustServerID(s.ID), Addr: string(s.Addr)})
+		addrs = append(addrs, server.ServerAddr{ID: record.MustServerID(s.ID), Addr: string(s.Addr)})
 	}
 	return addrs
 }

@@ -1,7 +1,7 @@
 package config
 
 import (
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"golang.org/x/sys/unix"
@@ -212,7 +212,7 @@ func smallFileSystem(t *testing.T) string {
 	return dir
 }
 
-// check used to accept options that package blockrepl rejects, so systemd restarted the server forever.
+// check used to accept options that package server rejects, so systemd restarted the server forever.
 func TestCheckRejectsOptionsThatReplicationRefuses(t *testing.T) {
 	cfg, err := parsed(t, goodConfig)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
-	"github.com/blockrepl/blockrepl/blockrepl/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 )
 
 // Comes from: the inviting server's configuration. Does: extracts the cluster-wide settings. Goes to: the new

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/blockrepl/blockrepl/blockrepl/units"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
 // Size is a number of bytes, written "1GiB" in the configuration.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/image"
-	"github.com/blockrepl/blockrepl/blockrepl/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal"
 )

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 )
 
 // Bug: a 1 GiB disk was required to keep 400 MiB free, and records retained for an absent server were not

@@ -9,10 +9,10 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,7 +22,7 @@ import (
 const balanceCalm = 15
 
 // newKeeper returns the automatic balancer.
-func newKeeper(cfg *config.Config, server *blockrepl.Server, api *admin.API, log *slog.Logger) *balance.Keeper {
+func newKeeper(cfg *config.Config, server *server.Server, api *admin.API, log *slog.Logger) *balance.Keeper {
 	k := balance.New(cfg.ID, balanceCluster{server, api}, balanceCalm*time.Duration(cfg.PeerTimeout), log)
 	k.Set(cfg.Balance == config.BalanceAuto)
 	return k
@@ -30,7 +30,7 @@ func newKeeper(cfg *config.Config, server *blockrepl.Server, api *admin.API, log
 
 // balanceCluster adapts a server to balance.Cluster.
 type balanceCluster struct {
-	*blockrepl.Server
+	*server.Server
 	api *admin.API
 }
 

@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -85,7 +85,7 @@ type process struct {
 	reloads  *reloader
 	hups     <-chan os.Signal
 
-	server  *blockrepl.Server
+	server  *server.Server
 	api     *admin.API
 	remote  *remoteListener // nil without TLS between servers
 	nbd     *nbd.Server
@@ -119,7 +119,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	options.Tunnel = func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
 		d.exports.door.Serve(ctx, conn, from, certified)
 	}
-	if d.server, err = blockrepl.NewServer(options); err != nil {
+	if d.server, err = server.NewServer(options); err != nil {
 		return err
 	}
 	d.exports = newExports(d.server, d.reloads.admission, d.reloads.cfg.Load, d.log)

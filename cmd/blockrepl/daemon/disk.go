@@ -5,10 +5,10 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/door"
-	"github.com/blockrepl/blockrepl/blockrepl/image"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -16,8 +16,8 @@ import (
 // disk adapts a volume connection to nbd.Disk and door.Link. FUA needs no handling, because every write is
 // durable on all in-sync servers before it completes.
 type disk struct {
-	conn    *blockrepl.Conn
-	volume  *blockrepl.Volume
+	conn    *server.Conn
+	volume  *server.Volume
 	resends bool // the caller resends aborted writes, and needs their data back
 	dirty   dirty
 }
@@ -54,7 +54,7 @@ func (d *disk) Free(p []byte) { d.conn.Free(p) }
 
 // write carries an NBD write to the volume. It is pooled, so that requests do not allocate in steady state.
 type write struct {
-	blockrepl.Write
+	server.Write
 	request *nbd.Write
 	resends bool
 }
@@ -73,10 +73,10 @@ func newWrite() *write {
 // finish returns w to the pool and completes the request.
 func (w *write) finish(err error) {
 	r := w.request
-	if err != nil && w.resends && errors.Is(err, blockrepl.ErrAborted) {
+	if err != nil && w.resends && errors.Is(err, server.ErrAborted) {
 		r.Data = w.Payload()
 	}
-	*w = write{Write: blockrepl.Write{Done: w.Done}}
+	*w = write{Write: server.Write{Done: w.Done}}
 	writes.Put(w)
 	r.Done(clientError(err))
 }
@@ -95,16 +95,16 @@ const holeMin = 64 << 10
 // opKind maps an NBD request to an operation. Zeroes that need not stay allocated become a hole, because an
 // allocated extent of zeroes is reported as data once it has been read. A trim is always carried out, since
 // it must free space on every server.
-func opKind(r *nbd.Write) blockrepl.OpKind {
+func opKind(r *nbd.Write) server.OpKind {
 	switch {
 	case r.Op == nbd.OpTrim:
-		return blockrepl.OpTrim
+		return server.OpTrim
 	case r.Op == nbd.OpZero && !r.NoHole && r.Len >= holeMin:
-		return blockrepl.OpHole
+		return server.OpHole
 	case r.Op == nbd.OpZero:
-		return blockrepl.OpZero
+		return server.OpZero
 	}
-	return blockrepl.OpWrite
+	return server.OpWrite
 }
 
 // Flush implements nbd.Disk.
@@ -138,7 +138,7 @@ func (d *disk) Leave() { d.conn.Leave() }
 func (d *disk) Close() error { return d.conn.Close() }
 
 // Claim implements door.Link.
-func (d *disk) Claim(ctx context.Context, t blockrepl.Trail) (record.Seq, error) {
+func (d *disk) Claim(ctx context.Context, t server.Trail) (record.Seq, error) {
 	gen, err := d.conn.Claim(ctx, t)
 	return gen, clientError(err)
 }

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -14,13 +14,13 @@ import (
 func TestZeroesBecomeAHoleWhereTheClientAllowsIt(t *testing.T) {
 	for _, tt := range []struct {
 		r    nbd.Write
-		want blockrepl.OpKind
+		want server.OpKind
 	}{
-		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20}, blockrepl.OpHole},
-		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20, NoHole: true}, blockrepl.OpZero},
-		{nbd.Write{Op: nbd.OpZero, Len: 4096}, blockrepl.OpZero},
-		{nbd.Write{Op: nbd.OpTrim, Len: 512}, blockrepl.OpTrim},
-		{nbd.Write{Op: nbd.OpWrite, Len: 1 << 20}, blockrepl.OpWrite},
+		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20}, server.OpHole},
+		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20, NoHole: true}, server.OpZero},
+		{nbd.Write{Op: nbd.OpZero, Len: 4096}, server.OpZero},
+		{nbd.Write{Op: nbd.OpTrim, Len: 512}, server.OpTrim},
+		{nbd.Write{Op: nbd.OpWrite, Len: 1 << 20}, server.OpWrite},
 	} {
 		if got := opKind(&tt.r); got != tt.want {
 			t.Errorf("%+v becomes kind %d, want %d", tt.r, got, tt.want)

@@ -1,4 +1,4 @@
-// Package daemon runs a server process. It connects package nbd to package blockrepl, which do not import
+// Package daemon runs a server process. It connects package nbd to package server, which do not import
 // each other, and makes no replication decisions.
 //
 //	daemon.go, listen.go  [Run]: startup, listeners, signals, systemd, shutdown

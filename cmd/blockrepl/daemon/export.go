@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/door"
-	"github.com/blockrepl/blockrepl/blockrepl/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -40,7 +40,7 @@ type exports struct {
 
 var _ nbd.Exports = (*exports)(nil)
 
-func newExports(server *blockrepl.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
+func newExports(server *server.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
 	e := &exports{member: &member{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
 	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
@@ -196,7 +196,7 @@ func (e *exports) place(ctx context.Context, t *target) error {
 }
 
 // ready waits up to the peer timeout for a copy that is starting.
-func (e *exports) ready(ctx context.Context, v *blockrepl.Volume) bool {
+func (e *exports) ready(ctx context.Context, v *server.Volume) bool {
 	select {
 	case <-v.Ready():
 		return true

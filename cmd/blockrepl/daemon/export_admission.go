@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Comes from: an NBD client that makes an incremental copy. Does: exposes each bookmark as a QEMU
-// dirty-bitmap metadata context, which backup tools understand. Goes to: blockrepl.Changes.
+// dirty-bitmap metadata context, which backup tools understand. Goes to: server.Changes.
 
 // dirtyBitmap is the prefix of the context names. Their only flag marks a written range.
 const dirtyBitmap = "qemu:dirty-bitmap:"
@@ -33,7 +33,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 }
 
 // dirtyBitmaps returns the names of a volume's contexts.
-func dirtyBitmaps(ctx context.Context, v *blockrepl.Volume) []string {
+func dirtyBitmaps(ctx context.Context, v *server.Volume) []string {
 	list, _ := v.AllBookmarks(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
@@ -59,11 +59,11 @@ func (d *pastDisk) ReadMeta(ctx context.Context, name string, off, n int64, limi
 
 // dirty caches, per connection, the changes since each bookmark.
 type dirty struct {
-	volume *blockrepl.Volume
+	volume *server.Volume
 	at     string // the bookmark that is exported; "": the present
 
 	mu    sync.Mutex // no I/O under it
-	since map[string]*blockrepl.Changes
+	since map[string]*server.Changes
 }
 
 func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
@@ -84,7 +84,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 		return nil, clientError(err)
 	}
 	if d.since == nil {
-		d.since = map[string]*blockrepl.Changes{}
+		d.since = map[string]*server.Changes{}
 	}
 	d.since[name] = c
 	end := off + n

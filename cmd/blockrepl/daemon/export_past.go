@@ -6,21 +6,21 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/door"
-	"github.com/blockrepl/blockrepl/blockrepl/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Comes from: member.go, for a client that asked for VOLUME?at=…. Does: serves the volume's content
-// at that time, read-only. Goes to: blockrepl.LookBack.
+// at that time, read-only. Goes to: server.LookBack.
 
 // pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {
-	*blockrepl.LookBack
-	volume *blockrepl.Volume
+	*server.LookBack
+	volume *server.Volume
 	dirty  dirty
 }
 
@@ -50,7 +50,7 @@ func (d *pastDisk) SizeNow(context.Context) (int64, error) { return d.SizeBytes,
 func (d *pastDisk) Submit(_ context.Context, r *nbd.Write) { r.Done(errPastReadOnly) }
 func (d *pastDisk) Leave()                                 {}
 
-func (d *pastDisk) Claim(context.Context, blockrepl.Trail) (record.Seq, error) {
+func (d *pastDisk) Claim(context.Context, server.Trail) (record.Seq, error) {
 	return 0, errPastReadOnly
 }
 
@@ -78,7 +78,7 @@ func (m *member) openPast(ctx context.Context, r *door.Request) (*pastDisk, door
 }
 
 // describePast returns the same information as openPast without opening the export.
-func (m *member) describePast(ctx context.Context, at string, v *blockrepl.Volume) (nbd.Info, error) {
+func (m *member) describePast(ctx context.Context, at string, v *server.Volume) (nbd.Info, error) {
 	b, _, err := v.FindMoment(ctx, at)
 	if err != nil {
 		return nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err))
@@ -86,7 +86,7 @@ func (m *member) describePast(ctx context.Context, at string, v *blockrepl.Volum
 	return m.pastInfo(v, &b), nil
 }
 
-func (m *member) pastInfo(v *blockrepl.Volume, b *client.Bookmark) nbd.Info {
+func (m *member) pastInfo(v *server.Volume, b *client.Bookmark) nbd.Info {
 	what := "bookmark"
 	if !client.ValidBookmark(b.Name) {
 		what = "number"

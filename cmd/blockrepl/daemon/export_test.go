@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -16,7 +16,7 @@ func TestDescriptionOfAHeldVolumeIsThatOfItsOpening(t *testing.T) {
 	cfg.Cluster, cfg.ID, cfg.Data = "lab", "a", t.TempDir()
 	cfg.Volumes = []config.Volume{{Name: "vol0", Size: 1 << 20}}
 	cfg.Complete()
-	server, err := blockrepl.NewServer(cfg.ServerOptions(nil, slog.New(slog.DiscardHandler)))
+	server, err := server.NewServer(cfg.ServerOptions(nil, slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}

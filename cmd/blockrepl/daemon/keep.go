@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/door"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/nbd"
 	"golang.org/x/sys/unix"
 )

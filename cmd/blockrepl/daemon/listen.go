@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/coreos/go-systemd/v22/activation"
@@ -24,7 +24,7 @@ type listener struct {
 	addr    client.Addr // as configured; "" where systemd passed the socket
 }
 
-// listeners holds a server's open addresses, except the peer address, which package blockrepl owns.
+// listeners holds a server's open addresses, except the peer address, which package server owns.
 type listeners struct {
 	mu   sync.Mutex
 	list []listener

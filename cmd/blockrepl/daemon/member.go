@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/door"
-	"github.com/blockrepl/blockrepl/blockrepl/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -21,7 +21,7 @@ import (
 
 // member serves this server's own copies.
 type member struct {
-	server    *blockrepl.Server
+	server    *server.Server
 	admission *admission
 	config    func() *config.Config // the active one
 	about     string                // "cluster lab, server a"
@@ -31,10 +31,10 @@ var _ door.Member = (*member)(nil)
 
 // find returns the requested volume and the client's access to it. A door's client must satisfy the same rules
 // as a direct one, so that a lax door cannot expose the volumes of strict members.
-func (m *member) find(r *door.Request) (*blockrepl.Volume, blockrepl.ClientInfo, error) {
+func (m *member) find(r *door.Request) (*server.Volume, server.ClientInfo, error) {
 	want := &r.Export
 	writes, ok := m.admission.access(r.TLSName, want.Volume)
-	info := blockrepl.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
+	info := server.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Route: r.Route, Resumed: r.Resume != nil,
 		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
@@ -103,8 +103,8 @@ func (m *member) open(ctx context.Context, r *door.Request, c door.Client) (*dis
 	}
 	info.Gone, info.Abort = c.Gone, c.Abort
 	conn, err := v.Connect(ctx, info)
-	if _, old := errors.AsType[*blockrepl.OldTokenError](err); old && info.Resumed {
-		err = fmt.Errorf("%w: %v", blockrepl.ErrSuperseded, err)
+	if _, old := errors.AsType[*server.OldTokenError](err); old && info.Resumed {
+		err = fmt.Errorf("%w: %v", server.ErrSuperseded, err)
 	}
 	if err == nil && info.Resumed && !info.StaleOK {
 		if err = conn.Resume(ctx, *r.Resume); err != nil {
@@ -120,7 +120,7 @@ func (m *member) open(ctx context.Context, r *door.Request, c door.Client) (*dis
 }
 
 // currentLayout returns where the volume is according to this server.
-func currentLayout(ctx context.Context, v *blockrepl.Volume) (door.Layout, error) {
+func currentLayout(ctx context.Context, v *server.Volume) (door.Layout, error) {
 	view, err := v.ViewSoon(ctx)
 	return layoutOf(&view), clientError(err)
 }
@@ -162,7 +162,7 @@ func publicAddresses(cfg *config.Config) (list []client.Addr) {
 	return list
 }
 
-func (m *member) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd.Info {
+func (m *member) info(v *server.Volume, size int64, readOnly, stale bool) nbd.Info {
 	return nbd.Info{
 		Name:        v.Name(),
 		Description: "blockrepl volume " + v.Name() + ", " + m.about, // attach looks for this prefix
@@ -178,15 +178,15 @@ func (m *member) info(v *blockrepl.Volume, size int64, readOnly, stale bool) nbd
 	}
 }
 
-// clientError translates errors of package blockrepl into those of package nbd.
+// clientError translates errors of package server into those of package nbd.
 func clientError(err error) error {
 	// The past may come from a peer, whose loss is no error of the client's.
 	_, unreachable := errors.AsType[*relay.UnreachableError](err)
 	_, silent := errors.AsType[*relay.NoReplyError](err)
-	if unreachable || silent || errors.Is(err, blockrepl.ErrAborted) || errors.Is(err, blockrepl.ErrStopped) {
+	if unreachable || silent || errors.Is(err, server.ErrAborted) || errors.Is(err, server.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
-	var old *blockrepl.OldTokenError
+	var old *server.OldTokenError
 	if errors.As(err, &old) {
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, oldTokenRefusal(old))
 	}
@@ -194,6 +194,6 @@ func clientError(err error) error {
 }
 
 // oldTokenRefusal formats the refusal that the server logs and sends to the client.
-func oldTokenRefusal(old *blockrepl.OldTokenError) error {
+func oldTokenRefusal(old *server.OldTokenError) error {
 	return fmt.Errorf(client.OldTokenText+", with which client %q has written already", old.Token, old.Newest, old.Identity)
 }

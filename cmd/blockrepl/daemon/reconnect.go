@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 )
 
 // Comes from: resize, once the volume has grown. Does: closes the connections that asked for that with the export

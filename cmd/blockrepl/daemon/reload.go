@@ -14,10 +14,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/balance"
-	"github.com/blockrepl/blockrepl/blockrepl/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -41,7 +41,7 @@ type reloader struct {
 	admission *admission
 	peers     *cert.Rotating // nil: peers speak plain TCP
 	// Set before start.
-	server *blockrepl.Server
+	server *server.Server
 	api    *admin.API
 	nbd    *nbd.Server
 	hook   *hook.Runner

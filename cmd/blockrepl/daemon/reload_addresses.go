@@ -9,7 +9,7 @@ import (
 )
 
 // Comes from: a reload. Does: opens this server's new addresses and adopts those of its peers. Goes to: the
-// listeners, which briefly serve both old and new addresses, and package blockrepl, which informs the peers.
+// listeners, which briefly serve both old and new addresses, and package server, which informs the peers.
 
 // fixedAddresses returns the address keys whose change needs a restart.
 func fixedAddresses(running, next *config.Config) (keys []string) {

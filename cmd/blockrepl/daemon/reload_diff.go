@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 )
 
 // Comes from: the peer address, after TLS negotiated the admin protocol and verified the certificate. Does:
@@ -45,7 +45,7 @@ type remoteConn struct {
 
 type remoteKey struct{} // context key for a client.Holder
 
-// take implements blockrepl.Options.Guest. It never blocks.
+// take implements server.Options.Guest. It never blocks.
 func (d *remoteListener) take(conn net.Conn) {
 	var holder client.Holder
 	if t, ok := conn.(*tls.Conn); ok && len(t.ConnectionState().PeerCertificates) > 0 {

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/units"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/docker/go-plugins-helpers/volume"
 )

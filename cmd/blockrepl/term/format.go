@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/units"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
 // HumanBytes rounds n for display: "1.5 MiB".

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl"
-	"github.com/blockrepl/blockrepl/blockrepl/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -18,19 +18,19 @@ import (
 // TwoVolumes returns the data directory of a stopped server with vol0 and vol1, and the uuid of vol0.
 func TwoVolumes(t *testing.T) (data, uuid string) {
 	t.Helper()
-	return TwoVolumesWith(t, (*blockrepl.Server).Close)
+	return TwoVolumesWith(t, (*server.Server).Close)
 }
 
 // TwoVolumesWith is like TwoVolumes, but stops the server with end.
-func TwoVolumesWith(t *testing.T, end func(*blockrepl.Server) error) (data, uuid string) {
+func TwoVolumesWith(t *testing.T, end func(*server.Server) error) (data, uuid string) {
 	t.Helper()
 	id := record.MustServerID("a")
-	o := blockrepl.Options{Cluster: "lab", ID: id, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
-		Servers: []blockrepl.ServerAddr{{ID: id, Addr: "127.0.0.1:0"}}}
+	o := server.Options{Cluster: "lab", ID: id, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
+		Servers: []server.ServerAddr{{ID: id, Addr: "127.0.0.1:0"}}}
 	for _, name := range []string{"vol0", "vol1"} {
-		o.Volumes = append(o.Volumes, blockrepl.VolumeOptions{Name: name, Size: 1 << 20, Servers: []record.ServerID{id}})
+		o.Volumes = append(o.Volumes, server.VolumeOptions{Name: name, Size: 1 << 20, Servers: []record.ServerID{id}})
 	}
-	s, err := blockrepl.NewServer(o)
+	s, err := server.NewServer(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TwoVolumesWith(t *testing.T, end func(*blockrepl.Server) error) (data, uuid
 	}
 	defer s.Close()
 	for _, v := range s.Volumes() { // Connect waits until the volume is created
-		c, err := v.Connect(t.Context(), blockrepl.ClientInfo{Identity: "test", Addr: "test", Abort: func(error) {}})
+		c, err := v.Connect(t.Context(), server.ClientInfo{Identity: "test", Addr: "test", Abort: func(error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}

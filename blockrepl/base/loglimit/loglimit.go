@@ -1,0 +1,113 @@
+// Package loglimit rate-limits repeated log lines.
+package loglimit
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+)
+
+// Lines limits log lines by kind. For each kind it passes Burst lines and then one per Every. A kind resets
+// after it has been quiet for Every.
+//
+// The zero value is ready. Safe for concurrent use.
+type Lines struct {
+	Burst int           // 0: 12
+	Every time.Duration // 0: a minute
+	Kinds int           // kinds tracked separately; the rest share one limit. 0: 256
+
+	mu    sync.Mutex // never held while logging
+	kinds map[string]*kind
+}
+
+// Forever, used as Every, limits a kind to Burst lines in total.
+const Forever = time.Duration(math.MaxInt64)
+
+// kind is the state of one recently logged kind.
+type kind struct {
+	passed  int
+	seen    replica.Time   // the last line
+	written replica.Time   // the last one that passed
+	left    int            // lines suppressed since written
+	last    func(left int) // writes the newest suppressed line
+}
+
+func (l *Lines) burst() int           { return cmp.Or(l.Burst, 12) }
+func (l *Lines) every() time.Duration { return cmp.Or(l.Every, time.Minute) }
+
+// Pass reports whether a line may be written now, and how many of its kind were suppressed before it.
+func (l *Lines) Pass(now replica.Time, name string) (left int, ok bool) {
+	return l.pass(now, name, nil)
+}
+
+// Write calls write now if the limit allows. Otherwise Due returns it later, unless a newer line replaces it,
+// so that the log ends with the current state. left is the number of lines suppressed before it.
+func (l *Lines) Write(now replica.Time, name string, write func(left int)) {
+	if left, ok := l.pass(now, name, write); ok {
+		write(left)
+	}
+}
+
+func (l *Lines) pass(now replica.Time, name string, write func(left int)) (left int, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	k := l.kinds[name]
+	if k == nil && len(l.kinds) >= cmp.Or(l.Kinds, 256)-1 {
+		name = "" // the overflow kind
+		k = l.kinds[name]
+	}
+	if k == nil || k.left == 0 && now.Sub(k.seen) >= l.every() {
+		if l.kinds == nil {
+			l.kinds = map[string]*kind{}
+		}
+		k = &kind{}
+		l.kinds[name] = k
+	}
+	k.seen = now
+	if k.passed >= l.burst() && now.Sub(k.written) < l.every() {
+		k.left, k.last = k.left+1, write
+		return 0, false
+	}
+	left = k.left
+	k.passed, k.written, k.left, k.last = k.passed+1, now, 0, nil
+	return left, true
+}
+
+// Due returns, in order, the deferred writes that are due, or all of them if all is set. The caller runs
+// them. Due also forgets idle kinds.
+func (l *Lines) Due(now replica.Time, all bool) []func() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	type late struct {
+		seen  replica.Time
+		write func()
+	}
+	var lates []late
+	for name, k := range l.kinds {
+		switch {
+		case k.last != nil && (all || now.Sub(k.written) >= l.every()):
+			write, left := k.last, k.left-1
+			lates = append(lates, late{k.seen, func() { write(left) }})
+			k.written, k.left, k.last = now, 0, nil
+		case k.left == 0 && now.Sub(k.seen) >= l.every():
+			delete(l.kinds, name)
+		}
+	}
+	slices.SortStableFunc(lates, func(a, b late) int { return cmp.Compare(a.seen, b.seen) })
+	writes := make([]func(), len(lates))
+	for i := range lates {
+		writes[i] = lates[i].write
+	}
+	return writes
+}
+
+// Reset forgets all kinds, so the next line of each passes.
+func (l *Lines) Reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	clear(l.kinds)
+}

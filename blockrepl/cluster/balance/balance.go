@@ -1,0 +1,143 @@
+// Package balance automatically spreads the masters of volumes over the servers after one returns.
+//
+// A server that was down leads no volumes when it returns. It should get some back, but not while volumes are
+// catching up, not if it keeps failing, and not against an operator who moved a master on purpose. So masters
+// move only after the cluster has been healthy for a while, and only once per return.
+package balance
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Cluster is a Keeper's view of the cluster.
+type Cluster interface {
+	// Links are this server's links to all others.
+	Links() []client.LinkStatus
+	Survey(ctx context.Context) client.ClusterStatus
+	Promote(ctx context.Context, server, volume string, q client.PromoteRequest) (client.PromoteReport, error)
+}
+
+// moveWait bounds one move.
+const moveWait = 30 * time.Second
+
+// Keeper rebalances masters. Every server runs one, but only the server with the lowest id acts.
+type Keeper struct {
+	self    string
+	cluster Cluster
+	log     *slog.Logger
+	calm    time.Duration
+	on      atomic.Bool
+}
+
+// New returns a disabled Keeper. calm is how long the cluster must be healthy before it moves anything.
+func New(self string, c Cluster, calm time.Duration, log *slog.Logger) *Keeper {
+	return &Keeper{self: self, cluster: c, log: log, calm: calm}
+}
+
+// Set enables or disables the Keeper. Enabling it schedules one rebalance.
+func (k *Keeper) Set(on bool) { k.on.Store(on) }
+
+// Run watches the cluster until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	p, was := schedule{calm: k.calm}, time.Now()
+	on := false
+	for clock.Sleep(ctx, k.calm/8) {
+		now := time.Now()
+		if !k.on.Load() {
+			on = false
+			continue
+		}
+		if !on {
+			on, p = true, schedule{calm: k.calm}
+			p.upset(now)
+		}
+		links := k.cluster.Links()
+		if slices.ContainsFunc(links, func(l client.LinkStatus) bool { return l.Server < k.self }) {
+			continue
+		}
+		if slices.ContainsFunc(links, func(l client.LinkStatus) bool { return !l.Up || time.Duration(l.UpSeconds)*time.Second < now.Sub(was) }) {
+			p.upset(now)
+		}
+		was = now
+		if !p.due {
+			continue
+		}
+		if st := k.cluster.Survey(ctx); p.now(now, allHealthy(&st)) {
+			k.spread(ctx, st.Moves())
+		}
+	}
+}
+
+// allHealthy reports whether all servers respond and all volumes are healthy.
+func allHealthy(st *client.ClusterStatus) bool {
+	return !slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Answers }) &&
+		!slices.ContainsFunc(st.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State != client.StateHealthy })
+}
+
+// spread performs the moves in order and stops at the first error.
+func (k *Keeper) spread(ctx context.Context, moves []client.Move) {
+	for _, m := range moves {
+		bounded, cancel := context.WithTimeout(ctx, moveWait)
+		err := m.Carry(bounded, k.cluster.Promote)
+		cancel()
+		if err != nil {
+			k.log.Warn("the masters stay as they are; `blockrepl balance` would spread them", "err", err)
+			return
+		}
+		k.log.Info("master moved, to spread them over the servers", "volume", m.Volume, "from", m.From, "to", m.To)
+	}
+}
+
+// schedule decides when to rebalance.
+type schedule struct {
+	calm time.Duration
+	due  bool          // a server has been down since the last rebalance
+	well time.Time     // since when the cluster has been healthy, or zero
+	wait time.Duration // how long it must stay healthy
+	last time.Time     // the last rebalance, or zero
+}
+
+const (
+	// If a server fails again within soon times the last wait, the wait is multiplied by longer, up to
+	// waitMax.
+	soon    = 20
+	longer  = 4
+	waitMax = time.Hour
+)
+
+// upset records that a server is down or has just returned.
+func (p *schedule) upset(now time.Time) {
+	p.well = time.Time{}
+	if p.due {
+		return
+	}
+	p.due = true
+	if wait := cmp.Or(p.wait, p.calm); !p.last.IsZero() && now.Sub(p.last) < soon*wait {
+		p.wait = min(longer*wait, max(waitMax, p.calm))
+		return
+	}
+	p.wait = p.calm
+}
+
+// now takes the cluster's current health and reports whether to rebalance. If so, it records the rebalance as
+// done.
+func (p *schedule) now(now time.Time, well bool) bool {
+	switch {
+	case !well:
+		p.well = time.Time{}
+	case p.well.IsZero():
+		p.well = now
+	case p.due && now.Sub(p.well) >= p.wait:
+		p.due, p.last = false, now
+		return true
+	}
+	return false
+}

@@ -1,0 +1,191 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the operator, at any server. Does: plans, and passes the order to the servers that carry it out.
+// Goes to: their Healers. No command waits for a move.
+
+// server resolves an id that the operator typed.
+func (h *Healer) server(name string) (id record.ServerID, link Link, err error) {
+	if id, err = record.ParseServerID(name); err != nil {
+		return id, link, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
+	}
+	link, ok := h.Host.Links()[id]
+	if !ok && id != h.ID {
+		return id, link, fmt.Errorf("%w: the cluster has no server %s", lifecycle.ErrNotFound, id)
+	}
+	return id, link, nil
+}
+
+// collect merges the reports of all servers. masters has the server that reported each volume.
+func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
+	replies, silent := h.askAll(ctx, h.askable(), Request{Do: doReport, Query: q})
+	all.Held, all.Orphans = replies[q.Member].Report.Held, replies[q.Member].Report.Orphans
+	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
+	for id, r := range replies {
+		maps.Copy(all.Copying, r.Report.Copying)
+		for _, v := range r.Report.Led {
+			if masters[v.ID].IsZero() { // around a handover, two servers may report it
+				all.Led, masters[v.ID] = append(all.Led, v), id
+			}
+		}
+	}
+	if _, ok := replies[q.Member]; !ok && !q.Member.IsZero() && !h.Profile(q.Member).Door && !slices.Contains(silent, q.Member.String()) {
+		silent = append(silent, q.Member.String())
+	}
+	slices.SortFunc(all.Led, func(a, b Led) int { return cmp.Compare(a.Name, b.Name) })
+	return all, masters, silent
+}
+
+// Moves serves client.Client.CopyMoves.
+func (h *Healer) Moves(ctx context.Context, from string) (out client.MoveReport, err error) {
+	var q Query
+	if from != "" {
+		if q.Member, _, err = h.server(from); err != nil {
+			return out, err
+		}
+	}
+	all, _, silent := h.collect(ctx, q)
+	out = client.MoveReport{Moves: all.unled(from), Silent: silent}
+	for _, v := range all.Led {
+		m := *cmp.Or(v.Move, copyMove(v.Name, roster.Move{From: q.Member, Cause: roster.Drain}, client.MoveWaiting))
+		if v.Move == nil && !h.Profile(q.Member).Draining {
+			m.State, m.Reason = client.MoveBlocked, from+" is not being drained"
+		}
+		if m.DataBytes = v.BytesOn(m.From); m.State == client.MoveRunning {
+			m.LeftSeconds = all.Copying[v.Name]
+		}
+		out.Moves = append(out.Moves, m)
+	}
+	slices.SortFunc(out.Moves, func(a, b client.CopyMove) int { return cmp.Compare(a.Volume, b.Volume) })
+	return out, nil
+}
+
+// unled returns an entry for each volume that the server holds but no master has reported.
+func (r *Report) unled(server string) []client.CopyMove {
+	list := []client.CopyMove{}
+	for _, name := range slices.Sorted(maps.Keys(r.Held)) {
+		m := client.CopyMove{Volume: name, From: server, Cause: roster.Drain.String(), State: client.MoveWaiting, Reason: "the old copy is being set aside"}
+		if !r.Held[name] {
+			m.State, m.Reason, m.Next = client.MoveBlocked, "its master does not answer, or runs an older version", "blockrepl status "+name
+		}
+		if slices.Contains(r.Orphans, name) {
+			m.State, m.Reason = client.MoveBlocked, "it has moved, but no server leads it now"
+			m.Next = fmt.Sprintf("start its servers; if you have removed the volume: blockrepl volume remove %s --copy %s", name, server)
+		}
+		if !slices.ContainsFunc(r.Led, func(v Led) bool { return v.Name == name }) {
+			list = append(list, m)
+		}
+	}
+	return list
+}
+
+// Drain serves client.Client.Drain.
+func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.MoveReport, err error) {
+	out.Moves = []client.CopyMove{}
+	id, link, err := h.server(q.Server)
+	switch {
+	case err != nil:
+		return out, err
+	case q.DryRun && q.Undo:
+		return out, fmt.Errorf("%w: undo has no dry run", lifecycle.ErrBadRequest)
+	case id != h.ID && link.Session == 0:
+		return out, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl heal %[1]s --all-volumes`", id)
+	case link.Mute == MuteOld:
+		return out, fmt.Errorf("server %s runs an older version: upgrade it first", id)
+	case !q.DryRun:
+		_, err = h.ask(ctx, id, Request{Do: doDrain, Profile: Profile{Draining: !q.Undo}})
+		return out, err
+	}
+	all, _, silent := h.collect(ctx, Query{Member: id, Plan: true})
+	var volumes []placement.Volume
+	for _, v := range all.Led {
+		volumes = append(volumes, v.Volume)
+	}
+	plan := placement.Drain(h.Survey(ctx), volumes, q.Server, h.rng())
+	return client.MoveReport{Moves: append(planned(plan, roster.Drain), all.unled(q.Server)...), Silent: silent}, nil
+}
+
+func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
+	list := make([]client.CopyMove, len(plan))
+	for i, m := range plan {
+		list[i] = client.CopyMove{Volume: m.Volume.Name, From: m.From, To: m.To, Cause: cause.String(), State: client.MovePlanned, DataBytes: m.Volume.BytesOn(m.From)}
+		if m.Err != nil {
+			list[i].State, list[i].Reason = client.MoveBlocked, m.Err.Error()
+		}
+	}
+	return list
+}
+
+// Heal serves client.Client.Heal.
+func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.HealReport, err error) {
+	order, orders := OrderHealing, map[record.ServerID]Order{}
+	if q.AllVolumes {
+		order = OrderAll
+	}
+	for _, name := range q.Servers {
+		id, link, err := h.server(name)
+		if err != nil {
+			return out, err
+		}
+		if id == h.ID || link.Session != 0 {
+			return out, fmt.Errorf("server %s is running; to move its volumes away, type `blockrepl server drain %[1]s`", id)
+		}
+		orders[id] = order
+	}
+	out.Servers = []string{}
+	for id, link := range h.Host.Links() {
+		if orders[id] != 0 || len(q.Servers) == 0 && link.Session == 0 && !h.Profile(id).Door {
+			orders[id], out.Servers = order, append(out.Servers, id.String())
+		}
+	}
+	slices.Sort(out.Servers)
+	_, out.Silent = h.askAll(ctx, h.askable(), Request{Do: doOrder, Orders: orders})
+	return out, nil
+}
+
+// Level serves client.Client.Level. Only healthy volumes move. attached reports whether clients use a volume at
+// a server; that copy stays, because moving it would disconnect them.
+func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func(volume, server string) bool) (client.MoveReport, error) {
+	all, masters, silent := h.collect(ctx, Query{Plan: true})
+	var volumes []placement.Volume
+	ids := map[string]record.VolumeID{}
+	for _, v := range all.Led {
+		if m := v.Move; m != nil && (m.State == client.MoveRunning || m.Cause == roster.Balance.String()) {
+			return client.MoveReport{}, fmt.Errorf("volume %s is still moving off %s, which would distort the plan; try again when it is done", v.Name, m.From)
+		}
+		if !v.Healthy || v.Move != nil {
+			continue
+		}
+		fixed := map[string]string{}
+		for _, id := range v.Members() {
+			if fixed[id] = v.Fixed[id]; attached(v.Name, id) {
+				fixed[id] = "clients are attached"
+			}
+		}
+		v.Fixed = fixed
+		volumes, ids[v.Name] = append(volumes, v.Volume), v.ID
+	}
+	out := client.MoveReport{Moves: planned(placement.Level(h.Survey(ctx), volumes), roster.Balance), Silent: silent}
+	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
+		m := &out.Moves[i]
+		id, move := ids[m.Volume], roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}
+		if _, err := h.ask(ctx, masters[id], Request{Do: doLevel, Moves: map[record.VolumeID]roster.Move{id: move}}); err != nil {
+			return out, fmt.Errorf("order the move of %s (%d earlier ones go ahead): %w", m.Volume, i, err)
+		}
+		m.State = client.MoveWaiting
+	}
+	return out, nil
+}

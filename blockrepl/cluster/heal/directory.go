@@ -1,0 +1,276 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the links, and the profiles that peers announce. Does: tracks where each server stands and since
+// when it is away. Goes to: the facts of a decision, and the candidates for placement.
+
+// Profile describes a server to its peers.
+type Profile struct {
+	Place    map[string]string `json:"place,omitempty"`
+	Tags     []string          `json:"tags,omitempty"`
+	Door     bool              `json:"door,omitempty"` // it holds no volumes
+	Draining bool              `json:"draining,omitempty"`
+}
+
+// unfit returns why the server accepts no volumes, or "".
+func (p Profile) unfit() string {
+	switch {
+	case p.Door:
+		return "only a door"
+	case p.Draining:
+		return "draining"
+	}
+	return ""
+}
+
+// stored is the content of DATA/fleet. The profiles are kept because a server that is away cannot announce its
+// zone, and an outage must still be recognized after a restart.
+type stored struct {
+	Draining bool                        `json:"draining,omitempty"`
+	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"`
+	Orders   map[record.ServerID]Order   `json:"orders,omitempty"` // each lasts until its server returns
+}
+
+// peer is the state of another server.
+type peer struct {
+	Link
+	since     time.Duration // when the link last came up or went down, or when this server started
+	announced uint64        // the session on which it received this server's current profile
+	retry     backoff       // of that announcement
+	outage    string        // the mass outage that it is part of, or ""
+	inOutage  time.Duration // when it last was part of one; 0: not during this absence
+}
+
+func (p *peer) askable() bool { return p.Session != 0 && p.Mute == "" }
+
+// Profile returns the last known profile of a server, which may be this one.
+func (h *Healer) Profile(id record.ServerID) Profile {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.profileLocked(id)
+}
+
+func (h *Healer) profileLocked(id record.ServerID) Profile {
+	if id == h.ID {
+		return Profile{Place: h.settings.Place, Tags: h.settings.Tags, Door: h.Door, Draining: h.stored.Draining}
+	}
+	return h.stored.Profiles[id]
+}
+
+// Configure replaces the settings of a running Healer.
+func (h *Healer) Configure(s Settings) {
+	s.MovesPerServer, s.MovesPerCluster = cmp.Or(s.MovesPerServer, DefaultMovesPerServer), cmp.Or(s.MovesPerCluster, DefaultMovesPerCluster)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !reflect.DeepEqual(h.settings, s) {
+		h.settings = s
+		h.reannounceLocked()
+	}
+}
+
+func (h *Healer) reannounceLocked() {
+	h.revision++
+	for _, p := range h.peers {
+		p.announced, p.retry = 0, backoff{}
+	}
+	h.changedLocked()
+	signal(h.wakeDirectory)
+}
+
+// changedLocked makes the loop look at all volumes again, and retry blocked moves.
+func (h *Healer) changedLocked() {
+	h.changed = true
+	signal(h.wake)
+}
+
+// learnLocked records a peer's profile.
+func (h *Healer) learnLocked(id record.ServerID, p Profile) {
+	if !reflect.DeepEqual(h.stored.Profiles[id], p) {
+		h.stored.Profiles[id], h.unsaved = p, true
+		h.changedLocked()
+	}
+}
+
+// watchLinks brings the peers up to date with the links.
+func (h *Healer) watchLinks() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	links, now := h.Host.Links(), h.Clock()
+	for id, l := range links {
+		p := h.peers[id]
+		if p == nil {
+			p = &peer{since: now}
+			h.peers[id] = p
+		}
+		if p.Link != l {
+			*p = peer{Link: l, since: now}
+			h.changedLocked()
+		}
+		if l.Session != 0 && h.stored.Orders[id] != 0 {
+			delete(h.stored.Orders, id)
+			h.unsaved = true
+		}
+	}
+	for id := range h.peers {
+		if _, ok := links[id]; !ok { // it was retired
+			delete(h.peers, id)
+			delete(h.stored.Profiles, id)
+			delete(h.stored.Orders, id)
+			h.unsaved = true
+		}
+	}
+}
+
+// watchOutagesLocked marks the peers that are part of a mass outage. Servers that the operator has given up
+// no longer count.
+func (h *Healer) watchOutagesLocked(now time.Duration) {
+	list := []presence{{id: h.ID, zone: h.settings.Place[placement.Zone]}}
+	for id, p := range h.peers {
+		if profile := h.stored.Profiles[id]; !profile.Door && h.stored.Orders[id] == 0 {
+			list = append(list, presence{id, profile.Place[placement.Zone], p.Session == 0, p.since})
+		}
+	}
+	found := outages(list)
+	for id, p := range h.peers {
+		if p.outage = found[id]; p.outage != "" {
+			p.inOutage = now
+		}
+	}
+}
+
+// runDirectory announces this server's profile on new links and saves the peers' profiles. It is separate from
+// the main loop, which must not wait for a frozen peer or a slow disk.
+func (h *Healer) runDirectory(ctx context.Context) {
+	for failing := false; sleep(ctx, h.PeerTimeout, h.wakeDirectory); {
+		h.announce(ctx)
+		err := h.save()
+		if err != nil && !failing {
+			h.Logger.Warn("cannot save the places of the servers; retrying", "err", err)
+		}
+		failing = err != nil
+	}
+}
+
+func (h *Healer) announce(ctx context.Context) {
+	h.mu.Lock()
+	profile, revision, sessions := h.profileLocked(h.ID), h.revision, map[record.ServerID]uint64{}
+	for id, p := range h.peers {
+		if p.askable() && p.announced != p.Session && h.Clock() >= p.retry.at {
+			p.retry.extend(h.Clock(), h.PeerTimeout, retryTimeouts*h.PeerTimeout)
+			sessions[id] = p.Session
+		}
+	}
+	h.mu.Unlock()
+	replies, _ := h.askAll(ctx, slices.Collect(maps.Keys(sessions)), Request{Do: doAnnounce, Profile: profile})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id := range replies {
+		if p := h.peers[id]; p != nil && revision == h.revision {
+			p.announced = sessions[id]
+		}
+	}
+}
+
+// save writes DATA/fleet if it is out of date.
+func (h *Healer) save() error {
+	h.saving <- struct{}{}
+	defer func() { <-h.saving }()
+	h.mu.Lock()
+	if !h.unsaved {
+		h.mu.Unlock()
+		return nil
+	}
+	s := stored{h.stored.Draining, maps.Clone(h.stored.Profiles), maps.Clone(h.stored.Orders)}
+	h.unsaved = false
+	h.mu.Unlock()
+	err := datadir.KeepFleet(h.Data, h.Files, &s)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.unsaved = h.unsaved || err != nil
+	return err
+}
+
+// setDraining starts or stops draining this server. If saving fails the change still takes effect, since a full
+// or failing disk is a good reason to drain.
+func (h *Healer) setDraining(on bool) {
+	h.mu.Lock()
+	was := h.stored.Draining
+	h.stored.Draining, h.unsaved = on, true
+	h.reannounceLocked()
+	h.mu.Unlock()
+	_ = h.save() // runDirectory retries and logs
+	switch {
+	case on && !was:
+		h.Host.Event(client.StateChange{Kind: client.EventDraining, Text: "the server is being drained"})
+	case was && !on:
+		h.Host.Event(client.StateChange{Kind: client.EventUndrained, Text: "the server accepts volumes again"})
+	}
+}
+
+// askable returns this server and the peers that can answer requests, by id. Doors lead and hold nothing, so
+// they are left out.
+func (h *Healer) askable() []record.ServerID {
+	h.watchLinks()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	list := []record.ServerID{h.ID}
+	for id, p := range h.peers {
+		if p.askable() && !h.stored.Profiles[id].Door {
+			list = append(list, id)
+		}
+	}
+	slices.SortFunc(list, record.ServerID.Compare)
+	return list
+}
+
+// serversLocked returns all servers except doors, without their loads.
+func (h *Healer) serversLocked() (list []placement.Server) {
+	add := func(id record.ServerID, trouble string) {
+		if p := h.profileLocked(id); !p.Door {
+			list = append(list, placement.Server{ID: id.String(), Place: p.Place, Tags: p.Tags, Unfit: cmp.Or(p.unfit(), trouble)})
+		}
+	}
+	add(h.ID, "")
+	for id, p := range h.peers {
+		if p.Session == 0 {
+			add(id, "no link")
+		} else {
+			add(id, p.Mute)
+		}
+	}
+	slices.SortFunc(list, func(a, b placement.Server) int { return cmp.Compare(a.ID, b.ID) })
+	return list
+}
+
+// Survey returns all servers except doors, with their current loads.
+func (h *Healer) Survey(ctx context.Context) []placement.Server {
+	replies, _ := h.askAll(ctx, h.askable(), Request{Do: doLoad})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var list []placement.Server
+	for _, s := range h.serversLocked() {
+		r, ok := replies[record.MustServerID(s.ID)]
+		if ok { // its announcement may still be on its way
+			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, r.Unfit
+		} else {
+			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")
+		}
+		if !r.Profile.Door {
+			list = append(list, s)
+		}
+	}
+	return list
+}

@@ -1,0 +1,136 @@
+package heal
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// emptyHost has 100 free bytes, no volumes, and a peer b that is away. Package bubble tests whole servers.
+type emptyHost struct{}
+
+func (emptyHost) Links() map[record.ServerID]Link { return map[record.ServerID]Link{id("b"): {}} }
+func (emptyHost) Volumes() []Volume               { return nil }
+func (emptyHost) Unserved() []string              { return nil }
+func (emptyHost) Event(client.StateChange)        {}
+func (emptyHost) Load() (placement.Load, string)  { return placement.Load{FreeBytes: 100}, "" }
+
+func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
+
+func (emptyHost) Post(context.Context, record.ServerID, string, any, any) error { return os.ErrClosed }
+
+func healerIn(dir string, now *time.Duration) *Healer {
+	return New(Options{ID: id("a"), Host: emptyHost{}, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
+		Clock: func() time.Duration { return *now }, Logger: slog.New(slog.DiscardHandler)}, Settings{})
+}
+
+func TestReservationsHoldRoomAndTurnsForAMinute(t *testing.T) {
+	var now time.Duration
+	h := healerIn(t.TempDir(), &now)
+	reserve := func(volume byte, bytes int64, unfit string, busy bool) {
+		t.Helper()
+		h.round(t.Context())
+		if r := h.offer(t.Context(), &Room{Volume: record.VolumeID{volume}, Bytes: bytes}); r.Unfit != unfit || r.Load.Busy != busy {
+			t.Errorf("got %+v, want unfit %q, busy %v", r, unfit, busy)
+		}
+	}
+	reserve(1, 60, "", false)
+	reserve(1, 60, "", false) // a retry does not count twice
+	reserve(2, 41, "too little room", false)
+	reserve(2, 30, "", false)
+	now += time.Minute
+	reserve(3, 1, "", true)
+	now++
+	reserve(3, 100, "", false)
+	h.setDraining(true)
+	reserve(4, 0, "draining", false)
+	h.Door = true
+	reserve(4, 0, "only a door", false)
+}
+
+func TestFleetFileIsAsItWas(t *testing.T) {
+	dir, now := t.TempDir(), new(time.Duration)
+	h := healerIn(dir, now)
+	for _, q := range []Request{
+		{Do: doAnnounce, Profile: Profile{Place: map[string]string{"zone": "north"}, Tags: []string{"ssd"}}},
+		{Do: doOrder, Orders: map[record.ServerID]Order{id("b"): OrderAll}},
+		{Do: doDrain, Profile: Profile{Draining: true}},
+	} {
+		q.From = id("b")
+		if _, err := h.Serve(t.Context(), q); err != nil {
+			t.Fatal(err)
+		}
+	}
+	path := filepath.Join(dir, "fleet")
+	got, _ := os.ReadFile(path)
+	if want, err := os.ReadFile("testdata/fleet"); err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("got %q, want %q; %v", got, want, err)
+	}
+	if h = healerIn(dir, now); !h.Profile(id("a")).Draining || h.Profile(id("b")).Place["zone"] != "north" || h.stored.Orders[id("b")] != OrderAll {
+		t.Errorf("after a restart: %+v", h.stored)
+	}
+	if err := os.WriteFile(path, bytes.Replace(got, []byte("north"), []byte("south"), 1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if h = healerIn(dir, now); len(h.stored.Profiles) > 0 {
+		t.Errorf("a damaged file is believed: %+v", h.stored)
+	}
+}
+
+// namedVolume has only a name and an id.
+type namedVolume struct {
+	Volume
+	name string
+}
+
+func (v namedVolume) Name() string        { return v.name }
+func (v namedVolume) ID() record.VolumeID { return record.VolumeID{v.name[0]} }
+
+// Bug: each retry of a heal that kept failing held back all drains of the cluster.
+func TestFailingHealHoldsBackNoDrain(t *testing.T) {
+	for failures, want := range map[int]int{0: 0, 1: 0, 2: 1} {
+		h, s := healerIn(t.TempDir(), new(time.Duration)), slots{lease: time.Minute}
+		heal := &led{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, failures: failures}
+		if h.led[heal.ID()] = heal; failures > 0 {
+			heal.failure = os.ErrPermission
+		}
+		s.claim(0, id("b"), Claim{Rank: RankPlanned}, 9)
+		if got := s.claim(0, id("a"), h.claimLocked(0), 9); !slices.Equal(got, []record.VolumeID{heal.ID()}) {
+			t.Errorf("after %d failures the heal gets %v, want its retry", failures, got)
+		}
+		if got := s.claim(0, id("b"), Claim{Wanted: []record.VolumeID{{'d'}}, Rank: RankPlanned}, 9); len(got) != want {
+			t.Errorf("after %d failures of the heal %d drains start, want %d", failures, len(got), want)
+		}
+	}
+}
+
+// Bug: a restart of the draining server let the last copy of a bookmark move.
+func TestSilentServerMayHaveTheLastCopyOfABookmark(t *testing.T) {
+	all := &client.BookmarkList{Silent: map[string]string{"b": "no link"}}
+	if o := new(observed); o.soleBookmark(all, id("b")) == "" || o.soleBookmark(all, id("c")) != "" {
+		t.Error("the wrong server's move waits")
+	}
+}
+
+type unservedHost struct{ emptyHost }
+
+func (unservedHost) Unserved() []string { return []string{"old"} }
+
+// Bug: a drain reported an empty server although a volume was left on its disk.
+func TestDrainCountsVolumesThatAreNotRunning(t *testing.T) {
+	h := healerIn(t.TempDir(), new(time.Duration))
+	h.Host = unservedHost{}
+	if r, err := h.Moves(t.Context(), "a"); err != nil || len(r.Moves) != 1 || r.Moves[0].Volume != "old" || r.Moves[0].State != client.MoveBlocked {
+		t.Errorf("got %+v, %v; want a blocked move of old", r, err)
+	}
+}

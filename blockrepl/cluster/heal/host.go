@@ -1,0 +1,96 @@
+package heal
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Options configures a Healer.
+type Options struct {
+	ID          record.ServerID
+	Door        bool // the server holds no volumes
+	Host        Host
+	Data        string // the data directory
+	Files       datadir.Files
+	PeerTimeout time.Duration
+	Clock       func() time.Duration // monotonic
+	Rand        func() uint64
+	Logger      *slog.Logger
+}
+
+// Settings are the options that can change while the server runs.
+type Settings struct {
+	Place map[string]string
+	Tags  []string
+	// MovesPerServer limits the moves that this server sends, and likewise those that it receives.
+	// MovesPerCluster applies while this server is the arbiter. Zero selects the default.
+	MovesPerServer, MovesPerCluster int
+}
+
+// Check validates the settings.
+func (s Settings) Check() error {
+	if s.MovesPerServer < 0 || s.MovesPerCluster < 0 {
+		return fmt.Errorf("moves_per_server %d, moves_per_cluster %d: neither may be negative", s.MovesPerServer, s.MovesPerCluster)
+	}
+	if err := placement.CheckPlace(s.Place); err != nil {
+		return err
+	}
+	return placement.CheckTags(s.Tags)
+}
+
+// Host is the server that a Healer runs on.
+type Host interface {
+	// Links returns an entry for every other server of the cluster. It does not block.
+	Links() map[record.ServerID]Link
+	// Post sends an admin request to a server and decodes the answer.
+	Post(ctx context.Context, to record.ServerID, path string, request, reply any) error
+	Volumes() []Volume
+	// Unserved names the volumes that are on disk but not running.
+	Unserved() []string
+	// Entry returns a volume's catalog entry, which outlasts its removal.
+	Entry(record.VolumeID) (datadir.Entry, bool)
+	// Load returns the server's load and, if it can take no further volume, the reason.
+	Load() (load placement.Load, unfit string)
+	Event(client.StateChange)
+}
+
+// Link is the connection to another server.
+type Link struct {
+	Session uint64 // 0: down
+	Mute    string // why it carries no requests of this package, or ""
+}
+
+// The values of Link.Mute.
+const (
+	MuteOld   = "older version"
+	MutePlain = "link without TLS"
+)
+
+// Volume is a volume that runs on this server.
+type Volume interface {
+	Name() string
+	ID() record.VolumeID
+	// Leads reports, without blocking, whether this server appears to be the master.
+	Leads() bool
+	ViewSoon(context.Context) (replica.View, error)
+	// DataBytes returns how much of the local image is allocated.
+	DataBytes() int64
+	Resyncing() *client.ResyncStatus
+	// Pinned returns why copies must not move automatically, or "".
+	Pinned() string
+	AllBookmarks(context.Context) (all client.BookmarkList, oldServer string)
+
+	Invite(context.Context, record.ServerID, roster.Role) error
+	Move(context.Context, replica.Move) error
+	// Evict stops the local copy and keeps it as a removed volume.
+	Evict(context.Context) error
+}

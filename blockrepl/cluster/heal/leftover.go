@@ -1,0 +1,148 @@
+package heal
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a local copy that no master attends to. Does: finds the volume's master, and sets the copy aside
+// if a move has replaced it, even if the volume has been removed since. Goes to: package lifecycle, which deletes
+// it after seven days.
+//
+// The local roster is not enough. One that removes this server may never have come into force, and a server
+// that was away may know none of the current members.
+
+// adrift reports whether this server may have been evicted from the volume.
+func (o *observed) adrift() bool {
+	v := &o.view
+	if _, member := v.Config.Member(v.Self); !member {
+		return slices.Contains(v.Config.Evicted, v.Self)
+	}
+	if v.Blank {
+		return v.State == health.FailedHere
+	}
+	return v.State == health.Suspended || v.State == health.FailedHere || v.State == health.Diverged ||
+		slices.ContainsFunc(v.Peers, func(p replica.PeerView) bool { return p.Server == v.Config.Master() && p.State == health.Down })
+}
+
+// watchLeftoversLocked starts a sweep for the copies that have been adrift for longer than a failover takes.
+func (h *Healer) watchLeftoversLocked(ctx context.Context, now time.Duration, volumes []observed) {
+	var due []observed
+	suspects := map[record.VolumeID]*backoff{}
+	for _, o := range volumes {
+		if !o.adrift() || h.reservations[o.ID()] != nil {
+			continue
+		}
+		b := h.suspects[o.ID()]
+		if b == nil {
+			b = &backoff{at: now + restTimeouts*h.PeerTimeout}
+		}
+		notified := b.delay == 0 && slices.Contains(o.view.Config.Evicted, h.ID)
+		if suspects[o.ID()] = b; !h.sweeping && (now >= b.at || notified) {
+			b.extend(now, h.PeerTimeout, retryTimeouts*h.PeerTimeout)
+			due = append(due, o)
+		}
+	}
+	if h.suspects = suspects; len(due) == 0 {
+		return
+	}
+	h.sweeping = true
+	h.tasks.Go(func() {
+		h.sweep(ctx, due)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.sweeping = false
+	})
+}
+
+// sweep asks the known members for the rosters in force, then all other servers for those still missing.
+func (h *Healer) sweep(ctx context.Context, volumes []observed) {
+	open, known := map[record.VolumeID]*observed{}, map[record.ServerID]bool{}
+	for i := range volumes {
+		open[volumes[i].ID()] = &volumes[i]
+		for _, m := range volumes[i].view.Config.Members {
+			known[m.ID] = true
+		}
+	}
+	for _, members := range []bool{true, false} {
+		to := slices.DeleteFunc(h.askable(), func(id record.ServerID) bool { return id == h.ID || known[id] != members || len(open) == 0 })
+		replies, _ := h.askAll(ctx, to, Request{Do: doRosters, Volumes: slices.Collect(maps.Keys(open))})
+		for _, reply := range replies {
+			for id, r := range reply.Rosters {
+				if o := open[id]; o != nil {
+					delete(open, id)
+					h.evict(ctx, o, func(own *roster.Roster) bool { return r.Evicts(h.ID, own) })
+				}
+			}
+		}
+		for from, reply := range replies {
+			for id, change := range reply.Removed {
+				// A server that missed the volume's restoration reports an older change.
+				if e, _ := h.Host.Entry(id); open[id] != nil && change > e.Change && open[id].believes(from) {
+					h.evict(ctx, open[id], func(own *roster.Roster) bool { return len(own.Forks) == 0 })
+					delete(open, id)
+				}
+			}
+		}
+	}
+}
+
+// believes reports whether a server's word that the volume was removed counts. One that is no member may have
+// removed only its outdated copy, with a list of members that is older than this server's.
+func (o *observed) believes(from record.ServerID) bool {
+	_, member := o.view.Config.Member(from)
+	return member || slices.Contains(o.view.Config.Evicted, o.view.Self)
+}
+
+// evict sets the local copy aside if may accepts its present roster.
+func (h *Healer) evict(ctx context.Context, v Volume, may func(own *roster.Roster) bool) {
+	view, err := v.ViewSoon(ctx) // the operator may have added this server again meanwhile
+	if err != nil || !may(&view.Config.Roster) {
+		return
+	}
+	if err := v.Evict(ctx); err != nil {
+		h.Logger.Warn("cannot set aside a copy that was replaced", "volume", v.Name(), "err", err)
+		return
+	}
+	h.Host.Event(client.StateChange{Volume: v.Name(), Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
+}
+
+// rosters returns the rosters in force of those volumes that this server leads with a majority.
+func (h *Healer) rosters(ctx context.Context, ids []record.VolumeID) map[record.VolumeID]roster.Roster {
+	found := map[record.VolumeID]roster.Roster{}
+	for _, o := range observe(ctx, h.find(ids...)) {
+		if o.view.Serving && !o.view.Changing && o.view.Votes >= o.view.Needed {
+			found[o.ID()] = o.view.Config.Roster
+		}
+	}
+	return found
+}
+
+// removedWithout returns those of the volumes that were removed after server former had ceased to be a member.
+// Only members are notified of a removal.
+func (h *Healer) removedWithout(former record.ServerID, ids []record.VolumeID) map[record.VolumeID]uint64 {
+	found := map[record.VolumeID]uint64{}
+	for _, id := range ids {
+		if e, ok := h.Host.Entry(id); ok && e.IsRemoved() && len(e.Members) > 0 && !slices.Contains(e.Members, former) {
+			found[id] = e.Change
+		}
+	}
+	return found
+}
+
+// orphaned reports whether several sweeps have found no trace of a volume. It may have been deleted for good, or
+// its servers may be down, so only the operator can give up the copy.
+func (h *Healer) orphaned(id record.VolumeID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	b := h.suspects[id]
+	return b != nil && b.delay >= orphanTimeouts*h.PeerTimeout
+}

@@ -1,0 +1,148 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the decisions of this server. Does: describes its volumes and their moves. Goes to: status, and
+// commands.go on the server that the operator asked.
+
+// Query selects the volumes of a Report. The zero value selects those with a move.
+type Query struct {
+	Member record.ServerID `json:"member,omitzero"` // only those of this server
+	Plan   bool            `json:"plan,omitempty"`  // with or without a move, and with Led.Fixed
+}
+
+// Report is one server's answer to a Query.
+type Report struct {
+	Led []Led `json:"led,omitempty"`
+	// Held lists the server's volumes if it is the query's member. The value is true if it has been evicted.
+	Held map[string]bool `json:"held,omitempty"`
+	// Orphans lists the evicted ones among them for which no master confirms that.
+	Orphans []string `json:"orphans,omitempty"`
+	// Copying holds the seconds left for each copy that is arriving.
+	Copying map[string]int64 `json:"copying,omitempty"`
+}
+
+// Led is a volume as its master reports it.
+type Led struct {
+	placement.Volume
+	ID      record.VolumeID  `json:"id"`
+	Healthy bool             `json:"healthy"`
+	Move    *client.CopyMove `json:"move,omitempty"`
+}
+
+// Status returns the move that a volume needs or has under way, or nil. Only the master knows of a move that
+// has not started.
+func (h *Healer) Status(view *replica.View) *client.CopyMove {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	id, running := view.Config.UUID, view.Config.Move
+	l := h.led[id]
+	switch {
+	case running.Cause != 0 && (l == nil || l.decision.Move != running): // the decision may be a round behind
+		return copyMove(view.Name, running, client.MoveRunning)
+	case (l == nil || l.decision.Action == Rest) && h.leveling[id].Cause != 0:
+		return copyMove(view.Name, h.leveling[id], client.MoveWaiting)
+	case l == nil || !view.Serving:
+		return nil
+	}
+	m := l.decision.Move
+	_, member := view.Config.Member(m.From)
+	if !member || m.To != running.To || running.Cause == 0 && m.Cause == roster.Heal && view.State == health.Healthy {
+		return nil
+	}
+	return l.status()
+}
+
+func copyMove(volume string, m roster.Move, state client.MoveState) *client.CopyMove {
+	return &client.CopyMove{Volume: volume, From: m.From.String(), To: m.To.String(), Cause: m.Cause.String(), State: state}
+}
+
+func (l *led) status() *client.CopyMove {
+	d := &l.decision
+	if d.Move.Cause == 0 {
+		return nil
+	}
+	m := copyMove(l.Name(), d.Move, client.MoveWaiting)
+	switch {
+	case d.Action == Block || d.Action == Continue && d.Next != "":
+		m.State, m.Reason, m.Next = client.MoveBlocked, d.Why, d.Next
+	case l.failing():
+		m.State, m.Reason = client.MoveBlocked, l.failure.Error()
+	case d.Action == Wait:
+		m.Reason, m.LeftSeconds = d.Why, int64(math.Ceil(d.Left.Seconds()))
+	case !d.Move.To.IsZero():
+		m.State, m.Reason = client.MoveRunning, d.Why
+	}
+	return m
+}
+
+func (h *Healer) report(ctx context.Context, q Query) Report {
+	r := Report{Held: map[string]bool{}, Copying: map[string]int64{}}
+	for _, o := range observe(ctx, h.leading()) {
+		_, member := o.view.Config.Member(q.Member)
+		move := h.Status(&o.view)
+		if !o.view.Serving || !member && (!q.Member.IsZero() || !q.Plan && move == nil) {
+			continue
+		}
+		led := Led{Volume: *o.describe(), ID: o.ID(), Healthy: o.view.State == health.Healthy, Move: move}
+		if led.DataBytes = o.DataBytes(); q.Plan {
+			led.Fixed = o.fixed(ctx)
+		}
+		r.Led = append(r.Led, led)
+	}
+	for _, v := range h.incoming() {
+		if st := v.Resyncing(); st != nil {
+			r.Copying[v.Name()] = int64(math.Ceil(st.LeftSeconds))
+		}
+	}
+	if q.Member != h.ID {
+		return r
+	}
+	volumes := h.Host.Volumes()
+	for _, v := range volumes { // including those that do not answer below
+		r.Held[v.Name()] = false
+	}
+	for _, o := range observe(ctx, volumes) {
+		evicted := slices.Contains(o.view.Config.Evicted, h.ID)
+		if _, member := o.view.Config.Member(h.ID); member || evicted {
+			if r.Held[o.Name()] = evicted; evicted && h.orphaned(o.ID()) {
+				r.Orphans = append(r.Orphans, o.Name())
+			}
+		} else {
+			delete(r.Held, o.Name()) // the operator removed it, and decides about the data
+		}
+	}
+	for _, name := range h.Host.Unserved() {
+		r.Held[name] = false
+	}
+	return r
+}
+
+// fixed returns the members that could not move now, each with the reason.
+func (o *observed) fixed(ctx context.Context) map[string]string {
+	f := Facts{Name: o.Name(), Roster: o.view.Config.Roster, Pinned: o.pinned, Members: map[record.ServerID]Member{}}
+	for i := range o.view.Peers {
+		f.Members[o.view.Peers[i].Server] = Member{Trouble: troubleOf(&o.view.Peers[i])}
+	}
+	bookmarks, _ := o.AllBookmarks(ctx)
+	fixed := map[string]string{}
+	for _, m := range f.Roster.Members {
+		why, _ := f.obstacle(m)
+		if why = cmp.Or(why, o.soleBookmark(&bookmarks, m.ID)); why != "" {
+			fixed[m.ID.String()] = why
+		}
+	}
+	return fixed
+}

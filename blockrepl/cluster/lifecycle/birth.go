@@ -1,0 +1,208 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: one step of a creation. Does: adds the new volume to this running server, and removes it again
+// if the creation does not commit. Goes to: the server's volumes and the catalog.
+
+// add starts a volume on this server and records it in the catalog. With again, its image may already exist.
+func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
+	done, err := l.claim(ctx, e.Name)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if kept, ok := l.Entry(e.UUID); ok && kept.State == datadir.EntryRemoved && kept.Left > nothingKept {
+		return l.reuseCopy(&kept, &e)
+	}
+	file := e.Image
+	if e = asCreated(&e); again || !e.Table {
+		e.Image = file // the creator may have chosen a file name
+	}
+	if err := l.mayAdd(&e, again); err != nil {
+		return err
+	}
+	e.State, e.OwnImage = datadir.EntryNew, !l.IsThere(e.Path(l.Data))
+	if e.OwnImage && !again && l.Server.Had(e.UUID) { // the records belong to a lost image, and the new image lacks their data
+		if err := l.Server.DropRecords(e.UUID); err != nil {
+			return err
+		}
+	}
+	l.setYoung(e.UUID, true)
+	if err := l.Keep(e); err != nil {
+		return err
+	}
+	if err := l.Server.Start(&e); err != nil {
+		l.setYoung(e.UUID, false)
+		l.Server.End(e.UUID, func(Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
+		return err
+	}
+	l.Logger.Info("volume added", "volume", e.Name, "uuid", e.UUID.String(), "bytes", e.Size, "image", e.Path(l.Data))
+	l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
+	return nil
+}
+
+// reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
+// the writes it missed.
+func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
+	kept.Name, kept.Also, kept.Former, kept.Change, kept.Unacked = e.Name, e.Also, e.Former, e.Change, nil
+	return l.restoreHere(kept)
+}
+
+// clearLeftover removes the remains of an earlier creation under this name, which the peers withdrew while
+// this server was down. awaitCreation would do the same, but later.
+func (l *Volumes) clearLeftover(ctx context.Context, name string) {
+	v := l.Server.Volume(name)
+	if v == nil {
+		return
+	}
+	l.mu.Lock()
+	e, ok := l.entries[v.ID()]
+	young := l.young[v.ID()]
+	l.mu.Unlock()
+	if !ok || e.State != datadir.EntryNew || young {
+		return // another client may be creating it
+	}
+	if _, err := l.settle(ctx, &e, false); err != nil {
+		l.Logger.Warn("the remains of a volume that was not created cannot be removed yet", "volume", name, "err", err)
+	}
+}
+
+// mayAdd returns an error if the volume cannot be added. It picks another image path if a renamed volume
+// occupies the default one.
+func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
+	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
+		return err
+	}
+	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.IsThere(path) && l.holder(path) != "" {
+		e.Image = filepath.Base(e.Aside(path))
+	}
+	return l.Server.MayAdd(e, again)
+}
+
+// holder returns the name of the live volume whose image is at path, or "".
+func (l *Volumes) holder(path string) string {
+	l.mu.Lock()
+	for _, e := range l.entries {
+		if !e.IsRemoved() && e.Path(l.Data) == path {
+			l.mu.Unlock()
+			return e.Name
+		}
+	}
+	l.mu.Unlock()
+	return l.Server.ImageOf(path)
+}
+
+// awaitCreation waits until the creation of a volume commits. It removes the volume if the creation can no
+// longer commit, or if it times out before an epoch has begun (after that, the peers may have the volume).
+// For the duration young, the request may still be on its way to the peers, so a peer that lacks the volume
+// proves nothing.
+func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time.Duration) {
+	began := time.Now()
+	defer l.setYoung(e.UUID, false)
+	for wait := creationPoll; ; wait = min(2*wait, time.Second) {
+		v := l.Server.ByID(e.UUID)
+		if v == nil {
+			return // it was removed
+		}
+		if now, ok := l.Entry(e.UUID); ok {
+			e = now // it may have been renamed
+		}
+		age := time.Since(began)
+		if age >= young {
+			l.setYoung(e.UUID, false)
+		}
+		life, err := v.Life(ctx)
+		if err == nil && life.Born || age >= young && wait >= time.Second/2 {
+			settled, err := l.settle(ctx, &e, age >= BirthTimeout)
+			if settled || ctx.Err() != nil {
+				return
+			}
+			if err != nil {
+				l.Logger.Warn("cannot save whether the new volume was created; trying again", "volume", e.Name, "err", err)
+			}
+		}
+		if !clock.Sleep(ctx, wait) {
+			return
+		}
+	}
+}
+
+// settle records that a creation has committed, or undoes it. With late, it undoes a blank volume without
+// asking the peers. It returns false if this server cannot decide yet.
+func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (settled bool, err error) {
+	done, err := l.claim(ctx, e.Name)
+	if err != nil {
+		return false, err
+	}
+	defer done()
+	v := l.Server.ByID(e.UUID)
+	if v == nil {
+		return true, nil
+	}
+	if v.Name() != e.Name {
+		return false, nil
+	}
+	life, err := v.Life(ctx)
+	switch {
+	case err != nil:
+		return false, err
+	case life.Born:
+		e.State = datadir.EntryLiving
+		err := l.Keep(*e)
+		return err == nil, err
+	case late && life.Blank:
+	case !life.Unborn || !l.orphaned(ctx, e, life.Blank):
+		return false, nil
+	}
+	gone, err := l.undoCreate(e, func(life Life) bool { return life.Unborn })
+	if gone && err == nil {
+		l.Logger.Warn("the new volume could not be created, and is removed again", "volume", e.Name, "uuid", e.UUID.String())
+	}
+	return gone, err
+}
+
+// undoCreate stops a new volume and removes it if may accepts its final state. Otherwise it restarts the
+// volume.
+func (l *Volumes) undoCreate(e *datadir.Entry, may func(Life) bool) (gone bool, err error) {
+	ran := l.Server.End(e.UUID, func(life Life) {
+		if gone = may(life); gone {
+			err = l.purge(e)
+		}
+	})
+	if !ran {
+		return false, ErrStopped
+	}
+	if gone {
+		return true, err
+	}
+	return false, l.Server.Start(e)
+}
+
+// orphaned reports whether a creation can no longer commit: it needs all servers, and one has withdrawn. Once
+// an epoch has begun, only the first server's answer counts.
+func (l *Volumes) orphaned(ctx context.Context, e *datadir.Entry, blank bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	servers := e.Servers[:1]
+	if blank {
+		servers = serversOf(e)
+	}
+	return slices.ContainsFunc(without(servers, l.ID), func(id record.ServerID) bool {
+		if !l.Server.Linked(id) {
+			return false
+		}
+		a, err := l.ask(ctx, id, Request{Do: partHas, Entry: *e})
+		return err == nil && !a.Has
+	})
+}

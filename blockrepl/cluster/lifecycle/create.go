@@ -1,0 +1,106 @@
+package lifecycle
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: volume create, on any server. Does: asks all servers of the new volume to check it and then to
+// add it; if one fails, the others withdraw it. Goes to: birth.go, here and on the peers.
+
+// Create creates a volume on all its servers and returns once clients can use it. A failed creation leaves
+// nothing behind; an unreachable server cleans up after BirthTimeout.
+func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error {
+	release, err := l.reserve(ctx, e.Name, e.UUID)
+	if err != nil {
+		return err
+	}
+	defer release()
+	q := Request{Do: partCheck, Entry: e, Force: force}
+	all := serversOf(&e)
+	if _, err := l.askAll(ctx, all, q); err != nil {
+		return err
+	}
+	q.Do = partAdd
+	_, err = l.askAll(ctx, all, q)
+	if err == nil {
+		q.Do = partAwait
+		_, err = l.askAll(ctx, l.usable(&e), q)
+	}
+	if err == nil || l.withdrawAll(q) {
+		return nil // the creation may have committed at the last moment
+	}
+	return err
+}
+
+// CheckCreate asks all servers of a new volume whether they could add it.
+func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
+	_, err := l.askAll(ctx, serversOf(&e), Request{Do: partCheck, Entry: e, Force: force})
+	return err
+}
+
+// usable returns the servers that must be serving a new volume when the command returns: the master and the
+// server that received the command.
+func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
+	list := []record.ServerID{e.Servers[0]}
+	if l.ID != e.Servers[0] && slices.Contains(slices.Concat(e.Servers, e.Async), l.ID) {
+		list = append(list, l.ID)
+	}
+	return list
+}
+
+// awaitUse waits until clients can write to a new volume.
+func (l *Volumes) awaitUse(ctx context.Context, name string) error {
+	for wait := usePoll; ; wait = min(wait*5/4, time.Second) {
+		v := l.Server.Volume(name)
+		if v == nil {
+			return fmt.Errorf("volume %s could not be created within %v, and is removed again; the servers' logs say why", name, BirthTimeout)
+		}
+		if life, err := v.Life(ctx); err == nil && life.Usable {
+			return nil
+		}
+		if !clock.Sleep(ctx, wait) {
+			return ctx.Err()
+		}
+	}
+}
+
+// withdrawAll aborts a creation. Only the first server can commit it, so that server decides whether it is
+// too late. An unreachable server aborts on its own.
+func (l *Volumes) withdrawAll(q Request) (born bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // even if the caller has gone
+	defer cancel()
+	q.Do = partWithdraw
+	if a, err := l.ask(ctx, q.Entry.Servers[0], q); err == nil && a.Born {
+		return true
+	}
+	if _, err := l.askAll(ctx, serversOf(&q.Entry)[1:], q); err != nil {
+		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", q.Entry.Name, "err", err)
+	}
+	return false
+}
+
+// withdraw aborts a creation on this server, unless it has committed.
+func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, err error) {
+	done, err := l.claim(ctx, e.Name)
+	if err != nil {
+		return false, err
+	}
+	defer done()
+	own, ok := l.Entry(e.UUID)
+	v := l.Server.ByID(e.UUID)
+	if !ok || v == nil {
+		return false, nil
+	}
+	if life, err := v.Life(ctx); err == nil && !life.Unborn {
+		return true, nil // undoCreate would find the same, but only after stopping the volume's master
+	}
+	gone, err := l.undoCreate(&own, func(life Life) bool { return life.Unborn })
+	return !gone, err
+}

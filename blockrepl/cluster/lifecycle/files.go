@@ -1,0 +1,87 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: a volume that is removed, restored or deleted. Does: renames or deletes its image, which is a
+// file or a link of package lvm; never touches another device. Goes to: the file system.
+
+// IsThere reports whether a file is at path. The link to an inactive logical volume counts.
+func (l *Volumes) IsThere(path string) bool {
+	if _, linked := lvm.Linked(path); linked {
+		return true
+	}
+	f, err := l.Files.Open(path)
+	if err == nil {
+		f.Close() // nothing was written
+	}
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// IsDevice reports whether a block device that the operator provided is at path.
+func IsDevice(path string) bool {
+	if _, linked := lvm.Linked(path); linked {
+		return false
+	}
+	st, err := os.Stat(path)
+	return err == nil && st.Mode().Type() == fs.ModeDevice
+}
+
+// purge deletes everything of a stopped volume. The entry is deleted last, so that a restart can finish the
+// job after a crash.
+func (l *Volumes) purge(e *datadir.Entry) error {
+	if e.OwnImage {
+		if err := l.RemoveImage(e.Path(l.Data)); err != nil {
+			return err
+		}
+	}
+	if err := l.Server.DropRecords(e.UUID); err != nil {
+		return err
+	}
+	return l.forget(e)
+}
+
+// RemoveImage durably removes an image. A missing file is not an error.
+func (l *Volumes) RemoveImage(path string) error {
+	if err := l.LVM.Discard(path); err != nil {
+		return fmt.Errorf("remove image %s: %w", path, err)
+	}
+	err := l.Files.Remove(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = l.Files.SyncDir(filepath.Dir(path))
+	}
+	if err != nil {
+		return fmt.Errorf("remove image %s: %w", path, err)
+	}
+	return nil
+}
+
+// MoveImage durably renames an image file. A missing file is not an error: a witness has none, and a disk may
+// be absent. Devices are not renamed.
+func (l *Volumes) MoveImage(from, to string) error {
+	if IsDevice(from) {
+		return nil
+	}
+	err := l.Files.Rename(from, to)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = l.Files.SyncDir(filepath.Dir(from))
+	}
+	if err != nil {
+		return fmt.Errorf("rename image: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the server that coordinates a command. Does: runs one step of it on this server. Goes to: the
+// other files of this package, and the reply.
+
+// Request asks one server to run a step of a command that involves several.
+type Request struct {
+	Do    string        `json:"do"`
+	Entry datadir.Entry `json:"entry"`
+	Force bool          `json:"force,omitempty"`
+	To    string        `json:"to,omitempty"` // another name for the volume
+}
+
+// Values of Request.Do.
+const (
+	partCheck    = "check"    // could the volume be added?
+	partAdd      = "add"      // add it
+	partAwait    = "await"    // answer when clients can use it
+	partWithdraw = "withdraw" // abort its creation, unless committed
+	partHas      = "has"      // is it there?
+	partUnused   = "unused"   // refuse while clients are attached
+	partNotify   = "hear"     // it was removed, restored or renamed
+	partRename   = "rename"   // have all its servers rename it
+	partName     = "name"     // refuse where another volume has the name
+	partUses     = "uses"     // by which old names are clients attached?
+	partDiscard  = "discard"  // delete a removed one for good
+	partFind     = "find"     // is there one of this name, living or removed?
+)
+
+// Answer is the reply to a Request. Fields that do not apply to the request are zero. Only older versions
+// place volumes by FreeBytes and Leads.
+type Answer struct {
+	FreeBytes int64          `json:"free_bytes,omitempty"` // where the image would be
+	Leads     int            `json:"leads,omitempty"`      // volumes of which the server is master
+	Born      bool           `json:"born,omitempty"`       // too late to withdraw
+	Has       bool           `json:"has,omitempty"`
+	Removed   bool           `json:"removed,omitempty"` // one that can be restored
+	Taken     bool           `json:"taken,omitempty"`   // another volume or command here has the name
+	Uses      []string       `json:"uses,omitempty"`    // old names
+	Entry     *datadir.Entry `json:"entry,omitempty"`
+	Location  Location       `json:"location,omitzero"`
+}
+
+// Part runs this server's step of a command that another server coordinates.
+func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, err error) {
+	e := &q.Entry
+	switch {
+	case q.Do == partFind:
+		l.mu.Lock()
+		a.Taken = l.reserved[name]
+		l.mu.Unlock()
+		a.Location = l.locationHere(ctx, name, e.UUID)
+		last, removed := l.whole(name)
+		if a.Has = l.Server.Volume(name) != nil; removed {
+			a.Entry = &last
+		}
+		a.Removed = removed || strings.Contains(name, "~") && l.Keeps(name)
+		return a, nil
+	case e.Name != name || e.UUID.IsZero():
+		return a, fmt.Errorf("%w: part of volume %q for %q", ErrBadRequest, e.Name, name)
+	}
+	switch q.Do {
+	case partCheck:
+		l.clearLeftover(ctx, name)
+		a.Leads = l.Server.Leads()
+		a.FreeBytes, err = l.Server.Room(e)
+		if q.Force {
+			err = nil
+		}
+		if why := l.mayAdd(e, false); why != nil {
+			err = why
+		}
+	case partAdd:
+		err = l.add(ctx, *e, false)
+	case partAwait:
+		err = l.awaitUse(ctx, name)
+	case partWithdraw:
+		a.Born, err = l.withdraw(ctx, e)
+	case partHas:
+		own, ok := l.Entry(e.UUID)
+		if v := l.Server.ByID(e.UUID); !ok && v != nil { // a table made it
+			own, ok = v.Entry(), true
+		}
+		a.Has, a.Entry = ok && !own.IsRemoved(), &own
+	case partUnused:
+		if v := l.Server.ByID(e.UUID); v != nil {
+			err = inUse(e.Name, v.Clients())
+		}
+	case partNotify:
+		a, err = l.applyChange(ctx, e)
+	case partDiscard:
+		err = l.discardHere(ctx, e)
+	case partRename:
+		err = l.renameAll(ctx, e, q.To)
+	case partName:
+		if v := l.Server.Volume(q.To); !e.IsRemoved() || v == nil || !v.ID().IsZero() { // a table's unfinished volume yields to a restored one
+			err = l.Free(q.To, e.UUID)
+		}
+	case partUses:
+		if v := l.Server.ByID(e.UUID); v != nil {
+			a.Uses = slices.DeleteFunc(slices.Clone(e.Also), func(name string) bool { return !v.Uses(name) })
+		}
+	default:
+		err = fmt.Errorf("%w: this version does not know the part %q", ErrBadRequest, q.Do)
+	}
+	return a, err
+}
+
+// ask runs a request on a server, which may be this one. The error names the server.
+func (l *Volumes) ask(ctx context.Context, to record.ServerID, q Request) (a Answer, err error) {
+	if to != l.ID {
+		return l.Server.Ask(ctx, to, &q)
+	}
+	a, err = l.Part(ctx, q.Entry.Name, &q)
+	if err != nil && !Names(err.Error(), to) {
+		err = fmt.Errorf("server %s: %w", to, err)
+	}
+	return a, err
+}
+
+// Names reports whether text already mentions the server.
+func Names(text string, id record.ServerID) bool {
+	return strings.Contains(text, "server "+id.String())
+}
+
+// askAll asks several servers in parallel and joins their errors into one line.
+func (l *Volumes) askAll(ctx context.Context, to []record.ServerID, q Request) ([]Answer, error) {
+	answers, errs := make([]Answer, len(to)), make([]error, len(to))
+	var all sync.WaitGroup
+	for i, id := range to {
+		all.Go(func() { answers[i], errs[i] = l.ask(ctx, id, q) })
+	}
+	all.Wait()
+	return answers, inOneLine(errs)
+}
+
+// inOneLine joins errors, omitting duplicates.
+func inOneLine(errs []error) error {
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	switch len(errs) {
+	case 0:
+		return nil
+	case 1:
+		return errs[0]
+	}
+	var texts []string
+	for _, err := range errs {
+		if !slices.Contains(texts, err.Error()) {
+			texts = append(texts, err.Error())
+		}
+	}
+	return errors.New(strings.Join(texts, "; "))
+}
+
+// without returns a copy of list without id.
+func without(list []record.ServerID, id record.ServerID) []record.ServerID {
+	return slices.DeleteFunc(slices.Clone(list), func(o record.ServerID) bool { return o == id })
+}
+
+// serversOf returns the servers that a volume was created on.
+func serversOf(e *datadir.Entry) []record.ServerID {
+	return slices.Concat(e.Servers, e.Witnesses, e.Async)
+}

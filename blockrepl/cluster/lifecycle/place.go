@@ -1,0 +1,108 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// DefaultCopies is the number of copies that a volume gets by default, if the cluster has that many servers.
+const DefaultCopies = 3
+
+// Place sets the servers and witnesses of a new volume. Two copies get a witness if the cluster has a third
+// server. A chosen server may refuse the volume; Place then marks it as unfit and chooses again.
+func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force bool, servers []placement.Server, rng *rand.Rand) error {
+	copies = cmp.Or(copies, max(1, min(DefaultCopies, len(servers))))
+	witnesses := 0
+	if copies == 2 && len(servers) > 2 {
+		witnesses = 1
+	}
+	q := placement.Request{Tags: placement.Split(e.Placement.Tags), Apart: e.Placement.Apart}
+	var refusal error // of the server with the lowest id; the others are usually alike
+	var refuser string
+	for { // each round rules out at least one server
+		names, err := placement.Initial(servers, q, copies, witnesses, rng)
+		switch {
+		case err != nil && refusal != nil && len(servers) == 1:
+			return refusal
+		case err != nil:
+			return fmt.Errorf("volume %s needs %d servers, but only %d can have it: %w", e.Name, copies+witnesses, len(names), cmp.Or(refusal, err))
+		}
+		var ids []record.ServerID
+		for _, name := range names {
+			ids = append(ids, record.MustServerID(name))
+		}
+		e.Servers, e.Witnesses = ids[:copies:copies], ids[copies:]
+		errs := l.checkEach(ctx, *e, force)
+		if cmp.Or(errs...) == nil {
+			return nil
+		}
+		for i, err := range errs {
+			if s := placement.Find(servers, names[i]); err != nil && i < copies && witnesses > 0 && !s.NoCopy {
+				s.NoCopy = true // it may only lack room, and still serve as the witness
+			} else if err != nil {
+				s.Unfit = "refused"
+			}
+			if err != nil && (refusal == nil || names[i] < refuser) {
+				refusal, refuser = err, names[i]
+			}
+		}
+	}
+}
+
+// checkEach asks each server of e whether it could add the volume.
+func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool) []error {
+	ctx, cancel := context.WithTimeout(ctx, 2*l.PeerTimeout)
+	defer cancel()
+	e.Placement = roster.Placement{} // older versions reject the field
+	ids := serversOf(&e)
+	errs := make([]error, len(ids))
+	var all sync.WaitGroup
+	for i, id := range ids {
+		all.Go(func() { _, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force}) })
+	}
+	all.Wait()
+	return errs
+}
+
+// setMembers replaces the servers in e by those of r, the master first. The servers that a volume was created on
+// may have left the cluster long ago.
+func setMembers(e *datadir.Entry, r *roster.Roster) {
+	if r.IsZero() {
+		return
+	}
+	e.Servers, e.Witnesses, e.Async = []record.ServerID{r.Master()}, nil, nil
+	for _, m := range r.Members {
+		if !slices.Contains(e.Servers, m.ID) {
+			addServer(e, m.ID, m.Role)
+		}
+	}
+}
+
+// Evict removes this server's copy of a volume in which another server has replaced it. The copy is kept for
+// RemovedKept, and the volume itself is unaffected.
+func (l *Volumes) Evict(ctx context.Context, v Volume) error {
+	name := v.Name()
+	done, err := l.claim(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if l.Server.Volume(name) != v || v.Name() != name {
+		return fmt.Errorf("volume %s has just changed", name)
+	}
+	e, ok := l.Entry(v.ID())
+	if !ok {
+		e = v.Entry()
+	}
+	e.Members, e.Unacked = nil, nil
+	return l.removeHere(v, &e)
+}

@@ -1,0 +1,199 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a peer that lists this server as a member of a volume it lacks, because its data directory is
+// new (after a disk loss) or it has just been added. Does: adds the volume as the peers describe it; they
+// then send the data. Goes to: birth.go.
+
+// Membership is a peer's claim that this server is a member of a volume that is not running here.
+type Membership struct {
+	Name    string // the volume's original name
+	ID      record.VolumeID
+	Members []record.ServerID
+	Role    roster.Role
+	Roster  roster.Roster // the peer's; zero if unknown
+	// Table is set if a table in the configuration created the volume.
+	Table bool
+	// Joined is set if the membership is new according to this server's stored state: it never had the
+	// volume, or was removed from it and then added again.
+	Joined bool
+}
+
+// Rejoin adds the volume of m in the background. It returns whether the volume is expected to appear, and why
+// the last attempt failed, if it did.
+//
+// It does not add a removed volume whose removal has yet to reach the peer. Nor does it add a volume whose
+// table was deleted from this server's configuration, because only that table may locate the image; the
+// operator gets a warning instead.
+func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
+	e, known := l.Entry(m.ID)
+	switch {
+	case known && !e.IsRemoved():
+		return true, "" // it is just being added
+	case known && (len(e.Members) > 0 || !m.Joined): // otherwise only this server's copy was removed
+		return false, ""
+	case !known && l.Has(m.ID):
+		return false, "the volume's file is damaged there"
+	}
+	l.mu.Lock()
+	why = l.refused[m.ID]
+	l.mu.Unlock()
+	l.Server.Go(func(ctx context.Context) {
+		err := l.rejoin(ctx, &m)
+		if l.isLive(m.ID) || errors.Is(err, errNoTable) {
+			err = nil
+		}
+		if ctx.Err() == nil && l.refuse(m.ID, err) {
+			l.Logger.Warn("this server belongs to a volume, but cannot add it", "volume", m.Name, "err", err)
+		}
+	})
+	return (m.Joined || !m.Table) && why == "", why
+}
+
+// isLive reports whether the volume is in the catalog and not removed.
+func (l *Volumes) isLive(id record.VolumeID) bool {
+	e, ok := l.Entry(id)
+	return ok && !e.IsRemoved()
+}
+
+// errNoTable needs the operator's action. The link reports it.
+var errNoTable = errors.New("its table is missing from the configuration")
+
+func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
+	q := Request{Do: partHas, Entry: datadir.Entry{Name: m.Name, UUID: m.ID, OnDegraded: roster.Suspend.String()}}
+	for _, from := range without(m.Members, l.ID) {
+		if !l.Server.Linked(from) {
+			continue
+		}
+		a, err := l.ask(ctx, from, q)
+		if err != nil || !a.Has || a.Entry == nil {
+			continue
+		}
+		e := asCreated(a.Entry)
+		if e.Table && len(e.Former) == 0 && !m.Joined {
+			return errNoTable
+		}
+		// A local table may use the volume's name although the peers do not know the volume by it, because it
+		// was renamed or created by command. A table may also use a former name of a volume that a table
+		// created.
+		names := []string{e.Name}
+		if e.Table {
+			names = e.Names()
+		}
+		for _, name := range names {
+			if own := l.Server.Volume(name); own != nil && own.ID().IsZero() {
+				e.Image = own.Entry().Image
+				l.Server.GiveWay(name)
+			}
+		}
+		if len(m.Roster.Evicted) > 0 { // it has moved since the entry was written
+			setMembers(&e, &m.Roster)
+		}
+		if !slices.Contains(serversOf(&e), l.ID) {
+			addServer(&e, l.ID, m.Role)
+		}
+		return l.add(ctx, e, true)
+	}
+	return errors.New("no other server describes it")
+}
+
+// Meet reports whether a peer's volume is the one that a local table has begun to create under that name. If
+// the volume has since been renamed, Meet adds it under its current name in place of the unfinished one. A
+// volume that was removed here is not the same; the peer will be notified of the removal.
+func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error) {
+	if l.Has(id) {
+		return false, nil
+	}
+	wait, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	a, err := l.ask(wait, from, Request{Do: partHas, Entry: datadir.Entry{Name: name, UUID: id}})
+	switch {
+	case wait.Err() != nil:
+		return false, fmt.Errorf("ask server %s: %w", from, wait.Err())
+	case err != nil: // the peer rejects the request on this link, or is too old for it: go by the name
+		return true, nil
+	case !a.Has || a.Entry == nil:
+		return false, errors.New("it is being removed there")
+	case a.Entry.Name == name:
+		return true, nil
+	}
+	return false, l.rejoin(ctx, &Membership{Name: name, ID: id, Members: []record.ServerID{from}, Role: role, Table: true, Joined: true})
+}
+
+// refuse records why a volume could not be added (nil on success), and reports whether this is its first
+// failure.
+func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	was := l.refused[id]
+	if delete(l.refused, id); why == nil {
+		return false
+	}
+	if len(l.refused) >= datadir.EntriesMax {
+		clear(l.refused)
+	}
+	l.refused[id] = why.Error()
+	return was == ""
+}
+
+// Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
+// volume again. A server with its own table for the volume needs no invitation, and a server that is down
+// adds the volume when it returns (see Rejoin).
+func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
+	if id != l.ID && !l.Server.Linked(id) {
+		return nil
+	}
+	if e.Table {
+		if a, err := l.ask(ctx, id, Request{Do: partFind, Entry: datadir.Entry{Name: e.Name}}); err != nil || a.Has {
+			return nil
+		}
+	}
+	if own, ok := l.Entry(e.UUID); ok {
+		e.Change = own.Change
+	}
+	setMembers(&e, now)
+	for _, list := range []*[]record.ServerID{&e.Servers, &e.Witnesses, &e.Async} {
+		*list = without(*list, id)
+	}
+	addServer(&e, id, role)
+	q := Request{Do: partHas, Entry: e}
+	if a, err := l.ask(ctx, id, q); err != nil || a.Has {
+		return err
+	}
+	q.Do = partAdd
+	_, err := l.ask(ctx, id, q)
+	return err
+}
+
+// asCreated returns the fields of a peer's entry that are valid on every server. It omits a table's image
+// path, which may hold something else on another host.
+func asCreated(e *datadir.Entry) datadir.Entry {
+	c := datadir.Entry{Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
+		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, Table: e.Table, Former: e.Former, Also: e.Also, Change: e.Change, Placement: e.Placement}
+	if filepath.IsAbs(e.Image) && !e.Table { // other paths are local to that server
+		c.Image = e.Image
+	}
+	return c
+}
+
+func addServer(e *datadir.Entry, id record.ServerID, role roster.Role) {
+	list := &e.Servers
+	switch role {
+	case roster.Witness:
+		list = &e.Witnesses
+	case roster.Async:
+		list = &e.Async
+	}
+	*list = append(slices.Clone(*list), id)
+}

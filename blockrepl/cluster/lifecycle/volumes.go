@@ -1,0 +1,289 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+var (
+	// ErrExists is returned if the name is taken.
+	ErrExists = errors.New("a volume of that name exists")
+	// ErrNotFound is returned if no volume has the name.
+	ErrNotFound = errors.New("not found")
+	// ErrBadRequest is returned for an invalid request; a retry cannot succeed.
+	ErrBadRequest = errors.New("bad request")
+	// ErrInUse is returned if clients are, or may be, attached.
+	ErrInUse = errors.New("refused")
+	// ErrStopped is returned while the server shuts down. Either nothing was done, or the next start finishes
+	// the change.
+	ErrStopped = errors.New("the server stops")
+)
+
+// Server is the server that runs the volumes.
+type Server interface {
+	// Others returns the other servers of the cluster. Linked reports whether one is reachable.
+	Others() []record.ServerID
+	Linked(id record.ServerID) bool
+	// Ask runs a request on a peer.
+	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
+
+	// Volume and ByID return the running volume with that client-visible name or that uuid, or nil.
+	Volume(name string) Volume
+	ByID(id record.VolumeID) Volume
+	// MayAdd returns an error if the volume cannot be added. With again, the image may exist from before the
+	// data directory was lost. MayAdd sets e's image to the one that a local table names, or to another name
+	// if an empty image occupies the default.
+	MayAdd(e *datadir.Entry, again bool) error
+	// Room returns the free bytes on the image's file system, and an error if they are too few.
+	Room(e *datadir.Entry) (int64, error)
+	// ImageOf returns the name of the running volume whose image is at path, or "".
+	ImageOf(path string) string
+	// Leads counts the volumes of which this server is master.
+	Leads() int
+
+	// Start starts a volume. After any error but ErrStopped the volume is still registered, and shows as
+	// failed.
+	Start(e *datadir.Entry) error
+	// End stops a volume even if it is in use, and calls then before the server can shut down. It does
+	// nothing and returns false if the server is already stopping.
+	End(id record.VolumeID, then func(Life)) bool
+	// GiveWay stops a volume that a table has only begun to create.
+	GiveWay(name string)
+	// Call makes a volume available to clients under the names in e.
+	Call(e *datadir.Entry)
+	// Had reports whether the journal has records of a volume, running or not.
+	Had(id record.VolumeID) bool
+	// Untabled returns the volumes on disk that were created by a table which no longer exists.
+	Untabled() []datadir.Entry
+	// DropRecords deletes a stopped volume's data from the journal.
+	DropRecords(id record.VolumeID) error
+	// Go runs f in a goroutine. On shutdown the server cancels f's context and waits for it.
+	Go(f func(context.Context))
+}
+
+// Volume is a volume that runs on this server.
+type Volume interface {
+	Name() string
+	ID() record.VolumeID // zero before it has one
+	// Entry returns the catalog entry for a volume that a table created.
+	Entry() datadir.Entry
+	Life(ctx context.Context) (Life, error)
+	Clients() []string // names of the attached clients
+	// Uses reports whether clients are attached under that name, or lost their connection and may reconnect
+	// with it.
+	Uses(name string) bool
+}
+
+// Life describes how far a volume's creation has progressed on this server.
+type Life struct {
+	Blank  bool // the server knows only the volume's options
+	Born   bool // the creation has committed
+	Unborn bool // the first epoch is not committed, so no client can have used it
+	Usable bool // clients can write
+	// Members are its servers, Master the one that leads it.
+	Members []record.ServerID
+	Master  record.ServerID
+}
+
+// Options configures Volumes.
+type Options struct {
+	ID          record.ServerID
+	Server      Server
+	Data        string // the data directory
+	Catalog     *datadir.Catalog
+	Files       datadir.Files
+	LVM         *lvm.Store
+	PeerTimeout time.Duration
+	Wall        func() time.Time // for displayed timestamps
+	Logger      *slog.Logger
+	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
+	// after. remote is set if the change came from a peer. Changed must not block.
+	Changed func(was, e *datadir.Entry, remote bool)
+}
+
+// Volumes manages the volumes of one server that were created, renamed or removed by command.
+type Volumes struct {
+	Options
+
+	mu      sync.Mutex // guards the fields below; never held while blocking
+	entries map[record.VolumeID]datadir.Entry
+	damaged map[string]error           // by the name found in the journal
+	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
+	busy    map[string]chan struct{}   // names claimed by a command; closed on release
+	listed  map[string]bool            // names in the configuration
+	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
+	refused map[record.VolumeID]string // why this member could not add the volume
+
+	reserved map[string]bool              // names that a command at this server is giving to a volume
+	lastSeen map[string][]record.ServerID // by name: the servers that Locate asks first
+}
+
+func (l *Volumes) setYoung(id record.VolumeID, young bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if delete(l.young, id); young {
+		l.young[id] = true
+	}
+}
+
+// New returns the Volumes for a server's catalog entries.
+func New(o Options, entries []datadir.Entry) *Volumes {
+	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
+		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
+		refused: map[record.VolumeID]string{}, reserved: map[string]bool{}, lastSeen: map[string][]record.ServerID{}}
+	for _, e := range entries {
+		l.entries[e.UUID] = e
+	}
+	return l
+}
+
+// Start resumes unfinished creations and notifications, and starts expiring removed volumes.
+func (l *Volumes) Start() {
+	l.Server.Go(l.runExpiry)
+	l.Server.Go(l.runNotifier)
+	for _, e := range l.in(datadir.EntryNew) {
+		l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 0) })
+	}
+}
+
+// Lose records a volume whose entry is damaged, and reserves its name.
+func (l *Volumes) Lose(id record.VolumeID, name string, why error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.damaged[name], l.lost[id] = why, Lost{name, why}
+}
+
+// Lost is a volume whose entry is damaged.
+type Lost struct {
+	Name string
+	Err  error
+}
+
+// Lost returns the volumes whose entries are damaged.
+func (l *Volumes) Lost() map[record.VolumeID]Lost {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.lost)
+}
+
+// claim locks names for one command until done is called.
+func (l *Volumes) claim(ctx context.Context, names ...string) (done func(), err error) {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	for {
+		l.mu.Lock()
+		var busy chan struct{}
+		for _, name := range names {
+			if busy == nil {
+				busy = l.busy[name]
+			}
+		}
+		if busy == nil {
+			break
+		}
+		l.mu.Unlock()
+		select {
+		case <-busy:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("another command works on volume %s: %w", names[0], ctx.Err())
+		}
+	}
+	defer l.mu.Unlock()
+	for _, name := range names {
+		if err := l.damaged[name]; err != nil {
+			return nil, err
+		}
+	}
+	end := make(chan struct{})
+	for _, name := range names {
+		l.busy[name] = end
+	}
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, name := range names {
+			delete(l.busy, name)
+		}
+		close(end)
+	}, nil
+}
+
+// Has reports whether the catalog knows a volume, even a removed or damaged one.
+func (l *Volumes) Has(id record.VolumeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, known := l.entries[id]
+	_, lost := l.lost[id]
+	return known || lost
+}
+
+// Entry returns a volume's catalog entry.
+func (l *Volumes) Entry(id record.VolumeID) (datadir.Entry, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e, ok := l.entries[id]
+	return e, ok
+}
+
+// in returns the entries in the given state.
+func (l *Volumes) in(state datadir.EntryState) (list []datadir.Entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.entries {
+		if e.State == state {
+			list = append(list, e)
+		}
+	}
+	return list
+}
+
+// Keep writes an entry.
+func (l *Volumes) Keep(e datadir.Entry) error {
+	if e.State != datadir.EntryNew {
+		e.Placement = roster.Placement{} // the roster has it now
+	}
+	if err := l.Catalog.Put(e); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries[e.UUID] = e
+	return nil
+}
+
+func (l *Volumes) forget(e *datadir.Entry) error {
+	if err := l.Catalog.Drop(e.UUID); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.entries, e.UUID)
+	return nil
+}
+
+// Free returns an error if volume id cannot take the name on this server. A live volume holds its name even
+// while it is not running.
+func (l *Volumes) Free(name string, id record.VolumeID) error {
+	v := l.Server.Volume(name)
+	if v != nil && v.Name() != name && v.ID() != id {
+		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, name, v.Name())
+	}
+	taken := v != nil && (v.ID() != id || id.IsZero())
+	for _, e := range append(l.in(datadir.EntryLiving), l.in(datadir.EntryNew)...) {
+		taken = taken || e.Name == name && e.UUID != id
+	}
+	if taken {
+		return fmt.Errorf("%w: server %s has %s", ErrExists, l.ID, name)
+	}
+	return nil
+}

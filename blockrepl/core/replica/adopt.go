@@ -1,0 +1,95 @@
+package replica
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: promises. Does: before an epoch begins, fetches records that continue this journal from a
+// server of the new in-sync set. Goes to: beginEpoch, which appends after them.
+//
+// A master stores and sends concurrently, so after a crash a slave may hold more of the last epoch than the
+// master. Usually no client has seen those records complete. But a disk that lost fsynced data looks the
+// same, and then they were acknowledged. Adopting the longer tail is correct in both cases and needs no extra
+// state: uncommitted records may be kept, and committed ones must be.
+
+// awaitsTail reports whether the epoch must wait for records from a server in set, and requests them.
+func (r *Replica) awaitsTail(set []roster.Server) bool {
+	c := r.candidate
+	if c.ownTail {
+		return false
+	}
+	var from *peer
+	var end record.Seq
+	for _, p := range r.peers {
+		g := p.promise
+		longer := g != nil && contains(roster.IDs(set), p.id) && g.Following == r.hard.Following && !g.Resyncing &&
+			g.Last.Seq > max(r.last.Seq, end) && g.First <= r.last.Seq+1
+		if longer {
+			from, end = p, g.Last.Seq
+		}
+	}
+	if from == nil {
+		return false
+	}
+	if contains(r.givenUp, from.id) && c.tail == from.id && r.overdue(c.tailing) > 0 {
+		// The operator has given up on this server and the records it failed to send.
+		c.mute = append(c.mute, from.id)
+		c.tail = record.ServerID{}
+		return true
+	}
+	if from.session == 0 {
+		// Its promise is useless without its records, so it must reconnect and promise again.
+		from.promise = nil
+		return true
+	}
+	if c.why == promoting && r.now >= c.deadline {
+		r.notElected(health.Reason{Why: health.WhyTail, Servers: []record.ServerID{from.id}, Seq: r.last.Seq})
+		r.stepDown(health.Fact(health.WhyNoTail))
+		return true
+	}
+	if c.tail != from.id || r.now >= c.tailAt {
+		if c.tail != from.id {
+			c.tailing = r.now
+			r.note(NoteFetches, "peer", from.id.String(), "first", uint64(r.last.Seq+1), "last", uint64(end))
+		}
+		c.tail, c.tailAt = from.id, r.now.Add(r.cfg.PeerTimeout/4)
+		r.send(from, &wire.Request{Epoch: c.epoch, From: r.last.Seq + 1, To: end})
+	}
+	r.wake(c.tailAt)
+	return true
+}
+
+// adopt appends the records that awaitsTail requested. It returns false if a is not such a reply.
+func (r *Replica) adopt(p *peer, a *wire.Append) bool {
+	c := r.candidate
+	if r.role() != wire.RoleCandidate || c.tail != p.id || a.Epoch != r.hard.Following {
+		return false
+	}
+	for _, rec := range a.Records {
+		if rec.Seq != r.last.Seq+1 {
+			continue // a duplicate, or a gap that awaitsTail will request again
+		}
+		if rec.Prev != r.last.Sum || rec.Epoch.Compare(r.hard.Following) > 0 || rec.Volume != r.hard.State.UUID {
+			r.warn(NoteOtherTail, "peer", p.id.String(), "seq", uint64(rec.Seq))
+			c.ownTail = true
+			return true
+		}
+		r.push(rec)
+		c.tailing, c.tailAt = r.now, r.now.Add(r.cfg.PeerTimeout/4)
+		c.deadline = max(c.deadline, r.now.Add(r.cfg.PeerTimeout))
+	}
+	return true
+}
+
+// sendTail sends the end of this journal to the candidate that holds our promise. The promise guarantees that
+// no older epoch extends the journal.
+func (r *Replica) sendTail(p *peer, q *wire.Request) {
+	if q.From < r.first || q.From > q.To || q.To > r.durable {
+		r.closeLink(p, health.Fact(health.WhyAsksFor, q.From, q.To, r.first, r.durable))
+		return
+	}
+	r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.hard.Following, From: q.From, End: q.To})
+}

@@ -1,0 +1,193 @@
+package replica
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the master's Append frames and heartbeats. Does: appends records in strict sequence, requests
+// missing ones, acknowledges the fsynced ones and grants leases. Goes to: store.go; commit.go on the master.
+
+// onAppend receives a frame of the master's stream.
+func (r *Replica) onAppend(p *peer, a *wire.Append) {
+	if r.adopt(p, a) {
+		return
+	}
+	if r.hard.Following != a.Epoch || !r.takes(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
+		if r.now.Sub(p.lastRefusal) >= r.cfg.PeerTimeout/4 || p.lastRefusal == 0 {
+			p.lastRefusal = r.now
+			r.send(p, r.greeting()) // fences a master of an older epoch
+		}
+		return
+	}
+	if !r.slave.joined {
+		return
+	}
+	for _, rec := range a.Records {
+		if !r.receiveRecord(p, rec) {
+			return
+		}
+	}
+	r.askMissing(p)
+	r.slave.floor = max(r.slave.floor, a.Floor)
+	r.learnCommit(a.Commit)
+	r.settleForwards()
+}
+
+// receiveRecord handles one record, which may be the next, a duplicate or early. It returns false if it closed the
+// link.
+func (r *Replica) receiveRecord(p *peer, rec *record.Record) bool {
+	switch {
+	case rec.Seq <= r.last.Seq:
+		r.count("records_duplicate", 1)
+		if sum, ok := r.sums.At(rec.Seq); ok && sum != rec.Sum {
+			r.warn(NoteOtherRecord, "peer", p.id.String(), "seq", uint64(rec.Seq))
+			r.closeLink(p, health.Fact(health.WhyOtherSum, rec.Seq, health.Sum(rec.Sum), health.Sum(sum)))
+			return false
+		}
+		return true
+	case r.dropsForSpace(rec):
+		return true
+	case rec.Seq > r.last.Seq+1:
+		r.count("records_early", 1)
+		r.slave.window.Hold(rec)
+		return true
+	}
+	if !r.appendNext(p, rec) {
+		return false
+	}
+	for {
+		next := r.slave.window.Take(r.last.Seq + 1)
+		if next == nil {
+			return true
+		}
+		if !r.appendNext(p, next) {
+			return false
+		}
+	}
+}
+
+// appendNext appends the next record if it continues our journal.
+func (r *Replica) appendNext(p *peer, rec *record.Record) bool {
+	if why := r.recordMismatch(rec); why.Why != "" {
+		r.warn(NoteStrayRecord, "peer", p.id.String(), "seq", uint64(rec.Seq), "epoch", rec.Epoch.String(), "reason", []health.Reason{why})
+		r.slave.window.Clear()
+		r.closeLink(p, why)
+		return false
+	}
+	r.push(rec)
+	r.learnKeptOut(rec)
+	return true
+}
+
+// recordMismatch returns why the next record does not continue our journal, or the zero Reason.
+func (r *Replica) recordMismatch(rec *record.Record) health.Reason {
+	switch {
+	case rec.Volume != r.hard.State.UUID:
+		return health.Fact(health.WhyRecordVolume, rec.Seq, rec.Volume, r.hard.State.UUID)
+	case rec.Epoch.Compare(r.hard.Following) > 0:
+		return health.Fact(health.WhyRecordEpoch, rec.Seq, rec.Epoch, r.hard.Following)
+	case rec.Prev != r.last.Sum:
+		return health.Fact(health.WhyRecordPrev, rec.Seq, rec.Epoch, health.Sum(rec.Prev), r.last)
+	}
+	return health.Reason{}
+}
+
+// askMissing requests the gap before the lowest early record.
+func (r *Replica) askMissing(p *peer) {
+	first, ok := r.slave.window.First()
+	if !ok {
+		r.slave.asked = 0
+		return
+	}
+	if r.slave.asked >= first-1 && r.now < r.slave.askAt {
+		r.wake(r.slave.askAt)
+		return
+	}
+	r.slave.asked, r.slave.askAt = first-1, r.now.Add(requestAgain)
+	r.count("requests_sent", 1)
+	r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: first - 1})
+	r.wake(r.slave.askAt)
+}
+
+// learnCommit adopts the master's commit number. Numbers below the epoch record are ignored, because a new
+// master does not yet know how far the log is committed.
+func (r *Replica) learnCommit(c record.Seq) {
+	if !r.slave.joined || c < r.slave.begin {
+		return
+	}
+	if c > r.commit {
+		r.commit = c
+		r.rememberMaster()
+	}
+	if r.redo.to == 0 {
+		r.redo.to = r.commit
+	}
+	r.redone()
+	if r.stopID != 0 {
+		// A master that handed over may stop now: its successor's epoch record is durable on the whole
+		// in-sync set, which still includes this server.
+		id := r.stopID
+		r.stopID = 0
+		r.depart(id)
+	}
+}
+
+// ackDurable acknowledges newly durable records to the master.
+func (r *Replica) ackDurable() {
+	if a := r.ack(); a != nil && a.Durable.Seq > r.slave.acked {
+		r.slave.acked = a.Durable.Seq
+		r.send(r.peer(r.slave.master), a)
+	}
+}
+
+// ack builds an acknowledgement, or returns nil if this server follows no master.
+func (r *Replica) ack() *wire.Ack {
+	durable := r.durable // fsynced here
+	sum, ok := r.sums.At(durable)
+	if !ok || !r.slave.joined {
+		return nil
+	}
+	return &wire.Ack{
+		Epoch: r.hard.Following, Incarnation: r.me().Incarnation,
+		Durable: record.Pos{Seq: durable, Sum: sum}, Applied: r.applied,
+		Free: r.free, Image: r.image, Resyncing: r.resyncing(),
+	}
+}
+
+// onHeartbeat replies to the master. The reply grants a lease, during which this server will not be promoted
+// (rule M9).
+func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
+	r.witnessCommits(h)
+	if r.takes(h.Epoch) {
+		r.takeover.lastBeat = r.now
+	}
+	a := r.ack()
+	if r.role() != wire.RoleSlave || r.slave.master != p.id || h.Epoch != r.hard.Following || !r.takes(h.Epoch) || a == nil {
+		switch {
+		case h.Epoch.IsZero():
+		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.forgot != "":
+			r.send(p, r.greeting()) // fences a master that has no writes in flight
+		default: // not joined yet: without a reply the master would consider this server dead and never join it
+			r.send(p, &wire.HeartbeatAck{Ack: wire.Ack{Epoch: h.Epoch, Incarnation: r.me().Incarnation}, SentAt: h.SentAt})
+		}
+		return
+	}
+	if h.Commit > h.Last {
+		r.closeLink(p, health.Fact(health.WhyCommitAbove, h.Commit, h.Last))
+		return
+	}
+	r.slave.beat = h
+	r.takeover.hasLed(r.now)
+	r.lease.until = max(r.lease.until, r.now.Add(r.lease.granting))
+	r.slave.acked = max(r.slave.acked, r.durable)
+	r.send(p, &wire.HeartbeatAck{Ack: *a, SentAt: h.SentAt, OK: true, Lease: int64(r.lease.granting)})
+	r.slave.floor = max(r.slave.floor, h.Floor)
+	r.learnCommit(h.Commit)
+	if h.Last > r.last.Seq && r.slave.window.Empty() && r.slave.stalled && r.slave.stalledAt == r.last.Seq && !r.slave.full {
+		r.count("requests_sent", 1)
+		r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: h.Last})
+	}
+	r.slave.stalled, r.slave.stalledAt = h.Last > r.last.Seq, r.last.Seq
+}

@@ -1,0 +1,175 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Open and Gone of local clients; attach records in the log. Does: assigns each connection to an
+// attachment, and each attachment its generation. Goes to: write.go, which routes only changes of a live
+// generation.
+
+// attachment groups one client's connections to this server.
+type attachment struct {
+	identity string
+	token    uint64
+	route    uint64
+	takeover bool
+	gen      uint64 // number of its attach record; 0 until that is applied here
+	asking   bool   // its attach record is in flight
+	ended    bool   // a newer generation replaced it, or its last connection closed
+	conns    []uint64
+	server   bool            // the client is this server itself
+	there    record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
+	pending  []*Op           // changes that wait until gen is known
+}
+
+// open adds a connection to its attachment. A new token starts a new attachment. The client acquires the
+// volume only with its first write.
+func (r *Replica) open(ev Open) {
+	id := writers.Identity(ev.Identity)
+	i := slices.IndexFunc(r.atts, func(a *attachment) bool {
+		return a.identity == id && a.token == ev.Token && a.route == ev.Route && !a.ended
+	})
+	if i < 0 {
+		i = len(r.atts)
+		r.atts = append(r.atts, &attachment{identity: id, token: ev.Token, route: ev.Route})
+	}
+	a := r.atts[i]
+	a.takeover = a.takeover || ev.Takeover
+	a.conns = append(a.conns, ev.Conn)
+	a.server = a.server || ev.Own
+	if r.markOtherSide(a) {
+		r.out.Abort = append(r.out.Abort, Abort{ev.Conn, health.Fact(health.WhyWroteThere, a.there)})
+	}
+}
+
+// attachmentOf returns a connection's attachment, or nil if the connection is not open.
+func (r *Replica) attachmentOf(conn uint64) *attachment {
+	for _, a := range r.atts {
+		if slices.Contains(a.conns, conn) {
+			return a
+		}
+	}
+	return nil
+}
+
+// gone removes a closed connection and discards its queued changes. The last connection ends the attachment,
+// which frees the volume for another identity.
+func (r *Replica) gone(conn uint64) {
+	a := r.attachmentOf(conn)
+	if a == nil {
+		return
+	}
+	a.conns = slices.DeleteFunc(a.conns, func(id uint64) bool { return id == conn })
+	drop := func(op *Op) bool { return op.Conn == conn }
+	a.pending, r.pending = slices.DeleteFunc(a.pending, drop), slices.DeleteFunc(r.pending, drop)
+	if len(a.conns) == 0 {
+		r.atts = slices.DeleteFunc(r.atts, func(b *attachment) bool { return a == b })
+		r.detach(a)
+	}
+}
+
+// detach ends an attachment that has no connections left. If its attach record is still in flight, attached
+// finishes the job.
+func (r *Replica) detach(a *attachment) {
+	if a.gen != 0 && !a.ended {
+		r.route(r.mark(writers.Mark{Detach: true}, nil, a.gen))
+	}
+	a.ended = true
+}
+
+// mark builds an operation that changes the writer table, on behalf of a. It is an ordinary record, so it is
+// ordered with the writes and survives a change of master.
+func (r *Replica) mark(m writers.Mark, a *attachment, gen uint64) *Op {
+	return r.own(&Op{Rec: m.Record(), att: a}, gen)
+}
+
+// attach asks for the attachment's generation.
+func (r *Replica) attach(a *attachment, fence record.Seq) {
+	if !a.asking {
+		a.asking = true
+		r.route(r.mark(writers.Mark{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}, a, 0))
+	}
+}
+
+// attached sets the attachment's generation and routes the changes that waited for it.
+func (r *Replica) attached(a *attachment, gen record.Seq) {
+	a.gen, a.asking = uint64(gen), false
+	if a.ended { // while the attach record was in flight
+		a.ended = false
+		r.detach(a)
+		return
+	}
+	if !r.tables.Numbered.Live(a.gen) {
+		r.endAttachment(a, health.Fact(health.WhyNewerClient))
+		return
+	}
+	ops := a.pending
+	a.pending = nil
+	for _, op := range ops {
+		r.dispatch(op)
+	}
+}
+
+// dispatch routes an operation whose attachment has a generation. A claim is complete at that point.
+func (r *Replica) dispatch(op *Op) {
+	if op.Fence != 0 {
+		r.out.Complete = append(r.out.Complete, Completion{Op: op})
+		return
+	}
+	r.route(r.own(op, op.att.gen))
+}
+
+// Generation returns the generation of a connection, or 0 if it has none.
+func (r *Replica) Generation(conn uint64) record.Seq {
+	if a := r.attachmentOf(conn); a != nil {
+		return record.Seq(a.gen)
+	}
+	return 0
+}
+
+// Rival returns the newest attachment that competes with identity; see writers.Table.Rival.
+func (r *Replica) Rival(identity string) writers.Entry {
+	return r.tables.Numbered.Rival(writers.Identity(identity), r.hard.State.Shared)
+}
+
+// LastAttached returns the generation of identity's newest attachment, or 0.
+func (r *Replica) LastAttached(identity string) record.Seq {
+	return r.tables.Numbered.Rival(identity, true).Gen
+}
+
+// changeTable applies a change to the writer table and closes the local connections whose generation it ends.
+func (r *Replica) changeTable(c writers.Change) {
+	r.tables.Add(c, r.hard.State.Shared)
+	for _, a := range r.atts {
+		if a.gen != 0 && !a.ended && !r.tables.Numbered.Live(a.gen) {
+			r.endAttachment(a, health.Fact(health.WhyNewerClient))
+		}
+	}
+	r.sendWriterTable()
+}
+
+// endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes
+// already forwarded are harmless: the master's table rejects their generation.
+func (r *Replica) endAttachment(a *attachment, why health.Reason) {
+	a.ended, a.pending = true, nil
+	r.abort(a, why)
+	r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a })
+}
+
+func (r *Replica) abort(a *attachment, why health.Reason) {
+	for _, conn := range a.conns {
+		r.out.Abort = append(r.out.Abort, Abort{conn, why})
+	}
+}
+
+// abortAll closes every client's connection without a reply.
+func (r *Replica) abortAll(why health.Reason) {
+	for _, a := range r.atts {
+		r.abort(a, why)
+	}
+}

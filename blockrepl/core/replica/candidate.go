@@ -1,0 +1,308 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a restart, or a promotion (promote.go). Does: picks a new epoch, requests every server's
+// promise, and answers such requests. Goes to: elect.go.
+
+// candidate is the state of a server that is collecting promises.
+type candidate struct {
+	why     candidacy
+	epoch   record.Epoch
+	vote    *roster.Candidacy // nil while it creates the volume
+	own     bool              // our own promise is durable; until then the epoch is not revealed
+	command uint64            // the Promote to answer
+	report  *promotion.Report // of the Promote
+
+	asserted bool // the operator asserts that the old master is dead
+	handover bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
+	alone    bool // creating: by Init, without asking anyone
+	lease    Time // when our lease to the old master expires
+	wait     Time // restarting: how long to wait for the peers' greetings
+	until    Time // servers that have not promised by then may be excluded
+	asked    Time // when promises were last asked for
+	deadline Time // promoting: when the promotion times out
+	retry    Time // when to retry with a higher epoch; 0: never
+
+	// tail is the server whose longer journal is being fetched, and tailAt the time of the next request
+	// (adopt.go).
+	tail    record.ServerID
+	tailAt  Time
+	tailing Time              // when the fetch last made progress
+	mute    []record.ServerID // forgotten servers that failed to send their tail; their promises do not count
+	ownTail bool              // stop fetching and begin with our own tail
+}
+
+type candidacy uint8
+
+const (
+	creating   candidacy = iota + 1 // the volume is being created
+	restarting                      // the roster's master started again, or was fenced by an unused promise
+	promoting                       // by command, handover or takeover
+)
+
+func (k candidacy) String() string {
+	return [...]string{"", "creating", "restarting", "promoting"}[k]
+}
+
+// newest returns our state with the newest roster among the promises.
+func (c *candidate) newest(r *Replica) wire.State {
+	st := r.hard.State
+	if c.vote != nil {
+		st.Roster = *c.vote.Newest()
+	}
+	return st
+}
+
+// mayRestart takes a new epoch when the roster names this server master.
+func (r *Replica) mayRestart() {
+	st := &r.hard.State
+	m, ok := st.Synced(r.cfg.Self)
+	if r.role() != wire.RoleSlave || st.Master() != r.cfg.Self || !ok || m != r.me() ||
+		!r.intact() || r.deposed(st) || r.diskHangsFor() > r.cfg.PeerTimeout {
+		return
+	}
+	if !r.allGreeted() && r.now < r.started.Add(r.cfg.PeerTimeout/4) {
+		r.wake(r.started.Add(r.cfg.PeerTimeout / 4))
+		return // a peer may know of a newer master
+	}
+	if r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout) {
+		return // the candidate that holds our promise may still use it
+	}
+	r.beginCandidacy(&candidate{why: restarting, wait: r.started.Add(r.cfg.PeerTimeout / 2)})
+}
+
+// intact reports whether this server's data allows it to lead without the operator's consent.
+func (r *Replica) intact() bool {
+	return !r.blank() && r.forgot == "" && r.hard.Resync == nil && r.splitBy.IsZero() && !r.historyFull()
+}
+
+// promoting reports whether a command is waiting for this server to lead.
+func (r *Replica) promoting() bool { return r.candidate != nil && r.candidate.command != 0 }
+
+// deposed reports whether a peer knows a newer epoch than st.
+func (r *Replica) deposed(st *wire.State) bool {
+	return slices.ContainsFunc(r.peers, func(p *peer) bool { return p.greeting != nil && st.Epoch.Less(p.greeting.State.Epoch) })
+}
+
+func (r *Replica) allGreeted() bool {
+	return !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.greeting == nil })
+}
+
+// nextEpoch returns an epoch above every epoch this server has seen.
+func (r *Replica) nextEpoch() record.Epoch {
+	return record.Epoch{Counter: max(r.hard.Promised.Counter, r.maxEpoch.Counter) + 1, Server: r.cfg.Self}
+}
+
+// restart moves a master whose epoch is fenced to a new one.
+func (r *Replica) restart() { r.beginCandidacy(&candidate{why: restarting}) }
+
+// beginCandidacy makes our own promise durable, then requests the peers' promises.
+func (r *Replica) beginCandidacy(c *candidate) {
+	c.epoch = r.nextEpoch()
+	c.until = r.now.Add(r.cfg.PeerTimeout)
+	if c.deadline == 0 { // a retry keeps the command's original deadline
+		c.deadline = r.now.Add(5 * r.cfg.PeerTimeout)
+	}
+	r.resetRole(health.Fact(health.WhyNewEpoch))
+	r.candidate = c
+	c.own, c.retry = false, 0
+	if c.why != creating {
+		c.vote = roster.Stand(c.epoch, r.me(), r.hard.State.Roster)
+	}
+	r.promise(c.epoch)
+	r.note(NoteAsks, "epoch", c.epoch.String(), "why", c.why.String())
+	r.saveHard(func() {
+		if r.candidate != c {
+			return
+		}
+		c.own = true
+		if c.why == promoting && r.now >= c.deadline {
+			r.stepDown(health.Fact(health.WhyOwnPromise))
+			return
+		}
+		for _, p := range r.peers {
+			if p.greeting != nil {
+				r.askPromise(p)
+			}
+		}
+	})
+}
+
+// resetRole discards the state of the current role. Commands that wait for a roster change fail with why.
+func (r *Replica) resetRole(why health.Reason) {
+	if r.master != nil {
+		for _, a := range r.master.asked {
+			r.result(Result{ID: a.command, Err: ErrFenced, Why: []health.Reason{why}})
+		}
+	}
+	r.abandonFreeze()
+	r.master, r.candidate = nil, nil
+	r.slave = slave{floor: r.slave.floor, link: r.slave.link + 1}
+	r.dropForwards(nil)
+	r.reads.Restart()
+	r.stopResync()
+	for _, p := range r.peers {
+		p.joined, p.joining, p.lease, p.promise = false, false, 0, nil
+	}
+}
+
+// promiseOf returns the greeting that came with a server's promise, or nil if it has not promised.
+func (r *Replica) promiseOf(id record.ServerID) *wire.Greeting {
+	if p := r.peer(id); p != nil {
+		return p.promise
+	}
+	return nil
+}
+
+func (r *Replica) askPromise(p *peer) {
+	if r.candidate.alone || !r.candidate.own {
+		return // no promise is needed, or our own is not durable yet and may never be
+	}
+	st := r.hard.State
+	if r.candidate.why == creating {
+		st = r.initialState()
+	}
+	r.send(p, &wire.Prepare{Epoch: r.candidate.epoch, State: st})
+}
+
+// greetedCandidate requests a peer's promise, or steps down if the peer knows of a newer master.
+func (r *Replica) greetedCandidate(p *peer, g *wire.Greeting) {
+	if r.supersedes(&g.State) {
+		r.stepDown(health.Fact(health.WhyKnowsEpoch, p.id, g.State.Epoch))
+		return
+	}
+	r.askPromise(p)
+}
+
+// supersedes reports whether another server's mastership began after the one that this server would
+// restart.
+func (r *Replica) supersedes(st *wire.State) bool {
+	return r.candidate.why == restarting && r.hard.State.Epoch.Less(st.Epoch) && st.Master() != r.cfg.Self
+}
+
+// onPrepare grants or refuses a promise. Older epochs are rejected from this moment, but the reply waits
+// until the promise is durable (rule M2).
+func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
+	if why := r.refusal(p, q); why.Why != "" {
+		m := &wire.Promise{Epoch: q.Epoch, Reason: r.cfg.Say(why), Greeting: *r.greeting()}
+		m.Greeting.Promised = r.hard.Promised // the epoch that the candidate must exceed
+		r.send(p, m)
+		return
+	}
+	if r.hard.Promised != q.Epoch {
+		if r.role() != wire.RoleSlave {
+			r.stepDown(health.Fact(health.WhyTakesEpoch, p.id, q.Epoch))
+		}
+		r.leaveMaster()
+		r.promise(q.Epoch)
+		r.promisedAt = r.now
+		r.note(NotePromised, "epoch", q.Epoch.String(), "to", p.id.String())
+	}
+	session := p.session
+	reply := func() {
+		if p.session == session && r.hard.Promised == q.Epoch {
+			r.send(p, &wire.Promise{Epoch: q.Epoch, OK: true, Greeting: *r.greeting()})
+		}
+	}
+	if r.stable.Promised == q.Epoch && len(r.storing) == 0 {
+		reply() // a repeated request, and everything in the reply is durable
+		return
+	}
+	r.saveHard(reply)
+}
+
+// refusal returns the reason to refuse a promise, or the zero Reason. Only the first two cases matter for
+// safety. The others avoid fencing a master for a candidate that cannot win.
+func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
+	st, creates := &r.hard.State, q.State.Epoch.IsZero()
+	differs := r.differs(p.id, creatorFirst(p.id, q.State.MemberIDs()), q.State.Size)
+	switch {
+	case q.Epoch.Server != p.id:
+		return health.Fact(health.WhyNotItsEpoch, q.Epoch, p.id)
+	case !r.mayPromise(q.Epoch):
+		return health.Fact(health.WhyIsPromised, r.hard.Promised)
+	case r.blank() && creates && differs.Why != "":
+		return health.Reason{Why: health.WhyConfigs, Cause: &differs}
+	case r.blank() && creates && r.forgot != "":
+		return health.Fact(health.WhyImageNotBlank, r.forgot)
+	case !r.blank() && creates:
+		return health.Fact(health.WhyExistsIn, r.cfg.Self, st.Epoch)
+	case !r.blank() && q.State.UUID != st.UUID:
+		return health.Fact(health.WhyOtherHere, r.cfg.Self, st.UUID, q.State.UUID)
+	case p.split:
+		return health.Fact(health.WhyResolveFirst)
+	case newer(st, &q.State) && !inSync(st, p.id):
+		return health.Fact(health.WhyOutBy, st.Number, st.Epoch, roster.IDs(st.InSync))
+	}
+	return health.Reason{}
+}
+
+// leaveMaster stops following the current master.
+func (r *Replica) leaveMaster() {
+	r.slave.joined = false
+	r.reads.Lost()
+	r.stopResync()
+}
+
+// onPromise handles the reply to a Prepare.
+func (r *Replica) onPromise(p *peer, m *wire.Promise) {
+	g := m.Greeting
+	p.greeting, p.incarnation, p.stale = &g, g.Incarnation, false
+	r.observeEpoch(&g)
+	r.checkOwnPast(p, &g)
+	c := r.candidate
+	if c == nil || m.Epoch != c.epoch {
+		return
+	}
+	if !m.OK {
+		r.refused(p, m)
+		return
+	}
+	p.promise, p.promisedAt = &g, r.now
+	if c.vote != nil {
+		c.vote.Add(p.server(), g.State.Roster)
+	}
+}
+
+// refused handles a refused promise, which may call for a higher epoch or end the candidacy.
+func (r *Replica) refused(p *peer, m *wire.Promise) {
+	c, st := r.candidate, &m.Greeting.State
+	switch {
+	case newer(st, &r.hard.State) && (!inSync(st, r.cfg.Self) || r.supersedes(st)):
+		r.stepDown(health.Fact(health.WhySays, p.id, m.Reason))
+	case c.epoch.Less(m.Greeting.Promised):
+		r.outbid()
+	case c.command != 0:
+		r.stepDown(health.Fact(health.WhyRefuses, p.id, m.Reason))
+	default:
+		r.setState(p, health.Probe, health.Fact(health.WhyNoPromise, m.Reason))
+	}
+}
+
+// outbidParts staggers retries: the nth candidate by ID waits n*PeerTimeout/outbidParts.
+const outbidParts = 16
+
+// outbid schedules a retry with a higher epoch. The delay differs by server, so that two candidates cannot
+// outbid each other forever.
+func (r *Replica) outbid() {
+	rank := 1
+	for _, p := range r.peers {
+		if p.id.Compare(r.cfg.Self) < 0 {
+			rank++
+		}
+	}
+	if r.candidate.retry == 0 {
+		r.candidate.retry = r.now.Add(time.Duration(rank) * r.cfg.PeerTimeout / outbidParts)
+	}
+	r.wake(r.candidate.retry)
+}

@@ -1,0 +1,132 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Effects collects the work requested by one or more Steps. The shell carries out each list in order, Stores
+// first, and then calls Reset. No message depends on a Store of the same Effects being durable: such messages
+// are emitted after Stored.
+type Effects struct {
+	Stores  []saved.Store
+	Sends   []Send
+	Streams []Stream
+	// Apply is the number through which records may go to the image, in order;
+	// zero: no change. They are durable here and committed.
+	Apply record.Seq
+	// SyncImage asks for an image fsync once everything through this number is
+	// applied (end of a resync or of an orderly stop); zero: no.
+	SyncImage record.Seq
+	// Trim is the number through which records may be deleted; zero: no change.
+	Trim record.Seq
+	// Complete are operations that are answered now.
+	Complete []Completion
+	// Reads are the IDs of Read events that may look at the image now.
+	Reads []uint64
+	// Abort are clients' connections to be closed without a reply.
+	Abort []Abort
+	// CloseLinks are sessions to be closed, for Reason.
+	CloseLinks []CloseLink
+	Lookups    []Lookup
+	// Resync is non-nil when the copying of extents must start, restart or stop.
+	Resync *ResyncOrder
+	// Fail is non-nil when this server cannot continue. The shell treats it like a failure it detected
+	// itself.
+	Fail    *Failed
+	Results []Result
+	Notes   []Note
+	// Wake is the latest time for the next Tick; zero: the regular interval.
+	Wake Time
+}
+
+// Lookup requests a record's header sum and is answered by Looked. If the record is gone, the next record's
+// Prev supplies the sum.
+type Lookup struct {
+	Seq record.Seq
+	// Mend asks the shell to fetch the two records from peers if both are damaged.
+	Mend bool
+}
+
+// Reset empties e for reuse.
+func (e *Effects) Reset() {
+	clear(e.Stores)
+	clear(e.Sends)
+	clear(e.Complete)
+	*e = Effects{
+		Stores: e.Stores[:0], Sends: e.Sends[:0], Streams: e.Streams[:0],
+		Complete: e.Complete[:0], Reads: e.Reads[:0], Abort: e.Abort[:0],
+		CloseLinks: e.CloseLinks[:0], Lookups: e.Lookups[:0],
+		Results: e.Results[:0], Notes: e.Notes[:0],
+	}
+}
+
+// Send is one message.
+type Send struct {
+	To      record.ServerID
+	Session uint64
+	Msg     wire.Message
+}
+
+// Stream orders a session's sender to send records From..End as fast as the link allows, in Append frames that
+// carry Epoch and the current commit number and floor. If From is zero, the sender continues from its cursor.
+type Stream struct {
+	To        record.ServerID
+	Session   uint64
+	Epoch     record.Epoch
+	From, End record.Seq
+}
+
+// Completion answers one operation. A nil Err means that it is committed.
+type Completion struct {
+	Op  *Op
+	Err error
+	// Behind is nonzero for a no-op that got no record. The operation is ordered after that number (idle.go).
+	Behind record.Seq
+}
+
+// Abort closes a client's connection without a reply.
+type Abort struct {
+	Conn   uint64
+	Reason health.Reason
+}
+
+// CloseLink ends a session.
+type CloseLink struct {
+	Peer    record.ServerID
+	Session uint64
+	Reason  health.Reason
+}
+
+// ResyncOrder starts copying the image from server To at offset From, or stops the copy if Stop is set.
+type ResyncOrder struct {
+	ID      uint64 // for ResyncProgress; never used again
+	To      record.ServerID
+	Session uint64
+	Epoch   record.Epoch
+	From    int64
+	Size    int64 // size in bytes that the image must have before the copy starts
+	High    record.Seq
+	Stop    bool
+}
+
+// Result answers a command event.
+type Result struct {
+	ID     uint64
+	Err    error             // nil on success, else an error from errors.go
+	Why    []health.Reason   // reasons for a failure, or remarks on a success
+	Report *promotion.Report // of Promote and Resolve
+	Frozen time.Duration     // of Thaw: how long no change was numbered
+}
+
+// Note is one log line for the operator, about a state change.
+type Note struct {
+	Text string // one of note.go
+	Args []any  // slog key-value pairs; []Reason and []Advice among the values are for package explain
+	Warn bool
+}

@@ -1,0 +1,283 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Time is the boot-time clock in nanoseconds: monotonic, counting suspension.
+// Wall time never decides anything here.
+type Time int64
+
+// Add returns t+d.
+func (t Time) Add(d time.Duration) Time { return t + Time(d) }
+
+// Sub returns t-u.
+func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
+
+// Event is an input to Step. The end of this file maps each event type to its handler.
+type Event interface{ take(r *Replica) }
+
+// Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8.
+type Tick struct{}
+
+// LinkUp: a link to Peer is open, both Hellos agreed. Session is never used
+// again and differs from every other session, of any peer.
+type LinkUp struct {
+	Peer        record.ServerID
+	Session     uint64
+	Incarnation record.Incarnation
+}
+
+// LinkDown: the link is closed; nothing of Session arrives after it.
+type LinkDown struct {
+	Peer    record.ServerID
+	Session uint64
+	Reason  string
+}
+
+// Ended: the peer closed its link and its address refuses connections, so its process has probably exited.
+// The event may be late, or wrong if a firewall rejects the connection.
+type Ended struct{ Peer record.ServerID }
+
+// Received: a message came over the link.
+type Received struct {
+	Peer    record.ServerID
+	Session uint64
+	Msg     wire.Message
+}
+
+// Submit: local clients request changes. The shell has just verified that their connections are open.
+type Submit struct{ Ops []*Op }
+
+// Open: a client's connection opened the volume for writing.
+type Open struct {
+	Conn     uint64 // this server's name for the connection, never used again
+	Identity string
+	Token    uint64 // 0: none; else a newer one is greater
+	Takeover bool
+	Own      bool // the client is this server itself, with no file system that could move between servers
+	// Route separates the attachments that a door makes for one client; 0 without a door.
+	Route uint64
+}
+
+// Gone: a client's connection ended. Its operations that are not numbered or
+// forwarded yet are dropped without completion.
+type Gone struct{ Conn uint64 }
+
+// Read: a read is waiting. Effects.Reads lists ID once it may access the image.
+type Read struct{ ID uint64 }
+
+// Awaited: something other than a read waits for the image, such as a verify.
+type Awaited struct{}
+
+// Stored: the Store with this ID and all before it are durable.
+type Stored struct{ ID uint64 }
+
+// Applied: the image holds everything through Seq. Missed lists, ascending, the records of saved.Start.Missed
+// that have now been read and applied.
+type Applied struct {
+	Seq    record.Seq
+	Missed []*record.Record
+}
+
+// ImageSynced: the image is fsynced with everything through Seq. Image are samples
+// of it, each as of Seq or as left by records above Seq that touch it.
+type ImageSynced struct {
+	Seq   record.Seq
+	Image []saved.Sample
+}
+
+// Looked answers all Lookups of Seq. OK is false if the record is trimmed, or if both it and the next are
+// damaged.
+type Looked struct {
+	Seq record.Seq
+	Pos record.Pos
+	OK  bool
+}
+
+// Mending: record Seq must be sent but is damaged in this journal, and the shell is fetching it from peers.
+// Seq 0 reports success, and Unreadable reports failure.
+type Mending struct{ Seq record.Seq }
+
+// Unreadable: record Seq must be sent, but neither this journal nor a peer can supply it. A record that is
+// not applied yet may be retried later.
+//
+// If Apply is set, the damaged record was due to be applied. Nothing more is applied until the journal is
+// reset, or else Effects.Fail fails this server.
+type Unreadable struct {
+	Seq   record.Seq
+	Apply bool
+}
+
+// Failed: journal or image failed; final until a restart.
+type Failed struct {
+	What string // "journal" or "image"
+	Err  error
+	Late bool // the image cannot be opened yet; the shell creates a new replica once it can
+}
+
+// Space: Free is the number of bytes available for journal and image, and Image the share that uncompressed
+// data may take. Disk describes the fullest file system, for status.
+type Space struct {
+	Free  int64
+	Image wire.Room
+	Disk  wire.Disk
+}
+
+// Compared reports whether the last full comparison found this image to differ from a peer's.
+type Compared struct{ Differs bool }
+
+// ResyncProgress: every extent below Offset is copied and fsynced, and none reflects a record above Applied.
+// Image holds samples taken at the end of the copy.
+type ResyncProgress struct {
+	Order   uint64 // ResyncOrder.ID; progress of a replaced or stopped order is ignored
+	Offset  int64
+	Applied record.Seq // highest so far; with Done it is S1
+	Done    bool
+	Image   []saved.Sample // with Done
+}
+
+// Promote: the operator makes this server the master.
+type Promote struct {
+	ID            uint64 // answered by a Result
+	DryRun        bool
+	OldMasterDead bool
+	AcceptLoss    bool
+	automatic     bool // issued by this server itself (takeover.go)
+}
+
+// Forget: the operator excludes Server from the in-sync set. With Undo, it is instead readmitted as soon as
+// it keeps up, whatever kept it out.
+type Forget struct {
+	ID     uint64
+	Server record.ServerID
+	Force  bool
+	Undo   bool
+}
+
+// Resolve: the operator keeps this server's side of a split brain.
+type Resolve struct {
+	ID         uint64
+	AcceptLoss bool // also abandon writes that this side may have committed without this server
+}
+
+// Resize: the operator changes the volume's size.
+type Resize struct {
+	ID   uint64
+	Size int64
+}
+
+// Bookmark: the operator creates or removes a bookmark.
+type Bookmark struct {
+	ID uint64
+	writers.Bookmark
+}
+
+// Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.
+type Freeze struct {
+	ID     uint64 // answered by a Result
+	Group  int64  // not 0; names the freeze, and is the time of its bookmark in ns since 1970
+	DryRun bool
+}
+
+// Thaw ends the Freeze of Group. If Bookmark is not nil, it is numbered first, and the Result follows once it is
+// applied.
+type Thaw struct {
+	ID       uint64
+	Group    int64
+	Bookmark *writers.Bookmark
+}
+
+// SetOptions: the operator changes options of the volume.
+type SetOptions struct {
+	ID         uint64            // answered by a Result
+	OnDegraded roster.OnDegraded // 0: unchanged
+	Keep       int64             // bytes; 0: unchanged
+	// The fields of roster.Placement; nil leaves one unchanged.
+	HealAfter   *time.Duration
+	Tags, Apart *string
+}
+
+// Move starts replacing a member or, if Start is zero, cancels the replacement in progress.
+type Move struct {
+	ID    uint64 // answered by a Result
+	Start roster.Move
+	// Epoch and Number identify the roster on which the decision was based.
+	Epoch  record.Epoch
+	Number uint64
+}
+
+// Member: the operator makes Server a copy, a witness or an asynchronous copy, or removes it if Role is 0.
+type Member struct {
+	ID     uint64 // answered by a Result
+	Server record.ServerID
+	Role   roster.Role
+	DryRun bool
+	// OneCopy allows a change that leaves the master with the only complete copy.
+	OneCopy bool
+}
+
+// InitStart: the operator is about to write the volume's initial content to this image. After its Result only
+// Init can create the volume, even across restarts. Until Init or InitEnd this server also refuses to join a
+// master, whose resync would write to the same image.
+type InitStart struct{ ID uint64 }
+
+// Init: the operator creates the volume on this server alone, from the content of its image. It ends an
+// InitStart even if it is refused.
+type Init struct{ ID uint64 }
+
+// InitEnd: the writing announced by InitStart has failed or was canceled. After Init it has no effect.
+type InitEnd struct{}
+
+// Blank: the image of a server that never had the volume turned out to be all zeroes. Until then
+// saved.Start.Unlike marked it as unknown.
+type Blank struct{}
+
+// Stop: the server is about to stop. With Handover a master first asks a live in-sync slave to take over, and
+// the Result follows once that has succeeded or cannot.
+type Stop struct {
+	ID       uint64
+	Handover bool
+}
+
+func (Tick) take(r *Replica)              { r.tick() }
+func (ev LinkUp) take(r *Replica)         { r.linkUp(ev) }
+func (ev LinkDown) take(r *Replica)       { r.linkDown(ev) }
+func (ev Ended) take(r *Replica)          { r.onEnded(ev.Peer) }
+func (ev Received) take(r *Replica)       { r.received(ev) }
+func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
+func (ev Open) take(r *Replica)           { r.open(ev) }
+func (ev Gone) take(r *Replica)           { r.gone(ev.Conn) }
+func (ev Read) take(r *Replica)           { r.read(ev.ID) }
+func (Awaited) take(r *Replica)           { r.hurry() }
+func (ev Stored) take(r *Replica)         { r.stored(ev.ID) }
+func (ev Applied) take(r *Replica)        { r.onApplied(ev) }
+func (ev ImageSynced) take(r *Replica)    { r.imageSynced(ev.Seq, ev.Image) }
+func (ev Looked) take(r *Replica)         { r.looked(ev) }
+func (ev Mending) take(r *Replica)        { r.mending(ev.Seq) }
+func (ev Unreadable) take(r *Replica)     { r.unreadable(ev) }
+func (ev Failed) take(r *Replica)         { r.fail(ev) }
+func (ev Space) take(r *Replica)          { r.onSpace(ev) }
+func (ev ResyncProgress) take(r *Replica) { r.resyncProgress(ev) }
+func (ev Promote) take(r *Replica)        { r.promote(ev) }
+func (ev Forget) take(r *Replica)         { r.forget(ev) }
+func (ev Resolve) take(r *Replica)        { r.resolve(ev) }
+func (ev Resize) take(r *Replica)         { r.resize(ev) }
+func (ev Bookmark) take(r *Replica)       { r.bookmark(ev) }
+func (ev Freeze) take(r *Replica)         { r.freeze(ev) }
+func (ev Thaw) take(r *Replica)           { r.thaw(ev) }
+func (ev SetOptions) take(r *Replica)     { r.setOptions(ev) }
+func (ev Member) take(r *Replica)         { r.member(ev) }
+func (ev Move) take(r *Replica)           { r.move(ev) }
+func (ev InitStart) take(r *Replica)      { r.initStart(ev) }
+func (ev Init) take(r *Replica)           { r.initialize(ev) }
+func (InitEnd) take(r *Replica)           { r.initEnd() }
+func (Blank) take(r *Replica)             { r.foundBlank() }
+func (ev Stop) take(r *Replica)           { r.stop(ev) }
+func (ev Compared) take(r *Replica)       { r.differing = ev.Differs }

@@ -1,0 +1,102 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// facts collects the input for package health.
+func (r *Replica) facts() *health.Facts {
+	f := &health.Facts{
+		Self: r.me(), Role: r.role(), Config: &r.cfg.Create, First: r.cfg.First, State: &r.hard.State, InForce: r.state(), Newest: r.newest(),
+		Blank: r.blank(), Peers: make([]health.Peer, len(r.peers)), Failure: r.failure, Hole: r.hole, Split: r.splitBy, KeptOff: r.keptOff,
+		Forgot: r.forgot, Unlike: r.unlike, Resyncing: r.hard.Resync != nil, Last: r.last.Seq, Durable: r.durable, Applied: r.applied,
+		DiskHangs: r.diskHangs(), Room: r.roomOf(nil), Reserve: SpaceReserve,
+		Promised: r.hard.Promised, Unused: r.now >= r.promisedAt.Add(2*r.cfg.PeerTimeout), Takeover: r.takeover.why,
+	}
+	if r.blank() && r.cfg.First == r.cfg.Self {
+		f.Unasked, _ = r.unconfirmed()
+	}
+	if p := r.peer(r.splitBy); p != nil {
+		f.SplitFrom = p.sideOf
+	}
+	if r.historyFull() {
+		f.History = record.Seq(len(r.hard.History))
+	}
+	for i, p := range r.peers {
+		f.Peers[i] = r.factsOf(p)
+	}
+	switch r.role() {
+	case wire.RoleMaster:
+		m := r.master
+		have, need := r.canAccept(&r.hard.State.Roster)
+		f.Needed = roomFor(r.largestPending())
+		f.Master = health.Master{
+			Serving: m.serving, Stuck: !m.lead.Settled() && have < need, Hole: m.hole, Mending: m.mending, Slow: m.pace.Slow, Slowed: m.throttle.Slow,
+			Tight: m.imageWait.id, TightAt: m.imageWait.at, TightFor: r.overdue(m.imageWait.since),
+		}
+	case wire.RoleCandidate:
+		c := r.candidate
+		f.Candidate = health.Candidate{
+			Asks: c.own && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < max(c.wait, c.lease),
+			Tail: c.tail, TailFor: r.overdue(c.tailing),
+		}
+		if c.vote != nil {
+			f.Candidate.Away, f.Candidate.Newest = r.unpromised(), c.vote.Newest()
+			f.Candidate.Have, f.Candidate.Need = c.vote.Votes()
+		}
+	case wire.RoleSlave:
+		f.Slave = health.Slave{Master: r.slave.master, Joined: r.slave.joined, Line: r.slave.line}
+		if h := r.slave.beat; h != nil && h.Last > r.last.Seq+liveLag {
+			f.Slave.Ahead = h.Last
+		}
+	}
+	return f
+}
+
+func (r *Replica) factsOf(p *peer) health.Peer {
+	f := health.Peer{
+		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.asked, Heard: r.silence(p), Silent: r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout,
+		Greeting: p.greeting, GreetingOld: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Promised: p.promise != nil,
+		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Room: r.roomOf(p),
+	}
+	if r.blank() && p.greeting != nil {
+		f.Differs = r.differs(p.id, p.greeting.Servers, p.greeting.Size)
+	}
+	if r.master == nil {
+		return f
+	}
+	b := &p.probation
+	f.Follows, f.Forced = p.ackEpoch == r.epoch(), r.requiresForce(p)
+	f.Matches = f.Follows && p.durable >= r.master.start
+	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.past.hole, r.hangs(p), r.lacksRosterFor(p), r.roomToRejoin(p), p.shed
+	f.KeptOut, f.Stops, f.Unsteady, f.Probation, f.First = b.KeptOut, b.Stops, b.Unsteady(r.cfg.PeerTimeout), b.Lasts(r.cfg.PeerTimeout).Round(time.Second), b.First()
+	return f
+}
+
+// roomOf returns the spare space of p, or of this server if p is nil.
+func (r *Replica) roomOf(p *peer) health.Room {
+	spare, known := r.spare(p)
+	if p == nil {
+		return health.Room{Spare: spare, Known: known, Disk: r.disk}
+	}
+	return health.Room{Spare: spare, Known: known, Disk: p.disk}
+}
+
+// newest returns the newest state known to this server or a connected peer.
+func (r *Replica) newest() *wire.State {
+	st := &r.hard.State
+	if r.candidate != nil {
+		own := r.candidate.newest(r)
+		st = &own
+	}
+	for _, p := range r.peers {
+		if p.greeting != nil && newer(&p.greeting.State, st) {
+			st = &p.greeting.State
+		}
+	}
+	return st
+}

@@ -1,0 +1,156 @@
+package replica
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: route, on a slave. Does: sends changes to the master, and looks in the log for the outcome of
+// those whose reply was lost (rule M8). Goes to: order on the master, and back as a record, Refuse or Idle.
+
+// forward queues a change to be sent to the master at the end of this Step.
+func (r *Replica) forward(op *Op) {
+	op.link, op.Rec.Volume = r.slave.link, r.hard.State.UUID
+	op.Rec.SealDraft()
+	r.sent[keyOf(op.Rec)] = op
+	r.slave.out = append(r.slave.out, op)
+	r.count("forwards", 1)
+}
+
+// sendForwards sends the queued changes.
+func (r *Replica) sendForwards() {
+	out := r.slave.out
+	if len(out) == 0 {
+		return
+	}
+	r.slave.out = nil
+	p := r.peer(r.slave.master)
+	r.sendZeroes(p, out)
+	for len(out) > 0 {
+		r.slave.index++
+		f := &wire.Forward{Epoch: r.hard.Following, Index: r.slave.index}
+		for bytes := 0; len(out) > 0 && (bytes == 0 || bytes+len(out[0].Rec.Raw) <= forwardBytesMax && len(f.Records) < forwardRecordsMax); out = out[1:] {
+			bytes += len(out[0].Rec.Raw)
+			f.Records = append(f.Records, out[0].Rec)
+		}
+		r.send(p, f)
+	}
+}
+
+// onForward orders the changes of a slave's clients. An out-of-order frame closes the link, and the next Join
+// settles the outstanding forwards (settleForwards). A joining slave is served too: it forwards before it has sent
+// Joined, and dropping those changes would lose them for good.
+func (r *Replica) onForward(p *peer, f *wire.Forward) {
+	switch {
+	case r.role() != wire.RoleMaster || !p.joined && !p.joining || f.Epoch != r.epoch():
+		return
+	case f.Index <= p.forwards:
+		r.count("forwards_duplicate", 1)
+		return
+	case f.Index != p.forwards+1:
+		r.closeLink(p, health.Fact(health.WhyForwardOrder, f.Index, p.forwards))
+		return
+	case len(r.pending) >= pendingMax:
+		r.closeLink(p, health.Fact(health.WhyManyForwards))
+		return
+	}
+	p.forwards, p.eager = f.Index, true
+	ops := make([]Op, len(f.Records))
+	for i, rec := range f.Records {
+		if rec.Origin != p.id {
+			r.closeLink(p, health.Fact(health.WhyForwardOf, rec.Origin))
+			return
+		}
+		ops[i] = Op{Rec: rec, ZeroAt: p.sawZeroes(rec)}
+		r.order(&ops[i])
+	}
+}
+
+// dropForwards discards the unnumbered forwards of p, or of all slaves if p is nil.
+func (r *Replica) dropForwards(p *peer) {
+	r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool {
+		return op.Rec.Origin != r.cfg.Self && (p == nil || op.Rec.Origin == p.id)
+	})
+}
+
+// takeForward removes and returns the forward that a Refuse or Idle refers to, or nil if it is not in flight.
+func (r *Replica) takeForward(p *peer, e record.Epoch, key opKey) *Op {
+	op := r.sent[key]
+	if r.role() != wire.RoleSlave || p.id != r.slave.master || e != r.hard.Following || op == nil || op.seq != 0 {
+		return nil
+	}
+	delete(r.sent, key)
+	return op
+}
+
+// onRefuse handles the master's rejection of a forwarded change.
+func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
+	if op := r.takeForward(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil {
+		r.refuseOp(op, m.Code, health.Quote(m.Reason))
+	}
+}
+
+// settleForwards decides the outcome of the forwards of earlier links once the journal reaches slave.line, the
+// master's last number at the Join (rule M8). A forward not found by then will never be numbered, so it is safe
+// to retry.
+func (r *Replica) settleForwards() {
+	if r.slave.lined || r.last.Seq < r.slave.line {
+		return
+	}
+	r.slave.lined = true
+	r.retryForwards()
+}
+
+// retryForwards routes the unnumbered forwards of earlier links again, in their original order. It copies the
+// records because the old link may still be sending them.
+func (r *Replica) retryForwards() {
+	var ops []*Op
+	for _, op := range r.sent {
+		if op.seq == 0 && op.link != r.slave.link {
+			ops = append(ops, op)
+		}
+	}
+	slices.SortFunc(ops, func(a, b *Op) int { return cmp.Compare(a.Rec.Operation, b.Rec.Operation) })
+	for _, op := range ops {
+		delete(r.sent, keyOf(op.Rec))
+		if op.Conn != 0 && r.attachmentOf(op.Conn) == nil || op.Conn == 0 && op.att != nil && len(op.att.conns) == 0 {
+			continue // its client is gone, or nobody waits for the attachment
+		}
+		op.Rec, op.ZeroAt = draft(op.Rec), 0
+		r.count("forwards_again", 1)
+		r.route(op)
+	}
+}
+
+// draft returns an unsealed copy of a record.
+func draft(rec *record.Record) *record.Record {
+	c := &record.Record{Header: rec.Header, Raw: slices.Clone(rec.Raw)}
+	c.Seq, c.Epoch, c.Prev, c.Sum, c.Volume = 0, record.Epoch{}, 0, 0, record.VolumeID{}
+	return c
+}
+
+// forgetForwards abandons in-flight client changes when the journal is reset. They may be among the skipped
+// records, and retrying one could apply it twice, over newer writes. The clients are disconnected without a
+// reply and resend.
+func (r *Replica) forgetForwards() {
+	maps.DeleteFunc(r.sent, func(_ opKey, op *Op) bool {
+		op.seq = 0
+		return op.att != nil // a detach or resize is safe to repeat
+	})
+	r.found = nil
+	for _, a := range r.atts {
+		if a.ended {
+			continue
+		}
+		r.endAttachment(a, health.Fact(health.WhyJournalAnew))
+		if a.gen != 0 && r.tables.Applied.Live(a.gen) {
+			r.pending = append(r.pending, r.mark(writers.Mark{Detach: true}, nil, a.gen))
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Freeze and Thaw, the steps of a bookmark across several volumes. Does: numbers no change between
+// the two, and then numbers the bookmark. Goes to: write.go, where changes queue meanwhile.
+//
+// A bookmark that is committed this way holds the volume's state at every instant of its freeze. Clocks only
+// bound the wait of clients; they play no part in that promise. It rests on two rules:
+//
+//   - The bookmark is numbered by the mastership that froze, before any change that waited.
+//   - Unlike other commands, it is never forwarded or retried, so it cannot get a later number.
+
+// freeze is a master's part in a bookmark across volumes.
+type freeze struct {
+	group int64 // Freeze.Group; 0: changes are numbered
+	since Time
+	// mark is the number of a bookmark that is not applied yet, or 0. result is its answer.
+	mark   record.Seq
+	result Result
+}
+
+// freeze stops numbering changes. It requires a lease, so that clients do not wait for a bookmark that could
+// not be committed.
+func (r *Replica) freeze(ev Freeze) {
+	switch {
+	case r.role() != wire.RoleMaster:
+		r.refuseElsewhere(ev.ID)
+	case r.frozen() || r.master.freeze.mark != 0:
+		r.result(Result{ID: ev.ID, Err: ErrFrozen})
+	case !r.leased():
+		r.result(Result{ID: ev.ID, Err: ErrNotReady})
+	default:
+		if !ev.DryRun {
+			r.master.freeze = freeze{group: ev.Group, since: r.now}
+		}
+		r.result(Result{ID: ev.ID})
+	}
+}
+
+func (r *Replica) frozen() bool { return r.master.freeze.group != 0 }
+
+// thaw ends a group's freeze and numbers its bookmark, if any. advanceMaster then numbers the queued changes.
+func (r *Replica) thaw(ev Thaw) {
+	if r.role() != wire.RoleMaster || !r.frozen() || r.master.freeze.group != ev.Group {
+		r.result(Result{ID: ev.ID, Err: ErrThawed})
+		return
+	}
+	f := &r.master.freeze
+	f.group, f.result = 0, Result{ID: ev.ID, Frozen: r.now.Sub(f.since)}
+	switch {
+	case ev.Bookmark == nil:
+		r.result(f.result)
+	case !r.inService(): // the successor may already know the journal's end
+		r.result(Result{ID: ev.ID, Err: ErrThawed})
+	default:
+		rec := r.own(&Op{Rec: writers.Mark{Detach: true, Bookmark: ev.Bookmark}.Record()}, 0).Rec
+		rec.Time = ev.Group
+		r.number(rec)
+		f.mark = rec.Seq
+	}
+}
+
+// advanceFreeze ends a freeze after FreezeMax, and answers a Thaw once its bookmark is applied.
+func (r *Replica) advanceFreeze() {
+	f := &r.master.freeze
+	switch {
+	case f.mark != 0 && r.applied >= f.mark:
+		f.mark = 0
+		r.result(f.result)
+	case r.frozen() && r.now.Sub(f.since) >= FreezeMax:
+		f.group = 0
+		r.warn(NoteThawed, "after", r.now.Sub(f.since).Round(time.Millisecond).String())
+	case r.frozen():
+		r.wake(f.since.Add(FreezeMax))
+	}
+}
+
+// abandonFreeze answers a pending Thaw when the mastership ends. The next master may still commit its bookmark.
+func (r *Replica) abandonFreeze() {
+	if r.master != nil && r.master.freeze.mark != 0 {
+		r.result(Result{ID: r.master.freeze.result.ID, Err: ErrFenced})
+	}
+}

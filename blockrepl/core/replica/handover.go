@@ -1,0 +1,129 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a promotion while the old master responds, and Stop. Does: has the old master commit its
+// numbered records and step down. Goes to: stand, on the new master; depart.go, on a server that stops.
+
+// askHandover asks the old master to step down.
+func (r *Replica) askHandover(base *wire.State) {
+	r.survey.handing = true
+	r.survey.until = r.now.Add(3 * r.cfg.PeerTimeout)
+	r.survey.epoch = base.Epoch
+	r.wake(r.survey.until)
+	r.send(r.peer(base.Master()), &wire.Handover{Epoch: base.Epoch})
+}
+
+// onHandover stops numbering changes. The successor may proceed once all numbered records are committed.
+func (r *Replica) onHandover(p *peer, m *wire.Handover) {
+	no := func(why health.Why, about ...any) {
+		r.send(p, &wire.HandoverReady{Epoch: m.Epoch, Reason: r.cfg.Say(health.Fact(why, about...))})
+	}
+	switch {
+	case r.role() != wire.RoleMaster || m.Epoch != r.epoch():
+		no(health.WhyNotMaster, r.cfg.Self, m.Epoch)
+	case !r.master.serving:
+		no(health.WhyNotServing, m.Epoch)
+	case r.master.leaving != nil:
+		no(health.WhyHandsOverTo, r.master.leaving.to)
+	case !inSync(r.state(), p.id):
+		no(health.WhyNotSynced, p.id, roster.IDs(r.state().InSync))
+	default:
+		r.note(NoteHandsOver, "to", p.id.String(), "epoch", m.Epoch.String(), "seq", uint64(r.last.Seq))
+		r.master.leaving = &handover{to: p.id, until: r.now.Add(2 * r.cfg.PeerTimeout)}
+		r.wake(r.master.leaving.until)
+	}
+}
+
+// handOver sends HandoverReady once everything is committed.
+func (r *Replica) handOver() {
+	h := r.master.leaving
+	if h == nil || h.ready || r.commit < r.last.Seq || !r.master.lead.Settled() {
+		return
+	}
+	p := r.peer(h.to)
+	if p == nil || p.session == 0 {
+		return
+	}
+	h.ready = true
+	p.commitSent = r.commit
+	r.send(p, &wire.Append{Epoch: r.epoch(), Commit: r.commit, Floor: r.Floor()})
+	r.send(p, &wire.HandoverReady{Epoch: r.epoch(), OK: true, Last: r.last, State: r.hard.State})
+}
+
+// onHandoverReady continues the promotion.
+func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
+	if !r.survey.open || !r.survey.handing || m.Epoch != r.survey.epoch {
+		return
+	}
+	if !m.OK {
+		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNoHandover, Servers: []record.ServerID{p.id}, Text: m.Reason}, health.Because(health.WhyIfItLeads, p.id))
+		return
+	}
+	r.stand(false)
+}
+
+// notHandedOver handles an old master that responds but did not step down in time, because its disk or that
+// of an awaited slave hangs.
+//
+// The operator's assertion that it is dead is evidently false, so it only causes the master to be treated as
+// unreachable: a majority must still promise, which fences it, and our lease to it must expire.
+func (r *Replica) notHandedOver() {
+	base, rep := &r.promotion().Tally().Base, r.survey.report
+	if r.survey.ask.OldMasterDead && base.Epoch == r.survey.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
+		rep.Graceful, rep.Why = false, []health.Reason{health.Because(health.WhyNoHandover, base.Master())}
+		r.warn(NoteNotHandedOver, "master", base.Master().String(), "epoch", r.survey.epoch.String())
+		r.survey.handing = false
+		r.stand(false)
+		return
+	}
+	master := []record.ServerID{r.survey.epoch.Server}
+	r.endSurvey(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
+}
+
+// onTakeOver handles a stopping peer. From the master the message acts as a Promote command. From a slave it
+// is a request to be excluded.
+func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
+	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
+		p.probation.Stops = true
+		r.excludeIfAbsent(p, false)
+		return
+	}
+	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {
+		return
+	}
+	if p.disk.Short() {
+		p.yielded = r.now
+	}
+	r.promote(Promote{})
+}
+
+// stop prepares a graceful stop. With Handover a master asks a live in-sync slave to take over, and finishes
+// once it follows that server.
+func (r *Replica) stop(ev Stop) {
+	r.linger.ended = true
+	if r.role() == wire.RoleMaster && r.master.serving && ev.Handover {
+		if h := r.master.leaving; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
+			r.cancelHandover() // otherwise onHandover would refuse the next successor
+		}
+		for _, p := range r.peers {
+			if p.joined && p.state == health.Live && inSync(r.state(), p.id) {
+				r.stopID, r.stopTo, r.master.heir = ev.ID, p.id, p.id
+				r.send(p, &wire.TakeOver{Epoch: r.epoch()})
+				return
+			}
+		}
+	}
+	if ev.Handover {
+		r.depart(ev.ID)
+		return
+	}
+	r.vow(ev.ID)
+}

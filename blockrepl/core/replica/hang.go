@@ -1,0 +1,85 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the clock. Does: detects a hung disk under a live process, where writes block although no
+// server is silent or failed. Goes to: status; exclude.go, which waits longer because the disk may only be
+// slow.
+
+// hangs returns how long a connected, awaited peer has been behind without making anything durable, or 0 if
+// that is within peer_timeout.
+func (r *Replica) hangs(p *peer) time.Duration {
+	if !r.blocksWrites(p) {
+		return 0
+	}
+	return r.overdue(p.last())
+}
+
+// last returns when the peer last made progress. Reconnecting does not count: some network paths pass small
+// packets but no records.
+func (p *peer) last() Time {
+	if p.stalled != 0 {
+		return p.stalled
+	}
+	return p.moved
+}
+
+// blocksWrites reports whether writes are waiting for a connected peer.
+func (r *Replica) blocksWrites(p *peer) bool {
+	return r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
+}
+
+// diskHangs is like hangs for this server's journal.
+func (r *Replica) diskHangs() time.Duration {
+	return r.overdue(r.now.Add(-r.diskHangsFor()))
+}
+
+// diskHangsFor returns how long the journal has had Stores pending without completing one.
+func (r *Replica) diskHangsFor() time.Duration {
+	if len(r.storing) == 0 {
+		return 0
+	}
+	return r.now.Sub(r.synced)
+}
+
+// overdue returns the time since at, rounded to seconds, or 0 if it is within peer_timeout.
+func (r *Replica) overdue(at Time) time.Duration {
+	if d := r.now.Sub(at); d > r.cfg.PeerTimeout {
+		return d.Round(time.Second)
+	}
+	return 0
+}
+
+// lacksRosterFor returns how long lacksRoster has held for p, or 0 if that is within peer_timeout.
+func (r *Replica) lacksRosterFor(p *peer) time.Duration {
+	if !r.lacksRoster(p) {
+		return 0
+	}
+	return r.overdue(max(r.master.changed, p.since))
+}
+
+// lacksRoster reports whether a responsive peer has yet to accept a pending roster.
+func (r *Replica) lacksRoster(p *peer) bool {
+	return r.master != nil && !r.master.lead.Settled() && !r.master.lead.Lacks(r.me()) &&
+		p.joined && p.state != health.Down && r.master.lead.Lacks(p.server())
+}
+
+// imageWait identifies the image that blocks changes because it may run out of space (tightImage). id is zero
+// if there is none.
+type imageWait struct {
+	id    record.ServerID
+	at    record.Seq
+	since Time // when the image was first seen at that number
+}
+
+// trackImageWait updates imageWait on each tick.
+func (r *Replica) trackImageWait() {
+	if id, at := r.tightImage(); id != r.master.imageWait.id || at != r.master.imageWait.at {
+		r.master.imageWait = imageWait{id, at, r.now}
+	}
+}

@@ -1,0 +1,143 @@
+package health
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Condition is a volume's one-word state, as shown by status.
+type Condition string
+
+// The conditions.
+const (
+	Healthy    Condition = "healthy"
+	Degraded   Condition = "degraded"
+	CatchingUp Condition = "catching-up"
+	Resyncing  Condition = "resyncing"
+	Suspended  Condition = "suspended"
+	Diverged   Condition = "diverged"
+	SplitBrain Condition = "split-brain"
+	FailedHere Condition = "failed"
+)
+
+// Condition returns the volume's state on this server, with reasons and advice.
+func (f *Facts) Condition() (Condition, []Reason, []Advice) {
+	notBelieved := Reason{Why: WhyNotBelieved, Text: f.Forgot}
+	switch {
+	case f.Role == wire.RoleFailed:
+		return FailedHere, []Reason{{Why: WhyFailed, Text: f.Failure}}, f.afterFailure()
+	case !f.Split.IsZero():
+		why, next := []Reason{{Why: WhySplit, Servers: one(f.Split)}}, Resolve(f.State.Master(), f.SplitFrom)
+		if len(f.KeptOff) > 0 {
+			why = append(why, Reason{Why: WhyKeptOff, Servers: one(f.Split), Text: strings.Join(f.KeptOff, ", ")})
+		}
+		if d := f.DiskHangs; d > 0 { // no command takes effect while it lasts
+			why = append(why, Reason{Why: WhyDiskHangs, For: d, Seq: f.Durable})
+			next[0].Then = true
+			next = append([]Advice{{Do: DoRepairDisk, Servers: one(f.Self.ID)}}, next...)
+		}
+		return SplitBrain, why, next
+	case f.Role != wire.RoleMaster && f.DiskHangs > 0:
+		why, next := f.diskCondition(f.DiskHangs)
+		return Suspended, why, next
+	case f.Forgot != "" && f.Blank:
+		if id := f.Keeper(); !id.IsZero() {
+			if why, next := f.copyToCome(id); next != nil { // the loss is irrelevant in that case
+				return Suspended, []Reason{why}, next
+			}
+		}
+		why, next := f.nonEmpty()
+		return Diverged, append([]Reason{notBelieved}, why...), next
+	case f.Forgot != "" && len(f.members()) == 1:
+		restore := Advice{Do: DoRestore, Servers: one(f.Self.ID)}
+		if f.Unlike { // only the image is wrong, so only the image needs restoring
+			restore.Do = DoRestoreImage
+		}
+		return Diverged, []Reason{notBelieved}, []Advice{restore, {Do: DoPromote, Loss: true}}
+	case f.Forgot != "" && !f.Resyncing && f.nobodyElse():
+		in, lost, promote := roster.IDs(f.Newest.InSync), Reason{Why: WhyAllLost}, promoteHighest
+		if len(in) == 1 {
+			lost.Why = WhyOnlyInSync
+			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Greeting != nil && p.Greeting.Last.Seq > f.Last })
+		}
+		return Diverged, []Reason{notBelieved, lost}, []Advice{{Do: DoRestore, Servers: in}, promote}
+	case f.Forgot != "" && !f.Resyncing && f.State.Master() == f.Self.ID:
+		return Diverged, []Reason{notBelieved}, []Advice{PromoteAt(f.othersInSync(f.State)...)}
+	case f.Forgot != "" && !f.Resyncing:
+		forget := f.forgetHere()
+		forget.Resync = true
+		return Diverged, []Reason{notBelieved}, []Advice{forget}
+	case f.Role == wire.RoleSlave && f.History > 0 && f.State.Master() == f.Self.ID:
+		return Suspended, []Reason{{Why: WhyHistoryFull, Seq: f.History}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
+	case f.Resyncing:
+		return Resyncing, []Reason{{Why: WhyResyncing}}, nil
+	}
+	switch f.Role {
+	case wire.RoleMaster:
+		state, why, next := f.masterCondition()
+		if id := f.Master.Slow.Server; (state == Healthy || state == Degraded) && !id.IsZero() && !f.dropped(id) {
+			slow, check := f.slow()
+			if state == Degraded && next == nil { // otherwise the advice would cover only the slow server
+				next = f.bringBack(why)
+			}
+			check[0].Then = next != nil
+			why, next = append(why, slow), append(next, check...)
+		}
+		return state, why, next
+	case wire.RoleCandidate:
+		why, next := f.candidateCondition()
+		return Suspended, why, next
+	}
+	return f.slaveCondition()
+}
+
+// afterFailure returns the advice for a failed disk or journal on this server.
+func (f *Facts) afterFailure() []Advice {
+	if f.Hole == 0 {
+		next := []Advice{{Do: DoRepairDisk, Servers: one(f.Self.ID)}}
+		if others := f.othersInSync(f.State); len(others) > 0 {
+			next = append(next, PromoteAt(others...))
+		}
+		return next
+	}
+	next := []Advice{{Do: DoFindRecord, Seq: f.Hole}}
+	others := slices.DeleteFunc(roster.IDs(f.State.InSync), func(id record.ServerID) bool { return id == f.Self.ID })
+	switch {
+	case len(f.members()) == 1:
+		return append(next, Advice{Do: DoGiveUp, Seq: f.Hole})
+	case len(others) > 0:
+		return append(next, PromoteAt(others...))
+	}
+	promote := promoteHighest
+	for _, m := range f.members() {
+		if m.Role != roster.Witness && m.ID != f.Self.ID {
+			promote.At = append(promote.At, m.ID)
+		}
+	}
+	if promote.At == nil {
+		return append(next, Advice{Do: DoGiveUp, Seq: f.Hole})
+	}
+	return append(next, promote)
+}
+
+// forgetHere advises excluding this server.
+func (f *Facts) forgetHere() Advice {
+	return Advice{Do: DoForget, At: one(f.State.Master()), Servers: one(f.Self.ID)}
+}
+
+// nobodyElse reports whether this server is in sync and the greetings of all other in-sync servers rule out
+// their promotion.
+func (f *Facts) nobodyElse() bool {
+	st := f.Newest // our own may be an old copy
+	for _, m := range st.InSync {
+		p := f.Peer(m.ID)
+		if m.ID != f.Self.ID && (p == nil || p.Greeting == nil || !p.Greeting.Forgot && !p.Greeting.Resyncing && !f.replaced(st, m.ID)) {
+			return false
+		}
+	}
+	return st.HasInSync(f.Self.ID)
+}

@@ -1,0 +1,159 @@
+package health
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Conditions of a slave or a witness.
+
+func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
+	if f.Blank {
+		why, next := f.uncreated()
+		return Suspended, []Reason{why}, next
+	}
+	self, member := f.State.Member(f.Self.ID)
+	if !member {
+		return Suspended, []Reason{{Why: WhyRemoved, Servers: f.State.MemberIDs()}}, []Advice{{Do: DoUnconfigure}}
+	}
+	if self.Role == roster.Witness {
+		return f.witnessCondition()
+	}
+	if p := f.Peer(f.State.Master()); !f.Slave.Joined || p == nil || p.State == Down {
+		why, next := f.masterless()
+		return Suspended, why, next
+	}
+	in, full := f.State.HasInSync(f.Self.ID), f.Room.short(f.Reserve)
+	async := self.Role == roster.Async
+	notYet := Reason{Why: WhyNotYet, Seq: f.Last}
+	switch {
+	case in && full:
+		return Suspended, []Reason{f.noRoom(f.Self.ID, &f.Room, f.Reserve)}, []Advice{makeRoomOn(f.Self.ID, &f.Room)}
+	case !in && full:
+		return CatchingUp, []Reason{notYet, f.noRoom(f.Self.ID, &f.Room, f.Reserve)}, []Advice{makeRoomOn(f.Self.ID, &f.Room)}
+	case async && f.Slave.Ahead > 0:
+		return CatchingUp, []Reason{{Why: WhyAsyncAt, Seq: f.Last, Of: f.Slave.Ahead}}, nil
+	case async:
+	case !in:
+		return CatchingUp, []Reason{notYet}, nil
+	}
+	if f.Last < f.Slave.Line {
+		return CatchingUp, []Reason{{Why: WhyBehind, Seq: f.Last, Of: f.Slave.Line}}, nil
+	}
+	if out := f.State.OutOfSync(); len(out) > 0 {
+		return Degraded, []Reason{{Why: WhyOutOfSync, Servers: out}}, nil
+	}
+	for i := range f.Peers {
+		p := &f.Peers[i]
+		if !p.Linked && p.Role != roster.Copy {
+			return Degraded, []Reason{{Why: WhyNoLink, Servers: one(p.ID)}}, nil
+		}
+		if !p.Linked { // the master probably has no link to it either
+			return Degraded, []Reason{{Why: WhyNoLink, Servers: one(p.ID)}, {Why: WhyMayBlock, Servers: one(f.Slave.Master)}}, []Advice{{Do: DoStatus, At: one(f.Slave.Master)}}
+		}
+	}
+	return Healthy, nil, nil
+}
+
+// replaced reports whether an in-sync server of st now announces a different incarnation.
+func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
+	p := f.Peer(id)
+	m, ok := st.Synced(id)
+	return ok && p != nil && p.Greeting != nil && p.Greeting.Incarnation != m.Incarnation
+}
+
+// masterless returns the condition of a slave without a master. If a peer holds a different volume it advises
+// no command: ours may be the wrong one, and clients would then be served its data.
+func (f *Facts) masterless() ([]Reason, []Advice) {
+	why, next := f.withoutMaster()
+	if id := f.foreign(); !id.IsZero() {
+		next = slices.DeleteFunc(next, func(a Advice) bool { return a.Command() || slices.Contains(a.At, id) })
+		next = append(next, Advice{Do: DoFindSwapped, Servers: []record.ServerID{id, f.Self.ID}})
+	}
+	return why, next
+}
+
+// withoutMaster uses the newest state known to any connected server, because ours may predate our exclusion.
+func (f *Facts) withoutMaster() ([]Reason, []Advice) {
+	st := f.Newest
+	p := f.Peer(st.Master())
+	if by := f.Peer(f.Promised.Server); by != nil && st.Epoch.Less(f.Promised) {
+		if !by.Linked && st.HasInSync(f.Self.ID) {
+			return []Reason{{Why: WhyMayLead, Servers: one(by.ID)}}, []Advice{f.startMore(one(by.ID)), {Do: DoPromote, Off: one(by.ID)}}
+		}
+		if by.Linked {
+			p = by
+		}
+	}
+	if p == nil {
+		return []Reason{{Why: WhyNoMaster}}, []Advice{{Do: DoPromote}}
+	}
+	why, off := []Reason{leaderless(p)}, f.unheard()
+	if len(off) > 0 {
+		why[0] = Reason{Why: WhyMayLead, Servers: off}
+	} else if !p.Linked && (len(st.Voters()) < 3 || st.OnDegraded == roster.Continue) {
+		off = one(p.ID)
+	}
+	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
+	help := look
+	switch lost := f.replaced(st, p.ID) || p.Greeting != nil && p.Greeting.Forgot; {
+	case !p.Linked, lost && len(f.unheard()) > 0:
+		help = []Advice{f.startMore(one(p.ID))}
+	case lost: // it has lost data and needs a server like this one to lead
+		help = nil
+	}
+	switch {
+	case st.OnDegraded != roster.Majority || len(f.unheard()) > 0:
+	case f.Takeover != nil:
+		why = append(append(why, Reason{Why: WhyNoTakeover}), f.Takeover...)
+	default:
+		why = append(why, Reason{Why: WhyTakeover})
+	}
+	if st.HasInSync(f.Self.ID) { // promote asks whether they are off
+		return why, append(help, Advice{Do: DoPromote, Off: off})
+	}
+	why = append(why, Reason{Why: WhyNotInSync})
+	others := slices.DeleteFunc(f.othersInSync(st), func(id record.ServerID) bool { return f.replaced(st, id) })
+	switch {
+	case len(others) > 0 && len(f.unheard()) > 0:
+		return why, append(help, PromoteAt(others...))
+	case len(others) > 0:
+		return why, append([]Advice{PromoteAt(others...)}, help...)
+	case f.replaced(st, st.Master()):
+		return append(why, Reason{Why: WhyInSyncLost}), []Advice{{Do: DoRestore, Servers: roster.IDs(st.InSync)}, promoteHighest}
+	case p.Linked:
+		return why, look
+	}
+	highest := promoteHighest
+	highest.Off = one(st.Master())
+	return why, []Advice{{Do: DoStart, Servers: one(st.Master())}, highest}
+}
+
+// leaderless explains why p does not lead this server. An unreachable p may still lead others.
+func leaderless(p *Peer) Reason {
+	why := Because(WhyNotLeading, p.ID)
+	switch {
+	case !p.Linked:
+		why.Why = WhyNoLink
+	case p.State == Down:
+		why.Why = WhySilent
+	case p.Greeting != nil && p.Greeting.Role == wire.RoleMaster:
+		why.Why = WhyNotTaken
+	}
+	if p.Reason.Why != WhyNoLinkYet {
+		why.Cause = &p.Reason
+	}
+	return why
+}
+
+func (f *Facts) witnessCondition() (Condition, []Reason, []Advice) {
+	m := f.State.Master()
+	if p := f.Peer(m); p != nil && p.Linked && !p.Silent {
+		return Healthy, nil, nil
+	}
+	copies := slices.DeleteFunc(roster.IDs(f.State.InSync), func(id record.ServerID) bool { return id == m })
+	return Suspended, []Reason{{Why: WhyNoWord, Servers: one(m)}}, []Advice{{Do: DoStatus, At: copies}}
+}

@@ -1,0 +1,194 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// mayCreate creates the volume once every member reports that it never had it and that its image is empty
+// (rule M1).
+func (r *Replica) mayCreate() {
+	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.forgot != "" ||
+		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self {
+		return
+	}
+	for _, p := range r.peers {
+		if g := p.greeting; g == nil || !g.UUID.IsZero() || g.Forgot || r.differs(p.id, g.Servers, g.Size).Why != "" {
+			return // status says why
+		}
+	}
+	if list, next := r.unconfirmed(); len(list) > 0 {
+		r.wake(next)
+		return
+	}
+	r.beginCandidacy(&candidate{why: creating})
+}
+
+// initialState returns the volume's state before its first epoch.
+func (r *Replica) initialState() wire.State {
+	base := r.cfg.Create
+	base.Number, base.Epoch, base.InSync = 0, record.Epoch{}, nil
+	return base
+}
+
+// initStart blocks automatic creation on all servers while init writes this image, by marking the image's
+// content as unknown.
+func (r *Replica) initStart(ev InitStart) {
+	if !r.mayInit(ev.ID) {
+		return
+	}
+	r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitWrites)), false
+	r.hard.Forgot = r.forgot
+	r.initializing = true
+	r.saveHard(func() {
+		for _, p := range r.peers {
+			r.send(p, r.greeting())
+		}
+		r.result(Result{ID: ev.ID})
+	})
+}
+
+// mayInit reports whether init may create the volume here. If not, it refuses the command.
+func (r *Replica) mayInit(command uint64) bool {
+	switch by := r.hard.Promised.Server; {
+	case !r.blank():
+		r.refuse(command, health.Because(health.WhyExists, r.cfg.Self))
+		return false
+	case r.role() != wire.RoleSlave:
+		r.refuse(command, health.Because(health.WhyMayCreate, r.cfg.Self))
+		return false
+	case !by.IsZero() && by != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout):
+		r.refuse(command, health.Because(health.WhyMayCreate, by))
+		return false
+	}
+	if id := cmp.Or(r.elsewhere.Server, r.facts().Keeper()); !id.IsZero() {
+		r.refuse(command, health.Because(health.WhyCopyToCome, id))
+		return false
+	}
+	return true
+}
+
+// refuseJoinDuringInit refuses a Join while init writes this image, because the resync would write the same
+// bytes. It sends no greeting, which would trigger the next Join at once. It remembers that the volume
+// exists, since the master may be unreachable when init ends.
+func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
+	if !r.initializing {
+		return false
+	}
+	r.elsewhere = j.Epoch
+	r.notJoined(p, j, false, health.Fact(health.WhyInitRunning))
+	return true
+}
+
+// initEnd allows Joins again, and greets the peers so that a master retries at once.
+func (r *Replica) initEnd() {
+	if !r.initializing {
+		return
+	}
+	r.initializing = false
+	for _, p := range r.peers {
+		r.send(p, r.greeting())
+	}
+}
+
+// foundBlank re-enables automatic creation, unless an init has begun or the volume exists.
+func (r *Replica) foundBlank() {
+	if !r.blank() || !r.unlike || r.role() != wire.RoleSlave {
+		return
+	}
+	r.forgot, r.unlike = "", false
+	for _, p := range r.peers {
+		r.send(p, r.greeting())
+	}
+	r.mayCreate()
+}
+
+// late reports whether a creation took so long that its promises may have lapsed, and must be retried. A
+// server that has promised allows an init after twice its peer_timeout. If that timeout is less than half of
+// ours, only its greeting reveals the init (firstState). If the greeting is lost too, the volume starts with
+// a server that distrusts its own image, and waits for it.
+func (c *candidate) late(now Time) bool { return c.why == creating && !c.alone && now >= c.until }
+
+// initialize creates the volume on this server alone from the content of its image, the alternative to rule
+// M1. The other members join by a full resync.
+func (r *Replica) initialize(ev Init) {
+	if !r.mayInit(ev.ID) {
+		r.initEnd()
+		return
+	}
+	r.initializing = false
+	if r.forgot == "" { // there was no InitStart: block creation by other servers from now on
+		r.forgot = r.cfg.Say(health.Fact(health.WhyInitCreates))
+	}
+	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID})
+}
+
+// firstState returns the state of the volume's first epoch, in which every blank copy is in sync. It returns
+// false while any member is missing, since even a witness may know that the volume exists. With Init this
+// server starts alone, and the others gain their votes when they follow.
+func (r *Replica) firstState() (wire.State, bool) {
+	st := r.initialState()
+	st.Epoch, st.Number, st.Members = r.candidate.epoch, 1, slices.Clone(st.Members)
+	for i := range st.Members {
+		m := &st.Members[i]
+		if m.ID == r.cfg.Self {
+			m.Server, m.Votes = r.me(), true
+			st.InSync = append(st.InSync, m.Server)
+			continue
+		}
+		g, p := r.promiseOf(m.ID), r.peer(m.ID)
+		if r.candidate.alone {
+			continue
+		}
+		if g == nil || !g.UUID.IsZero() || g.Forgot || p.session == 0 || p.greeting == nil || p.greeting.Forgot { // an init may have begun there since
+			return st, false
+		}
+		m.Incarnation, m.Votes = g.Incarnation, m.Role != roster.Async
+		if m.Role == roster.Copy {
+			st.InSync = append(st.InSync, m.Server)
+		}
+	}
+	return st, true
+}
+
+// creatorFirst returns members with the volume's creator at the front. The order of the rest has no meaning.
+func creatorFirst(first record.ServerID, members []record.ServerID) []record.ServerID {
+	list := []record.ServerID{first}
+	for _, id := range members {
+		if id != first {
+			list = append(list, id)
+		}
+	}
+	return list
+}
+
+// differs returns the mismatch between server id's configuration and ours that prevents creating the volume,
+// or the zero Reason.
+func (r *Replica) differs(id record.ServerID, servers []record.ServerID, size int64) health.Reason {
+	if ours := creatorFirst(r.cfg.First, r.cfg.Create.MemberIDs()); !slices.Equal(servers, ours) {
+		return health.Fact(health.WhyServersDiffer, ours, r.cfg.Self, servers, id)
+	}
+	if size != r.cfg.Create.Size {
+		return health.Fact(health.WhySizesDiffer, r.cfg.Create.Size, r.cfg.Self, size, id)
+	}
+	return health.Reason{}
+}
+
+// askWhetherCreated polls the peers while the volume waits for an init here. No peer contacts a blank server
+// on its own, and status must not advise creating a volume that exists by now.
+func (r *Replica) askWhetherCreated() {
+	if !r.blank() || r.forgot == "" || r.role() != wire.RoleSlave {
+		return
+	}
+	for _, p := range r.peers {
+		if p.session != 0 && r.now.Sub(p.askedAt) >= r.cfg.PeerTimeout/2 {
+			p.askedAt = r.now
+			r.send(p, &wire.Query{})
+		}
+	}
+}

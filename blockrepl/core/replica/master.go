@@ -1,0 +1,239 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/tail"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// master is the state of the master role.
+type master struct {
+	// start is the number of the epoch record. The master serves only after that record is committed and
+	// applied (rule M3), and commits nothing short of it.
+	start   record.Seq
+	serving bool
+	since   Time // start of the mastership; earlier silence of peers does not count
+
+	lead    *roster.Leader
+	state   wire.State        // holds the roster in force, or the epoch's first until one is
+	inForce bool              // a roster of this epoch is in force
+	changed Time              // when the newest roster was proposed
+	waits   []record.ServerID // in sync by a roster that may be in force: every commit needs them
+	asked   []asked           // commands that wait for a roster
+
+	freeze  freeze
+	leaving *handover
+	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
+	// this master must no longer lead alone.
+	heir      record.ServerID
+	beat      Time // of the last round of heartbeats
+	commitDue Time // when the commit number must be sent on its own; 0: not pending
+	again     Time // when to replace this fenced epoch; 0: not fenced
+	// leaseFrom: replies to earlier heartbeats grant no lease. It is set when a handover is canceled, because
+	// the successor may have begun to serve.
+	leaseFrom Time
+	// unreadable is the highest applied record that the journal cannot read. Joining peers treat everything
+	// through it as trimmed.
+	unreadable record.Seq
+	// hole is the latest unreadable record that is not applied either. A peer that lacks it cannot advance.
+	hole record.Seq
+	// mending is a damaged record being fetched from peers; 0: none.
+	mending   record.Seq
+	imageWait imageWait
+	recent    tail.Recent
+	pace      pace.Meter
+	throttle  pace.Throttle
+
+	full    Time // when this server ran out of space; 0: it has space
+	offered Time // when a peer was last asked to take over for lack of space
+	pressed bool // trim at once instead of in batches
+	starved int  // number of queued changes already checked while space was short
+}
+
+// handover is the state of a master that is stepping down for a successor.
+type handover struct {
+	to    record.ServerID
+	ready bool
+	until Time // when to give up and resume as master
+}
+
+// advanceMaster runs after every event on a master.
+func (r *Replica) advanceMaster() {
+	r.commitMore()
+	r.readmit()
+	r.advanceMove()
+	r.beginServing()
+	r.advanceFreeze()
+	r.numberThrottled()
+	r.stream()
+	r.master.pace.Numbered(r.last.Seq, r.commit, time.Duration(r.now))
+	r.sendCommit()
+	r.handOver()
+	r.serveReads()
+}
+
+// tickMaster runs the master's timers: heartbeats, silent peers, a fenced epoch.
+func (r *Replica) tickMaster() {
+	r.shortenHistory()
+	r.trackImageWait()
+	r.detectSlowServer()
+	r.adjustThrottle()
+	r.master.starved = 0
+	every := r.beatEvery()
+	if r.now.Sub(r.master.beat) >= every {
+		r.heartbeat()
+	}
+	if every < r.cfg.PeerTimeout/4 { // sooner than the usual tick
+		r.wake(r.master.beat.Add(every))
+	}
+	for _, p := range r.peers {
+		silent := r.silent(p)
+		if p.session != 0 && silent && p.state != health.Down {
+			r.setState(p, health.Down, health.Fact(health.WhyNoAnswer, r.cfg.PeerTimeout))
+			if inSync(r.state(), p.id) { // the link is still up, so nothing else logs this
+				r.warn(NoteSilent, "peer", p.id.String(), "for", r.cfg.PeerTimeout.String())
+			}
+		}
+		if p.role == roster.Witness && !silent && !p.split && p.session != 0 && p.greeting != nil {
+			r.setState(p, health.Live, health.Reason{})
+		}
+		if silent || p.probation.Stops {
+			r.excludeIfAbsent(p, silent)
+		}
+		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
+		waits := p.refused != 0 && r.now.Sub(p.refused) < r.cfg.PeerTimeout/4
+		if p.session != 0 && p.greeting != nil && !p.joined && !p.joining && !silent && !waits {
+			r.join(p)
+		}
+	}
+	if r.master.again != 0 && r.now >= r.master.again {
+		r.master.again = 0
+		if r.historyFull() {
+			r.stepDown(health.Fact(health.WhyHistoryEnds))
+			return
+		}
+		r.note(NoteAgain, "epoch", r.epoch().String())
+		r.restart()
+		return
+	}
+	if h := r.master.leaving; h != nil && r.now >= h.until {
+		r.warn(NoteNotTakenOver, "to", h.to.String())
+		r.cancelHandover()
+		r.routePending()
+	}
+	r.takeover.hasLed(r.now)
+	r.makeRoom()
+	r.excludeHung()
+	if r.master != nil {
+		r.retireIncarnations()
+		r.resendRoster()
+		r.updateVotes()
+		r.forceIfStuck()
+	}
+}
+
+func (r *Replica) heartbeat() {
+	r.master.beat = r.now
+	for _, p := range r.peers {
+		h := &wire.Heartbeat{Epoch: r.epoch(), SentAt: int64(r.now), Last: r.last.Seq, Floor: r.Floor()}
+		// Any other peer may not know the in-sync set of this commit, and would accuse an excluded server of
+		// losing records.
+		if p.joined || p.role == roster.Witness && r.master.serving && !r.master.lead.Lacks(p.server()) {
+			h.Commit = r.commit
+		}
+		r.send(p, h)
+	}
+}
+
+// cancelHandover resumes the mastership after an unused handover.
+func (r *Replica) cancelHandover() {
+	r.master.leaving, r.master.leaseFrom = nil, r.now
+	for _, p := range r.peers {
+		p.lease = 0
+	}
+}
+
+// silent reports whether the peer has sent nothing for peer_timeout during this mastership. Earlier silence
+// does not count, because a candidate sends no heartbeats and may have waited long.
+func (r *Replica) silent(p *peer) bool {
+	return r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
+}
+
+// greetedMaster handles a greeting on the master. It joins the peer, unless the greeting ends this
+// mastership.
+func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
+	if newer(&g.State, &r.hard.State) && r.hard.State.Epoch.Less(g.State.Epoch) {
+		if g.State.Master() == p.id && g.Last.Seq < r.last.Seq && !roster.Follows(r.me(), &r.hard.State.Roster, &g.State.Roster, false) {
+			// The peer was just forced to lead and has not stored that yet. Its next greeting shows whether
+			// we hold records that it lacks.
+			if p.askedAt == 0 || r.now.Sub(p.askedAt) >= r.cfg.PeerTimeout/8 {
+				p.askedAt = r.now
+				r.send(p, &wire.Query{})
+			}
+			return
+		}
+		r.stepDown(health.Fact(health.WhyKnowsEpoch, p.id, g.State.Epoch))
+		return
+	}
+	if r.epoch().Less(g.Promised) {
+		r.fenced(p, g.Promised)
+		return
+	}
+	if r.ledBefore(g) {
+		r.warn(NoteEpochTwice, "epoch", r.epoch().String(), "peer", p.id.String())
+		r.leadAlone(false)
+		return
+	}
+	if g.Forgot && p.joined { // it discovered its data loss after joining
+		p.joined, p.lease = false, 0
+	}
+	// join does nothing while a Join is outstanding: after a second one the slave would retry forwards that
+	// are still waiting here for a number.
+	r.join(p)
+}
+
+// ledBefore reports whether a peer's history shows that this server has used its current epoch before. That
+// happens when it is restored from an old copy and forced to lead before it meets a peer. The rosters of the
+// two masterships would be indistinguishable.
+func (r *Replica) ledBefore(g *wire.Greeting) bool {
+	own := r.hard.History[len(r.hard.History)-1]
+	return own.Forced && slices.ContainsFunc(g.History, func(l wire.EpochStart) bool {
+		return l.Epoch == own.Epoch && l.First.Sum != 0 && l.First != own.First
+	})
+}
+
+// fenced handles a peer that has promised a higher epoch. If no candidate uses that promise within
+// peer_timeout, this master takes a new epoch.
+func (r *Replica) fenced(p *peer, by record.Epoch) {
+	p.joined = false
+	r.setState(p, health.Probe, health.Fact(health.WhyHasPromised, by))
+	if r.master.again == 0 {
+		r.master.again = r.now.Add(r.cfg.PeerTimeout)
+	}
+}
+
+// stepDown ends a mastership or a candidacy. Unnumbered operations wait for the next master. Numbered ones
+// are found in its log or retried.
+func (r *Replica) stepDown(why health.Reason) {
+	if r.role() == wire.RoleMaster || r.role() == wire.RoleCandidate {
+		r.note(NoteStepsDown, "epoch", r.hard.Promised.String(), "reason", []health.Reason{why})
+	}
+	if r.promoting() {
+		r.refuse(r.candidate.command, why)
+	}
+	r.resetRole(why)
+}
+
+func (r *Replica) result(res Result) {
+	if res.ID != 0 {
+		r.out.Results = append(r.out.Results, res)
+	}
+}
+
+func contains(list []record.ServerID, id record.ServerID) bool { return slices.Contains(list, id) }

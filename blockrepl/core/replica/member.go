@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: commands that add a server to a live volume, change its role or remove it. Does: proposes the
+// new roster. Goes to: change.go. A new copy is resynced like one that lost its disk (join_resync.go), and
+// writes wait for it only once it has caught up (readmit.go).
+
+// member handles a Member command.
+func (r *Replica) member(ev Member) {
+	st := &r.hard.State
+	if !r.mayChange(ev.ID) {
+		return
+	}
+	next := st.Appoint(ev.Server, ev.Role)
+	done := []health.Reason{{Why: health.WhyIsNow, Servers: []record.ServerID{ev.Server}, Role: ev.Role}}
+	unfit := r.additionRefusal(ev.Server)
+	switch was, _ := st.Member(ev.Server); {
+	case ev.Server == r.cfg.Self:
+		r.refuse(ev.ID, health.Because(health.WhyIsMaster, ev.Server))
+		return
+	case was.Role == 0 && ev.Role == 0:
+		r.refuse(ev.ID, health.Because(health.WhyNotMemberOf, append([]record.ServerID{ev.Server}, st.MemberIDs()...)...))
+		return
+	case was.Role == ev.Role && next.Move == st.Move:
+		r.result(Result{ID: ev.ID, Why: append([]health.Reason{{Why: health.WhyUnchanged}}, done...)})
+		return
+	case was.Role == 0 && unfit.Why != "":
+		r.refuse(ev.ID, unfit)
+		return
+	case len(next.Members) > MembersMax:
+		r.refuse(ev.ID, health.Reason{Why: health.WhyMembersMax, Seq: MembersMax})
+		return
+	case next.OnDegraded == roster.Majority && next.Lasting() < 3:
+		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(next.Lasting())})
+		return
+	}
+	for _, ro := range []roster.Roster{r.hard.State.Drop(ev.Server, false), next} { // the old and the new majority must both be available
+		if have, need := r.canAccept(&ro); have < need {
+			r.refuse(ev.ID, health.VotesOf(&ro, have, need))
+			return
+		}
+	}
+	if ev.DryRun {
+		done[0].Why = health.WhyWouldBe
+	}
+	if ev.Role == roster.Copy {
+		done = append(done, health.Because(health.WhyAwaitsAll, ev.Server))
+	}
+	if leavesOneCopy(&st.Roster, &next) {
+		alone := []health.Reason{health.Because(health.WhyOneCopy, r.cfg.Self), {Why: health.WhyNeedsYes}}
+		if !ev.DryRun && !ev.OneCopy {
+			r.refuse(ev.ID, alone...)
+			return
+		}
+		if !ev.DryRun {
+			alone = alone[:1]
+		}
+		done = append(done, alone...)
+	}
+	if ev.DryRun {
+		r.result(Result{ID: ev.ID, Why: done})
+	} else if r.propose(next, ev.ID, done...) != nil {
+		r.refuse(ev.ID, health.Because(health.WhyChanging))
+	}
+}
+
+// leavesOneCopy reports whether a change leaves the master as the only in-sync server or the only copy.
+func leavesOneCopy(was, next *roster.Roster) bool {
+	return len(next.InSync) == 1 && len(was.InSync) > 1 || next.Count(roster.Copy) == 1 && was.Count(roster.Copy) > 1
+}
+
+// MembersMax bounds a volume's servers.
+const MembersMax = 7

@@ -1,0 +1,92 @@
+package replica
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/memory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: greetings, acknowledgements and commit numbers. Does: remembers how far each server's journal
+// reached, and detects any server, including this one, that returns with less (rule M10). Goes to:
+// join_resync.go, which resyncs that server.
+
+// checkOwnPast distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
+// brain is ignored: the operator may have promoted a server restored from a copy, and must remain able to
+// choose that side.
+func (r *Replica) checkOwnPast(p *peer, g *wire.Greeting) {
+	if !r.blank() && !g.UUID.IsZero() && !r.hasFollowed(g.Following) && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
+		return
+	}
+	own := memory.Own{Side: r.side(), Server: r.me(), Promised: r.hard.Promised, Resyncing: r.hard.Resync != nil}
+	if why := own.Lost(p.id, g); why.Why != "" {
+		r.distrust(why)
+	}
+}
+
+// distrust marks this server as having lost data.
+func (r *Replica) distrust(why health.Reason) {
+	if r.forgot != "" && !r.unlike {
+		return
+	}
+	r.forgot, r.unlike = r.cfg.Say(why), false
+	r.newIncarnation()
+	r.warn(NoteDistrusted, "reason", r.forgot)
+	if r.survey.open && r.survey.handing { // the promotion was approved before the loss was known
+		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.forgot})
+	}
+	if r.role() != wire.RoleSlave {
+		r.stepDown(health.Fact(health.WhyDataLost))
+	} else if r.slave.joined { // the greeting was already in flight when we joined
+		r.leaveMaster()
+	}
+	r.greetAll()
+}
+
+// greetAll sends a fresh greeting to every peer.
+func (r *Replica) greetAll() {
+	for _, p := range r.peers {
+		r.send(p, r.greeting())
+	}
+}
+
+// newIncarnation makes this a different server to every roster, because it no longer knows its own promises
+// and acknowledgements (rule R9).
+func (r *Replica) newIncarnation() {
+	if !r.blank() {
+		r.hard.Life = r.newID()
+	}
+}
+
+// rememberGreeting records the journal end that a peer announces, unless we remember a later one.
+func (r *Replica) rememberGreeting(p *peer, g *wire.Greeting) {
+	if g.UUID.IsZero() || g.Resyncing || g.Following.IsZero() || r.amnesia(p, g).Why != "" {
+		return
+	}
+	if known := r.memory.Of(p.id); known.Incarnation == g.Incarnation && !known.Epoch.Less(g.Following) {
+		return // a later acknowledgement came before the greeting
+	}
+	r.memory.Note(wire.Memory{Server: p.id, Incarnation: g.Incarnation, Epoch: g.Following, Durable: g.Last})
+}
+
+// amnesia returns how greeting g contradicts our memory of the peer, or the zero Reason.
+func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {
+	in, _ := r.hard.State.Synced(p.id)
+	return memory.Amnesia(&p.known, in, g)
+}
+
+// remember notes the highest durable position that a peer acknowledged.
+func (r *Replica) remember(p *peer, at record.Pos) {
+	r.memory.Note(wire.Memory{Server: p.id, Incarnation: p.incarnation, Epoch: r.epoch(), Durable: at})
+}
+
+// rememberMaster records on a slave that the master holds every committed record, so that a master that
+// returns with less is distrusted too.
+func (r *Replica) rememberMaster() {
+	p := r.peer(r.slave.master)
+	at := min(r.commit, r.last.Seq)
+	if sum, ok := r.sums.At(at); ok && p != nil {
+		r.remember(p, record.Pos{Seq: at, Sum: sum})
+	}
+}

@@ -1,0 +1,48 @@
+package replica
+
+import (
+	"cmp"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A volume's options are part of its roster, so they take effect once all in-sync servers and a majority of
+// the voters accept them. See policy in exclude.go for the time in between.
+
+// setOptions proposes the change, provided that it can come into force.
+func (r *Replica) setOptions(ev SetOptions) {
+	switch {
+	case !r.mayChange(ev.ID):
+		return
+	case r.master.leaving != nil:
+		r.refuse(ev.ID, health.Because(health.WhyHandsOver, r.master.leaving.to))
+		return
+	case !r.master.lead.Settled():
+		r.refuse(ev.ID, health.Because(health.WhyChanging))
+		return
+	case ev.OnDegraded == roster.Majority && r.hard.State.Lasting() < 3:
+		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(r.hard.State.Lasting())})
+		return
+	}
+	next := r.hard.State.Roster
+	next.OnDegraded, next.Keep = cmp.Or(ev.OnDegraded, next.OnDegraded), cmp.Or(ev.Keep, next.Keep)
+	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
+	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
+	if next.Options == r.hard.State.Options && next.Placement == r.hard.State.Placement {
+		r.result(Result{ID: ev.ID})
+		return
+	}
+	for _, p := range r.peers {
+		if inSync(&r.hard.State, p.id) && (!p.joined || p.state == health.Down) {
+			r.refuse(ev.ID, health.Because(health.WhySilent, p.id)) // it would miss the change
+			return
+		}
+	}
+	if have, need := r.canAccept(&next); have < need {
+		r.refuse(ev.ID, health.VotesOf(&next, have, need))
+	} else if r.propose(next, ev.ID) != nil {
+		r.refuse(ev.ID, health.Because(health.WhyChanging))
+	}
+}

@@ -1,0 +1,338 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/probation"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// past records a failed lookup of the sum needed to match a peer's journal.
+type past struct {
+	asked Time       // when the lookup failed on this link; 0: it did not
+	at    record.Seq // the number looked up
+	end   record.Pos // of the peer's journal
+	hole  record.Seq // the damaged record, if our own image lacks it too
+}
+
+// peer is this server's view of another member.
+type peer struct {
+	link
+	id          record.ServerID
+	role        roster.Role
+	incarnation record.Incarnation // as last announced
+	lastHeard   Time
+	lastRefusal Time // rate-limits the greetings that fence an old epoch
+	// known is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
+	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
+	known      wire.Memory
+	promise    *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
+	promisedAt Time            // when that promise last arrived
+	split      bool            // it is known to be on the other side of a split brain
+	clients    *writers.Table  // that side's writer table; nil: not received
+	parted     record.Seq      // through this number the two sides agree
+	sideOf     record.ServerID // that side's master
+	foreign    bool            // it holds a different or incompatible volume
+	vowed      bool            // it stopped gracefully and will not be promoted before it rejoins
+
+	state  health.PeerState
+	reason health.Reason // explains state; may be zero
+	since  Time
+
+	// The remaining fields are used on the master. durable survives a lost link, as fsynced records do.
+	//
+	// Invariant: durable > 0 only if ackEpoch is the present epoch and the peer's
+	// journal equalled ours up to durable when it said so.
+	ackEpoch record.Epoch
+	durable  record.Seq
+	applied  record.Seq
+	moved    Time // when durable last grew, or the peer last began to owe an acknowledgement
+	// stalled is the start of a stall that spans reconnects. Progress or a long absence resets it to 0.
+	stalled   Time
+	resyncing bool
+	answered  Time              // send time of the newest heartbeat it has answered
+	probation probation.Account // while out of sync
+	catchUp   pace.CatchUp      // while out of sync
+	lost      []health.Reason   // why it is being excluded, until that is logged
+	free      int64
+	image     wire.Room
+	full      Time // when it ran out of space while in sync; 0: it has space
+	crowded   bool // it was excluded for being full, and needs roomAgain to return
+	shed      bool // since it last joined, records that it lacks were dropped to free space
+}
+
+// link is the per-session state of a peer. It is zero while there is no session.
+type link struct {
+	session   uint64
+	greeting  *wire.Greeting // the newest; nil before the first
+	greetedAt Time           // when it came
+	asked     bool           // a Query is unanswered
+	askedAt   Time
+	// stale: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
+	// before it is joined.
+	stale bool
+	disk  wire.Disk // as last announced, for status
+	// yielded is when it asked this server to take over while its disk was full; 0: it did not.
+	yielded Time
+	named   record.Seq // in a split brain: AsOf of the last writer table sent to it
+
+	joined       bool // it answered Join in this epoch
+	joining      bool // Join is sent or being prepared
+	refused      Time // when it refused to join; 0: it did not, or joined since
+	past         past
+	joinRoster   uint64        // the number of the roster in the Join
+	rosterSentAt Time          // when it was last sent a roster
+	streamed     record.Seq    // the sender's cursor may go up to here
+	gather       Time          // when the batch for an asynchronous copy is due; 0: no batch
+	commitSent   record.Seq    // the last commit number sent
+	eager        bool          // it serves clients, so it gets commit numbers without delay
+	forwards     uint64        // Forward frames received
+	zeroes       wire.Zeroes   // its latest announcement of no-op trims
+	round        uint64        // its read round that waits for the lease; 0: none
+	lease        Time          // it will not be promoted before this time
+	granted      time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
+	// needsCopy: it is in sync but has lost data, and will be resynced once it is excluded.
+	needsCopy bool
+	failed    bool // it reported that its journal or image has failed
+}
+
+// peer returns the peer with this ID, or nil.
+func (r *Replica) peer(id record.ServerID) *peer {
+	for _, p := range r.peers {
+		if p.id == id {
+			return p
+		}
+	}
+	return nil
+}
+
+// setPeers makes the peer list match members.
+func (r *Replica) setPeers(members []roster.Member) {
+	var peers []*peer
+	for _, m := range members {
+		if m.ID == r.cfg.Self {
+			continue
+		}
+		p := r.peer(m.ID)
+		if p == nil {
+			p = &peer{id: m.ID, state: health.Down, reason: health.Fact(health.WhyNoLinkYet), since: r.now}
+		}
+		if p.role = m.Role; m.Role != roster.Copy {
+			p.probation.At = probation.Behind
+		}
+		peers = append(peers, p)
+	}
+	slices.SortFunc(peers, func(a, b *peer) int { return a.id.Compare(b.id) })
+	for _, p := range r.peers {
+		if slices.Contains(peers, p) {
+			continue
+		}
+		if p.session != 0 { // it may be added again
+			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
+		}
+	}
+	r.peers = peers
+}
+
+func (r *Replica) setState(p *peer, s health.PeerState, reason health.Reason) {
+	if p.state == s {
+		p.reason = reason
+		return
+	}
+	p.state, p.reason, p.since = s, reason, r.now
+	if r.role() == wire.RoleMaster || s == health.Down {
+		r.note(NotePeerIs+s.String(), "peer", p.id.String(), "reason", []health.Reason{reason}, "seq", uint64(p.durable))
+	}
+}
+
+func (r *Replica) send(p *peer, m wire.Message) {
+	if p.session == 0 {
+		return
+	}
+	r.out.Sends = append(r.out.Sends, Send{p.id, p.session, m})
+}
+
+func (r *Replica) closeLink(p *peer, reason health.Reason) {
+	if p.session == 0 {
+		return
+	}
+	r.out.CloseLinks = append(r.out.CloseLinks, CloseLink{p.id, p.session, reason})
+	r.unlink(p, reason)
+}
+
+func (r *Replica) linkUp(ev LinkUp) {
+	r.strangers = slices.DeleteFunc(r.strangers, func(s stranger) bool { return s.Peer == ev.Peer })
+	p := r.peer(ev.Peer)
+	if p == nil {
+		r.strangers = append(r.strangers, stranger{LinkUp: ev, since: r.now})
+		// It may consider us a member. The greeting allows it to report the mismatch.
+		r.out.Sends = append(r.out.Sends, Send{ev.Peer, ev.Session, r.greeting()})
+		return
+	}
+	if p.session != 0 {
+		r.unlink(p, health.Fact(health.WhyNewerLink))
+	}
+	p.link = link{session: ev.Session}
+	p.incarnation, p.lastHeard, p.known = ev.Incarnation, r.now, r.memory.Of(p.id)
+	p.vowed, p.moved, p.probation.Stops = false, r.now, false
+	if r.now.Sub(p.since) > r.cfg.PeerTimeout {
+		p.stalled = 0
+	}
+	r.setState(p, health.Probe, health.Reason{})
+	r.send(p, r.greeting())
+	if r.disk.Need > 0 {
+		r.send(p, new(r.disk))
+	}
+}
+
+func (r *Replica) linkDown(ev LinkDown) {
+	r.strangers = slices.DeleteFunc(r.strangers, func(s stranger) bool { return s.Session == ev.Session })
+	if p := r.peer(ev.Peer); p != nil && p.session == ev.Session {
+		reason := health.Quote(ev.Reason)
+		if ev.Reason == "" {
+			reason = health.Fact(health.WhyLinkClosed)
+		}
+		r.unlink(p, reason)
+	}
+}
+
+// adoptStrangers adopts the links of strangers that have turned out to be members. Their earlier messages were
+// dropped, so it requests a new greeting.
+func (r *Replica) adoptStrangers() {
+	if !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.session == 0 }) {
+		return // the usual case must not cost more in a large cluster
+	}
+	for _, s := range slices.Clone(r.strangers) {
+		if p := r.peer(s.Peer); p != nil {
+			r.linkUp(s.LinkUp)
+			r.send(p, &wire.Query{})
+		}
+	}
+}
+
+// unlink discards a peer's per-session state.
+func (r *Replica) unlink(p *peer, reason health.Reason) {
+	if p.stalled == 0 && r.master != nil && p.joined && r.blocksWrites(p) {
+		p.stalled = p.moved
+	}
+	p.link = link{}
+	r.setState(p, health.Down, reason)
+	if r.role() == wire.RoleSlave && r.slave.master == p.id {
+		r.leaveMaster()
+	}
+	if r.stopID != 0 && r.stopTo == p.id {
+		id := r.stopID // the chosen successor is gone: try another
+		r.stopID = 0
+		r.stop(Stop{ID: id, Handover: true})
+	}
+}
+
+// greeting describes this server's state. It hides a candidacy that is not durable yet, because a newer epoch
+// fences the master even if our disk then hangs. It also hides a new incarnation until that is durable: after
+// a power cut the old one, which a master had written off, would vote again.
+func (r *Replica) greeting() *wire.Greeting {
+	promised := r.hard.Promised
+	if r.role() == wire.RoleCandidate && !r.candidate.own {
+		promised = r.stable.Promised
+	}
+	return &wire.Greeting{
+		Name: r.cfg.Create.Name, UUID: r.hard.State.UUID, Incarnation: r.stable.Incarnation(r.cfg.Incarnation),
+		State: r.hard.State, Promised: promised, Following: r.stable.Following,
+		History: slices.Clone(r.hard.History), Last: r.durablePos(), First: r.first,
+		Checkpoint: r.hard.Checkpoint, Applied: r.applied, Committed: r.commit, Role: r.role(),
+		Resyncing: r.resyncing(), Forgot: r.forgot != "", SplitBrain: !r.splitBy.IsZero(),
+		Size: r.cfg.Create.Size, Memory: slices.Clone(r.memory.Servers), Free: r.free,
+		Servers: creatorFirst(r.cfg.First, r.cfg.Create.MemberIDs()),
+	}
+}
+
+// durablePos returns the position of the last fsynced record.
+func (r *Replica) durablePos() record.Pos {
+	sum, ok := r.sums.At(r.durable)
+	if !ok {
+		panic(fmt.Sprintf("blockrepl: bug: sum of number %d is forgotten; last is %d", r.durable, r.last.Seq))
+	}
+	return record.Pos{Seq: r.durable, Sum: sum}
+}
+
+// onGreeting compares the peer's history with ours, then acts according to our role.
+func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
+	why := r.volumeMismatch(g)
+	if p.foreign = why.Why != ""; p.foreign {
+		r.setState(p, health.Down, why)
+		return
+	}
+	p.greeting, p.greetedAt, p.incarnation = g, r.now, g.Incarnation
+	p.asked, p.stale, p.needsCopy = false, false, false
+	r.learnMembers(g)
+	r.observeEpoch(g)
+	r.checkOwnPast(p, g)
+	r.rememberGreeting(p, g)
+	apart := r.split(p, g)
+	r.surveyed(p)
+	if apart {
+		return
+	}
+	switch r.role() {
+	case wire.RoleMaster:
+		r.greetedMaster(p, g)
+	case wire.RoleCandidate:
+		r.greetedCandidate(p, g)
+	case wire.RoleSlave:
+		r.setState(p, health.Live, health.Reason{})
+		r.detectStepDown(p, g)
+		r.mayCreate()
+	}
+}
+
+// observeEpoch tracks the highest epoch seen, for nextEpoch.
+func (r *Replica) observeEpoch(g *wire.Greeting) {
+	for _, e := range []record.Epoch{g.Promised, g.State.Epoch} {
+		if r.maxEpoch.Less(e) {
+			r.maxEpoch = e
+		}
+	}
+}
+
+// volumeMismatch returns why g belongs to another volume, or the zero Reason.
+func (r *Replica) volumeMismatch(g *wire.Greeting) health.Reason {
+	if g.Name != r.cfg.Create.Name {
+		return health.Fact(health.WhyOtherName, health.Name(g.Name))
+	}
+	if !r.blank() && !g.UUID.IsZero() && g.UUID != r.hard.State.UUID {
+		return health.Fact(health.WhyOtherUUID, g.UUID, r.hard.State.UUID)
+	}
+	if len(g.History) > HistoryMax {
+		return health.Fact(health.WhyManyEpochs, len(g.History))
+	}
+	return health.Reason{}
+}
+
+// onLeaving handles a peer's notice that it is stopping or has failed.
+func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
+	reason := health.Quote(m.Reason)
+	if m.Restart {
+		reason = health.Fact(health.WhyStops, m.Reason)
+	}
+	r.note(NotePeerLeaves, "peer", p.id.String(), "reason", []health.Reason{reason}, "failed", m.Failed)
+	p.vowed = p.vowed || p.joined && r.role() == wire.RoleMaster && m.Vow == r.epoch()
+	p.joined, p.joining, p.lease = false, false, 0
+	p.greeting, p.probation.Stops = nil, m.Restart
+	if m.Restart { // a deliberate restart clears its penalty
+		p.probation.Forgive()
+	}
+	r.setState(p, health.Down, reason)
+	if p.failed = m.Failed; m.Failed {
+		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
+	}
+	if m.Restart && r.role() == wire.RoleMaster {
+		r.excludeIfAbsent(p, false) // no need to wait for peer_timeout
+	}
+}

@@ -1,0 +1,194 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A read sees every write that completed anywhere before it began. The master reads at once while it holds a
+// lease from every awaited slave. A slave asks the master for its commit number, in one round for all queued
+// reads, and serves them once it has applied that number.
+
+// lease is a slave's commitment to its master not to be promoted.
+type lease struct {
+	until Time // expiry; the operator overrides it by asserting that the master is dead
+	// granting is the length of new leases. It is 0 until a Hard.Lease at least as long is durable.
+	granting time.Duration
+}
+
+// noteLease updates Hard.Lease. If peer_timeout was lowered since the last run, the old value stays until the
+// leases of that run have expired.
+func (r *Replica) noteLease() {
+	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.started.Add(r.hard.Lease) {
+		r.hard.Lease = r.cfg.PeerTimeout
+	}
+}
+
+// read queues a read that missed the shell's fast path.
+func (r *Replica) read(id uint64) {
+	r.hurry()
+	r.reads.Add(id)
+	r.askRound()
+}
+
+// askRound starts a read round on a slave, or grants the queued reads on the master.
+func (r *Replica) askRound() {
+	if !r.reads.Wait() {
+		return
+	}
+	if r.role() == wire.RoleMaster {
+		// A write may have completed at a slave that applied it before this server.
+		if r.leased() {
+			r.reads.Grant(r.commit)
+			r.readsApplied()
+		}
+		return
+	}
+	p := r.peer(r.slave.master)
+	if r.role() != wire.RoleSlave || !r.slave.joined || p == nil || p.session == 0 || r.reads.Asked() != 0 {
+		return
+	}
+	r.wake(r.now.Add(roundAgain))
+	r.send(p, &wire.ReadIndex{Epoch: r.hard.Following, ID: r.reads.Ask(time.Duration(r.now))})
+}
+
+// onReadIndex answers a slave's round, under the lease.
+func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
+	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() {
+		return
+	}
+	p.eager, p.round = true, m.ID
+	r.serveReads()
+}
+
+// serveReads answers the read rounds and local reads that wait for the master's lease.
+func (r *Replica) serveReads() {
+	for _, p := range r.peers {
+		if p.round == 0 || !r.leased() {
+			continue
+		}
+		if p.joined {
+			r.send(p, &wire.ReadIndexOK{Epoch: r.epoch(), ID: p.round, Commit: r.commit})
+		}
+		p.round = 0
+	}
+	r.askRound()
+}
+
+// onReadIndexOK releases a round's reads once its commit number is applied.
+func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
+	if r.role() != wire.RoleSlave || !r.slave.joined || p.id != r.slave.master || m.Epoch != r.hard.Following || m.ID == 0 || m.ID != r.reads.Asked() {
+		return
+	}
+	r.learnCommit(m.Commit)
+	r.reads.Answer(m.Commit)
+	r.readsApplied()
+	r.askRound()
+}
+
+// readsApplied releases the reads whose commit number is now applied.
+func (r *Replica) readsApplied() {
+	if r.hard.Resync == nil {
+		r.out.Reads = append(r.out.Reads, r.reads.Apply(r.applied)...)
+	}
+}
+
+// onHeartbeatAck renews a slave's lease, counting from when the heartbeat was sent. The slave chooses the
+// length, since its peer_timeout may differ from ours.
+func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
+	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() || m.Incarnation != p.incarnation || !m.OK {
+		return
+	}
+	if Time(m.SentAt) <= r.now && Time(m.SentAt) >= r.master.leaseFrom {
+		p.granted = min(max(0, time.Duration(m.Lease)), r.cfg.PeerTimeout)
+		p.lease = max(p.lease, Time(m.SentAt).Add(p.granted-p.granted/leaseMargin))
+	}
+	if Time(m.SentAt) <= r.now {
+		p.answered = max(p.answered, Time(m.SentAt))
+		p.probation.Lags(r.now.Sub(Time(m.SentAt)), r.cfg.PeerTimeout)
+	}
+	r.onAck(p, &m.Ack)
+}
+
+// beatEvery returns the heartbeat interval: a fraction of the shortest lease, so that none expires between
+// heartbeats.
+func (r *Replica) beatEvery() time.Duration {
+	least := r.cfg.PeerTimeout * leaseParts / 8
+	for _, p := range r.peers {
+		if p.granted > 0 && r.waited(p.id) {
+			least = min(least, p.granted)
+		}
+	}
+	return max(2*least/3, min(beatLeast, r.cfg.PeerTimeout/4))
+}
+
+// leased reports whether the master holds a lease. If not, a reply was late, and it sends a heartbeat at
+// once.
+func (r *Replica) leased() bool {
+	if r.now < r.Lease() {
+		return true
+	}
+	if r.now.Sub(r.master.beat) >= beatLeast {
+		r.heartbeat()
+	}
+	return false
+}
+
+// Lease returns the time until which the master may read its image without asking a peer, or zero. The caller
+// must compare it with the clock after the read.
+func (r *Replica) Lease() Time {
+	if r.role() != wire.RoleMaster || !r.master.serving || r.master.leaving != nil {
+		return 0
+	}
+	until := r.now.Add(time.Hour)
+	for _, p := range r.peers {
+		if r.waited(p.id) && !p.vowed {
+			until = min(until, p.lease)
+		}
+	}
+	return until
+}
+
+// Alone reports whether no other server could answer a read: this master is the
+// whole in-sync set, and nobody is being admitted to it.
+func (r *Replica) Alone() bool {
+	if r.role() != wire.RoleMaster || !r.master.serving {
+		return false
+	}
+	for _, p := range r.peers {
+		if r.waited(p.id) {
+			return false
+		}
+	}
+	return true
+}
+
+// HasAsync reports whether a member of the volume is an asynchronous copy.
+func (r *Replica) HasAsync() bool {
+	return slices.ContainsFunc(r.state().Members, func(m roster.Member) bool { return m.Role == roster.Async })
+}
+
+// StaleReadable reports whether the image is the state after some prefix, so
+// that an export with stale=ok may be read.
+func (r *Replica) StaleReadable() bool {
+	return !r.blank() && r.role() != wire.RoleFailed && r.hard.Resync == nil && !r.redo.pending
+}
+
+// redo is the period after a restart in which records are applied again and the image may be inconsistent
+// (rule M7).
+type redo struct {
+	pending    bool
+	journalEnd record.Seq // the journal's end at the start of this run
+	to         record.Seq // the first commit number received in this epoch
+}
+
+// redone ends the redo once the image has caught up.
+func (r *Replica) redone() {
+	if d := &r.redo; d.to != 0 && r.applied >= d.to {
+		d.pending = false
+	}
+}

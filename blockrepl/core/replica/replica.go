@@ -1,0 +1,382 @@
+package replica
+
+import (
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/memory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/reads"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/tail"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Replica is one volume on one server. It is not safe for concurrent use.
+//
+// Invariants: hard.Checkpoint <= applied <= applyTo <= min(commit, durable);
+// durable <= last.Seq; commit never falls.
+type Replica struct {
+	cfg  Config
+	now  Time
+	wall int64 // ns since 1970, stamped on the server's own records
+	out  *Effects
+
+	hard    saved.Hard
+	first   record.Seq  // lowest number kept
+	last    record.Pos  // the journal's end, including records not yet durable
+	durable record.Seq  // fsynced here
+	stable  *saved.Hard // the last fsynced version of hard, safe to reveal to peers
+	commit  record.Seq
+	applyTo record.Seq // the last Effects.Apply
+	applied record.Seq
+	sums    tail.Sums
+	free    int64
+	image   wire.Room
+	disk    wire.Disk // as last announced to peers
+
+	failure string // why this server has failed; "": it has not
+	forgot  string // why this server is distrusted; "": it is trusted
+	unlike  bool   // the distrust concerns only the image (saved.Start.Unlike), and is not persisted
+	// differing: this image is known to differ from a peer's. Either may be correct, so this only makes the
+	// server the last choice in a takeover.
+	differing bool
+	hole      record.Seq // a record that can never be applied here; 0: none
+	started   Time
+	// initializing: init is writing the image. elsewhere is the epoch of any Join refused meanwhile.
+	initializing bool
+	asCopy       bool // a master asked this server, which opened no image, to follow it
+	elsewhere    record.Epoch
+	// promisedAt is when this server last promised another candidate's epoch.
+	promisedAt Time
+
+	master    *master    // nil in other roles
+	candidate *candidate // nil in other roles
+	slave     slave      // used while both are nil
+	survey    survey     // a promotion under consideration, in any role
+	lease     lease      // granted to the master, as a slave
+
+	peers []*peer // every other member, ascending by ID
+	// strangers are open links to servers not known to be members. A newer roster may name a server that our
+	// configuration lacks.
+	strangers []stranger
+
+	// The journal.
+	storeID uint64
+	storing []storing
+	synced  Time             // when a Store last completed, or storing became non-empty
+	batch   []*record.Record // numbered or received in this Step, not yet in a Store
+
+	// The clients that may write.
+	tables writers.Tables
+
+	// The changes of this server's clients, and of its slaves' as the master.
+	atts    []*attachment
+	pending []*Op         // changes that wait for a master, or for a number
+	sent    map[opKey]*Op // forwarded or numbered here, and not completed
+	found   []*Op         // the numbered operations of sent, ascending
+	lastID  uint64        // newID
+
+	reads    reads.Queue
+	linger   linger
+	redo     redo
+	resync   resync
+	takeover takeover
+	maxEpoch record.Epoch // the highest epoch in any peer's roster or promise
+	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
+	givenUp []record.ServerID
+
+	lookups  []lookup
+	counters map[string]uint64
+	memory   memory.List
+	splitBy  record.ServerID
+	splitAt  Time            // when the other side of a split brain was last queried
+	keptOff  []string        // clients rejected because they wrote on the other side, for status
+	stopID   uint64          // the Stop command to be answered; 0: none
+	leaves   departure       // a Stop that waits for this server's exclusion
+	vowing   uint64          // a Stop that waits for the vow to be durable
+	stepped  Time            // time of the last Step
+	stopTo   record.ServerID // the successor chosen for stopID
+	kept     tail.Bytes      // of records in the journal
+	plain    tail.Bytes      // uncompressed bytes that records write to the image
+}
+
+// New returns the replica of a server that has just started.
+func New(cfg Config, was saved.Start, now Time) *Replica {
+	if cfg.Say == nil {
+		cfg.Say = health.Reason.String
+	}
+	r := &Replica{
+		cfg: cfg, now: now, started: now,
+		hard: was.Hard, stable: &was.Hard, first: max(was.First, 1), last: was.Last, durable: was.Last.Seq,
+		free: was.Free, image: was.Image, forgot: was.Forgot,
+		sums: tail.NewSums(was.Last, was.Sums), memory: memory.List{Servers: was.Memory},
+		counters: map[string]uint64{}, sent: map[opKey]*Op{}, lastID: cfg.OpBase,
+	}
+	if m := r.hard.Resync; m != nil && m.Target == 0 {
+		again := *m
+		r.hard.Resync = &again
+		again.Restart()
+	}
+	r.commit, r.applied, r.applyTo = r.hard.Checkpoint, r.hard.Checkpoint, r.hard.Checkpoint
+	if was.Table.AsOf == 0 && was.Table.Size == 0 {
+		was.Table.Size = r.initialSize()
+	}
+	r.tables.Begin(was.Table)
+	for _, rec := range was.Marks {
+		c, _ := writers.ChangeOf(rec)
+		r.changeTable(c)
+	}
+	if r.cfg.History == 0 {
+		r.cfg.History = historyKeep
+	}
+	if r.forgot == "" {
+		r.forgot = cfg.Say(r.hard.Lost(cfg.Self, was.Last.Seq))
+	}
+	if r.forgot != "" && r.hard.Forgot == "" {
+		r.newIncarnation()
+	}
+	if r.forgot == "" {
+		r.forgot = r.hard.Forgot
+	}
+	if r.forgot == "" {
+		r.forgot, r.unlike = was.Unlike, was.Unlike != ""
+	}
+	r.takeover.hasLed(now)
+	r.lease.until = now.Add(max(cfg.PeerTimeout, r.hard.Lease)) // the last run may have granted it
+	r.promisedAt = now
+	r.setPeers(r.members())
+	r.redo = redo{pending: !r.blank(), journalEnd: was.Last.Seq}
+	r.kept.Reset(r.first - 1)
+	r.kept.Found(r.last.Seq, was.Bytes)
+	r.plain.Reset(r.last.Seq) // records above the checkpoint are applied before this server serves
+	return r
+}
+
+// SetWall sets the wall-clock time for the records that this server creates.
+func (r *Replica) SetWall(ns int64) { r.wall = ns }
+
+// Step handles one event and appends its effects to out.
+func (r *Replica) Step(now Time, ev Event, out *Effects) {
+	r.now, r.out = max(now, r.now), out
+	if r.stepped != 0 && r.now.Sub(r.stepped) > r.cfg.PeerTimeout/2 {
+		r.afterPause()
+	}
+	r.stepped = r.now
+	if r.role() != wire.RoleFailed {
+		if r.forgot != r.hard.Forgot && !r.unlike {
+			r.hard.Forgot = r.forgot
+			r.saveHard(r.greetAll) // announces the new incarnation
+		}
+		ev.take(r)
+		r.advance()
+		r.sendForwards()
+	} else {
+		r.stepFailed(ev)
+	}
+	r.flush()
+	r.out = nil
+}
+
+// received dispatches a message to its handler. Messages of an old session are dropped; the sender learns
+// that from the closed link.
+func (r *Replica) received(ev Received) {
+	p := r.peer(ev.Peer)
+	if g, ok := ev.Msg.(*wire.Greeting); ok && p == nil {
+		r.onStranger(ev.Peer, ev.Session, g)
+	}
+	if p == nil || p.session == 0 {
+		r.fromStranger(ev)
+		return
+	}
+	if p.session != ev.Session {
+		return
+	}
+	p.lastHeard = r.now
+	switch m := ev.Msg.(type) {
+	case *wire.Append:
+		r.onAppend(p, m)
+	case *wire.Ack:
+		r.onAck(p, m)
+	case *wire.Forward:
+		r.onForward(p, m)
+	case *wire.Heartbeat:
+		r.onHeartbeat(p, m)
+	case *wire.HeartbeatAck:
+		r.onHeartbeatAck(p, m)
+	case *wire.ReadIndex:
+		r.onReadIndex(p, m)
+	case *wire.ReadIndexOK:
+		r.onReadIndexOK(p, m)
+	case *wire.Request:
+		r.onRequest(p, m)
+	case *wire.Refuse:
+		r.onRefuse(p, m)
+	case *wire.Zeroes:
+		r.onZeroes(p, m)
+	case *wire.Idle:
+		r.onIdle(p, m)
+	case *wire.Greeting:
+		r.onGreeting(p, m)
+	case *wire.Query:
+		r.onQuery(p)
+	case *wire.Prepare:
+		r.onPrepare(p, m)
+	case *wire.Promise:
+		r.onPromise(p, m)
+	case *wire.Join:
+		r.onJoin(p, m)
+	case *wire.Joined:
+		r.onJoined(p, m)
+	case *wire.StateUpdate:
+		r.onStateUpdate(p, m)
+	case *wire.StateAck:
+		r.onStateAck(p, m)
+	case *wire.Handover:
+		r.onHandover(p, m)
+	case *wire.HandoverReady:
+		r.onHandoverReady(p, m)
+	case *wire.TakeOver:
+		r.onTakeOver(p, m)
+	case *wire.Leaving:
+		r.onLeaving(p, m)
+	case *wire.Disk:
+		p.disk = *m
+	case *wire.Clients:
+		r.onClients(p, m)
+	}
+}
+
+// advance runs after every event and makes whatever progress is now possible.
+func (r *Replica) advance() {
+	switch r.role() {
+	case wire.RoleMaster:
+		r.advanceMaster()
+	case wire.RoleCandidate:
+		r.tryElect()
+	}
+	r.advanceApply()
+	r.advanceTrim()
+}
+
+// role returns this server's current role.
+func (r *Replica) role() wire.Role {
+	switch {
+	case r.failure != "":
+		return wire.RoleFailed
+	case r.master != nil:
+		return wire.RoleMaster
+	case r.candidate != nil:
+		return wire.RoleCandidate
+	}
+	return wire.RoleSlave
+}
+
+// trust clears the distrust of this server, because its data is being replaced or the operator accepts it.
+func (r *Replica) trust() { r.forgot, r.hard.Forgot, r.unlike = "", "", false }
+
+// blank reports whether this server has never seen the volume.
+func (r *Replica) blank() bool { return r.hard.State.Epoch.IsZero() }
+
+// members returns the roster's members, or the configured ones on a blank server.
+func (r *Replica) members() []roster.Member {
+	if !r.blank() {
+		return r.hard.State.Members
+	}
+	return r.cfg.Create.Members
+}
+
+func (r *Replica) initialSize() int64 {
+	if !r.blank() {
+		return r.hard.State.Size
+	}
+	return r.cfg.Create.Size
+}
+
+// epoch returns the epoch that this server leads or follows.
+func (r *Replica) epoch() record.Epoch { return r.hard.Following }
+
+func (r *Replica) note(text string, args ...any) {
+	r.out.Notes = append(r.out.Notes, Note{Text: text, Args: args})
+}
+
+func (r *Replica) warn(text string, args ...any) {
+	r.out.Notes = append(r.out.Notes, Note{Text: text, Args: args, Warn: true})
+}
+
+func (r *Replica) count(what string, n int) { r.counters[what] += uint64(n) }
+
+// wake asks for a Tick at t.
+func (r *Replica) wake(t Time) {
+	if r.out.Wake == 0 || t < r.out.Wake {
+		r.out.Wake = t
+	}
+}
+
+// fail takes this server out of service. It stops acknowledging, notifies its peers, and disconnects its
+// clients without a reply so that they fail over.
+func (r *Replica) fail(ev Failed) {
+	text := NoteFailed
+	if ev.Late {
+		text = NoteNoImage
+	}
+	r.warn(text, "what", ev.What, "err", ev.Err)
+	r.failure = fmt.Sprintf("%s: %v", ev.What, ev.Err)
+	for _, p := range r.peers {
+		if p.session != 0 {
+			r.send(p, &wire.Leaving{Reason: r.failure, Failed: true})
+		}
+	}
+	r.abandonFreeze()
+	r.master, r.candidate = nil, nil
+	r.result(Result{ID: r.vowing})
+	r.result(Result{ID: r.leaves.command})
+	r.batch = nil
+	r.abortAll(health.Quote(r.failure))
+}
+
+// stepFailed handles the few events that a failed replica still answers.
+func (r *Replica) stepFailed(ev Event) {
+	failed := func(id uint64) {
+		r.result(Result{ID: id, Err: ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: r.failure}}})
+	}
+	switch ev := ev.(type) {
+	case Submit:
+		for _, op := range ev.Ops {
+			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Quote(r.failure)})
+		}
+	case LinkUp:
+		if p := r.peer(ev.Peer); p != nil {
+			p.session = ev.Session
+			r.send(p, &wire.Leaving{Reason: r.failure, Failed: true})
+		}
+	case Promote:
+		failed(ev.ID)
+	case Forget:
+		failed(ev.ID)
+	case Resolve:
+		failed(ev.ID)
+	case Resize:
+		failed(ev.ID)
+	case Bookmark:
+		failed(ev.ID)
+	case Freeze:
+		failed(ev.ID)
+	case Thaw:
+		failed(ev.ID)
+	case SetOptions:
+		failed(ev.ID)
+	case Member:
+		failed(ev.ID)
+	case Move:
+		failed(ev.ID)
+	case InitStart:
+		failed(ev.ID)
+	case Init:
+		failed(ev.ID)
+	case Stop:
+		r.result(Result{ID: ev.ID})
+	}
+}

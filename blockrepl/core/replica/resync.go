@@ -1,0 +1,153 @@
+package replica
+
+import (
+	"math"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/tail"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A resync copies the extents that differ from the master's, because the needed records are trimmed or this
+// image is distrusted. Hard.Resync, the mark, tracks it across restarts:
+//
+//  1. beginResync: the mark is durable, the journal restarts after Base (S0).
+//  2. The stream from S0+1 goes to the journal as always; nothing is applied.
+//  3. The shell compares and copies extents; resyncProgress notes how far.
+//  4. With the last extent Target (S1) is known: S0+1..S1 are applied, which
+//     leaves the image as the state at S1; the next image fsync clears the mark.
+
+// resync is the volatile state of a resync.
+type resync struct {
+	running bool   // the shell copies
+	order   uint64 // ID of the newest order
+	ending  bool   // Target is applied; the image fsync is ordered
+	saving  bool   // the mark is cleared, but not yet durably
+}
+
+// resyncing is the state announced to peers. It holds until the mark is durably cleared, since a crash before
+// that would leave this server unpromotable.
+func (r *Replica) resyncing() bool {
+	return r.hard.Resync != nil || r.resync.saving
+}
+
+// Mixed returns the number up to which the image is inconsistent because the master's changed during the
+// copy. It is the maximum while copying, and 0 without a resync.
+func (r *Replica) Mixed() record.Seq {
+	switch m := r.hard.Resync; {
+	case m == nil:
+		return 0
+	case m.Target == 0:
+		return math.MaxUint64
+	default:
+		return m.Target
+	}
+}
+
+// beginResync discards this server's journal and marks its image as inconsistent. The caller stores the mark
+// with the reset.
+func (r *Replica) beginResync(base record.Pos, t writers.Table) {
+	r.warn(NoteResync, "seq", uint64(base.Seq), "master", r.slave.master.String())
+	r.beginBehind(base, t)
+	r.hard.Resync = &saved.Resync{Base: base.Seq, High: base.Seq}
+	r.trust()
+	r.resync = resync{order: r.resync.order}
+}
+
+// beginBehind resets the journal to start after base, treating the image and writer table t as being at base.
+// The caller issues the Store with the Reset.
+func (r *Replica) beginBehind(base record.Pos, t writers.Table) {
+	r.flush()
+	for i := range r.storing {
+		r.storing[i].seq = 0
+	}
+	r.last, r.durable, r.first = base, 0, base.Seq+1
+	r.commit, r.applied, r.applyTo = base.Seq, base.Seq, base.Seq
+	r.sums = tail.NewSums(base, []uint64{base.Sum})
+	r.kept.Reset(base.Seq)
+	r.plain.Reset(base.Seq)
+	r.tables.Begin(t)
+	r.hard.Checkpoint, r.hard.Image = base.Seq, nil
+	r.redo = redo{}
+	// Earlier effects of this round refer to the dropped journal, whose numbers now name other records.
+	r.out.Apply, r.out.SyncImage, r.out.Trim = 0, 0, 0
+	r.forgetForwards()
+}
+
+// continueResync orders the shell to start or resume the copy.
+func (r *Replica) continueResync() {
+	m := r.hard.Resync
+	if m == nil || !r.slave.joined || r.resync.running {
+		return
+	}
+	if m.Target != 0 { // all is copied
+		r.resyncApplied()
+		return
+	}
+	p := r.peer(r.slave.master)
+	if p == nil || p.session == 0 {
+		return
+	}
+	r.resync.running = true
+	r.resync.order++
+	r.out.Resync = &ResyncOrder{ID: r.resync.order, To: p.id, Session: p.session, Epoch: r.hard.Following, From: m.Offset, Size: r.tables.Applied.Size, High: m.High}
+}
+
+// stopResync stops the copying; the mark stays.
+func (r *Replica) stopResync() {
+	if r.resync.running {
+		r.resync.running = false
+		r.out.Resync = &ResyncOrder{Stop: true}
+	}
+}
+
+// resyncProgress records the copy's progress. Late reports of an older order are ignored: they could end the
+// copy here while the shell still writes extents over applied records.
+func (r *Replica) resyncProgress(ev ResyncProgress) {
+	m := r.hard.Resync
+	if m == nil || !r.resync.running || ev.Order != r.resync.order || m.Target != 0 {
+		return
+	}
+	m.Offset = max(m.Offset, ev.Offset)
+	m.High = max(m.High, ev.Applied)
+	if ev.Done {
+		r.resync.running, r.hard.Image = false, ev.Image
+		m.Target = max(m.High, m.Base)
+		r.note(NoteCompared, "from", uint64(m.Base+1), "to", uint64(m.Target))
+	}
+	r.saveHard(r.resyncApplied)
+}
+
+// resyncApplied requests an image fsync once Target is applied. The resulting checkpoint clears the mark.
+func (r *Replica) resyncApplied() {
+	m := r.hard.Resync
+	if m == nil || m.Target == 0 || r.resync.ending || r.applied < m.Target {
+		return
+	}
+	r.resync.ending = true
+	r.out.SyncImage = r.applied
+}
+
+// endResync clears the mark if the checkpoint has reached Target. The caller stores Hard and, once that is
+// durable, calls ended to notify the master.
+func (r *Replica) endResync() (ended func()) {
+	m := r.hard.Resync
+	if m == nil || m.Target == 0 || r.hard.Checkpoint < m.Target {
+		return nil
+	}
+	r.hard.Resync = nil
+	r.resync = resync{order: r.resync.order, saving: true}
+	r.note(NoteResyncOver, "seq", uint64(r.hard.Checkpoint))
+	r.readsApplied()
+	order := r.resync.order
+	return func() {
+		if !r.resync.saving || r.hard.Resync != nil || r.resync.order != order {
+			return
+		}
+		r.resync.saving = false
+		if a := r.ack(); a != nil {
+			r.send(r.peer(r.slave.master), a)
+		}
+	}
+}

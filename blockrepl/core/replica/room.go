@@ -1,0 +1,303 @@
+package replica
+
+import (
+	"iter"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A change is numbered only when every in-sync server has disk space for it (rule M11). Until then it waits,
+// as it would for an absent server, and the client sees no error.
+//
+// Comes from: Space of this server, Ack of the others. Does, in this order:
+//
+//	shed         drops records kept for out-of-sync servers
+//	excludeFull  excludes a slave that stays full, or hands over if the master does
+//	hasRoom      makes changes wait
+//
+// Goes to: floor.go, exclude.go, write.go. A full slave drops incoming records and requests them again once
+// it has space.
+
+// spare returns the free bytes of p (nil: this server) minus the records in flight to it. It returns false if
+// p has not reported its space.
+func (r *Replica) spare(p *peer) (int64, bool) {
+	if p == nil {
+		return r.free - r.kept.Above(r.durable), true
+	}
+	return p.free - r.kept.Above(p.durable), p.free > 0
+}
+
+// short reports whether a server is known to have fewer than least spare bytes.
+func (r *Replica) short(p *peer, least int64) bool {
+	n, known := r.spare(p)
+	return known && n < least
+}
+
+// linkedInSync yields nil, for this server, and then every joined in-sync peer.
+func (r *Replica) linkedInSync() iter.Seq[*peer] {
+	return func(yield func(*peer) bool) {
+		if !yield(nil) {
+			return
+		}
+		for _, p := range r.peers {
+			if p.joined && inSync(r.state(), p.id) && !yield(p) {
+				return
+			}
+		}
+	}
+}
+
+func (r *Replica) idOf(p *peer) record.ServerID {
+	if p == nil {
+		return r.cfg.Self
+	}
+	return p.id
+}
+
+// hasRoom reports whether there is space to number rec. Trims and attach records take almost none and may
+// bypass waiting writes, but only up to smallMost, since the disk may be completely full.
+func (r *Replica) hasRoom(rec *record.Record) bool {
+	if takesRoom(rec) {
+		return r.lackingRoom(int64(len(rec.Raw))).IsZero()
+	}
+	return r.last.Seq < r.commit+smallMost || r.lackingRoom(0).IsZero()
+}
+
+// takesRoom reports whether a record may allocate space in the image.
+func takesRoom(rec *record.Record) bool {
+	return rec.Kind == record.KindWrite || rec.Kind == record.KindZero
+}
+
+// roomFor returns the spare space required for a change of n bytes, which is stored in both journal and
+// image.
+func roomFor(n int64) int64 { return SpaceReserve + 2*n }
+
+// lackingRoom returns the first in-sync server that may lack space for a change of n bytes, or zero.
+func (r *Replica) lackingRoom(n int64) record.ServerID {
+	if r.short(nil, roomFor(n)) {
+		return r.cfg.Self
+	}
+	for _, p := range r.peers {
+		if p.joined && inSync(r.state(), p.id) && r.short(p, roomFor(n)) {
+			return p.id
+		}
+	}
+	id, _ := r.tightImage()
+	return id
+}
+
+// rooms yields the reported image space of each in-sync server.
+func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
+	return func(yield func(record.ServerID, wire.Room) bool) {
+		if r.image.Bytes > 0 && !yield(r.cfg.Self, r.image) {
+			return
+		}
+		for _, p := range r.peers {
+			if p.joined && p.image.Bytes > 0 && inSync(r.state(), p.id) && !yield(p.id, p.image) {
+				return
+			}
+		}
+	}
+}
+
+// tightImage returns the first in-sync server whose image may lack room for the numbered records, or zero,
+// and the number at which its space was measured. Later records count uncompressed and as new allocations
+// until the next measurement. If the measurement is current, one change of any size may proceed, and
+// SpaceReserve plus the server's own margin must absorb it.
+func (r *Replica) tightImage() (record.ServerID, record.Seq) {
+	for id, at := range r.rooms() {
+		if n := r.bytesInFlight(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
+			return id, at.At
+		}
+	}
+	return record.ServerID{}, 0
+}
+
+// bytesInFlight returns how many bytes the records above seq write to an image.
+func (r *Replica) bytesInFlight(seq record.Seq) int64 {
+	if seq >= r.last.Seq {
+		return 0
+	}
+	return r.plain.Above(seq)
+}
+
+// onSpace records this server's free space. If it is low and records are kept only for crash recovery, it
+// requests a checkpoint so that they can be trimmed.
+func (r *Replica) onSpace(ev Space) {
+	r.free, r.image = ev.Free, ev.Image
+	r.announceDisk(ev.Disk)
+	r.trimPlain()
+	if r.free < roomLow && r.hard.Resync == nil && r.applied > r.hard.Checkpoint && r.kept.Above(r.hard.Checkpoint) > r.free/4 {
+		r.out.SyncImage = max(r.out.SyncImage, r.applied)
+	}
+}
+
+// dropsForSpace reports whether this slave drops rec for lack of space. It then drops all later records too, which
+// would pile up in memory.
+func (r *Replica) dropsForSpace(rec *record.Record) bool {
+	if !r.slave.full && takesRoom(rec) && r.short(nil, int64(len(rec.Raw))) {
+		r.slave.full = true
+		r.slave.window.Clear()
+		r.count("records_refused", 1)
+	}
+	return r.slave.full
+}
+
+// resume requests the dropped records once this slave has space again.
+func (r *Replica) resume(master *peer) {
+	if !r.slave.full || r.short(nil, SpaceReserve) {
+		return
+	}
+	r.slave.full, r.slave.stalled = false, false
+	if h := r.slave.beat; h != nil && h.Last > r.last.Seq {
+		r.count("requests_sent", 1)
+		r.send(master, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: h.Last})
+	}
+}
+
+// Stranded reports whether a master continues without this server, whose disk is full or hangs. Nothing is applied
+// here then, so no request completes, and clients should use another server.
+func (r *Replica) Stranded() bool {
+	if r.role() != wire.RoleSlave || !r.slave.joined || inSync(&r.hard.State, r.cfg.Self) {
+		return false
+	}
+	return r.slave.full || r.free < SpaceReserve || r.diskHangs() > 0
+}
+
+// paused reports whether the stream to p is paused because p is full and no write waits for it.
+func (r *Replica) paused(p *peer) bool {
+	return p.free > 0 && p.free < SpaceReserve && !r.waited(p.id)
+}
+
+// makeRoom tries on each tick of the master to unblock changes that wait for space.
+func (r *Replica) makeRoom() {
+	for _, p := range r.peers {
+		p.crowded = p.crowded && (!p.joined || r.short(p, roomAgain))
+	}
+	r.shed()
+	if r.policy() == roster.Majority {
+		r.excludeFull()
+	}
+}
+
+// shed drops records kept for out-of-sync servers when an in-sync server runs low on space: first for absent
+// servers, then for those catching up. They will need a resync. Records for the other side of a split brain
+// stay, since the operator may choose ours.
+func (r *Replica) shed() {
+	least, full := int64(roomLow), record.ServerID{}
+	for p := range r.linkedInSync() {
+		if n, known := r.spare(p); known && n < least {
+			least, full = n, r.idOf(p)
+		}
+	}
+	if full.IsZero() {
+		return
+	}
+	stays := func(p *peer) bool { return r.waited(p.id) || p.id == r.splitBy }
+	kept := r.hard.Checkpoint // records above this stay in any case
+	for _, p := range r.peers {
+		if stays(p) {
+			kept = min(kept, r.needs(p))
+		}
+	}
+	for _, p := range r.peers {
+		need := r.needs(p)
+		if p.shed || stays(p) || need >= kept || p.joined && least >= 2*SpaceReserve {
+			continue
+		}
+		n := r.kept.Above(need) - r.kept.Above(kept)
+		if n <= max(0, least/4) { // hardly worth a resync
+			continue
+		}
+		p.shed, r.master.pressed = true, true
+		r.warn(NoteShed,
+			"server", p.id.String(), "bytes", n, "full", full.String())
+		if p.joined {
+			r.closeLink(p, health.Fact(health.WhyGivenUp))
+		}
+	}
+}
+
+// excludeFull handles an in-sync server that has stayed full for peer_timeout despite shed. If another server
+// has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting. A server that
+// has just handed over has waited already.
+func (r *Replica) excludeFull() {
+	var to *peer // may take over
+	any := false
+	for p := range r.linkedInSync() {
+		any = any || !r.short(p, SpaceReserve)
+		if p != nil && !r.short(p, roomAgain) && p.state == health.Live && !p.resyncing && to == nil {
+			to = p
+		}
+	}
+	full := func(p *peer, since *Time) bool {
+		switch {
+		case !r.short(p, SpaceReserve):
+			*since = 0
+		case p != nil && p.yielded != 0 && r.now.Sub(p.yielded) <= r.cfg.PeerTimeout:
+			return any
+		case *since == 0:
+			*since = r.now
+		}
+		return *since != 0 && r.now.Sub(*since) > r.cfg.PeerTimeout && any
+	}
+	for _, p := range r.peers {
+		if p.joined && inSync(r.state(), p.id) && full(p, &p.full) {
+			p.crowded = true
+			r.autoExclude(p, health.NoRoom(p.id, p.disk, 0))
+		}
+	}
+	if full(nil, &r.master.full) && to != nil && r.master.serving && r.master.leaving == nil && r.master.lead.Settled() && r.now.Sub(r.master.offered) > hungParts*r.cfg.PeerTimeout {
+		r.master.offered = r.now
+		m, session := r.master, to.session
+		r.saveHard(func() { // proves that we can still store a promise; if not, excludeHung steps down
+			if r.master != m || to.session != session {
+				return
+			}
+			r.warn(NoteNoRoom, "server", to.id.String(), "reason", []health.Reason{health.NoRoom(r.cfg.Self, r.disk, 0)})
+			r.send(to, &wire.TakeOver{Epoch: r.epoch()})
+		})
+	}
+}
+
+// roomToRejoin returns the spare space that p needs to be readmitted.
+func (r *Replica) roomToRejoin(p *peer) int64 {
+	if p.crowded {
+		return roomAgain
+	}
+	return SpaceReserve
+}
+
+// largestPending returns the size of the largest queued change.
+func (r *Replica) largestPending() (n int64) {
+	for _, op := range r.pending {
+		if takesRoom(op.Rec) {
+			n = max(n, int64(len(op.Rec.Raw)))
+		}
+	}
+	return n
+}
+
+// Each server announces the free and required space of its fullest file system, so that status on any server
+// can name a full one.
+
+// announceDisk records this server's disk usage and sends significant changes to the peers.
+func (r *Replica) announceDisk(d wire.Disk) {
+	if d == r.disk || !diskNews(&r.disk, &d) {
+		return
+	}
+	r.disk = d
+	for _, p := range r.peers {
+		r.send(p, new(d))
+	}
+}
+
+// diskNews reports whether a change is worth announcing: free space moved by more than a sixteenth, or the
+// verdict, requirement or path changed.
+func diskNews(old, now *wire.Disk) bool {
+	change := max(old.Free-now.Free, now.Free-old.Free)
+	return old.Short() != now.Short() || old.Need != now.Need || old.Path != now.Path || change > now.Free/16
+}

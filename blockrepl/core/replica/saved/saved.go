@@ -1,0 +1,144 @@
+// Package saved defines the persistent state of a replica. The state machine shares these types with the code
+// that stores and loads them.
+package saved
+
+import (
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Start is the state loaded at startup. The zero value describes a server that never had the volume.
+type Start struct {
+	Hard   Hard
+	First  record.Seq // lowest number kept; Last.Seq+1 when none is
+	Last   record.Pos // the journal's end
+	Table  writers.Table
+	Memory []wire.Memory
+	// Marks are the kept records above Table.AsOf that change the table: kinds
+	// mark and resize, ascending.
+	Marks []*record.Record
+	// Missed lists the unreadable records above Table.AsOf, ascending. Their effect on the table is reported
+	// when they are applied.
+	Missed []record.Seq
+	// Sums are the header sums of the last records, the newest last: Sums[len-1]
+	// is Last.Sum. At least those above Hard.Checkpoint, as far as kept.
+	Sums []uint64
+	// Forgot is the evidence from this server's marks file that its journal once held more, or "".
+	Forgot string
+	// Unlike explains why the image does not belong to the journal, or is "". It is not persisted and the
+	// samples stay unchanged, so the next start accepts the correct image if it is back.
+	Unlike string
+	// Bytes is the total size of records First..Last.
+	Bytes int64
+	// Free is the number of bytes available for journal and image.
+	Free int64
+	// Image is the share of Free that the image may take.
+	Image wire.Room
+}
+
+// Store is one atomic journal batch: first Cut, then Reset, then the Records, with
+// the metadata that is not nil.
+type Store struct {
+	ID      uint64 // ascending by one
+	Cut     *record.Pos
+	Reset   *record.Pos // drop all records and restart the journal after this position
+	Records []*record.Record
+	Hard    *Hard
+	Table   *writers.Table
+	// Memory is the whole list when it changed enough to be written.
+	Memory []wire.Memory
+}
+
+// Hard is the small durable state of a volume on a server, always written whole.
+//
+// Invariant: Following <= State.Epoch <= Promised.
+type Hard struct {
+	State     wire.State   // holds the newest accepted roster
+	Promised  record.Epoch // this server rejects all older epochs
+	Following record.Epoch // the epoch of the journal's tail
+	History   []wire.EpochStart
+	// Life is a random value drawn when this server finds that it lost acknowledged records or promises. It
+	// changes the server's Incarnation.
+	Life uint64 `json:",omitempty"`
+	// Checkpoint: the image is fsynced with everything through this.
+	// Invariant: Checkpoint <= applied <= committed.
+	Checkpoint record.Seq
+	Resync     *Resync
+	// Match is the last number shared with the master when this server joined. The journal held at least that
+	// much.
+	Match record.Seq
+	// Vow is the epoch in which this server stopped gracefully, or zero. That epoch's master may serve reads
+	// without this server's lease (Leaving.Vow).
+	Vow record.Epoch
+	// Lease bounds the length of any unexpired lease that this server has granted; 0: none. After a restart
+	// it waits this long before a promotion.
+	Lease time.Duration `json:",omitempty"`
+	// Image holds samples of the image at Checkpoint. The shell compares them at startup to detect a swapped
+	// image.
+	Image []Sample
+	// Forgot explains why this server is distrusted, or is "". It is persisted so that a second restart does
+	// not hide the loss.
+	Forgot string
+	// KeptOut lists the responsive servers that the operator excluded, from the newest members record, so
+	// that the next master does not readmit them at once.
+	KeptOut []record.ServerID `json:"Held,omitempty"` // the key predates the field name
+}
+
+// Sample is the checksum of one image block, computed and compared by the shell.
+type Sample struct {
+	Off, Len int64 // bytes
+	Sum      uint64
+}
+
+// Resync marks the image as inconsistent until everything through Target is applied.
+type Resync struct {
+	Base   record.Seq // S0: the journal starts after it
+	Target record.Seq // S1; zero until the last extent was read
+	Offset int64      // extents below are copied and fsynced
+	// High is the highest number applied at the master when any extent so far was read.
+	High record.Seq
+}
+
+// Clone copies the state, so that the copy may be written while the state changes.
+func (h *Hard) Clone() *Hard {
+	c := *h
+	c.History = slices.Clone(h.History)
+	if h.Resync != nil {
+		m := *h.Resync
+		c.Resync = &m
+	}
+	return &c
+}
+
+// Incarnation combines the data directory's incarnation i with Life.
+func (h *Hard) Incarnation(i record.Incarnation) record.Incarnation {
+	for k := range 8 {
+		i[8+k] ^= byte(h.Life >> (8 * k))
+	}
+	return i
+}
+
+// Lost returns the evidence in h that the journal of server self once extended beyond last, or the zero
+// Reason. The evidence is a higher Match or Checkpoint, or an epoch of self that begins later: its record was
+// stored in the same batch as h.
+func (h *Hard) Lost(self record.ServerID, last record.Seq) health.Reason {
+	if h.Match > last {
+		return health.Fact(health.WhyHeldMore, last, h.Match, h.Following)
+	}
+	if h.Checkpoint > last {
+		return health.Fact(health.WhyImageHolds, h.Checkpoint, last)
+	}
+	if n := len(h.History); n > 0 && h.Following.Server == self && h.History[n-1].Epoch == h.Following && h.History[n-1].First.Seq > last {
+		return health.Fact(health.WhyBeginsBehind, h.Following, h.History[n-1].First.Seq, last)
+	}
+	return health.Reason{}
+}
+
+// Restart makes the resync compare every extent again; equal extents are only read. A server restart during
+// the copy does this too, because the image may have been swapped, for example by mounting a disk.
+func (m *Resync) Restart() { m.Offset, m.High, m.Target = 0, m.Base, 0 }

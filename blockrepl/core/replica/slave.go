@@ -1,0 +1,61 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/tail"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// slave is the state of the slave role.
+type slave struct {
+	master record.ServerID
+	joined bool       // our journal equals the master's up to last
+	begin  record.Seq // number of the epoch record: commit numbers count from there
+	line   record.Seq // forwards of earlier links are numbered at or below this, or never
+	lined  bool       // settleForwards has settled those forwards
+	window tail.Window
+	acked  record.Seq // the last number acknowledged
+	asked  record.Seq // the last number requested after a gap
+	askAt  Time
+	beat   *wire.Heartbeat // the newest, for status
+	index  uint64          // Forwards sent on this link
+	link   uint64          // incremented for each new master or link to it
+	out    []*Op           // forwarded in this Step
+	floor  record.Seq
+	// stalled: records after stalledAt were missing at the last heartbeat. If none arrives before the next,
+	// the end of the stream was lost.
+	stalled   bool
+	stalledAt record.Seq
+	full      bool // records were dropped for lack of space (see resume)
+}
+
+// tickSlave runs the slave's timers.
+func (r *Replica) tickSlave() {
+	r.mayCreate()
+	r.askWhetherCreated()
+	r.mayRestart()
+	if r.role() != wire.RoleSlave || !r.slave.joined {
+		return
+	}
+	for _, p := range r.peers { // a former master that was marked down may be responsive again
+		if p.id != r.slave.master && p.state == health.Down && p.session != 0 && p.greeting != nil && !p.split && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout {
+			r.setState(p, health.Live, health.Reason{})
+		}
+	}
+	p := r.peer(r.slave.master)
+	if p == nil || p.session == 0 {
+		return
+	}
+	r.askMissing(p)
+	r.resume(p)
+	if r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout && p.state != health.Down {
+		r.setState(p, health.Down, health.Fact(health.WhyMasterQuiet, r.cfg.PeerTimeout))
+	} else if p.state == health.Down && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout {
+		r.setState(p, health.Live, health.Reason{})
+	}
+	r.reads.Late(time.Duration(r.now), roundAgain)
+	r.askRound()
+}

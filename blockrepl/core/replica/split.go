@@ -1,0 +1,188 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A split brain arises when a server is forced to lead while another master continues. It is reported at
+// first contact, and the sides stay apart until the operator chooses one.
+
+// side returns this server's state for split-brain detection.
+func (r *Replica) side() *epochs.Side {
+	return &epochs.Side{Server: r.me(), State: &r.hard.State, Following: r.hard.Following, Journal: r.journal(), Committed: r.commit}
+}
+
+// journal returns this journal's epoch history and last number.
+func (r *Replica) journal() epochs.Journal {
+	return epochs.Journal{History: r.hard.History, Last: r.last.Seq}
+}
+
+// split reports whether a peer is on the other side of a split brain, and marks or clears it accordingly.
+func (r *Replica) split(p *peer, g *wire.Greeting) bool {
+	_, belongs := g.State.Member(p.id) // a removed server is on no side: its roster is ahead of its journal
+	if r.blank() || r.removed() || !belongs || g.UUID.IsZero() || !epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
+		if p.split {
+			p.split, p.clients = false, nil
+			r.noteSplit()
+			r.note(NoteSplitOver, "peer", p.id.String())
+		}
+		return false
+	}
+	reason := health.Fact(health.WhyBothWentOn, g.State.Epoch, r.hard.State.Epoch)
+	p.sideOf = g.State.Master()
+	if !p.split {
+		r.warn(NoteSplit, "peer", p.id.String(),
+			"ours", r.hard.State.Epoch.String(), "theirs", g.State.Epoch.String(), "next", health.Resolve(r.hard.State.Master(), p.sideOf))
+	}
+	p.split, p.parted = true, epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
+	r.noteSplit()
+	r.setState(p, health.Down, reason)
+	r.sendWriterTable()
+	r.dropSplitClients()
+	return true
+}
+
+// noteSplit updates splitBy after a peer changed sides.
+func (r *Replica) noteSplit() {
+	if r.splitBy = r.splitPeer(); r.splitBy.IsZero() {
+		r.keptOff = nil
+	}
+}
+
+// splitPeer returns a server on the other side of a split brain, or zero. It prefers that side's master, the
+// only server where the operator can keep that side.
+func (r *Replica) splitPeer() (id record.ServerID) {
+	for _, p := range r.peers {
+		switch {
+		case !p.split:
+		case p.greeting != nil && p.greeting.State.Master() == p.id:
+			return p.id
+		case id.IsZero():
+			id = p.id
+		}
+	}
+	return id
+}
+
+// Split reports whether this server knows of a split brain.
+func (r *Replica) Split() bool { return !r.splitBy.IsZero() }
+
+// OtherSide returns the servers known to be on the other side of a split brain.
+func (r *Replica) OtherSide() (list []record.ServerID) {
+	for _, p := range r.peers {
+		if p.split {
+			list = append(list, p.id)
+		}
+	}
+	return list
+}
+
+// pollOtherSide polls the other side of a split brain, which may have joined ours since.
+func (r *Replica) pollOtherSide() {
+	if r.splitBy.IsZero() || r.now.Sub(r.splitAt) < r.cfg.PeerTimeout {
+		return
+	}
+	r.splitAt = r.now
+	for _, p := range r.peers {
+		if p.split {
+			r.send(p, &wire.Query{})
+		}
+	}
+}
+
+// recheckSplit re-evaluates the split brain after our own state changed. Peers that are no longer split
+// become ordinary peers, which a master then joins.
+func (r *Replica) recheckSplit() {
+	if r.splitBy.IsZero() {
+		return
+	}
+	for _, p := range r.peers {
+		g := p.greeting
+		if !p.split || g != nil && p.session != 0 && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
+			continue
+		}
+		p.split, p.clients = false, nil
+		if r.role() == wire.RoleSlave && p.session != 0 && g != nil {
+			r.setState(p, health.Live, health.Reason{})
+		}
+	}
+	if r.noteSplit(); r.splitBy.IsZero() {
+		r.note(NoteSplitOver, "epoch", r.hard.Following.String())
+	}
+}
+
+// resolve keeps this server's side of a split brain if that is safe. It surveys the peers first, because they
+// may have excluded this server since their last greeting.
+func (r *Replica) resolve(ev Resolve) {
+	switch why := r.resolveRefusal(); {
+	case len(why) > 0:
+		r.refuse(ev.ID, why...)
+	case r.promoting(), r.survey.open:
+		r.refuse(ev.ID, health.Because(health.WhyPromoting))
+	case ev.AcceptLoss:
+		r.keepSide(ev.ID)
+	default:
+		r.beginSurvey(survey{keep: ev.ID})
+	}
+}
+
+// resolveRefusal returns why Resolve cannot run on this server, or nil.
+func (r *Replica) resolveRefusal() []health.Reason {
+	st := r.state()
+	switch {
+	case r.splitBy.IsZero():
+		return []health.Reason{health.Because(health.WhyNoSplit)}
+	case len(r.hard.History) >= HistoryMax:
+		return []health.Reason{{Why: health.WhyNoHistory, Seq: HistoryMax}}
+	case r.hard.Resync != nil:
+		return []health.Reason{health.Because(health.WhyResyncing)}
+	case !inSync(st, r.cfg.Self) || r.forgot != "":
+		// This server may lack writes that its own side acknowledged.
+		return []health.Reason{{Why: health.WhyPartOfSide, Servers: roster.IDs(st.InSync)}}
+	case r.role() == wire.RoleSlave && r.slave.joined:
+		// So a slave is refused too: its master can exclude it without its knowledge.
+		return []health.Reason{health.Because(health.WhyPartOfSide, r.slave.master)}
+	}
+	return nil
+}
+
+// judgeSide ends the survey of a Resolve.
+func (r *Replica) judgeSide() {
+	id, silent := r.survey.keep, r.survey.asked
+	r.survey = survey{}
+	if why := r.resolveRefusal(); len(why) > 0 {
+		r.refuse(id, why...)
+		return
+	}
+	st, answered := r.state(), []roster.Server{r.me()}
+	for _, p := range r.peers {
+		if p.session == 0 || p.greeting == nil || slices.Contains(silent, p.id) {
+			continue
+		}
+		theirs := &p.greeting.State
+		if by := r.peer(theirs.Master()); !p.split && (by == nil || !by.split) && newer(theirs, st) && !inSync(theirs, r.cfg.Self) {
+			r.refuse(id, health.Reason{Why: health.WhyPartOfSide, Servers: roster.IDs(theirs.InSync)})
+			return
+		}
+		answered = append(answered, p.server())
+	}
+	// Peers on another side count too, since they cannot be advancing our side without us.
+	if have, need := st.Majority(answered); have < need {
+		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideWentOn))
+		return
+	}
+	r.keepSide(id)
+}
+
+// keepSide leads alone and overrules every known roster. A later epoch, such as a concurrent Resolve of
+// another side, is a new split brain. The losers' diverged records are quarantined when they join.
+func (r *Replica) keepSide(command uint64) {
+	r.leadAlone(true)
+	r.promoted(&candidate{why: promoting, epoch: r.epoch(), command: command})
+}

@@ -1,0 +1,88 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a split brain, and both sides' writer tables. Does: rejects a client that wrote on the other
+// side, because its file system would miss those writes here. Goes to: the client's connections, which close
+// without a reply, so that it returns to its side or waits for the operator.
+
+// keptOffMax bounds the clients that status names.
+const keptOffMax = 8
+
+// sendWriterTable sends our writer table to the other side whenever it has changed.
+func (r *Replica) sendWriterTable() {
+	if r.splitBy.IsZero() {
+		return
+	}
+	for _, p := range r.peers {
+		if t := &r.tables.Numbered; p.split && p.session != 0 && p.named < t.AsOf && p.role != roster.Witness {
+			p.named = t.AsOf
+			r.send(p, &wire.Clients{Table: t.Encode()})
+		}
+	}
+}
+
+func (r *Replica) onClients(p *peer, m *wire.Clients) {
+	t, err := writers.Decode(m.Table)
+	if err != nil {
+		r.closeLink(p, health.Quote(err.Error()))
+		return
+	}
+	if p.split {
+		if p.clients != nil {
+			t.Since(p.clients)
+		}
+		p.clients = &t
+		r.dropSplitClients()
+	}
+}
+
+// WroteThere returns a server on the other side of a split brain if the client last wrote on that side, or
+// zero.
+func (r *Replica) WroteThere(identity string) record.ServerID {
+	if r.splitBy.IsZero() {
+		return record.ServerID{}
+	}
+	there := func(id record.ServerID) bool { p := r.peer(id); return p != nil && p.split }
+	identity = writers.Identity(identity)
+	for _, p := range r.peers {
+		if p.split && p.role != roster.Witness && writers.WroteThere(identity, &r.tables.Numbered, p.clients, p.parted, there) {
+			return p.id
+		}
+	}
+	return record.ServerID{}
+}
+
+// KeepOff is WroteThere for a client that connects. It notes the client for status.
+func (r *Replica) KeepOff(identity string) record.ServerID {
+	id := r.WroteThere(identity)
+	if !id.IsZero() && !slices.Contains(r.keptOff, identity) && len(r.keptOff) < keptOffMax {
+		r.keptOff = append(r.keptOff, identity)
+	}
+	return id
+}
+
+// dropSplitClients closes the connections of clients that have written on the other side.
+func (r *Replica) dropSplitClients() {
+	for _, a := range r.atts {
+		if a.there.IsZero() && r.markOtherSide(a) {
+			r.abort(a, health.Fact(health.WhyWroteThere, a.there))
+		}
+	}
+}
+
+// markOtherSide records and reports whether an attachment's client wrote on the other side.
+func (r *Replica) markOtherSide(a *attachment) bool {
+	if !a.server {
+		a.there = r.KeepOff(a.identity)
+	}
+	return !a.there.IsZero()
+}

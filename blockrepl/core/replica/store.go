@@ -1,0 +1,201 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/memory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: sealed records, and changes of saved.Hard. Does: streams records to the slaves, issues journal
+// batches, and runs their callbacks once they are durable. Goes to: Stream and Store, then Stored.
+
+// storing is a Store in flight, with the state that it will make durable.
+type storing struct {
+	id   uint64
+	seq  record.Seq  // numbers through this are durable; 0: no records
+	hard *saved.Hard // nil if the Store has none
+	act  func()
+}
+
+// push appends a sealed record. It is stored at the end of the Step.
+func (r *Replica) push(rec *record.Record) {
+	if rec.Seq != r.last.Seq+1 || rec.Prev != r.last.Sum {
+		panic(fmt.Sprintf("blockrepl: bug: record %d behind %v", rec.Seq, r.last))
+	}
+	r.last = rec.Pos()
+	r.sums.Push(rec.Sum, r.durable) // greetings need the durable record's sum, however slow the disk is
+	r.kept.Add(rec.Seq, int64(len(rec.Raw)))
+	r.plain.Add(rec.Seq, rec.PlainBytes())
+	r.batch = append(r.batch, rec)
+	if !rec.Kind.ChangesImage() {
+		r.linger.urgent = rec.Seq
+	}
+	if c, ok := writers.ChangeOf(rec); ok {
+		r.changeTable(c)
+	}
+	r.find(rec)
+}
+
+// find records the number of rec if it is one of our own changes.
+func (r *Replica) find(rec *record.Record) {
+	if op := r.sent[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
+		op.seq = rec.Seq
+		r.found = append(r.found, op)
+	}
+}
+
+// unfind clears the numbers above last, whose records were cut.
+func (r *Replica) unfind(last record.Seq) {
+	n := len(r.found)
+	for ; n > 0 && r.found[n-1].seq > last; n-- {
+		r.found[n-1].seq = 0
+	}
+	r.found = r.found[:n]
+}
+
+// stream releases newly numbered records to every joined slave.
+func (r *Replica) stream() {
+	for _, p := range r.peers {
+		if p.joined && p.streamed < r.last.Seq && !r.paused(p) && !r.batchesFor(p) {
+			if p.durable >= p.streamed {
+				p.moved = r.now
+			}
+			p.streamed = r.last.Seq
+			p.commitSent = r.commit
+			r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.epoch(), End: r.last.Seq})
+		}
+	}
+}
+
+// batchesFor reports whether records for an asynchronous copy are held back to form a batch. No write waits for
+// that copy, and a frame, fsync and acknowledgement per write would slow the clients.
+func (r *Replica) batchesFor(p *peer) bool {
+	if p.role != roster.Async || p.eager {
+		p.gather = 0
+		return false
+	}
+	if p.gather == 0 {
+		p.gather = r.now.Add(gatherFor)
+	}
+	if r.now >= p.gather || r.kept.Above(p.streamed) >= gatherBytes {
+		p.gather = 0
+		return false
+	}
+	r.wake(p.gather)
+	return true
+}
+
+// flush hands the Step's records to the journal in one batch.
+func (r *Replica) flush() {
+	if len(r.batch) == 0 {
+		return
+	}
+	s := saved.Store{Records: r.batch}
+	r.batch = nil
+	if r.memory.Changed(memory.ManyChanges) {
+		s.Memory = r.memory.ToStore()
+	}
+	r.storeSeq(s, r.last.Seq, nil)
+}
+
+// store issues a journal batch; act runs when it is durable.
+func (r *Replica) store(s saved.Store, act func()) {
+	r.flush()
+	r.storeSeq(s, 0, act)
+}
+
+func (r *Replica) storeSeq(s saved.Store, seq record.Seq, act func()) {
+	r.storeID++
+	s.ID = r.storeID
+	if len(r.storing) == 0 {
+		r.synced = r.now
+	}
+	r.out.Stores = append(r.out.Stores, s)
+	r.storing = append(r.storing, storing{s.ID, seq, s.Hard, act})
+}
+
+// saveHard stores all of r.hard; act runs when it is durable.
+func (r *Replica) saveHard(act func()) {
+	r.store(saved.Store{Hard: r.hard.Clone()}, act)
+}
+
+// stored handles the completion of all batches through id.
+func (r *Replica) stored(id uint64) {
+	before := r.durable
+	for len(r.storing) > 0 && r.storing[0].id <= id {
+		s := r.storing[0]
+		r.storing, r.synced = r.storing[1:], r.now
+		r.durable = max(r.durable, s.seq)
+		if s.hard != nil {
+			r.stable = s.hard
+		}
+		if s.act != nil {
+			s.act()
+		}
+	}
+	if r.durable > before {
+		if r.role() == wire.RoleMaster {
+			r.master.pace.Acknowledged(r.cfg.Self, before, r.durable, time.Duration(r.now))
+		}
+		r.ackDurable()
+	}
+}
+
+// cutTo drops the records after to from the in-memory state. The caller issues the Store.
+func (r *Replica) cutTo(to record.Pos) {
+	if to.Seq < r.applyTo {
+		panic(fmt.Sprintf("blockrepl: bug: cut to %d below applied %d", to.Seq, r.applyTo))
+	}
+	r.flush()
+	r.last = to
+	r.durable = min(r.durable, to.Seq)
+	for i := range r.storing {
+		r.storing[i].seq = min(r.storing[i].seq, to.Seq)
+	}
+	r.sums.Cut(to)
+	r.kept.Cut(to.Seq)
+	r.plain.Cut(to.Seq)
+	r.tables.Cut(to.Seq, r.hard.State.Shared)
+	r.unfind(to.Seq)
+}
+
+type lookup struct {
+	seq record.Seq
+	act func(record.Pos, bool)
+}
+
+// looked answers the lookups of a number.
+func (r *Replica) looked(ev Looked) {
+	var acts []func(record.Pos, bool)
+	r.lookups = slices.DeleteFunc(r.lookups, func(l lookup) bool {
+		if l.seq == ev.Seq {
+			acts = append(acts, l.act)
+		}
+		return l.seq == ev.Seq
+	})
+	for _, act := range acts { // may look up more
+		act(ev.Pos, ev.OK)
+	}
+}
+
+// sumAt passes a record's header sum to act, at once or after a journal lookup. With mend, damaged records
+// are fetched from peers if possible.
+func (r *Replica) sumAt(seq record.Seq, mend bool, act func(record.Pos, bool)) {
+	if sum, ok := r.sums.At(seq); ok {
+		act(record.Pos{Seq: seq, Sum: sum}, true)
+		return
+	}
+	if seq+1 < r.first || seq > r.last.Seq { // the first kept record carries its predecessor's sum
+		act(record.Pos{}, false)
+		return
+	}
+	r.lookups = append(r.lookups, lookup{seq, act})
+	r.out.Lookups = append(r.out.Lookups, Lookup{seq, mend})
+}

@@ -1,0 +1,113 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: greetings of servers not known to be members. Does: learns newer members from them, notifies
+// servers that were removed while away, and checks whether one can be added. Goes to: setPeers, member.go.
+
+// stranger is a link to a non-member.
+type stranger struct {
+	LinkUp
+	greeting *wire.Greeting // nil: nothing yet
+	since    Time
+	lacks    bool // it reported that it has no such volume
+}
+
+func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greeting) {
+	r.learnMembers(g)
+	i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id && s.Session == session })
+	if i < 0 {
+		return
+	}
+	r.strangers[i].greeting = g
+	if st, ok := r.InForce(); ok && g.UUID == st.UUID && newer(st, &g.State) && contains(g.State.MemberIDs(), id) {
+		r.out.Sends = append(r.out.Sends, Send{id, session, &wire.StateUpdate{State: *st}}) // it was removed
+	}
+}
+
+// fromStranger handles other messages from a non-member. A Join is refused explicitly, because its sender
+// retries only after a reply.
+func (r *Replica) fromStranger(ev Received) {
+	if m, ok := ev.Msg.(*wire.Leaving); ok && !m.Restart && !m.Failed {
+		for i := range r.strangers {
+			r.strangers[i].lacks = r.strangers[i].lacks || r.strangers[i].Session == ev.Session
+		}
+		r.mayCreate()
+	}
+	if j, ok := ev.Msg.(*wire.Join); ok {
+		var members []record.ServerID
+		for _, m := range r.members() {
+			members = append(members, m.ID)
+		}
+		why := health.Fact(health.WhyNotAmong, r.cfg.Self, ev.Peer, members)
+		r.out.Sends = append(r.out.Sends, Send{ev.Peer, ev.Session, &wire.Joined{Epoch: j.Epoch, Last: r.last, Reason: r.cfg.Say(why)}})
+	}
+}
+
+// learnMembers adds the members of a newer roster as peers. The master may be among them, if only this server
+// accepted a roster that removed it. A blank server learns them even if it is no longer a member, since its
+// configuration may be as old as the volume.
+func (r *Replica) learnMembers(g *wire.Greeting) {
+	st := &g.State
+	if _, ok := st.Member(r.cfg.Self); !ok && !r.blank() || g.UUID.IsZero() || r.volumeMismatch(g).Why != "" || !newer(st, &r.hard.State) {
+		return
+	}
+	var known []roster.Member
+	for _, p := range r.peers {
+		known = append(known, roster.Member{Server: p.server(), Role: p.role})
+	}
+	r.setPeers(roster.Everyone(known, st.Members))
+}
+
+// unconfirmed returns the servers of Config.Outside that have not yet denied having the volume. An empty
+// replacement for the volume's creator must not create a second one. Older versions never reply and a server
+// may be off, so each wait is bounded; next is the earliest deadline.
+func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
+	for _, id := range r.cfg.Outside {
+		until := r.started.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
+		if i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id }); i >= 0 {
+			s := &r.strangers[i]
+			if s.lacks || s.greeting != nil {
+				continue
+			}
+			until = s.since.Add(r.cfg.PeerTimeout)
+		}
+		if r.now < until && r.peer(id) == nil {
+			if list = append(list, id); next == 0 || until < next {
+				next = until
+			}
+		}
+	}
+	return list, next
+}
+
+// additionRefusal returns a known reason why a server cannot be added, or the zero Reason.
+func (r *Replica) additionRefusal(id record.ServerID) health.Reason {
+	i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id })
+	if i < 0 || r.strangers[i].greeting == nil || r.strangers[i].greeting.UUID.IsZero() {
+		return health.Reason{}
+	}
+	switch g := r.strangers[i].greeting; {
+	case g.UUID != r.hard.State.UUID:
+		return health.Because(health.WhyOtherVolume, id)
+	case r.epoch().Less(g.State.Epoch): // this master would follow it
+		return health.Because(health.WhyLedAlone, id)
+	}
+	return health.Reason{}
+}
+
+// Circle appends the servers whose links this replica needs. It needs all links if it has been forced to lead,
+// because a master that it no longer counts as a member must not add it again (see additionRefusal).
+func (r *Replica) Circle(dst []record.ServerID) (ids []record.ServerID, all bool) {
+	for _, p := range r.peers {
+		dst = append(dst, p.id)
+	}
+	return dst, len(r.hard.State.Forks) > 0
+}

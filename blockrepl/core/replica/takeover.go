@@ -1,0 +1,120 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// With on_degraded = majority, an in-sync server takes over automatically when no master leads. It surveys
+// its peers before it requests promises, so a healthy master is not fenced, and servers take turns, so they
+// do not all stand at once. A promotion that needs a flag is left to the operator.
+//
+// Comes from: the clock, and Ended. Does: decides when to promote this server. Goes to: promote.go.
+
+// takeover is the state of the master failure detector.
+type takeover struct {
+	// led is when this server last led or followed a live master. A start or a pause of the process resets
+	// it, since no heartbeat could be received then.
+	led      Time
+	lastBeat Time // when the last heartbeat arrived; 0: never
+	asked    Time // start of the last automatic survey; 0: none since led
+	again    Time // earliest time of the next attempt
+	// ended is when the master's process was seen to exit, or the master to step down; 0: neither.
+	ended Time
+	// unfit is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
+	unfit record.ServerID
+	tries int
+	why   []health.Reason // why the last attempt was refused; nil: none was since led
+}
+
+const (
+	// takeOverParts is the time without a master, in quarters of PeerTimeout, after which the old master may
+	// lead again. Each further server waits another quarter. A server that has merely lost its own link to
+	// the master learns that from its peers (onQuery in promote.go).
+	takeOverParts = 4
+	// vouchParts: a slave vouches for its master for PeerTimeout/vouchParts after a heartbeat. That is two
+	// intervals, so one heartbeat may be lost.
+	vouchParts = 2
+	// endedParts: after the master's process exits, the first server takes over at once and each further one
+	// PeerTimeout/endedParts later.
+	endedParts = 8
+	// triesMost bounds the backoff between attempts: 2, 4, then 8 times PeerTimeout.
+	triesMost = 3
+)
+
+// hasLed records that a master leads, which resets all attempts.
+func (a *takeover) hasLed(now Time) { *a = takeover{led: now, lastBeat: a.lastBeat} }
+
+// onEnded starts a takeover without waiting for peer_timeout when the master's process has exited. A false
+// report costs a change of master but is safe, because the lease must still expire.
+func (r *Replica) onEnded(id record.ServerID) {
+	p := r.peer(id)
+	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.ended != 0 {
+		return
+	}
+	r.takeover.ended = r.now
+	r.takeOver()
+}
+
+// detectStepDown starts a takeover early when the master's greeting shows that it has stepped down without a
+// successor.
+func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
+	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
+	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.ended == 0 {
+		r.takeover.ended, r.takeover.unfit = r.now, p.id
+		r.wake(r.now)
+	}
+}
+
+// takeOver starts an automatic promotion once this server's turn has come.
+func (r *Replica) takeOver() {
+	a := &r.takeover
+	if r.newest().OnDegraded != roster.Majority || r.now < a.again || !r.intact() ||
+		r.survey.open || r.stopID != 0 || r.leaves.command != 0 || r.vowing != 0 {
+		return
+	}
+	if _, witness := r.witness(&r.hard.State); witness || r.role() == wire.RoleMaster || r.role() == wire.RoleCandidate && r.candidate.why != restarting {
+		return
+	}
+	turn := time.Duration(r.turn()) * r.cfg.PeerTimeout / 4
+	due := a.led.Add(takeOverParts*r.cfg.PeerTimeout/4 + turn)
+	switch used := r.hard.Promised == r.hard.State.Epoch; {
+	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+turn):
+		return // the candidate that holds our promise may be about to lead
+	case used && a.ended != 0:
+		due = min(due, a.ended.Add(time.Duration(max(r.turn(), 1)-1)*r.cfg.PeerTimeout/endedParts))
+	}
+	if r.candidate != nil { // give our own restart time to finish
+		due = max(due, r.candidate.until.Add(r.cfg.PeerTimeout/4))
+	}
+	if r.now < due {
+		r.wake(due)
+		return
+	}
+	if r.diskHangsFor() > r.cfg.PeerTimeout/2 {
+		return
+	}
+	a.asked, a.tries = r.now, min(a.tries+1, triesMost)
+	a.again = r.now.Add(r.cfg.PeerTimeout<<a.tries + turn)
+	r.promote(Promote{automatic: true})
+}
+
+// turn returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
+// server that believes itself out of sync still tries, but last, because it may have been admitted just
+// before the master died. A server that is full or whose image differs from a peer's also goes last.
+func (r *Replica) turn() int {
+	n, st := 0, &r.hard.State
+	if !inSync(st, r.cfg.Self) || r.differing || r.short(nil, SpaceReserve) {
+		return len(st.InSync)
+	}
+	for _, m := range st.InSync {
+		if st.Master() != r.cfg.Self && (m.ID == st.Master() || m.ID.Compare(r.cfg.Self) < 0) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,193 @@
+package replica
+
+import (
+	"cmp"
+	"maps"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// View is a snapshot of the replica for status.
+type View struct {
+	Name    string // of the volume
+	Self    record.ServerID
+	Role    wire.Role
+	State   health.Condition
+	Reasons []health.Reason // why; none when it is healthy
+	Next    []health.Advice // advice for the operator, if any
+	Blank   bool
+	Config  wire.State // in force on a master, otherwise as accepted
+	Epoch   record.Epoch
+	Size    int64
+	Holder  string
+	Serving bool // a master that numbers and reads
+	// Changing: a master has proposed a roster that is not in force yet.
+	Changing bool
+
+	First, Last, Durable, Committed, Applied, Checkpoint record.Seq
+
+	// Votes is how many voters answer, Needed how many must.
+	Votes, Needed int
+
+	Disk wire.Disk // of this server
+	// Slow names a server that delays writes, and Waits is the latency of this server's journal. Both are set
+	// only on the master.
+	Slow  pace.Slow
+	Waits pace.Waits
+
+	Hangs bool // no fsync of the journal has ended for longer than peer_timeout
+
+	Resync   *saved.Resync
+	Peers    []PeerView
+	Counters map[string]uint64
+}
+
+// PeerView is one peer in a View. Durable, Applied, the lags and Waits are set only on the master.
+type PeerView struct {
+	Server     record.ServerID
+	Role       roster.Role
+	State      health.PeerState
+	Reason     health.Reason // explains State; may be zero
+	For        time.Duration // in this state
+	Heard      time.Duration // since its last message; 0: none since this server started
+	InSync     bool
+	Durable    record.Seq
+	Applied    record.Seq
+	LagRecords uint64
+	LagBytes   int64
+	Disk       wire.Disk  // as last announced on the current link; Need is 0 if unknown
+	Waits      pace.Waits // its acknowledgement latency while in sync
+	Failed     bool       // its server runs, but its journal or image has failed
+}
+
+// Commit returns the commit number, for the frames that carry it.
+func (r *Replica) Commit() record.Seq { return r.commit }
+
+// Epoch returns the epoch that this server leads or follows.
+func (r *Replica) Epoch() record.Epoch { return r.hard.Following }
+
+// Size returns the volume's applied size in bytes.
+func (r *Replica) Size() int64 { return r.tables.Applied.Size }
+
+// SizeStands reports whether Size is known to be current without asking the master: this server is in sync,
+// so it holds every completed resize, and it has applied them all.
+func (r *Replica) SizeStands() bool {
+	return inSync(r.state(), r.cfg.Self) && r.hard.Resync == nil && r.tables.Numbered.Size == r.tables.Applied.Size
+}
+
+// Holder returns the identity that holds an unshared volume, or "".
+func (r *Replica) Holder() string {
+	if r.hard.State.Shared {
+		return ""
+	}
+	if h := r.tables.Applied.Holder(); h != nil {
+		return h.Identity
+	}
+	return ""
+}
+
+// Token returns an identity's highest applied token, or 0.
+func (r *Replica) Token(identity string) uint64 {
+	return r.tables.Applied.Token(writers.Identity(identity))
+}
+
+// Writers returns the clients that have ever written to the volume. Beyond a few thousand, the oldest are
+// omitted.
+func (r *Replica) Writers() []string {
+	var names []string
+	for i := range r.tables.Numbered.Entries {
+		names = append(names, r.tables.Numbered.Entries[i].Identity)
+	}
+	return names
+}
+
+// Attached returns the clients that may write through any server, as applied here.
+func (r *Replica) Attached() (list []writers.Entry) {
+	for _, e := range r.tables.Applied.Entries {
+		if e.Attached {
+			list = append(list, e)
+		}
+	}
+	return list
+}
+
+// Back returns the rollback in progress at the journal's end or in the image, or nil.
+func (r *Replica) Back() *writers.Back { return cmp.Or(r.tables.Numbered.Back, r.tables.Applied.Back) }
+
+// View returns the volume's status on this server.
+func (r *Replica) View(now Time) View {
+	r.now = max(r.now, now)
+	v := View{
+		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Config: *r.state(), Epoch: r.hard.Following,
+		Size: r.tables.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,
+		First: r.first, Last: r.last.Seq, Durable: r.durable, Committed: r.commit,
+		Applied: r.applied, Checkpoint: r.hard.Checkpoint, Counters: maps.Clone(r.counters), Disk: r.disk,
+	}
+	if r.hard.Resync != nil {
+		m := *r.hard.Resync
+		v.Resync = &m
+	}
+	if r.role() == wire.RoleMaster {
+		v.Changing = !r.master.lead.Settled()
+		v.Slow, v.Waits = r.master.pace.Slow, r.master.pace.Of(r.cfg.Self, time.Duration(r.now))
+	}
+	if r.blank() {
+		v.Config = r.cfg.Create
+	}
+	f := r.facts()
+	v.Votes, v.Needed = f.Votes(&v.Config.Roster)
+	for _, p := range r.peers {
+		w := PeerView{Server: p.id, Role: p.role, State: p.state, Reason: p.reason, For: r.now.Sub(p.since),
+			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Disk: p.disk, Failed: p.failed && p.state == health.Down}
+		if r.role() == wire.RoleMaster {
+			w.Durable, w.Applied = r.reachedBy(p), p.applied
+			if w.InSync {
+				w.Waits = r.master.pace.Of(p.id, time.Duration(r.now))
+			}
+			if p.role != roster.Witness { // which gets no records
+				w.LagRecords = uint64(r.last.Seq - w.Durable)
+			}
+			if w.LagRecords > 0 {
+				w.LagBytes = r.kept.Above(w.Durable)
+			}
+		}
+		v.Peers = append(v.Peers, w)
+	}
+	v.State, v.Reasons, v.Next = f.Condition()
+	v.Hangs = f.DiskHangs > 0
+	return v
+}
+
+// reachedBy returns the last of our records that a peer is known to hold, or 0. It uses the peer's
+// acknowledgements in this epoch, or else its remembered position as far as that lies in our history.
+func (r *Replica) reachedBy(p *peer) record.Seq {
+	if p.ackEpoch == r.epoch() && p.durable > 0 {
+		return min(p.durable, r.last.Seq)
+	}
+	m := r.memory.Of(p.id)
+	if p.needsCopy || p.greeting != nil && r.lossOf(p, p.greeting).Why != "" || !r.hasFollowed(m.Epoch) {
+		return 0
+	}
+	last := min(m.Durable.Seq, r.last.Seq)
+	for _, h := range r.hard.History {
+		if m.Epoch.Less(h.Epoch) && h.First.Seq <= last {
+			return h.First.Seq - 1
+		}
+	}
+	return last
+}
+
+// silence returns the time since the peer's last message, or 0 if there was none.
+func (r *Replica) silence(p *peer) time.Duration {
+	if p.lastHeard == 0 {
+		return 0
+	}
+	return r.now.Sub(p.lastHeard)
+}

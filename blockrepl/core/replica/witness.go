@@ -1,0 +1,47 @@
+package replica
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A witness votes but holds no data. It promises epochs and accepts rosters like any server (candidate.go,
+// change.go), but receives no records and never leads, so two copies and a witness fail over like three
+// copies. It also remembers the positions of the in-sync copies, to detect one that was restored to an older
+// state (rule R9).
+
+// witness reports whether this server is a witness in st.
+func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
+	m, ok := st.Member(r.cfg.Self)
+	return m, ok && m.Role == roster.Witness
+}
+
+// witnessCommits remembers that every in-sync server holds the master's commit number. That is persisted with
+// the next write of the memory list.
+func (r *Replica) witnessCommits(h *wire.Heartbeat) {
+	st := &r.hard.State
+	if _, ok := r.witness(st); !ok || h.Commit == 0 || !r.takes(h.Epoch) {
+		return
+	}
+	for _, s := range st.InSync {
+		if m := r.memory.Of(s.ID); m.Server.IsZero() || m.Incarnation != s.Incarnation || m.Epoch.Less(h.Epoch) || m.Durable.Seq < h.Commit {
+			r.memory.Note(wire.Memory{Server: s.ID, Incarnation: s.Incarnation, Epoch: h.Epoch, Durable: record.Pos{Seq: h.Commit}})
+		}
+	}
+}
+
+// NeedsImage reports whether a server that opened no image now needs one.
+func (r *Replica) NeedsImage() bool {
+	return r.cfg.Imageless && (r.asCopy || r.HasCopy() && !r.blank())
+}
+
+// HasCopy reports whether this server holds or will hold the volume's data, and may therefore serve clients.
+func (r *Replica) HasCopy() bool {
+	st := &r.hard.State
+	if r.blank() {
+		st = &r.cfg.Create
+	}
+	m, ok := st.Member(r.cfg.Self)
+	return ok && m.Role != roster.Witness
+}

@@ -1,0 +1,262 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Submit, and onForward on a master. Does: routes each change. A master validates and numbers it,
+// a slave forwards it, and without a master it waits. Goes to: store.go (push) or forward.go; commit.go
+// answers the client.
+
+// submit routes the changes of local clients, attaching a client first if necessary.
+func (r *Replica) submit(ops []*Op) {
+	for _, op := range ops {
+		a := r.attachmentOf(op.Conn)
+		if a == nil {
+			continue // the connection ended
+		}
+		op.att = a
+		switch {
+		case !a.there.IsZero():
+			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyWroteThere, a.there)})
+		case a.ended:
+			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyNewerClient)})
+		case a.gen != 0:
+			r.dispatch(op)
+		default:
+			op.ZeroAt = 0
+			a.pending = append(a.pending, op)
+			r.attach(a, op.Fence)
+		}
+	}
+}
+
+// own stamps a local change with the key that identifies it in the log.
+func (r *Replica) own(op *Op, gen uint64) *Op {
+	op.Rec.Origin, op.Rec.Attachment, op.Rec.Operation = r.cfg.Self, gen, r.newID()
+	return op
+}
+
+// newID counts up from a random number.
+func (r *Replica) newID() uint64 {
+	r.lastID++
+	return r.lastID
+}
+
+// route numbers a change here, forwards it, or queues it while there is no master.
+func (r *Replica) route(op *Op) {
+	switch {
+	case r.role() == wire.RoleMaster:
+		r.order(op)
+	case r.role() == wire.RoleSlave && r.slave.joined:
+		r.forward(op)
+	default:
+		r.hold(op)
+	}
+}
+
+// order numbers a change on the master, refuses it, or queues it for numberPending. Local changes come from
+// route, and those of slaves from onForward.
+func (r *Replica) order(op *Op) {
+	rec := op.Rec
+	if p := r.peer(rec.Origin); rec.Origin != r.cfg.Self && (p == nil || !p.joined && !p.joining) {
+		return // its server is gone, or will forward it again
+	}
+	if r.numbering() {
+		if code, why := r.admissible(rec); code != 0 {
+			r.refuseOp(op, code, why)
+			return
+		}
+		if len(r.pending) == 0 && r.changesNothing(rec, op.ZeroAt) {
+			r.completeNoOp(op, r.commit)
+			return
+		}
+		if r.hasRoom(rec) && !r.overtakes(rec) {
+			if rec.Origin == r.cfg.Self {
+				r.sent[keyOf(rec)] = op
+			}
+			r.number(rec)
+			return
+		}
+	}
+	r.hold(op)
+}
+
+// inService reports whether this master accepts client changes.
+func (r *Replica) inService() bool {
+	return r.role() == wire.RoleMaster && r.master.serving && r.master.leaving == nil
+}
+
+// numbering reports whether client changes may be numbered now; hasRoom also checks disk space. The
+// uncommitted tail is bounded, so that changes abandoned by their clients cannot fill the journals while an
+// in-sync server is away.
+func (r *Replica) numbering() bool {
+	return r.inService() && !r.frozen() && r.master.throttle.Open() && (r.commit == r.last.Seq || r.kept.Above(r.commit) < tailMax)
+}
+
+// number seals a draft with the next number and appends it. The caller has validated it.
+func (r *Replica) number(rec *record.Record) {
+	rec.Volume = r.hard.State.UUID
+	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
+	r.push(rec)
+	r.master.recent.Add(rec)
+	r.master.throttle.Spend(int64(len(rec.Raw)))
+}
+
+// overtakes reports whether rec overlaps a queued change of the same attachment. A client that loses one
+// connection resends over another, and the first copy must not be ordered after its later writes.
+func (r *Replica) overtakes(rec *record.Record) bool {
+	return rec.Kind.ChangesImage() && slices.ContainsFunc(r.pending, func(op *Op) bool {
+		return op.Rec.Attachment == rec.Attachment && op.Rec.Kind.ChangesImage() && op.Rec.Extent().Overlaps(rec.Extent())
+	})
+}
+
+// numberPending retries the queued changes. While space is short it does so only when the queue's length has
+// changed.
+func (r *Replica) numberPending() {
+	held := r.pending
+	if len(held) == 0 || !r.numbering() || len(held) == r.master.starved && !r.lackingRoom(0).IsZero() {
+		return
+	}
+	r.pending = nil
+	for _, op := range held {
+		r.order(op)
+	}
+	r.master.starved = len(r.pending)
+}
+
+// admissible validates a draft. It returns code 0 if the draft may be numbered.
+func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
+	switch rec.Kind {
+	case record.KindMark:
+		return r.admissibleMark(rec)
+	case record.KindResize:
+		// Another resize may have been numbered since this one was first checked.
+		if rec.Length < r.tables.Numbered.Size {
+			return wire.CodeRange, shrinks(r.tables.Numbered.Size)
+		}
+		return 0, health.Reason{}
+	case record.KindWrite, record.KindZero, record.KindTrim:
+	default:
+		return wire.CodeRange, health.Fact(health.WhyNoChange, rec.Kind)
+	}
+	if !r.tables.Numbered.Live(rec.Attachment) {
+		return wire.CodeOldGeneration, health.Fact(health.WhyOldGeneration, rec.Attachment)
+	}
+	if rec.Offset < 0 || rec.Length < 0 || rec.Offset > r.tables.Numbered.Size-rec.Length {
+		return wire.CodeRange, health.Fact(health.WhyExtent, rec.Extent(), r.tables.Numbered.Size)
+	}
+	return 0, health.Reason{}
+}
+
+// admissibleMark validates an attach record. An outdated token is always rejected. The holder's identity may
+// attach again. Another identity may attach if the volume is shared or free, if it requests a takeover, or if
+// the holder's server is away.
+func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) {
+	m, err := writers.ReadMark(rec)
+	if err != nil {
+		return wire.CodeRange, health.Quote(err.Error())
+	}
+	if m.Detach {
+		return 0, health.Reason{}
+	}
+	if newest := r.tables.Numbered.Token(m.Identity); m.Token != 0 && m.Token < newest {
+		return wire.CodeOldGeneration, health.Fact(health.WhyOldToken, m.Token, newest)
+	}
+	if m.Fence != 0 && r.Rival(m.Identity).Gen >= m.Fence {
+		return wire.CodeOldGeneration, health.Fact(health.WhyNewerClient)
+	}
+	if r.hard.State.Shared || m.Takeover {
+		return 0, health.Reason{}
+	}
+	if h := r.tables.Numbered.Holder(); h != nil && h.Identity != m.Identity && !r.away(h.Server) {
+		return wire.CodeHeld, health.Fact(health.WhyHolder, health.Name(h.Identity), h.Server)
+	}
+	return 0, health.Reason{}
+}
+
+// away reports whether a server has been silent for peer_timeout. For a server never heard from, the time
+// counts from the start of this mastership: it may be alive and serving the holder.
+func (r *Replica) away(id record.ServerID) bool {
+	p := r.peer(id)
+	return p != nil && r.now.Sub(cmp.Or(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
+}
+
+// hold queues a change until there is a master that can number it.
+func (r *Replica) hold(op *Op) {
+	op.ZeroAt = 0 // another master may have changed the extent by then
+	r.pending = append(r.pending, op)
+}
+
+// routePending routes the changes that waited for a master. A new master also retries its own earlier forwards:
+// any that are not in its journal will never be numbered (rule M8, with the epoch record as the limit).
+func (r *Replica) routePending() {
+	held := r.pending
+	r.pending = nil
+	if r.inService() {
+		r.retryForwards()
+	}
+	for _, op := range held {
+		r.route(op)
+	}
+}
+
+// refuseOp rejects an unnumbered change. For an old generation, or an unknown code from a newer master, it
+// closes the connections instead of replying: the client can retry, whereas an I/O error would abort its file
+// system.
+func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
+	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
+		r.send(p, &wire.Refuse{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Code: code, Reason: r.cfg.Say(why)})
+		return
+	}
+	err := map[wire.Code]error{wire.CodeHeld: ErrHeld, wire.CodeRange: ErrRange}[code]
+	switch a := op.att; {
+	case op.result != 0:
+		r.refuse(op.result, why)
+	case op.Conn == 0 && a == nil: // a detach: nothing is left to detach
+	case err == nil:
+		r.endAttachment(a, why)
+	default:
+		ops := []*Op{op}
+		if op.Conn == 0 { // the attach was refused; the next write retries it
+			ops, a.pending, a.asking = a.pending, nil, false
+		}
+		for _, o := range ops {
+			r.out.Complete = append(r.out.Complete, Completion{Op: o, Err: fmt.Errorf("%w: %s", err, r.cfg.Say(why))})
+		}
+	}
+}
+
+// resize numbers a change of the volume's size.
+func (r *Replica) resize(ev Resize) {
+	if _, witness := r.witness(&r.hard.State); witness {
+		r.refuseElsewhere(ev.ID) // a witness forwards nothing, so the command would wait forever
+		return
+	}
+	if ev.Size < r.tables.Numbered.Size {
+		r.refuse(ev.ID, shrinks(r.tables.Numbered.Size))
+		return
+	}
+	r.route(r.own(&Op{Rec: record.NewResize(ev.Size), result: ev.ID}, 0))
+}
+
+// bookmark routes a bookmark record. The applier interprets it.
+func (r *Replica) bookmark(ev Bookmark) {
+	if _, witness := r.witness(&r.hard.State); witness {
+		r.refuseElsewhere(ev.ID)
+		return
+	}
+	b := ev.Bookmark
+	r.route(r.own(&Op{Rec: writers.Mark{Detach: true, Bookmark: &b}.Record(), result: ev.ID}, 0))
+}
+
+func shrinks(size int64) health.Reason {
+	return health.Fact(health.WhyShrinks, size)
+}

@@ -1,0 +1,376 @@
+package wire
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Message is a pointer to one of the structs in this file. Each travels in one frame, tagged with its volume.
+type Message interface{ messageType() Type }
+
+// State is the agreed state of a volume: its roster and the properties fixed at creation. The zero value
+// means that the volume is unknown.
+type State struct {
+	roster.Roster
+	UUID   record.VolumeID
+	Name   string
+	Size   int64 // bytes, at creation
+	Shared bool
+}
+
+// EpochStart is one entry of the epoch history. Package replica prunes old ones.
+type EpochStart struct {
+	Epoch record.Epoch
+	First record.Pos // of the epoch record
+	// Forced means that the operator forced the server to lead alone; Loss, that the operator also accepted
+	// losing committed writes.
+	Forced, Loss bool
+}
+
+// Memory is one server's record of another: the highest durable position that the other acknowledged or
+// announced, and in which epoch.
+type Memory struct {
+	Server      record.ServerID
+	Incarnation record.Incarnation
+	Epoch       record.Epoch
+	Durable     record.Pos // of a witness: see Accepted
+}
+
+// Accepted returns the number of the last roster that a witness accepted. A witness has no journal, so its
+// position is 0 and the unused sum carries this number.
+func (m *Memory) Accepted() uint64 {
+	if m.Durable.Seq > 0 {
+		return 0
+	}
+	return m.Durable.Sum
+}
+
+// Role is a server's role for a volume.
+type Role uint8
+
+// The roles. Zero is invalid.
+const (
+	RoleSlave     Role = 1
+	RoleCandidate Role = 2
+	RoleMaster    Role = 3
+	RoleFailed    Role = 4 // its disk or journal failed; acknowledges nothing
+)
+
+// Greeting describes a server's copy of a volume. It is the first message on a link and is sent again after
+// relevant changes.
+type Greeting struct {
+	Name        string
+	UUID        record.VolumeID // zero: blank
+	Incarnation record.Incarnation
+	State       State
+	Promised    record.Epoch
+	Following   record.Epoch // the epoch that wrote the journal's tail
+	History     []EpochStart
+	Last        record.Pos
+	First       record.Seq // lowest number kept; Last+1 when none is
+	Checkpoint  record.Seq
+	Applied     record.Seq
+	Committed   record.Seq
+	Role        Role
+	Resyncing   bool
+	Forgot      bool // its marks show that it has lost records
+	SplitBrain  bool
+	Size        int64 // bytes, from the configuration; for creation
+	Memory      []Memory
+	Free        int64 // journal bytes that may still be reserved
+	// Servers lists the configured servers, the volume's creator first. It is used for creation.
+	Servers []record.ServerID
+}
+
+// Prepare asks for a promise: nothing of an older epoch will be accepted.
+type Prepare struct {
+	Epoch record.Epoch
+	State State // the newest the candidate knows
+}
+
+// Promise answers Prepare, after the promise is durable.
+type Promise struct {
+	Epoch    record.Epoch
+	OK       bool
+	Reason   string // when refused
+	Greeting Greeting
+}
+
+// Join makes a slave follow an epoch from the position where the journals agree. The slave quarantines its
+// records above Match.
+type Join struct {
+	Epoch   record.Epoch
+	State   State
+	History []EpochStart
+	Match   record.Pos // last common record; the stream starts after it
+	Resync  bool       // drop the journal, begin after Match, copy the extents
+	Last    record.Seq // rule M8: forwards from older links are numbered up to here or never
+	Commit  record.Seq
+	// Table is set with Resync. It holds the attachments and the size at Match, encoded by package replica.
+	Table []byte
+}
+
+// Joined answers Join after it is durable.
+type Joined struct {
+	Epoch  record.Epoch
+	OK     bool
+	Reason string
+	Last   record.Pos
+	Resync bool // requests a resync, because its image may contain truncated records
+}
+
+// Append carries consecutive encoded records. Without records it only advances the commit number.
+type Append struct {
+	Epoch   record.Epoch
+	Commit  record.Seq
+	Floor   record.Seq // records below may be trimmed by the slave, up to its checkpoint
+	Records []*record.Record
+}
+
+// Ack reports a slave's progress. It is cumulative.
+type Ack struct {
+	Epoch       record.Epoch
+	Incarnation record.Incarnation
+	Durable     record.Pos
+	Applied     record.Seq
+	Free        int64 // journal bytes that may still be reserved
+	Image       Room
+	Resyncing   bool
+}
+
+// Room is the number of uncompressed bytes that a server's image can still accept from records above At. Zero
+// means unknown.
+type Room struct {
+	Bytes int64
+	At    record.Seq
+}
+
+// Request asks for the records From..To again.
+type Request struct {
+	Epoch    record.Epoch
+	From, To record.Seq
+}
+
+// Heartbeat keeps links alive and renews leases. SentAt is the sender's boot-time clock in nanoseconds, which
+// the reply echoes.
+type Heartbeat struct {
+	Epoch  record.Epoch // zero: not from a master
+	SentAt int64
+	Last   record.Seq
+	Commit record.Seq
+	Floor  record.Seq
+}
+
+// HeartbeatAck answers Heartbeat. With OK the slave will not be promoted for Lease from
+// now: its own peer_timeout, which need not be the master's.
+type HeartbeatAck struct {
+	Ack
+	SentAt int64
+	OK     bool
+	Lease  int64 // ns
+}
+
+// ReadIndex asks the master for its commit number, for one round of reads.
+type ReadIndex struct {
+	Epoch record.Epoch
+	ID    uint64
+}
+
+// ReadIndexOK answers ReadIndex: a read that sees everything through Commit is current.
+type ReadIndexOK struct {
+	Epoch  record.Epoch
+	ID     uint64
+	Commit record.Seq
+}
+
+// Forward carries clients' writes from a slave to the master. The records have no epoch or number yet. Index
+// counts a link's forwards from 1; a gap or a repeat closes the link.
+type Forward struct {
+	Epoch   record.Epoch
+	Index   uint64
+	Records []*record.Record
+}
+
+// Code is why the master refused a forwarded operation.
+type Code uint8
+
+// The codes. Zero is invalid.
+const (
+	CodeOldGeneration Code = 1 // this identity has a newer attachment: close without a reply
+	CodeHeld          Code = 2 // another identity holds the volume
+	CodeRange         Code = 4 // outside the volume
+)
+
+// Refuse answers one forwarded operation that will never be numbered.
+type Refuse struct {
+	Epoch      record.Epoch
+	Attachment uint64
+	Operation  uint64
+	Code       Code
+	Reason     string
+}
+
+// Zeroes precedes a Forward and lists the trims whose extents read as zeroes in the sender's image at number
+// At. If nothing was written there since, they need no record.
+type Zeroes struct {
+	Epoch      record.Epoch
+	At         record.Seq
+	Operations []uint64 // ascending
+}
+
+// Idle completes a forwarded operation that changes nothing. The operation gets no number and is ordered
+// after the number Behind.
+type Idle struct {
+	Epoch      record.Epoch
+	Attachment uint64
+	Operation  uint64
+	Behind     record.Seq
+}
+
+// StateUpdate carries a roster to be accepted.
+type StateUpdate struct{ State State }
+
+// StateAck confirms that the roster with this epoch and number is durably accepted. Sent before the reply to
+// another slave's Query, it also means that the sender is still in contact with this epoch's master.
+type StateAck struct {
+	Epoch  record.Epoch
+	Number uint64
+}
+
+// Handover asks the master to stop numbering and to let Epoch.Server take over.
+type Handover struct{ Epoch record.Epoch }
+
+// HandoverReady answers Handover: everything through Last is committed and
+// nothing above will ever be numbered in this epoch.
+type HandoverReady struct {
+	Epoch  record.Epoch // of the master that steps down
+	OK     bool
+	Reason string
+	Last   record.Pos
+	State  State
+}
+
+// TakeOver is sent by a stopping server. From a master it asks an in-sync slave to take over; from a slave it
+// asks the master to continue without it.
+type TakeOver struct{ Epoch record.Epoch }
+
+// Query asks for a Greeting (promotion, status).
+type Query struct{ ID uint64 }
+
+// HashQuery asks the master to compare its image with these hashes of
+// consecutive blocks (the last may be short), XXH3-64 each.
+//
+// With Block 0 and no hashes it asks for the master's holes instead, in a range of any length (HolesSince). The
+// answer lists them as ascending Zero chunks, and its Length may be less than asked.
+type HashQuery struct {
+	Epoch  record.Epoch
+	ID     uint64
+	Offset int64
+	Block  int64 // bytes
+	Length int64 // bytes covered
+	Hashes []uint64
+}
+
+// Chunk is one differing extent.
+type Chunk struct {
+	Offset int64
+	Length int64        // bytes
+	Zero   bool         // reads as zeroes; Data is empty
+	Codec  record.Codec // of Data
+	Data   []byte
+}
+
+// ExtentData answers HashQuery with the extents that differ. Each byte is at least as new as the query, and
+// none is newer than record Applied.
+type ExtentData struct {
+	Epoch   record.Epoch
+	ID      uint64
+	Offset  int64
+	Length  int64
+	Applied record.Seq
+	Chunks  []Chunk
+}
+
+// room returns an upper bound of the encoded size in bytes.
+func (m *ExtentData) room() int {
+	n := 128
+	for i := range m.Chunks {
+		n += 64 + len(m.Chunks[i].Data)
+	}
+	return n
+}
+
+// Free releases the data. Only the creator or the sender of the message may call it.
+func (m *ExtentData) Free() {
+	for i := range m.Chunks {
+		record.Free(m.Chunks[i].Data)
+		m.Chunks[i].Data = nil
+	}
+}
+
+// Fetch requests a record that is damaged or trimmed in the sender's journal.
+type Fetch struct{ Seq record.Seq }
+
+// Fetched answers Fetch: the record, or none when it is not kept.
+type Fetched struct {
+	Seq     record.Seq
+	Records []*record.Record // at most one
+}
+
+// SizeQuery asks whether the receiver's image can grow to Size.
+type SizeQuery struct {
+	ID   uint64
+	Size int64 // bytes
+}
+
+// SizeAnswer answers SizeQuery. It catches an operator's mistake but reserves no space: the disk may still
+// fill up before the resize.
+type SizeAnswer struct {
+	ID     uint64
+	OK     bool
+	Force  bool // not OK, but the operator may override
+	Reason string
+}
+
+// Disk describes the fuller of a server's two disks, the journal's and the image's. It is only displayed;
+// flow control uses Ack.
+type Disk struct {
+	Free int64  // bytes
+	Need int64  // bytes that must be free to accept writes; 0: unknown
+	Path string // of the directory on that server
+}
+
+// Short reports whether less is free than is needed.
+func (m *Disk) Short() bool { return m.Free < m.Need }
+
+// Leaving announces that a server stops taking part, before it closes the link.
+type Leaving struct {
+	Reason  string
+	Failed  bool // disk or journal failed
+	Restart bool // an orderly stop; it will be back
+	// Vow, if not zero, grants the master of this epoch an unlimited lease. The sender has durably promised
+	// not to be promoted until it follows that master or a newer one, unless the operator declares the master
+	// dead.
+	Vow record.Epoch
+}
+
+// Ask relays an admin request to the server that must handle it. It belongs to no volume, so the frame's tag
+// is 0.
+type Ask struct {
+	ID     uint64
+	Method string // of HTTP
+	Path   string // with its query
+	Body   []byte // JSON
+}
+
+// Answer is the reply to Ask.
+type Answer struct {
+	ID     uint64
+	Status uint16 // of HTTP
+	Body   []byte
+}
+
+// Clients lists the writers on the sender's side of a split brain, so that the other side can reject them.
+type Clients struct {
+	Table []byte // as in Join
+}

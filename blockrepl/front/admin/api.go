@@ -1,0 +1,249 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/pprof"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: package client, over HTTP. Does: routes requests to the server and its volumes. Goes to: JSON
+// in the types of package client. Access control is up to the program (see guard.go).
+
+// Options configures an API.
+type Options struct {
+	Logger *slog.Logger // logs commands; may be nil
+	Pprof  bool         // /debug/pprof
+	// CertificateEnds returns the earliest certificate expiry of each listener, for the metrics. It is nil
+	// without TLS.
+	CertificateEnds func() map[string]time.Time
+}
+
+// API is the http.Handler of a server's admin API. It is safe for concurrent use.
+type API struct {
+	server *server.Server
+	refill *refill.Service
+	opt    Options
+	mux    *http.ServeMux
+	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
+	// damaged block costs pebble about 50 ms.
+	epochs sync.Map // quarantine → string
+	// surveys is a semaphore that bounds concurrent cluster surveys.
+	surveys chan struct{}
+}
+
+// New returns the API of a server, which need not be started yet. The API also handles commands that peers
+// forward.
+func New(s *server.Server, o Options) *API {
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	d := &API{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d.mux.HandleFunc("GET /v1/status", d.status)
+	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
+		_, report := d.report(r.Context())
+		answer(w, report)
+	})
+	d.mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Events()) })
+	d.mux.HandleFunc("GET "+server.ExportsPath, func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Exports()) })
+	d.mux.HandleFunc("GET /v1/events/log", d.eventLog)
+	metrics := sync.OnceValue(d.metrics)
+	d.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) })
+
+	command(d, "promote", d.promote)
+	command(d, "forget", d.forget)
+	command(d, "resolve", d.resolve)
+	command(d, "member", d.member)
+	command(d, "resize", d.resize)
+	command(d, "set", d.set)
+	command(d, "bookmark", d.bookmark)
+	command(d, "rollback", d.refill.RollBack)
+	command(d, "verify", d.verify)
+	command(d, "init", d.init)
+	command(d, "drop", d.drop)
+	command(d, "fence", d.fence)
+
+	d.mux.HandleFunc("GET /v1/volumes/{name}/bookmarks", d.bookmarks)
+	d.query("past", readPast)
+	d.query("zeroes", zeroes)
+	d.mux.HandleFunc("GET /v1/volumes/{name}/diff", d.diff)
+	d.query("changes", changes)
+	d.query("journal", streamJournal)
+	d.query("journal/info", d.journalInfo)
+	d.query("journal/verify", journalVerify)
+	page := web.New(d)
+	d.mux.Handle("GET /{$}", page)
+	d.mux.Handle("POST /{$}", page)
+	d.mux.Handle("GET "+web.Path, page)
+	d.volumeCommands()
+	d.groupCommands()
+	d.serverCommands()
+	d.fleetCommands()
+	d.archiveCommands()
+	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
+	if o.Pprof {
+		d.mux.HandleFunc("/debug/pprof/", pprof.Index)
+		d.mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+		d.mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+		d.mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+		d.mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+	}
+	s.SetHandler(d)
+	return d
+}
+
+// ServeHTTP implements http.Handler.
+func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTTP(w, r) }
+
+// anywhere lists the commands that any server accepts, even without the volume. The others act on the server
+// that receives them.
+var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence"}
+
+// command registers do as the handler of POST /v1/volumes/{name}/{what}.
+func command[Request, Report any](d *API, what string, do func(context.Context, *server.Volume, Request) (Report, error)) {
+	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
+		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, sought, body) {
+			return
+		}
+		v := d.find(w, r)
+		if v == nil {
+			return
+		}
+		log := d.opt.Logger.With("volume", v.Name())
+		var q Request
+		if err == nil {
+			err = readBody(bytes.NewReader(body), &q)
+		}
+		var report Report
+		if err == nil {
+			report, err = do(r.Context(), v, q)
+		}
+		if to := elsewhere(r, err); !to.IsZero() {
+			log.Info("command passed on", "command", what, "server", to.String())
+			d.pass(w, r, to, r.URL.Path+"?"+passed+"="+d.server.ID().String(), body, err.Error()+"; ")
+			return
+		}
+		if err != nil {
+			log.Warn("command refused", "command", what, "err", err)
+			d.refuse(r.Context(), w, v, err)
+			return
+		}
+		if p, ok := any(report).(client.PromoteReport); ok && !p.Allowed {
+			log.Warn("command refused", "command", what, "err", p.Reason)
+		} else if !isDryRun(body) {
+			log.Info("command done", "command", what)
+		}
+		answer(w, report)
+	})
+}
+
+// query serves GET /v1/volumes/{name}/{what}.
+func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *server.Volume) error) {
+	d.mux.HandleFunc("GET /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
+		v := d.find(w, r)
+		if v == nil {
+			return
+		}
+		if err := do(w, r, v); err != nil {
+			d.refuse(r.Context(), w, v, err)
+		}
+	})
+}
+
+func (d *API) find(w http.ResponseWriter, r *http.Request) *server.Volume {
+	name := r.PathValue("name")
+	v := d.server.Volume(name)
+	if v != nil {
+		return v
+	}
+	var names []string
+	for _, v := range d.server.Volumes() {
+		names = append(names, v.Name())
+	}
+	e := client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("server %s has no volume %q", d.server.ID(), name), Next: "its volumes are: " + strings.Join(names, ", ")}
+	if q := r.URL.Query(); !q.Has(passed) && !q.Has(sought) {
+		if has, ok := d.server.Lifecycle().Holder(r.Context(), name, false); ok {
+			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
+		}
+	}
+	answerError(w, http.StatusNotFound, e)
+	return nil
+}
+
+func readBody(body io.Reader, into any) error {
+	dec := json.NewDecoder(body)
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(into); err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return nil
+}
+
+func answer(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", mediaType)
+	// An error here means that the client has gone.
+	_ = json.NewEncoder(w).Encode(v)
+}
+
+func answerError(w http.ResponseWriter, status int, e client.CommandError) {
+	w.Header().Set("Content-Type", mediaType)
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(e) // as above
+}
+
+// said returns an error's text without the prefix that the error code already conveys.
+func said(err error) string {
+	text := err.Error()
+	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
+		text = strings.TrimPrefix(text, kind.Error()+": ")
+	}
+	return text
+}
+
+// refuse sends an error response with the matching code, and advice based on the volume's state.
+func (d *API) refuse(ctx context.Context, w http.ResponseWriter, v *server.Volume, err error) {
+	e := client.CommandError{Text: said(err), Code: client.CodeRefused}
+	status := http.StatusConflict
+	switch {
+	case errors.Is(err, server.ErrBadRequest):
+		e.Code, status = client.CodeBadRequest, http.StatusBadRequest
+	case errors.Is(err, server.ErrNotFound):
+		e.Code, status = client.CodeNotFound, http.StatusNotFound
+	case errors.Is(err, replica.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
+		e.Code, status = client.CodeTimeout, http.StatusGatewayTimeout
+	case errors.Is(err, server.ErrStopped), errors.Is(err, replica.ErrFailed):
+		status = http.StatusServiceUnavailable
+	}
+	// The volume's advice does not help with an invalid request. Nor does it if a flag is needed: it would
+	// suggest the same command without the flag.
+	if errors.Is(err, replica.ErrNeedsFlag) {
+		e.Needs = "--force"
+	} else if e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
+		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
+		if view, err := v.ViewSoon(ctx); err == nil && view.State != health.Healthy {
+			_, e.Next = explain.View(&view, d.server.Passes)
+			if view.State == health.SplitBrain && e.Code == client.CodeRefused {
+				e.Code = client.CodeSplitBrain
+			}
+		}
+	}
+	answerError(w, status, e)
+}

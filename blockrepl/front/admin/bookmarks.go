@@ -1,0 +1,163 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: api.go. Does: takes, removes and lists bookmarks, and serves old content to peers. Goes to:
+// the command's report.
+
+func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
+	if err := checkBookmark(q); err != nil {
+		return out, err
+	}
+	if err := v.CheckNoRollback(); err != nil {
+		return out, err // the content is inconsistent, and any bookmark may be needed to recover
+	}
+	list, old := v.AllBookmarks(ctx)
+	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
+	switch {
+	case q.Remove && there < 0:
+		return out, fmt.Errorf("%w: volume %s has no bookmark %q", server.ErrNotFound, v.Name(), q.Name)
+	case !q.Remove && there >= 0:
+		return out, fmt.Errorf("%w: there is a bookmark %q of %s; take another name; or, if nobody needs that bookmark, remove it first: blockrepl bookmark remove %s %s",
+			replica.ErrRefused, q.Name, list.Bookmarks[there].Time.Local().Format(time.DateTime), v.Name(), q.Name)
+	case !q.Remove && old != "":
+		return out, fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
+	}
+	if q.DryRun {
+		view, err := d.servingView(ctx, v)
+		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: view.Size, LeftSeconds: q.KeepSeconds}
+		for _, s := range view.Config.InSync {
+			b.Servers = append(b.Servers, s.ID.String())
+		}
+		if q.Remove {
+			b = list.Bookmarks[there]
+		}
+		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
+	}
+	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove}
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: order} }); err != nil {
+		return out, err
+	}
+	out.Volume = v.Name()
+	if q.Remove {
+		out.Bookmark = list.Bookmarks[there]
+		return out, nil
+	}
+	list, _ = v.AllBookmarks(ctx)
+	for _, b := range list.Bookmarks {
+		if b.Name == q.Name {
+			out.Bookmark = b
+			return out, nil
+		}
+	}
+	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
+}
+
+// checkBookmark validates a bookmark's name and retention.
+func checkBookmark(q client.BookmarkRequest) error {
+	if !client.ValidBookmark(q.Name) {
+		return fmt.Errorf("%w: bookmark %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", server.ErrBadRequest, q.Name)
+	}
+	if past.IsAutomaticName(q.Name) && !q.Remove {
+		return fmt.Errorf("%w: bookmark %q: such names are for automatic ones", server.ErrBadRequest, q.Name)
+	}
+	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
+		return fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", server.ErrBadRequest, q.KeepSeconds)
+	}
+	return nil
+}
+
+// keepMax bounds the time that a bookmark is kept.
+const keepMax = 100 * 365 * 24 * time.Hour
+
+// bookmarks serves the bookmark list. Peers request only this server's part.
+func (d *API) bookmarks(w http.ResponseWriter, r *http.Request) {
+	if !r.URL.Query().Has(server.OwnOnly) && d.seek(w, r, passed, nil) {
+		return
+	}
+	if v := d.find(w, r); v != nil {
+		if err := d.listBookmarks(w, r, v); err != nil {
+			d.refuse(r.Context(), w, v, err)
+		}
+	}
+}
+
+func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+	var at client.Moment
+	if text := r.URL.Query().Get(server.AtMoment); text != "" {
+		var err error
+		if at, err = client.ParseMoment(text, time.Now()); err != nil {
+			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+	}
+	if r.URL.Query().Has(server.OwnOnly) {
+		if seq, err := strconv.ParseUint(r.URL.Query().Get(server.Behind), 10, 64); err == nil {
+			v.AwaitApplied(r.Context(), record.Seq(seq))
+		}
+		list := v.OwnBookmarks()
+		list.Moment = v.OwnMoment(at)
+		answer(w, list)
+		return nil
+	}
+	list, _ := v.BookmarksAt(r.Context(), at)
+	answer(w, list)
+	return nil
+}
+
+// pastReadMax bounds one read of old content, in bytes.
+const pastReadMax = 8 << 20
+
+// readPast serves old content to a peer.
+func readPast(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+	seq, off, n, err := pastRange(r)
+	if err != nil || n > pastReadMax {
+		return fmt.Errorf("%w: want seq, off, and len of at most %d bytes", server.ErrBadRequest, pastReadMax)
+	}
+	p := make([]byte, n)
+	if err := v.PastAt(r.Context(), seq, p, off); err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	_, _ = w.Write(p) // fails only if the caller has gone
+	return nil
+}
+
+// zeroes serves the length of a known run of zeroes in old content to a peer.
+func zeroes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+	seq, off, n, err := pastRange(r)
+	if err != nil || off > math.MaxInt64-n {
+		return fmt.Errorf("%w: want seq, off and len", server.ErrBadRequest)
+	}
+	if n, err = v.ZeroesAt(r.Context(), seq, off, off+n); err != nil {
+		return err
+	}
+	answer(w, n)
+	return nil
+}
+
+func pastRange(r *http.Request) (seq record.Seq, off, n int64, err error) {
+	q := r.URL.Query()
+	number, err1 := strconv.ParseUint(q.Get("seq"), 10, 64)
+	off, err2 := strconv.ParseInt(q.Get("off"), 10, 64)
+	n, err3 := strconv.ParseInt(q.Get("len"), 10, 64)
+	if err = errors.Join(err1, err2, err3); err == nil && (off < 0 || n < 0) {
+		err = server.ErrBadRequest
+	}
+	return record.Seq(number), off, n, err
+}

@@ -1,0 +1,249 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: api.go, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
+// work. Goes to: the command's report. There is one method per command.
+
+// promote returns a refusal in the report rather than as an error, to include the findings.
+func (d *API) promote(ctx context.Context, v *server.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+	res, err := v.Command(ctx, func(id uint64) replica.Event {
+		return replica.Promote{ID: id, DryRun: q.DryRun, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
+	})
+	if err != nil && (res.Report == nil || res.Report.Allowed) {
+		return client.PromoteReport{}, err
+	}
+	return d.promoteReport(v, &res), nil
+}
+
+func (d *API) forget(ctx context.Context, v *server.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
+	server, err := parseServer(q.Server)
+	if err != nil {
+		return out, err
+	}
+	soon, cancel := context.WithTimeout(ctx, forgetTimeout)
+	defer cancel()
+	res, err := v.Command(soon, func(id uint64) replica.Event {
+		return replica.Forget{ID: id, Server: server, Force: q.Force, Undo: q.Undo}
+	})
+	if errors.Is(err, replica.ErrTimeout) && ctx.Err() == nil {
+		return out, fmt.Errorf("%w: %v is excluded once every other server in sync has noted it; now: %s", replica.ErrTimeout, server, d.volume(ctx, v).Reason)
+	}
+	if err != nil {
+		return out, err
+	}
+	// The command succeeded, so return the warning even if reading the status times out.
+	st := d.volume(ctx, v)
+	out = client.ForgetReport{Volume: v.Name(), Warning: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), InSync: st.InSync}
+	if st.State == client.StateSuspended && st.Next != "" { // without advice, writes are about to resume
+		out.Waits = st.Reason + "; next: " + st.Next
+	}
+	return out, nil
+}
+
+func (d *API) resolve(ctx context.Context, v *server.Volume, q client.ResolveRequest) (client.PromoteReport, error) {
+	keep, err := parseServer(q.Keep)
+	if err != nil {
+		return client.PromoteReport{}, err
+	}
+	if keep != d.server.ID() {
+		return client.PromoteReport{}, &replica.ElsewhereError{Server: keep}
+	}
+	res, err := v.Resolve(ctx, q)
+	if err != nil {
+		return client.PromoteReport{}, err
+	}
+	return d.promoteReport(v, &res), nil
+}
+
+func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberRequest) (out client.MemberReport, err error) {
+	id, err := parseServer(q.Server)
+	if err != nil {
+		return out, err
+	}
+	role, err := parseRole(q.Role)
+	if err != nil {
+		return out, err
+	}
+	if role != 0 {
+		if err := d.server.CheckReach(id); err != nil {
+			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+		}
+		if err := d.checkNewMember(ctx, v, id); err != nil {
+			return out, err
+		}
+		if !q.DryRun {
+			if err := v.Invite(ctx, id, role); err != nil {
+				return out, err
+			}
+		}
+	}
+	res, err := v.Command(ctx, func(n uint64) replica.Event {
+		return replica.Member{ID: n, Server: id, Role: role, DryRun: q.DryRun, OneCopy: q.Yes}
+	})
+	if err != nil {
+		return out, err
+	}
+	return client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}, nil
+}
+
+func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (out client.SetReport, err error) {
+	var policy roster.OnDegraded
+	if q.OnDegraded != "" {
+		if policy, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
+			return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+	}
+	if q.KeepBytes < 0 {
+		return out, fmt.Errorf("%w: keep of %d bytes", server.ErrBadRequest, q.KeepBytes)
+	}
+	change := replica.SetOptions{OnDegraded: policy, Keep: q.KeepBytes}
+	if err := d.setPlacement(ctx, v, &change, &q); err != nil {
+		return out, err
+	}
+	if q.HistorySeconds == nil || change != (replica.SetOptions{}) {
+		if _, err = v.Command(ctx, func(id uint64) replica.Event {
+			change.ID = id
+			return change
+		}); err != nil {
+			return out, err
+		}
+	}
+	if q.HistorySeconds != nil {
+		if err := setHistory(ctx, v, *q.HistorySeconds); err != nil {
+			return out, err
+		}
+	}
+	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the view times out
+	if view, err := v.ViewSoon(ctx); err == nil {
+		out.OnDegraded, out.KeepBytes = view.Config.OnDegraded.String(), view.Config.Keep
+		out.Placement = placementOf(view.Config.Placement)
+	}
+	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {
+		if h := v.History(); h != nil {
+			out.HistorySeconds = &h.WantedSeconds
+		}
+	}
+	return out, nil
+}
+
+// setHistory sets the history's length. Enabling it requires that all servers support bookmarks.
+func setHistory(ctx context.Context, v *server.Volume, seconds int64) error {
+	if _, old := v.AllBookmarks(ctx); old != "" && seconds > 0 {
+		return fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
+	}
+	return v.SetHistory(ctx, time.Duration(min(seconds, math.MaxInt64/int64(time.Second)))*time.Second)
+}
+
+// resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every
+// server must apply it, again at each start. Conditions may still change between the check and the numbering.
+func (d *API) resize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
+	if err := server.CheckSize(q.SizeBytes); err != nil {
+		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if q.DryRun {
+		return d.planResize(ctx, v, q)
+	}
+	warning, err := mayResize(ctx, v, q.SizeBytes, q.Force)
+	if err != nil {
+		return out, err
+	}
+	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes} })
+	if err != nil {
+		return out, err
+	}
+	return client.ResizeReport{Volume: v.Name(), SizeBytes: q.SizeBytes, Warning: warning}, nil
+}
+
+// mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, force turns the
+// error into a warning.
+func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (warning string, err error) {
+	if size <= v.Size() {
+		return "", nil // the state machine answers requests that do not grow the volume
+	}
+	answers, err := v.AskSize(ctx, size)
+	if err != nil {
+		return "", err
+	}
+	var never, perhaps []string
+	for _, a := range answers {
+		switch text := fmt.Sprintf("server %v: %s", a.Server, a.Reason); {
+		case a.OK:
+		case a.Force:
+			perhaps = append(perhaps, text)
+		default:
+			never = append(never, text)
+		}
+	}
+	doubts := strings.Join(perhaps, "; ")
+	switch {
+	case len(never) > 0:
+		return "", fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+	case len(perhaps) > 0 && !force:
+		return "", fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have room for %d bytes",
+			replica.ErrRefused, doubts, size)
+	}
+	return doubts, nil
+}
+
+func (d *API) verify(ctx context.Context, v *server.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
+	return v.Verify(ctx, q.Repair)
+}
+
+func (d *API) init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {
+	switch q.Content {
+	case client.InitKeep, client.InitZero, client.InitCopy:
+		return refill.Init(ctx, v, q)
+	}
+	return client.InitReport{}, fmt.Errorf("%w: content %q; want %q, %q or %q", server.ErrBadRequest, q.Content, client.InitKeep, client.InitZero, client.InitCopy)
+}
+
+func (d *API) drop(_ context.Context, v *server.Volume, q client.DropRequest) (client.DropReport, error) {
+	log, err := journalOf(v)
+	if err != nil {
+		return client.DropReport{}, err
+	}
+	if err := log.DropQuarantine(q.Quarantine); errors.Is(err, journal.ErrNoQuarantine) {
+		return client.DropReport{}, fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	} else if err != nil {
+		return client.DropReport{}, err
+	}
+	return client.DropReport{Volume: v.Name(), Quarantine: q.Quarantine}, nil
+}
+
+func parseServer(name string) (record.ServerID, error) {
+	id, err := record.ParseServerID(name)
+	if err != nil {
+		return id, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return id, nil
+}
+
+// parseRole parses a role. "" yields 0, which removes a server.
+func parseRole(name string) (roster.Role, error) {
+	for role, known := range roleNames {
+		if name == known {
+			return role, nil
+		}
+	}
+	if name == "" {
+		return 0, nil
+	}
+	return 0, fmt.Errorf("%w: role %q; want %s, %s or %s", server.ErrBadRequest, name, client.RoleCopy, client.RoleWitness, client.RoleAsync)
+}

@@ -1,0 +1,55 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: api.go. Does: parses the two moments to compare. Goes to: the volume.
+
+// diff serves a diff, or forwards the request if this server lacks the volume.
+func (d *API) diff(w http.ResponseWriter, r *http.Request) {
+	if d.seek(w, r, passed, nil) {
+		return
+	}
+	v := d.find(w, r)
+	if v == nil {
+		return
+	}
+	if err := diffHere(w, r, v); err != nil {
+		d.refuse(r.Context(), w, v, err)
+	}
+}
+
+func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+	q := r.URL.Query()
+	off, err := strconv.ParseInt(cmp.Or(q.Get("off"), "0"), 10, 64)
+	if err != nil || q.Get("from") == "" {
+		return fmt.Errorf("%w: want from, a bookmark, and off, a number of bytes", server.ErrBadRequest)
+	}
+	report, err := v.Diff(r.Context(), q.Get("from"), q.Get("to"), off)
+	if err != nil {
+		return err
+	}
+	answer(w, report)
+	return nil
+}
+
+// changes serves peers that have less history than this server.
+func changes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+	var q server.ChangesQuery
+	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	a, err := v.ChangesFor(r.Context(), &q)
+	if err != nil {
+		return err
+	}
+	answer(w, a)
+	return nil
+}

@@ -1,0 +1,30 @@
+// Package admin is a server's HTTP API: status, commands, metrics, recent events and journal records, using
+// the types of package client.
+//
+// It makes no decisions. A command becomes an event for the volume's state machine or, for disk work, a call
+// into package server. This package turns the resulting facts into text.
+//
+//	api.go              API: routes and error responses
+//	commands.go         one function for each command
+//	volume_commands.go  commands that concern several servers, or a volume that is not there yet
+//	forward.go          passes a request on to the server that must answer it
+//	report.go           the status of a volume, and the report of a promotion
+//	survey.go           the status of the whole cluster
+//	trouble.go          adds the problems of this server's disks and clients to the status
+//	records.go          records and quarantines, also for a stopped server's journal
+//	metrics.go          the status as numbers
+//	guard.go            the HTTP servers: access checks and limits
+//
+// # A new command
+//
+//  1. In package client, command.go: the request, the report and the method.
+//  2. Here, in commands.go: a method of API that takes the request and returns the report.
+//     An error that wraps server.ErrBadRequest or replica.ErrRefused selects the error
+//     code; its text should name the next step.
+//  3. In New: its line in the list of commands.
+//  4. In cmd/blockrepl: a file of its own, with the help text.
+//
+// Commands for a volume that does not exist yet, such as create, belong in volume_commands.go.
+//
+// To extend the status, add a field to client.VolumeStatus and set it in report.go.
+package admin

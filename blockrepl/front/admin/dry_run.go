@@ -1,0 +1,52 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: the dry runs of commands that become records. Does: makes the checks that the state machine
+// would make. Goes to: the command's report.
+//
+// A server that predates a command's dry run cannot mistake it for the command: readBody has always rejected
+// unknown fields.
+
+// isDryRun reports whether the body of a command requests a dry run.
+func isDryRun(body []byte) bool {
+	var q struct {
+		DryRun bool `json:"dry_run"`
+	}
+	return json.Unmarshal(body, &q) == nil && q.DryRun
+}
+
+// servingView returns the volume's view, or an error if a record could not be committed now.
+func (d *API) servingView(ctx context.Context, v *server.Volume) (replica.View, error) {
+	view, err := v.ViewSoon(ctx)
+	_, noImage := v.ImageSize()
+	switch master := view.Config.Master(); {
+	case err != nil:
+	case noImage != nil && !master.IsZero() && master != d.server.ID(): // a witness does not know the size
+		err = &replica.ElsewhereError{Server: master}
+	case view.State == health.Suspended, view.State == health.SplitBrain, view.State == health.FailedHere:
+		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), view.State)
+	}
+	return view, err
+}
+
+func (d *API) planResize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
+	view, err := d.servingView(ctx, v)
+	if err != nil {
+		return out, err
+	}
+	if q.SizeBytes < view.Size {
+		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, view.Size)
+	}
+	warning, err := mayResize(ctx, v, q.SizeBytes, q.Force)
+	return client.ResizeReport{Volume: v.Name(), SizeBytes: q.SizeBytes, Warning: warning}, err
+}

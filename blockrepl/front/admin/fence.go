@@ -1,0 +1,32 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// fence reports or raises a client's token. It runs on the master, because another copy may be resyncing.
+func (d *API) fence(ctx context.Context, v *server.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
+	if !client.ValidClient(q.Client) {
+		return out, fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, q.Client, client.ClientMax)
+	}
+	view, err := d.servingView(ctx, v)
+	if err != nil {
+		return out, err
+	}
+	if master := view.Config.Master(); master != d.server.ID() && !master.IsZero() {
+		return out, &replica.ElsewhereError{Server: master}
+	}
+	if q.Token != 0 {
+		if err := v.Fence(ctx, q.Client, q.Token); err != nil {
+			return out, err
+		}
+	}
+	out.Volume = v.Name()
+	out.Token, err = v.Token(ctx, q.Client)
+	return out, err
+}

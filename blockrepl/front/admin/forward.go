@@ -1,0 +1,84 @@
+package admin
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a command that another server must run, or a request addressed to one. Does: forwards it
+// through package relay. Goes to: the caller, with the answering server's name.
+
+const (
+	// passed marks a forwarded request, which is not forwarded again.
+	passed = "passed"
+	// sought marks a request forwarded to a server with the volume, which may forward it once more to the
+	// master.
+	sought = "sought"
+)
+
+// elsewhere returns the server to which err redirects the request, or zero.
+func elsewhere(r *http.Request, err error) record.ServerID {
+	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && !r.URL.Query().Has(passed) {
+		return e.Server
+	}
+	return record.ServerID{}
+}
+
+// seek forwards a request for a volume that only a peer has, and reports whether it did.
+func (d *API) seek(w http.ResponseWriter, r *http.Request, mark string, body []byte) bool {
+	name, q := r.PathValue("name"), r.URL.Query()
+	if d.server.Volume(name) != nil || q.Has(passed) || q.Has(sought) {
+		return false
+	}
+	to, ok := d.server.Lifecycle().Holder(r.Context(), name, false)
+	if ok {
+		q.Set(mark, d.server.ID().String())
+		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")
+	}
+	return ok
+}
+
+// pass forwards a request and copies the answer. why prefixes the error if the server is unreachable.
+func (d *API) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
+	status, text, err := d.server.AskLong(r.Context(), to, r.Method, path, body)
+	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
+		e := client.CommandError{Text: err.Error() + "; the command may still take effect", Code: client.CodeTimeout}
+		if name := r.PathValue("name"); name != "" {
+			e.Next = "blockrepl status " + name
+		}
+		answerError(w, http.StatusGatewayTimeout, e)
+		return
+	}
+	if err != nil {
+		answerError(w, http.StatusBadGateway, client.CommandError{Text: why + err.Error(), Code: client.CodeRefused})
+		return
+	}
+	w.Header().Set("Content-Type", mediaType)
+	w.Header().Set(client.ServerHeader, to.String())
+	w.WriteHeader(status)
+	_, _ = w.Write(text) // fails only if the caller has gone
+}
+
+// named serves a request addressed to a specific server.
+func (d *API) named(w http.ResponseWriter, r *http.Request) {
+	to, err := record.ParseServerID(r.PathValue("server"))
+	var body []byte
+	if err == nil {
+		body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
+	}
+	if err != nil {
+		answerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
+		return
+	}
+	q := r.URL.Query()
+	q.Set(passed, d.server.ID().String())
+	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // escapes a question mark in the path
+	d.pass(w, r, to, there.RequestURI(), body, "")
+}

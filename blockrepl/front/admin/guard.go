@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
+)
+
+// Comes from: the admin and metrics addresses. Does: rejects forbidden requests and limits the size of the
+// rest. Goes to: the API, or the program's wrapper around it.
+
+// mediaType is the content type of commands and responses.
+const mediaType = "application/json"
+
+// NewServer returns the HTTP server for commands. It keeps foreign web pages from sending commands through a
+// browser on this host, whether by posting to 127.0.0.1 or by DNS rebinding.
+func NewServer(h http.Handler) *http.Server {
+	return newHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		refused := func(status int, text, next string) {
+			answerError(w, status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
+		}
+		switch {
+		case !directHost(r.Host):
+			refused(http.StatusForbidden, "host "+r.Host+": ask by address", "use --admin with an IP address or a unix socket")
+		case r.URL.Path == "/" || r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, web.Path):
+			h.ServeHTTP(w, web.Authorize(r)) // package web checks the origin and size of its forms
+		case r.Method != http.MethodGet && r.Header.Get("Origin") != "":
+			refused(http.StatusForbidden, "commands from web pages are not accepted", "use the blockrepl command")
+		case r.Method == http.MethodPost && !strings.HasPrefix(r.Header.Get("Content-Type"), mediaType):
+			refused(http.StatusUnsupportedMediaType, "want Content-Type: "+mediaType, "")
+		case r.URL.Path == "/healthz":
+			healthz(w)
+		default:
+			r.Body = http.MaxBytesReader(w, r.Body, bodyMax)
+			h.ServeHTTP(w, r)
+		}
+	}))
+}
+
+// Refuse answers a request that its sender may not make.
+func Refuse(w http.ResponseWriter, text, next string) {
+	answerError(w, http.StatusForbidden, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
+}
+
+// NewMetricsServer returns an HTTP server for the read-only monitoring endpoints.
+func NewMetricsServer(h http.Handler) *http.Server {
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", h)
+	mux.Handle("GET /v1/status", h)
+	mux.Handle("GET /{$}", h)
+	mux.Handle("GET "+web.Path, h)
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { healthz(w) })
+	return newHTTPServer(mux)
+}
+
+// ListenMetrics bounds the connections to the metrics address, which is often exposed to a network. The admin
+// address is local and needs no bound.
+func ListenMetrics(ln net.Listener) net.Listener {
+	return &boundedListener{Listener: ln, max: metricsConnMax}
+}
+
+func newHTTPServer(h http.Handler) *http.Server {
+	return &http.Server{Handler: h, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, MaxHeaderBytes: headerMax}
+}
+
+// healthz reports only that the process is up. Volume health is in the status.
+func healthz(w io.Writer) {
+	_, _ = io.WriteString(w, "ok\n") // an error means that the client has gone
+}
+
+// directHost reports whether host is an IP address or a name that a foreign DNS server cannot control.
+func directHost(host string) bool {
+	name, _, err := net.SplitHostPort(host)
+	if err != nil {
+		name = host
+	}
+	return name == "localhost" || name == "blockrepl" || name == "" || net.ParseIP(strings.Trim(name, "[]")) != nil
+}

@@ -1,0 +1,280 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: each volume's View, its journal and the server's local state. Does: converts them to the types
+// of package client. Goes to: GET /v1/status and the metrics.
+
+// Status returns the status of all local volumes.
+func (d *API) Status(ctx context.Context) client.Status {
+	volumes := d.server.Volumes()
+	st := d.about()
+	st.Volumes = make([]client.VolumeStatus, len(volumes))
+	var all sync.WaitGroup
+	for i, v := range volumes {
+		all.Go(func() { st.Volumes[i] = d.volume(ctx, v) })
+	}
+	all.Wait()
+	d.unserved(&st)
+	return st
+}
+
+// report returns this server's status, and the report derived from it for a cluster survey.
+func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
+	ctx, cancel := context.WithTimeout(ctx, reportWait)
+	defer cancel()
+	volumes := d.server.Volumes()
+	st, words := d.about(), make([]overview.Words, len(volumes))
+	st.Volumes = make([]client.VolumeStatus, len(volumes))
+	var all sync.WaitGroup
+	for i, v := range volumes {
+		all.Go(func() { st.Volumes[i], words[i] = d.inspect(ctx, v) })
+	}
+	all.Wait()
+	words = append(words, d.unserved(&st)...)
+	r := overview.Of(&st)
+	for i := range r.Volumes {
+		r.Volumes[i].Away = &words[i]
+	}
+	profile := d.server.Healer().Profile(d.server.ID())
+	r.Server.Door = profile.Door
+	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
+	use := d.server.Usage()
+	r.Server.Volumes = len(volumes)
+	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree
+	r.SetLinks(d.server.Links())
+	r.Server.Reason, r.Server.Next = d.fullDisks(volumes)
+	for i, v := range volumes {
+		w := &r.Volumes[i]
+		w.Served.Reads, w.Served.Writes = v.Requests()
+		w.Served.ReadBytes, w.Served.WrittenBytes, _ = v.Traffic()
+	}
+	return st, r
+}
+
+// fullDisks describes this server's full disks and what to do about them, worded for a reader on another
+// server. It is the cause that all local volumes share.
+func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
+	full := d.server.FullDisks()
+	if len(full) == 0 || len(volumes) == 0 {
+		return "", ""
+	}
+	here, whys := volumes[0].Local(), make([]string, len(full))
+	for i, f := range full {
+		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, events.Size(f.Free), events.Size(f.Need))
+	}
+	return strings.Join(whys, "; "), roomAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+}
+
+// about returns a status without volumes.
+func (d *API) about() client.Status {
+	return client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
+}
+
+// Volume returns the status of the named volume, or false if the server has none.
+func (d *API) Volume(ctx context.Context, name string) (client.VolumeStatus, bool) {
+	v := d.server.Volume(name)
+	if v == nil {
+		return client.VolumeStatus{}, false
+	}
+	return d.volume(ctx, v), true
+}
+
+// volume returns a volume's status.
+func (d *API) volume(ctx context.Context, v *server.Volume) client.VolumeStatus {
+	st, _ := d.inspect(ctx, v)
+	return st
+}
+
+// inspect returns a volume's status, and its explanation worded for other servers. A volume whose loop does
+// not respond is blocked on its disk, and is reported as failed.
+func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatus, overview.Words) {
+	say := explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
+	away := say
+	away.Away = true
+	here := v.Local()
+	st := client.VolumeStatus{Name: v.Name(), Role: "failed", State: client.StateFailed, Authority: "operator", Clients: here.Clients,
+		InSync: []string{}, Members: []string{}, Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}, SizeBytes: here.SizeBytes,
+		Work: here.Work}
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		why, next := "{at}"+strings.ReplaceAll(err.Error(), "%", "%%"), "look at this server's log and disk"
+		if errors.Is(err, context.DeadlineExceeded) {
+			why = "the volume does not answer: it waits for a disk, or this server is overloaded"
+		}
+		st.Reason, st.Next = say.Text(why), say.Text(next)
+		return st, overview.Words{Seen: []string{away.Text(why)}, Next: away.Text(next)}
+	}
+	copyView(&st, &view)
+	if m, ok := view.Config.Member(d.server.ID()); ok && m.Role == roster.Witness {
+		st.SizeBytes = 0 // a witness receives no records, so it misses resizes
+	}
+	for i := range view.Peers {
+		p := &view.Peers[i]
+		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Link(p.Server)
+		st.Peers[i].LagSeconds = v.Lag(p, &view).Seconds()
+	}
+	st.History, st.LogicalVolume = v.History(), v.LogicalVolume()
+	if log := v.Journal(); log != nil {
+		st.JournalBytes = log.Bytes()
+		st.FirstKept = uint64(log.First())
+		if qs, err := quarantines(log, d.epochOf); err == nil {
+			st.Quarantines = qs
+		}
+	}
+	if view.Resync != nil {
+		st.Resync = v.Resyncing()
+	}
+	st.Archive = v.Archived()
+	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
+	there := st
+	words := diagnose(&there, &here, &view, away)
+	diagnose(&st, &here, &view, say)
+	for what, n := range here.Counters {
+		st.Counters[what] += n
+	}
+	return st, words
+}
+
+// copyView copies the state machine's view into st.
+func copyView(st *client.VolumeStatus, view *replica.View) {
+	c := &view.Config
+	st.UUID = c.UUID.String()
+	st.SizeBytes = view.Size
+	st.Role = roleName(view.Role)
+	st.Epoch = view.Epoch.String()
+	st.Last, st.Durable = uint64(view.Last), uint64(view.Durable)
+	st.Committed, st.Applied = uint64(view.Committed), uint64(view.Applied)
+	st.Checkpoint, st.FirstKept = uint64(view.Checkpoint), uint64(view.First)
+	for _, m := range c.InSync {
+		st.InSync = append(st.InSync, m.ID.String())
+	}
+	st.Members = append(st.Members, names(c.MemberIDs())...)
+	st.Roster = Members(c)
+	st.Votes = client.VoteStatus{Answer: view.Votes, Of: len(c.Voters()), Needed: view.Needed}
+	st.Master = c.Master().String()
+	st.OnDegraded, st.KeepBytes = c.OnDegraded.String(), c.Keep
+	if c.OnDegraded == roster.Majority {
+		st.Authority = "majority"
+	}
+	st.Shared, st.Holder = c.Shared, view.Holder
+	st.Facts = explain.Facts(view.Reasons...)
+	st.Counters = map[string]uint64{}
+	maps.Copy(st.Counters, view.Counters)
+	for _, p := range view.Peers {
+		st.Peers = append(st.Peers, client.PeerStatus{
+			Server: p.Server.String(), State: p.State.String(), Reason: explain.Detail(p.Reason), Facts: explain.Facts(p.Reason),
+			SinceMilli: p.For.Milliseconds(), InSync: p.InSync, Role: roleNames[p.Role],
+			Durable: uint64(p.Durable), Applied: uint64(p.Applied),
+			LagRecords: p.LagRecords, LagBytes: p.LagBytes,
+			Waits: waitStatus(p.Waits),
+		})
+	}
+	st.Waits = waitStatus(view.Waits)
+}
+
+func waitStatus(w pace.Waits) *client.WaitStatus {
+	if w.Writes == 0 {
+		return nil
+	}
+	return &client.WaitStatus{Writes: w.Writes, MeanMilli: milli(w.Mean), MedianMilli: milli(w.Median), P99Milli: milli(w.P99)}
+}
+
+func milli(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
+
+func names(ids []record.ServerID) []string {
+	list := make([]string, len(ids))
+	for i, id := range ids {
+		list[i] = id.String()
+	}
+	return list
+}
+
+func roleName(r wire.Role) string {
+	switch r {
+	case wire.RoleMaster:
+		return "master"
+	case wire.RoleCandidate:
+		return "candidate"
+	case wire.RoleFailed:
+		return "failed"
+	}
+	return "slave"
+}
+
+// roleNames maps member roles to their names in the API.
+var roleNames = map[roster.Role]string{roster.Copy: client.RoleCopy, roster.Witness: client.RoleWitness, roster.Async: client.RoleAsync}
+
+// Members returns a volume's members and their roles.
+func Members(st *wire.State) []client.MemberStatus {
+	list := []client.MemberStatus{}
+	for _, m := range st.Members {
+		list = append(list, client.MemberStatus{
+			Server: m.ID.String(), Role: roleNames[m.Role], Votes: m.Votes,
+			InSync: slices.ContainsFunc(st.InSync, func(s roster.Server) bool { return s.ID == m.ID }),
+		})
+	}
+	return list
+}
+
+// promoteReport converts the state machine's result into a report for the operator.
+func (d *API) promoteReport(v *server.Volume, res *replica.Result) client.PromoteReport {
+	here, r, say := v.Local(), res.Report, explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
+	out := client.PromoteReport{Volume: v.Name(), Candidate: d.server.ID().String(), Servers: []client.PromoteServer{}, InSync: []string{}}
+	if res.Err == nil {
+		out.Warning = say.Reasons(res.Why)
+	}
+	out.Warning = warnOf(here.Verify, out.Warning)
+	if r == nil {
+		return out
+	}
+	out.Graceful, out.Already, out.Allowed, out.Split, out.Reason = r.Graceful, r.Already, r.Allowed, r.Split, say.Reasons(r.Why)
+	next := "; next: "
+	if r.Needs != "" {
+		out.Needs, next = "--"+r.Needs, "; better: "
+	}
+	if len(r.Next) > 0 {
+		out.Reason += next + say.Advice(r.Next)
+	}
+	for _, s := range r.Servers {
+		line := client.PromoteServer{Server: s.Server.String(), Answers: s.Answers, Last: uint64(s.Last), Epoch: s.Epoch.String(), InSync: s.InSync}
+		if s.Answers {
+			line.Role = roleName(s.Role)
+		}
+		out.Servers = append(out.Servers, line)
+	}
+	out.MissingFirst, out.MissingLast = uint64(r.MissingFirst), uint64(r.MissingLast)
+	if r.MissingFirst != 0 || out.Needs == "--accept-loss" {
+		since, bytes := v.Loss(r)
+		out.MissingSeconds, out.MissingBytes = since.Seconds(), bytes
+	}
+	if !r.Epoch.IsZero() {
+		out.Epoch = r.Epoch.String()
+	}
+	out.InSync = append(out.InSync, names(r.InSync)...)
+	if r.Already && here.JournalFull {
+		out.Already, out.Allowed = false, false
+		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeRoom, here.DataDir)
+	}
+	return out
+}

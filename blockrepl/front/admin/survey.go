@@ -1,0 +1,156 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: GET /v1/status?cluster, on any server. Does: fetches all peers' reports in parallel over the
+// links, with a short timeout. Goes to: package overview, which merges them.
+
+// status serves the local status of one or all volumes or, with the parameter "cluster", a survey.
+func (d *API) status(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	switch {
+	case q.Has("cluster"):
+		answer(w, d.Survey(r.Context(), q.Get("detail")))
+	case q.Has("volume"):
+		st := d.about()
+		if v, ok := d.Volume(r.Context(), q.Get("volume")); ok {
+			if local := d.server.Volume(v.Name); local != nil && q.Has("space") && v.State != client.StateFailed { // its disk may hang
+				v.Space = local.Space()
+			}
+			st.Volumes = append(st.Volumes, v)
+		}
+		answer(w, st)
+	default:
+		answer(w, d.Status(r.Context()))
+	}
+}
+
+// Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
+// named detail also gets the full status from its authoritative server.
+func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
+	select {
+	case d.surveys <- struct{}{}:
+		defer func() { <-d.surveys }()
+	case <-ctx.Done():
+	}
+	soon, cancel := context.WithTimeout(ctx, surveyWait)
+	defer cancel()
+	others := d.server.Others()
+	own, reports, away := d.ask(soon, others)
+	list := append([]overview.Report{}, reports...)
+	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
+	if v := out.ClusterVolume(detail); v != nil {
+		v.Detail = d.detail(ctx, &own, v)
+	}
+	return out
+}
+
+// ask collects the reports of this server and the others. away lists the servers that sent none.
+func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
+	fetched, errs := make([]overview.Report, len(others)), make([]error, len(others))
+	var all sync.WaitGroup
+	for i, id := range others {
+		all.Go(func() { fetched[i], errs[i] = d.reportOf(ctx, id, "/v1/") })
+	}
+	own, report := d.report(ctx)
+	all.Wait()
+	reports = append(reports, report)
+	for i, err := range errs {
+		if err == nil {
+			reports = append(reports, fetched[i])
+		}
+	}
+	direct := reports
+	for i, id := range others {
+		if errs[i] == nil {
+			continue
+		}
+		if by, ok := linked(direct, id); ok {
+			if r, err := d.reportOf(ctx, by, "/v1/servers/"+id.String()+"/"); err == nil {
+				reports = append(reports, r)
+				continue
+			}
+		}
+		away = append(away, d.absent(id, errs[i]))
+	}
+	return own, reports, away
+}
+
+// linked finds another server that has a link to id, where this one has none.
+func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, ok bool) {
+	for _, r := range reports[1:] {
+		if r.Reaches(id.String()) {
+			by, err := record.ParseServerID(r.Server.Server)
+			return by, err == nil
+		}
+	}
+	return by, false
+}
+
+// reportOf fetches a peer's report or, through the peer, that of the server in path. It falls back to the
+// status endpoint for older versions.
+func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (r overview.Report, err error) {
+	code, text, err := d.server.Ask(ctx, to, http.MethodGet, path+"report", nil)
+	if err != nil {
+		return r, err
+	}
+	if code == http.StatusNotFound {
+		var st client.Status
+		if code, text, err = d.server.Ask(ctx, to, http.MethodGet, path+"status", nil); err == nil && code == http.StatusOK {
+			err = json.Unmarshal(text, &st)
+		}
+		r = overview.Of(&st)
+	} else if code == http.StatusOK {
+		err = json.Unmarshal(text, &r)
+	}
+	if err == nil && (code != http.StatusOK || r.Server.Server == "") {
+		err = fmt.Errorf("server %s answers %d", to, code)
+	}
+	return r, err
+}
+
+// absent explains why a server did not report.
+func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
+	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Door: d.server.Healer().Profile(id).Door}
+	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
+		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
+		if trouble, _ := d.server.Link(id); trouble != "" {
+			st.Reason = trouble
+		}
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, surveyWait), "see whether its host is overloaded, or a disk there hangs"
+	}
+	return st
+}
+
+// detail fetches a volume's full status from its authoritative server, or returns nil if that fails.
+func (d *API) detail(ctx context.Context, own *client.Status, v *client.ClusterVolume) *client.VolumeStatus {
+	if v.Server == own.Server {
+		return own.Volume(v.Name)
+	}
+	ctx, cancel := context.WithTimeout(ctx, surveyWait)
+	defer cancel()
+	id, err := record.ParseServerID(v.Server)
+	if err != nil {
+		return nil
+	}
+	code, text, err := d.server.Ask(ctx, id, http.MethodGet, "/v1/status?volume="+url.QueryEscape(v.Name), nil)
+	var st client.Status
+	if err != nil || code != http.StatusOK || json.Unmarshal(text, &st) != nil {
+		return nil
+	}
+	return st.Volume(v.Name)
+}

@@ -1,0 +1,249 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: server.Local, the state of a server's disks and clients. Does: describes local problems,
+// unless the status already shows a worse one. Goes to: the status.
+
+// Messages for a full journal, which the state machine learns of only at the next disk check.
+const (
+	journalFull = "{at}no room for the journal; what was numbered waits in memory"
+	makeRoom    = "{on}make room on the file system of %s"
+)
+
+// archiveLate is the archive lag above which the status warns. A shorter lag may be just a restart.
+const archiveLate = 5 * time.Minute
+
+// diagnosis builds the reasons and advice of a volume's status. The embedded status supplies the other facts.
+type diagnosis struct {
+	*client.VolumeStatus
+	say explain.Speaker
+	overview.Words
+}
+
+// diagnose sets the state, reasons and advice in st, and returns the texts. It starts with the state
+// machine's findings and then applies local problems, the worst last.
+func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, say explain.Speaker) overview.Words {
+	t := &diagnosis{VolumeStatus: st, say: say}
+	t.State, t.Words.Next = client.VolumeState(view.State), say.Advice(view.Next)
+	if len(view.Reasons) > 0 {
+		t.Seen = []string{say.Reasons(view.Reasons)}
+	}
+	if slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
+		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // the volume need not come from a table in the configuration
+	}
+	t.move(st.Move)
+	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // other states already carry advice
+	if fine && here.JournalFull {
+		t.instead(client.StateSuspended, say.Text(journalFull), t.room(here, here.DataDir))
+	}
+	// A new master reports only that it is waiting for its disk.
+	waits := slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
+	switch {
+	case !here.ImageFull || !fine && !waits:
+	case here.GoesBack:
+		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no room to keep what it held before"), t.room(here, here.DataDir))
+	default:
+		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.room(here, here.ImagePlace))
+	}
+	if fine && t.leads() && here.GoesBack {
+		t.rollback(here.RollbackStall)
+	}
+	t.late(here)
+	t.unseen(here, view.Reasons)
+	t.hang(here)
+	t.unreadable(&here.Unreadable)
+	t.finding(here.Verify, view.Role)
+	if here.Clash != "" {
+		t.add(say.Text("{at}%s", here.Clash), "")
+	}
+	if why := archiveTrouble(st.Archive); why != "" {
+		t.add(say.Text("{at}%s", why), "blockrepl archive status")
+		st.Archive.Late = true
+	}
+	st.Reason, st.Next, st.LocalReason = t.Words.Reason(), t.Words.Next, strings.Join(t.Local, "; ")
+	return t.Words
+}
+
+// archiveTrouble returns why an archive needs attention, or "". Among the servers that can reach the archive,
+// only the sender reports it.
+func archiveTrouble(a *client.ArchiveStatus) string {
+	if a == nil || !a.Sends && !a.Unseen && a.Failure == "" {
+		return ""
+	}
+	late := func(seconds float64) bool { return seconds > archiveLate.Seconds() }
+	long := func(seconds float64) time.Duration { return time.Duration(seconds) * time.Second }
+	switch {
+	case a.Unseen && late(a.LagSeconds):
+		return fmt.Sprintf("the archive could not be read for %v", long(a.LagSeconds))
+	case late(a.BaselessSeconds) && !a.BaseElsewhere && a.BehindGap:
+		return fmt.Sprintf("the newest state cannot be restored from the archive; it has needed a new base for %v", long(a.BaselessSeconds))
+	case late(a.BaselessSeconds) && !a.BaseElsewhere:
+		return fmt.Sprintf("nothing can be restored from the archive; it has lacked a base for %v", long(a.BaselessSeconds))
+	case late(a.LagSeconds):
+		return fmt.Sprintf("the archive has lacked records for %v", long(a.LagSeconds))
+	}
+	return ""
+}
+
+// rollback explains why clients cannot attach during a rollback.
+func (t *diagnosis) rollback(lost *server.RollbackStall) {
+	if lost == nil {
+		t.add("the volume is going back to an earlier state; clients are let in when it is there", "")
+		return
+	}
+	var next []string
+	if len(lost.Silent) > 0 {
+		next = append(next, fmt.Sprintf("start %s, or repair the network to it: then the rollback goes on by itself", strings.Join(lost.Silent, " or ")))
+	}
+	switch {
+	case lost.Undo != "" && next != nil:
+		next = append(next, fmt.Sprintf("if it is gone for good, bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
+	case lost.Undo != "":
+		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
+	case lost.Others:
+		next = append(next, fmt.Sprintf("go back to another bookmark: blockrepl bookmark list %s", t.Name))
+	case next == nil:
+		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl rollback %s --to -0s --force", t.Name))
+	}
+	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which no server that answers can show", lost.To), strings.Join(next, "; "))
+}
+
+// room returns advice on freeing space at path. A removed volume occupies its space for days.
+func (t *diagnosis) room(here *server.Local, path string) string { return roomAt(t.say, here, path) }
+
+func roomAt(say explain.Speaker, here *server.Local, path string) string {
+	next := say.Text(makeRoom, path)
+	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
+		next = say.Text("{on}make room in thin pool %s, for example with lvextend", pool)
+	}
+	if here.Kept != "" {
+		next += fmt.Sprintf("; or, if nobody will ever need the removed volume %s again: blockrepl volume remove %s", here.Kept, here.Kept)
+	}
+	return next
+}
+
+// instead replaces the state, all reasons and the advice.
+func (t *diagnosis) instead(state client.VolumeState, why, next string) {
+	t.State, t.Words = state, overview.Words{Local: []string{why}, Next: next}
+}
+
+// add appends a reason, and sets the advice if there is none yet.
+func (t *diagnosis) add(why, next string) {
+	t.Local, t.Words.Next = append(t.Local, why), cmp.Or(t.Words.Next, next)
+}
+
+// others returns the in-sync servers except server.
+func (t *diagnosis) others(server string) []string {
+	return slices.DeleteFunc(slices.Clone(t.InSync), func(id string) bool { return id == server })
+}
+
+// leads reports whether this server is the master.
+func (t *diagnosis) leads() bool { return t.Master == t.say.Self.String() }
+
+// late reports why the last attempt to open the image failed.
+func (t *diagnosis) late(here *server.Local) {
+	if here.Late == "" {
+		return
+	}
+	next := t.say.Text("make the image available: the server opens it by itself within %s; if its path is wrong, correct the configuration and restart this server", here.Retry)
+	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
+		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl promote %s", strings.Join(others, " "), t.Name)
+	}
+	t.instead(t.State, t.say.Text("{at}%s", here.Late), next)
+}
+
+// unseen replaces the claim that the image has content while the check for a blank image is still running.
+func (t *diagnosis) unseen(here *server.Local, reasons []health.Reason) {
+	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
+		t.instead(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
+	}
+}
+
+// hang reports a hung image disk. Nothing else reveals it: the journal still accepts writes, and peers cannot
+// see it.
+func (t *diagnosis) hang(here *server.Local) {
+	if here.Hangs == 0 || t.State != client.StateHealthy && t.State != client.StateDegraded && t.State != client.StateCatchingUp {
+		return
+	}
+	next := t.say.Text("repair the disk, then restart this server")
+	if others := t.others(t.Master); t.leads() && len(others) > 0 {
+		next = fmt.Sprintf("on another server in sync (%s): blockrepl promote %s; then %s", strings.Join(others, " "), t.Name, next)
+	}
+	t.State, t.Words.Next = client.StateSuspended, ""
+	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes", here.Hangs), next)
+}
+
+// unreadable reports read errors in an image that the volume depends on.
+func (t *diagnosis) unreadable(u *server.Unreadable) {
+	if t.State != client.StateHealthy && t.State != client.StateDegraded {
+		return
+	}
+	if u.Reads > 0 {
+		t.add(t.say.Text("%d reads of this server's image failed, and nobody else could answer; the last: %s", u.Reads, u.Last),
+			t.say.Text("bring another server in sync, then replace the disk of this server"))
+	}
+	waits := func(p client.PeerStatus) bool {
+		return p.Server == u.Stuck.String() && p.State == health.Resync.String()
+	}
+	if u.Stuck.IsZero() || !slices.ContainsFunc(t.Peers, waits) {
+		return
+	}
+	// This overrides other advice, because nothing else unblocks the resync.
+	t.Words.Next = "write over these bytes from a client (what they held is lost), and the resync goes on by itself"
+	if others := t.others(t.Master); len(others) > 0 {
+		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
+	}
+	t.add(fmt.Sprintf("the resync of %s cannot pass: %s", u.Stuck, u.Why), "")
+}
+
+// finding reports the differences that verify found in this server's image.
+func (t *diagnosis) finding(x *client.VerifyFinding, role wire.Role) {
+	t.Verify = x
+	if x == nil || t.State != client.StateHealthy && t.State != client.StateDegraded {
+		return
+	}
+	next := t.say.Text("{on}check the files on a client; if they are whole: blockrepl verify %s --repair", t.Name)
+	if role == wire.RoleMaster {
+		next = t.say.Text("check the files on a client; if they are damaged, on another server in sync: blockrepl promote %s; then here: blockrepl verify %s --repair", t.Name, t.Name)
+	}
+	t.State = client.StateDegraded
+	t.add(t.say.Text("{at}%s", found(x)), next)
+}
+
+func found(x *client.VerifyFinding) string {
+	many := ""
+	if len(x.Different) >= resync.ExtentsMax {
+		many = "at least "
+	}
+	return fmt.Sprintf("verify found %s%d differing extents at number %d, %d bytes unlike server %s's, the first at %d",
+		many, len(x.Different), x.Number, x.DifferentBytes, x.Source, x.Different[0].Offset)
+}
+
+// warnOf appends a verify finding to the warning of a promotion or its dry run, because this image would
+// become the reference for the others.
+func warnOf(x *client.VerifyFinding, warning string) string {
+	if x == nil {
+		return warning
+	}
+	if warning != "" {
+		warning += "; "
+	}
+	return warning + "in the image of this server " + found(x)
+}

@@ -1,0 +1,72 @@
+package admin
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A rollback that gets no further kept all clients out, and status called the volume healthy.
+func TestStuckRollbackGivesAdvice(t *testing.T) {
+	for _, c := range []struct {
+		lost server.RollbackStall
+		next string
+	}{
+		{server.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback goes on by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{server.RollbackStall{Undo: "before-1"}, "bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{server.RollbackStall{Others: true}, "go back to another bookmark: blockrepl bookmark list vol0"},
+		{server.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback goes on by itself"},
+	} {
+		st := client.VolumeStatus{Name: "vol0", Master: "b"}
+		diagnose(&st, &server.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
+		if st.State != client.StateSuspended || st.Next != c.next {
+			t.Errorf("%+v: %s, next %q, want %q", c.lost, st.State, st.Next, c.next)
+		}
+	}
+}
+
+// Local problems are shown on every server. The text must name the server elsewhere, and say "this server"
+// locally.
+func TestTroublesNameTheServerElsewhere(t *testing.T) {
+	self := record.MustServerID("zeta")
+	unseen := &replica.View{State: health.Diverged, Reasons: []health.Reason{{Why: health.WhyNotBelieved, Text: "content"}}}
+	becoming := &replica.View{State: health.Suspended, Reasons: []health.Reason{{Why: health.WhyBecoming}, {Why: health.WhyAwaitsDisk}}}
+	for _, c := range []struct {
+		name string
+		here server.Local
+		view *replica.View
+	}{
+		{"journal full", server.Local{JournalFull: true, DataDir: "/srv"}, nil},
+		{"image full", server.Local{ImageFull: true, Image: "/srv/vol0"}, nil},
+		{"no room to go back", server.Local{ImageFull: true, GoesBack: true, DataDir: "/srv", Kept: "vol1~1a2b3c4d"}, becoming},
+		{"image late", server.Local{Late: "mount its disk", Retry: 5 * time.Second}, nil},
+		{"image unseen", server.Local{Unseen: "content", Image: "/srv/vol0"}, unseen},
+		{"image hangs", server.Local{Hangs: time.Minute}, nil},
+		{"reads fail", server.Local{Unreadable: server.Unreadable{Reads: 1, Last: "EIO"}}, nil},
+		{"finding", server.Local{Verify: &client.VerifyFinding{Source: "b", Different: []client.DifferentExtent{{Length: 1}}}}, nil},
+		{"clash", server.Local{Clash: "two clients have one name"}, nil},
+	} {
+		if c.view == nil {
+			c.view = &replica.View{State: health.Healthy}
+		}
+		say := explain.Speaker{Volume: "vol0", Self: self}
+		st := client.VolumeStatus{Name: "vol0", Master: "zeta", InSync: []string{"zeta", "b"}}
+		home := diagnose(&st, &c.here, c.view, say)
+		say.Away = true
+		away := diagnose(&st, &c.here, c.view, say)
+		if strings.Contains(home.Reason(), "zeta") || len(home.Local) != 1 || st.LocalReason != away.Reason() {
+			t.Errorf("%s: at home it says %q, %q", c.name, home.Reason(), st.LocalReason)
+		}
+		if text := away.Reason() + "; " + away.Next; !strings.Contains(away.Reason(), "zeta") || regexp.MustCompile(`\b(this server|here)\b|\{`).MatchString(text) {
+			t.Errorf("%s: elsewhere it says %q", c.name, text)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package admin
+
+import (
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: volumes that are on this server's disks but not served. Does: reports each as failed here. Goes
+// to: the status, so that the operator does not create an empty volume in its place.
+
+// unserved adds these volumes to st, and returns their explanations worded for other servers.
+func (d *API) unserved(st *client.Status) (words []overview.Words) {
+	for _, u := range d.server.Unserved() {
+		say := explain.Speaker{Volume: u.Name, Self: d.server.ID(), Passes: d.server.Passes}
+		away := say
+		away.Away = true
+		v := client.VolumeStatus{Name: u.Name, UUID: u.State.UUID.String(), SizeBytes: u.State.Size, Role: "failed", State: client.StateFailed,
+			Epoch: u.State.Epoch.String(), Authority: "operator", Clients: []client.ClientStatus{}, InSync: []string{}, Members: []string{},
+			Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}}
+		var there overview.Words
+		v.Reason, v.Next = whyUnserved(&u, say)
+		why, next := whyUnserved(&u, away)
+		there.Seen, there.Next = []string{why}, next
+		st.Volumes, words = append(st.Volumes, v), append(words, there)
+	}
+	return words
+}
+
+func whyUnserved(u *server.Unserved, say explain.Speaker) (why, next string) {
+	if u.Why != nil {
+		return say.Text("{at}it takes no part: %s", u.Why.Error()), say.Text("{on}copy this file from another server of the volume, and restart this one")
+	}
+	return say.Text("{at}it is on the disks, but no [[volume]] table of the configuration names it, so nobody serves it"),
+		say.Text("{on}put its table back into the configuration, then: systemctl reload blockrepl") + fmt.Sprintf("; or, if it is retired: blockrepl volume remove %s", u.Name)
+}

@@ -1,0 +1,389 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: volume create, clone, list, rename, remove and restore, which any server accepts. Does: parses
+// the request, or forwards it to a server that has the volume. Goes to: packages lifecycle and refill.
+
+// volumeCommands registers the handlers.
+func (d *API) volumeCommands() {
+	d.mux.HandleFunc("GET /v1/volumes", func(w http.ResponseWriter, r *http.Request) {
+		list := d.volumeList(r.Context())
+		if !r.URL.Query().Has("here") {
+			d.addOthers(r.Context(), &list)
+		}
+		answer(w, list)
+	})
+	cluster(d, "create", d.create, nil)
+	isHere := func(name string) bool { return d.server.Volume(name) != nil }
+	cluster(d, "remove", d.remove, func(name string) bool {
+		return isHere(name) || strings.Contains(name, "~") && d.server.Lifecycle().Keeps(name)
+	})
+	cluster(d, "rename", d.rename, isHere)
+	createPartial := clusterHandler(d, "clone", d.createPartial, isHere)
+	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
+		// An older server may relay "wait". A relayed answer is buffered and could show no progress, so that
+		// server's client requests the steps itself.
+		if q := r.URL.Query(); q.Has("wait") && !q.Has(passed) {
+			d.clone(w, r)
+		} else {
+			createPartial(w, r)
+		}
+	})
+	d.mux.HandleFunc("POST /v1/servers/{server}/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("wait") { // the clone runs here, and only its first step is relayed
+			d.clone(w, r)
+			return
+		}
+		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
+		d.named(w, r)
+	})
+	cluster(d, "fill", d.copyPart, isHere)
+	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lifecycle().Restores(context.Background(), name) })
+	cluster(d, "part", func(ctx context.Context, name string, q lifecycle.Request) (lifecycle.Answer, error) {
+		return d.server.Lifecycle().Part(ctx, name, &q)
+	}, nil)
+}
+
+// cluster serves POST /v1/volumes/{name}/{what} for a command that involves several servers. If has reports
+// false, the request is forwarded to a server with the volume. With a nil has, any server can run it.
+func cluster[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
+	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))
+}
+
+func clusterHandler[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name := r.PathValue("name")
+		var q Request
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
+		if err == nil {
+			err = readBody(bytes.NewReader(body), &q)
+		}
+		if err == nil && has != nil && !has(name) && !r.URL.Query().Has(passed) {
+			if to, ok := d.server.Lifecycle().Holder(r.Context(), name, what == "restore" || strings.Contains(name, "~")); ok {
+				d.pass(w, r, to, r.URL.Path+"?"+passed+"="+d.server.ID().String(), body, "")
+				return
+			}
+		}
+		var report Report
+		if err == nil {
+			report, err = do(r.Context(), name, q)
+		}
+		if err != nil {
+			d.opt.Logger.Warn("command refused", "command", "volume "+what, "volume", name, "err", err)
+			refuseVolume(w, err)
+			return
+		}
+		answer(w, report)
+	}
+}
+
+// refuseVolume sends an error without advice from a volume's state.
+func refuseVolume(w http.ResponseWriter, err error) {
+	e, status := client.CommandError{Text: said(err), Code: client.CodeRefused}, http.StatusConflict
+	if there, ok := errors.AsType[*client.CommandError](err); ok && there.Code != "" { // another server's
+		e.Code = there.Code
+	}
+	switch {
+	case errors.Is(err, server.ErrBadRequest):
+		e.Code, status = client.CodeBadRequest, http.StatusBadRequest
+	case errors.Is(err, server.ErrNotFound):
+		e.Code, status = client.CodeNotFound, http.StatusNotFound
+	case errors.Is(err, context.DeadlineExceeded):
+		e.Code, status = client.CodeTimeout, http.StatusGatewayTimeout
+	}
+	answerError(w, status, e)
+}
+
+func (d *API) create(ctx context.Context, name string, q client.CreateRequest) (out client.CreateReport, err error) {
+	o, err := volumeOptions(name, &q)
+	if err == nil {
+		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
+	}
+	if err == nil && q.DryRun {
+		o, err = d.server.PlanVolume(ctx, o, q.Force)
+		o.UUID = record.VolumeID{}
+	} else if err == nil {
+		o, err = d.server.CreateVolume(ctx, o, q.Force)
+	}
+	if err != nil {
+		return out, err
+	}
+	if q.HistorySeconds != 0 && !q.DryRun {
+		if err := d.beginHistory(ctx, name, o.Servers[0], q.HistorySeconds); err != nil {
+			return out, fmt.Errorf("volume %s is created, but keeps no history: %w; try again: blockrepl set %s history=%v", name, err, name, time.Duration(q.HistorySeconds)*time.Second)
+		}
+	}
+	return client.CreateReport{
+		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
+		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: placementOf(o.Placement),
+	}, nil
+}
+
+// clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
+func (d *API) clone(w http.ResponseWriter, r *http.Request) {
+	var q client.CloneRequest
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
+	if err = cmp.Or(err, readBody(bytes.NewReader(body), &q)); err != nil {
+		refuseVolume(w, err)
+		return
+	}
+	report, err := d.refill.Clone(r.Context(), r.PathValue("server"), r.PathValue("name"), q, func(report client.CloneReport, work client.WorkStatus) {
+		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
+		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
+	})
+	last := client.CloneUpdate{CloneReport: report}
+	if failed, ok := errors.AsType[*client.CloneError](err); ok {
+		last.Copied, last.Failure = failed.Copied, stepError(failed.Err)
+	} else if err != nil {
+		e := stepError(err)
+		answerError(w, cmp.Or(statusOfCode[e.Code], http.StatusConflict), *e)
+		return
+	}
+	answer(w, last)
+}
+
+var statusOfCode = map[string]int{
+	client.CodeBadRequest: http.StatusBadRequest, client.CodeNotFound: http.StatusNotFound, client.CodeTimeout: http.StatusGatewayTimeout,
+}
+
+// stepError converts the error of a clone's step for the client.
+func stepError(err error) *client.CommandError {
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		return e
+	}
+	if _, ok := errors.AsType[*relay.NoReplyError](err); ok {
+		return &client.CommandError{Text: err.Error(), Code: client.CodeTimeout}
+	}
+	return &client.CommandError{Text: err.Error(), Code: client.CodeRefused}
+}
+
+func (d *API) createPartial(ctx context.Context, name string, q client.CloneRequest) (out client.CloneReport, err error) {
+	v, err := d.volumeHere(name)
+	if err != nil {
+		return out, err
+	}
+	o, err := volumeOptions(name, &client.CreateRequest{Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async})
+	if err != nil {
+		return out, err
+	}
+	return d.refill.CreatePartial(ctx, v, &q, o)
+}
+
+func (d *API) copyPart(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
+	v, err := d.volumeHere(name)
+	if err != nil {
+		return out, err
+	}
+	return d.refill.CopyPart(ctx, v, &q)
+}
+
+func (d *API) volumeHere(name string) (*server.Volume, error) {
+	v := d.server.Volume(name)
+	if v == nil {
+		return nil, fmt.Errorf("%w: server %s has no volume %q", server.ErrNotFound, d.server.ID(), name)
+	}
+	return v, nil
+}
+
+// beginHistory turns on a new volume's history, through server if this one has no copy.
+func (d *API) beginHistory(ctx context.Context, name string, server record.ServerID, seconds int64) error {
+	if v := d.server.Volume(name); v != nil && v.Exported() {
+		return setHistory(ctx, v, seconds)
+	}
+	body, err := json.Marshal(client.SetRequest{HistorySeconds: &seconds})
+	if err != nil {
+		return err
+	}
+	status, text, err := d.server.Ask(ctx, server, http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/set", body)
+	if refusal := (client.CommandError{}); err == nil && status != http.StatusOK {
+		_ = json.Unmarshal(text, &refusal) // any other body leaves the text empty
+		err = fmt.Errorf("server %v refuses: %s", server, refusal.Text)
+	}
+	return err
+}
+
+// volumeOptions validates a request and converts it to options.
+func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions, err error) {
+	o = server.VolumeOptions{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
+	for _, part := range []struct {
+		to   *[]record.ServerID
+		from []string
+	}{{&o.Servers, q.Servers}, {&o.Witnesses, q.Witnesses}, {&o.Async, q.Async}} {
+		for _, text := range part.from {
+			id, err := parseServer(text)
+			if err != nil {
+				return o, err
+			}
+			*part.to = append(*part.to, id)
+		}
+	}
+	if err := server.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
+		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if len(o.Servers) == 0 && len(o.Witnesses)+len(o.Async) > 0 {
+		return o, fmt.Errorf("%w: beside a witness or an asynchronous copy, name the servers of the volume", server.ErrBadRequest)
+	}
+	if q.OnDegraded != "" {
+		if o.OnDegraded, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
+			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+	}
+	return o, nil
+}
+
+func (d *API) remove(ctx context.Context, name string, q client.RemoveRequest) (out client.RemoveReport, err error) {
+	remove := d.server.Lifecycle().Remove
+	if q.Copy {
+		remove = d.server.Lifecycle().RemoveCopy
+	}
+	kept, err := remove(ctx, name, q.Force)
+	if err != nil {
+		return out, err
+	}
+	out.Volume = name
+	if kept {
+		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
+	}
+	return out, nil
+}
+
+func (d *API) rename(ctx context.Context, name string, q client.RenameRequest) (out client.RenameReport, err error) {
+	also, err := d.server.RenameVolume(ctx, name, q.To)
+	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
+}
+
+func (d *API) restore(ctx context.Context, name string, _ client.RestoreRequest) (out client.RestoreReport, err error) {
+	plain, err := d.server.Lifecycle().Restore(ctx, name)
+	return client.RestoreReport{Volume: plain}, err
+}
+
+// volumeList returns a summary of each local volume.
+func (d *API) volumeList(ctx context.Context) client.VolumeList {
+	volumes := d.server.Volumes()
+	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: []client.KeptVolume{}}
+	var all sync.WaitGroup
+	for i, v := range volumes {
+		all.Go(func() { list.Volumes[i] = volumeLine(ctx, v) })
+	}
+	all.Wait()
+	for _, u := range d.server.Unserved() {
+		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
+			InSync: []string{}, Members: names(u.State.MemberIDs())})
+	}
+	for _, e := range d.server.Lifecycle().Removed() {
+		list.Removed = append(list.Removed, client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()),
+			Servers: []string{d.server.ID().String()}})
+	}
+	sortVolumes(&list)
+	return list
+}
+
+func volumeLine(ctx context.Context, v *server.Volume) client.VolumeLine {
+	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.Size(), InSync: []string{}, Members: names(v.Members())}
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return l
+	}
+	c := &view.Config
+	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(view.State), view.Size, c.Master().String(), names(c.MemberIDs())
+	for _, m := range c.InSync {
+		l.InSync = append(l.InSync, m.ID.String())
+	}
+	return l
+}
+
+func sortVolumes(l *client.VolumeList) {
+	slices.SortFunc(l.Volumes, func(a, b client.VolumeLine) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(l.Removed, func(a, b client.KeptVolume) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// useNewestSizes gives each volume the largest size that a server reports. A witness never learns of a resize, a
+// slave may lag, and no volume shrinks.
+func useNewestSizes(volumes []client.VolumeLine, theirs []client.VolumeList) {
+	sizes := map[string]int64{}
+	for _, l := range theirs {
+		for _, v := range l.Volumes {
+			sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
+		}
+	}
+	for i := range volumes {
+		if v := &volumes[i]; v.UUID != "" {
+			v.SizeBytes = max(v.SizeBytes, sizes[v.UUID])
+		}
+	}
+}
+
+// addOthers adds the volumes that only peers have.
+func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
+	ctx, cancel := context.WithTimeout(ctx, othersWait)
+	defer cancel()
+	linked := d.server.Linked()
+	theirs := make([]client.VolumeList, len(linked))
+	var all sync.WaitGroup
+	for i, id := range linked {
+		all.Go(func() {
+			if status, text, err := d.server.Ask(ctx, id, http.MethodGet, "/v1/volumes?here", nil); err == nil && status == http.StatusOK {
+				_ = json.Unmarshal(text, &theirs[i]) // an incomplete list is better than none
+			}
+		})
+	}
+	all.Wait()
+	stale := func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
+		return len(v.Members) > 0 && !slices.Contains(v.Members, d.server.ID().String()) && slices.ContainsFunc(theirs, func(l client.VolumeList) bool {
+			return slices.ContainsFunc(l.Volumes, func(o client.VolumeLine) bool { return o.UUID == v.UUID })
+		})
+	}
+	list.Volumes = slices.DeleteFunc(list.Volumes, stale)
+	living, removed := map[string]bool{}, map[string]bool{}
+	for _, v := range list.Volumes {
+		living[v.UUID] = true
+	}
+	for _, l := range theirs {
+		for _, v := range l.Volumes {
+			if !living[v.UUID] {
+				living[v.UUID], list.Volumes = true, append(list.Volumes, v)
+			}
+		}
+	}
+	useNewestSizes(list.Volumes, theirs)
+	keepers := map[string][]string{}
+	for _, v := range list.Removed {
+		removed[v.UUID], keepers[v.UUID] = true, v.Servers
+	}
+	for _, l := range theirs {
+		for _, v := range l.Removed {
+			keepers[v.UUID] = append(keepers[v.UUID], v.Servers...)
+			if !removed[v.UUID] {
+				removed[v.UUID], list.Removed = true, append(list.Removed, v)
+			}
+		}
+	}
+	for i := range list.Removed {
+		list.Removed[i].Servers = keepers[list.Removed[i].UUID]
+		list.Removed[i].Copy = living[list.Removed[i].UUID]
+	}
+	sortVolumes(list)
+}

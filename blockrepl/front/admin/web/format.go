@@ -1,0 +1,62 @@
+package web
+
+import (
+	"fmt"
+	"html/template"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+var funcs = template.FuncMap{
+	"bytes":    units.Bytes,
+	"span":     span,
+	"count":    count,
+	"commands": commands,
+	"join":     join,
+	"percent":  percent,
+	"rounded":  func(n float64) int64 { return int64(n + 0.5) },
+	"milli":    func(n float64) string { return strconv.FormatFloat(n, 'f', 1, 64) + " ms" },
+	"utc":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+	"iso":      func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
+}
+
+// span formats seconds like an uptime, without a trailing zero unit.
+func span(seconds int64) string {
+	text, _, _ := strings.Cut(units.Uptime(seconds), " 0")
+	return text
+}
+
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
+}
+
+// join lists names in natural order.
+func join(names []string) string {
+	return strings.Join(slices.SortedFunc(slices.Values(names), client.ByNumber), ", ")
+}
+
+func percent(part, whole int64) string {
+	return fmt.Sprintf("%.1f%%", 100*float64(part)/float64(max(whole, 1)))
+}
+
+var plainWord = regexp.MustCompile(`^[A-Za-z0-9_@%+:,./-]+$`)
+
+// shellJoin quotes words for a POSIX shell.
+func shellJoin(words []string) string {
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if !plainWord.MatchString(word) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}

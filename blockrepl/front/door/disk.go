@@ -1,0 +1,287 @@
+package door
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: an NBD connection. Does: passes each request to the current link, and keeps it for the next link
+// if that one ends. Goes to: the Member, or remote.go.
+
+// Disk is one connection's view of a volume, across links. Two goroutines, run and watch, end with it.
+type Disk struct {
+	door    *Door
+	request Request // fixed once Open returns
+	client  Client
+	patient bool
+	group   *group
+	log     *slog.Logger
+
+	ctx    context.Context // the connection's lifetime
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
+	wake   chan struct{} // signals run that writes are parked
+
+	started, finished atomic.Uint64 // requests
+	link              atomic.Pointer[link]
+	calm              atomic.Pointer[moment] // the latest at which no write was waiting in this door
+
+	mu sync.Mutex // never held while blocking
+	// parked are the writes that wait for a claimed link, oldest first. Package nbd bounds them.
+	parked []*write
+	ended  bool // run has exited, so nothing may be parked
+}
+
+var (
+	_ nbd.Disk        = (*Disk)(nil)
+	_ nbd.NowReader   = (*Disk)(nil)
+	_ nbd.ReadStarter = (*Disk)(nil)
+	_ nbd.Grower      = (*Disk)(nil)
+	_ nbd.MetaReader  = (*Disk)(nil)
+	_ nbd.Leaver      = (*Disk)(nil)
+)
+
+// Options describes how a client is served.
+type Options struct {
+	Layout Layout
+	// Here starts the client at this server's own copy, however long that takes to admit it.
+	Here bool
+	// Patient keeps the connection open for as long as the volume exists, because the client cannot go elsewhere.
+	// Other clients are disconnected after the io timeout, or when no member can be reached.
+	Patient bool
+}
+
+// Open connects a client to a volume; ctx is its connection's. Errors are those of nbd.Exports.
+func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk, nbd.Info, error) {
+	r.ID = o.Layout.ID
+	r.Export.ReadOnly = r.Export.ReadOnly || r.Export.Stale || r.Export.At != ""
+	disk := d.newDisk(ctx, r, c, o.Patient)
+	d.join(disk, o.Layout, server.Trail{})
+	l, err := disk.connectFirst(o.Here)
+	if err != nil {
+		disk.Close()
+		return nil, nbd.Info{}, forNewClient(err)
+	}
+	disk.request.Export.ReadOnly, disk.request.Export.At = l.Info.ReadOnly, l.At
+	disk.start(l)
+	return disk, l.Info, nil
+}
+
+func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool) *Disk {
+	disk := &Disk{door: d, request: r, client: c, patient: patient, wake: make(chan struct{}, 1),
+		log: d.cfg.Logger.With("volume", r.Export.Volume, "client", r.Identity)}
+	disk.ctx, disk.cancel = context.WithCancelCause(ctx)
+	return disk
+}
+
+// start serves the client on its first link.
+func (d *Disk) start(l *link) {
+	d.link.Store(l)
+	d.calm.Store(&moment{time.Now(), l.Position().Seq})
+	d.wg.Go(d.run)
+	d.wg.Go(d.watch)
+}
+
+// busy reports whether any request is unanswered.
+func (d *Disk) busy() bool { return d.finished.Load() != d.started.Load() }
+
+// retry calls f on one link after another until it has a result for the client.
+func (d *Disk) retry(f func(*link) error) error {
+	d.started.Add(1)
+	return d.repeat(f)
+}
+
+// repeat is retry for a request that counts as started already.
+func (d *Disk) repeat(f func(*link) error) error {
+	defer d.finished.Add(1)
+	for {
+		l := d.link.Load()
+		err := l.use(f)
+		if !endsLink(err) {
+			return err
+		}
+		l.Abort(err)
+		select {
+		case <-l.replaced:
+		case <-d.ctx.Done():
+			return d.closed()
+		}
+	}
+}
+
+func (d *Disk) closed() error { return fmt.Errorf("%w: %v", nbd.ErrHang, context.Cause(d.ctx)) }
+
+// ReadNow implements nbd.NowReader.
+func (d *Disk) ReadNow(p []byte, off int64) (bool, error) {
+	l := d.link.Load()
+	if l.now == nil || l.ctx.Err() != nil {
+		return false, nil
+	}
+	done, err := l.now.ReadNow(p, off)
+	if endsLink(err) {
+		l.Abort(err)
+		return false, nil
+	}
+	return done, err
+}
+
+// ReadAt implements nbd.Disk.
+func (d *Disk) ReadAt(_ context.Context, p []byte, off int64) error {
+	return d.retry(func(l *link) error { return l.ReadAt(l.ctx, p, off) })
+}
+
+// Distant implements nbd.ReadStarter.
+func (d *Disk) Distant() bool {
+	_, ok := d.link.Load().Link.(*remote)
+	return ok
+}
+
+// StartRead implements nbd.ReadStarter. Only a read that must be repeated gets a goroutine.
+func (d *Disk) StartRead(p []byte, off int64, done func(error)) {
+	d.started.Add(1)
+	l := d.link.Load()
+	returned := func(err error) {
+		if !endsLink(err) {
+			d.finished.Add(1)
+			done(err)
+			return
+		}
+		d.wg.Go(func() { done(d.repeat(func(l *link) error { return l.ReadAt(l.ctx, p, off) })) })
+	}
+	if r, ok := l.Link.(*remote); ok && l.ctx.Err() == nil {
+		r.startRead(p, off, returned)
+	} else {
+		returned(context.Canceled)
+	}
+}
+
+// Extents implements nbd.Disk.
+func (d *Disk) Extents(_ context.Context, off, n int64, limit int) (list []nbd.Extent, err error) {
+	err = d.retry(func(l *link) (err error) { list, err = l.Extents(l.ctx, off, n, limit); return err })
+	return list, err
+}
+
+// ReadMeta implements nbd.MetaReader.
+func (d *Disk) ReadMeta(_ context.Context, name string, off, n int64, limit int) (list []nbd.Mark, err error) {
+	err = d.retry(func(l *link) (err error) { list, err = l.ReadMeta(l.ctx, name, off, n, limit); return err })
+	return list, err
+}
+
+// SizeNow implements nbd.Grower.
+func (d *Disk) SizeNow(context.Context) (size int64, err error) {
+	err = d.retry(func(l *link) (err error) { size, err = l.SizeNow(l.ctx); return err })
+	return size, err
+}
+
+// Flush implements nbd.Disk. Every completed write is already durable.
+func (d *Disk) Flush(context.Context) error { return d.ctx.Err() }
+
+// Cache implements nbd.Disk. The hint is left to the member's read-ahead.
+func (d *Disk) Cache(context.Context, int64, int64) error { return nil }
+
+// Alloc implements nbd.Disk.
+func (d *Disk) Alloc(n int) []byte { return record.Alloc(n) }
+
+// Free implements nbd.Disk.
+func (d *Disk) Free(p []byte) { record.Free(p) }
+
+// write is a client's change, across links. It is pooled, so that the steady state allocates nothing.
+type write struct {
+	nbd.Write
+	disk  *Disk
+	link  *link       // where it was submitted last
+	reply func(error) // the NBD request's Done
+}
+
+var writes sync.Pool
+
+// Submit implements nbd.Disk.
+func (d *Disk) Submit(_ context.Context, r *nbd.Write) {
+	w, ok := writes.Get().(*write)
+	if !ok {
+		w = new(write)
+		w.Done = w.returned
+	}
+	done := w.Done
+	w.Write, w.disk, w.reply = *r, d, r.Done
+	w.Done = done
+	d.started.Add(1)
+	if l := d.link.Load(); l.writable.Load() {
+		w.submit(l)
+	} else {
+		d.park(w)
+	}
+}
+
+func (w *write) submit(l *link) {
+	w.link = l
+	l.Submit(l.ctx, &w.Write)
+}
+
+// returned receives a link's result. It never blocks.
+func (w *write) returned(err error) {
+	if endsLink(err) {
+		// The write may still be under way, so no connection of the client may keep this generation.
+		w.link.route.end(err)
+		w.link.cancel(err)
+		w.disk.park(w)
+		return
+	}
+	w.disk.group.advance(w.link.Position())
+	w.finish(err)
+}
+
+func (w *write) finish(err error) {
+	reply := w.reply
+	w.disk.finished.Add(1)
+	w.disk, w.link, w.reply, w.Data = nil, nil, nil, nil
+	writes.Put(w)
+	reply(err)
+}
+
+func (d *Disk) park(w *write) {
+	d.mu.Lock()
+	ended := d.ended
+	if !ended {
+		d.parked = append(d.parked, w)
+	}
+	d.mu.Unlock()
+	if ended {
+		w.finish(d.closed())
+	}
+	signal(d.wake)
+}
+
+func (d *Disk) hasParked() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.parked) > 0
+}
+
+func (d *Disk) unpark() []*write {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	list := d.parked
+	d.parked = nil
+	return list
+}
+
+// Leave implements nbd.Leaver.
+func (d *Disk) Leave() { d.link.Load().Leave() }
+
+// Close implements nbd.Disk.
+func (d *Disk) Close() error {
+	d.cancel(net.ErrClosed)
+	d.wg.Wait()
+	d.door.leave(d)
+	return nil
+}

@@ -1,0 +1,129 @@
+package door
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Request describes a client and the export that it asked for.
+type Request struct {
+	Export client.ExportName
+	ID     record.VolumeID `json:",omitzero"` // zero: the volume that Export names
+
+	Addr     string // the client's host, for the operator
+	Identity string
+	Unnamed  bool   // Identity is derived from the address
+	TLS      bool   // the client's connection is encrypted
+	TLSName  string // from the client's verified certificate
+
+	Via    record.ServerID `json:"-"` // the door, set by the member's end of a tunnel
+	Route  uint64          // see server.ClientInfo
+	Resume *server.Trail   // nil for a new client
+}
+
+// Client is a member's handle on the connection that a Request came by.
+type Client interface {
+	Gone() bool  // reports whether the client has disconnected
+	Abort(error) // closes the connection without a reply; never blocks
+}
+
+// Member serves this server's own copies. Its errors are those of nbd.Exports, server.ErrSuperseded and
+// server.ErrDiverged.
+type Member interface {
+	// Connect opens a link that ends with ctx. For a resuming client it waits until the copy can serve reads.
+	Connect(ctx context.Context, r *Request, c Client) (Link, Opened, error)
+	// Query answers a question about an export without opening it.
+	Query(ctx context.Context, r *Request, q Question) (Answer, error)
+}
+
+// Link is an open export at one member. An error that wraps nbd.ErrHang or a context's error ends the link; a
+// write that ends so has its Data back.
+type Link interface {
+	// ReadAt, Submit, Extents and Close are those of nbd.Disk. Payloads come from record.Alloc.
+	ReadAt(ctx context.Context, p []byte, off int64) error
+	Submit(ctx context.Context, w *nbd.Write)
+	Extents(ctx context.Context, off, n int64, limit int) ([]nbd.Extent, error)
+	Close() error
+	nbd.Grower
+	nbd.MetaReader
+	nbd.Leaver
+	// Claim obtains the generation for the link's writes; see server.Conn.Claim.
+	Claim(ctx context.Context, t server.Trail) (record.Seq, error)
+	// Position covers every claim and write that has completed on the link. It never blocks.
+	Position() epochs.Point
+	// Layout returns where the volume is now.
+	Layout(ctx context.Context) (Layout, error)
+}
+
+// Opened is a member's answer to Connect.
+type Opened struct {
+	Info   nbd.Info
+	At     string // the bookmark or number that Export.At resolved to
+	Layout Layout
+}
+
+// Layout describes where a volume is.
+type Layout struct {
+	ID     record.VolumeID   `json:",omitzero"`
+	Master record.ServerID   `json:",omitzero"` // zero if unknown
+	Copies []record.ServerID // the members that hold data
+	InSync []record.ServerID
+	Shared bool
+}
+
+// Question selects the answer that Query returns.
+type Question string
+
+// The questions, each named after the field of Answer that it fills.
+const (
+	AskInfo      Question = "info"
+	AskContexts  Question = "contexts"
+	AskAddresses Question = "addresses"
+)
+
+// Answer is the result of a Query.
+type Answer struct {
+	Info      nbd.Info
+	Contexts  []string      // metadata contexts
+	Addresses []client.Addr // where the member accepts NBD clients
+}
+
+// Peers opens tunnels to other servers; server.Server implements it.
+type Peers interface {
+	CheckTunnel(to record.ServerID) error
+	DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, error)
+}
+
+// Config connects a Door to its server.
+type Config struct {
+	Self   record.ServerID
+	Member Member
+	Peers  Peers
+	// Locate asks the cluster where a volume is. It returns nbd.ErrUnknownExport if the volume does not exist.
+	Locate func(ctx context.Context, id record.VolumeID) (Layout, error)
+
+	PeerTimeout, IOTimeout time.Duration
+	Logger                 *slog.Logger
+}
+
+// Door serves both ends: clients of this server, and tunnels from other doors. It is safe for concurrent use.
+type Door struct {
+	cfg     Config
+	tunnels atomic.Int32 // being served
+
+	mu     sync.Mutex // guards groups and their disks; never held while blocking
+	groups map[groupKey]*group
+}
+
+// New returns a Door. Its goroutines belong to Disks and to calls of Serve.
+func New(cfg Config) *Door { return &Door{cfg: cfg, groups: map[groupKey]*group{}} }

@@ -1,0 +1,336 @@
+package door
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: a Disk that has no link. Does: finds a member, claims the volume there, and resends the parked
+// writes. Goes to: search.go and group.go.
+
+// link is a Link in use. It is also the Client that its member sees.
+type link struct {
+	Link
+	Info   nbd.Info
+	At     string
+	layout Layout        // when the link was opened
+	now    nbd.NowReader // nil if every read may block
+	disk   *Disk
+	route  *route
+
+	ctx      context.Context // ends with the disk or the route
+	cancel   context.CancelCauseFunc
+	writable atomic.Bool   // claimed, and all parked writes are sent
+	replaced chan struct{} // closed once Disk.link is its successor
+	calls    sync.RWMutex  // held shared by blocking calls, and exclusively by close
+}
+
+func (l *link) Gone() bool { return l.ctx.Err() != nil || l.disk.client.Gone() }
+
+// Abort ends the link. The client stays connected.
+func (l *link) Abort(err error) { l.cancel(err) }
+
+// use calls f unless the link has ended.
+func (l *link) use(f func(*link) error) error {
+	if l.ctx.Err() != nil || !l.calls.TryRLock() {
+		return context.Canceled
+	}
+	defer l.calls.RUnlock()
+	return f(l)
+}
+
+// close waits for the link's calls, which a hung disk may block indefinitely.
+func (l *link) close() {
+	l.cancel(net.ErrClosed)
+	l.calls.Lock()
+	l.Close()
+}
+
+// retire closes a used link in the background. A read that is stuck in the local disk cannot be repeated
+// elsewhere, since it owns the client's buffer, so the client is disconnected after the I/O timeout.
+func (d *Disk) retire(l *link) {
+	d.wg.Go(func() {
+		stuck := time.AfterFunc(d.door.cfg.IOTimeout, func() { d.cancel(errSilent) })
+		defer stuck.Stop()
+		l.close()
+	})
+}
+
+// discard closes an unused link in the background.
+func (d *Disk) discard(l *link) {
+	d.wg.Go(func() {
+		l.Leave()
+		l.close()
+	})
+}
+
+// open opens a link on a route. ctx bounds only the opening.
+func (d *Disk) open(ctx context.Context, r Request, route *route) (*link, error) {
+	l := &link{disk: d, route: route, replaced: make(chan struct{})}
+	l.ctx, l.cancel = context.WithCancelCause(d.ctx)
+	unhook := context.AfterFunc(route.ctx, func() { l.cancel(context.Cause(route.ctx)) })
+	context.AfterFunc(l.ctx, func() { unhook() })
+	defer context.AfterFunc(ctx, func() { l.cancel(errSilent) })()
+	r.Route = route.id
+	var opened Opened
+	var err error
+	if l.Link, opened, err = d.door.connect(l.ctx, route.member, &r, l); err != nil {
+		l.cancel(err)
+		if endsLink(err) && ctx.Err() != nil {
+			err = errSilent
+		}
+		return nil, err
+	}
+	l.Info, l.At, l.layout = opened.Info, opened.At, opened.Layout
+	l.now, _ = l.Link.(nbd.NowReader)
+	return l, nil
+}
+
+var errSilent = errors.New("no answer")
+
+func (d *Door) connect(ctx context.Context, id record.ServerID, r *Request, c Client) (Link, Opened, error) {
+	if id == d.cfg.Self {
+		return d.cfg.Member.Connect(ctx, r, c)
+	}
+	t, err := d.dial(ctx, id, c)
+	if err != nil {
+		return nil, Opened{}, err
+	}
+	opened, err := ask[Opened](ctx, t, header{op: opConnect}, &arguments{Request: r})
+	if err != nil {
+		t.Close()
+		return nil, opened, err
+	}
+	return t, opened, nil
+}
+
+// connectFirst opens a new client's first link.
+func (d *Disk) connectFirst(here bool) (*link, error) {
+	if here {
+		return d.connect(d.ctx, false, true)
+	}
+	ctx, cancel := context.WithTimeout(d.ctx, openTimeout)
+	defer cancel()
+	return d.connect(ctx, false, false)
+}
+
+// connect joins the group's route, or searches once for a new one.
+func (d *Disk) connect(ctx context.Context, resume, here bool) (*link, error) {
+	g := d.group
+	for ctx.Err() == nil {
+		route := g.liveRoute()
+		if route == nil {
+			if err := g.acquire(ctx); err != nil {
+				return nil, err
+			}
+			if route = g.liveRoute(); route == nil {
+				defer g.release()
+				return d.reroute(ctx, resume, here)
+			}
+			g.release()
+		}
+		r := d.request
+		if resume {
+			r.Resume = d.seen()
+		}
+		round, cancel := d.door.round(ctx)
+		l, err := d.open(round, r, route)
+		cancel()
+		if err == nil || denied(err) && !resume || ctx.Err() != nil {
+			return l, err
+		}
+		route.end(err)
+	}
+	return nil, ctx.Err()
+}
+
+// seen returns the trail without its generation, which is stable only during the group's turn.
+func (d *Disk) seen() *server.Trail {
+	trail, _ := d.group.snapshot()
+	return &server.Trail{Seen: trail.Seen}
+}
+
+// reroute searches for a member and makes it the group's. The caller holds the group's turn.
+func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *link, err error) {
+	g, self, r := d.group, d.door.cfg.Self, d.request
+	var lost record.ServerID
+	g.mu.Lock()
+	trail, layout, next := g.trail, g.layout, g.next
+	if g.next = (record.ServerID{}); g.route != nil {
+		lost = g.route.member
+	}
+	g.mu.Unlock()
+	s := search[*link]{members: layout.order(cmp.Or(next, layout.nearest(self)), lost), final: denied, discard: d.discard}
+	s.try = func(ctx context.Context, id record.ServerID) (*link, error) { return d.open(ctx, r, newRoute(id)) }
+	s.prefer = func(first *link) record.ServerID { return cmp.Or(next, first.layout.nearest(self)) }
+	if resume || !lost.IsZero() { // a new connection must not hide a rollback from its siblings
+		r.Resume, s.final = &trail, superseded
+	}
+	if here && r.Resume == nil {
+		l, err = s.try(ctx, self)
+	} else {
+		round, cancel := d.door.round(ctx)
+		defer cancel()
+		l, err = s.run(round)
+	}
+	if err != nil {
+		return nil, err
+	}
+	g.setLayout(l.layout)
+	g.advance(l.Position())
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.route = l.route
+	return l, nil
+}
+
+// run serves one link after another, until the client leaves or must be disconnected.
+func (d *Disk) run() {
+	l := d.link.Load()
+	for pause := time.Duration(0); ; {
+		began := time.Now()
+		cause := d.serve(l)
+		l.writable.Store(false)
+		d.retire(l)
+		if d.client.Gone() {
+			cause = nbd.ErrPeerClosed
+		}
+		if d.ctx.Err() != nil || cause == nbd.ErrPeerClosed || superseded(cause) {
+			d.end(cause)
+			return
+		}
+		l.route.end(cause)
+		lost := time.Now()
+		if lost.Sub(began) > pauseMax {
+			pause = 0
+		}
+		clock.Sleep(d.ctx, pause) // a member may accept every link and end it at once
+		pause = backoff(pause)
+		next, err := d.reconnect()
+		if err != nil {
+			d.end(err)
+			return
+		}
+		d.log.Info("client continues", "from", l.route.member.String(), "to", next.route.member.String(),
+			"reason", cause, "took", time.Since(lost).Round(time.Millisecond))
+		d.link.Store(next)
+		close(l.replaced)
+		l = next
+		d.keepHolding()
+	}
+}
+
+// keepHolding claims the volume on a new link if the client has written, even though it is idle now.
+func (d *Disk) keepHolding() {
+	if trail, _ := d.group.snapshot(); trail.Gen != 0 && !d.request.Export.ReadOnly {
+		signal(d.wake)
+	}
+}
+
+func backoff(pause time.Duration) time.Duration { return min(max(2*pause, pauseMin), pauseMax) }
+
+// serve sends parked writes over l until it ends, and returns the cause.
+func (d *Disk) serve(l *link) error {
+	for {
+		select {
+		case <-l.ctx.Done():
+			return context.Cause(l.ctx)
+		case <-d.wake:
+		}
+		var err error
+		if !l.writable.Load() {
+			err = d.group.claim(l)
+		}
+		switch {
+		case errors.Is(err, syscall.EPERM): // another client holds the volume, and this one has never written
+			for _, w := range d.unpark() {
+				w.finish(err)
+			}
+			continue
+		case err != nil:
+			l.cancel(err)
+		case d.client.Gone(): // rule D2
+			l.cancel(nbd.ErrPeerClosed)
+		}
+		if !d.resend(l) {
+			signal(d.wake) // for the next link
+			return context.Cause(l.ctx)
+		}
+	}
+}
+
+// resend submits the parked writes, and then opens l to new ones. It returns false if l has ended.
+func (d *Disk) resend(l *link) bool {
+	for l.ctx.Err() == nil {
+		list := d.unpark()
+		if len(list) == 0 {
+			l.writable.Store(true)
+			return true
+		}
+		for _, w := range list {
+			w.submit(l)
+		}
+	}
+	return false
+}
+
+// reconnect searches until a member serves the client. An error means that the client must be disconnected.
+func (d *Disk) reconnect() (*link, error) {
+	var logged time.Time
+	hopeful := time.Now() // when a search last ended with anything but refusals
+	for pause := pauseMin; ; pause = backoff(pause) {
+		l, err := d.connect(d.ctx, true, false)
+		failed, ok := errors.AsType[*searchError](err)
+		if !ok {
+			return l, err
+		}
+		round, cancel := d.door.round(d.ctx)
+		layout, unknown := d.door.cfg.Locate(round, d.request.ID)
+		cancel()
+		d.group.setLayout(layout)
+		moved := slices.ContainsFunc(layout.Copies, func(id record.ServerID) bool { return !slices.Contains(failed.members, id) })
+		if moved || failed.refusal() == nil || unknown != nil && !errors.Is(unknown, nbd.ErrUnknownExport) {
+			hopeful = time.Now()
+		}
+		if time.Since(hopeful) >= refusedFor || !d.patient && !d.reachable() {
+			return nil, err
+		}
+		if pause == pauseMax && time.Since(logged) >= time.Minute {
+			logged = time.Now()
+			d.log.Warn("client waits for a member", "err", err)
+		}
+		if !clock.Sleep(d.ctx, pause) {
+			return nil, err
+		}
+	}
+}
+
+// reachable reports whether another server with a copy accepts tunnels.
+func (d *Disk) reachable() bool {
+	_, layout := d.group.snapshot()
+	return slices.ContainsFunc(layout.Copies, func(id record.ServerID) bool { return d.door.cfg.Peers.CheckTunnel(id) == nil })
+}
+
+// end closes the client's connection without a reply.
+func (d *Disk) end(cause error) {
+	d.cancel(cause)
+	d.client.Abort(context.Cause(d.ctx))
+	d.mu.Lock()
+	d.ended = true
+	d.mu.Unlock()
+	for _, w := range d.unpark() {
+		w.finish(d.closed())
+	}
+}

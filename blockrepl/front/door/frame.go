@@ -1,0 +1,266 @@
+package door
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// A tunnel carries frames in both directions, little-endian:
+//
+//	version 1 | op 1 | status 1 | flags 1 | payload length 4 | id 8 | offset 8 | length 8 | position 24 | payload
+//
+// The first request is opConnect or opQuery. Replies come in any order and repeat the id. Each carries the
+// link's position (epoch counter, epoch server, number), for which NBD has no field. Reads and writes have raw
+// payloads, errors have their text, and the rest is JSON. There is no checksum, because tunnels use TLS or
+// loopback.
+const (
+	frameVersion = 1
+	headerBytes  = 56
+	flagNoHole   = 1
+)
+
+type op uint8
+
+// Numbers are never reused.
+const (
+	opPing op = iota + 1 // has no reply
+	opReply
+	opConnect
+	opQuery
+	opRead
+	opWrite
+	opTrim
+	opZero
+	opExtents
+	opMeta
+	opSize
+	opClaim
+	opLayout
+	opLeave
+)
+
+type header struct {
+	op            op
+	status, flags uint8
+	size          int // of the payload, in bytes
+	id            uint64
+	off, n        int64
+	at            epochs.Point
+}
+
+// arguments is the payload of requests other than reads and changes.
+type arguments struct {
+	Request  *Request     `json:",omitempty"`
+	Question Question     `json:",omitempty"`
+	Trail    server.Trail `json:",omitzero"`
+	Context  string       `json:",omitempty"`
+	Limit    int          `json:",omitempty"`
+}
+
+var errProtocol = errors.New("the peer breaks the tunnel protocol")
+
+func (h *header) append(b []byte) []byte {
+	le := binary.LittleEndian
+	b = le.AppendUint32(append(b, frameVersion, byte(h.op), h.status, h.flags), uint32(h.size))
+	for _, v := range [...]uint64{h.id, uint64(h.off), uint64(h.n), h.at.Epoch.Counter} {
+		b = le.AppendUint64(b, v)
+	}
+	return le.AppendUint64(append(b, h.at.Epoch.Server[:]...), uint64(h.at.Seq))
+}
+
+func parseHeader(b []byte) (header, error) {
+	le := binary.LittleEndian
+	size := le.Uint32(b[4:])
+	h := header{op: op(b[1]), status: b[2], flags: b[3], size: int(size), id: le.Uint64(b[8:]), off: int64(le.Uint64(b[16:])), n: int64(le.Uint64(b[24:]))}
+	h.at = epochs.Point{Epoch: record.Epoch{Counter: le.Uint64(b[32:]), Server: record.ServerID(b[40:48])}, Seq: record.Seq(le.Uint64(b[48:]))}
+	if b[0] != frameVersion || size > nbd.MaxPayloadDefault || h.off < 0 || h.n < 0 ||
+		h.op == opRead && h.n > nbd.MaxPayloadDefault || h.op == opWrite && h.n != int64(size) || h.op == opPing && size != 0 {
+		return h, fmt.Errorf("%w: header % x", errProtocol, b)
+	}
+	return h, nil
+}
+
+// statuses maps a reply's status to the error that it stands for. New ones are appended.
+var statuses = []error{nil, server.ErrSuperseded, server.ErrDiverged, nbd.ErrHang, nbd.ErrUnknownExport, nbd.ErrNotPermitted,
+	nbd.ErrTLSRequired, syscall.EPERM, syscall.ENOSPC, syscall.EINVAL, syscall.EIO}
+
+func statusOf(err error) uint8 {
+	if endsLink(err) {
+		err = errors.Join(err, nbd.ErrHang)
+	}
+	err = errors.Join(err, syscall.EIO)
+	i := 1
+	for !errors.Is(err, statuses[i]) {
+		i++
+	}
+	return uint8(i)
+}
+
+// memberError is an error that a member has sent.
+type memberError struct {
+	status uint8
+	text   string
+}
+
+func (e *memberError) Error() string { return e.text }
+
+// Unwrap treats a status from a newer version as a reason to try elsewhere.
+func (e *memberError) Unwrap() error {
+	if int(e.status) >= len(statuses) {
+		return nbd.ErrHang
+	}
+	return statuses[e.status]
+}
+
+// endsLink reports whether err must be retried on another link and not returned to the client.
+func endsLink(err error) bool {
+	return err != nil && (errors.Is(err, nbd.ErrHang) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
+}
+
+type frame struct {
+	header
+	payload []byte
+	cost    int64 // the member's charge for the request that this frame answers
+}
+
+// stream is one end of a tunnel. One goroutine receives, one runs runSender, and any may send.
+type stream struct {
+	conn   net.Conn
+	ctx    context.Context // the tunnel's lifetime
+	cancel context.CancelCauseFunc
+	in     *bufio.Reader
+	head   [headerBytes]byte // the receiver's scratch
+	wake   chan struct{}
+
+	check func([]frame) error // sees each batch before it is written; may be nil
+	sent  func(*frame)        // sees each frame afterwards; may be nil
+
+	writing sync.Mutex // guards out and batch; held while payloads are in use
+	out     *bufio.Writer
+	batch   []frame
+
+	mu    sync.Mutex
+	queue []frame // bounded by the requests in flight
+}
+
+// newStream returns a stream that closes conn when it or ctx ends.
+func newStream(ctx context.Context, conn net.Conn) *stream {
+	s := &stream{conn: conn, in: bufio.NewReaderSize(timedReader{conn}, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes), wake: make(chan struct{}, 1)}
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(s.ctx, func() { conn.Close() })
+	return s
+}
+
+// timedReader fails after silenceMax without data.
+type timedReader struct{ conn net.Conn }
+
+func (r timedReader) Read(p []byte) (int, error) {
+	if err := r.conn.SetReadDeadline(time.Now().Add(silenceMax)); err != nil {
+		return 0, err
+	}
+	return r.conn.Read(p)
+}
+
+// receive returns the next header. The caller reads its payload from s.in.
+func (s *stream) receive() (header, error) {
+	for {
+		if _, err := io.ReadFull(s.in, s.head[:]); err != nil {
+			return header{}, err
+		}
+		if h, err := parseHeader(s.head[:]); err != nil || h.op != opPing {
+			return h, err
+		}
+	}
+}
+
+// push queues a frame for the next flush.
+func (s *stream) push(f frame) {
+	f.size = len(f.payload)
+	s.mu.Lock()
+	s.queue = append(s.queue, f)
+	s.mu.Unlock()
+}
+
+// send queues a frame for the sender. It never blocks.
+func (s *stream) send(f frame) {
+	s.push(f)
+	signal(s.wake)
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// runSender writes the queued frames until the stream ends. After it returns, no payload is in use.
+func (s *stream) runSender() {
+	ping := time.NewTicker(pingEvery)
+	defer ping.Stop()
+	for ended := false; !ended; {
+		select {
+		case <-s.ctx.Done():
+			ended = true
+		case <-ping.C:
+			s.push(frame{header: header{op: opPing}})
+		case <-s.wake:
+		}
+		s.writing.Lock()
+		s.flushLocked()
+		s.writing.Unlock()
+	}
+}
+
+// flushNow writes the queued frames itself unless the sender is at work. That saves a lone small request a
+// change of thread.
+func (s *stream) flushNow() {
+	if !s.writing.TryLock() {
+		signal(s.wake)
+		return
+	}
+	defer s.writing.Unlock()
+	_ = s.conn.SetWriteDeadline(time.Now().Add(silenceMax)) // the caller may be the one that watches for silence
+	s.flushLocked()
+	_ = s.conn.SetWriteDeadline(time.Time{}) // both fail only if the connection is closed
+}
+
+// flushLocked writes the queued frames in one batch. A failure ends the stream.
+func (s *stream) flushLocked() {
+	s.mu.Lock()
+	s.batch, s.queue = s.queue, s.batch[:0]
+	s.mu.Unlock()
+	defer clear(s.batch)
+	if s.check != nil {
+		if err := s.check(s.batch); err != nil {
+			s.cancel(err)
+		}
+	}
+	if s.ctx.Err() != nil {
+		return // the payloads may have other owners by now
+	}
+	for i := range s.batch {
+		f := &s.batch[i]
+		_, _ = s.out.Write(f.append(s.out.AvailableBuffer())) // Flush returns the error
+		_, _ = s.out.Write(f.payload)
+		if s.sent != nil {
+			s.sent(f)
+		}
+	}
+	if err := s.out.Flush(); err != nil {
+		s.cancel(err)
+	}
+}

@@ -1,0 +1,177 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// group is the writable connections of one client to this door. They must share a member and a generation, or
+// each would supersede the others. A read-only connection has a group of its own.
+type group struct {
+	key   groupKey
+	disks []*Disk       // guarded by Door.mu
+	turn  chan struct{} // held during a search or a claim
+
+	mu     sync.Mutex // never held while blocking
+	route  *route     // nil before the first link
+	trail  server.Trail
+	layout Layout
+	next   record.ServerID // has passed a probe, so the next search prefers it
+}
+
+type groupKey struct {
+	volume   record.VolumeID
+	identity string
+	token    uint64
+}
+
+// route is one attachment at one member. Ending it ends all its links.
+type route struct {
+	id     uint64
+	member record.ServerID
+	ctx    context.Context
+	end    context.CancelCauseFunc
+}
+
+func newRoute(member record.ServerID) *route {
+	r := &route{id: rand.Uint64() | 1, member: member}
+	r.ctx, r.end = context.WithCancelCause(context.Background())
+	return r
+}
+
+var errAbandoned = errors.New("the client abandoned requests on another connection")
+
+// join adds a disk to its client's group. A new group begins with layout and trail.
+func (d *Door) join(disk *Disk, layout Layout, trail server.Trail) {
+	r := &disk.request
+	key := groupKey{r.ID, r.Identity, r.Export.Token}
+	disk.group = &group{key: key, turn: make(chan struct{}, 1), layout: layout, trail: trail}
+	if r.Export.ReadOnly {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	// A client whose connections have all ended starts afresh, even if their disks are not closed yet.
+	if g := d.groups[key]; g != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return !o.client.Gone() }) {
+		disk.group = g
+		// The new connection may repeat writes that are still on their way. They need an older generation.
+		if route := g.liveRoute(); route != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return o.client.Gone() && o.busy() }) {
+			route.end(errAbandoned)
+		}
+	}
+	d.groups[key] = disk.group
+	disk.group.disks = append(disk.group.disks, disk)
+}
+
+// leave removes a disk from its group, and forgets an empty group.
+func (d *Door) leave(disk *Disk) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	g := disk.group
+	g.disks = slices.DeleteFunc(g.disks, func(o *Disk) bool { return o == disk })
+	if len(g.disks) == 0 && d.groups[g.key] == g {
+		delete(d.groups, g.key)
+	}
+}
+
+// acquire waits for the group's turn, which the caller returns with release.
+func (g *group) acquire(ctx context.Context) error {
+	select {
+	case g.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (g *group) release() { <-g.turn }
+
+// liveRoute returns the current route, or nil if it has ended.
+func (g *group) liveRoute() *route {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.route == nil || g.route.ctx.Err() != nil {
+		return nil
+	}
+	return g.route
+}
+
+func (g *group) snapshot() (server.Trail, Layout) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.trail, g.layout
+}
+
+// advance records a position that every later member must include.
+func (g *group) advance(at epochs.Point) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if at.Seq > g.trail.Seen.Seq {
+		g.trail.Seen = at
+	}
+}
+
+func (g *group) setLayout(l Layout) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(l.Copies) > 0 {
+		g.layout = l
+	}
+}
+
+// claim obtains a generation on l (rules D1 and D3).
+func (g *group) claim(l *link) error {
+	if err := g.acquire(l.ctx); err != nil {
+		return err
+	}
+	defer g.release()
+	if err := l.route.ctx.Err(); err != nil { // a sibling may have claimed elsewhere already
+		return err
+	}
+	if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
+		g.pin(l.disk)
+		return err
+	}
+	asOf := l.Position().Seq // first, so that it covers a stall after the check
+	if at := l.disk.calm.Load(); time.Since(at.time) > calmFor {
+		g.pin(l.disk)
+	}
+	trail, _ := g.snapshot()
+	trail.AsOf = asOf
+	gen, err := l.Claim(l.ctx, trail)
+	if err == nil {
+		g.advance(l.Position())
+	} else if endsLink(err) {
+		g.pin(l.disk)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case err == nil:
+		g.trail.Gen, g.trail.Lost, g.trail.Unsure = gen, nil, nil
+	case endsLink(err):
+		g.trail.Lost = append(slices.Clone(trail.Lost[max(0, len(trail.Lost)+1-lostMax):]), l.route.id)
+		if l.disk.patient && !slices.Contains(trail.Unsure, l.route.member) {
+			g.trail.Unsure = append(slices.Clone(trail.Unsure), l.route.member)
+		}
+	}
+	return err
+}
+
+// pin is called when a first write has stalled (rule D4). Any attachment since its arrival then
+// supersedes the client.
+func (g *group) pin(d *Disk) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !d.patient && g.trail.Gen == 0 {
+		g.trail.Gen = d.calm.Load().seq
+	}
+}

@@ -1,0 +1,234 @@
+package door
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: a Disk whose member is another server. Does: sends its calls through a tunnel, without copying
+// payloads. Goes to: serve.go on that server.
+
+// remote is a Link through a tunnel. A receiver and a sender run until the tunnel fails or is closed.
+type remote struct {
+	*stream
+	ended chan struct{} // closed when both goroutines have exited and all calls have ended
+
+	mu     sync.Mutex
+	calls  map[uint64]call // unanswered; nil once the tunnel has ended
+	lastID uint64
+	at     epochs.Point
+	err    error // why the tunnel ended
+}
+
+// call is a request that awaits its reply: a write, a read, or a caller blocked on done.
+type call struct {
+	write *nbd.Write
+	read  func(error)
+	into  []byte // receives a read's data
+	done  chan result
+}
+
+type result struct {
+	payload []byte
+	err     error
+}
+
+func (c call) finish(payload []byte, err error) {
+	switch {
+	case c.read != nil:
+		c.read(err)
+	case c.write != nil:
+		if !endsLink(err) {
+			record.Free(c.write.Data)
+		}
+		c.write.Done(err)
+	default:
+		c.done <- result{payload, err}
+	}
+}
+
+// dial opens a tunnel that ends with ctx. c, if not nil, is aborted when it ends.
+func (d *Door) dial(ctx context.Context, to record.ServerID, c Client) (*remote, error) {
+	if err := d.cfg.Peers.CheckTunnel(to); err != nil {
+		return nil, err
+	}
+	conn, err := d.cfg.Peers.DialTunnel(ctx, to)
+	if err != nil {
+		return nil, err
+	}
+	r := &remote{stream: newStream(ctx, conn), ended: make(chan struct{}), calls: map[uint64]call{}}
+	r.check = func(batch []frame) error {
+		if slices.ContainsFunc(batch, func(f frame) bool { return changes[f.op] != 0 }) && c.Gone() {
+			return nbd.ErrPeerClosed
+		}
+		return nil
+	}
+	go r.run(r.ctx, c)
+	return r, nil
+}
+
+func (r *remote) run(ctx context.Context, c Client) {
+	defer close(r.ended)
+	var sender sync.WaitGroup
+	sender.Go(r.runSender)
+	for ctx.Err() == nil {
+		if err := r.receiveReply(); err != nil {
+			r.cancel(err)
+		}
+	}
+	sender.Wait() // after this, nothing uses the calls' buffers
+	err := fmt.Errorf("%w: tunnel: %v", nbd.ErrHang, context.Cause(ctx))
+	r.mu.Lock()
+	calls := r.calls
+	r.calls, r.err = nil, err
+	r.mu.Unlock()
+	if c != nil {
+		c.Abort(context.Cause(ctx))
+	}
+	for _, id := range slices.Sorted(maps.Keys(calls)) {
+		calls[id].finish(nil, err)
+	}
+}
+
+func (r *remote) receiveReply() error {
+	h, err := r.receive()
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	c, ok := r.calls[h.id]
+	r.mu.Unlock()
+	payload := c.into
+	if payload == nil || h.status != 0 {
+		payload = make([]byte, h.size)
+	}
+	if !ok || h.op != opReply || len(payload) != h.size {
+		return fmt.Errorf("%w: unexpected reply %d of %d bytes", errProtocol, h.id, h.size)
+	}
+	if _, err := io.ReadFull(r.in, payload); err != nil {
+		return err
+	}
+	if h.status != 0 {
+		err = &memberError{h.status, string(payload)}
+	}
+	r.mu.Lock()
+	delete(r.calls, h.id)
+	if h.at.Seq > r.at.Seq {
+		r.at = h.at
+	}
+	r.mu.Unlock()
+	c.finish(payload, err)
+	return nil
+}
+
+// start sends a request. c is finished exactly once.
+func (r *remote) start(f *frame, c call) {
+	r.mu.Lock()
+	// With no other call, the socket has room, so writing cannot block.
+	err, lone := r.err, len(r.calls) == 0 && c.done == nil && len(f.payload) <= loneBytes
+	if err == nil {
+		r.lastID++
+		f.id, r.calls[r.lastID] = r.lastID, c
+		r.push(*f)
+	}
+	r.mu.Unlock()
+	switch {
+	case err != nil:
+		c.finish(nil, err)
+	case lone:
+		r.flushNow()
+	default:
+		signal(r.wake)
+	}
+}
+
+// ask sends a request with JSON arguments and decodes the reply.
+func ask[T any](ctx context.Context, r *remote, h header, args *arguments) (answer T, err error) {
+	payload, err := json.Marshal(args)
+	if err != nil {
+		return answer, fmt.Errorf("encode request %d: %w", h.op, err)
+	}
+	done := make(chan result, 1)
+	r.start(&frame{header: h, payload: payload}, call{done: done})
+	select {
+	case <-ctx.Done():
+		return answer, ctx.Err()
+	case got := <-done:
+		if got.err == nil && json.Unmarshal(got.payload, &answer) != nil {
+			got.err = fmt.Errorf("%w: %w: malformed reply to request %d", nbd.ErrHang, errProtocol, h.op)
+		}
+		return answer, got.err
+	}
+}
+
+// ReadAt returns only with the reply or the tunnel's end, because the receiver writes to p.
+func (r *remote) ReadAt(_ context.Context, p []byte, off int64) error {
+	done := make(chan error, 1)
+	r.startRead(p, off, func(err error) { done <- err })
+	return <-done
+}
+
+func (r *remote) startRead(p []byte, off int64, done func(error)) {
+	r.start(&frame{header: header{op: opRead, off: off, n: int64(len(p))}}, call{into: p, read: done})
+}
+
+// changes maps the requests that change the volume to their NBD operations.
+var changes = [256]nbd.Op{opWrite: nbd.OpWrite, opTrim: nbd.OpTrim, opZero: nbd.OpZero}
+
+func (r *remote) Submit(_ context.Context, w *nbd.Write) {
+	f := frame{header: header{op: op(slices.Index(changes[:], w.Op)), off: w.Off, n: w.Len}, payload: w.Data}
+	if w.NoHole {
+		f.flags = flagNoHole
+	}
+	r.start(&f, call{write: w})
+}
+
+func (r *remote) Extents(ctx context.Context, off, n int64, limit int) ([]nbd.Extent, error) {
+	return ask[[]nbd.Extent](ctx, r, header{op: opExtents, off: off, n: n}, &arguments{Limit: limit})
+}
+
+func (r *remote) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
+	return ask[[]nbd.Mark](ctx, r, header{op: opMeta, off: off, n: n}, &arguments{Context: name, Limit: limit})
+}
+
+func (r *remote) SizeNow(ctx context.Context) (int64, error) {
+	return ask[int64](ctx, r, header{op: opSize}, nil)
+}
+
+func (r *remote) Claim(ctx context.Context, t server.Trail) (record.Seq, error) {
+	return ask[record.Seq](ctx, r, header{op: opClaim}, &arguments{Trail: t})
+}
+
+func (r *remote) Layout(ctx context.Context) (Layout, error) {
+	return ask[Layout](ctx, r, header{op: opLayout}, nil)
+}
+
+func (r *remote) Position() epochs.Point {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.at
+}
+
+// Leave waits up to leaveTimeout, so that closing the tunnel does not discard the message.
+func (r *remote) Leave() {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	_, _ = ask[any](ctx, r, header{op: opLeave}, nil) // without it the member expects the client back for a while
+}
+
+func (r *remote) Close() error {
+	r.cancel(net.ErrClosed)
+	<-r.ended
+	return nil
+}

@@ -1,0 +1,224 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: a client that needs a member. Does: tries the members with staggered starts, so that a frozen one
+// costs little time. Goes to: failover.go and watch.go.
+
+// nearest returns the member with the shortest path from server self: its own copy, or else the master.
+func (l *Layout) nearest(self record.ServerID) record.ServerID {
+	if slices.Contains(l.InSync, self) {
+		return self
+	}
+	return l.Master
+}
+
+// order returns the copies in the order in which to try them. first and last may be zero.
+func (l *Layout) order(first, last record.ServerID) []record.ServerID {
+	rank := func(id record.ServerID) int {
+		switch {
+		case id == last:
+			return 4
+		case id == first:
+			return 0
+		case id == l.Master:
+			return 1
+		case slices.Contains(l.InSync, id):
+			return 2
+		}
+		return 3
+	}
+	return slices.SortedStableFunc(slices.Values(l.Copies), func(a, b record.ServerID) int { return rank(a) - rank(b) })
+}
+
+// search is one attempt at each of several members.
+type search[T any] struct {
+	members []record.ServerID
+	try     func(context.Context, record.ServerID) (T, error)
+	final   func(error) bool // reports whether one member's error ends the search
+	// prefer names the member that may still win within grace, given the first answer. Nil: none.
+	prefer  func(first T) record.ServerID
+	discard func(T) // releases an answer that did not win; may be nil
+}
+
+type attempt[T any] struct {
+	member record.ServerID
+	value  T
+	err    error
+}
+
+// run returns the winning answer, a final error, or a *searchError.
+func (s search[T]) run(ctx context.Context) (value T, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	results := make(chan attempt[T], len(s.members))
+	var all sync.WaitGroup
+	untried := slices.Clone(s.members)
+	start := func(id record.ServerID) {
+		if i := slices.Index(untried, id); i >= 0 {
+			untried = slices.Delete(untried, i, i+1)
+			all.Go(func() {
+				value, err := s.try(ctx, id)
+				results <- attempt[T]{id, value, err}
+			})
+		}
+	}
+	defer func() {
+		cancel()
+		all.Wait()
+		for len(results) > 0 {
+			s.drop(<-results)
+		}
+	}()
+	failed := new(searchError)
+	for len(failed.members) < len(s.members) {
+		var next <-chan time.Time
+		if len(untried) > 0 {
+			start(untried[0])
+			next = time.After(stagger)
+		}
+		select {
+		case <-next:
+		case a := <-results: // every attempt ends with ctx
+			switch {
+			case a.err == nil && s.prefer == nil:
+				return a.value, nil
+			case a.err == nil:
+				if id := s.prefer(a.value); id != a.member && slices.Contains(s.members, id) && !slices.Contains(failed.members, id) {
+					start(id)
+					a = s.await(id, a, results)
+				}
+				return a.value, nil
+			case s.final(a.err):
+				return value, a.err
+			}
+			failed.members, failed.errs = append(failed.members, a.member), append(failed.errs, a.err)
+		}
+	}
+	return value, failed
+}
+
+// await returns the preferred member's answer if it succeeds within grace, and first otherwise.
+func (s search[T]) await(preferred record.ServerID, first attempt[T], results <-chan attempt[T]) attempt[T] {
+	for late := time.After(grace); ; {
+		select {
+		case <-late:
+			return first
+		case a := <-results:
+			switch {
+			case a.member != preferred:
+				s.drop(a)
+			case a.err != nil:
+				return first
+			default:
+				s.drop(first)
+				return a
+			}
+		}
+	}
+}
+
+func (s search[T]) drop(a attempt[T]) {
+	if a.err == nil && s.discard != nil {
+		s.discard(a.value)
+	}
+}
+
+// searchError lists why each member failed.
+type searchError struct {
+	members []record.ServerID
+	errs    []error
+}
+
+func (e *searchError) Error() string {
+	texts := make([]string, len(e.errs))
+	for i, err := range e.errs {
+		texts[i] = fmt.Sprintf("server %s: %v", e.members[i], err)
+	}
+	slices.Sort(texts)
+	return "no member serves the volume (" + strings.Join(texts, "; ") + ")"
+}
+
+// refusal returns one member's refusal if all members have refused, or nil.
+func (e *searchError) refusal() (err error) {
+	for _, err = range e.errs {
+		if !denied(err) && !errors.Is(err, nbd.ErrUnknownExport) && !errors.Is(err, server.ErrDiverged) {
+			return nil
+		}
+	}
+	return err
+}
+
+// denied reports whether a member knows the volume and rejects the client.
+func denied(err error) bool {
+	return !endsLink(err) && (errors.Is(err, nbd.ErrNotPermitted) || errors.Is(err, nbd.ErrTLSRequired))
+}
+
+func superseded(err error) bool { return errors.Is(err, server.ErrSuperseded) }
+
+// forNewClient converts a failed search into an error of nbd.Exports, whose text reaches the client.
+func forNewClient(err error) error {
+	failed, ok := errors.AsType[*searchError](err)
+	switch {
+	case !ok:
+		return err
+	case failed.refusal() != nil:
+		return failed.refusal()
+	}
+	return fmt.Errorf("%w: %v", nbd.ErrNotPermitted, err)
+}
+
+// round returns the context for one search.
+func (d *Door) round(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, roundTimeout+d.cfg.PeerTimeout)
+}
+
+// Query returns the first answer that one of the volume's copies has to q.
+func (d *Door) Query(ctx context.Context, r *Request, l Layout, q Question) (Answer, error) {
+	ctx, cancel := d.round(ctx)
+	defer cancel()
+	a, err := search[Answer]{members: l.order(l.nearest(d.cfg.Self), record.ServerID{}), final: denied,
+		try: func(ctx context.Context, id record.ServerID) (Answer, error) { return d.query(ctx, id, r, q) }}.run(ctx)
+	return a, forNewClient(err)
+}
+
+// Addresses returns the NBD addresses of the copies that answer within addressTimeout.
+func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) []client.Addr {
+	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	defer cancel()
+	found := make([][]client.Addr, len(l.Copies))
+	var all sync.WaitGroup
+	for i, id := range l.Copies {
+		all.Go(func() {
+			if a, err := d.query(ctx, id, r, AskAddresses); err == nil {
+				found[i] = a.Addresses
+			}
+		})
+	}
+	all.Wait()
+	return slices.Concat(found...)
+}
+
+func (d *Door) query(ctx context.Context, id record.ServerID, r *Request, q Question) (Answer, error) {
+	if id == d.cfg.Self {
+		return d.cfg.Member.Query(ctx, r, q)
+	}
+	t, err := d.dial(ctx, id, nil)
+	if err != nil {
+		return Answer{}, err
+	}
+	defer t.Close()
+	return ask[Answer](ctx, t, header{op: opQuery}, &arguments{Request: r, Question: q})
+}

@@ -1,0 +1,63 @@
+package door
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: a server that restarts. Does: saves a Disk, and reopens it in the next process. That is a failover
+// like any other, so the rules of the package hold across it. Goes to: failover.go.
+
+const stateVersion = 1
+
+// State is a suspended Disk.
+type State struct {
+	Version int
+	Request Request
+	Trail   server.Trail
+	Layout  Layout
+}
+
+var _ nbd.Suspender = (*Disk)(nil)
+
+// Suspendable implements nbd.Suspender. Only a client that cannot fail over by itself is suspended.
+func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token == 0 }
+
+// State implements nbd.Suspender.
+func (d *Disk) State() []byte {
+	trail, layout := d.group.snapshot()
+	text, err := json.Marshal(State{stateVersion, d.request, trail, layout})
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode the state of a door's client: %v", err))
+	}
+	return text
+}
+
+// ParseState decodes the result of Disk.State.
+func ParseState(text []byte) (s State, err error) {
+	if err = json.Unmarshal(text, &s); err != nil {
+		return s, fmt.Errorf("read the state of a client: %w", err)
+	}
+	if s.Version != stateVersion || s.Request.ID.IsZero() {
+		return s, fmt.Errorf("read the state of a client: version %d, volume %v; want version %d", s.Version, s.Request.ID, stateVersion)
+	}
+	return s, nil
+}
+
+// Resume reopens a suspended Disk. It waits for a member for as long as the volume exists.
+func (d *Door) Resume(ctx context.Context, s *State, c Client) (*Disk, error) {
+	disk := d.newDisk(ctx, s.Request, c, true)
+	d.join(disk, s.Layout, s.Trail)
+	l, err := disk.reconnect()
+	if err != nil {
+		disk.Close()
+		return nil, err
+	}
+	disk.start(l)
+	disk.keepHolding()
+	return disk, nil
+}

@@ -1,0 +1,155 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: the bookmark command with several volumes. Does: runs attempts until one succeeds, and undoes the
+// others. Goes to: round.go.
+
+// Service is one server's part in group bookmarks, as coordinator and as master. It is safe for concurrent use.
+type Service struct {
+	server *server.Server
+	log    *slog.Logger
+
+	mu      sync.Mutex              // guards watches
+	watches map[int64]chan struct{} // by attempt; closed by the step end
+}
+
+// New returns the Service of a server.
+func New(server *server.Server, log *slog.Logger) *Service {
+	return &Service{server: server, log: log, watches: map[int64]chan struct{}{}}
+}
+
+// Attempt is one try to take a group's bookmarks.
+type Attempt struct {
+	Time        int64    `json:"time"` // of its bookmarks, in ns since 1970; identifies the attempt
+	Name        string   `json:"name"`
+	KeepSeconds int64    `json:"keep_seconds,omitempty"`
+	Volumes     []string `json:"volumes"`
+}
+
+// took reports whether b belongs to the attempt.
+func (a *Attempt) took(b *client.Bookmark) bool { return b != nil && b.Time.UnixNano() == a.Time }
+
+// CheckVolumes validates the list of a group's volumes.
+func CheckVolumes(volumes []string) error {
+	if len(volumes) == 0 || len(volumes) > client.GroupMax {
+		return fmt.Errorf("%w: %d volumes; a group has 1 to %d", server.ErrBadRequest, len(volumes), client.GroupMax)
+	}
+	for i, name := range volumes {
+		if !client.ValidName(name) {
+			return fmt.Errorf("%w: volume %q: %w", server.ErrBadRequest, name, server.ErrName)
+		}
+		if slices.Contains(volumes[:i], name) {
+			return fmt.Errorf("%w: volume %s is named twice", server.ErrBadRequest, name)
+		}
+	}
+	return nil
+}
+
+// Take takes the bookmarks of a valid request, or none. It cleans up even after ctx has ended.
+func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
+		// The random part separates commands that read the same time.
+		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
+		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes}), q.DryRun)
+		f, failed := errors.AsType[*failure](err)
+		if !failed {
+			return report, err
+		}
+		vanished := f.Code == client.CodeNotFound && pause > pauseMin // the first attempt found it, so links are down
+		if !f.Transient && !vanished || time.Since(began) >= tryFor || !clock.Sleep(ctx, pause/2+rand.N(pause/2)) {
+			return report, f.refusal()
+		}
+	}
+}
+
+// try runs one attempt. After a *failure no volume has a bookmark of it.
+func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.GroupBookmarkReport, err error) {
+	checked := r.run(ctx, stepCheck, stepWait, r.Volumes)
+	for i, o := range checked {
+		if o.Bookmark != nil {
+			checked[i].Failure = exists(o.Volume, o.Bookmark)
+		}
+	}
+	if f := worst(checked); f != nil {
+		return none, f
+	}
+	if dryRun {
+		for i := range checked {
+			checked[i].Bookmark = checked[i].Plan
+		}
+		return r.report(checked), nil
+	}
+
+	// From here on masters wait for the next step, so it is sent even if the operator has left.
+	detached := context.WithoutCancel(ctx)
+	if f := worst(r.run(ctx, stepFreeze, freezeWait, r.Volumes)); f != nil {
+		r.end(detached)
+		return none, f
+	}
+	taken := r.run(detached, stepTake, takeWait, r.Volumes)
+	f := worst(taken)
+	if f == nil {
+		r.end(detached)
+		return r.report(taken), nil
+	}
+	if left := r.undo(detached, undoFor); len(left) > 0 { // without end, so the masters keep trying
+		return none, &client.CommandError{Code: client.CodeTimeout,
+			Text: fmt.Sprintf("the group is incomplete: %s; bookmark %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
+			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl bookmark remove %s %s", strings.Join(r.Volumes, " "), r.Name)}
+	}
+	r.end(detached)
+	return none, f
+}
+
+func (r *round) report(outcomes []Outcome) client.GroupBookmarkReport {
+	report := client.GroupBookmarkReport{Name: r.Name}
+	for _, o := range outcomes {
+		report.Bookmarks = append(report.Bookmarks, client.BookmarkReport{Volume: o.Volume, Bookmark: *o.Bookmark})
+		report.HeldSeconds = max(report.HeldSeconds, o.Frozen.Seconds())
+	}
+	return report
+}
+
+// Remove removes a bookmark from those volumes of a valid request that have it.
+func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+	report := client.GroupBookmarkReport{Name: q.Name}
+	for _, name := range q.Volumes { // a mistyped volume must not look like one without the bookmark
+		if _, err := s.locate(ctx, name); err != nil {
+			return report, err
+		}
+	}
+	var failures []string
+	for _, name := range q.Volumes {
+		var one client.BookmarkReport
+		err := s.server.Post(ctx, s.server.ID(), "/v1/volumes/"+url.PathEscape(name)+"/bookmark", client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun}, &one)
+		if e, ok := errors.AsType[*client.CommandError](err); err == nil {
+			report.Bookmarks = append(report.Bookmarks, one)
+		} else if !ok || e.Code != client.CodeNotFound {
+			failures = append(failures, fmt.Sprintf("volume %s: %v", name, err))
+		}
+	}
+	switch {
+	case len(failures) > 0:
+		return report, fmt.Errorf("%w: bookmark %s may remain; repeat the command: %s", replica.ErrRefused, q.Name, strings.Join(failures, "; "))
+	case len(report.Bookmarks) == 0:
+		return report, fmt.Errorf("%w: none of the volumes has a bookmark %q", server.ErrNotFound, q.Name)
+	}
+	return report, nil
+}

@@ -1,0 +1,171 @@
+package group
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: group.go and watch.go. Does: finds the masters, and sends a step to all of them in parallel, in
+// one request per server. Goes to: step.go on those servers.
+
+// StepPath is where a server accepts a Step from a peer.
+const StepPath = "/v1/bookmarks/step"
+
+// failure explains why a step failed for a volume.
+type failure struct {
+	Text      string `json:"text"`
+	Next      string `json:"next,omitempty"`
+	Code      string `json:"code,omitempty"` // of client.CommandError; "": refused
+	Transient bool   `json:"transient,omitempty"`
+}
+
+func (f *failure) Error() string { return f.Text }
+
+func (f *failure) refusal() *client.CommandError {
+	return &client.CommandError{Text: "no bookmark was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused)}
+}
+
+// transient returns a failure that may be over at the next attempt.
+func transient(volume string, err error) *failure {
+	return &failure{Text: fmt.Sprintf("volume %s: %v", volume, err), Next: "see `blockrepl status " + volume + "`, then try again", Transient: true}
+}
+
+// worst returns the first permanent failure, or else the first transient one, or nil.
+func worst(outcomes []Outcome) (f *failure) {
+	for _, o := range outcomes {
+		if o.Failure != nil && !o.Failure.Transient {
+			return o.Failure
+		}
+		f = cmp.Or(f, o.Failure)
+	}
+	return f
+}
+
+// round sends the steps of one attempt. It is not safe for concurrent use.
+type round struct {
+	Attempt
+	s       *Service
+	masters map[string]record.ServerID // by volume, as of the last check or undo
+	froze   map[record.ServerID][]string
+}
+
+func (s *Service) newRound(a Attempt) *round {
+	return &round{Attempt: a, s: s, masters: map[string]record.ServerID{}}
+}
+
+// run sends a step for some volumes, and returns their outcomes in the same order.
+func (r *round) run(ctx context.Context, do string, wait time.Duration, volumes []string) []Outcome {
+	outcomes := make([]Outcome, len(volumes))
+	if do == stepCheck || do == stepUndo { // freeze and take must reach the same server, and quickly
+		r.findMasters(ctx, volumes, outcomes)
+	}
+	led, index := map[record.ServerID][]string{}, map[string]int{}
+	for i, name := range volumes {
+		if outcomes[i].Volume, index[name] = name, i; outcomes[i].Failure == nil {
+			led[r.masters[name]] = append(led[r.masters[name]], name)
+		}
+	}
+	if do == stepFreeze {
+		r.froze = led
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	var all sync.WaitGroup
+	for master, names := range led {
+		all.Go(func() {
+			for i, o := range r.ask(ctx, master, &Step{do, r.Attempt, names}) {
+				o.Volume = names[i]
+				outcomes[index[o.Volume]] = o
+			}
+		})
+	}
+	all.Wait()
+	return outcomes
+}
+
+// findMasters updates r.masters, and notes a failure for each volume that it cannot find.
+func (r *round) findMasters(ctx context.Context, volumes []string, outcomes []Outcome) {
+	for i, name := range volumes {
+		master, err := r.s.locate(ctx, name)
+		switch {
+		case errors.Is(err, server.ErrNotFound):
+			outcomes[i].Failure = &failure{Text: fmt.Sprintf("no server that answers has a volume %q", name), Next: "see `blockrepl volume list`", Code: client.CodeNotFound}
+		case err != nil:
+			outcomes[i].Failure = transient(name, err)
+		}
+		r.masters[name] = master
+	}
+}
+
+// locate returns a volume's master or, if that is unknown, a server that has the volume.
+func (s *Service) locate(ctx context.Context, name string) (record.ServerID, error) {
+	at, err := s.server.Lifecycle().Locate(ctx, name, record.VolumeID{})
+	return cmp.Or(at.Master, at.Source), err
+}
+
+// ask sends a step to one server, and returns an outcome for each of q.Here.
+func (r *round) ask(ctx context.Context, to record.ServerID, q *Step) []Outcome {
+	var outcomes []Outcome
+	body, _ := json.Marshal(q) // strings and numbers only
+	status, answer, err := r.s.server.Ask(ctx, to, http.MethodPost, StepPath, body)
+	switch {
+	case err != nil || status == http.StatusNotFound:
+	case status != http.StatusOK:
+		err = relay.Refusal(status, answer)
+	case json.Unmarshal(answer, &outcomes) != nil || !q.answeredBy(outcomes):
+		err = fmt.Errorf("server %s sent an invalid answer", to)
+	default:
+		return outcomes
+	}
+	outcomes = make([]Outcome, len(q.Here))
+	for i, name := range q.Here {
+		f := transient(name, err)
+		if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
+			f = &failure{Text: fmt.Sprintf("volume %s: %s", name, e.Why), Next: e.Next, Transient: !e.Linked}
+		} else if err == nil {
+			f = &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which cannot take bookmarks of several volumes at once", name, to), Next: "upgrade it first"}
+		}
+		outcomes[i].Failure = f
+	}
+	return outcomes
+}
+
+// end releases the servers that were asked to freeze. One that misses the step finishes by itself.
+func (r *round) end(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, endWait)
+	defer cancel()
+	var all sync.WaitGroup
+	for master, names := range r.froze {
+		all.Go(func() { r.ask(ctx, master, &Step{stepEnd, r.Attempt, names}) })
+	}
+	all.Wait()
+}
+
+// undo removes the attempt's bookmarks, retrying for the given time. It returns the volumes that may still have one.
+func (r *round) undo(ctx context.Context, patience time.Duration) (left []string) {
+	left = r.Volumes
+	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
+		outcomes := r.run(ctx, stepUndo, stepWait, left)
+		left = nil
+		for _, o := range outcomes {
+			if o.Failure != nil {
+				left = append(left, o.Volume)
+			}
+		}
+		if len(left) == 0 || time.Since(began) >= patience || !clock.Sleep(ctx, pause) {
+			return left
+		}
+	}
+}

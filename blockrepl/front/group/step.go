@@ -1,0 +1,192 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: round.go, on this server or a peer. Does: carries out one step for the volumes that this server
+// leads. Goes to: replica/freeze.go.
+
+// The steps; see the package's documentation.
+const (
+	stepCheck  = "check"
+	stepFreeze = "freeze"
+	stepTake   = "take"
+	stepUndo   = "undo"
+	stepEnd    = "end"
+)
+
+// Step is the body of a request to StepPath.
+type Step struct {
+	Do string `json:"do"`
+	Attempt
+	Here []string `json:"here"` // the volumes that the receiver is believed to lead
+}
+
+// Outcome is the result of a Step for one volume.
+type Outcome struct {
+	Volume   string           `json:"-"`
+	Failure  *failure         `json:"failure,omitempty"`
+	Bookmark *client.Bookmark `json:"bookmark,omitempty"` // check: an existing one of that name; take: the new one
+	Plan     *client.Bookmark `json:"plan,omitempty"`     // check: the one that would be taken now
+	Frozen   time.Duration    `json:"frozen,omitempty"`   // take: how long writes waited
+}
+
+// answeredBy reports whether a peer's answer has everything that the step promises.
+func (q *Step) answeredBy(outcomes []Outcome) bool {
+	return len(outcomes) == len(q.Here) && !slices.ContainsFunc(outcomes, func(o Outcome) bool {
+		return o.Failure == nil && (q.Do == stepCheck && o.Plan == nil || q.Do == stepTake && !q.took(o.Bookmark))
+	})
+}
+
+// Step carries out a step whose name and retention are valid, and returns an outcome for each of q.Here.
+func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
+	do := map[string]func(*Attempt, context.Context, *server.Volume) (Outcome, error){
+		stepCheck: (*Attempt).check, stepFreeze: (*Attempt).freeze, stepTake: (*Attempt).take, stepUndo: (*Attempt).undo, stepEnd: (*Attempt).end,
+	}[q.Do]
+	if do == nil || q.Time == 0 {
+		return nil, fmt.Errorf("%w: step %q of attempt %d", server.ErrBadRequest, q.Do, q.Time)
+	}
+	if err := errors.Join(CheckVolumes(q.Volumes), CheckVolumes(q.Here)); err != nil {
+		return nil, err
+	}
+	switch q.Do {
+	case stepFreeze:
+		if err := s.watch(q.Attempt); err != nil {
+			return nil, err
+		}
+	case stepEnd:
+		s.unwatch(q.Time)
+	}
+	ctx, cancel := context.WithTimeout(ctx, takeWait) // the sender's deadline does not cross the link
+	defer cancel()
+	outcomes := make([]Outcome, len(q.Here))
+	var all sync.WaitGroup
+	for i, name := range q.Here {
+		all.Go(func() {
+			var err error
+			if v := s.server.Volume(name); v != nil {
+				outcomes[i], err = do(&q.Attempt, ctx, v)
+			} else {
+				err = fmt.Errorf("server %s no longer has it", s.server.ID())
+			}
+			if f, ok := errors.AsType[*failure](err); ok {
+				outcomes[i].Failure = f
+			} else if e, ok := errors.AsType[*replica.ElsewhereError](err); ok {
+				outcomes[i].Failure = transient(name, fmt.Errorf("its master has changed to %s", e.Server))
+			} else if err != nil {
+				outcomes[i].Failure = transient(name, err)
+			}
+		})
+	}
+	all.Wait()
+	return outcomes, nil
+}
+
+func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) {
+	if err := checkNoRollback(v); err != nil {
+		return Outcome{}, err
+	}
+	if err := settled(ctx, v); err != nil {
+		return Outcome{}, err
+	}
+	list, old := v.AllBookmarks(ctx)
+	if old != "" {
+		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no bookmarks", v.Name(), old), Next: "upgrade it first"}
+	}
+	view, err := v.ViewSoon(ctx)
+	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: view.Size, LeftSeconds: a.KeepSeconds}
+	for _, s := range view.Config.InSync {
+		plan.Servers = append(plan.Servers, s.ID.String())
+	}
+	return Outcome{Bookmark: a.find(list), Plan: plan}, err
+}
+
+// settled succeeds if this server leads the volume, and has applied every bookmark that an earlier freeze led to.
+func settled(ctx context.Context, v *server.Volume) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, DryRun: true} })
+	return err
+}
+
+// find returns the newest bookmark with the attempt's name, or nil. A lagging server may list an older one too.
+func (a *Attempt) find(list client.BookmarkList) *client.Bookmark {
+	for _, b := range slices.Backward(list.Bookmarks) {
+		if b.Name == a.Name {
+			return &b
+		}
+	}
+	return nil
+}
+
+func (a *Attempt) freeze(ctx context.Context, v *server.Volume) (Outcome, error) {
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, Group: a.Time} }); err != nil {
+		return Outcome{}, err
+	}
+	// Another command may have taken the name since the check, and take would replace its bookmark.
+	for _, b := range v.Bookmarks() {
+		if b.Name == a.Name {
+			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken bookmark %s", a.Name))
+		}
+	}
+	return Outcome{}, nil
+}
+
+func (a *Attempt) take(ctx context.Context, v *server.Volume) (Outcome, error) {
+	order := &writers.Bookmark{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second}
+	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Bookmark: order} })
+	if err == nil {
+		err = checkNoRollback(v) // one may have begun since the check
+	}
+	if err != nil {
+		return Outcome{}, err
+	}
+	list, _ := v.AllBookmarks(ctx)
+	if b := a.find(list); a.took(b) {
+		return Outcome{Bookmark: b, Frozen: res.Frozen}, nil
+	}
+	return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: no server could keep bookmark %s", v.Name(), a.Name), Next: "see `blockrepl events " + v.Name() + "`"}
+}
+
+// undo thaws first, so that a delayed take cannot follow it.
+func (a *Attempt) undo(ctx context.Context, v *server.Volume) (Outcome, error) {
+	if _, err := a.end(ctx, v); err != nil {
+		return Outcome{}, err
+	}
+	if err := settled(ctx, v); err != nil {
+		return Outcome{}, err
+	}
+	if list, _ := v.AllBookmarks(ctx); !a.took(a.find(list)) {
+		return Outcome{}, nil
+	}
+	return Outcome{}, v.CommitBookmark(ctx, writers.Bookmark{Name: a.Name, Remove: true})
+}
+
+func (a *Attempt) end(ctx context.Context, v *server.Volume) (Outcome, error) {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time} })
+	if errors.Is(err, replica.ErrThawed) {
+		err = nil
+	}
+	return Outcome{}, err
+}
+
+func checkNoRollback(v *server.Volume) error {
+	if v.PendingRollback() == nil {
+		return nil
+	}
+	return &failure{Text: fmt.Sprintf("volume %s is going back to an earlier state", v.Name()), Next: "try again when it is there: blockrepl status " + v.Name()}
+}
+
+func exists(volume string, b *client.Bookmark) *failure {
+	return &failure{Text: fmt.Sprintf("volume %s has a bookmark %q of %s", volume, b.Name, b.Time.Local().Format(time.DateTime)),
+		Next: fmt.Sprintf("choose another name, or if you no longer need that bookmark: blockrepl bookmark remove %s %s", volume, b.Name)}
+}

@@ -1,0 +1,82 @@
+package group
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: the step freeze. Does: waits for the step end and, if the coordinator stays silent, undoes an
+// incomplete attempt in its place. Goes to: round.go.
+//
+// A watcher cannot spoil an attempt that succeeds. It starts after its own freeze is over: either that led to
+// a bookmark, so all masters had frozen, or the attempt has failed. And a master answers check only when its
+// freeze is over and its bookmark applied, so a bookmark that is missing then will never appear.
+
+// watch starts a goroutine for an attempt. It ends with unwatch, when the attempt is settled, or with the server.
+func (s *Service) watch(a Attempt) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.watches[a.Time] != nil || len(s.watches) >= watchesMax {
+		return fmt.Errorf("%w: server %s takes part in %d unfinished group bookmarks", replica.ErrRefused, s.server.ID(), len(s.watches))
+	}
+	ended := make(chan struct{})
+	if !s.server.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
+		return server.ErrStopped
+	}
+	s.watches[a.Time] = ended
+	return nil
+}
+
+func (s *Service) unwatch(attempt int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ended := s.watches[attempt]; ended != nil {
+		close(ended)
+		delete(s.watches, attempt)
+	}
+}
+
+func (s *Service) runWatch(ctx context.Context, r *round, ended <-chan struct{}) {
+	defer s.unwatch(r.Time)
+	log := s.log.With("bookmark", r.Name, "volumes", strings.Join(r.Volumes, " "))
+	unknown, incomplete := r.Volumes, false
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	for began := time.Now(); time.Since(began) < watchFor; {
+		select {
+		case <-ended:
+			return
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if !incomplete {
+			unknown, incomplete = r.survey(ctx, unknown)
+		}
+		switch {
+		case !incomplete && len(unknown) == 0:
+			return
+		case incomplete && len(r.undo(ctx, 0)) == 0:
+			log.Warn("an interrupted group bookmark is undone")
+			return
+		}
+	}
+	log.Warn("an interrupted group bookmark may be incomplete; remove it with `blockrepl bookmark remove`")
+}
+
+// survey checks some volumes. It returns those that did not answer, and whether any lacks the attempt's bookmark.
+func (r *round) survey(ctx context.Context, volumes []string) (unknown []string, incomplete bool) {
+	outcomes := r.run(ctx, stepCheck, stepWait, volumes)
+	for _, o := range outcomes {
+		if o.Failure != nil {
+			unknown = append(unknown, o.Volume)
+		}
+	}
+	return unknown, slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Bookmark) })
+}

@@ -1,0 +1,216 @@
+package refill
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the archive drill command. Does: takes a bookmark, restores that moment from the archive into a
+// scratch volume, compares the two, and deletes both. Goes to: a report.
+//
+// The drill runs on the master, which serializes the drills of a volume and cleans up even if the command is
+// killed. The bookmark and the scratch volume are named after the volume's UUID, so the next drill finds whatever
+// a crashed server left behind.
+
+const (
+	// drillBookmarkKeep expires the bookmark if the server crashes and no further drill runs.
+	drillBookmarkKeep = 7 * 24 * time.Hour
+	// drillCleanupTimeout bounds the cleanup, which outlives a canceled request.
+	drillCleanupTimeout = time.Minute
+)
+
+// drillFailure is a fault of the archive, as opposed to an error that prevented the drill.
+type drillFailure struct{ error }
+
+// drill is one run of Drill.
+type drill struct {
+	*Service
+	v       *server.Volume
+	name    string            // of both the bookmark and the scratch volume
+	servers []record.ServerID // of the scratch volume, this one first
+	force   bool
+	report  client.DrillReport
+}
+
+// Drill proves that v can be restored from its archive. A fault of the archive is returned in the report's
+// Failure; an error means that the drill could not run.
+func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return r, err
+	}
+	if master := view.Config.Master(); master != view.Self && !master.IsZero() {
+		return r, &replica.ElsewhereError{Server: master}
+	}
+	if st := v.Archived(); st == nil {
+		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/archive.md", replica.ErrRefused, view.Self, v.Name())
+	} else if st.Unused {
+		return r, fmt.Errorf("%w: no client has written to %s, so it is not archived", replica.ErrRefused, v.Name())
+	}
+	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{view.Self}, force: q.Force}
+	for _, m := range view.Config.InSync {
+		if m.ID != view.Self {
+			d.servers = append(d.servers, m.ID)
+		}
+	}
+	if _, running := s.drills.LoadOrStore(d.name, nil); running {
+		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
+	}
+	defer s.drills.Delete(d.name)
+	if err := d.cleanUp(ctx); err != nil {
+		return r, fmt.Errorf("clean up after an earlier drill: %w", err)
+	}
+
+	began := time.Now()
+	err = d.run(ctx)
+	if failure, ok := errors.AsType[drillFailure](err); ok && ctx.Err() == nil {
+		d.report.Failure, err = failure.Error(), nil
+		v.Warn("restore drill failed", "err", failure)
+	}
+	if left := d.cleanUp(ctx); left != nil {
+		d.report.CleanupError = left.Error()
+		v.Warn("restore drill could not clean up; the next one retries", "err", left)
+	}
+	d.report.Volume, d.report.Seconds = v.Name(), time.Since(began).Seconds()
+	return d.report, err
+}
+
+func (d *drill) run(ctx context.Context) error {
+	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a bookmark older than the first base is not restorable
+		return drillFailure{err}
+	}
+	mark, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillBookmarkKeep.Seconds())})
+	if err != nil {
+		return err
+	}
+	d.report.Number, d.report.Time, d.report.SizeBytes = mark.Seq, mark.Time, mark.SizeBytes
+	if err := d.v.AwaitArchived(ctx, mark.Seq); err != nil {
+		return drillFailure{err}
+	}
+	scratch, err := d.restore(ctx, mark.Seq)
+	if err != nil {
+		return err
+	}
+	if err := d.compare(ctx, scratch); err != nil {
+		return err
+	}
+	d.report.Passed = true
+	return nil
+}
+
+// bookmark sends an admin request, because the master may change during the drill.
+func (d *drill) bookmark(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
+	var r client.BookmarkReport
+	err := d.post(ctx, d.server.ID().String(), d.v.Name(), "bookmark", q, &r)
+	return r.Bookmark, err
+}
+
+// restore takes the same steps as the restore command, so that its duration predicts a real restore.
+func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, error) {
+	began := time.Now()
+	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: strconv.FormatUint(number, 10)}
+	plan, err := d.PlanRestore(ctx, d.name, &q)
+	if err != nil {
+		return nil, drillFailure{err}
+	}
+	o := server.VolumeOptions{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
+	if _, err := d.server.CreateVolume(ctx, o, d.force); err != nil {
+		return nil, fmt.Errorf("create the scratch volume: %w", err)
+	}
+	scratch := d.server.Volume(d.name)
+	if scratch == nil {
+		return nil, fmt.Errorf("scratch volume %s was removed", d.name)
+	}
+	r, err := d.FromArchive(ctx, scratch, q)
+	if err != nil {
+		return nil, drillFailure{err}
+	}
+	d.report.Servers, d.report.WrittenBytes, d.report.RestoreSeconds = r.Servers, r.WrittenBytes, time.Since(began).Seconds()
+	return scratch, nil
+}
+
+// compare returns a drillFailure at the first byte in which the scratch volume differs from the bookmark.
+func (d *drill) compare(ctx context.Context, scratch *server.Volume) error {
+	old, err := d.v.LookBack(ctx, d.name)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	conn, err := scratch.ConnectSelf(ctx, server.InitIdentity)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	size, slow := d.report.SizeBytes, d.throttle(scratch)
+	work := scratch.BeginWork("compare", size)
+	defer work.End()
+	got, want := make([]byte, chunkBytes), make([]byte, chunkBytes)
+	for off, n := int64(0), int64(0); off < size; off += n {
+		work.Reach(off)
+		if n, err = commonHole(ctx, old, conn, off, size); err != nil {
+			return err
+		} else if n > 0 {
+			continue
+		}
+		n = min(chunkBytes, size-off)
+		if err := errors.Join(ctx.Err(), slow.wait(ctx, n), old.ReadAt(ctx, want[:n], off), conn.ReadAt(ctx, got[:n], off)); err != nil {
+			return fmt.Errorf("compare at byte %d: %w", off, err)
+		}
+		if !bytes.Equal(got[:n], want[:n]) {
+			for i := 0; got[i] == want[i]; i++ {
+				off++
+			}
+			return drillFailure{fmt.Errorf("the restored volume differs from the copy on server %s at byte %d", old.Server(), off)}
+		}
+	}
+	return nil
+}
+
+// commonHole returns the length of the range at off that is unallocated on both sides.
+func commonHole(ctx context.Context, old *server.LookBack, conn *server.Conn, off, end int64) (int64, error) {
+	n, err := old.Zeroes(ctx, off, end)
+	if n == 0 || err != nil {
+		return 0, err
+	}
+	list, err := conn.Extents(ctx, off, n, 1)
+	if err != nil || len(list) == 0 || !list[0].Hole {
+		return 0, err
+	}
+	return min(n, list[0].Hi-off), nil
+}
+
+// cleanUp deletes the scratch volume and the bookmark if they exist, even after ctx has ended.
+func (d *drill) cleanUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drillCleanupTimeout)
+	defer cancel()
+	var errs []error
+	remove := func(name string) {
+		if err := d.post(ctx, d.server.ID().String(), name, "remove", client.RemoveRequest{Force: true}, new(client.RemoveReport)); err != nil {
+			errs = append(errs, fmt.Errorf("remove volume %s: %w", name, err))
+		}
+	}
+	if _, elsewhere := d.server.Lifecycle().Holder(ctx, d.name, false); elsewhere || d.server.Volume(d.name) != nil {
+		remove(d.name)
+	}
+	for _, e := range d.server.Lifecycle().Removed() {
+		if e.Name == d.name { // a removed volume would otherwise occupy its space for a week
+			remove(e.Aside(e.Name))
+		}
+	}
+	if list, _ := d.v.AllBookmarks(ctx); slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == d.name }) {
+		if _, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
+			errs = append(errs, fmt.Errorf("remove bookmark %s: %w", d.name, err))
+		}
+	}
+	return errors.Join(errs...)
+}

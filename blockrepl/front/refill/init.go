@@ -1,0 +1,209 @@
+package refill
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the init command, and restore.go. Does: loads initial content into a volume that
+// no client has used. Goes to: the image if the volume has not been created yet; otherwise a
+// writer, since a single server creates its volumes empty at its first start.
+
+// initStep is how much of a file is copied at a time, in bytes.
+const initStep = 4 << 20
+
+// Init sets the initial content of a volume.
+func Init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {
+	return v.Init(ctx, q.Content, loader{v, func() (*content, error) {
+		src, size, err := openSource(v, q.From)
+		if err != nil {
+			return nil, err
+		}
+		return &content{from: q.From, close: src.Close, copy: func(ctx context.Context, put func(image.Change) error) error {
+			return copySource(ctx, v, src, size, put)
+		}}, nil
+	}})
+}
+
+// content is an open file or archive to load.
+type content struct {
+	from string // for messages
+	// copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
+	// data.
+	copy  func(ctx context.Context, put func(image.Change) error) error
+	close func() error // may be nil
+}
+
+func (c *content) end() {
+	if c.close != nil {
+		_ = c.close() // it was read only
+	}
+}
+
+// loader implements server.Loader.
+type loader struct {
+	v    *server.Volume
+	open func() (*content, error)
+}
+
+func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
+	c, err := l.open()
+	if err != nil {
+		return err
+	}
+	defer c.end()
+	if err := img.ZeroAll(ctx, nil); err != nil {
+		return err
+	}
+	return c.copy(ctx, func(change image.Change) error { return img.Apply([]image.Change{change}) })
+}
+
+func (l loader) LoadVolume(ctx context.Context) error {
+	c, err := l.open()
+	if err != nil {
+		return err
+	}
+	defer c.end()
+	conn, err := l.v.ConnectSelf(ctx, server.InitIdentity)
+	if err != nil {
+		return fmt.Errorf("init from %s: %w", c.from, err)
+	}
+	defer conn.Close()
+	if err := checkOverwrite(ctx, l.v, conn); err != nil {
+		return err
+	}
+	// The trim takes hold of the volume and discards the content of an earlier attempt.
+	w := &writer{conn: conn}
+	if err := cmp.Or(w.submit(ctx, server.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
+		return fmt.Errorf("init from %s: %w", c.from, err)
+	}
+	err = c.copy(ctx, func(change image.Change) error {
+		kind := server.OpTrim
+		if change.Kind == record.KindWrite {
+			kind = server.OpWrite
+		}
+		if err := w.submit(ctx, kind, change.Off, change.Len, change.Data); err != nil {
+			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.from, change.Off, err)
+		}
+		return nil
+	})
+	if last := w.flush(); err == nil && last != nil {
+		err = fmt.Errorf("init from %s: write: %w; run it again", c.from, last)
+	}
+	if err != nil {
+		return err
+	}
+	err = conn.Close()
+	l.v.AwaitRelease(ctx)
+	return err
+}
+
+// checkOverwrite rejects a volume that has data to lose. An earlier init does not count: it may have been
+// interrupted or used the wrong file.
+func checkOverwrite(ctx context.Context, v *server.Volume, conn *server.Conn) error {
+	writers, err := v.Writers(ctx)
+	if err != nil {
+		return err
+	}
+	refuse := func(what string) error {
+		return fmt.Errorf("%w: the volume exists, and %s; give the file a volume of its own", replica.ErrRefused, what)
+	}
+	for _, name := range writers {
+		if name != server.InitIdentity {
+			return refuse(fmt.Sprintf("client %q has written to it", name))
+		}
+	}
+	if len(writers) > 0 {
+		return nil // only init has written
+	}
+	empty, err := conn.IsZero(ctx)
+	if err == nil && !empty {
+		return refuse("it was created with content")
+	}
+	return err
+}
+
+// openSource opens the file or device to copy, and returns its size in bytes.
+func openSource(v *server.Volume, path string) (src *os.File, size int64, err error) {
+	limit, err := v.ImageSize()
+	if err != nil {
+		return nil, 0, err
+	}
+	if st, err := os.Stat(path); err != nil {
+		return nil, 0, fmt.Errorf("init from: %w", err)
+	} else if m := st.Mode(); !m.IsRegular() && m&(fs.ModeDevice|fs.ModeCharDevice) != fs.ModeDevice {
+		return nil, 0, fmt.Errorf("%w: %s is neither a regular file nor a block device", replica.ErrRefused, path)
+	}
+	if src, err = os.Open(path); err != nil {
+		return nil, 0, fmt.Errorf("init from: %w", err)
+	}
+	same, err := isImage(v, src)
+	if err == nil && !same {
+		size, err = src.Seek(0, io.SeekEnd) // also works for devices
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("init from %s: %w", path, err)
+	case same:
+		err = fmt.Errorf("%w: %s is the image itself, which would be zeroed first; content %q takes it as it is", replica.ErrRefused, path, client.InitKeep)
+	case size > limit:
+		err = fmt.Errorf("%w: %s has %d bytes, the volume %d", server.ErrBadRequest, path, size, limit)
+	default:
+		return src, size, nil
+	}
+	return nil, 0, errors.Join(err, src.Close())
+}
+
+// copySource calls put with the non-zero pieces of src.
+func copySource(ctx context.Context, v *server.Volume, src *os.File, size int64, put func(image.Change) error) error {
+	w := v.BeginWork("init", size)
+	defer w.End()
+	buf := make([]byte, initStep)
+	for off := int64(0); off < size; {
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("init from %s: stopped at byte %d: %w", src.Name(), off, err)
+		}
+		n, err := src.ReadAt(buf[:min(initStep, size-off)], off)
+		if err != nil && !errors.Is(err, io.EOF) || n == 0 {
+			return fmt.Errorf("init from %s: read at byte %d: %w", src.Name(), off, errors.Join(err, io.ErrUnexpectedEOF))
+		}
+		if !record.IsZero(buf[:n]) {
+			if err := put(image.Change{Kind: record.KindWrite, Off: off, Len: int64(n), Data: buf[:n]}); err != nil {
+				return err
+			}
+		}
+		off += int64(n)
+		w.Reach(off)
+	}
+	return nil
+}
+
+// isImage reports whether an open file is the volume's image, under whatever name.
+func isImage(v *server.Volume, f *os.File) (bool, error) {
+	a, err := f.Stat()
+	if err != nil {
+		return false, err
+	}
+	b, err := os.Stat(v.Local().Image)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil // Options.OpenImage supplied an image without a file
+	}
+	if err != nil {
+		return false, err
+	}
+	x, y := a.Sys().(*syscall.Stat_t), b.Sys().(*syscall.Stat_t)
+	device := x.Mode&syscall.S_IFMT == syscall.S_IFBLK && y.Mode&syscall.S_IFMT == syscall.S_IFBLK
+	return os.SameFile(a, b) || device && x.Rdev == y.Rdev, nil
+}

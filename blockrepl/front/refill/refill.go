@@ -1,0 +1,72 @@
+// Package refill replaces the content of a volume with that of a bookmark (clone.go,
+// rollback.go), an archive (restore.go) or a file (init.go). drill.go rehearses a restore.
+//
+// It connects to the volume as an ordinary client (writer.go), so its writes are numbered,
+// replicated and fenced like any others. The exception is a volume that has not been created
+// yet: init and restore write its image directly. Old content is read through
+// [server.LookBack], on whichever server has it.
+//
+// The package stores no state. An interrupted clone, restore or init is finished by
+// repeating the command; an interrupted rollback is resumed by the next master.
+package refill
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"golang.org/x/time/rate"
+)
+
+// Service runs these commands on one server. It is safe for concurrent use.
+type Service struct {
+	server  *server.Server
+	limiter *rate.Limiter // shared by all clones and restores
+	drills  sync.Map      // names of the running drills
+}
+
+// New returns the Service of a server, and registers it to carry out the server's rollbacks.
+func New(server *server.Server) *Service {
+	server.OnRollback(runRollback)
+	return &Service{server: server, limiter: rate.NewLimiter(busyRate, chunkBytes)}
+}
+
+const (
+	// busyRate limits all clones and restores of a server together while clients write to
+	// other volumes, in bytes per second.
+	busyRate = resync.BusyBytes
+	// They also rest for restFactor times the duration of each write, up to restMax: disks may
+	// be slower than busyRate, and each byte goes to a journal and an image on several servers.
+	restFactor = 3
+	restMax    = time.Second
+)
+
+// throttle slows a copy down while clients write to other volumes.
+type throttle struct {
+	busy    func() bool
+	limiter *rate.Limiter
+}
+
+func (s *Service) throttle(v *server.Volume) throttle {
+	return throttle{func() bool { return s.server.BusyBeside(v) }, s.limiter}
+}
+
+// wait blocks until n more bytes may be copied.
+func (t throttle) wait(ctx context.Context, n int64) error {
+	for ; n > 0 && t.busy(); n -= chunkBytes {
+		if err := t.limiter.WaitN(ctx, int(min(n, chunkBytes))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rest pauses in proportion to the duration of the work that started at since.
+func (t throttle) rest(ctx context.Context, since time.Time) {
+	if t.busy() {
+		clock.Sleep(ctx, min(restFactor*time.Since(since), restMax))
+	}
+}

@@ -1,0 +1,194 @@
+package refill
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the restore command. Does: replays an archive into an unused volume. Goes to: the loader of
+// init.go.
+
+// PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
+func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
+	plan, at, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
+	if err != nil {
+		return r, err
+	}
+	r = planned(plan, at, q)
+	r.Volume, r.VolumeBytes = volume, max(plan.Head.Size, r.SizeBytes)
+	return r, nil
+}
+
+func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client.FromArchiveReport {
+	return client.FromArchiveReport{From: at, Number: uint64(plan.End.Seq), Time: time.Unix(0, plan.End.Time).UTC(),
+		SizeBytes: plan.Base.Size, ReadBytes: int64(plan.Steps()) * archive.ChunkBytes, Lost: q.To == "" && plan.Line < len(plan.Head.Lines)-1}
+}
+
+// FromArchive restores an archived state into v. If the store becomes unreachable, it waits and resumes where
+// it stopped.
+func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
+	size, err := v.ImageSize()
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
+	began, slow := time.Now(), s.throttle(v)
+	if err := checkUnused(ctx, v); errors.Is(err, replica.ErrRefused) {
+		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or go back on it: blockrepl rollback %s", err, cmp.Or(q.Volume, v.Name()), v.Name())
+	} else if err != nil {
+		return r, err
+	}
+	plan, at, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
+	if err != nil {
+		return r, err
+	}
+	r = planned(plan, at, &q)
+	r.Volume, r.VolumeBytes = v.Name(), size
+	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown after the base
+		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
+	}
+	if q.DryRun {
+		return r, nil
+	}
+	var end archive.Place
+	from := &content{from: at, copy: func(ctx context.Context, put func(image.Change) error) error {
+		work := v.BeginWork("restore", r.ReadBytes)
+		defer work.End()
+		to := &restored{put: func(c image.Change) error {
+			if err := slow.wait(ctx, int64(len(c.Data))); err != nil {
+				return err
+			}
+			defer slow.rest(ctx, time.Now()) // times only the write: a slow archive does not load the local disks
+			return put(c)
+		}, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
+		plan.Waits = func(err error) {
+			if work.Wait(err); err != nil {
+				v.Warn("the restore waits for the archive", "archive", at, "err", err)
+			}
+		}
+		end, err = plan.Restore(ctx, to, func(steps int) { work.Reach(int64(steps) * archive.ChunkBytes) })
+		if err != nil {
+			return fmt.Errorf("restore from %s: %w", at, err)
+		}
+		r.SizeBytes = to.had
+		err := to.end()
+		r.WrittenBytes = to.wrote
+		return err
+	}}
+	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return from, nil }}); err != nil {
+		return r, err
+	}
+	r.Number, r.Time, r.Done = uint64(end.Seq), time.Unix(0, end.Time).UTC(), true
+	r.Seconds = time.Since(began).Seconds()
+	if view, err := v.ViewSoon(ctx); err == nil { // the restore has succeeded either way
+		r.UUID, r.State, r.Servers = view.Config.UUID.String(), client.VolumeState(view.State), copiesOf(&view)
+	}
+	v.PostNote(&replica.Note{Text: "volume was restored from an archive", Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
+	return r, nil
+}
+
+// planRestore plans the restore of the requested moment into the volume with that name and uuid.
+func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (plan *archive.Plan, at string, err error) {
+	store, key, err := s.server.OpenArchive(q.ArchivePlace)
+	if err != nil {
+		return nil, "", err
+	}
+	until, number := func(uint64, time.Time) bool { return true }, record.Seq(0)
+	if q.To != "" {
+		m, err := client.ParseMoment(q.To, time.Now())
+		if err != nil {
+			return nil, "", fmt.Errorf("%w: an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", server.ErrBadRequest, q.To)
+		}
+		if now := time.Now(); m.Time.Sub(now) > server.ClockSkew {
+			return nil, "", fmt.Errorf("%w: %s is in the future: it is %s now", server.ErrBadRequest, m.Time.Local().Format("2006-01-02 15:04:05 MST"), now.Local().Format("2006-01-02 15:04:05 MST"))
+		}
+		until, number = m.Before, record.Seq(m.Seq)
+	}
+	if q.Volume != "" {
+		name = q.Volume
+	}
+	head, err := archive.Find(ctx, store, key, name, own)
+	if err != nil {
+		return nil, "", notFound(err)
+	}
+	a := &archive.Archive{Store: store, Key: key, Volume: head.Volume}
+	plan, err = a.Plan(ctx, func(seq record.Seq, at int64) bool { return until(uint64(seq), time.Unix(0, at)) })
+	if err != nil {
+		return nil, "", notFound(err)
+	}
+	if !plan.Reaches(number) {
+		return nil, "", fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, name, plan.End.Seq)
+	}
+	return plan, store.String(), nil
+}
+
+func notFound(err error) error {
+	switch {
+	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
+		return fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	case errors.Is(err, archive.ErrSeveral), errors.Is(err, archive.ErrKey):
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return err
+}
+
+// frontBytes is the size of the volume's start, which is written last. An interrupted restore thus shows no
+// partition table or file system, and cannot be mistaken for a complete one.
+const frontBytes = 1 << 20
+
+// restored is the destination of an archive.Plan.
+type restored struct {
+	put   func(image.Change) error
+	size  int64 // of the destination
+	had   int64 // size of the archived volume
+	wrote int64 // bytes, excluding zeroes
+	front []byte
+}
+
+func (r *restored) Write(p []byte, off int64) error {
+	r.wrote += int64(len(p))
+	if off < int64(len(r.front)) {
+		n := copy(r.front[off:], p)
+		p, off = p[n:], off+int64(n)
+	}
+	if len(p) == 0 {
+		return nil
+	}
+	return r.put(image.Change{Kind: record.KindWrite, Off: off, Len: int64(len(p)), Data: p})
+}
+
+func (r *restored) Zero(off, n int64) error {
+	if front := int64(len(r.front)); off < front {
+		m := min(n, front-off)
+		clear(r.front[off : off+m])
+		off, n = off+m, n-m
+	}
+	if n == 0 {
+		return nil
+	}
+	return r.put(image.Change{Kind: record.KindTrim, Off: off, Len: n})
+}
+
+func (r *restored) Resize(size int64) error {
+	if size > r.size {
+		return fmt.Errorf("%w: the volume has %d bytes, and grew to %d then: enlarge it first", replica.ErrRefused, r.size, size)
+	}
+	r.had = size
+	return nil
+}
+
+func (r *restored) end() error {
+	if record.IsZero(r.front) {
+		return nil
+	}
+	return r.put(image.Change{Kind: record.KindWrite, Len: int64(len(r.front)), Data: r.front})
+}

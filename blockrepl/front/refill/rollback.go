@@ -1,0 +1,252 @@
+package refill
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the rollback command. Does: commits an undo bookmark whose record names the target;
+// from then on all servers keep clients out. The master's sweep then calls runRollback, which
+// writes the old content. Goes to: a final record that ends the rollback.
+
+// rollbackPoll is the interval at which the command checks for completion.
+const rollbackPoll = 100 * time.Millisecond
+
+// RollBack reverts v to a bookmark or moment, or reports the effect of doing so in a dry run. It supersedes a
+// rollback in progress.
+func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return r, err
+	}
+	refuse := func(text string, args ...any) (client.RollbackReport, error) {
+		return r, fmt.Errorf("%w: "+text, append([]any{replica.ErrRefused}, args...)...)
+	}
+	if m := view.Config.Master(); m != s.server.ID() && !m.IsZero() {
+		return r, &replica.ElsewhereError{Server: m}
+	}
+	if _, err := v.ImageSize(); err != nil || !view.Serving {
+		return refuse("volume %s has no master that serves it", v.Name())
+	}
+	r.Volume = v.Name()
+	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > v.Committed() {
+		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, v.Committed())
+	}
+	earlier := v.PendingRollback()
+	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
+		if r.Done = !q.DryRun; r.Done {
+			err = v.CommitBookmark(ctx, earlier.End())
+		}
+		r.To = client.Bookmark{Name: strconv.FormatUint(v.Committed(), 10), Seq: v.Committed(), Time: s.server.Wall().UTC(), SizeBytes: v.Size(), Servers: []string{}}
+		return r, err
+	}
+	back, err := v.LookBack(ctx, q.To)
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	defer back.Close()
+	r.To, r.Records = back.Bookmark, v.Committed()-back.Seq
+	if earlier != nil && uint64(earlier.To) == r.To.Seq { // a retry, perhaps after a lost reply
+		if r.Undo = earlier.Undo(); !q.DryRun {
+			err = awaitRollback(ctx, v, earlier.Name, &r)
+		}
+		return r, err
+	}
+	for x, err := range back.Changed(ctx) {
+		if err != nil {
+			return r, err
+		}
+		r.Extents++
+		r.Bytes += x.Len()
+	}
+	all, _ := v.AllBookmarks(ctx)
+	r.Short = shortOf(all.RoomBytes, view.Config.InSync, r.Bytes)
+	users, err := v.AwaitUsers(ctx, q.Force)
+	if err != nil {
+		return r, err
+	}
+	if r.Attached = users.Names(); q.DryRun {
+		return r, nil
+	}
+	if !q.Force {
+		if why := users.Refusal(); why != "" {
+			return refuse("%s", why)
+		}
+		if id, n := least(r.Short); id != "" {
+			return refuse("server %s has room for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is room, add --force",
+				id, n>>20, v.Name(), r.Bytes>>20)
+		}
+	}
+	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), Back: record.Seq(r.To.Seq)}
+	if err := v.CommitBookmark(ctx, order); err != nil {
+		return r, err
+	}
+	if r.Undo = order.Name; earlier != nil {
+		if r.Undo = earlier.Undo(); r.Undo == r.To.Name {
+			r.Undo = ""
+		}
+		// Older versions would otherwise run both rollbacks in turn.
+		if err := v.CommitBookmark(ctx, earlier.End()); err != nil {
+			return r, err
+		}
+	}
+	return r, awaitRollback(ctx, v, order.Name, &r)
+}
+
+// isNow reports whether at means the present.
+func isNow(at string, now time.Time) bool {
+	m, err := client.ParseMoment(at, now)
+	return err == nil && m.Seq == 0 && !m.Time.Before(now)
+}
+
+// awaitRollback waits until the rollback with that undo bookmark completes or stalls.
+func awaitRollback(ctx context.Context, v *server.Volume, name string, r *client.RollbackReport) error {
+	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
+		b := v.PendingRollback()
+		if b != nil && b.Name != name {
+			return fmt.Errorf("%w: somebody else has %s go back to number %d instead", replica.ErrRefused, v.Name(), b.To)
+		}
+		r.Done = b == nil
+		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.To == r.To.Seq {
+			break // the status shows the reason
+		}
+	}
+	return nil
+}
+
+// undoName returns an unused name for the undo bookmark.
+func undoName(now time.Time, all *client.BookmarkList) string {
+	name := "before-rollback-" + now.UTC().Format("20060102-150405")
+	for i, try := 2, name; ; i++ {
+		if !slices.ContainsFunc(all.Bookmarks, func(b client.Bookmark) bool { return b.Name == try }) {
+			return try
+		}
+		try = fmt.Sprintf("%s-%d", name, i)
+	}
+}
+
+// shortOf returns the in-sync servers that have room for fewer than bytes, with their room. Servers that did
+// not report are assumed to have enough.
+func shortOf(room map[string]int64, inSync []roster.Server, bytes int64) map[string]int64 {
+	short := map[string]int64{}
+	for _, s := range inSync {
+		if n, reported := room[s.ID.String()]; reported && n < bytes {
+			short[s.ID.String()] = n
+		}
+	}
+	return short
+}
+
+// least returns the server with the least room, or "".
+func least(short map[string]int64) (id string, room int64) {
+	for s, n := range short {
+		if id == "" || n < room || n == room && s < id {
+			id, room = s, n
+		}
+	}
+	return id, room
+}
+
+// errSuperseded stops a rollback that the operator has replaced with another one.
+var errSuperseded = errors.New("the rollback was superseded")
+
+// runRollback implements server.RollbackFunc.
+func runRollback(ctx context.Context, v *server.Volume, b *writers.Back) (*server.RollbackStall, error) {
+	old, stall, err := openTarget(ctx, v, b)
+	if err != nil {
+		return stall, err
+	}
+	defer old.Close()
+	conn, err := v.ConnectSelf(ctx, server.RollbackIdentity)
+	if err != nil {
+		return nil, err
+	}
+	// The first write takes the volume from its holder. The next pass finds whatever the holder
+	// wrote until then. Holes are punched in every pass, so only those of the first one count.
+	w := &writer{conn: conn}
+	for first, again := true, true; again && err == nil; first = false {
+		var pass copied
+		pass, err = rollbackPass(ctx, v, b, w, old)
+		err = cmp.Or(err, w.flush())
+		again = pass.differed || first && pass.hole
+	}
+	if err = errors.Join(err, conn.Close()); errors.Is(err, errSuperseded) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if err := v.CommitBookmark(ctx, b.End()); err != nil {
+		return nil, err
+	}
+	v.PostNote(&replica.Note{Text: "volume went back to a bookmark", Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
+	return nil, nil
+}
+
+// openTarget opens the rollback's target state, locally if possible.
+func openTarget(ctx context.Context, v *server.Volume, b *writers.Back) (*server.LookBack, *server.RollbackStall, error) {
+	to := client.Moment{Seq: uint64(b.To)}
+	list, _ := v.BookmarksAt(ctx, to)
+	stall := &server.RollbackStall{To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
+	for i := range list.Bookmarks {
+		if name := list.Bookmarks[i].Name; name == b.Undo() {
+			stall.Undo = name
+		} else if name != b.Name {
+			stall.Others = true
+		}
+	}
+	if m := list.Moment; m != nil {
+		list.Bookmarks = append(list.Bookmarks, *m)
+	}
+	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq == to.Seq })
+	if i < 0 {
+		return nil, stall, fmt.Errorf("%w: no server that answers can show number %d", past.ErrGone, b.To)
+	}
+	l, err := v.OpenBookmark(ctx, list.Bookmarks[i])
+	return l, nil, err // the sweep retries
+}
+
+// rollbackPass copies the old content over every extent that has changed since.
+func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Back, w *writer, old *server.LookBack) (sum copied, err error) {
+	var total int64
+	for x, err := range old.Changed(ctx) {
+		if err != nil {
+			return sum, err
+		}
+		total += x.Len()
+	}
+	work := v.BeginWork("rollback", total)
+	defer work.End()
+	for x, err := range old.Changed(ctx) {
+		if err != nil {
+			return sum, err
+		}
+		for x.Lo < x.Hi {
+			if now := v.PendingRollback(); now == nil || *now != *b {
+				return sum, errSuperseded
+			}
+			c, err := w.copyOld(ctx, old, x.Lo, x.Hi)
+			if err != nil {
+				return sum, err
+			}
+			x.Lo += c.bytes
+			sum = copied{sum.bytes + c.bytes, sum.hole || c.hole, sum.differed || c.differed}
+			work.Reach(sum.bytes)
+		}
+	}
+	return sum, nil
+}

@@ -1,0 +1,142 @@
+package refill
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: clone, rollback, restore and init. Does: pipelines their writes, and skips old
+// content that the volume already holds. Goes to: a client connection to the volume.
+
+const (
+	// inflightMax and inflightBytesMax bound a writer's unacknowledged changes; at either it waits.
+	inflightMax      = 64
+	inflightBytesMax = 16 << 20
+	// chunkBytes is how much old content is read at a time; blockBytes is the unit of comparison.
+	chunkBytes = 1 << 20
+	blockBytes = 64 << 10
+)
+
+// writer pipelines changes over a connection. Overlapping changes take effect in the order
+// of submission. It is not safe for concurrent use.
+type writer struct {
+	conn     *server.Conn
+	inflight []inflight // oldest first
+	bytes    int64      // of their payloads
+	err      error      // the first failure; nothing is submitted after it
+}
+
+type inflight struct {
+	extent record.Extent
+	bytes  int64
+	done   chan error
+}
+
+// submit starts a change, with a copy of data as the payload of an OpWrite. It returns the
+// error of an earlier change, if one has failed.
+func (w *writer) submit(ctx context.Context, kind server.OpKind, off, n int64, data []byte) error {
+	next := inflight{extent: record.Extent{Lo: off, Hi: off + n}, done: make(chan error, 1)}
+	if kind == server.OpWrite {
+		next.bytes = n
+	}
+	overlaps := func(o inflight) bool { return o.extent.Overlaps(next.extent) }
+	for len(w.inflight) >= inflightMax || w.bytes > 0 && w.bytes+next.bytes > inflightBytesMax || slices.ContainsFunc(w.inflight, overlaps) {
+		w.awaitOldest()
+	}
+	if w.err != nil {
+		return w.err
+	}
+	op := &server.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { next.done <- err }}
+	if kind == server.OpWrite {
+		op.Data = w.conn.Alloc(int(n))
+		copy(op.Data, data)
+	}
+	w.inflight, w.bytes = append(w.inflight, next), w.bytes+next.bytes
+	w.conn.Submit(ctx, op)
+	return nil
+}
+
+// awaitOldest returns at the latest when the connection's context ends.
+func (w *writer) awaitOldest() {
+	oldest := w.inflight[0]
+	w.inflight, w.bytes = w.inflight[1:], w.bytes-oldest.bytes
+	w.err = cmp.Or(w.err, <-oldest.done)
+}
+
+// flush waits for all changes and returns the first error.
+func (w *writer) flush() error {
+	for len(w.inflight) > 0 {
+		w.awaitOldest()
+	}
+	return w.err
+}
+
+// copied describes one call of copyOld.
+type copied struct {
+	bytes    int64
+	hole     bool // a long run of zeroes, punched without being read or compared
+	differed bool // the comparison found a difference
+}
+
+// copyOld makes a prefix of [off, end) equal to the old content: one chunk, or one long run of zeroes.
+func (w *writer) copyOld(ctx context.Context, old *server.LookBack, off, end int64) (c copied, err error) {
+	n, err := old.Zeroes(ctx, off, end)
+	if err != nil {
+		return c, err
+	}
+	if n > chunkBytes {
+		return copied{bytes: n, hole: true}, w.submit(ctx, server.OpHole, off, n, nil)
+	}
+	n = min(chunkBytes, end-off)
+	want, have := make([]byte, n), make([]byte, n)
+	if err := old.ReadAt(ctx, want, off); err != nil {
+		return c, err
+	}
+	if err := w.conn.ReadAt(ctx, have, off); err != nil {
+		return c, err
+	}
+	for c.bytes < n && err == nil {
+		kind, run := nextRun(want[c.bytes:], have[c.bytes:])
+		if kind != 0 {
+			c.differed, err = true, w.submit(ctx, kind, off+c.bytes, run, want[c.bytes:])
+		}
+		c.bytes += run
+	}
+	return c, err
+}
+
+// nextRun returns the operation that turns the first n bytes of have into want, or 0 if they are equal.
+func nextRun(want, have []byte) (kind server.OpKind, n int64) {
+	for lo := 0; lo < len(want); lo += blockBytes {
+		hi := min(lo+blockBytes, len(want))
+		op := server.OpWrite
+		if bytes.Equal(want[lo:hi], have[lo:hi]) {
+			op = 0
+		} else if record.IsZero(want[lo:hi]) {
+			op = server.OpHole
+		}
+		if lo > 0 && op != kind {
+			break
+		}
+		kind, n = op, int64(hi)
+	}
+	return kind, n
+}
+
+// checkUnused rejects a volume that a real client has written to.
+func checkUnused(ctx context.Context, v *server.Volume) error {
+	names, err := v.Writers(ctx)
+	for _, name := range names {
+		if name != server.InitIdentity {
+			return fmt.Errorf("%w: client %q has written to volume %s", replica.ErrRefused, name, v.Name())
+		}
+	}
+	return err
+}

@@ -1,0 +1,96 @@
+package peer
+
+import (
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+)
+
+// accept accepts links from peers until ln is closed.
+func (ls *Links) accept(ln net.Listener) {
+	pause := backoffMin
+	for {
+		conn, err := ln.Accept()
+		if err != nil {
+			if ls.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+				return
+			}
+			ls.cfg.Logger.Warn("accept a link", "err", err)
+			if !clock.Sleep(ls.ctx, pause) {
+				return
+			}
+			pause = min(2*pause, backoffMax)
+			continue
+		}
+		pause = backoffMin
+		ls.handshakes.enter(conn)
+		ls.wg.Go(func() {
+			l, err := ls.handshake(conn, nil)
+			ls.handshakes.leave(conn) // in case the handshake failed early
+			if errors.Is(err, errGuest) {
+				return
+			}
+			if err != nil {
+				err = withClock(err)
+				conn.Close()
+				ls.refused(conn.RemoteAddr().String(), err)
+				return
+			}
+			l.run()
+		})
+	}
+}
+
+// handshakes are the connections whose handshake is under way, the oldest first.
+type handshakes struct {
+	mu   sync.Mutex
+	list []net.Conn // at most handshakesMax
+}
+
+// enter adds a connection and evicts the oldest if the list is full. A real peer finishes within
+// milliseconds, and idle connections must not lock peers out.
+func (h *handshakes) enter(conn net.Conn) {
+	var oldest net.Conn
+	h.mu.Lock()
+	if len(h.list) == handshakesMax {
+		oldest = h.list[0]
+		h.list = slices.Delete(h.list, 0, 1)
+	}
+	h.list = append(h.list, conn)
+	h.mu.Unlock()
+	if oldest != nil {
+		oldest.Close()
+	}
+}
+
+func (h *handshakes) leave(conn net.Conn) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if i := slices.Index(h.list, conn); i >= 0 {
+		h.list = slices.Delete(h.list, i, i+1)
+	}
+}
+
+// refused logs why a link was not accepted. Port scans are frequent, so unknown callers are logged at debug
+// level. Failures of a known peer go to troubled.
+func (ls *Links) refused(addr string, err error) {
+	var r *wire.RefusedError
+	if errors.As(err, &r) {
+		if p := ls.others()[r.Peer]; p != nil {
+			p.troubled(ls, err)
+			return
+		}
+	}
+	level := slog.LevelDebug
+	if expired(err) { // the dialler learns only that it was refused
+		if _, ok := ls.expired.Pass(ls.cfg.Clock(), ""); ok {
+			level = slog.LevelWarn
+		}
+	}
+	ls.cfg.Logger.Log(ls.ctx, level, "link not accepted", "addr", addr, "err", err)
+}

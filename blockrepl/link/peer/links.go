@@ -1,0 +1,332 @@
+// Package peer maintains one link to each other server and carries the messages of all volumes over it. It
+// sees volumes only through the Volume interface and makes no replication decisions.
+//
+//	listen.go            the address for other servers
+//	dial.go, accept.go   open a link, from either side
+//	handshake.go         both servers identify themselves; TLS
+//	tunnel.go            further connections to a peer, for the clients of a door
+//	server.go            peer state that outlasts a link
+//	link.go              a running link: its reader and its watchdog
+//	users.go             which volumes use a link
+//	outbox.go, writer.go the send queue and its writer
+//	trouble.go           log and status for links that fail or flap
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Config configures Links.
+type Config struct {
+	Cluster     string // must be equal on every server
+	Self        record.ServerID
+	Incarnation record.Incarnation // of this server's data directory
+	Software    string             // name and version, for display
+	Listen      string             // address
+	Servers     []ServerAddr       // this server may be among them
+
+	Timeout time.Duration // also the period at which links are checked
+	TLS     *tls.Config   // nil: plain TCP
+	Net     Net
+	Clock   func() replica.Time
+	Rand    func() uint64
+	Logger  *slog.Logger
+
+	// Guest receives connections that negotiated another application protocol in the TLS handshake. It is nil
+	// if TLS offers none.
+	Guest func(net.Conn)
+	// Tunnel serves the connections that peers open with DialTunnel. If it is nil, they are rejected.
+	Tunnel TunnelFunc
+
+	Relay   func(*Link, wire.Message) // handles Ask and Answer, which belong to no volume
+	Volumes func() []Volume           // the current volumes
+	Volume  func(tag uint64) Volume   // nil: this server has none with that tag
+	Named   func(name string) bool    // reports whether a local volume has that name
+	// Unknown is called when a peer expects a volume that this server lacks. It returns whether the volume is
+	// about to be added, or why it cannot be. If Unknown is nil, no volume is added.
+	Unknown func(tag uint64, g *wire.Greeting) (comes bool, why string)
+}
+
+// ServerAddr is where a server listens for its peers. A list may name a server with several addresses, which
+// are tried in turn.
+type ServerAddr struct {
+	ID   record.ServerID
+	Addr string // host:port
+}
+
+// byServer groups the addresses by server, keeping their order.
+func byServer(list []ServerAddr) map[record.ServerID][]string {
+	at := map[record.ServerID][]string{}
+	for _, a := range list {
+		at[a.ID] = append(at[a.ID], a.Addr)
+	}
+	return at
+}
+
+// Net opens the links between servers.
+type Net interface {
+	Listen(ctx context.Context, addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Links maintains one link to each peer. The server with the lower id dials and redials; the other listens,
+// and dials only once, at startup. A new link replaces the old one, since a peer that redials has lost it.
+//
+// Goroutines: one for each server that is dialled, one that accepts, one for each link that is being
+// accepted or was. All end with Stop.
+type Links struct {
+	cfg        Config
+	began      replica.Time
+	nonce      wire.Nonce
+	servers    atomic.Pointer[map[record.ServerID]*server] // the peers; replaced as a whole under configMu
+	sessions   atomic.Uint64
+	configMu   sync.Mutex
+	ln         atomic.Pointer[net.Listener] // nil if not listening; replaced under configMu
+	at         string                       // the listen address; guarded by configMu
+	seeking    bool                         // see Seek; guarded by configMu
+	handshakes handshakes
+	expired    loglimit.Lines // limits warnings about expired certificates, which anyone can present
+	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
+	notifyMu sync.Mutex
+	ctx      context.Context // ends with Stop
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
+}
+
+// New returns Links that stay idle until Start.
+func New(cfg Config) *Links {
+	ls := &Links{cfg: cfg, began: cfg.Clock(), expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
+	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
+	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
+	ls.ctx, ls.cancel = context.WithCancel(context.Background())
+	ls.at = cfg.Listen
+	servers := map[record.ServerID]*server{}
+	for id, at := range byServer(cfg.Servers) {
+		if id != cfg.Self {
+			servers[id] = newServer(id, at)
+		}
+	}
+	ls.servers.Store(&servers)
+	// Start at a random session number, so that sessions of different runs are distinct in the logs.
+	// Correctness does not need it: no session state survives a restart.
+	ls.sessions.Store(cfg.Rand() >> 40 << 8)
+	return ls
+}
+
+// Start listens and dials, when there are other servers, or guests.
+func (ls *Links) Start(ctx context.Context) error {
+	ls.configMu.Lock()
+	defer ls.configMu.Unlock()
+	alone := len(ls.others()) == 0
+	if alone && ls.cfg.Guest == nil {
+		return nil
+	}
+	err := ls.listen(ctx, ls.at)
+	if err != nil && alone { // its volumes do not need it
+		ls.cfg.Logger.Warn("no commands from other hosts", "err", err)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, p := range ls.others() {
+		ls.reach(p)
+	}
+	return nil
+}
+
+// Stop closes all links and waits for them. If graceful, it first notifies the peers that this server is
+// stopping cleanly and will return.
+func (ls *Links) Stop(graceful bool) {
+	ls.cancel()
+	ls.configMu.Lock() // nothing is opened after this
+	if ln := ls.ln.Load(); ln != nil {
+		(*ln).Close()
+	}
+	ls.configMu.Unlock()
+	var all sync.WaitGroup
+	for _, l := range ls.Up() {
+		all.Go(func() {
+			if graceful {
+				l.leave()
+			}
+			l.Close("this server stops")
+		})
+	}
+	all.Wait()
+	ls.wg.Wait()
+}
+
+// Go runs f in a goroutine that Stop cancels and waits for. Only a Volume or Relay may call it, while
+// handling a message, because a link is running then.
+func (ls *Links) Go(f func(ctx context.Context)) { ls.wg.Go(func() { f(ls.ctx) }) }
+
+// others returns the peers. The map is read-only.
+func (ls *Links) others() map[record.ServerID]*server { return *ls.servers.Load() }
+
+// Others returns the ids of the peers, in no particular order.
+func (ls *Links) Others() []record.ServerID { return slices.Collect(maps.Keys(ls.others())) }
+
+// Knows reports whether id is this server or one whose address is known.
+func (ls *Links) Knows(id record.ServerID) bool { return id == ls.cfg.Self || ls.others()[id] != nil }
+
+// Use sets the cluster's servers; list may include this one. An established link survives a change of
+// address, which applies to the next dial. Use starts the listener if necessary. On error nothing changes.
+func (ls *Links) Use(ctx context.Context, list []ServerAddr) error {
+	ls.configMu.Lock()
+	defer ls.configMu.Unlock()
+	if !ls.Listens() {
+		if err := ls.listen(ctx, ls.at); err != nil {
+			return err
+		}
+	}
+	servers := map[record.ServerID]*server{}
+	var more []*server
+	for id, at := range byServer(list) {
+		p := ls.others()[id]
+		switch {
+		case id == ls.cfg.Self:
+			continue
+		case p == nil:
+			p = newServer(id, at)
+			more = append(more, p)
+		default:
+			p.addrs.Store(&at)
+		}
+		servers[id] = p
+	}
+	before := ls.others()
+	ls.servers.Store(&servers)
+	for id, p := range before {
+		if servers[id] == nil {
+			p.end()
+		}
+	}
+	for _, p := range more {
+		ls.reach(p)
+	}
+	return nil
+}
+
+// To returns the current link to a server, or nil.
+func (ls *Links) To(id record.ServerID) *Link {
+	if p := ls.others()[id]; p != nil {
+		return p.link.Load()
+	}
+	return nil
+}
+
+// Up returns the current links.
+func (ls *Links) Up() []*Link {
+	var up []*Link
+	for _, p := range ls.others() {
+		if l := p.link.Load(); l != nil {
+			up = append(up, l)
+		}
+	}
+	return up
+}
+
+// session returns the current link if it belongs to the session.
+func (ls *Links) session(to record.ServerID, session uint64) *Link {
+	if l := ls.To(to); l != nil && l.session == session {
+		return l
+	}
+	return nil
+}
+
+// Send queues a message on a session's link, or drops it if the session has ended. It never blocks.
+func (ls *Links) Send(to record.ServerID, session uint64, tag uint64, msg wire.Message) {
+	if l := ls.session(to, session); l != nil {
+		l.Send(tag, msg)
+	}
+}
+
+// Stream sends a volume's records over a session's link, starting at st.From, or at the current position if
+// that is 0.
+func (ls *Links) Stream(v Volume, st *replica.Stream) {
+	if l := ls.session(st.To, st.Session); l != nil {
+		l.out.stream(v, st)
+	}
+}
+
+// Unstream stops all streams of a volume before its numbers are reused for other records.
+func (ls *Links) Unstream(v Volume) {
+	for _, l := range ls.Up() {
+		l.out.unstream(v)
+	}
+}
+
+// Forget drops all references to a stopped volume.
+func (ls *Links) Forget(v Volume) {
+	ls.Unstream(v)
+	for _, p := range ls.others() {
+		p.forget(v)
+		if l := p.link.Load(); l != nil {
+			l.users.forget(v)
+		}
+	}
+}
+
+// Restream resumes a volume's streams after its Frame returned nil.
+func (ls *Links) Restream(v Volume) {
+	for _, l := range ls.Up() {
+		l.out.restream(v)
+	}
+}
+
+// Close closes a session's link because v cannot continue on it. That interrupts all volumes, so a volume
+// that does it repeatedly waits longer each time before it uses the new link.
+func (ls *Links) Close(v Volume, to record.ServerID, session uint64, reason string) {
+	if l := ls.session(to, session); l != nil {
+		l.server.closedBy(v, ls.cfg.Clock())
+		l.Close(reason)
+	}
+}
+
+// Reconsider posts LinkUp for the links that have come to concern v. It never blocks.
+func (ls *Links) Reconsider(v Volume) {
+	for _, l := range ls.Up() {
+		if v.Concerns(l.Peer()) {
+			l.admit(v)
+		}
+	}
+}
+
+// Exchange calls f while no link starts. f may replace a volume, and returns the new one or nil. The new volume
+// then receives LinkUp for the links that concern it, and those peers are asked to resend their state.
+func (ls *Links) Exchange(f func() Volume) {
+	ls.notifyMu.Lock()
+	defer ls.notifyMu.Unlock()
+	v := f()
+	if v == nil {
+		return
+	}
+	for _, l := range ls.Up() {
+		l.admitAdded(v)
+	}
+}
+
+// WhenAlone calls f when there is no link at all; it returns when ctx ends.
+func (ls *Links) WhenAlone(ctx context.Context, f func()) {
+	for clock.Sleep(ctx, aloneEvery) {
+		if len(ls.Up()) == 0 {
+			f()
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package peer
+
+import (
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/time/rate"
+)
+
+// Bug: each batch of client writes released a peer that was waiting for the catch-up limit, and the resulting
+// debt stalled it once the clients were idle.
+func TestClientsWritesDoNotEndTheWaitOfAServerThatCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := &fakeVolume{}
+		var o outbox
+		o.init(func(why string) { t.Errorf("link closed: %s", why) })
+		take := func() (c *cursor, at cursor) { // as the writer does
+			o.mu.Lock()
+			some := len(o.ready) > 0
+			o.mu.Unlock()
+			if some {
+				_, c, at, _ = o.take(nil)
+			}
+			return c, at
+		}
+		o.stream(v, &replica.Stream{From: 1, End: 100})
+		c, at := take()
+		o.later(c, at, time.Second)
+		for end := record.Seq(101); end < 110; end++ {
+			o.stream(v, &replica.Stream{End: end})
+			if c, _ := take(); c != nil {
+				t.Fatalf("record %d let it go on", end)
+			}
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if c, at = take(); c == nil || !at.paid {
+			t.Fatalf("behind its wait it goes on: %t, and has paid: %t", c != nil, at.paid)
+		}
+
+		o.sent(c, at, 20)
+		c, at = take()
+		o.later(c, at, time.Second)
+		o.stream(v, &replica.Stream{From: 50, End: 110})
+		if c, at = take(); c == nil || at.paid {
+			t.Fatalf("moved, it goes on: %t, and has paid: %t", c != nil, at.paid)
+		}
+		o.later(c, cursor{next: 20}, time.Second) // the writer looked before it was moved
+		if c, _ = take(); c == nil {
+			t.Fatal("moved while the writer looked at it, it waits")
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		if o.cursors[v].paid || len(o.ready) > 0 {
+			t.Error("the wait before the move counts behind it")
+		}
+	})
+}
+
+// The limit alone would never let a server catch up with clients that write more.
+func TestAServerThatCatchesUpGainsOnItsClients(t *testing.T) {
+	l := CatchUpLimit{steady: rate.NewLimiter(1, FrameBytes)}
+	now := time.Now()
+	l.Delay(now)
+	for range 8 {
+		l.Wrote(FrameBytes / 4)
+	}
+	sent := 0
+	for l.Delay(now) == 0 {
+		sent++
+	}
+	if sent != 4 {
+		t.Errorf("clients wrote 2 frames; %d went out without a wait, want twice as many", sent)
+	}
+}
+
+// A link with TLS kept the scratch of the largest record that it ever sent.
+func TestLinkReleasesALargeScratchBuffer(t *testing.T) {
+	ours, theirs := net.Pipe()
+	defer ours.Close()
+	go io.Copy(io.Discard, theirs)
+	l := &Link{server: new(server), conn: ours}
+	var flat []byte
+	for _, size := range []int{4096, record.MaxPayload, 4096} {
+		var w wire.Writer
+		if err := w.Add(1, &wire.ExtentData{Chunks: []wire.Chunk{{Length: int64(size), Data: make([]byte, size)}}}); err != nil {
+			t.Fatal(err)
+		}
+		var err error
+		if flat, err = l.write(&w, flat); err != nil {
+			t.Fatal(err)
+		}
+		if cap(flat) > flatMax {
+			t.Errorf("behind %d bytes the link keeps %d", size, cap(flat))
+		}
+	}
+}

@@ -1,0 +1,163 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// server holds the state of a peer that outlasts a link.
+type server struct {
+	id    record.ServerID
+	addrs atomic.Pointer[[]string] // at least one; tried in turn
+	tried atomic.Uint32            // failed dials; selects the next address
+	link  atomic.Pointer[Link]     // the current link
+	gone  context.Context          // ends when the peer leaves the cluster
+	leave context.CancelFunc
+
+	installing sync.Mutex // serializes replacing the link
+
+	swaps  loglimit.Lines // limits warnings about a changed data directory: duplicate ids may alternate
+	lacked loglimit.Lines // limits warnings about volumes that the peer expects here in vain
+
+	mu       sync.Mutex
+	trouble  trouble
+	flaps    flaps
+	inc      record.Incarnation // the data directory that answered last
+	closings map[Volume]closings
+}
+
+func newServer(id record.ServerID, at []string) *server {
+	p := &server{
+		id: id, trouble: trouble{lines: loglimit.Lines{Burst: 1, Every: troubleEvery}}, flaps: flaps{lines: loglimit.Lines{Burst: 1, Every: flapEvery}},
+		swaps: loglimit.Lines{Burst: 1, Every: swapEvery}, lacked: loglimit.Lines{Burst: 1, Every: loglimit.Forever, Kinds: lackedMax},
+	}
+	p.addrs.Store(&at)
+	p.gone, p.leave = context.WithCancel(context.Background())
+	return p
+}
+
+// addr is where p is dialled next.
+func (p *server) addr() string {
+	at := *p.addrs.Load()
+	return at[int(p.tried.Load())%len(at)]
+}
+
+// end closes the link to a server that has left the cluster, for good.
+func (p *server) end() {
+	p.installing.Lock()
+	p.leave()
+	l := p.link.Load()
+	p.installing.Unlock()
+	if l != nil {
+		l.Close("the server has left the cluster")
+		<-l.done
+	}
+}
+
+// closings counts how often a volume has closed the link to a peer.
+type closings struct {
+	times int
+	at    replica.Time // the last time
+}
+
+// closedBy records that v closed the link.
+func (p *server) closedBy(v Volume, now replica.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closings == nil {
+		p.closings = map[Volume]closings{}
+	}
+	c := p.closings[v]
+	if now.Sub(c.at) > closingsForgotten {
+		c.times = 0
+	}
+	p.closings[v] = closings{c.times + 1, now}
+}
+
+func (p *server) forget(v Volume) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.closings, v)
+}
+
+// holdBack returns how long v must wait before it uses a new link.
+func (p *server) holdBack(v Volume, now replica.Time) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.closings[v]
+	if c.times <= 1 || now.Sub(c.at) > closingsForgotten {
+		return 0
+	}
+	return min(holdBackMin<<min(c.times-2, 16), holdBackMax)
+}
+
+// admit rejects a second server with p's id while the first is linked. It runs in the handshake so that the
+// second server's operator sees the reason.
+func (p *server) admit(inc record.Incarnation) error {
+	if p == nil || p.gone.Err() != nil { // removed since the handshake checked the id
+		return errLeft
+	}
+	old := p.link.Load()
+	if old == nil || old.inc == inc {
+		return nil
+	}
+	return &wire.RefusedError{Peer: p.id, Cause: wire.CauseSameID,
+		Reason: fmt.Sprintf("two servers are called %s: incarnation %s is linked, %s wants to be; give one another id", p.id, old.inc, inc)}
+}
+
+// errLeft means that the peer left the cluster during the handshake.
+var errLeft = &wire.RefusedError{Cause: wire.CauseUnknown, Reason: "the server has left the cluster"}
+
+// newerLink is the close reason of a replaced link.
+const newerLink = "a newer link"
+
+// install closes p's current link, waits for it, and replaces it with l.
+func (p *server) install(ls *Links, l *Link) (*Link, error) {
+	p.installing.Lock()
+	defer p.installing.Unlock()
+	inc := l.inc
+	if err := p.admit(inc); err != nil {
+		return nil, err
+	}
+	now := ls.cfg.Clock()
+	if old := p.link.Load(); old != nil {
+		old.Close(newerLink)
+		<-old.done
+	}
+	if ls.ctx.Err() != nil {
+		return nil, errors.New("this server stops")
+	}
+	l.links, l.server, l.session = ls, p, ls.sessions.Add(1)
+	l.up = now
+	l.done, l.written = make(chan struct{}), make(chan struct{})
+	l.pulse.heard.Store(true) // the handshake
+	l.out.init(l.Close)
+	p.link.Store(l)
+	p.mu.Lock()
+	p.trouble.now = nil
+	if !p.flaps.going {
+		p.trouble.end()
+	}
+	was := p.inc
+	p.inc = inc
+	p.mu.Unlock()
+	if was != (record.Incarnation{}) && was != inc {
+		if _, ok := p.swaps.Pass(now, ""); ok {
+			ls.cfg.Logger.Warn("another data directory answers under this server's id; if it was not replaced there are two servers of one id",
+				"peer", p.id.String(), "incarnation", inc.String(), "before", was.String())
+		}
+	}
+	if ls.ctx.Err() != nil {
+		l.Close("this server stops") // Stop may have missed this link
+	}
+	return l, nil
+}

@@ -1,0 +1,122 @@
+package peer
+
+import (
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+)
+
+// Comes from: a new link, a new volume, a volume's new member, or a peer's message. Does: posts LinkUp only to
+// the volumes that concern the peer, so that a volume neither greets nor remembers the rest of a large cluster.
+// Goes to: Volume.Post.
+//
+// A volume greets on LinkUp, and that greeting admits the peer's volume in turn. So it is enough that one side
+// knows the other as a member.
+
+// users holds the volumes that use a link.
+type users struct {
+	mu   sync.Mutex        // never held while blocking, so a volume's loop may take it
+	open bool              // between the link's start and LinkDown
+	have map[uint64]Volume // by tag; each has received LinkUp, or is held back
+	// greeted holds the tags that the peer has greeted, since their volumes may be added or reopened later.
+	// Beyond greetedMax it is nil, and every tag counts.
+	greeted map[uint64]struct{}
+}
+
+// openUsers admits the volumes that concern the peer.
+func (l *Link) openUsers() {
+	u := &l.users
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.open, u.have, u.greeted = true, map[uint64]Volume{}, map[uint64]struct{}{}
+	for _, v := range l.links.cfg.Volumes() {
+		if v.Concerns(l.Peer()) {
+			l.admitLocked(v)
+		}
+	}
+}
+
+// admit lets v use the link, unless it does already.
+func (l *Link) admit(v Volume) {
+	l.users.mu.Lock()
+	defer l.users.mu.Unlock()
+	l.admitLocked(v)
+}
+
+// admitAdded admits a volume that has just started, and asks the peer to repeat the greeting that it missed.
+func (l *Link) admitAdded(v Volume) {
+	u := &l.users
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if _, greeted := u.greeted[v.Tag()]; u.open && (greeted || u.greeted == nil || v.Concerns(l.Peer())) {
+		l.admitLocked(v)
+		l.Send(v.Tag(), &wire.Query{})
+	}
+}
+
+func (l *Link) admitLocked(v Volume) {
+	u, cfg, tag := &l.users, &l.links.cfg, v.Tag()
+	if !u.open || u.have[tag] == v || cfg.Volume(tag) != v {
+		return
+	}
+	u.have[tag] = v
+	d := l.server.holdBack(v, cfg.Clock())
+	if d == 0 || len(cfg.Volumes()) == 1 { // the only volume disturbs no other
+		v.Post(l.upEvent())
+		return
+	}
+	// The peer's messages to the volume are dropped meanwhile, so the peer is then asked to start over.
+	v.Warn("volume closed the link again and again; it waits before it uses the new one", "peer", l.Peer().String(), "wait", d)
+	time.AfterFunc(d, func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		if u.have[tag] == v {
+			v.Post(l.upEvent())
+			l.Send(tag, &wire.Query{})
+		}
+	})
+}
+
+func (l *Link) upEvent() replica.LinkUp {
+	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc}
+}
+
+func (u *users) noteGreeting(tag uint64) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.greeted) >= greetedMax {
+		u.greeted = nil
+	} else if u.greeted != nil {
+		u.greeted[tag] = struct{}{}
+	}
+}
+
+func (u *users) list() (list []Volume) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, v := range u.have {
+		list = append(list, v)
+	}
+	return list
+}
+
+func (u *users) forget(v Volume) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.have[v.Tag()] == v {
+		delete(u.have, v.Tag())
+	}
+}
+
+// closeUsers posts LinkDown, the session's last event.
+func (l *Link) closeUsers() {
+	u := &l.users
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, v := range u.have {
+		v.Post(replica.LinkDown{Peer: l.Peer(), Session: l.session, Reason: l.reason})
+	}
+	u.open, u.have = false, nil
+}

@@ -1,0 +1,109 @@
+package peer
+
+import (
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// runWriter sends until the link is closed. It holds at most one frame of records.
+func (l *Link) runWriter() {
+	var (
+		w     = wire.Writer{Version: l.version}
+		queue []outgoing
+		recs  []*record.Record
+		own   bool // recs must be freed here
+		flat  []byte
+	)
+	for {
+		var c *cursor
+		var at cursor
+		var ok bool
+		clear(queue)
+		queue, c, at, ok = l.out.take(queue[:0])
+		if !ok {
+			return
+		}
+		w.Reset()
+		for _, m := range queue {
+			if err := w.Add(m.tag, m.msg); err != nil {
+				l.links.cfg.Logger.Error("message not sent", "peer", l.server.id.String(), "err", err)
+			}
+			if data, ok := m.msg.(*wire.ExtentData); ok {
+				data.Free() // it was copied
+			}
+		}
+		own = false
+		if c != nil {
+			var err error
+			clear(recs)
+			if recs, own, err = l.addFrame(&w, c, at, recs[:0]); err != nil {
+				l.Close(err.Error())
+				return
+			}
+		}
+		if w.Len() == 0 {
+			continue
+		}
+		var err error
+		if flat, err = l.write(&w, flat); err != nil {
+			l.Close(l.broke(err))
+			return
+		}
+		if own {
+			for _, r := range recs {
+				r.Free()
+			}
+		}
+	}
+}
+
+// addFrame adds one Append for a cursor's volume and returns its records.
+func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Record) (recs []*record.Record, own bool, err error) {
+	if at.next > at.end || at.turn != nil {
+		return dst, false, nil
+	}
+	if !at.paid {
+		if d := at.v.CatchUpDelay(at.next); d > 0 {
+			l.out.later(c, at, d)
+			return dst, false, nil
+		}
+	}
+	m, own, err := at.v.Frame(dst, at.epoch, at.next, at.end)
+	switch {
+	case errors.Is(err, ErrEpoch):
+		l.out.unstream(at.v)
+		return dst, false, nil
+	case err != nil || m == nil:
+		return dst, false, err
+	}
+	if err := w.Add(at.v.Tag(), m); err != nil {
+		return m.Records, own, fmt.Errorf("send records from %d: %w", at.next, err)
+	}
+	l.out.sent(c, at, m.Records[len(m.Records)-1].Seq+1)
+	return m.Records, own, nil
+}
+
+// write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer.
+func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
+	l.pulse.writes.Add(1)
+	defer l.pulse.writes.Add(1)
+	var err error
+	if tcp, ok := l.conn.(*net.TCPConn); ok {
+		bufs := net.Buffers(w.Buffers())
+		_, err = bufs.WriteTo(tcp)
+	} else {
+		flat = w.AppendTo(flat[:0])
+		_, err = writeBatched(l.conn, flat)
+	}
+	if err != nil {
+		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
+	}
+	if cap(flat) > flatMax {
+		flat = nil
+	}
+	return flat, nil
+}

@@ -1,0 +1,196 @@
+package relay
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a relayed command that may take hours, such as a restore. Does: runs it as a long call, which
+// the caller polls. Goes to: relay.go, as ordinary requests.
+//
+//	POST /v1/…?errand=NAME     returns the answer, or 202 if still running
+//	GET /v1/errands/NAME       polls likewise, over any link
+//	DELETE /v1/errands/NAME    cancels the call; not answered
+//
+// "errand" is the name for a long call in the released protocol. An older server ignores the name,
+// and answers within askTimeout or not at all.
+
+const (
+	longKey  = "errand="
+	longPath = "/v1/errands/"
+	// keepAlive is how long a poll waits before it is answered with 202.
+	keepAlive = 20 * time.Second
+	// orphanTimeout is how long a call continues without being polled, as when the link is down.
+	orphanTimeout = time.Minute
+	// pollRetry is the pause after a failed poll.
+	pollRetry = time.Second
+)
+
+// longCalls tracks the long calls that this server is serving.
+type longCalls struct {
+	started atomic.Uint64 // counts outgoing calls, to name them
+
+	mu   sync.Mutex           // guards the fields below
+	list map[string]*longCall // by the name that the caller chose
+}
+
+type longCall struct {
+	asks chan caller   // polls; capacity 1, since the caller sends one at a time
+	gone chan struct{} // cancellation; capacity 1
+}
+
+// caller is the return address of a request or poll.
+type caller struct {
+	link *peer.Link
+	id   uint64
+}
+
+func (a caller) answer(m wire.Answer) {
+	m.ID = a.id
+	a.link.Send(0, &m)
+}
+
+// AskLong is Ask without a time limit. Canceling ctx cancels the request on the peer.
+func (r *Relay) AskLong(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
+	if to == r.cfg.Self {
+		a := r.serve(ctx, &wire.Ask{Method: method, Path: path, Body: body})
+		return int(a.Status), a.Body, nil
+	}
+	first := "?"
+	if strings.Contains(path, first) {
+		first = "&"
+	}
+	name := fmt.Sprintf("%v-%x-%x", r.cfg.Self, r.cfg.Wall().UnixNano(), r.long.started.Add(1))
+	status, answer, err = r.Ask(ctx, to, method, path+first+longKey+name, body)
+	begun, lastReply := false, r.cfg.Clock()
+	for ctx.Err() == nil {
+		switch {
+		case err == nil && status == http.StatusAccepted:
+			begun, lastReply = true, r.cfg.Clock()
+		case err == nil || !begun || r.cfg.Clock().Sub(lastReply) > orphanTimeout:
+			if begun {
+				r.cancelLong(to, name)
+			}
+			if begun && err != nil {
+				err = &NoReplyError{err}
+			}
+			return status, answer, err
+		default:
+			clock.Sleep(ctx, pollRetry)
+		}
+		status, answer, err = r.Ask(ctx, to, http.MethodGet, longPath+name, nil)
+	}
+	r.cancelLong(to, name)
+	if err == nil {
+		err = ctx.Err()
+	}
+	return 0, nil, err
+}
+
+// cancelLong releases a long call. If the message is lost, the peer times out.
+func (r *Relay) cancelLong(to record.ServerID, name string) {
+	if l, err := r.linkTo(to); err == nil {
+		l.Send(0, &wire.Ask{Method: http.MethodDelete, Path: longPath + name})
+	}
+}
+
+// splitName removes a long call's name from a path. name is "" for an ordinary request.
+func splitName(path string) (plain, name string) {
+	i := strings.LastIndex(path, longKey)
+	if i < 1 || strings.ContainsAny(path[i:], "&") {
+		return path, ""
+	}
+	return path[:i-1], path[i+len(longKey):]
+}
+
+func (s *longCalls) begin(name string) *longCall {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.list == nil {
+		s.list = map[string]*longCall{}
+	}
+	e := &longCall{make(chan caller, 1), make(chan struct{}, 1)}
+	s.list[name] = e
+	return e
+}
+
+func (s *longCalls) find(name string) *longCall {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.list[name]
+}
+
+func (s *longCalls) end(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.list, name)
+}
+
+// poll delivers a poll or a cancellation, and reports whether the call exists.
+func (s *longCalls) poll(l *peer.Link, q *wire.Ask) bool {
+	e := s.find(strings.TrimPrefix(q.Path, longPath))
+	if e == nil {
+		return false
+	}
+	if q.Method == http.MethodDelete {
+		select {
+		case e.gone <- struct{}{}:
+		default:
+		}
+		return true
+	}
+	select {
+	case e.asks <- caller{l, q.ID}:
+	default: // the previous poll is still queued; the caller retries
+	}
+	return true
+}
+
+// serveLong runs a command until its answer is delivered or the caller stops polling.
+func (r *Relay) serveLong(ctx context.Context, e *longCall, first caller, q *wire.Ask) {
+	done := make(chan *wire.Answer, 1)
+	var work sync.WaitGroup
+	defer work.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	work.Go(func() { done <- r.serve(ctx, q) })
+	turn := time.NewTimer(keepAlive)
+	defer turn.Stop()
+	var end *wire.Answer
+	for waits, long := &first, false; ; {
+		if end != nil && waits != nil {
+			waits.answer(*end)
+			if waits = nil; !long {
+				return
+			}
+			turn.Reset(orphanTimeout) // the answer may be lost with its link
+		}
+		select {
+		case end = <-done:
+		case next := <-e.asks:
+			waits = &next
+			turn.Reset(keepAlive)
+		case <-turn.C:
+			if waits == nil {
+				return
+			}
+			waits.answer(wire.Answer{Status: http.StatusAccepted})
+			waits, long = nil, true
+			turn.Reset(orphanTimeout)
+		case <-e.gone:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,306 @@
+package resync
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/time/rate"
+)
+
+// Source is an Answerer's view of its volume.
+type Source interface {
+	// Leads reports whether this server is the master of the epoch and its image is consistent.
+	Leads(record.Epoch) bool
+	// AwaitCommitted waits until the image holds all that is committed now.
+	AwaitCommitted(context.Context) error
+	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
+	// changes.
+	Applying() record.Seq
+	// Busy reports whether clients write.
+	Busy() bool
+}
+
+// Answerer serves the hash queries of peers that resync or verify against this image. It handles one at a
+// time, in a goroutine that the first query starts.
+//
+// Comes from: a peer's HashQuery, at the master. Does: compares the hashes with
+// its own image and reads the blocks that differ. Goes to: the peer, as ExtentData.
+//
+// The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer
+// than the response's Applied, which is sampled after the last read.
+type Answerer struct {
+	v      Source
+	img    *image.Image
+	tag    uint64
+	log    *slog.Logger
+	queue  chan queuedQuery
+	start  sync.Once
+	wg     sync.WaitGroup
+	ctx    context.Context
+	cancel context.CancelFunc
+	limit  *rate.Limiter
+
+	sent    atomic.Uint64 // bytes that differed
+	dropped atomic.Uint64 // queries beyond answersMax
+
+	mu    sync.Mutex
+	stuck stuck
+}
+
+// stuck is a query that cannot be answered, because the image cannot be read there.
+type stuck struct {
+	peer   record.ServerID // zero: none
+	offset int64
+	why    string
+}
+
+type queuedQuery struct {
+	link Link
+	msg  *wire.HashQuery
+}
+
+// NewAnswerer returns the Answerer for the volume with that tag.
+func NewAnswerer(v Source, img *image.Image, tag uint64, log *slog.Logger) *Answerer {
+	a := &Answerer{v: v, img: img, tag: tag, log: log,
+		queue: make(chan queuedQuery, answersMax), limit: rate.NewLimiter(BusyBytes, queryMax)}
+	a.ctx, a.cancel = context.WithCancel(context.Background())
+	return a
+}
+
+// Ask queues a query from a link's reader without blocking.
+func (a *Answerer) Ask(l Link, m *wire.HashQuery) {
+	a.start.Do(func() { a.wg.Go(a.run) })
+	select {
+	case a.queue <- queuedQuery{l, m}:
+	default:
+		a.dropped.Add(1)
+	}
+}
+
+// Stop waits for the answer under way.
+func (a *Answerer) Stop() {
+	a.start.Do(func() {}) // keep a late query from starting the goroutine
+	a.cancel()
+	a.wg.Wait()
+}
+
+// Sent returns the total of differing bytes. Dropped returns the number of queries dropped because the queue
+// was full.
+func (a *Answerer) Sent() uint64    { return a.sent.Load() }
+func (a *Answerer) Dropped() uint64 { return a.dropped.Load() }
+
+func (a *Answerer) run() {
+	for {
+		select {
+		case <-a.ctx.Done():
+			return
+		case q := <-a.queue:
+			if err := a.answer(q.link, q.msg); err != nil && a.ctx.Err() == nil {
+				a.log.Warn("hash query not answered", "peer", q.link.Peer().String(), "offset", q.msg.Offset, "err", err)
+			}
+		}
+	}
+}
+
+func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
+	if !a.v.Leads(m.Epoch) {
+		return nil // the peer retries
+	}
+	holes := m.Block == 0 && len(m.Hashes) == 0
+	if m.Length <= 0 || !holes && (m.Block != Block || m.Length > queryMax || int64(len(m.Hashes)) != (m.Length+m.Block-1)/m.Block) {
+		l.Close("hash query of an unknown shape")
+		return nil
+	}
+	// The peer has applied only records that are committed here, so after this wait the image is at least as
+	// new as the query.
+	if err := a.v.AwaitCommitted(a.ctx); err != nil {
+		return err
+	}
+	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
+	if holes {
+		a.listHoles(m, out)
+		a.send(l, out, 0)
+		return nil
+	}
+	read, err := a.compare(m, out)
+	if errors.Is(err, image.ErrNoSpace) {
+		return nil // the peer retries, and succeeds once the image is whole
+	}
+	if err != nil {
+		a.stick(stuck{l.Peer(), m.Offset, a.narrow(err).Error()})
+		return nil // the peer retries
+	}
+	a.unstick(l.Peer(), m.Offset)
+	a.send(l, out, read)
+	return nil
+}
+
+// send completes and sends an answer for which read bytes were read.
+func (a *Answerer) send(l Link, out *wire.ExtentData, read int64) {
+	out.Applied = a.v.Applying()
+	if !a.v.Leads(out.Epoch) {
+		return // the loop publishes this before touching the image, so the data may be from another history
+	}
+	if a.pause(read) == nil {
+		l.Send(a.tag, out)
+	}
+}
+
+// stick records that a query cannot be answered.
+func (a *Answerer) stick(at stuck) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stuck != at {
+		a.log.Error("image cannot be read, and a resync cannot pass", "peer", at.peer.String(), "err", at.why)
+	}
+	a.stuck = at
+}
+
+// unstick clears that record once the same query succeeds.
+func (a *Answerer) unstick(peer record.ServerID, off int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stuck.peer == peer && a.stuck.offset == off {
+		a.stuck = stuck{}
+	}
+}
+
+// Stuck returns the peer whose resync or verify is blocked by an unreadable part of the image, and the error.
+// peer is zero if there is none.
+func (a *Answerer) Stuck() (peer record.ServerID, why string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.stuck.peer, a.stuck.why
+}
+
+// narrow narrows a read error to the first unreadable block, so that the operator overwrites no more than
+// necessary.
+func (a *Answerer) narrow(err error) error {
+	var e *image.Error
+	if !errors.As(err, &e) {
+		return err
+	}
+	block := make([]byte, narrowBlock)
+	for off := e.Extent.Lo; off < e.Extent.Hi; off += narrowBlock {
+		if err := a.img.ReadAt(block[:min(narrowBlock, e.Extent.Hi-off)], off); err != nil {
+			return err
+		}
+	}
+	return err // the extent has become readable
+}
+
+// pause rate-limits responses while clients write.
+func (a *Answerer) pause(n int64) error {
+	if !a.v.Busy() {
+		return nil
+	}
+	return a.limit.WaitN(a.ctx, int(n))
+}
+
+// compare adds the differing blocks to out and returns the number of bytes read. If the volume has shrunk,
+// the range past its end is sent as zeroes; the peer will receive the resize record later.
+func (a *Answerer) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
+	end := m.Offset + min(m.Length, max(0, a.img.Size()-m.Offset))
+	for off := m.Offset; off < end; off += chunkBytes {
+		n, err := a.piece(m, out, off, min(chunkBytes, end-off))
+		if err != nil {
+			return read, err
+		}
+		read += n
+	}
+	if end < m.Offset+m.Length {
+		out.Chunks = append(out.Chunks, wire.Chunk{Offset: end, Length: m.Offset + m.Length - end, Zero: true})
+	}
+	return read, nil
+}
+
+// piece compares n bytes at off. It reads them once, so it sends exactly the data that it hashed.
+func (a *Answerer) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) (read int64, err error) {
+	data, taken := record.Alloc(int(n)), false
+	defer func() {
+		if !taken {
+			record.Free(data)
+		}
+	}()
+	hole, err := a.img.ReadUnlessHole(data, off)
+	if err != nil {
+		return 0, err
+	}
+	first := len(out.Chunks)
+	for at := int64(0); at < n; at += m.Block {
+		length := min(m.Block, n-at)
+		switch compareBlock(data[at:at+length], hole, m.Hashes[(off-m.Offset+at)/m.Block]) {
+		case differs:
+			a.sent.Add(uint64(length))
+			join(out, first, off+at, length, false)
+		case isZero:
+			a.sent.Add(uint64(length))
+			join(out, 0, off+at, length, true)
+		}
+	}
+	if hole {
+		return 0, nil
+	}
+	for i := first; i < len(out.Chunks); i++ {
+		k := &out.Chunks[i]
+		if k.Zero {
+			continue
+		}
+		k.Codec, k.Data = record.Pack(data[k.Offset-off:][:k.Length])
+		taken = taken || k.Codec == record.CodecNone
+	}
+	return n, nil
+}
+
+// join extends the last chunk if it is adjacent, of the same kind, and at index first or later. Otherwise it
+// starts a new chunk.
+func join(out *wire.ExtentData, first int, off, n int64, zero bool) {
+	if last := len(out.Chunks) - 1; last >= first {
+		if k := &out.Chunks[last]; k.Zero == zero && k.Offset+k.Length == off {
+			k.Length += n
+			return
+		}
+	}
+	out.Chunks = append(out.Chunks, wire.Chunk{Offset: off, Length: n, Zero: zero})
+}
+
+// zeroHash is the hash of a whole block of zeroes.
+var zeroHash = image.Hash(make([]byte, Block))
+
+// comparison is the outcome of one block.
+type comparison int
+
+const (
+	same comparison = iota
+	differs
+	isZero // and differs
+)
+
+// compareBlock compares an image block with the peer's hash. If hole is set, the content of p is ignored.
+func compareBlock(p []byte, hole bool, theirs uint64) comparison {
+	whole := len(p) == Block
+	if hole && !whole {
+		clear(p)
+	}
+	zero := hole || record.IsZero(p)
+	var equal bool
+	if whole && (zero || theirs == zeroHash) {
+		equal = zero && theirs == zeroHash // no need to hash: a new server's blank disk
+	} else {
+		equal = image.Hash(p) == theirs
+	}
+	switch {
+	case equal:
+		return same
+	case zero:
+		return isZero
+	default:
+		return differs
+	}
+}

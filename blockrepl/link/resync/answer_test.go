@@ -1,0 +1,178 @@
+package resync
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+func TestAnswerMakesTheImagesEqual(t *testing.T) {
+	rnd := seeded(t)
+	for range 30 {
+		size := 512 * (1 + rnd.Int64N(windowBytes/512))
+		ours, theirs := sparseImage(t, rnd, size), sparseImage(t, rnd, size)
+		if rnd.IntN(3) == 0 { // the master's volume has become smaller
+			if err := ours.Resize(512*(1+rnd.Int64N(size/512)), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		a := newAnswerer(t, &source{}, ours)
+		out := &wire.ExtentData{Length: size}
+		if _, err := a.compare(queryOf(t, theirs, size), out); err != nil {
+			t.Fatal(err)
+		}
+		for i := range out.Chunks {
+			ch, _, err := changeOf(&out.Chunks[i], 0, size, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !out.Chunks[i].Zero && record.IsZero(ch.Data) || ch.Len > chunkBytes && !out.Chunks[i].Zero {
+				t.Errorf("chunk %d of %d bytes at %d is sent as data", i, ch.Len, ch.Off)
+			}
+			apply(t, theirs, ch)
+		}
+		want := append(content(t, ours), make([]byte, size-ours.Size())...)
+		if !bytes.Equal(content(t, theirs), want) {
+			t.Fatalf("%d bytes differ after the answer", size)
+		}
+		again := &wire.ExtentData{Length: size}
+		if _, err := a.compare(queryOf(t, theirs, size), again); err != nil {
+			t.Fatal(err)
+		}
+		for _, k := range again.Chunks {
+			if k.Offset+k.Length <= ours.Size()/Block*Block {
+				t.Errorf("%d bytes at %d still differ", k.Length, k.Offset)
+			}
+		}
+	}
+}
+
+// While clients wrote, the holes of a sparse image cost a resync as much of its budget
+// as data: a terabyte of them four and a half hours.
+func TestHolesCostAResyncNothing(t *testing.T) {
+	im := openImage(t, windowBytes)
+	apply(t, im, image.Change{Kind: record.KindWrite, Off: chunkBytes, Len: 512, Data: make([]byte, 512)})
+	read, err := newAnswerer(t, &source{}, im).compare(queryOf(t, im, windowBytes), &wire.ExtentData{})
+	if err != nil || read != chunkBytes {
+		t.Errorf("%d bytes were read, %v; want %d", read, err, chunkBytes)
+	}
+}
+
+// While clients write a resync or a verify reads no more of the image than its budget;
+// else as much as it can.
+func TestClientsWorkGoesBeforeAnswersToAResync(t *testing.T) {
+	const answers = 36
+	im := openImage(t, windowBytes)
+	apply(t, im, image.Change{Kind: record.KindWrite, Len: windowBytes, Data: bytes.Repeat([]byte("x"), windowBytes)})
+	q := queryOf(t, im, windowBytes)
+	q.Epoch = masters
+	for busy, want := range map[bool]time.Duration{true: (answers*windowBytes - queryMax) * time.Second / BusyBytes, false: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAnswerer(t, &source{busy: func() bool { return busy }}, im)
+			got := 0
+			l := newLink("b", func(wire.Message) { got++ })
+			began := time.Now()
+			for range answers {
+				if err := a.answer(l, q); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if took := time.Since(began).Round(time.Millisecond); took != want || got != answers {
+				t.Errorf("clients write %v: %d answers in %v, want %d in %v", busy, got, took, answers, want)
+			}
+		})
+	}
+}
+
+// A master that was replaced while it answered gave bytes of another past, or of an
+// image that was just being replaced, in the name of its own epoch.
+func TestAMasterThatIsReplacedMeanwhileGivesNoAnswer(t *testing.T) {
+	im := openImage(t, Block)
+	q := queryOf(t, im, Block)
+	q.Epoch = masters
+	for _, replaced := range []bool{false, true} {
+		s := &source{}
+		s.committed = func() { s.over.Store(replaced) }
+		got := 0
+		err := newAnswerer(t, s, im).answer(newLink("b", func(wire.Message) { got++ }), q)
+		if want := map[bool]int{false: 1, true: 0}[replaced]; err != nil || got != want {
+			t.Errorf("replaced %v: %d answers, %v; want %d", replaced, got, err, want)
+		}
+	}
+}
+
+func TestHashQueryOfAnotherShapeClosesTheLink(t *testing.T) {
+	im := openImage(t, windowBytes)
+	for what, spoil := range map[string]func(*wire.HashQuery){
+		"other blocks":    func(q *wire.HashQuery) { q.Block = 4096 },
+		"nothing":         func(q *wire.HashQuery) { q.Length, q.Hashes = 0, nil },
+		"too much":        func(q *wire.HashQuery) { q.Length, q.Hashes = queryMax+Block, make([]uint64, queryMax/Block+1) },
+		"too few hashes":  func(q *wire.HashQuery) { q.Hashes = q.Hashes[1:] },
+		"too many hashes": func(q *wire.HashQuery) { q.Hashes = append(q.Hashes, 0) },
+	} {
+		q := queryOf(t, im, windowBytes)
+		q.Epoch = masters
+		spoil(q)
+		l := newLink("b", func(wire.Message) { t.Errorf("%s: it was answered", what) })
+		if err := newAnswerer(t, &source{}, im).answer(l, q); err != nil || l.closed == "" {
+			t.Errorf("%s: the link was not closed, %v", what, err)
+		}
+	}
+}
+
+// badFile cannot be read in [lo, lo+4096) while bad is set.
+type badFile struct {
+	image.File
+	lo  int64
+	bad atomic.Bool
+}
+
+func (f *badFile) ReadAt(p []byte, off int64) (int, error) {
+	if f.bad.Load() && off < f.lo+4096 && off+int64(len(p)) > f.lo {
+		return 0, syscall.EIO
+	}
+	return f.File.ReadAt(p, off)
+}
+
+// An operator who gives up a bad sector must know how much to overwrite.
+func TestQueryThatCannotBeAnsweredIsNamedUntilItCan(t *testing.T) {
+	f := &badFile{lo: 40 << 10}
+	im, err := image.Open(image.Options{Path: "image", Size: Block, Create: true, OpenFile: func() (image.File, error) {
+		file, err := vfs.NewMem().Create("image", vfs.WriteCategoryUnspecified)
+		f.File = file
+		return f, err
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer im.Close()
+	apply(t, im, image.Change{Kind: record.KindWrite, Len: Block, Data: bytes.Repeat([]byte("x"), Block)})
+	q := queryOf(t, im, Block)
+	q.Epoch = masters
+	a, got := newAnswerer(t, &source{}, im), 0
+	l := newLink("b", func(wire.Message) { got++ })
+	f.bad.Store(true)
+	if err := a.answer(l, q); err != nil || got != 0 {
+		t.Errorf("%d answers, %v", got, err)
+	}
+	if peer, why := a.Stuck(); peer != l.peer || !strings.Contains(why, "[40960,45056)") || !strings.Contains(why, syscall.EIO.Error()) {
+		t.Errorf("stuck is %v: %s", peer, why)
+	}
+	f.bad.Store(false)
+	if err := errors.Join(a.answer(newLink("c", func(wire.Message) {}), q), a.answer(l, q)); err != nil || got != 1 {
+		t.Errorf("%d answers, %v", got, err)
+	}
+	if peer, why := a.Stuck(); !peer.IsZero() {
+		t.Errorf("stuck is still %v: %s", peer, why)
+	}
+}

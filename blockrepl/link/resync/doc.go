@@ -1,0 +1,27 @@
+// Package resync repairs one server's copy of a volume from its peers.
+//
+//	Copier        replaces the image by the master's, window by window, when it is ordered
+//	Verification  compares the image with the master's while clients write, and repairs it if asked
+//	Answerer      the master's side of both
+//	Mender        fetches damaged journal records from any server
+//
+// Images are compared by block hashes, so only differing blocks are transferred. Holes that both images
+// have are skipped, whatever their length.
+//
+// The package sees a volume through small interfaces, declared next to their users, and a peer through Link.
+// It makes no decisions about numbers, epochs or the in-sync set: package replica orders a copy and is
+// notified when it ends.
+package resync
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Link is a connection to one peer.
+type Link interface {
+	Peer() record.ServerID
+	Send(tag uint64, msg wire.Message) // about the volume of that tag; never waits
+	Close(reason string)
+	Done() <-chan struct{} // closed when the link has ended
+}

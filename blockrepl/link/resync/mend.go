@@ -1,0 +1,236 @@
+package resync
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Journal is a Mender's view of its volume.
+type Journal interface {
+	Log() *journal.Log
+	Record(seq record.Seq) (*record.Record, error) // from the journal, or from memory
+	Links() []Link                                 // that are up
+	Alone() bool                                   // the cluster has no other server
+	Mending(seq record.Seq)                        // a damaged record is being fetched from the peers
+	Mended()                                       // damaged records are readable again
+	Unreadable(seq record.Seq)                     // no other server has the record, or the disk fails
+	Say(level slog.Level, text string, args ...any)
+}
+
+// Mender fetches damaged records of a journal from other servers.
+//
+// Comes from: any reader that finds a damaged journal record. Does: requests it from each peer in turn. Goes
+// to: journal.Replace, which accepts only the record that the checksum chain expects, so a wrong record from
+// a peer does no harm.
+type Mender struct {
+	v      Journal
+	tag    uint64
+	log    *slog.Logger
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	run      chan struct{}                   // a lock: concurrent fetches of runs would interfere
+	answers  pending.Answers[*record.Record] // by number; nil from a server that has no such record
+	repaired atomic.Uint64
+
+	mu      sync.Mutex
+	begun   map[record.Seq]bool // repairs started by Begin
+	looking map[record.Seq]bool // repairs started by MendThen
+}
+
+// NewMender returns the Mender for the volume with that tag.
+func NewMender(v Journal, tag uint64, log *slog.Logger) *Mender {
+	m := &Mender{v: v, tag: tag, log: log, run: make(chan struct{}, 1), begun: map[record.Seq]bool{}, looking: map[record.Seq]bool{}}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	return m
+}
+
+// Stop cancels running repairs, waits for them, and prevents new ones.
+func (m *Mender) Stop() {
+	m.mu.Lock()
+	m.cancel() // under mu: Begin starts nothing while Wait is under way
+	m.mu.Unlock()
+	m.wg.Wait()
+}
+
+// Count returns the number of repaired records.
+func (m *Mender) Count() uint64 { return m.repaired.Load() }
+
+// Mend repairs the damaged record that err names, and reports whether it succeeded. It waits a bounded time
+// for the peers.
+func (m *Mender) Mend(err error) bool {
+	var c *journal.CorruptError
+	if !errors.As(err, &c) {
+		return false
+	}
+	m.v.Say(slog.LevelWarn, "journal record is damaged; asking the other servers for it", "seq", c.Seq, "err", err)
+	for range repairTries {
+		for _, l := range m.v.Links() {
+			if m.fetchRun(l, c.Seq) {
+				return true
+			}
+		}
+		if m.v.Alone() || !clock.Sleep(m.ctx, repairPause) {
+			return false
+		}
+	}
+	return false
+}
+
+// Begin repairs in the background, for a caller that must not block, such as the writer of the link that the
+// repair needs. It then calls Mended, or Unreadable if no peer has the record or err is a disk error rather
+// than damage. seq is where the failed read began.
+func (m *Mender) Begin(seq record.Seq, err error) {
+	var c *journal.CorruptError
+	if errors.As(err, &c) {
+		seq = c.Seq
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil || m.begun[seq] {
+		return
+	}
+	m.begun[seq] = true
+	m.wg.Go(func() {
+		m.v.Mending(seq)
+		repaired := m.Mend(err)
+		if c == nil {
+			clock.Sleep(m.ctx, repairPause) // do not retry a failing disk at once
+		}
+		m.mu.Lock()
+		delete(m.begun, seq) // before the readers resume
+		m.mu.Unlock()
+		switch {
+		case repaired:
+			m.v.Mended()
+		case m.ctx.Err() == nil:
+			m.log.Error("journal record cannot be read and was not mended", "seq", seq, "err", err)
+			m.v.Unreadable(seq)
+		}
+	})
+}
+
+// MendThen repairs, in the background, the damage that hides the sum of record seq, and then calls again
+// regardless of success. Concurrent calls for one number share the first call's again. It returns false, and
+// never calls again, if err is not damage or the Mender has stopped.
+func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
+	var c *journal.CorruptError
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !errors.As(err, &c) || m.ctx.Err() != nil {
+		return false
+	}
+	if m.looking[seq] {
+		return true
+	}
+	m.looking[seq] = true
+	m.wg.Go(func() {
+		m.Mend(err)
+		m.mu.Lock()
+		delete(m.looking, seq) // before again, so that later callers start a new repair
+		m.mu.Unlock()
+		again()
+	})
+	return true
+}
+
+// fetchRun fetches a record and the damaged ones after it from one peer, since a bad table block holds many.
+// It works backwards, because each record verifies its predecessor.
+func (m *Mender) fetchRun(l Link, seq record.Seq) bool {
+	select {
+	case m.run <- struct{}{}:
+	default:
+		select {
+		case m.run <- struct{}{}:
+		case <-m.ctx.Done():
+			return false
+		}
+		if rec, err := m.v.Log().Get(seq); err == nil { // the previous run repaired it
+			rec.Free()
+			<-m.run
+			return true
+		}
+	}
+	defer func() { <-m.run }()
+	last := m.damagedThrough(seq)
+	for at := last; at >= seq; at-- {
+		if !m.fetch(l, at) {
+			return false
+		}
+	}
+	m.log.Info("damaged journal records were fetched again", "peer", l.Peer().String(), "seq", seq, "through", last)
+	return true
+}
+
+// damagedThrough is the last of the damaged records that follow seq without a gap.
+func (m *Mender) damagedThrough(seq record.Seq) record.Seq {
+	for n := 0; n < repairRunMax && m.ctx.Err() == nil; n++ {
+		rec, err := m.v.Log().Get(seq + 1)
+		if err == nil {
+			rec.Free()
+		}
+		var c *journal.CorruptError
+		if !errors.As(err, &c) {
+			break
+		}
+		seq++
+	}
+	return seq
+}
+
+// fetch asks one server for one record.
+func (m *Mender) fetch(l Link, seq record.Seq) bool {
+	answer := m.answers.AskFor(uint64(seq))
+	defer m.answers.Drop(uint64(seq))
+	l.Send(m.tag, &wire.Fetch{Seq: seq})
+	timer := time.NewTimer(fetchTimeout)
+	defer timer.Stop()
+	select {
+	case rec := <-answer:
+		return rec != nil && m.replace(l, rec)
+	case <-timer.C:
+	case <-l.Done():
+	case <-m.ctx.Done():
+	}
+	return false
+}
+
+func (m *Mender) replace(l Link, rec *record.Record) bool {
+	if err := m.v.Log().Replace(rec); err != nil {
+		m.v.Say(slog.LevelWarn, "another server's record does not mend ours", "peer", l.Peer().String(), "seq", rec.Seq, "err", err)
+		return false
+	}
+	m.repaired.Add(1)
+	return true
+}
+
+// Deliver passes on a peer's response without blocking.
+func (m *Mender) Deliver(f *wire.Fetched) {
+	var rec *record.Record
+	if len(f.Records) == 1 && f.Records[0].Seq == f.Seq {
+		rec = f.Records[0]
+	}
+	m.answers.Deliver(uint64(f.Seq), rec)
+}
+
+// Lend answers another server that asks for a record.
+func (m *Mender) Lend(l Link, f *wire.Fetch) {
+	out := &wire.Fetched{Seq: f.Seq}
+	if rec, err := m.v.Record(f.Seq); err == nil {
+		out.Records = []*record.Record{rec}
+	} else {
+		m.log.Debug("a record that another server asks for is not here", "peer", l.Peer().String(), "seq", f.Seq, "err", err)
+	}
+	l.Send(m.tag, out)
+}

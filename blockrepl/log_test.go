@@ -1,9 +1,0 @@
-package blockrepl
-
-import "testing"
-
-func TestBeginningAndEndOfAStateAreOneKindOfLine(t *testing.T) {
-	if a, b := kindOf(noSpace, nil), kindOf(spaceAgain, nil); a != b {
-		t.Errorf("%q and %q are two kinds, and the last word may be the older one", a, b)
-	}
-}

@@ -1,0 +1,313 @@
+package events
+
+import (
+	"encoding/json"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// keptMax bounds the encoded size of the events in memory; the oldest are dropped. The files hold more.
+	keptMax = 1 << 20
+	// notesMax bounds the notes in memory; the oldest are dropped. Notes and events never evict each other.
+	notesMax = 1024
+	// argMax bounds an event's text and each argument, in bytes; the rest is truncated.
+	argMax = 512
+	// topicsMax bounds the topics that are rate-limited separately. Each volume has a few.
+	topicsMax = 1 << 14
+	// gather is the delay that batches writes; again is the delay after a failed write.
+	gather = 200 * time.Millisecond
+	again  = 10 * time.Second
+	// dueEvery is the interval of checks for suppressed events that are due.
+	dueEvery = 10 * time.Second
+	// closeWait bounds how long a stop waits for the file.
+	closeWait = time.Second
+)
+
+// Options configure a Log.
+type Options struct {
+	Server  record.ServerID
+	Data    string // the data directory
+	Files   datadir.Files
+	Wall    func() time.Time
+	Clock   func() replica.Time
+	Logger  *slog.Logger
+	OnEvent func(client.StateChange) // if set, receives each event in order; it must not block or call the Log
+}
+
+// Log is the event log of one server. It also holds the newest notes, the log lines of its volumes, which get
+// no ID and stay in memory. Safe for concurrent use. One goroutine writes the file; it begins with Open and
+// ends with Close.
+type Log struct {
+	o     Options
+	file  *datadir.EventFile // owned by the goroutine
+	limit loglimit.Lines
+	wake  chan struct{} // capacity 1
+	quit  chan struct{}
+	done  chan struct{}
+
+	mu      sync.Mutex // never held during I/O
+	kept    []*entry   // oldest first. Invariant: the IDs of the events ascend
+	bytes   int        // of the events' lines
+	notes   int        // how many entries are notes
+	last    int64      // the newest ID
+	opened  int64      // the newest ID at the start
+	written int64      // the newest ID in the file
+	ended   bool
+}
+
+// entry is an event or a note.
+type entry struct {
+	client.StateChange
+	line []byte // nil: a note, or too long for the file
+}
+
+func (e *entry) isNote() bool  { return e.ID == 0 }
+func (e *entry) isEvent() bool { return e.ID != 0 }
+
+// Open loads the stored events. Read errors are only logged.
+func Open(o Options) *Log {
+	l := &Log{o: o, limit: loglimit.Lines{Kinds: topicsMax}, wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{})}
+	file, lines, err := datadir.OpenEventFile(o.Data, o.Files)
+	if err != nil {
+		o.Logger.Warn("older events cannot be read", "err", err)
+	}
+	l.file = file
+	for _, line := range lines {
+		var e client.StateChange
+		if json.Unmarshal(line, &e) == nil && e.ID > l.last { // a retried write can leave duplicates
+			l.keep(&entry{e, line})
+		}
+	}
+	l.opened, l.written = l.last, l.last
+	go func() {
+		defer close(l.done)
+		l.run()
+	}()
+	return l
+}
+
+// Stopped reports whether the server had stopped in order before this start, or had never run.
+func (l *Log) Stopped() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := len(l.kept) - 1; i >= 0; i-- {
+		if e := l.kept[i]; e.isEvent() && e.ID <= l.opened {
+			return e.Kind == client.EventStopped
+		}
+	}
+	return true
+}
+
+// Add records an event without blocking. A zero Time means now. Of frequent repeats it keeps only the newest,
+// with a count of the suppressed ones.
+func (l *Log) Add(e client.StateChange) {
+	if e.Time.IsZero() {
+		e.Time = l.o.Wall()
+	}
+	e.Server = l.o.Server.String()
+	l.limit.Write(l.o.Clock(), topic(&e), func(left int) {
+		if left > 0 {
+			if e.Args = maps.Clone(e.Args); e.Args == nil {
+				e.Args = map[string]string{}
+			}
+			e.Args["unlogged"] = strconv.Itoa(left)
+		}
+		l.add(e)
+	})
+}
+
+// AddNote records a note without blocking. The caller limits the rate.
+func (l *Log) AddNote(at time.Time, volume string, n *replica.Note) {
+	e := &entry{StateChange: client.StateChange{Time: at, Volume: volume, Text: n.Text, Warn: n.Warn, Args: argsOf(n), Kind: notes[key(n.Text)].kind}}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.kept = append(l.kept, e)
+	if l.notes++; l.notes > notesMax {
+		l.evict((*entry).isNote)
+		l.notes--
+	}
+}
+
+// topic returns the key by which an event is rate-limited.
+func topic(e *client.StateChange) string {
+	if topic, _, ok := strings.Cut(e.Fact, "="); ok {
+		return topic
+	}
+	return e.Volume + " " + string(e.Kind)
+}
+
+func (l *Log) add(e client.StateChange) {
+	e.Text = short(e.Text)
+	for k, v := range e.Args {
+		if len(v) > argMax {
+			e.Args = maps.Clone(e.Args)
+			e.Args[k] = short(v)
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e.ID = max(l.last+1, e.Time.UnixMicro()) // avoids reusing the IDs of events lost in a crash
+	line, err := json.Marshal(&e)
+	if err != nil || len(line) > datadir.EventLineMax {
+		line = nil
+	}
+	l.keep(&entry{e, line})
+	if l.o.OnEvent != nil {
+		l.o.OnEvent(e)
+	}
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// short cuts a text to argMax bytes.
+func short(s string) string {
+	if len(s) <= argMax {
+		return s
+	}
+	n := argMax
+	for n > 0 && !utf8.RuneStart(s[n]) {
+		n--
+	}
+	return s[:n] + "…"
+}
+
+// keep appends an event and evicts old ones. The caller holds mu, except in Open.
+func (l *Log) keep(e *entry) {
+	l.kept, l.last, l.bytes = append(l.kept, e), e.ID, l.bytes+len(e.line)
+	for l.bytes > keptMax {
+		l.bytes -= len(l.evict((*entry).isEvent).line)
+	}
+}
+
+// evict removes and returns the oldest entry that matches. There must be one.
+func (l *Log) evict(match func(*entry) bool) *entry {
+	i := slices.IndexFunc(l.kept, match)
+	e := l.kept[i]
+	copy(l.kept[1:], l.kept[:i])
+	l.kept[0], l.kept = nil, l.kept[1:] // the slot is freed when the slice grows
+	return e
+}
+
+// Notes returns the notes, oldest first.
+func (l *Log) Notes() (list []client.StateChange) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.kept {
+		if e.isNote() {
+			list = append(list, e.StateChange)
+		}
+	}
+	return list
+}
+
+// Read returns the matching events, oldest first, and the newest ID.
+func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64) {
+	after, since := q.After[l.o.Server.String()], q.Since
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if after > 0 {
+		since = time.Time{}
+	}
+	if after > l.last { // the log was truncated or lost
+		after = l.opened
+	}
+	list = []client.StateChange{}
+	for _, e := range l.kept {
+		if e.isEvent() && e.ID > after && !e.Time.Before(since) && (q.Volume == "" || e.Volume == q.Volume) {
+			list = append(list, e.StateChange)
+		}
+	}
+	return list, l.last
+}
+
+// run writes new events in batches until Close.
+func (l *Log) run() {
+	due := time.NewTicker(dueEvery)
+	defer due.Stop()
+	write := time.NewTimer(0)
+	defer write.Stop()
+	pending, failed := false, false
+	for {
+		select {
+		case <-l.wake:
+			if !pending {
+				pending = true
+				write.Reset(gather)
+			}
+		case <-due.C:
+			l.addSuppressed(false)
+		case <-write.C:
+			err := l.write()
+			if pending = err != nil; pending {
+				write.Reset(again)
+			}
+			if pending && !failed {
+				l.o.Logger.Warn("events cannot be written; they stay in memory", "err", err)
+			}
+			failed = pending
+		case <-l.quit:
+			_ = l.write() // already logged, or too late to matter
+			_ = l.file.Close()
+			return
+		}
+	}
+}
+
+func (l *Log) addSuppressed(all bool) {
+	for _, add := range l.limit.Due(l.o.Clock(), all) {
+		add()
+	}
+}
+
+// write appends the unwritten events to the file.
+func (l *Log) write() error {
+	l.mu.Lock()
+	var lines [][]byte
+	last := l.last
+	for _, e := range l.kept {
+		if e.isEvent() && e.ID > l.written {
+			lines = append(lines, e.line)
+		}
+	}
+	l.mu.Unlock()
+	if err := l.file.Append(lines); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.written = last
+	return nil
+}
+
+// Close writes the remaining events. It waits at most closeWait for a hung disk.
+func (l *Log) Close() {
+	l.mu.Lock()
+	ended := l.ended
+	l.ended = true
+	l.mu.Unlock()
+	if !ended {
+		l.addSuppressed(true)
+		close(l.quit)
+	}
+	t := time.NewTimer(closeWait)
+	defer t.Stop()
+	select {
+	case <-l.done:
+	case <-t.C:
+	}
+}

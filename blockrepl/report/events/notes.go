@@ -1,0 +1,117 @@
+package events
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+)
+
+// noted describes how a note is logged.
+type noted struct {
+	kind client.EventKind // "": a detail, for which there is no kind
+	// text is the message, with the note's arguments in braces. If it is empty, the note creates no event,
+	// although the roster change may.
+	text string
+}
+
+// notes maps the text of each note to its event. Notes about a peer's state are keyed by their prefix.
+var notes = map[string]noted{
+	replica.NoteBegins:     {kind: client.EventMaster},
+	replica.NoteFollowing:  {kind: client.EventMaster},
+	replica.NoteTakesOver:  {kind: client.EventMaster},
+	replica.NoteOptions:    {kind: client.EventOptions},
+	replica.NoteInSync:     {kind: client.EventInSync},
+	replica.NoteWithout:    {kind: client.EventExcluded},
+	replica.NoteOnContinue: {kind: client.EventExcluded},
+	replica.NoteRemoved:    {kind: client.EventMemberGone},
+
+	replica.NoteSilent:     {client.EventSilent, "server {peer}, which is in sync, does not answer; writes wait for it"},
+	replica.NoteSlow:       {client.EventSlow, "server {server} is slow; each write waits {wait} for it, and {others} for the others"},
+	replica.NoteSlowOver:   {client.EventSlowOver, "server {server} does not hold writes up any more"},
+	replica.NoteSlowed:     {client.EventSlow, "writes are slowed down until server {server} has caught up"},
+	replica.NoteSlowedOver: {client.EventSlowOver, "writes are no longer slowed down for server {server}"},
+
+	replica.NoteResync:     {client.EventResync, "the image here is compared with that of {master}, and what differs is copied"},
+	replica.NoteResyncOver: {client.EventResyncOver, "the image here is whole again"},
+
+	replica.NoteSplit:     {client.EventSplit, "split brain: this server and {peer} both went on; choose a side with `blockrepl resolve`"},
+	replica.NoteSplitOver: {client.EventSplitOver, "split brain is resolved"},
+
+	replica.NoteSetAside:     {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},
+	replica.NoteOursSetAside: {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},
+	replica.NoteDistrusted:   {client.EventDistrusted, "this server lost records that it had acknowledged: {reason}"},
+
+	"image differs from the master's": {client.EventDiffers, "verify: {bytes} bytes of the image here differ from that of {master}"},
+	replica.NoteFailed:                {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
+	replica.NoteNoImage:               {client.EventFailed, "the {what} cannot be opened yet: {err}"},
+
+	"no space for the journal; writes wait until there is":          {client.EventDiskFull, "no space for the journal; writes wait until there is"},
+	"there is space for the journal again":                          {client.EventDiskRoom, "there is space for the journal again"},
+	"no room for the image; what is committed waits until there is": {client.EventDiskFull, "no room for the image; what is committed waits until there is"},
+	"there is room for the image again":                             {client.EventDiskRoom, "there is room for the image again"},
+
+	"bookmark is gone from this server":         {client.EventBookmarkGone, "bookmark {bookmark} is gone from this server: {reason}"},
+	"volume was restored from an archive":       {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
+	"the archive has a gap; a new base ends it": {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
+	"volume went back to a bookmark":            {client.EventRolledBack, "the volume went back to bookmark {bookmark}; what it held before is bookmark {before}"},
+
+	// Details.
+	replica.NotePeerIs:        {},
+	replica.NoteThawed:        {},
+	replica.NotePeerLeaves:    {},
+	replica.NoteAsks:          {},
+	replica.NotePromised:      {},
+	replica.NoteServing:       {},
+	replica.NoteHandsOver:     {},
+	replica.NoteStepsDown:     {},
+	replica.NoteNotTakenOver:  {},
+	replica.NoteAgain:         {},
+	replica.NoteEpochTwice:    {},
+	replica.NoteNotHandedOver: {},
+	replica.NoteExcluded:      {},
+	replica.NoteNoRoom:        {},
+	replica.NoteAdmits:        {},
+	replica.NoteFallsBehind:   {},
+	replica.NoteShortens:      {},
+	replica.NoteCompared:      {},
+	replica.NoteCopiesAnew:    {},
+	replica.NoteFetches:       {},
+	replica.NoteOtherTail:     {},
+	replica.NoteShed:          {},
+	replica.NoteNotSetAside:   {},
+	replica.NoteStreamEnds:    {},
+	replica.NoteForeignAck:    {},
+	replica.NoteNotKept:       {},
+	replica.NoteOtherRecord:   {},
+	replica.NoteStrayRecord:   {},
+}
+
+// key returns the key of a text in notes.
+func key(text string) string {
+	if strings.HasPrefix(text, replica.NotePeerIs) {
+		return replica.NotePeerIs
+	}
+	return text
+}
+
+// argsOf returns the arguments of a note as strings.
+func argsOf(n *replica.Note) map[string]string {
+	if len(n.Args) < 2 {
+		return nil
+	}
+	args := make(map[string]string, len(n.Args)/2)
+	for i := 0; i+1 < len(n.Args); i += 2 {
+		args[fmt.Sprint(n.Args[i])] = fmt.Sprint(n.Args[i+1])
+	}
+	return args
+}
+
+// expand substitutes the arguments into text.
+func expand(text string, args map[string]string) string {
+	for k, v := range args {
+		text = strings.ReplaceAll(text, "{"+k+"}", v)
+	}
+	return text
+}

@@ -1,0 +1,130 @@
+package events
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Every new note must be classified as an event kind or a detail.
+func TestEveryNoteHasAKindOrIsDeliberatelyNone(t *testing.T) {
+	found := map[string]bool{}
+	var sources strings.Builder
+	for _, dir := range []string{"../../core/replica", "../../front/refill", "../../server"} {
+		paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range paths {
+			if !strings.HasSuffix(path, "_test.go") {
+				textsOfNotes(t, path, found, &sources)
+			}
+		}
+	}
+	if len(found) < 45 {
+		t.Errorf("found %d notes, want more: does the test still read them?", len(found))
+	}
+	for text := range found {
+		if _, ok := notes[key(text)]; !ok {
+			t.Errorf("no row for the note %q", text)
+		}
+	}
+	for text := range notes {
+		if !strings.Contains(sources.String(), strings.TrimSuffix(strconv.Quote(text), `"`)) {
+			t.Errorf("nobody notes %q any more", text)
+		}
+	}
+}
+
+// textsOfNotes finds the texts that a file passes to note and warn or puts into a Note, directly or through
+// its constants and variables.
+func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *strings.Builder) {
+	source, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sources.Write(source)
+	f, err := parser.ParseFile(token.NewFileSet(), path, source, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	named := map[string][]string{} // the values of constants and variables
+	ast.Inspect(f, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.ValueSpec:
+			for i, name := range n.Names {
+				if i >= len(n.Values) {
+					continue
+				}
+				texts := literals(n.Values[i], nil)
+				named[name.Name] = append(named[name.Name], texts...)
+				if strings.HasPrefix(name.Name, "Note") && len(texts) > 0 { // used in other files
+					found[texts[0]] = true
+				}
+			}
+		case *ast.AssignStmt:
+			for i, left := range n.Lhs {
+				if name, ok := left.(*ast.Ident); ok && i < len(n.Rhs) {
+					named[name.Name] = append(named[name.Name], literals(n.Rhs[i], nil)...)
+				}
+			}
+		}
+		return true
+	})
+	ast.Inspect(f, func(n ast.Node) bool {
+		var text ast.Expr
+		switch n := n.(type) {
+		case *ast.CallExpr:
+			if s, ok := n.Fun.(*ast.SelectorExpr); ok && (s.Sel.Name == "note" || s.Sel.Name == "warn") && len(n.Args) > 0 {
+				text = n.Args[0]
+			}
+		case *ast.KeyValueExpr:
+			if name, ok := n.Key.(*ast.Ident); ok && name.Name == "Text" && strings.Contains(string(source), "replica.Note{Text: ") {
+				text = n.Value
+			}
+		}
+		for _, s := range literals(text, named) {
+			found[s] = true
+		}
+		return true
+	})
+}
+
+func literals(e ast.Expr, named map[string][]string) []string {
+	switch e := e.(type) {
+	case *ast.BasicLit:
+		if s, err := strconv.Unquote(e.Value); err == nil && e.Kind == token.STRING {
+			return []string{s}
+		}
+	case *ast.BinaryExpr:
+		return literals(e.X, named)
+	case *ast.Ident:
+		return named[e.Name]
+	}
+	return nil
+}
+
+func TestEveryKindIsListedOnce(t *testing.T) {
+	listed := map[client.EventKind]bool{}
+	for _, kind := range client.EventKinds {
+		if listed[kind] {
+			t.Errorf("%s is listed twice", kind)
+		}
+		listed[kind] = true
+	}
+	for text, about := range notes {
+		if about.kind != "" && !listed[about.kind] {
+			t.Errorf("%q is of the kind %q, which client.EventKinds lacks", text, about.kind)
+		}
+		if about.kind == "" && about.text != "" {
+			t.Errorf("%q has a text and no kind", text)
+		}
+	}
+}

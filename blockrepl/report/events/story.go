@@ -1,0 +1,236 @@
+package events
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's loop, with the notes and rosters of its state machine. Does: derives events from
+// them. Goes to: Log.
+//
+// A master reports a roster, with the reason for the change, once it is in force. Other servers report it
+// when they store it. Each compares it with the last one that it reported, and may have skipped some.
+
+// Story derives the events of one volume on one server. It does no I/O, and only the volume's loop uses it.
+type Story struct {
+	self     record.ServerID
+	reported wire.State
+	size     int64
+	takeover string            // the reason for an automatic takeover
+	lost     map[string]string // the reason for each server's exclusion
+}
+
+// NewStory returns a Story that reports changes after the saved state.
+func NewStory(self record.ServerID, saved *wire.State) *Story {
+	return &Story{self: self, reported: *saved, lost: map[string]string{}}
+}
+
+// Noted returns the event for a note, if there is one.
+func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
+	args := argsOf(n)
+	switch n.Text {
+	case replica.NoteAsks:
+		if args["why"] != "promoting" {
+			s.takeover = ""
+		}
+	case replica.NoteTakesOver:
+		s.takeover, _, _ = strings.Cut(args["reason"], ";")
+	case replica.NoteWithout, replica.NoteOnContinue:
+		for id := range strings.FieldsSeq(args["server"]) {
+			s.lost[id] = args["reason"]
+		}
+	}
+	about := notes[key(n.Text)]
+	if about.text == "" {
+		return e, false
+	}
+	e = client.StateChange{Kind: about.kind, Text: expand(about.text, args), Warn: n.Warn, Args: args}
+	switch about.kind {
+	case client.EventSplit: // reported by every server of a side
+		e.Fact = s.fact("split", "yes")
+	case client.EventSplitOver:
+		e.Fact = s.fact("split", "no")
+	case client.EventSilent, client.EventSlow, client.EventSlowOver:
+		args["member"] = args["peer"] + args["server"]
+	}
+	return e, true
+}
+
+// Leads returns the events for a state that this master has put in force.
+func (s *Story) Leads(st *wire.State) []client.StateChange { return s.changes(st, true, false) }
+
+// Heard returns the events for a state that this server has stored. It leaves a master's own state to Leads.
+func (s *Story) Heard(h *saved.Hard) []client.StateChange {
+	if h.State.Master() == s.self {
+		return nil
+	}
+	return s.changes(&h.State, len(h.History) == 1 && h.History[0].First.Seq == 1, true)
+}
+
+// changes compares st with the last reported state. young means that the volume may have just been created.
+func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateChange) {
+	old := &s.reported
+	if st.IsZero() || st.Compare(&old.Roster) == 0 {
+		return nil
+	}
+	add := func(kind client.EventKind, warn bool, topic, value, text string, args ...string) {
+		e := client.StateChange{Kind: kind, Text: text, Warn: warn, Heard: heard, Args: map[string]string{}, Order: orderOf(&st.Roster)}
+		for i := 0; i+1 < len(args); i += 2 {
+			if args[i+1] != "" {
+				e.Args[args[i]] = args[i+1]
+			}
+		}
+		e.Fact = st.UUID.String() + " " + topic + "=" + value
+		list = append(list, e)
+	}
+	master := st.Master().String()
+	switch {
+	case old.IsZero() && young && st.Move.To != s.self:
+		add(client.EventCreated, false, "life", "0", "the volume is created; server "+master+" is its master", "master", master)
+	case old.IsZero():
+		if m, ok := st.Member(s.self); ok {
+			add(client.EventMember, false, "member "+m.ID.String(), roles[m.Role], joined(&m), "member", m.ID.String(), "role", roles[m.Role])
+		}
+	default:
+		if old.Master() != st.Master() { // a restart of the master has its own event
+			text, reason, planned := "server "+master+" is the master", "", true
+			if !heard {
+				text, reason, planned = s.whyMaster(st)
+			}
+			add(client.EventMaster, !planned, "master", master, because(text, reason), "master", master, "reason", reason)
+		}
+		s.members(old, st, add)
+		s.inSync(old, st, heard, add)
+		if p := st.Placement; p != old.Placement {
+			add(client.EventPlacement, false, "placement", fmt.Sprint(p), placementText(p),
+				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
+		}
+		if old.Options != st.Options {
+			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)
+			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, Size(st.Keep)),
+				"on_degraded", policy, "keep_bytes", keep)
+		}
+	}
+	s.reported = *st
+	clear(s.lost)
+	s.takeover = ""
+	return list
+}
+
+// Sized returns an event if the size has changed.
+func (s *Story) Sized(size int64) (e client.StateChange, ok bool) {
+	old := s.size
+	if s.size = size; old == 0 || old == size || s.reported.IsZero() {
+		return e, false
+	}
+	n := strconv.FormatInt(size, 10)
+	return client.StateChange{Kind: client.EventResized, Text: "the volume has " + Size(size) + " now", Fact: s.fact("size", n),
+		Heard: s.reported.Master() != s.self, Args: map[string]string{"size_bytes": n}}, true
+}
+
+type adder = func(kind client.EventKind, warn bool, topic, value, text string, args ...string)
+
+// members reports added and removed members and changed roles.
+func (s *Story) members(old, st *wire.State, add adder) {
+	for _, m := range st.Members {
+		if was, ok := old.Member(m.ID); !ok || was.Role != m.Role {
+			add(client.EventMember, false, "member "+m.ID.String(), roles[m.Role], joined(&m), "member", m.ID.String(), "role", roles[m.Role])
+		}
+	}
+	for _, m := range old.Members {
+		if _, ok := st.Member(m.ID); !ok {
+			id := m.ID.String()
+			add(client.EventMemberGone, false, "member "+id, "gone", "server "+id+" is no longer one of the volume's servers", "member", id)
+		}
+	}
+}
+
+// inSync reports the servers that left or joined the in-sync set.
+func (s *Story) inSync(old, st *wire.State, heard bool, add adder) {
+	has := func(st *wire.State, id record.ServerID) bool {
+		return slices.ContainsFunc(st.InSync, func(m roster.Server) bool { return m.ID == id })
+	}
+	for _, m := range old.InSync {
+		if _, member := st.Member(m.ID); has(st, m.ID) || !member {
+			continue
+		}
+		id := m.ID.String()
+		reason := s.lost[id]
+		if reason == "" && !heard && old.Epoch != st.Epoch {
+			reason = "it did not answer when server " + s.self.String() + " began to lead"
+		}
+		add(client.EventExcluded, true, "in-sync "+id, "no", because("server "+id+" is out of sync", reason), "member", id, "reason", reason)
+	}
+	for _, m := range st.InSync {
+		if id := m.ID.String(); !has(old, m.ID) {
+			add(client.EventInSync, false, "in-sync "+id, "yes", "server "+id+" is in sync", "member", id)
+		}
+	}
+}
+
+// whyMaster explains how and why this server became master, and whether that was planned.
+func (s *Story) whyMaster(st *wire.State) (text, reason string, planned bool) {
+	was, self := s.reported.Master(), s.self.String()
+	switch {
+	case s.takeover != "":
+		return "server " + self + " took over as the master", s.takeover, false
+	case slices.ContainsFunc(st.InSync, func(m roster.Server) bool { return m.ID == was }):
+		return "server " + self + " is the master", "server " + was.String() + " handed over", true
+	}
+	return "server " + self + " was made the master", "server " + was.String() + " did not answer", false
+}
+
+func because(text, reason string) string {
+	if reason == "" {
+		return text
+	}
+	return text + ": " + reason
+}
+
+var roles = map[roster.Role]string{roster.Copy: client.RoleCopy, roster.Witness: client.RoleWitness, roster.Async: client.RoleAsync}
+
+func joined(m *roster.Member) string {
+	return map[roster.Role]string{
+		roster.Copy:    "server " + m.ID.String() + " holds a copy",
+		roster.Witness: "server " + m.ID.String() + " is a witness",
+		roster.Async:   "server " + m.ID.String() + " holds an asynchronous copy",
+	}[m.Role]
+}
+
+// orderOf returns a string that sorts in roster order.
+func orderOf(r *roster.Roster) string {
+	return fmt.Sprintf("%012d %s %06d", r.Epoch.Counter, r.Epoch.Server, r.Number)
+}
+
+func (s *Story) fact(topic, value string) string {
+	return s.reported.UUID.String() + " " + topic + "=" + value
+}
+
+// Size formats a number of bytes for display.
+func Size(n int64) string {
+	units := []string{"bytes", "KiB", "MiB", "GiB", "TiB"}
+	size, unit := float64(n), 0
+	for ; size >= 1024 && unit < len(units)-1; unit++ {
+		size /= 1024
+	}
+	return strconv.FormatFloat(math.Round(size*10)/10, 'f', -1, 64) + " " + units[unit]
+}
+
+func placementText(p roster.Placement) string {
+	after := "off"
+	if p.HealAfter != 0 {
+		after = p.HealAfter.String()
+	}
+	return fmt.Sprintf("heal_after is %s, tags are %s, apart is %s", after, cmp.Or(p.Tags, "off"), cmp.Or(p.Apart, "off"))
+}

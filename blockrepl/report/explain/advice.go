@@ -1,0 +1,177 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// commands maps advice to the command to type.
+var commands = map[health.Do]string{
+	health.DoStatus:    "blockrepl status {volume}",
+	health.DoPromote:   "blockrepl promote {volume}",
+	health.DoForget:    "blockrepl forget {volume} {id}",
+	health.DoTakeBack:  "blockrepl forget {volume} {id} --undo",
+	health.DoResolve:   "blockrepl resolve {volume} --keep {id}",
+	health.DoInit:      "blockrepl init {volume}",
+	health.DoAddMember: "blockrepl member add {volume} {id}",
+}
+
+// acts maps advice that is not a command to its text.
+var acts = map[health.Do]string{
+	health.DoWait:         "wait for a minute",
+	health.DoStopClients:  "stop the clients of {volume} and compare both sides",
+	health.DoStart:        "start {servers}",
+	health.DoStartMore:    "start or repair more servers",
+	health.DoStartAll:     "find out why servers restart, and start all of them",
+	health.DoReach:        "see whether one is the master, on {any}: blockrepl status {volume}; then start {servers}, or repair the network",
+	health.DoRestart:      "repair or restart {server}",
+	health.DoCheck:        "check the disk of {server} and the network to it",
+	health.DoCheckDisk:    "check this server's disk",
+	health.DoRepairDisk:   "repair the disk of {server}, and restart it",
+	health.DoMakeRoom:     "make room on {server}{path}",
+	health.DoRestore:      "restore the data directory and image of {any}, both of the same moment",
+	health.DoRestoreImage: "put the right image back, and restart this server",
+	health.DoSwapBack:     "put the data directory of {server} back in its place",
+	health.DoFindSwapped:  "find out which has the wrong data directory, {any}, and put the right one back",
+	health.DoStop:         "stop this server",
+	health.DoSwitchOff:    "switch {server} off",
+	health.DoFindRecord:   "start a server that has record {number}, and restart this one",
+	health.DoGiveUp:       "give the volume up: its image is the state before record {number}",
+	health.DoConfigure:    "make the configurations equal, and restart the servers whose configuration changed",
+	health.DoUnconfigure:  "remove the volume from this server's configuration, and restart this server",
+}
+
+// Advice formats advice as one line, with "or" between alternatives and "then" between steps.
+func (s Speaker) Advice(list []health.Advice) string {
+	var b strings.Builder
+	for i := range list {
+		if i > 0 && list[i].Then && list[i-1].Do == health.DoStop {
+			s.Passes = nil // a stopped server forwards nothing
+		}
+		text := s.advice(&list[i])
+		switch {
+		case i == 0:
+		case list[i].Then:
+			b.WriteString("; then ")
+		case strings.HasPrefix(text, "to "), strings.HasPrefix(text, "if "):
+			b.WriteString("; or, ")
+		default:
+			b.WriteString("; or ")
+		}
+		b.WriteString(text)
+	}
+	return b.String()
+}
+
+// advice formats one step.
+func (s Speaker) advice(a *health.Advice) string {
+	text := cmp.Or(acts[a.Do], string(a.Do))
+	if command, ok := commands[a.Do]; ok {
+		where, flags := s.place(a)
+		text = strings.Join(slices.Concat([]string{before(a, s.list(a.Off, "and"), where) + command}, a.Flags, flags), " ")
+	}
+	first, id, other, path := "", "", "", ""
+	if len(a.Servers) > 0 {
+		first, id = s.name(a.Servers[0]), a.Servers[0].String()
+	}
+	if len(a.Servers) > 1 {
+		other = s.name(a.Servers[1])
+	}
+	if pool, ok := strings.CutPrefix(a.Path, "lvm:"); ok {
+		path = ", in thin pool " + pool + ", for example with lvextend"
+	} else if a.Path != "" {
+		path = ", in the file system of " + a.Path
+	}
+	return strings.NewReplacer(
+		"{volume}", s.Volume, "{server}", first, "{other}", other, "{id}", id, "{servers}", s.list(a.Servers, "and"), "{any}", s.list(a.Servers, "or"),
+		"{number}", fmt.Sprint(a.Seq), "{path}", path,
+	).Replace(s.template(text))
+}
+
+// place returns where to run a command: as text, or as flags if this server can forward it.
+func (s Speaker) place(a *health.Advice) (where string, flags []string) {
+	passes := func(id record.ServerID) bool { return s.Passes != nil && s.Passes(id) }
+	by := slices.IndexFunc(a.At, passes)
+	switch {
+	case a.Highest && len(a.At) == 0:
+		return "on the server with the highest number", nil
+	case a.Highest && len(a.At) > 1:
+		return "on the one with the highest number, " + s.list(a.At, "or"), nil
+	case a.Do == health.DoResolve && (a.Servers[0] == s.Self || passes(a.Servers[0])):
+		return "", nil
+	case a.Do == health.DoResolve:
+		return "on " + s.name(a.Servers[0]), nil
+	case by >= 0 && a.Do == health.DoForget: // any server forwards it to the master
+		return "", nil
+	case by >= 0:
+		return "", []string{"--server", a.At[by].String()}
+	case len(a.At) == 0:
+		return "", nil
+	case a.Do == health.DoForget || a.Do == health.DoAddMember:
+		return "on the master, " + s.list(a.At, "or"), nil
+	}
+	return "on " + s.list(a.At, "or"), nil
+}
+
+// before returns a command's prefix: its condition or purpose, and where to run it.
+func before(a *health.Advice, off, where string) string {
+	var words []string
+	switch what := purpose(a); {
+	case len(a.Off) == 1:
+		words = append(words, "if "+off+" is off for good")
+	case len(a.Off) > 1:
+		words = append(words, "if "+off+" are off for good")
+	case what != "" && (!a.Then || a.Do == health.DoResolve):
+		words = append(words, "to "+what)
+	}
+	if where != "" {
+		words = append(words, where)
+	}
+	if len(words) == 0 {
+		return ""
+	}
+	return strings.Join(words, ", ") + ": "
+}
+
+// purpose returns a command's purpose, or "" if it is obvious.
+func purpose(a *health.Advice) string {
+	switch a.Do {
+	case health.DoPromote:
+		switch {
+		case a.Highest:
+			return "go on without what was lost"
+		case a.Loss:
+			return "go on with what is here"
+		case len(a.At) == 0:
+			return "take over here"
+		}
+	case health.DoForget:
+		switch {
+		case a.Resync:
+			return "resync {server}"
+		case a.Loss:
+			return "go on without the records that only {server} has"
+		case a.Alone:
+			return "go on without {server}, with one copy of the data"
+		default:
+			return "go on without {server}"
+		}
+	case health.DoTakeBack:
+		return "take {server} back now"
+	case health.DoResolve:
+		return "keep the writes of {server} and set those of {other} aside"
+	case health.DoInit:
+		if a.Flags[0] == "--keep" {
+			return "create the volume from the data in this image, which the other servers copy then"
+		}
+		return "create the volume empty, and destroy what this image holds"
+	case health.DoAddMember:
+		return "have the volume here too"
+	}
+	return ""
+}

@@ -1,0 +1,157 @@
+package explain
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// details holds the templates for events between servers, or between a server and its clients. {0} is
+// Reason.About[0], and so on; {cause} is the underlying reason.
+var details = map[health.Why]string{
+	// The state of a link, or why it closed.
+	health.WhyNoLinkYet:   "no link yet",
+	health.WhyNewerLink:   "a newer link",
+	health.WhyLinkClosed:  "link closed",
+	health.WhyStops:       "stopping: {0}",
+	health.WhyNoAnswer:    "no answer for {0}",
+	health.WhyMasterQuiet: "the master has been silent for {0}",
+	health.WhyOtherName:   "it calls the volume {0}",
+	health.WhyOtherUUID:   "it holds another volume of this name",
+	health.WhyManyEpochs:  "it claims to know {0} masters",
+	health.WhyBothWentOn:  "split brain: epoch {0} there and epoch {1} here both went on",
+
+	// Why a mastership or a candidacy ended.
+	health.WhyKnowsEpoch:   "server {0} knows a newer master",
+	health.WhyTakesEpoch:   "server {0} is taking over",
+	health.WhyLeadsEpoch:   "server {0} leads",
+	health.WhyHasPromised:  "it has promised to follow another server",
+	health.WhyOwnPromise:   "its own promise took too long",
+	health.WhyNewEpoch:     "the master is just changing; try again",
+	health.WhyNoPromises:   "no promises in time",
+	health.WhyHistoryEnds:  "another server may be taking over, and this one can record no further change of the master",
+	health.WhyDataLost:     "it has lost data",
+	health.WhyCreationLate: "the creation took too long",
+	health.WhyNoTail:       "records that another server holds did not come in time",
+	health.WhyDiskSlow:     "its journal has not finished an fsync for {0}; another server can take over",
+	health.WhySays:         "server {0}: {1}",
+	health.WhyRefuses:      "server {0} refuses: {1}",
+	health.WhyOutBy:        "in sync are {2} now",
+
+	// Why a promise or a handover is refused.
+	health.WhyNoPromise:     "it refuses the promise: {0}",
+	health.WhyNotItsEpoch:   "it takes itself for {1}",
+	health.WhyIsPromised:    "it has promised to follow another server already",
+	health.WhyImageNotBlank: "its image has content: {0}",
+	health.WhyExistsIn:      "the volume exists on {0}",
+	health.WhyOtherHere:     "{0} has another volume of this name",
+	health.WhyServersDiffer: "the volume's servers, beginning with the one that creates it, are {0} on {1} and {2} on {3}",
+	health.WhySizesDiffer:   "the volume has {0} bytes on {1} and {2} on {3}",
+	health.WhyResolveFirst:  "split brain: resolve it first",
+	health.WhyNotMaster:     "{0} is not the master",
+	health.WhyNotServing:    "the master has not begun to serve",
+	health.WhyHandsOverTo:   "it hands over to {0} already",
+	health.WhyNotSynced:     "{0} is not in the in-sync set ({1})",
+
+	// Why a server does not follow, or needs a resync.
+	health.WhyDoesNotJoin:   "it does not join: {0}",
+	health.WhyCopying:       "its image is still being copied",
+	health.WhyBeingCopied:   "its image is being copied",
+	health.WhyResyncWaits:   "its resync goes on when the master serves",
+	health.WhyResyncLater:   "{cause}; resync begins when the master serves",
+	health.WhyIsBlank:       "it is blank",
+	health.WhyOtherSize:     "the volume has {0} bytes, and its configuration says {1}; make that equal and restart it",
+	health.WhyNotKept:       "records from {0} are no longer kept",
+	health.WhyUnreadable:    "record {0} cannot be read in the journal of {1}, and no other server has it",
+	health.WhyBeginsAbove:   "its journal begins at {0}, above the last common number {1}",
+	health.WhyOtherSum:      "its record {0} differs from ours",
+	health.WhyAnotherSum:    "its record {0} differs",
+	health.WhyDamagedHere:   "record {0}, which this server's image lacks, is damaged in its journal",
+	health.WhyReplaced:      "its data directory was replaced",
+	health.WhyStoresNothing: "it answers, but stores nothing",
+	health.WhyGivenUp:       "records that it lacks were given up for want of room",
+	health.WhyImageAhead:    "its image may hold records up to {0}, the last common one is {1}",
+	health.WhyEndsAt:        "its journal ends at {0}, not at {1}",
+	health.WhyJournalMoved:  "its journal changed meanwhile; it is asked again",
+	health.WhyBadState:      "what it says of itself does not fit together",
+	health.WhyNotAmong:      "{0} and {1} must be among the members, which are {2}",
+	health.WhyWasWitness:    "it was a witness, and opens its image first",
+	health.WhyInitRunning:   "an init is preparing its image",
+
+	// Inconsistent messages from a peer, which close its link.
+	health.WhyCommitAbove:  "it calls number {0} committed; by its own word its last is {1}",
+	health.WhyJoinAbove:    "it joins epoch {0} at number {1}, but reports {2} as its last",
+	health.WhyJoinedAbove:  "it joined at number {0}, above our last {1}",
+	health.WhyAcksAbove:    "it acknowledges number {0}; the last is {1}",
+	health.WhyAsksFor:      "it requests {0}..{1}; kept are {2}..{3}",
+	health.WhyForwardOrder: "forward {0} came after {1}",
+	health.WhyManyForwards: "too many changes wait while the master does not number",
+	health.WhyForwardOf:    "it forwards a change of {0}",
+	health.WhyRecordVolume: "record {0} is of volume {1}; ours is {2}",
+	health.WhyRecordEpoch:  "record {0} is of epoch {1}; {2} is followed here",
+	health.WhyRecordPrev:   "record {0} of epoch {1} follows {2}; ours ends at {3}",
+
+	// Why a client is disconnected or refused.
+	health.WhyNewerClient:   "a newer attachment of this client was heard",
+	health.WhyWroteThere:    "split brain: it has written on the side of {0}, and would miss that here",
+	health.WhyRemovedHere:   "this server was removed from the volume",
+	health.WhyJournalAnew:   "this server's journal begins anew",
+	health.WhyNoChange:      "kind {0} is not a client's to ask for",
+	health.WhyOldGeneration: "a newer attachment of this client was heard",
+	health.WhyExtent:        "extent {0} of a volume of {1} bytes",
+	health.WhyOldToken:      "token {0} is older than {1}",
+	health.WhyHolder:        "client {0} holds the volume through server {1}",
+	health.WhyShrinks:       "the volume has {0} bytes; shrinking would cut off data",
+
+	// Why a server's data is distrusted.
+	health.WhyMarks:          "its own marks say that it held more",
+	health.WhyDirReplaced:    "its data directory was replaced",
+	health.WhyOldCopy:        "its data directory is an older copy",
+	health.WhyLostRecords:    "it lost records: its journal ends at {0}, and it had acknowledged {1}",
+	health.WhyRemembered:     "server {0} remembers what came later than this data directory",
+	health.WhyAcknowledged:   "server {0} remembers record {1} of this server; the journal ends at {3}",
+	health.WhyOldRoster:      "its data directory is an older copy",
+	health.WhyAcceptedLater:  "server {0} remembers what came later than this data directory",
+	health.WhyLedLater:       "server {0} remembers what came later than this data directory",
+	health.WhyNeverPromised:  "server {0} remembers what came later than this data directory",
+	health.WhyCommittedThere: "number {0} is committed at server {1}, with this server in the in-sync set; the journal ends at {2}",
+	health.WhyHeldMore:       "the journal ends at {0}; it once held {1}",
+	health.WhyImageHolds:     "the image holds number {0}; the journal ends at {1}",
+	health.WhyBeginsBehind:   "the journal ends at {2}; it once held {1}",
+	health.WhyInitWrites:     "init gives the image its content, or was interrupted while it did",
+	health.WhyInitCreates:    "init creates the volume",
+	health.WhyImageLacks:     "record {0}, which its image lacks, is damaged in its journal, and no other server has it",
+}
+
+// Facts returns the raw details that the sentences omit, such as epochs and incarnations, for programs and
+// for debugging. It returns "" if there are none.
+func Facts(list ...health.Reason) string {
+	var parts []string
+	for i := range list {
+		for r := &list[i]; r != nil; r = r.Cause {
+			if len(r.About) > 0 {
+				parts = append(parts, list[i].String())
+				break
+			}
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
+func (s Speaker) detail(text string, r *health.Reason) string {
+	words := []string{"{cause}", s.cause(r)}
+	for i, a := range r.About {
+		if ids, ok := a.([]record.ServerID); ok {
+			a = roster.Names(ids)
+		}
+		if d, ok := a.(time.Duration); ok && d >= time.Second {
+			a = long(d)
+		}
+		words = append(words, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
+	}
+	return strings.NewReplacer(words...).Replace(text)
+}

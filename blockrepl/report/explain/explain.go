@@ -1,0 +1,74 @@
+// Package explain turns the state machine's findings into English: the reasons for a volume's state, advice
+// for the operator, and the replies to commands. It makes no decisions and uses no clock or disk.
+//
+// A reason names the event and its subject. Advice ends with the command to type. The sentences are
+// templates in tables, with placeholders in braces.
+package explain
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Speaker formats messages about one volume from one server's point of view.
+type Speaker struct {
+	Volume string
+	Self   record.ServerID // if zero, the text names every server and can be read anywhere
+	// Passes reports whether this server can forward commands to a peer. If nil, it forwards none.
+	Passes func(record.ServerID) bool
+	// Away is set if the text will be read on another server.
+	Away bool
+}
+
+// View returns the reason for a volume's state and the advice; either may be "". For passes, see
+// Speaker.Passes.
+func View(v *replica.View, passes func(record.ServerID) bool) (reason, next string) {
+	s := Speaker{Volume: v.Name, Self: v.Self, Passes: passes}
+	return s.Reasons(v.Reasons), s.Advice(v.Next)
+}
+
+// Detail formats one reason for the log or a peer. The zero Reason yields "".
+func Detail(r health.Reason) string {
+	if r.Why == "" {
+		return ""
+	}
+	return Speaker{}.reason(&r)
+}
+
+// Args returns a copy of a log line's arguments with reasons and advice formatted as text.
+func (s Speaker) Args(args []any) []any {
+	out := slices.Clone(args)
+	for i, a := range out {
+		switch a := a.(type) {
+		case []health.Reason:
+			out[i] = s.Reasons(a)
+		case []health.Advice:
+			out[i] = s.Advice(a)
+		}
+	}
+	return out
+}
+
+// name returns a server's id, or "this server".
+func (s Speaker) name(id record.ServerID) string {
+	if id == s.Self && !s.Away {
+		return "this server"
+	}
+	return id.String()
+}
+
+// list names servers: "a, b and c" where last is "and".
+func (s Speaker) list(ids []record.ServerID, last string) string {
+	words := make([]string, len(ids))
+	for i, id := range ids {
+		words[i] = s.name(id)
+	}
+	if n := len(words); n > 1 {
+		return strings.Join(words[:n-1], ", ") + " " + last + " " + words[n-1]
+	}
+	return strings.Join(words, "")
+}

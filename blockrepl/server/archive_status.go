@@ -1,0 +1,139 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: status requests and the sweep. Does: computes the archive's lag on demand, because the archiver
+// may be blocked on a hung store. Goes to: the status.
+
+// Archived returns this server's view of the volume's archive, or nil if the server neither sends nor stands
+// by.
+func (v *Volume) Archived() *client.ArchiveStatus {
+	a := v.archiver
+	if a == nil || !a.keeps.Load() || v.isScratch() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), archiveTick)
+	defer cancel()
+	used := a.isUsed(ctx)
+	late, last := a.lag(time.Now()), archived{v}.Committed()
+	if log := v.log.Load(); log != nil {
+		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
+	}
+	line, seen := a.up.Line()
+	end := line.To
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st := a.status
+	st.BehindGap = st.Bases > 0 && !a.coversLocked(line)
+	st.BaseElsewhere = st.BaseElsewhere && !a.baseless.IsZero()
+	if st.Failure == "" && a.waits != "" {
+		st.Failure = "there is no new base: " + a.waits
+	}
+	st.Archive, st.Number, st.Unused, st.Unseen = a.o.Store.String(), uint64(end.Seq), !used, used && !seen
+	if end.Seq != 0 {
+		st.Newest = time.Unix(0, end.Time).UTC()
+	}
+	if used && last > end.Seq {
+		st.LagRecords, st.LagSeconds = uint64(last-end.Seq), late.Seconds()
+	}
+	if !a.baseless.IsZero() && (!a.copies || a.waits != "") {
+		st.BaselessSeconds = time.Since(a.baseless).Seconds()
+	}
+	return &st
+}
+
+// lookArchived starts the lag timers even if no status is requested.
+func (v *Volume) lookArchived() {
+	if v.archiver != nil && v.archiver.keeps.Load() {
+		v.archiver.lag(time.Now())
+	}
+}
+
+// lag updates the timers and returns how long the archive has lacked records.
+func (a *archiver) lag(now time.Time) time.Duration {
+	if !a.used.Load() {
+		return 0
+	}
+	line, _ := a.up.Line()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case a.coversLocked(line):
+		a.baseless = time.Time{}
+	case a.baseless.IsZero():
+		a.baseless = now
+	}
+	return a.late.update(line.To.Seq, archived{a.v}.Committed(), now)
+}
+
+// baselessFor returns how long the newest records have had no usable base.
+func (a *archiver) baselessFor(now time.Time) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.baseless.IsZero() {
+		return 0
+	}
+	return now.Sub(a.baseless)
+}
+
+// resetLag resets the timers of a server that is out of sync.
+func (a *archiver) resetLag() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.late, a.baseless = archiveLate{}, time.Time{}
+}
+
+// archiveLate measures how long committed records have been waiting for the archive.
+type archiveLate struct {
+	seq   record.Seq // committed at since and not yet archived; 0 if there is no lag
+	since time.Time
+}
+
+func (l *archiveLate) update(end, commit record.Seq, now time.Time) time.Duration {
+	if end >= commit {
+		*l = archiveLate{}
+		return 0
+	}
+	if l.seq <= end {
+		*l = archiveLate{commit, now}
+	}
+	return max(0, now.Sub(l.since))
+}
+
+// archiveWait, plus three intervals, bounds AwaitArchived. It leaves time for a standby to step in.
+const archiveWait = 5 * time.Minute
+
+// AwaitArchived waits until the records up to number can be restored from the archive.
+func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
+	for began := time.Now(); ; {
+		st, waited := v.Archived(), time.Since(began).Round(time.Second)
+		switch {
+		case st == nil:
+			return fmt.Errorf("server %s does not archive %s", v.s.opt.ID, v.Name())
+		case st.Has(number):
+			return nil
+		case waited >= archiveWait+3*v.archiver.o.Every:
+			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, "the archive lacks records or a base"))
+		case !clock.Sleep(ctx, archiveTick):
+			return ctx.Err()
+		}
+	}
+}
+
+// isScratch reports whether v is the scratch volume of a drill, which must not be archived itself.
+func (v *Volume) isScratch() bool {
+	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
+	var id record.VolumeID
+	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.s.all(), func(source *Volume) bool { return source.UUID() == id })
+}

@@ -1,0 +1,116 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: the archiver's rounds, on the sender and the standbys alike. Does: checks that the store still lists
+// every object needed to restore the newest state. Goes to: the status, and the schedule of bases.
+
+// auditState is the outcome of the last audit.
+type auditState struct {
+	time    time.Time // zero forces an audit
+	suspect *suspectBase
+}
+
+// suspectBase is a base that failed an audit. Listings may lag behind writes, so the objects count as lost only
+// if a later audit of the same range fails too.
+type suspectBase struct {
+	name      archive.BaseName
+	end       archive.Place
+	recheck   time.Time
+	confirmed bool
+}
+
+func (a *archiver) auditDue(now time.Time) bool {
+	_, ok := a.usableBase()
+	return !ok || a.audited.suspect != nil || now.Sub(a.audited.time) >= min(cmp.Or(a.o.audit, archiveAudit), a.o.Bases)
+}
+
+// audit lists the bases and checks the newest one, if that is due.
+func (a *archiver) audit(ctx context.Context, now time.Time) error {
+	if !a.auditDue(now) {
+		return nil
+	}
+	bases, err := a.up.Archive.Bases(ctx)
+	if err != nil {
+		return err
+	}
+	if now.Sub(a.base.madeAt) < archiveSlowList && !slices.Contains(bases, a.base.made) {
+		bases = append(bases, a.base.made)
+	}
+	var usable *archive.BaseName
+	if newest, ok := a.up.Newest(bases); !ok {
+		a.audited.suspect = nil
+	} else if usable, err = a.auditBase(ctx, newest, now); err != nil {
+		return err
+	}
+	if usable != nil && (a.usable == nil || *usable != *a.usable) {
+		a.base.failed = nil // another server may have succeeded
+	}
+	a.audited.time = now
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.usable, a.status.Bases, a.status.Oldest = usable, len(bases), time.Time{}
+	for _, b := range bases {
+		if at := time.Unix(0, b.Time).UTC(); a.status.Oldest.IsZero() || at.Before(a.status.Oldest) {
+			a.status.Oldest = at
+		}
+	}
+	return nil
+}
+
+// auditBase checks the newest base, and returns the base to rely on from now on, or nil.
+func (a *archiver) auditBase(ctx context.Context, name archive.BaseName, now time.Time) (*archive.BaseName, error) {
+	end, _ := a.up.End()
+	suspect := a.audited.suspect
+	again := suspect != nil && suspect.name == name
+	if again && now.Before(suspect.recheck) {
+		return a.usable, nil
+	}
+	if again {
+		end = suspect.end
+	}
+	release, err := a.v.s.archiving.acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	damage, err := a.up.Archive.Audit(ctx, name, end)
+	if err != nil {
+		return nil, err
+	}
+	if damage == nil {
+		a.audited.suspect = nil
+		return &name, nil
+	}
+	a.audited.suspect = &suspectBase{name, end, now.Add(min(archiveSlowList, a.o.Bases/4)), again}
+	if !again {
+		return a.usable, nil
+	}
+	if !suspect.confirmed {
+		a.v.logLimited(slog.LevelWarn, "the archive has lost objects and needs a new base", "archive", a.o.Store.String(), "err", damage)
+	}
+	return nil, nil
+}
+
+// usableBase returns the audited base from which the archive's newest records can be restored.
+func (a *archiver) usableBase() (archive.BaseName, bool) {
+	line, _ := a.up.Line()
+	if !a.coversLocked(line) { // this goroutine is the only writer
+		return archive.BaseName{}, false
+	}
+	return *a.usable, true
+}
+
+// coversLocked reports whether the audited base lies on line. A gap starts a new line, which needs its own base.
+func (a *archiver) coversLocked(line archive.Line) bool {
+	return a.usable != nil && line.Contains(*a.usable)
+}

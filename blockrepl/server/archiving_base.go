@@ -1,0 +1,188 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: each round of the sending server. Does: makes a base in the background when one is due. Goes
+// to: package archive.
+
+// baseWork is the schedule and state of a volume's bases.
+type baseWork struct {
+	notBefore time.Time        // end of the backoff
+	made      archive.BaseName // by this server
+	madeAt    time.Time
+	mixed     uint64 // Volume.mixed at this server's last base
+	known     bool   // mixed is valid
+	began     uint64 // Volume.mixed at the start of the base in progress
+	copy      *archive.Copy
+	copied    chan error         // capacity 1; nil after the result is received
+	cancel    context.CancelFunc // stops the copy
+	failed    error              // error of the last attempt
+	tries     int                // consecutive failed attempts
+}
+
+// baseDue reports whether the newest records have no usable base, or only an old one.
+func (a *archiver) baseDue(now time.Time) bool {
+	if now.Before(a.base.notBefore) {
+		return false
+	}
+	base, ok := a.usableBase()
+	if s := a.audited.suspect; s != nil && !s.confirmed && s.name != base {
+		return false // a newer base may just not be fully listed yet
+	}
+	end, _ := a.up.End()
+	return !ok || end.Pos != base.At && now.Sub(time.Unix(0, base.Time)) >= a.o.Bases
+}
+
+// makeBase starts a base that is due, or publishes one whose copy has finished.
+func (a *archiver) makeBase(ctx context.Context, now time.Time) error {
+	b := &a.base
+	if b.copy == nil {
+		if !a.baseDue(now) {
+			return nil
+		}
+		if !a.audited.time.Equal(now) {
+			a.audited.time = time.Time{}
+			if err := a.audit(ctx, now); err != nil || !a.baseDue(now) { // another server has made one
+				return err
+			}
+		}
+		return a.beginBase(ctx, now)
+	}
+	if b.copied != nil {
+		select {
+		case err := <-b.copied:
+			b.copied = nil
+			if err != nil {
+				return a.endBase(now, errors.Join(err, b.copy.Cancel(ctx)))
+			}
+		default:
+			return nil
+		}
+	}
+	base, deleted, err := b.copy.Finish(ctx, a.o.Keep)
+	if errors.Is(err, archive.ErrEarly) {
+		return nil
+	}
+	if base == nil {
+		return a.endBase(now, err)
+	}
+	b.mixed, b.known, b.made, b.madeAt = b.began, true, base.BaseName, now
+	a.v.logr.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
+	_ = a.endBase(now, nil)
+	a.audited = auditState{}
+	return errors.Join(err, a.audit(ctx, now))
+}
+
+func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
+	select {
+	case a.v.s.archiving.bases <- struct{}{}:
+	default:
+		return nil // another volume's base is in progress
+	}
+	b := &a.base
+	c, err := a.up.BeginCopy(ctx, a.waitsFor)
+	a.mu.Lock()
+	a.status.BaseElsewhere = errors.Is(err, archive.ErrLocked)
+	a.mu.Unlock()
+	if err != nil {
+		<-a.v.s.archiving.bases
+		if errors.Is(err, archive.ErrLocked) {
+			b.notBefore = now.Add(baseRetry)
+			return nil
+		}
+		a.retryBase(now)
+		return err
+	}
+	run, cancel := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	b.copy, b.copied, b.cancel = c, done, cancel
+	a.copying()
+	src := newBaseSource(a.v)
+	steady := b.known && b.mixed == src.mixed
+	if !c.Resumes() {
+		b.began = src.mixed
+	}
+	a.v.wg.Go(func() { // ends with run
+		defer func() { <-a.v.s.archiving.bases }()
+		done <- a.copyImage(run, c, src, steady)
+	})
+	return nil
+}
+
+func (a *archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {
+	if err := a.v.app.Reach(ctx, c.From()); err != nil {
+		return err
+	}
+	work := a.v.works.Begin("archive", src.Size())
+	defer work.End()
+	return c.Run(ctx, src, steady, work.Reach, src.upto)
+}
+
+// endBase cleans up after an attempt, and schedules a retry if it failed.
+func (a *archiver) endBase(now time.Time, err error) error {
+	a.base.cancel()
+	a.base.copy, a.base.copied, a.base.failed = nil, nil, err
+	a.copied(err)
+	if err == nil {
+		a.base.tries = 0
+		return nil
+	}
+	a.retryBase(now)
+	return err
+}
+
+// retryBase schedules a retry with backoff. It starts short, because nothing is restorable without a base.
+func (a *archiver) retryBase(now time.Time) {
+	a.base.tries++
+	a.base.notBefore = now.Add(min(baseRetry, a.o.Every<<min(a.base.tries, 6)))
+}
+
+// copying marks a base as in progress.
+func (a *archiver) copying() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.copies = true
+}
+
+// copied marks the base as ended. It publishes err in the same step, so that the status never looks healthy
+// in between.
+func (a *archiver) copied(err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.copies, a.waits = false, ""
+	if err != nil {
+		a.status.Failure = "there is no new base: " + err.Error()
+	}
+}
+
+// waitsFor records the store error that the base is retrying, or clears it.
+func (a *archiver) waitsFor(err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.waits = ""
+	if err != nil {
+		a.waits = err.Error()
+	}
+}
+
+// dropBase abandons the base in progress. A stopping server must not wait for the store, so the lock is left
+// to expire unless it can be released at once.
+func (a *archiver) dropBase(ctx context.Context) {
+	if b := &a.base; b.copy != nil {
+		b.cancel()
+		if b.copied != nil {
+			<-b.copied
+		}
+		ctx, cancel := context.WithTimeout(ctx, archiveTick)
+		defer cancel()
+		_ = b.copy.Cancel(ctx)
+		_ = a.endBase(time.Time{}, archive.ErrLocked)
+		b.failed, b.tries = nil, 0 // another server takes over
+	}
+}

@@ -1,0 +1,159 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// The whole server must run in a testing/synctest bubble, on a file system that
+// can lose its power and a network in memory: the simulator is built on that.
+
+// memFiles is Files on pebble's file system in memory.
+type memFiles struct{ fs vfs.FS }
+
+func (f memFiles) MkdirAll(dir string) error {
+	if err := f.fs.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	for dir != "/" {
+		dir = filepath.Dir(dir)
+		if err := f.SyncDir(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+func (f memFiles) Lock(path string) (io.Closer, error) {
+	return f.fs.Lock(path)
+}
+func (f memFiles) Create(path string) (datadir.File, error) { return f.fs.Create(path, "test") }
+func (f memFiles) Open(path string) (datadir.File, error) {
+	if _, err := f.fs.Stat(path); err != nil {
+		return nil, err // OpenReadWrite would make it
+	}
+	return f.fs.OpenReadWrite(path, "test")
+}
+func (f memFiles) Rename(from, to string) error      { return f.fs.Rename(from, to) }
+func (f memFiles) Remove(path string) error          { return f.fs.Remove(path) }
+func (f memFiles) List(dir string) ([]string, error) { return f.fs.List(dir) }
+func (f memFiles) SyncDir(dir string) error {
+	d, err := f.fs.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+func (f memFiles) Free(string) (int64, error) { return 1 << 40, nil }
+
+func (f memFiles) image(path string) (image.File, error) {
+	if _, err := f.fs.Stat(path); !errors.Is(err, os.ErrNotExist) {
+		return f.fs.OpenReadWrite(path, "test")
+	}
+	file, err := f.fs.Create(path, "test")
+	if err != nil {
+		return nil, err
+	}
+	return file, errors.Join(file.Sync(), f.SyncDir(filepath.Dir(path)))
+}
+
+// inMemory makes a server's options those of a bubble.
+func inMemory(o *Options, fs vfs.FS, n *peertest.Net, seed uint64) {
+	files := memFiles{fs}
+	r := rand.New(rand.NewPCG(seed, uint64(o.ID[0])))
+	var mu sync.Mutex
+	o.Files, o.Net = files, n
+	o.Clock = virtualClock
+	o.Rand = func() uint64 {
+		mu.Lock()
+		defer mu.Unlock()
+		return r.Uint64()
+	}
+	o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+		j.FS, j.MemTableBytes, j.ReserveBytes = fs, 1<<20, -1
+		return journal.Open(j)
+	}
+	o.OpenImage = func(i image.Options) (*image.Image, error) {
+		i.OpenFile = func() (image.File, error) { return files.image(i.Path) }
+		i.Size = max(i.Size, 512) // a real file reports its own size
+		return image.Open(i)
+	}
+}
+
+// inBubble calls f with a cluster of n servers, none of them started, in a bubble of its
+// own: time passes there only when everybody waits, so that no stall of the machine crosses
+// a short timeout.
+func inBubble(t *testing.T, n int, change func(*Options), f func(t *testing.T, c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := clusterOn(t, n, change, vfs.NewMem)
+		defer func() {
+			for i := range c.servers {
+				c.kill(i)
+			}
+		}()
+		f(t, c)
+	})
+}
+
+// newMemCluster is newCluster for a test in a bubble.
+func newMemCluster(t *testing.T, n int, change func(*Options)) *cluster {
+	c, _ := clusterOn(t, n, change, vfs.NewMem)
+	c.volume.Size = testSize
+	t.Cleanup(func() {
+		for i := range c.servers {
+			c.kill(i)
+		}
+	})
+	return c
+}
+
+// newDiskCluster is newMemCluster with real files, for a test that spoils or exchanges them. Real
+// calls of the disk take no time in a bubble.
+func newDiskCluster(t *testing.T, n int, change func(*Options)) *cluster {
+	c := newMemCluster(t, n, change)
+	c.dir = t.TempDir()
+	mem := new(peertest.Net)
+	c.memory = func(o *Options) { o.Clock, o.Net = virtualClock, mem }
+	return c
+}
+
+// virtualClock is for Options.Clock in a bubble.
+func virtualClock() replica.Time { return replica.Time(time.Now().UnixNano()) }
+
+// memCluster is a cluster for a bubble, and the disks of its servers. They can lose their power, which makes
+// them slow: each fsync copies the whole file.
+func memCluster(t *testing.T, n int, change func(*Options)) (*cluster, []*vfs.MemFS) {
+	return clusterOn(t, n, change, vfs.NewCrashableMem)
+}
+
+func clusterOn(t *testing.T, n int, change func(*Options), newDisk func() *vfs.MemFS) (*cluster, []*vfs.MemFS) {
+	mem := new(peertest.Net)
+	c := &cluster{t: t, servers: make([]*Server, n), volume: VolumeOptions{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+	var disks []*vfs.MemFS
+	for _, id := range []string{"a", "b", "c"}[:n] {
+		c.addrs = append(c.addrs, ServerAddr{ID: mustID(id), Addr: id})
+		c.volume.Servers = append(c.volume.Servers, mustID(id))
+		disks = append(disks, newDisk())
+	}
+	dir := t.TempDir() // empty, except for real files that a test's options open
+	c.memory = func(o *Options) {
+		o.DataDir = dir
+		inMemory(o, disks[o.ID[0]-'a'], mem, 1)
+	}
+	c.change = change
+	return c, disks
+}

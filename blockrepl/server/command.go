@@ -1,0 +1,56 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+)
+
+// Command posts the event built by make and waits up to commandTimeout for its Result. It retries a transient
+// refusal for transientRetry, because scripts issue a command while the previous one's change is still in
+// progress. The error explains a refusal to the operator.
+func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	again := time.NewTicker(transientRetry / 100)
+	defer again.Stop()
+	for tries := 0; ; tries++ {
+		res, err := v.ask(ctx, make)
+		if err == nil && res.Report == nil || tries == 100 || !isTransient(&res) {
+			return res, err
+		}
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			return res, err
+		}
+	}
+}
+
+func (v *Volume) ask(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
+	id, answer := v.results.Ask()
+	defer v.results.Drop(id)
+	v.in.post(make(id))
+	select {
+	case res := <-answer:
+		return res, explain.Speaker{Volume: v.Name()}.Refusal(&res)
+	case <-ctx.Done():
+		return replica.Result{}, fmt.Errorf("volume %q: %w: no outcome: %w", v.Name(), replica.ErrTimeout, ctx.Err())
+	}
+}
+
+// isTransient reports whether a command was refused only because another change of the volume is under way.
+func isTransient(res *replica.Result) bool {
+	why := res.Why
+	if res.Report != nil {
+		why = res.Report.Why
+	}
+	return len(why) > 0 && !slices.ContainsFunc(why, func(r health.Reason) bool {
+		return r.Why != health.WhyChanging && r.Why != health.WhyHandsOver && r.Why != health.WhyEnding
+	})
+}

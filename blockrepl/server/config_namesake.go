@@ -1,0 +1,94 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a peer's volume with the same name as one that a [[volume]] table is about to create here.
+// Does: checks that they are the same volume; the table may predate a rename or removal. Goes to: the
+// volume's loop, which would otherwise resync from the wrong volume.
+
+const (
+	// identityTries bounds the queries to the peer. Older versions do not understand them.
+	identityTries = 3
+	// heldBackMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
+	heldBackMax = 256
+)
+
+// identityChecks holds the identity checks of a volume that has not been created yet.
+type identityChecks struct {
+	open atomic.Int32 // checks in progress
+	mu   sync.Mutex
+	held map[record.ServerID]*heldBack
+}
+
+// heldBack buffers a peer's messages about a volume whose identity is unconfirmed.
+type heldBack struct {
+	session  uint64
+	id       record.VolumeID
+	messages []replica.Received
+	// The outcome of the check; both are false while it runs.
+	same, other bool
+}
+
+// receive passes a peer's message to the loop, or buffers it until it is known to concern this volume.
+func (v *Volume) receive(m replica.Received, size int) {
+	if (v.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.identityChecks.open.Load() == 0 {
+		v.in.receive(m, size)
+		return
+	}
+	v.identityChecks.mu.Lock()
+	defer v.identityChecks.mu.Unlock()
+	h := v.identityChecks.held[m.Peer]
+	if g, ok := m.Msg.(*wire.Greeting); ok && v.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
+		if self, member := g.State.Member(v.s.opt.ID); member || v.s.lifecycle.Has(g.UUID) {
+			if h = (&heldBack{session: m.Session, id: g.UUID}); v.identityChecks.held == nil {
+				v.identityChecks.held = map[record.ServerID]*heldBack{}
+			}
+			v.identityChecks.held[m.Peer] = h
+			v.identityChecks.open.Add(1)
+			v.s.background.Go(func() { v.checkIdentity(v.s.running, m.Peer, h, self) })
+		}
+	}
+	switch {
+	case h == nil || h.session != m.Session || h.same:
+		v.in.receive(m, size)
+	case !h.other && len(h.messages) < heldBackMax:
+		h.messages = append(h.messages, m)
+	}
+}
+
+// checkIdentity asks the peer for its volume's current name. If it is this volume, the buffered messages go
+// to the loop. If it is another volume with this server as a member, that volume replaces this one.
+func (v *Volume) checkIdentity(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) {
+	defer v.identityChecks.open.Add(-1)
+	same := true
+	for range identityTries {
+		is, err := v.s.lifecycle.Meet(ctx, v.Name(), h.id, from, self.Role)
+		if err == nil {
+			same = is
+			break
+		}
+		v.logr.Warn("another server has a volume of this name, and does not say whether it is this one", "peer", from.String(), "err", err)
+		if !clock.Sleep(ctx, v.s.opt.PeerTimeout) {
+			return
+		}
+	}
+	v.identityChecks.mu.Lock()
+	defer v.identityChecks.mu.Unlock()
+	h.same, h.other = same, !same
+	for _, m := range h.messages {
+		if same {
+			v.in.receive(m, 0)
+		}
+	}
+	h.messages = nil
+}

@@ -1,0 +1,280 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: client reads. Does: reads the image once it is known to be current.
+//
+//	master, under its lease   at once: the lease is checked before and after
+//	else                      a Read event; all reads that wait are one round
+//	stale=ok                  at once, whatever prefix this server holds
+//
+// Goes to: the image, in the caller's goroutine.
+
+// readWait is a read that waits for its round.
+type readWait struct {
+	conn *Conn
+	turn chan uint64 // capacity 1; receives Volume.mixed when the round is granted
+}
+
+// ReadNow reads without waiting for a peer or a disk. If it cannot, it returns false and p is undefined.
+func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
+	if err := c.checkRead(off, int64(len(p))); err != nil {
+		return false, err
+	}
+	began := c.v.s.opt.Clock()
+	mixed, ok := c.isCurrent()
+	if !ok {
+		return false, nil
+	}
+	done, err := c.v.img.ReadNow(p, off)
+	if errors.Is(err, image.ErrNoSpace) {
+		return false, nil
+	}
+	now := c.v.s.opt.Clock()
+	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(mixed, now) {
+		return false, err
+	}
+	c.reads.Add(1)
+	c.v.times.answered(opRead, int64(len(p)), now.Sub(began))
+	return true, nil
+}
+
+// ReadAt reads into p. It waits, until ctx ends, for the image to reflect every write that completed on any
+// server before the call.
+func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if err := c.checkRead(off, int64(len(p))); err != nil {
+		return err
+	}
+	c.reads.Add(1)
+	began := c.v.s.opt.Clock()
+	err := c.whenCurrent(ctx, func() error {
+		return c.v.img.ReadAt(p, off)
+	})
+	if err == nil {
+		c.v.times.answered(opRead, int64(len(p)), c.v.s.opt.Clock().Sub(began))
+	}
+	return err
+}
+
+// zeroAt checks whether the extent is a hole in the local image. If so, it returns the applied number from
+// before the check, with Volume.mixed; the master then decides whether a record is needed (replica/idle.go).
+// The check is skipped while the image's disk is slow.
+func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
+	v := c.v
+	mixed = v.mixed.Load()
+	at = v.app.Applied()
+	if !v.consistent.Load() || v.app.Waits() > holeCheckMax {
+		return 0, mixed
+	}
+	hole := false
+	err := c.inTime(func() (err error) {
+		hole, err = v.img.IsHole(off, n)
+		return err
+	})()
+	if err != nil || !hole {
+		return 0, mixed // the next read or write detects a failing image
+	}
+	return at, mixed
+}
+
+func (c *Conn) checkRead(off, n int64) error {
+	if off < 0 || n < 0 || off > c.Size()-n {
+		return fmt.Errorf("read of volume %q: %d bytes at %d, the volume has %d: %w", c.v.Name(), n, off, c.Size(), syscall.EINVAL)
+	}
+	return nil
+}
+
+// isCurrent reports whether the image is current. After reading, the caller passes mixed to wasCurrent.
+//
+// On the master, no completed write has a number above commit, because the loop publishes commit before it
+// sends any reply. An image that has reached commit is therefore current unless another master has committed.
+// The lease rules that out, and is checked after the read.
+func (c *Conn) isCurrent() (mixed uint64, ok bool) {
+	v := c.v
+	if c.info.StaleOK {
+		mixed = v.mixed.Load()
+		return mixed, v.consistent.Load()
+	}
+	return 0, v.lease.Load() != 0 && uint64(v.app.Applied()) >= v.commit.Load()
+}
+
+// wasCurrent reports whether the image stayed current. now must be read after the image.
+func (c *Conn) wasCurrent(mixed uint64, now replica.Time) bool {
+	v := c.v
+	if c.info.StaleOK {
+		return v.consistent.Load() && v.mixed.Load() == mixed
+	}
+	return int64(now) < v.lease.Load()
+}
+
+// tryRead runs see if the image is current now, and reports whether it still was
+// afterwards.
+func (c *Conn) tryRead(see func() error) (bool, error) {
+	mixed, ok := c.isCurrent()
+	if !ok {
+		return false, nil
+	}
+	err := see()
+	if errors.Is(err, image.ErrNoSpace) {
+		return false, nil // a change is half applied until space is freed
+	}
+	err = c.v.readError(err)
+	return c.wasCurrent(mixed, c.v.s.opt.Clock()), err
+}
+
+// readError turns an image error into ErrAborted and fails the volume on this server, as a write error
+// would. An error reply would abort the client's file system although a peer has the same data. The last
+// in-sync server does return the error: no peer can answer, and the rest of the image is still readable.
+func (v *Volume) readError(err error) error {
+	if err == nil {
+		return nil // before e is allocated
+	}
+	var e *image.Error
+	switch {
+	case !errors.As(err, &e):
+		return err
+	case errors.Is(err, image.ErrClosed), errors.Is(err, image.ErrRange):
+	case v.alone.Load() && !errors.Is(err, image.ErrFailed):
+		v.readErrors.note(v, e)
+		return err
+	default:
+		v.fail("image", err)
+	}
+	return fmt.Errorf("%w: %w", ErrAborted, err)
+}
+
+// whenCurrent runs see once the image is current, waiting for at most the I/O timeout.
+func (c *Conn) whenCurrent(ctx context.Context, see func() error) error {
+	began := c.v.s.opt.Clock()
+	see = c.inTime(see)
+	for {
+		if ok, err := c.tryRead(see); ok {
+			return err
+		}
+		var err error
+		var ok bool
+		if c.info.StaleOK {
+			err = c.waitStale(ctx)
+		} else {
+			ok, err = c.readInTurn(ctx, see)
+		}
+		if ok || err != nil {
+			return err
+		}
+		if waited := c.v.s.opt.Clock().Sub(began); waited > c.v.s.opt.IOTimeout {
+			c.cutOff(fmt.Sprintf("a read has waited for %v", waited))
+			return ErrAborted
+		}
+	}
+}
+
+// inTime wraps see so that the client is disconnected if the disk hangs for the I/O timeout. The read cannot
+// be canceled, but the client can retry on another server.
+func (c *Conn) inTime(see func() error) func() error {
+	return func() error {
+		limit := c.v.s.opt.IOTimeout
+		late := time.AfterFunc(limit, func() { c.cutOff(fmt.Sprintf("this server's image has not answered a read for %v", limit)) })
+		defer late.Stop()
+		return see()
+	}
+}
+
+// readInTurn waits for a read round; false when the image stopped being readable
+// meanwhile and the read must begin again.
+func (c *Conn) readInTurn(ctx context.Context, see func() error) (bool, error) {
+	v := c.v
+	if !c.enterGate(ctx) {
+		return false, ErrAborted
+	}
+	defer v.clients.gate.Release(1)
+	w := &readWait{conn: c, turn: make(chan uint64, 1)}
+	if !v.in.read(w) {
+		return false, ErrAborted
+	}
+	late := time.NewTimer(v.s.opt.IOTimeout)
+	defer late.Stop()
+	select {
+	case mixed := <-w.turn:
+		err := see()
+		if errors.Is(err, image.ErrNoSpace) {
+			return false, c.waitStale(ctx)
+		}
+		err = v.readError(err)
+		return v.mixed.Load() == mixed, err
+	case <-late.C:
+		// The sweep cannot do this: a hung loop may not have registered the read.
+		c.cutOff(fmt.Sprintf("a read has waited for %v", v.s.opt.IOTimeout))
+		return false, ErrAborted
+	case <-c.gone:
+		return false, ErrAborted
+	case <-ctx.Done():
+		return false, ErrAborted
+	}
+}
+
+// enterGate waits until fewer than readsMax reads are under way, at most for the io
+// timeout; false when the read must not be answered.
+func (c *Conn) enterGate(ctx context.Context) bool {
+	gate, timeout := c.v.clients.gate, c.v.s.opt.IOTimeout
+	if gate.TryAcquire(1) {
+		return true
+	}
+	wait, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if gate.Acquire(wait, 1) == nil {
+		return true
+	}
+	if ctx.Err() == nil {
+		c.cutOff(fmt.Sprintf("a read has waited for %v behind %d others", timeout, readsMax))
+	}
+	return false
+}
+
+// waitStale pauses briefly while the image is inconsistent: during a resync, or before the redo after a
+// restart.
+func (c *Conn) waitStale(ctx context.Context) error {
+	t := time.NewTimer(stalePoll)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-c.gone:
+		return ErrAborted
+	case <-ctx.Done():
+		return ErrAborted
+	}
+}
+
+// round groups the waiting reads and returns the group's id, or 0 if there are none.
+func (cs *clients) round(waits []*readWait) uint64 {
+	if len(waits) == 0 {
+		return 0
+	}
+	cs.roundID++
+	cs.mu.Lock()
+	cs.rounds[cs.roundID] = append([]*readWait(nil), waits...)
+	cs.mu.Unlock()
+	return cs.roundID
+}
+
+// grant releases the reads of a round.
+func (cs *clients) grant(id uint64) {
+	mixed := cs.v.mixed.Load()
+	cs.mu.Lock()
+	waits := cs.rounds[id]
+	delete(cs.rounds, id)
+	cs.mu.Unlock()
+	for _, w := range waits {
+		w.turn <- mixed
+	}
+}

@@ -1,0 +1,128 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a door that moves its client from one member to another. Does: checks that the client may continue
+// here, and obtains its generation before it writes. Goes to: package door, which explains why that is safe.
+
+var (
+	// ErrSuperseded means that a client must not continue anywhere.
+	ErrSuperseded = errors.New("the client was superseded")
+	// ErrDiverged means that this server lacks writes that the client has seen.
+	ErrDiverged = errors.New("this copy lacks writes that the client has seen, after a split brain or an accepted loss")
+)
+
+// Trail records a client's progress on earlier connections.
+type Trail struct {
+	Seen epochs.Point // the newest committed record that it knows of
+	Gen  record.Seq   // its last generation; 0 if it has not written
+	// AsOf is set for a Claim: the position just before it was sent. A claim that was delayed past another
+	// attachment fails, since the door may have repeated it elsewhere.
+	AsOf record.Seq
+	// Lost lists the routes of later Claims whose answer was lost. An attachment with one of them is the door's own.
+	Lost []uint64 `json:",omitempty"`
+	// Unsure lists the servers of those Claims, since a member that has restarted may not know the route. It is
+	// set only for a client that cannot go elsewhere: any newer attachment of it there is then the door's own.
+	Unsure []record.ServerID
+}
+
+// check returns why a client with this trail may not continue on journal j, or nil. rolledBack is the generation
+// of the latest rollback.
+func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, rolledBack record.Seq) error {
+	own := rival.Identity == writers.Identity(identity) &&
+		(rival.Route != 0 && slices.Contains(t.Lost, rival.Route) || slices.Contains(t.Unsure, rival.Server))
+	switch {
+	case !j.Includes(t.Seen):
+		return ErrDiverged
+	case rolledBack > t.Seen.Seq:
+		return fmt.Errorf("%w: the volume was rolled back", ErrSuperseded)
+	case t.AsOf != 0 && rival.Gen > t.AsOf:
+		return fmt.Errorf("%w: client %q attached while the claim was under way", ErrAborted, rival.Identity)
+	case t.Gen != 0 && rival.Gen > t.Gen && !own:
+		return fmt.Errorf("%w: client %q has attached since, through server %s", ErrSuperseded, rival.Identity, rival.Server)
+	}
+	return nil
+}
+
+// Position returns the newest record known here to be committed. It covers every write completed on this server.
+func (v *Volume) Position() epochs.Point {
+	seq := max(record.Seq(v.commit.Load()), v.app.Applied())
+	return epochs.At(*v.history.Load(), seq)
+}
+
+// Resume waits like a read, then returns ErrSuperseded or ErrDiverged if the client may not continue here.
+func (c *Conn) Resume(ctx context.Context, t Trail) error {
+	_, err := c.fence(ctx, t)
+	return err
+}
+
+// fence implements Resume. It also returns the lowest generation that the check has not seen.
+func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
+	if _, err := c.SizeNow(ctx); err != nil {
+		return 0, err
+	}
+	v := c.v
+	var rival writers.Entry
+	verdict, err := askLoop(ctx, v, func() error {
+		if err := v.rollbackAbort(); err != nil {
+			return err
+		}
+		rival = v.rep.Rival(c.info.Identity)
+		j := epochs.Journal{History: *v.history.Load(), Last: v.Position().Seq}
+		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
+	})
+	if err != nil {
+		return 0, err
+	}
+	return rival.Gen + 1, verdict
+}
+
+// Claim checks the trail like Resume, attaches the client as its first write would, and returns the generation.
+// The master rejects the attachment if another came between the two steps. Other errors are those of Write.Done.
+func (c *Conn) Claim(ctx context.Context, t Trail) (record.Seq, error) {
+	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
+		return 0, err
+	}
+	fence, err := c.fence(ctx, t)
+	if err != nil {
+		return 0, err
+	}
+	done := make(chan error, 1)
+	c.enqueue(&op{Op: replica.Op{Conn: c.id, Fence: fence}, conn: c, at: c.v.s.opt.Clock(), done: func(err error) { done <- err }})
+	if err := <-done; err != nil { // bounded by the connection's context and the io timeout
+		return 0, err
+	}
+	gen, err := askLoop(ctx, c.v, func() record.Seq { return c.v.rep.Generation(c.id) })
+	if err == nil && gen == 0 {
+		err = ErrAborted
+	}
+	return gen, err
+}
+
+// Payload returns the data of a write that ended with ErrAborted, so that it can be submitted elsewhere. It is
+// recovered from the record, which spares every successful write a copy. w must not have been submitted twice.
+func (w *Write) Payload() []byte {
+	if w.Kind != OpWrite || !w.drafted {
+		return w.Data
+	}
+	data := record.Alloc(int(w.Len))
+	if len(w.stored) == 0 { // the record stores zeroes without a payload
+		clear(data)
+		return data
+	}
+	data, err := record.Unpack(data[:0], w.codec, w.stored, int(w.Len))
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: unpack a payload that was packed here: %v", err))
+	}
+	return data
+}

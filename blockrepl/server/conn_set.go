@@ -1,0 +1,208 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"golang.org/x/sync/semaphore"
+)
+
+// clients is the set of a volume's connections.
+type clients struct {
+	v    *Volume
+	room *semaphore.Weighted // bytes of unanswered operations
+	gate *semaphore.Weighted // reads under way
+
+	clash atomic.Pointer[clash] // nil if there is none
+
+	mu     sync.Mutex // guards the maps; no callback runs under it, and nothing waits
+	conns  map[uint64]*Conn
+	cutOff map[caller]time.Time   // when each client lost its connection; it may reconnect
+	rounds map[uint64][]*readWait // reads that wait for their turn
+	closed bool
+	next   uint64
+
+	// Owned by the loop.
+	batch   uint64 // rounds with operations
+	roundID uint64
+}
+
+func (cs *clients) init(v *Volume) {
+	cs.v = v
+	cs.conns, cs.cutOff = map[uint64]*Conn{}, map[caller]time.Time{}
+	cs.rounds = map[uint64][]*readWait{}
+	cs.room = semaphore.NewWeighted(opsBytesMax)
+	cs.gate = semaphore.NewWeighted(readsMax)
+}
+
+// add registers a connection, here and with the state machine. It returns false if the volume is stopping or
+// has failed.
+func (cs *clients) add(c *Conn) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.closed {
+		return false
+	}
+	cs.next++
+	c.id = cs.next
+	cs.conns[c.id] = c
+	if !c.readOnly { // under mu, so that Open precedes Gone
+		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Route: c.info.Route, Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
+	}
+	return true
+}
+
+func (cs *clients) remove(c *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.conns, c.id)
+	cs.noteLeft(c)
+}
+
+func (cs *clients) list() []*Conn {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	all := make([]*Conn, 0, len(cs.conns))
+	for _, c := range cs.conns {
+		all = append(all, c)
+	}
+	slices.SortFunc(all, func(a, b *Conn) int { return cmp.Compare(a.id, b.id) })
+	return all
+}
+
+// names returns the distinct identities of the connected clients, excluding the server itself.
+func (cs *clients) names() (names []string) {
+	for _, c := range cs.list() {
+		if c.info.Addr != ownAddr && !slices.Contains(names, c.info.Identity) {
+			names = append(names, c.info.Identity)
+		}
+	}
+	return names
+}
+
+// errno wraps err with the errno for the client. If there is none, ok is false: the client must be
+// disconnected so that it retries.
+func (cs *clients) errno(err error) (_ error, ok bool) {
+	var no syscall.Errno
+	switch {
+	case err == nil:
+		return nil, true
+	case errors.Is(err, replica.ErrHeld):
+		no = syscall.EPERM
+	case errors.Is(err, replica.ErrRange):
+		no = syscall.ENOSPC
+	default:
+		return nil, false
+	}
+	return fmt.Errorf("write to volume %q: %w: %w", cs.v.Name(), err, no), true
+}
+
+func (cs *clients) finish(o *op, err error) {
+	if !o.conn.pull(o) {
+		return
+	}
+	cs.room.Release(o.cost)
+	o.done(err)
+}
+
+// abort closes a connection at the state machine's request.
+func (cs *clients) abort(id uint64, reason string) {
+	cs.mu.Lock()
+	c := cs.conns[id]
+	cs.mu.Unlock()
+	if c == nil {
+		return
+	}
+	cs.v.logLimited(slog.LevelInfo, "client is sent away without a reply", "client", c.info.Identity, "addr", c.info.Addr, "reason", reason)
+	c.cutOff(reason)
+}
+
+// abortAll closes all connections, and refuses new ones.
+func (cs *clients) abortAll(reason string) {
+	cs.mu.Lock()
+	cs.closed = true
+	cs.mu.Unlock()
+	for _, c := range cs.list() {
+		c.cutOff(reason)
+	}
+}
+
+const strandedText = "this server's disk is full or hangs, and the other servers continue without it"
+
+// stranded reports whether c's requests would wait here although another server could complete them.
+func (c *Conn) stranded() bool {
+	return c.v.stranded.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
+}
+
+// dismissStranded closes such connections. Their clients, or the door, continue at another server.
+func (cs *clients) dismissStranded() {
+	for _, c := range cs.list() {
+		if c.stranded() {
+			cs.abort(c.id, strandedText)
+		}
+	}
+}
+
+// runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
+// journal fsync blocks the loop.
+func (v *Volume) runSweep() {
+	t := time.NewTimer(sweepEvery)
+	defer t.Stop()
+	for {
+		t.Reset(clock.UntilBeat(v.s.opt.Clock().Sub(v.s.began), sweepEvery))
+		select {
+		case <-v.sweepEnd:
+			return
+		case <-t.C:
+			v.clients.sweep(v.s.opt.Clock())
+			v.clients.detectClash()
+			v.flushLog()
+			v.emitStall()
+			v.tidyPast()
+			v.trimArchived()
+			v.lookArchived()
+		}
+	}
+}
+
+// sweep closes connections whose oldest change has exceeded the I/O timeout, so that their clients try
+// another server. Reads time out by themselves (conn_read.go); sweep only discards those of closed
+// connections.
+func (cs *clients) sweep(now replica.Time) {
+	limit := cs.v.s.opt.IOTimeout
+	late := map[*Conn]replica.Time{}
+	for _, c := range cs.list() {
+		if at, ok := c.oldest(); ok && now.Sub(at) > limit {
+			late[c] = at
+		}
+	}
+	cs.mu.Lock()
+	for id, waits := range cs.rounds {
+		waits = slices.DeleteFunc(waits, func(w *readWait) bool {
+			select {
+			case <-w.conn.gone:
+				return true
+			default:
+				return false
+			}
+		})
+		if cs.rounds[id] = waits; len(waits) == 0 {
+			delete(cs.rounds, id)
+		}
+	}
+	cs.mu.Unlock()
+	for c, at := range late {
+		cs.v.logLimited(slog.LevelWarn, "request waited too long; closing the connection without a reply",
+			"client", c.info.Identity, "addr", c.info.Addr, "waited", now.Sub(at))
+		c.cutOff(fmt.Sprintf("a request has waited for %v", now.Sub(at)))
+	}
+}

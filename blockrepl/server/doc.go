@@ -1,0 +1,48 @@
+// Package server replicates volumes between servers. It is the shell around the state machine of package
+// replica: the goroutines, disks and links that execute its decisions.
+//
+// # Promise
+//
+// A write whose Done was called with nil is fsynced in the journal of every in-sync server, is ordered
+// identically on all servers, and is visible to every later read. A request that cannot proceed (no master,
+// fenced, stopping) never gets an error reply: it waits, and eventually its connection is closed. A disk
+// failure takes this server out of the volume until a restart; the status and the log show the reason.
+//
+// # What it does not promise
+//
+// It decides nothing about numbers, epochs or in-sync sets, and the safety of writes depends on no timer
+// here. Promotion needs an operator unless on_degraded = majority.
+//
+// # Shapes
+//
+//	Server ─┬─ Volume … one for each volume: loop, committer, applier, checkpointer
+//	        │    ├─ replica.Replica   decides; owned by the loop
+//	        │    ├─ journal.Log       records, on disk; ring: the newest in memory
+//	        │    ├─ image.Image       the bytes that clients read
+//	        │    └─ Conn …            one for each client's connection
+//	        ├─ peer.Link …  one for each other server: reader, writer, watch
+//	        ├─ datadir.Dir  the server's identity and each journal's high-water mark
+//	        └─ space.Watch  free space for new writes
+//
+// # Files
+//
+// A write enters in conn.go (Conn.Submit) and waits in the inbox. loop.go steps the state
+// machine, hands the record to packages apply and peer, and calls Done.
+//
+//	server*.go   startup, shutdown, the catalog, the cluster's servers
+//	config_*.go  volumes defined by [[volume]] tables
+//	volume*.go   opening, reopening and stopping a volume
+//	conn*.go     client connections and reads
+//	past*.go     bookmarks, history, and reading old content
+//	archiv*.go   sending a volume to the archive
+//	status*.go, event_*.go, log*.go   reporting to the operator
+//	for_X.go     the adapter between a volume and package X
+//
+// Package relay, below this one, carries commands between servers. Package refill, above
+// it, implements clone, rollback, restore and init.
+//
+// # Goroutines
+//
+// Each is documented at the type that starts it and waits for it. Locks are leaves: except for the image's,
+// none is held across I/O, a channel send or a callback.
+package server

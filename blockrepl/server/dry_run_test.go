@@ -1,0 +1,39 @@
+package server
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestDryRunsCheckButChangeNothing(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.volume.Size = 8 << 20
+		c.start(0, 1, 2)
+		c.connect(0, "db1").write(0, []byte("1"))
+		c.bookmark(0, "monday")
+		name, before := c.vol(0).Name(), c.vol(0).Committed()
+		for _, tt := range []struct {
+			path, fields string
+			want         int
+		}{
+			{"new/create", `"size_bytes":1048576,"history_seconds":86400`, 200},
+			{name + "/create", `"size_bytes":1048576`, 409},
+			{name + "/resize", `"size_bytes":16777216`, 200},
+			{name + "/resize", `"size_bytes":1048576`, 409},
+			{name + "/bookmark", `"name":"tuesday"`, 200},
+			{name + "/bookmark", `"name":"monday","remove":true`, 200},
+			{name + "/bookmark", `"name":"monday"`, 409},
+			{name + "/clone", `"at":"monday","to":"new"`, 200},
+			{name + "/clone?wait", `"at":"monday","to":"new"`, 200},
+			{name + "/clone?wait", `"at":"tuesday","to":"new"`, 404},
+		} {
+			report, status := ask[map[string]any](t, c.servers[1], http.MethodPost, "/v1/volumes/"+tt.path, `{"dry_run":true,`+tt.fields+`}`)
+			if status != tt.want || report["partial"] != nil {
+				t.Errorf("%s %s: %d %v, want %d", tt.path, tt.fields, status, report, tt.want)
+			}
+			if got, n := c.vol(0).Committed(), len(c.servers[0].Volumes()); got != before || n != 1 {
+				t.Fatalf("%s %s: %d volumes, and %d new records", tt.path, tt.fields, n, got-before)
+			}
+		}
+	})
+}

@@ -1,0 +1,77 @@
+package server
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// applyAdapter adapts a Volume to package apply.
+type applyAdapter struct{ v *Volume }
+
+func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
+
+func (a applyAdapter) Mark(k datadir.Mark, lower bool) {
+	if id := a.v.uuid.Load(); id != nil { // without a uuid there is nothing to lose
+		a.v.s.data.Marks.Set(*id, k, lower)
+	}
+}
+
+func (a applyAdapter) Generation() uint64 { return a.v.in.generation() }
+
+func (a applyAdapter) Applied(gen uint64, seq record.Seq, missed []*record.Record) {
+	a.v.in.applied(gen, seq, missed)
+}
+
+func (a applyAdapter) Synced(gen uint64, seq record.Seq, image []saved.Sample) {
+	a.v.in.synced(gen, seq, image)
+}
+
+func (a applyAdapter) Awaited() { a.v.in.post(replica.Awaited{}) }
+
+func (a applyAdapter) Mend(damage error) bool { return a.v.repairer.Mend(damage) }
+
+func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
+	a.v.logr.Error("journal record cannot be applied and was not mended", "seq", seq, "err", damage)
+	a.v.in.post(replica.Unreadable{Seq: seq, Apply: true})
+}
+
+func (a applyAdapter) Resize(size int64) error { return a.v.resizeImage(size) }
+
+func (a applyAdapter) Full(err error) { a.v.room.Missing(space.InImage, err) }
+
+func (a applyAdapter) Fits() { a.v.room.Found(space.InImage) }
+
+func (a applyAdapter) Fail(what string, err error) { a.v.fail(what, err) }
+
+// newPipeline creates the journal writer, the applier and the checkpointer.
+func (v *Volume) newPipeline(start *saved.Start) {
+	o, t := &v.s.opt, v.times
+	at := start.Hard.Checkpoint
+	if m := start.Hard.Resync; m != nil {
+		at = max(at, m.Base)
+	}
+	v.app, v.check = apply.New(applyAdapter{v}, apply.Options{
+		Image: v.img, Samples: v.seen, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
+		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
+	})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe, Clones: v.clones})
+}
+
+// clones reports whether the image takes large writes from the journal without copying them.
+func (v *Volume) clones() bool { return v.img != nil && v.img.Clones() }
+
+// wouldClone reports whether a write is worth keeping uncompressed, so that it can be cloned. This server
+// decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
+// spare the network.
+func (v *Volume) wouldClone(off, n int64) bool {
+	return v.s.journal.Lends(off, n) && v.clones() && !v.far.Load()
+}
+
+// records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.
+func (v *Volume) records(dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	return v.ring.Read(v.log.Load(), dst, from, to, recordsMax, bytesMax)
+}

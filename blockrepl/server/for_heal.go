@@ -1,0 +1,209 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package heal, and the creation of a volume. Does: adapts the server and its volumes to that
+// package, and places new volumes. Goes to: the volumes' loops, the links, package lifecycle.
+
+// NoHealing as VolumeOptions.Placement.HealAfter turns healing off, where zero selects the default.
+const NoHealing time.Duration = -1
+
+// Healer returns the server's part in healing. The server must have been started.
+func (s *Server) Healer() *heal.Healer { return s.healer }
+
+func (s *Server) newHealer() *heal.Healer {
+	o := &s.opt
+	return heal.New(heal.Options{
+		ID: o.ID, Door: o.Door, Host: healHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		Clock: func() time.Duration { return time.Duration(o.Clock()) },
+	}, o.Fleet)
+}
+
+// place chooses the servers of a new volume if o names none, and then enables healing by default.
+func (s *Server) place(ctx context.Context, o *VolumeOptions, e datadir.Entry, force bool) error {
+	byDefault := o.Placement.HealAfter == 0
+	o.Placement.HealAfter = max(0, o.Placement.HealAfter)
+	if len(o.Servers) > 0 {
+		return s.CheckPlacement(o.Placement, o.all())
+	}
+	servers := s.healer.Survey(ctx)
+	for i := range servers {
+		// An older server can still receive a plain volume. Its load is unknown, so it ranks last.
+		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) {
+			servers[i].Unfit = ""
+		}
+	}
+	e.Placement = o.Placement
+	if err := s.lifecycle.Place(ctx, &e, o.Copies, force, servers, rand.New(rand.NewPCG(s.opt.Rand(), 0))); err != nil {
+		return err
+	}
+	o.Servers, o.Witnesses = e.Servers, e.Witnesses
+	if byDefault && !filepath.IsAbs(o.Image) && s.CheckPlacement(roster.Placement{HealAfter: heal.DefaultAfter}, o.all()) == nil {
+		o.Placement.HealAfter = heal.DefaultAfter
+	}
+	return nil
+}
+
+// CheckPlacement returns an error if one of the members could not keep the options p.
+func (s *Server) CheckPlacement(p roster.Placement, members []record.ServerID) error {
+	for _, id := range members {
+		if l := s.links.To(id); l != nil && l.Version() < wire.HealingSince && p != (roster.Placement{}) {
+			return fmt.Errorf("%w: server %s runs an older version, which has no heal_after, tags or apart; upgrade it first", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}
+
+// healHost implements heal.Host.
+type healHost struct{ s *Server }
+
+func (h healHost) Event(e client.StateChange) { h.s.log.Add(e) }
+
+func (h healHost) Entry(id record.VolumeID) (datadir.Entry, bool) { return h.s.lifecycle.Entry(id) }
+
+func (h healHost) Unserved() (names []string) {
+	for _, u := range append(h.s.Unserved(), h.s.untabled()...) {
+		names = append(names, u.Name)
+	}
+	return names
+}
+
+func (h healHost) Links() map[record.ServerID]heal.Link {
+	others := h.s.links.Others()
+	links := make(map[record.ServerID]heal.Link, len(others))
+	for _, id := range others {
+		switch l := h.s.links.To(id); {
+		case l == nil:
+			links[id] = heal.Link{}
+		case l.Version() < wire.HealingSince:
+			links[id] = heal.Link{Session: l.Session(), Mute: heal.MuteOld}
+		case !l.Private():
+			links[id] = heal.Link{Session: l.Session(), Mute: heal.MutePlain}
+		default:
+			links[id] = heal.Link{Session: l.Session()}
+		}
+	}
+	return links
+}
+
+func (h healHost) Post(ctx context.Context, to record.ServerID, path string, request, reply any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return fmt.Errorf("encode request: %w", err)
+	}
+	status, answer, err := h.s.Ask(ctx, to, http.MethodPost, path, body)
+	if err != nil {
+		return err
+	}
+	if status != http.StatusOK {
+		return relay.Refusal(status, answer)
+	}
+	return json.Unmarshal(answer, reply)
+}
+
+func (h healHost) Volumes() (list []heal.Volume) {
+	for _, v := range h.s.all() {
+		list = append(list, healVolume{v})
+	}
+	return list
+}
+
+func (h healHost) Load() (load placement.Load, unfit string) {
+	s := h.s
+	dir := s.opt.imageDir()
+	free, err := s.opt.Files.Free(dir)
+	if err != nil {
+		return load, "unreadable disk"
+	}
+	load.TotalBytes = max(free, image.RoomOf(dir, 0).Total)
+	room := free
+	if !s.opt.Pool.IsZero() {
+		if room, load.TotalBytes, err = s.lvm.Space(s.opt.Pool); err != nil {
+			unfit = "unusable thin pool"
+		}
+		free = min(free, room)
+	}
+	load.FreeBytes = max(0, room-space.ImageReserve(load.TotalBytes))
+	for _, v := range s.all() {
+		if load.Volumes++; (healVolume{v}).Leads() {
+			load.Masters++
+		}
+		if v.Exported() && filepath.Dir(v.opt.Image) == dir && v.pool == s.opt.Pool {
+			load.SizeBytes += max(v.Size(), v.opt.Size)
+		}
+	}
+	switch {
+	case load.Volumes >= datadir.VolumesMax:
+		unfit = "too many volumes"
+	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool { return free < d.Need || d.Path == s.opt.journalHome() }):
+		unfit = "full disk"
+	}
+	return load, unfit
+}
+
+// healVolume implements heal.Volume.
+type healVolume struct{ *Volume }
+
+func (v healVolume) ID() record.VolumeID { return lifecycleVolume{v.Volume}.ID() }
+
+func (v healVolume) Leads() bool {
+	e := v.epoch.Load()
+	return e != nil && e.Server == v.s.opt.ID
+}
+
+// DataBytes returns the full size if the allocation is unknown.
+func (v healVolume) DataBytes() int64 {
+	if bytes, ok := v.allocated(); ok {
+		return bytes
+	}
+	size := v.Size()
+	if room := image.RoomOf(v.opt.Image, size); room.Total > 0 && v.Pinned() == "" {
+		return max(0, size-room.Left)
+	}
+	return size
+}
+
+// Pinned reports an image that the operator chose. On another host, that path may hold other data.
+func (v healVolume) Pinned() string {
+	if !v.inDataDir() {
+		return "its image " + v.opt.Image + " lies outside the data directory"
+	}
+	return ""
+}
+
+func (v *Volume) inDataDir() bool {
+	return filepath.Dir(v.opt.Image) == v.s.opt.imageDir()
+}
+
+func (v healVolume) Move(ctx context.Context, m replica.Move) error {
+	_, err := v.ask(ctx, func(id uint64) replica.Event {
+		m.ID = id
+		return m
+	})
+	return err
+}
+
+func (v healVolume) Evict(ctx context.Context) error {
+	return v.s.lifecycle.Evict(ctx, lifecycleVolume{v.Volume})
+}

@@ -1,0 +1,434 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package lifecycle, which creates, renames and removes volumes. Does: adds a volume to the
+// running server or removes it, and relays steps to peers. Goes to: the server's volume set and its open
+// links.
+
+// ErrExists means that the volume name is in use.
+var ErrExists = lifecycle.ErrExists
+
+// Lifecycle returns the manager that creates, renames and removes volumes.
+func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
+
+// CreateVolume creates a volume on all its servers and returns when clients can use it. It chooses the
+// servers and the policy if o omits them. force skips the free-space check. After an error the volume is
+// removed again; unreachable servers clean up later.
+func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
+	return s.newVolume(ctx, o, force, s.lifecycle.Create)
+}
+
+// PlanVolume is the dry run of CreateVolume. A later call may choose other servers.
+func (s *Server) PlanVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
+	return s.newVolume(ctx, o, force, s.lifecycle.CheckCreate)
+}
+
+// newVolume validates and completes o, and passes the resulting entry to finish.
+func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, finish func(context.Context, datadir.Entry, bool) error) (VolumeOptions, error) {
+	o.UUID = record.VolumeID(draw16(s.opt.Rand))
+	if err := s.lifecycle.Free(o.Name, record.VolumeID{}); err != nil {
+		return o, err
+	}
+	if at, there := s.lifecycle.Holder(ctx, o.Name, false); there {
+		return o, fmt.Errorf("%w: server %v has %s", ErrExists, at, o.Name)
+	}
+	some := s.opt.withDefaults([]VolumeOptions{o})[0]
+	if len(o.Servers) == 0 {
+		some.Servers = []record.ServerID{s.opt.ID}
+	}
+	if err := some.check(s.known()); err != nil {
+		return o, fmt.Errorf("%w: volume %q: %w", ErrBadRequest, o.Name, err)
+	}
+	if err := s.place(ctx, &o, s.entryOf(&some), force); err != nil {
+		return o, err
+	}
+	if o.OnDegraded == 0 {
+		o.OnDegraded = policyFor(&o)
+	}
+	o = s.opt.withDefaults([]VolumeOptions{o})[0]
+	e := s.entryOf(&o)
+	e.Placement = o.Placement
+	return o, finish(ctx, e, force)
+}
+
+// RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can
+// use the old name until they detach. old lists the names that still work.
+func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []string, err error) {
+	if !client.ValidName(to) {
+		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, ErrName)
+	}
+	if err := s.lifecycle.Rename(ctx, name, to); err != nil {
+		return nil, err
+	}
+	if v := s.Volume(to); v != nil {
+		old = v.names.Load().also
+	}
+	return old, nil
+}
+
+// policyFor returns the default on_degraded policy.
+func policyFor(o *VolumeOptions) roster.OnDegraded {
+	if len(o.Servers)+len(o.Witnesses) >= 3 {
+		return roster.Majority
+	}
+	return roster.Suspend
+}
+
+// known returns the set of the cluster's servers.
+func (s *Server) known() map[record.ServerID]bool {
+	known := map[record.ServerID]bool{s.opt.ID: true}
+	for _, id := range s.links.Others() {
+		known[id] = true
+	}
+	return known
+}
+
+// lifecycleServer adapts a Server to package lifecycle.
+type lifecycleServer struct{ s *Server }
+
+func (h lifecycleServer) Others() []record.ServerID            { return h.s.links.Others() }
+func (h lifecycleServer) Linked(id record.ServerID) bool       { return h.s.links.To(id) != nil }
+func (h lifecycleServer) DropRecords(id record.VolumeID) error { return h.s.dropRecords(id) }
+func (h lifecycleServer) Go(f func(context.Context))           { h.s.background.Go(func() { f(h.s.running) }) }
+
+func (h lifecycleServer) Volume(name string) lifecycle.Volume {
+	if v := h.s.Volume(name); v != nil {
+		return lifecycleVolume{v}
+	}
+	return nil
+}
+
+func (h lifecycleServer) ByID(id record.VolumeID) lifecycle.Volume {
+	if v := h.s.byID(id); v != nil {
+		return lifecycleVolume{v}
+	}
+	return nil
+}
+
+func (s *Server) byID(id record.VolumeID) *Volume {
+	for _, v := range s.all() {
+		if (lifecycleVolume{v}).ID() == id {
+			return v
+		}
+	}
+	return nil
+}
+
+// Ask relays one step of a command to a peer.
+func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (a lifecycle.Answer, err error) {
+	body, err := json.Marshal(q)
+	if err != nil {
+		return a, fmt.Errorf("encode part: %w", err)
+	}
+	status, answer, err := h.s.Ask(ctx, to, http.MethodPost, "/v1/volumes/"+url.PathEscape(q.Entry.Name)+"/part", body)
+	if err != nil {
+		return a, err
+	}
+	if status/100 != 2 {
+		e := new(client.CommandError)
+		if json.Unmarshal(answer, e) != nil || e.Text == "" {
+			return a, fmt.Errorf("server %s answers with status %d; if it runs an older version, upgrade it", to, status)
+		}
+		if !lifecycle.Names(e.Text, to) {
+			e.Text = fmt.Sprintf("server %s: %s", to, e.Text)
+		}
+		return a, e
+	}
+	return a, json.Unmarshal(answer, &a)
+}
+
+func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
+	s := h.s
+	if s.opt.Door {
+		return fmt.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.opt.ID)
+	}
+	for _, t := range s.tables.Load().unlisted {
+		of := s.lifecycle.TableOf(t.Name)
+		if e.Table && t.Name == e.Name && t.Image != datadir.ImageFile(s.opt.DataDir, t.Name) && (of == nil || of.UUID == e.UUID) {
+			e.Image = t.Image
+		}
+	}
+	o, err := s.optionsOf(e)
+	if err == nil {
+		known := s.known()
+		for _, j := range s.near.now.Load().joined { // a roster may still name a retired server
+			known[j.ID] = true
+		}
+		err = o.check(known)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: volume %q: %w", ErrBadRequest, e.Name, err)
+	}
+	if !slices.Contains(o.all(), s.opt.ID) {
+		return fmt.Errorf("volume %q: server %s is not one of its servers", o.Name, s.opt.ID)
+	}
+	if err := s.hasPlace(&o); err != nil {
+		return err
+	}
+	if !s.opt.Pool.IsZero() && s.lvm.Holds(o.Image) && !slices.Contains(e.Witnesses, s.opt.ID) {
+		if err := s.lvm.CheckPool(); err != nil {
+			return err
+		}
+	}
+	for _, u := range s.untabled() {
+		if u.Name == e.Name && u.State.UUID != e.UUID {
+			return fmt.Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, s.opt.ID, e.Name)
+		}
+	}
+	if again || filepath.IsAbs(e.Image) || !s.lifecycle.IsThere(o.Image) || h.Had(e.UUID) {
+		return nil
+	}
+	if !s.holdsNothing(o.Image) {
+		return fmt.Errorf("the image of %s cannot be made, since there is a file %s; move it away, or name another place with --image", o.Name, o.Image)
+	}
+	e.Image = filepath.Base(e.Aside(o.Image))
+	return nil
+}
+
+// holdsNothing reports whether a file has a size but no data. A table that is removed before its volume is
+// created leaves such a file.
+func (s *Server) holdsNothing(path string) bool {
+	img, _, err := s.openImage(image.Options{Path: path})
+	if err != nil {
+		return false
+	}
+	defer img.Close() // nothing was written
+	return img.Blank()
+}
+
+// Had reports whether the journal has the volume, as it does after its table was removed from the
+// configuration. A file at the image's path is then that volume's image.
+func (h lifecycleServer) Had(id record.VolumeID) bool {
+	ids, err := h.s.journal.Volumes()
+	return err == nil && slices.Contains(ids, id)
+}
+
+// Room returns the free space for an image. Devices are checked later, when they are opened.
+func (h lifecycleServer) Room(e *datadir.Entry) (free int64, err error) {
+	s, path := h.s, e.Path(h.s.opt.DataDir)
+	if free, err = s.opt.Files.Free(filepath.Dir(path)); err != nil {
+		free = 0 // assume the worst
+	}
+	if lifecycle.IsDevice(path) || slices.Contains(e.Witnesses, s.opt.ID) {
+		return free, nil
+	}
+	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
+		return s.poolRoom(e.Size)
+	}
+	if err := image.CanHold(path, e.Size); err != nil {
+		return free, fmt.Errorf("server %s: %w", s.opt.ID, err)
+	}
+	if missing := image.RoomOf(path, e.Size).Left - free; missing > 0 {
+		return free, fmt.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, path, missing>>20+1)
+	}
+	return free, nil
+}
+
+func (h lifecycleServer) ImageOf(path string) string {
+	for _, v := range h.s.all() {
+		if v.opt.Image == path && !v.witness {
+			return v.Name()
+		}
+	}
+	return ""
+}
+
+func (h lifecycleServer) Leads() (n int) {
+	for _, v := range h.s.all() {
+		if e := v.epoch.Load(); e != nil && e.Server == h.s.opt.ID {
+			n++
+		}
+	}
+	return n
+}
+
+func (h lifecycleServer) Start(e *datadir.Entry) error {
+	o, err := h.s.optionsOf(e)
+	if err != nil {
+		return err
+	}
+	v, err := newVolume(h.s, o)
+	if !h.s.insert(v) {
+		v.stop(false)
+		return ErrStopped
+	}
+	return err
+}
+
+// GiveWay stops a volume that has not been created yet, and so has only a name.
+func (h lifecycleServer) GiveWay(name string) {
+	v := h.s.Volume(name)
+	if v == nil || !(lifecycleVolume{v}).ID().IsZero() {
+		return
+	}
+	h.end(func() *Volume { return v }, func(life lifecycle.Life) {
+		if e := (lifecycleVolume{v}).Entry(); life.Blank && e.OwnImage {
+			_ = h.s.lifecycle.RemoveImage(v.opt.Image) // on failure an empty image is left behind
+		}
+	})
+}
+
+// insert adds and starts a volume. It does nothing and returns false if the server is stopping.
+func (s *Server) insert(v *Volume) (done bool) {
+	s.links.Exchange(func() peer.Volume {
+		if s.running.Err() != nil {
+			return nil
+		}
+		done = true
+		s.set.Store(newVolumeSet(append(slices.Clone(s.all()), v)))
+		s.ring.Share(len(s.all()))
+		v.start()
+		return peerAdapter{v}
+	})
+	return done
+}
+
+func (h lifecycleServer) End(id record.VolumeID, then func(lifecycle.Life)) bool {
+	return h.end(func() *Volume { return h.s.byID(id) }, then)
+}
+
+func (h lifecycleServer) end(which func() *Volume, then func(lifecycle.Life)) bool {
+	s := h.s
+	var done chan struct{}
+	s.links.Exchange(func() peer.Volume {
+		v := which()
+		if s.running.Err() != nil || v == nil {
+			return nil
+		}
+		s.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(s.all()), func(o *Volume) bool { return o == v })))
+		done = make(chan struct{})
+		s.background.Go(func() { // Stop waits for it
+			defer close(done)
+			v.stop(true)
+			s.links.Forget(peerAdapter{v})
+			view := v.rep.View(s.opt.Clock()) // its loop has ended
+			then(v.life(&view))
+		})
+		return nil
+	})
+	if done == nil {
+		return false
+	}
+	<-done
+	return true
+}
+
+// dropRecords deletes a stopped volume from the journal.
+func (s *Server) dropRecords(id record.VolumeID) error {
+	if err := datadir.DropRecords(s.journal, id); err != nil {
+		return err
+	}
+	s.data.Marks.Drop(id)
+	return nil
+}
+
+// lifecycleVolume adapts a Volume to package lifecycle.
+type lifecycleVolume struct{ v *Volume }
+
+func (i lifecycleVolume) Name() string { return i.v.Name() }
+
+func (i lifecycleVolume) ID() record.VolumeID {
+	if id := i.v.uuid.Load(); id != nil {
+		return *id
+	}
+	return i.v.opt.UUID
+}
+
+func (i lifecycleVolume) Entry() datadir.Entry {
+	o := i.v.options()
+	o.table = o.table || o.UUID.IsZero()
+	if o.UUID = i.ID(); !o.UUID.IsZero() {
+		return i.v.s.entryOf(&o)
+	}
+	o.UUID = record.VolumeID(draw16(i.v.s.opt.Rand)) // it was never created
+	e := i.v.s.entryOf(&o)
+	e.OwnImage = i.v.img != nil && i.v.img.Blank()
+	return e
+}
+
+func (i lifecycleVolume) Life(ctx context.Context) (lifecycle.Life, error) {
+	view, err := i.v.ViewSoon(ctx)
+	return i.v.life(&view), err
+}
+
+func (v *Volume) life(view *replica.View) lifecycle.Life {
+	return lifecycle.Life{
+		Blank:   view.Blank,
+		Born:    !view.Blank && (v.witness || view.Committed > 0),
+		Unborn:  view.Committed == 0 && view.Last <= 1, // there is at most the record of its first epoch
+		Usable:  !view.Blank && view.Committed > 0 && (view.State == health.Healthy || view.State == health.Degraded),
+		Members: view.Config.MemberIDs(), Master: view.Config.Master(),
+	}
+}
+
+func (i lifecycleVolume) Clients() (names []string) {
+	for _, c := range i.v.clients.list() {
+		names = append(names, c.info.Identity)
+	}
+	return names
+}
+
+// rejoin adds a volume that a peer has announced. It ignores one without commits, whose creation may be being
+// undone, unless a table defines it: such a greeting comes from a witness.
+func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
+	if g.UUID.IsZero() || g.Committed == 0 && wire.Tag(g.Name) != tag {
+		return false, ""
+	}
+	self, _ := g.State.Member(s.opt.ID)
+	m := lifecycle.Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, Table: wire.Tag(g.Name) == tag, Joined: true}
+	if was := s.lastRoster(g.UUID); was != nil {
+		_, member := was.Member(s.opt.ID)
+		m.Joined = !member && was.Compare(&g.State.Roster) < 0
+	}
+	return s.lifecycle.Rejoin(m)
+}
+
+// lastRoster returns a volume's roster from the journal, or nil.
+func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
+	if !(lifecycleServer{s}).Had(id) {
+		return nil
+	}
+	log, err := s.journal.Log(id)
+	if err != nil {
+		return nil
+	}
+	hard, ok, err := datadir.LoadHard(log)
+	if !ok || err != nil || hard.State.IsZero() {
+		return nil
+	}
+	return &hard.State.Roster
+}
+
+// Invite asks a peer to add this volume so that it can become a member. The peer drops the volume again if it
+// does not become one.
+func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Role) error {
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return err
+	}
+	e := lifecycleVolume{v}.Entry()
+	if v.inDataDir() {
+		e.Image = "" // after a rename, Image is a path in this server's data directory
+	}
+	return v.s.lifecycle.Invite(ctx, e, &view.Config.Roster, id, role)
+}

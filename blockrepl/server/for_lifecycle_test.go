@@ -1,0 +1,526 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// add has server i add a volume of those servers, as one part of a creation.
+func (c *cluster) add(i int, name string, which ...int) error {
+	o := VolumeOptions{Name: name, Size: 1 << 20, OnDegraded: roster.Suspend, UUID: record.VolumeID(draw16(rand.Uint64))}
+	for _, i := range which {
+		o.Servers = append(o.Servers, c.addrs[i].ID)
+	}
+	_, err := c.servers[i].lifecycle.Part(c.t.Context(), name, &lifecycle.Request{Do: "add", Entry: c.servers[i].entryOf(&o)})
+	return err
+}
+
+// traces are the files of volumes below a server's data directory, and the volumes of its journal.
+func (c *cluster) traces(i int) (files []string, ids []record.VolumeID) {
+	c.t.Helper()
+	data := c.options(i).DataDir
+	for _, dir := range []string{"images", "volumes"} {
+		list, err := os.ReadDir(filepath.Join(data, dir))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			c.t.Fatal(err)
+		}
+		for _, f := range list {
+			if !strings.HasSuffix(f.Name(), ".new") { // a file that is being rewritten
+				files = append(files, f.Name())
+			}
+		}
+	}
+	ids, err := c.servers[i].journal.Volumes()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return files, ids
+}
+
+func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
+	c := newCluster(t, 1, func(o *Options) { o.Volumes = nil })
+	c.start(0)
+	s := c.servers[0]
+	if err := c.add(0, "vol1", 0); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitOf(s.Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+	if err := c.add(0, "vol1", 0); !errors.Is(err, ErrExists) {
+		t.Errorf("a second one of the name: %v", err)
+	}
+	c.volume.Name = "vol1"
+	conn := c.connect(0, "db")
+	conn.write(0, []byte("kept"))
+	if _, err := s.lifecycle.Remove(t.Context(), "vol1", false); err == nil {
+		t.Error("removed under a client")
+	}
+	c.kill(0)
+	c.start(0)
+	s = c.servers[0]
+	c.connect(0, "db").wantRead(0, []byte("kept"))
+	if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+		t.Fatal(err)
+	}
+	if s.Volume("vol1") != nil {
+		t.Error("a removed volume is there")
+	}
+	if err := c.add(0, "vol1", 0); err != nil {
+		t.Fatalf("a new one of a removed one's name: %v", err)
+	}
+	c.awaitOf(s.Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+	c.connect(0, "db").write(0, []byte("last"))
+	if _, err := s.lifecycle.Restore(t.Context(), "vol1"); !errors.Is(err, ErrExists) {
+		t.Errorf("restored over another: %v", err)
+	}
+	c.kill(0)
+	c.start(0)
+	s = c.servers[0]
+	if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+		t.Fatal(err)
+	}
+	found := map[string]bool{}
+	removed := s.lifecycle.Removed()
+	if len(removed) != 2 {
+		t.Fatalf("removed are %+v", removed)
+	}
+	for _, which := range []struct{ name, has string }{{"vol1", "last"}, {removed[0].Aside("vol1"), ""}, {removed[1].Aside("vol1"), ""}} {
+		c.kill(0)
+		c.start(0)
+		s = c.servers[0]
+		if _, err := s.lifecycle.Restore(t.Context(), which.name); err != nil {
+			t.Fatal(err)
+		}
+		has := string(c.connect(0, "db").read(0, 4))
+		if which.has != "" && has != which.has {
+			t.Errorf("%s came back with %q, want %q", which.name, has, which.has)
+		}
+		found[has] = true
+		if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !found["last"] || !found["kept"] {
+		t.Errorf("there came back %v", found)
+	}
+	s.lifecycle.Expire(context.Background(), lifecycle.RemovedKept)
+	if files, ids := c.traces(0); len(files)+len(ids) > 0 {
+		t.Errorf("when their time has passed there are left %v and %v", files, ids)
+	}
+}
+
+// A server that was asked to add a volume, and whose others never were: its own crash changes
+// nothing of that.
+func TestVolumeThatDoesNotComeIntoBeingGoesByItself(t *testing.T) {
+	for _, crash := range []bool{false, true} {
+		inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
+			c.start(0, 1)
+			c.awaitHealthy(0, 1)
+			before, err := c.servers[0].journal.Volumes()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := c.add(0, "vol1", 0, 1); err != nil {
+				t.Fatal(err)
+			}
+			if crash {
+				c.kill(0)
+				c.start(0)
+			}
+			if c.servers[0].Volume("vol1") == nil {
+				t.Fatal("it is gone at once")
+			}
+			time.Sleep(2 * lifecycle.BirthTimeout)
+			s := c.servers[0]
+			ids, err := s.journal.Volumes()
+			entries, _, loadErr := s.data.Catalog.Load()
+			if s.Volume("vol1") != nil || len(ids) != len(before) || len(entries) > 0 || s.lifecycle.IsThere("/data/images/vol1.img") || err != nil || loadErr != nil {
+				t.Errorf("crash %v: there are left volumes %v of the journal and entries %v; %v, %v", crash, ids, entries, err, loadErr)
+			}
+		})
+	}
+}
+
+// create is volume create, asked of server i.
+func (c *cluster) create(i int, name string, q client.CreateRequest) error {
+	body, err := json.Marshal(q)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	rec := httptest.NewRecorder()
+	apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.t.Context(), http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/create", bytes.NewReader(body)))
+	if rec.Code == http.StatusOK {
+		return nil
+	}
+	refusal := new(client.CommandError)
+	return errors.Join(json.Unmarshal(rec.Body.Bytes(), refusal), refusal)
+}
+
+func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	began := time.Now()
+	if err := c.create(1, "vol1", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("created in %v", time.Since(began))
+	for i := range 3 {
+		v := c.servers[i].Volume("vol1")
+		if v == nil || v.opt.OnDegraded != roster.Majority || len(v.opt.Servers) != 3 {
+			t.Fatalf("server %d has %+v", i, v)
+		}
+	}
+	c.connectTo(1, "vol1").write(0, []byte("1"))
+	taken := filepath.Join(c.options(2).DataDir, "images", "vol2.img")
+	if err := os.WriteFile(taken, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var before [3]string
+	for i := range 3 {
+		files, ids := c.traces(i)
+		before[i] = fmt.Sprint(files, ids)
+	}
+	for _, tt := range []struct {
+		name string
+		q    client.CreateRequest
+		want string
+	}{
+		{"vol1", client.CreateRequest{SizeBytes: 1 << 20}, "exists"},
+		{"vol2", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}}, "server c: the image of vol2 cannot be made"},
+		{"vol3", client.CreateRequest{SizeBytes: 1 << 46}, "server a: "},
+		{"vol3", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "x"}}, "x"},
+		{"vol3", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "a"}}, "listed twice"},
+		{"../vol3", client.CreateRequest{SizeBytes: 1 << 20}, "a name has"},
+	} {
+		err := c.create(0, tt.name, tt.q)
+		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s %+v: %v, want %q", tt.name, tt.q, err, tt.want)
+		}
+		t.Log(err)
+	}
+	c.kill(2)
+	err := c.create(0, "vol3", client.CreateRequest{SizeBytes: 1 << 20})
+	if err == nil || !strings.Contains(err.Error(), "link") { // there is none, or it broke at this moment
+		t.Errorf("with a server away: %v", err)
+	}
+	t.Log(err)
+	c.start(2)
+	for i := range 3 {
+		if files, ids := c.traces(i); fmt.Sprint(files, ids) != before[i] {
+			t.Errorf("server %d had %s, and has %v", i, before[i], fmt.Sprint(files, ids))
+		}
+	}
+}
+
+// A server that is away while a volume is removed must not bring it back, nor one that is away
+// while it is restored keep it from coming back.
+func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
+	c := newCluster(t, 3, func(o *Options) { o.PeerTimeout = 300 * time.Millisecond })
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	conn := c.connectTo(0, "vol1")
+	conn.write(0, []byte("kept"))
+	there := func(i int, want bool) {
+		t.Helper()
+		tick := time.NewTicker(10 * time.Millisecond)
+		defer tick.Stop()
+		for deadline := time.Now().Add(testTimeout); (c.servers[i].Volume("vol1") != nil) != want; <-tick.C {
+			if time.Now().After(deadline) {
+				t.Fatalf("server %d has vol1: %v, want %v", i, !want, want)
+			}
+		}
+	}
+	if _, err := c.servers[1].lifecycle.Remove(t.Context(), "vol1", false); err == nil || !strings.Contains(err.Error(), "clients are attached") {
+		t.Errorf("removed under a client of another server: %v", err)
+	}
+	conn.Close()
+	c.kill(2)
+	if kept, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil || !kept {
+		t.Fatal(kept, err)
+	}
+	there(1, false)
+	c.kill(0) // the server that ran the command
+	c.start(2)
+	there(2, false)
+	if _, err := c.servers[1].lifecycle.Restore(t.Context(), "vol1"); err != nil {
+		t.Fatal(err)
+	}
+	there(2, true)
+	c.start(0)
+	there(0, true)
+	for i := range 3 {
+		c.awaitOf(c.has(i, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+	}
+	c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+}
+
+// A volume that no table names gets another server without one.
+func TestServerJoinsAVolumeThatACommandHasCreated(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}}); err != nil {
+		t.Fatal(err)
+	}
+	c.connectTo(0, "vol1").write(0, []byte("1"))
+	v := c.servers[0].Volume("vol1")
+	if err := v.Invite(t.Context(), c.addrs[2].ID, roster.Copy); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
+		return replica.Member{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
+	}); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
+}
+
+// All is typed on the server that comes and goes: it is asked for a volume that it does not have, or from which
+// it was taken out. Its copy was not found again once that had been removed.
+func TestServerComesAndGoesByItsOwnCommands(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}}); err != nil {
+		t.Fatal(err)
+	}
+	c.connectTo(0, "vol1").write(0, []byte("1"))
+	ask := func(what, body, refusal string) {
+		t.Helper()
+		rec := httptest.NewRecorder()
+		apiOf(c.servers[2]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol1/"+what, strings.NewReader(body)))
+		if (rec.Code == http.StatusOK) != (refusal == "") || !strings.Contains(rec.Body.String(), refusal) {
+			t.Fatalf("%s %s: %d %s, want %q", what, body, rec.Code, rec.Body, refusal)
+		}
+	}
+	for range 2 {
+		ask("member", `{"server":"c","role":"copy"}`, "")
+		c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
+		ask("remove", `{"copy":true}`, "blockrepl member remove vol1 c")
+		ask("member", `{"server":"c"}`, "")
+		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return s.Next == "blockrepl volume remove vol1 --copy c" })
+		ask("remove", `{"copy":true}`, "")
+		if c.servers[2].Volume("vol1") != nil || c.servers[0].Volume("vol1") == nil {
+			t.Fatal("another copy than that of c is removed")
+		}
+		ask("bookmark", `{"name":"monday"}`, "")
+		ask("bookmark", `{"name":"monday","remove":true}`, "")
+		ask("promote", `{}`, "has it: add --server")
+	}
+}
+
+// The copy of vol1 that c gave up was listed in the place of vol1, and "volume restore" brought it back.
+func TestFormerCopyIsNotTheVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, nil)
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		q := client.CreateRequest{SizeBytes: testSize, OnDegraded: "suspend"}
+		if err := c.create(0, "vol1", q); err != nil {
+			t.Fatal(err)
+		}
+		c.connectTo(0, "vol1").write(0, []byte("0"))
+		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.create(0, "vol1", q); err != nil {
+			t.Fatal(err)
+		}
+		c.connectTo(0, "vol1").write(0, []byte("1"))
+		if _, err := command[client.MemberReport](t.Context(), c.servers[0].Volume("vol1"), "member", `{"server":"c"}`); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
+		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol1", true); err != nil {
+			t.Fatal(err)
+		}
+		ask := func(i int, method, path, body string) string {
+			rec := httptest.NewRecorder()
+			apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+			return rec.Body.String()
+		}
+		for i := range 3 {
+			var list client.VolumeList
+			if err := json.Unmarshal([]byte(ask(i, http.MethodGet, "/v1/volumes", "")), &list); err != nil {
+				t.Fatal(err)
+			}
+			copies := slices.DeleteFunc(list.Removed, func(k client.KeptVolume) bool { return !k.Copy })
+			if len(list.Volumes) != 2 || list.Volumes[1].State != StateHealthy || len(copies) != 1 {
+				t.Fatalf("server %d lists %+v", i, list)
+			}
+			if text := ask(i, http.MethodPost, "/v1/volumes/"+copies[0].Name+"/restore", "{}"); !strings.Contains(text, "blockrepl member add vol1 c") {
+				t.Errorf("server %d restores the copy: %s", i, text)
+			}
+		}
+		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); !strings.Contains(text, "has vol1") || c.servers[2].Volume("vol1") != nil {
+			t.Errorf("c restores the vol1 before, beside that of the others: %s", text)
+		}
+		q.Servers = []string{"c"}
+		if err := c.create(2, "vol1", q); err == nil || !strings.Contains(err.Error(), "has vol1") {
+			t.Errorf("c has made another vol1: %v", err)
+		}
+		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+			t.Fatal(err)
+		}
+		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); strings.Contains(text, "error") || c.servers[2].Volume("vol1") != nil {
+			t.Errorf("restored by way of c: %s", text)
+		}
+		c.connectTo(1, "vol1").wantRead(0, []byte("1"))
+	})
+}
+
+// Its table was taken out of the configuration after "member remove". "member add" was refused for the image that
+// was left; without that, for the image that was missing.
+func TestServerComesBackToAVolumeWhoseTableIsGone(t *testing.T) {
+	taken := false
+	c := newCluster(t, 3, func(o *Options) {
+		if taken && o.ID == mustID("c") {
+			o.Volumes = nil
+		}
+	})
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	c.connect(0, "db").write(0, []byte("1"))
+	v := c.servers[0].Volume("vol0")
+	member := func(role string) {
+		t.Helper()
+		if _, err := command[client.MemberReport](t.Context(), v, "member", `{"server":"c","role":"`+role+`"}`); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, gone := range []bool{false, true} {
+		member("")
+		c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
+		c.kill(2)
+		o := c.options(2)
+		if err := os.RemoveAll(filepath.Join(o.DataDir, "volumes")); err != nil { // as where only the table made it
+			t.Fatal(err)
+		}
+		if gone {
+			if err := os.Remove(datadir.ImageFile(o.DataDir, "vol0")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		taken = true
+		c.start(2)
+		c.awaitOf(v, "linked", func(VolumeStatus) bool { return c.servers[0].links.To(c.addrs[2].ID) != nil })
+		member("copy")
+		c.awaitOf(c.has(2, "vol0"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
+	}
+}
+
+// A replacement machine receives such a volume although it has no table for it.
+func TestServerWithAnEmptyDataDirectoryGetsCreatedVolumesBack(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20, OnDegraded: "majority"}); err != nil {
+		t.Fatal(err)
+	}
+	c.connectTo(0, "vol1").write(0, []byte("1"))
+	c.kill(2)
+	if err := os.RemoveAll(c.options(2).DataDir); err != nil {
+		t.Fatal(err)
+	}
+	c.start(2)
+	c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
+}
+
+// A table that is new in the files of all servers makes its volume without a restart.
+func TestTablesMakeVolumesWhenTheyAreReadAgain(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	for _, name := range []string{"vol1", "vol2"} {
+		if err := c.create(0, name, client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := c.servers[0].RenameVolume(t.Context(), "vol1", "db"); err != nil {
+		t.Fatal(err)
+	}
+	list := []VolumeOptions{c.volume}
+	for _, name := range []string{"vol1", "vol3"} {
+		o := c.volume
+		o.Name, o.Image = name, ""
+		list = append(list, o)
+	}
+	for i := range 3 {
+		added, problems := c.servers[i].UseTables(t.Context(), list, nil)
+		if !slices.Equal(added, []string{"vol3"}) || len(problems) != 1 || !strings.Contains(problems[0].Error(), `call it "db" in`) {
+			t.Errorf("server %d added %v; %v", i, added, problems)
+		}
+	}
+	for i := range 3 {
+		c.awaitOf(c.has(i, "vol3"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+	}
+	if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol3", false); err != nil {
+		t.Fatal(err)
+	}
+	if added, problems := c.servers[0].UseTables(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {
+		t.Errorf("an empty one comes in the place of a removed volume: %v; %v", added, problems)
+	}
+	for i := range 3 {
+		c.servers[i].UseTables(t.Context(), list[:1], nil)
+		if added, problems := c.servers[i].UseTables(t.Context(), []VolumeOptions{list[0], list[2]}, nil); len(added) != 1 {
+			t.Errorf("a table that was away makes no new volume: %v; %v", added, problems)
+		}
+	}
+}
+
+// The file of c has the table as the others have it, without c.
+func TestServerWhoseTableLacksItBecomesAMember(t *testing.T) {
+	own := filepath.Join(t.TempDir(), "own.img")
+	c := newCluster(t, 3, func(o *Options) {
+		o.Volumes[0].Servers = o.Volumes[0].Servers[:2]
+		if o.ID == mustID("c") {
+			o.Unlisted, o.Volumes = o.Volumes, nil
+			o.Unlisted[0].Image = own
+		}
+	})
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1)
+	c.connect(0, "db").write(0, []byte("1"))
+	v := c.servers[0].Volume("vol0")
+	if err := v.Invite(t.Context(), c.addrs[2].ID, roster.Copy); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
+		return replica.Member{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
+	}); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		c.awaitOf(c.has(2, "vol0"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
+		c.connect(2, "db").wantRead(0, []byte("1"))
+		c.kill(2)
+		c.start(2)
+	}
+	if _, err := os.Stat(own); err != nil {
+		t.Errorf("the image is not where its table has it: %v", err)
+	}
+}

@@ -1,0 +1,160 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the links to peers. Does: dispatches incoming messages, and supplies the records to send. Goes
+// to: the volume's loop, resync, record repair and resize.go.
+
+// newLinks prepares this server's links.
+func (s *Server) newLinks() *peer.Links {
+	return peer.New(peer.Config{
+		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
+		Listen: s.opt.Peers, Servers: s.near.now.Load().servers(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
+		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
+		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
+		Volumes: func() (list []peer.Volume) {
+			for _, v := range s.all() {
+				list = append(list, peerAdapter{v})
+			}
+			return list
+		},
+		Named: func(name string) bool { return s.Volume(name) != nil },
+		Volume: func(tag uint64) peer.Volume {
+			if v := s.volumesNow().byTag[tag]; v != nil {
+				return peerAdapter{v}
+			}
+			return nil
+		},
+	})
+}
+
+// peerAdapter implements peer.Volume.
+type peerAdapter struct{ v *Volume }
+
+func (l peerAdapter) Tag() uint64 { return l.v.tag }
+
+// circle is the set of servers that a volume greets on every new link.
+type circle struct {
+	ids []record.ServerID
+	all bool
+}
+
+// Concerns implements peer.Volume. A volume from a [[volume]] table is identified by its name, so any
+// server may have one of the same name.
+func (l peerAdapter) Concerns(id record.ServerID) bool {
+	c := l.v.circle.Load()
+	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.table
+}
+
+// publishCircle reports whether the circle has changed.
+func (v *Volume) publishCircle() bool {
+	var scratch [2 * replica.MembersMax]record.ServerID
+	ids, all := v.rep.Circle(scratch[:0])
+	if c := v.circle.Load(); c != nil && c.all == all && slices.Equal(c.ids, ids) {
+		return false
+	}
+	v.circle.Store(&circle{append([]record.ServerID(nil), ids...), all})
+	return true
+}
+
+func (l peerAdapter) Post(ev replica.Event) { l.v.in.post(ev) }
+
+func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelWarn, text, args...) }
+
+func (l peerAdapter) Leaving() *wire.Leaving {
+	m := &wire.Leaving{Reason: "the server stops", Restart: true}
+	if e := l.v.vow.Load(); e != nil {
+		m.Vow = *e
+	}
+	return m
+}
+
+func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
+	v, size := l.v, 0
+	switch m := msg.(type) {
+	case *wire.HashQuery:
+		v.answer.Ask(from, m)
+		return
+	case *wire.ExtentData:
+		v.extents.Deliver(m.ID, m)
+		return
+	case *wire.Fetch:
+		v.repairer.Lend(from, m)
+		return
+	case *wire.Fetched:
+		v.repairer.Deliver(m)
+		return
+	case *wire.SizeQuery:
+		v.examine(from, m)
+		return
+	case *wire.SizeAnswer:
+		v.sizing.answers.Deliver(m.ID, m)
+		return
+	case *wire.Append:
+		size = recordBytes(m.Records)
+	case *wire.Forward:
+		size = recordBytes(m.Records)
+	}
+	v.receive(replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}, size)
+}
+
+func recordBytes(recs []*record.Record) int {
+	n := 0
+	for _, r := range recs {
+		n += len(r.Raw)
+	}
+	return n
+}
+
+// CatchUpDelay throttles catch-up. It never delays records in the ring, which are current, or uncommitted
+// ones, for which clients are waiting.
+func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
+	v := l.v
+	if v.ring.Has(next) || next > record.Seq(v.commit.Load()) || !v.busy() {
+		return 0
+	}
+	return v.catchUp.Delay(time.Now())
+}
+
+// busy reports whether clients of any server have written lately.
+func (v *Volume) busy() bool {
+	at := replica.Time(v.busyAt.Load())
+	return at != 0 && v.s.opt.Clock().Sub(at) < time.Second
+}
+
+func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
+	v := l.v
+	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
+	if own = len(recs) == 0; own {
+		recs, err = apply.ReadLog(v.log.Load(), dst, from, to, peer.FrameRecords, peer.FrameBytes)
+	}
+	switch {
+	case errors.Is(err, journal.ErrNotYet):
+		return nil, false, nil // the journal is full; Volume.retry resumes the stream
+	case errors.Is(err, journal.ErrTrimmed):
+		return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
+	case err != nil:
+		v.repairer.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
+		return nil, false, nil // the repair resumes the stream, or the state machine ends it
+	}
+	commit, floor := record.Seq(v.commit.Load()), record.Seq(v.floor.Load())
+	// The loop publishes a new epoch before its commit number and before it touches
+	// the journal: as long as the epoch is the stream's, so are commit and records.
+	if *v.epoch.Load() != epoch {
+		return nil, false, peer.ErrEpoch
+	}
+	return &wire.Append{Epoch: epoch, Commit: commit, Floor: floor, Records: recs}, own, nil
+}

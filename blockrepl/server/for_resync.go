@@ -1,0 +1,156 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// resyncAdapter adapts a Volume to package resync.
+type resyncAdapter struct{ v *Volume }
+
+func (r resyncAdapter) Log() *journal.Log { return r.v.log.Load() }
+
+func (r resyncAdapter) Record(seq record.Seq) (*record.Record, error) {
+	recs, err := r.v.records(nil, seq, seq, 1, 0)
+	if err != nil {
+		return nil, err
+	}
+	return recs[0], nil
+}
+
+func (r resyncAdapter) Links() []resync.Link {
+	var up []resync.Link
+	for _, l := range r.v.s.links.Up() {
+		up = append(up, l)
+	}
+	return up
+}
+
+func (r resyncAdapter) Alone() bool { return len(r.v.s.links.Others()) == 0 }
+
+func (r resyncAdapter) Mending(seq record.Seq) { r.v.in.post(replica.Mending{Seq: seq}) }
+
+func (r resyncAdapter) Mended() {
+	r.v.in.post(replica.Mending{})
+	r.v.s.links.Restream(peerAdapter(r))
+}
+
+func (r resyncAdapter) Unreadable(seq record.Seq) { r.v.in.post(replica.Unreadable{Seq: seq}) }
+
+func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
+	r.v.logLimited(level, text, args...)
+}
+
+// The master's side of a resync or verification.
+
+func (r resyncAdapter) Leads(epoch record.Epoch) bool {
+	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.epoch.Load() == epoch && r.v.consistent.Load()
+}
+
+func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
+	return r.v.app.Reach(ctx, record.Seq(r.v.commit.Load()))
+}
+
+func (r resyncAdapter) Applying() record.Seq { return r.v.app.Applying() }
+
+func (r resyncAdapter) Busy() bool { return r.v.busy() }
+
+// The receiving side of a resync.
+
+func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
+
+func (r resyncAdapter) Wrote(off int64) { r.v.seen.Note(off) }
+
+func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
+	return r.v.room.Await(ctx, do)
+}
+
+func (r resyncAdapter) Copied() []saved.Sample {
+	r.v.finding.Copied()
+	return r.v.seen.Take()
+}
+
+// order starts or stops a resync for the state machine.
+func (v *Volume) order(o *replica.ResyncOrder) {
+	if !o.Stop {
+		v.mixed.Add(1)
+	}
+	gen := v.in.generation()
+	l := v.s.links.To(o.To)
+	v.copier.Order(resync.Order{
+		ResyncOrder: *o,
+		Holes:       l != nil && l.Version() >= wire.HolesSince,
+		Ask:         func(q *wire.HashQuery) { v.s.links.Send(o.To, o.Session, v.tag, q) },
+		Report:      func(p replica.ResyncProgress) { v.in.postIf(gen, p) },
+		Failed: func(err error) {
+			if e := (*image.Error)(nil); errors.As(err, &e) {
+				v.fail("image", fmt.Errorf("resync: %w", err))
+				return
+			}
+			v.logr.Warn("resync interrupted", "from", o.To.String(), "err", err)
+			v.s.links.Close(peerAdapter{v}, o.To, o.Session, "resync: "+err.Error())
+		},
+	})
+}
+
+// Resyncing returns the progress of the local resync, or nil.
+func (v *Volume) Resyncing() *client.ResyncStatus {
+	p, ok := v.copier.Progress()
+	if !ok {
+		return nil
+	}
+	return &client.ResyncStatus{Source: p.Source.String(), DoneBytes: p.Done, TotalBytes: p.Total, SentBytes: p.Sent, LeftSeconds: p.Left.Seconds()}
+}
+
+// working returns the progress of any other operation over the whole image, or nil.
+func (v *Volume) working() *client.WorkStatus {
+	p, ok := v.works.Progress()
+	if !ok {
+		return nil
+	}
+	return &client.WorkStatus{What: p.What, DoneBytes: p.Done, TotalBytes: p.Total, LeftSeconds: p.Left.Seconds(), Waits: p.Waits}
+}
+
+// The side of the slave whose image is compared.
+
+func (r resyncAdapter) Epoch() record.Epoch { return *r.v.epoch.Load() }
+
+func (r resyncAdapter) Place() resync.Place { return resync.Place(r.v.app.Place()) }
+
+func (r resyncAdapter) Hold() resync.Place { return resync.Place(r.v.app.Hold()) }
+
+func (r resyncAdapter) Release() { r.v.app.Release() }
+
+func (r resyncAdapter) Reach(ctx context.Context, seq record.Seq) error {
+	return r.v.app.Reach(ctx, seq)
+}
+
+func (r resyncAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
+	return r.v.records(nil, from, to, apply.RecordsMax, apply.BytesMax)
+}
+
+func (r resyncAdapter) Overwrite(c image.Change) error {
+	defer r.v.check.Dirtied(c.Len)
+	r.v.mixed.Add(1) // invalidates reads in flight
+	return r.v.img.Apply([]image.Change{c})
+}
+
+func (r resyncAdapter) Sync() error {
+	err := r.v.check.Sync()
+	if err != nil {
+		r.v.fail("image", err)
+	}
+	return err
+}

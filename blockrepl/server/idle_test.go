@@ -1,0 +1,164 @@
+package server
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+)
+
+// slotBytes is the size of one request in the tests below.
+const slotBytes = 64 << 10
+
+// Uploading an empty disk image was a record, and an fsync everywhere, for each 32 MiB of it.
+func TestZeroesWhereThereAreNoneButZeroesNeedNoRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, patient)
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		for i := range c.servers {
+			cl := c.connectAs(i, ClientInfo{Identity: "db1", Takeover: true})
+			cl.write(0, []byte("x"))
+			before := c.await(i, "all is applied", func(s VolumeStatus) bool { return s.Applied == c.status(0).Last })
+			for off := int64(slotBytes); off < testSize; off += slotBytes {
+				if err := cl.change(OpHole, off, nil, slotBytes); err != nil {
+					t.Fatal(err)
+				}
+			}
+			// A heartbeat may come late, so that the master has no lease for a moment.
+			if more := c.status(i).Last - before.Last; more > testSize/slotBytes/4 {
+				t.Errorf("server %d: %d records for %d times zeroes over a hole", i, more, testSize/slotBytes)
+			}
+			// A range that is no hole is zeroed; a trim frees space, and is done everywhere.
+			last := c.status(i).Last
+			for _, kind := range []OpKind{OpHole, OpTrim, OpZero} {
+				if err := cl.change(kind, 0, nil, slotBytes); err != nil {
+					t.Fatal(err)
+				}
+				if now := c.status(i).Last; now != last+1 {
+					t.Errorf("server %d: kind %d over what was written or is to be freed: numbers %d to %d, want one record", i, kind, last, now)
+				}
+				last++
+			}
+			cl.wantRead(0, make([]byte, slotBytes))
+			cl.Close()
+		}
+	})
+}
+
+// slotOp is a write of value to a slot, 0 for zeroes, or a read that saw it.
+type slotOp struct {
+	read  bool
+	value uint64
+}
+
+var slotModel = porcupine.Model{
+	Init: func() any { return uint64(0) },
+	Step: func(state, input, _ any) (bool, any) {
+		if op := input.(slotOp); !op.read {
+			return true, op.value
+		} else {
+			return op.value == state.(uint64), state
+		}
+	},
+}
+
+// Clients of all servers zero, write and read the same places at once: zeroes that get no
+// record must have their place in the order like those that get one.
+func TestZeroesWithoutARecordHaveTheirPlaceAmongWrites(t *testing.T) {
+	const slots, workers, rounds = 6, 3, 400
+	c := newCluster(t, 3, patient)
+	c.volume.Shared = true
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	rng := seeded(t)
+	began := time.Now()
+	var mu sync.Mutex
+	histories := make([][]porcupine.Operation, slots)
+	var changes uint64
+	var wg sync.WaitGroup
+	for w := range workers {
+		cl := c.connect(w%3, fmt.Sprint("w", w))
+		cl.write(slots*slotBytes, []byte("attached"))
+		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
+		wg.Go(func() {
+			for round := range rounds {
+				slot := rng.IntN(slots)
+				op := slotOp{read: rng.IntN(4) == 0}
+				call := time.Since(began)
+				err := func() error {
+					off := int64(slot) * slotBytes
+					if op.read {
+						p := make([]byte, 8)
+						err := cl.ReadAt(t.Context(), p, off)
+						op.value = binary.LittleEndian.Uint64(p)
+						return err
+					}
+					if rng.IntN(10) > 0 {
+						return cl.change(OpHole, off, nil, slotBytes)
+					}
+					op.value = uint64(w*rounds + round + 1)
+					return cl.change(OpWrite, off, binary.LittleEndian.AppendUint64(nil, op.value), 0)
+				}()
+				back := time.Since(began)
+				if err != nil {
+					t.Errorf("worker %d: %v", w, err)
+					return
+				}
+				mu.Lock()
+				if !op.read {
+					changes++
+				}
+				histories[slot] = append(histories[slot], porcupine.Operation{ClientId: w, Input: op, Call: int64(call), Return: int64(back)})
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	for slot, history := range histories {
+		if got := porcupine.CheckOperationsTimeout(slotModel, history, testTimeout); got != porcupine.Ok {
+			t.Errorf("slot %d: %d operations are %v", slot, len(history), got)
+		}
+	}
+	if last := uint64(c.status(0).Last); last >= changes {
+		t.Errorf("%d changes got %d numbers: none was done without", changes, last)
+	} else {
+		t.Logf("%d changes got %d numbers", changes, last)
+	}
+	c.equalImages(0, 1, 2)
+}
+
+// A hole that was seen before the image was replaced must not count.
+func TestProbeOfAReplacedImageIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 1, nil)
+		c.start(0)
+		cl := c.connect(0, "db1")
+		cl.write(0, []byte("x"))
+		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
+		v := c.vol(0)
+		at, mixed := cl.zeroAt(slotBytes, slotBytes)
+		if at == 0 {
+			t.Fatal("the hole is not seen")
+		}
+		o := &op{conn: cl.Conn, mixed: mixed}
+		for _, want := range []bool{true, false} {
+			o.ZeroAt = at
+			if got := v.clients.admit(nil, []*op{o}); len(got) != 1 || (got[0].ZeroAt != 0) != want {
+				t.Errorf("the look counts: %v, want %v", !want, want)
+			}
+			v.mixed.Add(1)
+		}
+		if err := v.img.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if at, _ := cl.zeroAt(slotBytes, slotBytes); at != 0 {
+			t.Error("a closed image is a hole")
+		}
+	})
+}

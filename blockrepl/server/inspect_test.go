@@ -1,0 +1,93 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// stuck is an HTTP client that reads one line and then blocks until released.
+type stuck struct {
+	*httptest.ResponseRecorder
+	once    sync.Once
+	reached chan struct{}
+	goOn    chan struct{}
+}
+
+func (s *stuck) Write(p []byte) (int, error) {
+	s.once.Do(func() { close(s.reached); <-s.goOn })
+	return s.ResponseRecorder.Write(p)
+}
+
+// The program stops the server before its admin address. A journal show that was under
+// way then held an iterator of the database that was closed, which panics.
+func TestStopWhileAClientReadsTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 1, nil)
+		c.start(0)
+		w := c.connect(0, "db1")
+		r := seeded(t)
+		for i := range int64(64) {
+			w.write(i*65536, noise(r, 65536))
+		}
+		asker := &stuck{ResponseRecorder: httptest.NewRecorder(), reached: make(chan struct{}), goOn: make(chan struct{})}
+		ended := make(chan any, 1)
+		h := apiOf(c.servers[0])
+		go func() {
+			defer func() { ended <- recover() }()
+			h.ServeHTTP(asker, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?data=1", nil))
+		}()
+		<-asker.reached
+		s := c.servers[0]
+		c.servers[0] = nil
+		func() {
+			defer func() {
+				if p := recover(); p != nil {
+					t.Errorf("Stop beside a journal show panics: %v", p)
+				}
+			}()
+			if err := s.Stop(context.Background(), false); err != nil {
+				t.Errorf("Stop beside a journal show: %.300v", err)
+			}
+		}()
+		close(asker.goOn)
+		if p := <-ended; p != nil {
+			t.Errorf("the asker's handler panicked: %.300v", p)
+		}
+		if n := bytes.Count(asker.Body.Bytes(), []byte("\n")); n < 64 {
+			t.Logf("the asker got %d lines, status %d", n, asker.Code)
+		}
+	})
+}
+
+// Bug: a running server ignored the end of the requested range of a quarantine.
+func TestRangeOfAQuarantineIsGiven(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 1, nil)
+		c.start(0)
+		c.keepRecords(0)
+		c.connect(0, "db1").writeEight()
+		v := c.vol(0)
+		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
+		after, err := v.position(4)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := v.log.Load().Write(journal.Batch{Cut: &journal.Cut{After: after, Quarantine: "q"}}); err != nil {
+			t.Fatal(err)
+		}
+		for query, want := range map[string]int{"": int(c.status(0).Last) - 4, "&from=6&to=7": 2, "&to=5": 1, "&from=8": int(c.status(0).Last) - 7} {
+			w := httptest.NewRecorder()
+			apiOf(c.servers[0]).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?quarantine=q"+query, nil))
+			if got := bytes.Count(w.Body.Bytes(), []byte("\n")); got != want || w.Code != http.StatusOK {
+				t.Errorf("%q: status %d, %d records, want %d", query, w.Code, got, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,61 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// lingering returns two servers and a client whose writes gather before they are applied.
+func lingering(t *testing.T) (*cluster, *testConn) {
+	c := newMemCluster(t, 2, nil)
+	c.start(0, 1)
+	c.awaitHealthy(0, 1)
+	cl := c.connect(0, "client")
+	cl.write(0, []byte("first"))
+	time.Sleep(time.Minute) // connecting counts as a read
+	cl.write(0, []byte("second"))
+	synctest.Wait()
+	if v := c.vol(0); v.app.Applied() == record.Seq(v.commit.Load()) {
+		t.Fatal("the master applied a write at once, although nobody reads")
+	}
+	return c, cl
+}
+
+// A file system rewrites the last block of its journal all the time.
+func TestVerifyComparesABlockThatChangesOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, cl := lingering(t)
+		ctx, stop := context.WithCancel(t.Context())
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for n := byte(1); ctx.Err() == nil; n++ {
+				cl.write(0, bytes.Repeat([]byte{n, 1}, 2048))
+				time.Sleep(5 * time.Millisecond)
+			}
+		})
+		defer writer.Wait()
+		defer stop()
+		time.Sleep(time.Second)
+		if rep := c.verify(1, false); rep.DifferentBytes != 0 || rep.ComparedBytes != testSize {
+			t.Errorf("equal images: %+v", rep)
+		}
+	})
+}
+
+// The image of a server that was stopped in order serves as a backup.
+func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := lingering(t)
+		slave, want := c.vol(1), record.Seq(c.vol(0).commit.Load())
+		c.stop(1, true)
+		if got := slave.app.Applied(); got < want {
+			t.Errorf("the image holds number %d, want %d", got, want)
+		}
+	})
+}

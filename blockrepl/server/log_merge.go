@@ -1,0 +1,131 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Comes from: the loggers of all volumes. Does: merges a warning that many volumes log together, as when a
+// server dies. The first is written immediately, the rest as one line a second later. Goes to: the server's
+// log.
+
+const (
+	// mergeWait is how long warnings are gathered after the first.
+	mergeWait = time.Second
+	// mergeMax bounds the distinct warnings being merged. Further ones are written immediately.
+	mergeMax = 256
+)
+
+// logMerger gathers the warnings. The zero value is ready.
+type logMerger struct {
+	mu    sync.Mutex // nothing is written under it
+	lines map[string]*mergedLine
+	ended bool
+	late  sync.WaitGroup // lines that are being written
+}
+
+// mergedLine is a warning that was written for the first volume.
+type mergedLine struct {
+	first  string
+	others []string
+	newest slog.Record  // of the others
+	log    slog.Handler // the handler for newest
+}
+
+// handle writes a volume's warning to log, now or with those of others.
+func (a *logMerger) handle(ctx context.Context, log slog.Handler, volume string, r slog.Record) error {
+	if key := mergeKey(volume, &r); a.gathers(key, log, volume, &r) {
+		return nil
+	}
+	return log.WithAttrs([]slog.Attr{slog.String("volume", volume)}).Handle(ctx, r)
+}
+
+func (a *logMerger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	l := a.lines[key]
+	switch {
+	case a.ended || l == nil && len(a.lines) >= mergeMax:
+		return false
+	case l == nil:
+		if a.lines == nil {
+			a.lines = map[string]*mergedLine{}
+		}
+		a.lines[key] = &mergedLine{first: volume}
+		time.AfterFunc(mergeWait, func() { a.write(key) })
+		return false
+	case l.first == volume || slices.Contains(l.others, volume): // a repeat from the same volume
+		return false
+	}
+	l.others, l.newest, l.log = append(l.others, volume), r.Clone(), log
+	return true
+}
+
+// write writes the line of the others, if there are any.
+func (a *logMerger) write(key string) {
+	a.mu.Lock()
+	l := a.lines[key]
+	delete(a.lines, key)
+	if l == nil || len(l.others) == 0 {
+		a.mu.Unlock()
+		return
+	}
+	a.late.Add(1)
+	a.mu.Unlock()
+	defer a.late.Done()
+	r := slog.NewRecord(l.newest.Time, l.newest.Level, l.newest.Message, l.newest.PC)
+	if len(l.others) == 1 {
+		r.Add("volume", l.others[0])
+	} else {
+		r.Add("volumes", strings.Join(l.others, " "))
+	}
+	l.newest.Attrs(func(at slog.Attr) bool {
+		if len(l.others) == 1 || !counts(at) {
+			r.AddAttrs(at)
+		}
+		return true
+	})
+	_ = l.log.Handle(context.Background(), r) // as slog does
+}
+
+// end flushes pending lines. Later warnings are written immediately.
+func (a *logMerger) end() {
+	a.mu.Lock()
+	a.ended = true
+	var keys []string
+	for key := range a.lines {
+		keys = append(keys, key)
+	}
+	a.mu.Unlock()
+	for _, key := range keys {
+		a.write(key)
+	}
+	a.late.Wait()
+}
+
+// mergeKey identifies a warning, ignoring the volume's name and numeric attributes.
+func mergeKey(volume string, r *slog.Record) string {
+	var b strings.Builder
+	b.WriteString(r.Message)
+	r.Attrs(func(at slog.Attr) bool {
+		if !counts(at) {
+			fmt.Fprintf(&b, "\x00%s=%s", at.Key, strings.ReplaceAll(at.Value.String(), volume, ""))
+		}
+		return true
+	})
+	return b.String()
+}
+
+// counts reports whether a value is a number or a time, which differ between volumes.
+func counts(at slog.Attr) bool {
+	switch at.Value.Kind() {
+	case slog.KindInt64, slog.KindUint64, slog.KindFloat64, slog.KindDuration, slog.KindTime:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,59 @@
+package server
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logged := make(chan string, 16)
+		text := slog.NewTextHandler(lineWriter(func(line []byte) { logged <- strings.TrimSpace(string(line)) }), &slog.HandlerOptions{ReplaceAttr: func(_ []string, at slog.Attr) slog.Attr {
+			if at.Key == slog.TimeKey {
+				return slog.Attr{}
+			}
+			return at
+		}})
+		s := &Server{opt: Options{Logger: slog.New(text)}}
+		var logs []*slog.Logger
+		for i := range 4 {
+			v := &Volume{s: s, opt: VolumeOptions{Name: fmt.Sprint("v", i)}}
+			v.names.Store(namesOf(&v.opt))
+			logs = append(logs, slog.New(named{text, v}))
+		}
+		want := func(lines ...string) {
+			t.Helper()
+			synctest.Wait()
+			var got []string
+			for len(logged) > 0 {
+				got = append(got, <-logged)
+			}
+			if !slices.Equal(got, lines) {
+				t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(lines, "\n"))
+			}
+		}
+		for i, log := range logs {
+			log.Warn("image fails", "path", fmt.Sprintf("/disks/v%d.img", i), "at", i)
+		}
+		logs[0].Warn("image fails", "path", "/disks/v0.img", "at", 5) // again
+		logs[1].Warn("image fails", "path", "/other")
+		logs[1].Info("live")
+		logs[2].Info("live")
+		want("level=WARN msg=\"image fails\" volume=v0 path=/disks/v0.img at=0",
+			"level=WARN msg=\"image fails\" volume=v0 path=/disks/v0.img at=5",
+			"level=WARN msg=\"image fails\" volume=v1 path=/other",
+			"level=INFO msg=live volume=v1", "level=INFO msg=live volume=v2")
+		time.Sleep(mergeWait)
+		want("level=WARN msg=\"image fails\" volumes=\"v1 v2 v3\" path=/disks/v3.img")
+		logs[0].Warn("full")
+		logs[1].Warn("full", "free", 3)
+		s.logMerger.end()
+		logs[2].Warn("full")
+		want("level=WARN msg=full volume=v0", "level=WARN msg=full volume=v1 free=3", "level=WARN msg=full volume=v2")
+	})
+}

@@ -1,0 +1,309 @@
+package server
+
+import (
+	"bytes"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// keepRecords has servers fsync their images only when they are asked to, or stop in order.
+// A checkpoint comes checkpointEvery after the first write, and lets go of the records that
+// a test means to look at, or to damage. It is to be called before that write.
+func (c *cluster) keepRecords(which ...int) {
+	for _, i := range which {
+		c.vol(i).check.Dirtied(math.MinInt64 / 2)
+	}
+}
+
+// damage flips a bit in the payload of one record of a stopped server's journal.
+func (c *cluster) damage(i int, seq record.Seq) {
+	c.t.Helper()
+	c.spoil(i, seq, func(v []byte) { v[len(v)-1] ^= 1 })
+}
+
+// spoil damages one record in a stopped server's journal.
+func (c *cluster) spoil(i int, seq record.Seq, change func(v []byte)) {
+	c.t.Helper()
+	c.spoilOf(i, record.VolumeID{}, seq, change)
+}
+
+// spoilOf is spoil of one volume; zero for the only one.
+func (c *cluster) spoilOf(i int, id record.VolumeID, seq record.Seq, change func(v []byte)) {
+	c.t.Helper()
+	db, err := pebble.Open(filepath.Join(c.dir, c.addrs[i].ID.String(), "journal"), &pebble.Options{FormatMajorVersion: pebble.FormatNewest})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer db.Close()
+	it, err := db.NewIter(nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer it.Close()
+	for ok := it.First(); ok; ok = it.Next() {
+		at := bytes.Index(it.Value(), []byte("BRR"))
+		if at < 0 {
+			continue
+		}
+		rec, err := record.Decode(bytes.Clone(it.Value()[at:]))
+		if err != nil || rec.Seq != seq || !id.IsZero() && rec.Volume != id {
+			continue
+		}
+		v := bytes.Clone(it.Value())
+		change(v)
+		if err := db.Set(bytes.Clone(it.Key()), v, pebble.Sync); err != nil {
+			c.t.Fatal(err)
+		}
+		return
+	}
+	c.t.Fatalf("record %d is not in the journal of server %d", seq, i)
+}
+
+func TestDamagedJournalRecordIsFetchedFromAPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.keepRecords(1)
+		w := c.connect(0, "db1")
+		w.writeEight()
+		c.kill(1)
+		c.damage(1, 6)
+		c.start(1)
+		c.awaitHealthy(0, 1)
+		c.await(1, "the damaged record was fetched and applied", func(st VolumeStatus) bool {
+			return st.Applied == st.Last && st.Counters["records_mended"] == 1
+		})
+		c.equalImages(0, 1)
+	})
+}
+
+// While other servers were asked for a damaged record, for up to 45 seconds, the
+// loop could not take the image away from the applier.
+func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		asking := make(chan struct{}, 100)
+		c := newDiskCluster(t, 2, nil)
+		c.change = func(o *Options) {
+			o.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line []byte) {
+				if bytes.Contains(line, []byte("asking the other servers for it")) {
+					asking <- struct{}{}
+				}
+			}), nil))
+		}
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.keepRecords(1)
+		w := c.connect(0, "db1")
+		w.writeEight()
+		c.kill(1)
+		c.kill(0)
+		c.damage(1, 6)
+		c.start(1) // nobody there to ask
+		v := c.vol(1)
+		v.app.To(8)
+		<-asking
+		v.app.Hold()
+		defer v.app.Release()
+		if why := v.failed.Load(); why != nil {
+			t.Errorf("the image was not let go of before the server gave up: %s", *why)
+		}
+	})
+}
+
+// writeEight makes eight records, each for a block of its own.
+func (tc *testConn) writeEight() {
+	tc.c.t.Helper()
+	for i := range 8 {
+		tc.write(int64(i)*4096, bytes.Repeat([]byte{byte(i + 1), 3, 5, 7}, 1024))
+	}
+}
+
+// lineWriter is called with each line.
+type lineWriter func([]byte)
+
+func (f lineWriter) Write(p []byte) (int, error) {
+	f(p)
+	return len(p), nil
+}
+
+// awaitWithB waits until a has gone on without c, and b has all that there is: for a moment
+// a may have gone on without b, too.
+func (c *cluster) awaitWithB() {
+	c.t.Helper()
+	c.await(0, "without c, and b has everything", func(s VolumeStatus) bool {
+		return strings.Join(s.InSync, "") == "ab" && s.Peers[0].Durable == s.Last
+	})
+}
+
+// A trim whose number lies in a bad block failed the volume on this server.
+func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, nil)
+		c.volume.OnDegraded = roster.Continue
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		c.stop(2, false) // records are kept for it
+		w := c.connect(0, "db1")
+		for i := range 30 {
+			w.write(int64(i)*4096, bytes.Repeat([]byte{byte(i + 1), 3, 5, 7}, 1024))
+		}
+		c.awaitWithB()
+		c.stop(1, false)
+		last := c.vol(0).log.Load().Last().Seq
+		for seq := last - 9; seq <= last-5; seq++ {
+			c.spoil(1, seq, func(v []byte) { clear(v) })
+		}
+		c.start(1)
+		// More, if the master went on without it: that is a record, and its return another one.
+		c.await(1, "applied", func(st VolumeStatus) bool { return st.Applied >= uint64(last) })
+		v := c.vol(1)
+		trimmed := make(chan record.Seq)
+		for _, upto := range []record.Seq{last - 8, last - 4} {
+			v.in.call(func() {
+				v.trim(upto)
+				trimmed <- v.log.Load().First() - 1
+			})
+			at := <-trimmed
+			if why := v.failed.Load(); why != nil {
+				t.Fatalf("trim through %d of %d: %s", upto, last, *why)
+			}
+			if upto == last-4 && at != upto {
+				t.Errorf("trimmed through %d, want %d", at, upto)
+			}
+		}
+	})
+}
+
+// A damaged end of one volume's journal kept the server from starting, with all its
+// volumes.
+func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 2, nil)
+		c.two()
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.keepRecords(1)
+		one := bytes.Repeat([]byte("1"), 4096)
+		first, second := c.connectTo(0, "vol0"), c.connectTo(0, "vol1")
+		for i := range int64(4) {
+			first.write(i*4096, one)
+			second.write(i*4096, one)
+		}
+		c.kill(1)
+		last := c.vol(0).log.Load().Last().Seq
+		uuid := *c.vol(0).uuid.Load()
+		for _, seq := range []record.Seq{last - 1, last} {
+			c.spoilOf(1, uuid, seq, func(v []byte) { clear(v) })
+		}
+		for range 2 { // the second run uses the findings of the first
+			c.start(1)
+			c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
+			second.write(1<<20, one)
+			qs, err := c.vol(1).log.Load().Quarantines()
+			if err != nil || len(qs) != 1 || qs[0].After.Seq != last-2 || qs[0].Last.Seq != last {
+				t.Errorf("set aside is %+v, %v, want %d..%d", qs, err, last-1, last)
+			}
+			if st := c.status(1); len(st.Quarantines) != 1 || st.Quarantines[0].Last != uint64(last) { // though its first record is damaged
+				t.Errorf("status lists %+v as set aside", st.Quarantines)
+			}
+			c.kill(1)
+		}
+		c.start(1)
+		if err := c.forget(0, "b", true); err != nil {
+			t.Fatal(err)
+		}
+		c.awaitHealthy(0, 1)
+		first.write(1<<20, one)
+		c.equalImages(0, 1)
+	})
+}
+
+// The marks may not cover the records lost with a damaged end yet.
+func TestDamagedJournalEndIsNoticedWithoutMarks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 1, nil)
+		c.start(0)
+		c.keepRecords(0)
+		w := c.connect(0, "db1")
+		for i := range int64(4) {
+			w.write(i*4096, bytes.Repeat([]byte("1"), 4096))
+		}
+		log := c.vol(0).log.Load()
+		c.kill(0)
+		c.spoil(0, log.Last().Seq, func(v []byte) { clear(v) })
+		for range 2 {
+			if err := os.Remove(filepath.Join(c.options(0).DataDir, "marks")); err != nil {
+				t.Fatal(err)
+			}
+			c.start(0)
+			st := c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
+			if !strings.Contains(st.Reason, "end is damaged") {
+				t.Errorf("reason is %q", st.Reason)
+			}
+			c.kill(0)
+		}
+	})
+}
+
+// Bug: a returning slave was compared by the sum of a record that was damaged along with the next one. The
+// master reported it as trimmed and resynced the slave, although a third server had both records.
+func TestDamagedPastOfAReturningSlaveIsFetchedFromAPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, nil)
+		c.volume.OnDegraded = roster.Continue
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		w := c.connect(0, "db1")
+		w.writeEight()
+		c.stop(2, false)
+		w.writeEight()
+		c.awaitWithB()
+		last := c.vol(0).log.Load().Last().Seq
+		c.stop(0, false) // its image has everything
+		at := c.lastOf(2)
+		for _, seq := range []record.Seq{at, at + 1} {
+			c.spoil(0, seq, func(v []byte) { clear(v) })
+		}
+		c.start(0)
+		c.await(0, "master again", func(st VolumeStatus) bool { return st.Role == "master" })
+		if n := c.status(0).Counters["records_mended"]; n != 0 {
+			t.Fatalf("%d records were mended before anybody needed them", n)
+		}
+		c.start(2)
+		c.awaitHealthy(0, 1, 2)
+		if st := c.status(0); st.Counters["records_mended"] != 2 || st.Counters["resync_bytes"] != 0 {
+			t.Errorf("%d records were mended, want 2; %d bytes resynced, want none", st.Counters["records_mended"], st.Counters["resync_bytes"])
+		}
+		if first := c.vol(2).log.Load().First(); first > at || at >= last {
+			t.Errorf("the slave's journal begins at %d, want at most %d", first, at)
+		}
+		c.equalImages(0, 1, 2)
+	})
+}
+
+// lastOf is the last number of a stopped server's journal.
+func (c *cluster) lastOf(i int) record.Seq {
+	c.t.Helper()
+	j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(c.options(i).DataDir), ReserveBytes: -1})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer j.Close()
+	logs, err := logsByName(j)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return logs["vol0"].Last().Seq
+}

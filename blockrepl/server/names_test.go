@@ -1,0 +1,444 @@
+package server
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+var namesSeed = flag.Uint64("names.seed", 0, "the first seed of the histories of names, to play them again")
+
+// Commands and outdated configuration tables keep reusing names. A volume is identified by its id: after any
+// restart or reload, every live or restored volume holds its own data on all its servers.
+func TestNamesThatAreUsedAgainLoseNoVolume(t *testing.T) {
+	seed := *namesSeed
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+	histories := uint64(12)
+	if testing.Short() {
+		histories = 3
+	}
+	for n := range histories {
+		synctest.Test(t, func(t *testing.T) {
+			t.Logf("seed %d", seed+n)
+			h := &history{t: t, r: rand.New(rand.NewPCG(seed+n, 0)), living: map[string]*being{}}
+			h.c = newMemCluster(t, 1+int(n%3), h.files)
+			for i := range h.c.servers {
+				h.tables = append(h.tables, nil)
+				h.put(i, "vol0")
+			}
+			h.restart(h.all()...)
+			for range 30 {
+				h.step()
+			}
+			h.restart(h.all()...)
+			h.wantAll()
+			h.wantRemoved()
+		})
+		if t.Failed() {
+			return
+		}
+	}
+}
+
+// history is a cluster together with the operator's model of it.
+type history struct {
+	t      *testing.T
+	r      *rand.Rand
+	c      *cluster
+	tables [][]string        // the names of the tables in each server's file
+	living map[string]*being // by name
+	gone   []*being          // removed ones
+	drawn  int               // names of contents
+}
+
+// being models a volume by the data written to it.
+type being struct {
+	id   string
+	has  string
+	name string
+	// table: only a table speaks of it. Where that is taken out, the volume takes no part after the next start.
+	table bool
+}
+
+var someNames = []string{"vol0", "vol1", "db"}
+
+func (h *history) all() (list []int) {
+	for i := range h.c.servers {
+		list = append(list, i)
+	}
+	return list
+}
+
+// files gives a server the tables that its file has now. Each names an image of its own now and then.
+func (h *history) files(o *Options) {
+	i := int(o.ID[0] - 'a')
+	o.Volumes = h.read(i, o.DataDir)
+	o.Rand = rand.Uint64 // another id for each volume, also after a restart
+}
+
+func (h *history) read(i int, data string) (list []VolumeOptions) {
+	for _, name := range h.tables[i] {
+		v := h.c.volume
+		v.Name = name
+		if name == "vol1" {
+			v.Image = filepath.Join(data, "images", "disk1")
+		}
+		list = append(list, v)
+	}
+	return list
+}
+
+// put adds a table to a server's file, or takes it out.
+func (h *history) put(i int, name string) {
+	if b := h.living[name]; b != nil && b.table {
+		return
+	}
+	if at := slices.Index(h.tables[i], name); at >= 0 {
+		h.tables[i] = slices.Delete(h.tables[i], at, at+1)
+		return
+	}
+	h.tables[i] = append(h.tables[i], name)
+}
+
+func (h *history) restart(which ...int) {
+	for _, i := range which {
+		if h.r.IntN(2) == 0 && h.c.servers[i] != nil {
+			h.c.stop(i, true)
+		} else {
+			h.c.kill(i)
+		}
+	}
+	h.c.start(which...)
+	h.settle()
+}
+
+// settle gives new volumes of tables the time to come into being, and writes to them.
+func (h *history) settle() {
+	time.Sleep(time.Minute)
+	for _, v := range h.c.servers[0].all() {
+		if h.living[v.Name()] == nil && statusOf(v).State == StateHealthy {
+			h.t.Logf("a table has made %s", v.Name())
+			h.write(v.Name())
+			h.living[v.Name()].table = true
+		}
+	}
+}
+
+// write begins to know a volume.
+func (h *history) write(name string) {
+	h.drawn++
+	b := &being{id: statusOf(h.c.has(0, name)).UUID, has: fmt.Sprintf("content %4d", h.drawn), name: name}
+	h.living[name] = b
+	conn := h.c.connectTo(h.r.IntN(len(h.c.servers)), name)
+	conn.write(0, []byte(b.has))
+	conn.Close()
+}
+
+func (h *history) step() {
+	ctx, i := h.t.Context(), h.r.IntN(len(h.c.servers))
+	s := h.c.servers[i]
+	name, to := someNames[h.r.IntN(len(someNames))], someNames[h.r.IntN(len(someNames))]
+	var what string
+	var err error
+	switch b := h.living[name]; h.r.IntN(8) {
+	case 0, 1:
+		what = "create " + name
+		if err = h.c.create(i, name, client.CreateRequest{SizeBytes: testSize}); err == nil {
+			if b != nil {
+				h.t.Errorf("%s was created over %s", name, b.has)
+			}
+			h.write(name)
+		}
+	case 2, 3:
+		what = "remove " + name
+		if _, err = s.lifecycle.Remove(ctx, name, true); err == nil && b != nil {
+			delete(h.living, name)
+			b.table = false
+			h.gone = append(h.gone, b)
+		}
+	case 4:
+		if len(h.gone) == 0 {
+			return
+		}
+		at := h.r.IntN(len(h.gone))
+		b := h.gone[at]
+		what = "restore " + b.name + "~" + b.id[:8]
+		if _, err = s.lifecycle.Restore(ctx, b.name+"~"+b.id[:8]); err == nil {
+			h.gone = slices.Delete(h.gone, at, at+1)
+			h.living[b.name] = b
+		}
+	case 5:
+		what = "rename " + name + " to " + to
+		if _, err = s.RenameVolume(ctx, name, to); err == nil {
+			delete(h.living, name)
+			b.name, b.table, h.living[to] = to, false, b
+			time.Sleep(11 * time.Minute) // the old name is free
+		}
+	case 6:
+		what = "edit " + name + " and reload"
+		listed := slices.Contains(h.tables[0], name)
+		for i, s := range h.c.servers {
+			if slices.Contains(h.tables[i], name) == listed {
+				h.put(i, name)
+			}
+			_, problems := s.UseTables(ctx, s.opt.withDefaults(h.read(i, s.opt.DataDir)), nil)
+			what += fmt.Sprint(" ", problems)
+		}
+		h.settle()
+	case 7:
+		what = "restart"
+		if h.r.IntN(2) == 0 {
+			h.put(i, name)
+			what += ", with another table " + name
+		}
+		which := []int{i}
+		if h.r.IntN(2) == 0 {
+			which = h.all()
+		}
+		h.restart(which...)
+	}
+	if err != nil && strings.Contains(err.Error(), "move it away") {
+		h.t.Errorf("%s: %v", what, err)
+	}
+	h.t.Logf("%s: %s: %v; tables %q", s.opt.ID, what, err, h.tables)
+	h.wantAll()
+}
+
+// wantAll reads all living volumes, at all servers.
+func (h *history) wantAll() {
+	h.t.Helper()
+	for name, b := range h.living {
+		for i, s := range h.c.servers {
+			v := s.Volume(name)
+			if v == nil || v.Name() != name {
+				h.t.Fatalf("server %s has no %s, which holds %q", s.opt.ID, name, b.has)
+			}
+			conn := h.c.connectTo(i, name)
+			if got := string(conn.read(0, len(b.has))); got != b.has {
+				h.t.Fatalf("%s at %s holds %q, want %q", name, s.opt.ID, got, b.has)
+			}
+			conn.Close()
+		}
+	}
+}
+
+// wantRemoved brings each removed volume back, in the place of the one that has its name.
+func (h *history) wantRemoved() {
+	h.t.Helper()
+	s := h.c.servers[0]
+	for _, b := range h.gone {
+		for _, s := range h.c.servers { // including volumes that only one server's table has begun to create
+			for _, v := range s.all() {
+				if _, err := s.lifecycle.Remove(h.t.Context(), v.Name(), true); err != nil {
+					h.t.Fatal(err)
+				}
+			}
+		}
+		if _, err := s.lifecycle.Restore(h.t.Context(), b.name+"~"+b.id[:8]); err != nil {
+			h.t.Fatal(err)
+		}
+		h.living = map[string]*being{b.name: b}
+		h.wantAll()
+	}
+}
+
+// A table that was written for a volume of a command may say where it was moved, as the manual has it. It cannot take
+// the volume away from its image.
+func TestTableChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		image, dir := "", t.TempDir()
+		c := newDiskCluster(t, 1, func(o *Options) {
+			o.Volumes = nil
+			if image != "" {
+				o.Volumes = []VolumeOptions{{Name: "vol1", Size: testSize, Servers: []record.ServerID{o.ID}, Image: image}}
+			}
+		})
+		c.start(0)
+		if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: testSize}); err != nil {
+			t.Fatal(err)
+		}
+		c.connectTo(0, "vol1").write(0, []byte("kept"))
+		at := c.servers[0].Volume("vol1").opt.Image
+		for _, name := range []string{"missing", "other", "moved", "other"} {
+			c.stop(0, true)
+			image = filepath.Join(dir, name)
+			switch name {
+			case "other":
+				if err := os.WriteFile(image, make([]byte, testSize), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			case "moved":
+				has, err := os.ReadFile(at)
+				if err == nil {
+					err = os.WriteFile(image, has, 0o600)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				at = image
+			}
+			c.start(0)
+			if got := c.servers[0].Volume("vol1").opt.Image; got != at {
+				t.Errorf("with the table's image %s it is at %s, want %s", name, got, at)
+			}
+			c.connectTo(0, "vol1").wantRead(0, []byte("kept"))
+		}
+	})
+}
+
+// A version before this one made a second vol1 where a table had kept the first one away.
+func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 1, func(o *Options) { o.Volumes = nil })
+		c.start(0)
+		for _, name := range []string{"vol1", "vol2"} {
+			if err := c.create(0, name, client.CreateRequest{SizeBytes: testSize}); err != nil {
+				t.Fatal(err)
+			}
+			c.connectTo(0, name).write(0, []byte(name))
+		}
+		e, ok := c.servers[0].lifecycle.Entry(c.servers[0].Volume("vol2").opt.UUID)
+		if e.Image, e.Name = "vol2.img", "vol1"; !ok {
+			t.Fatal("vol2 has no entry")
+		}
+		if err := c.servers[0].lifecycle.Keep(e); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			c.kill(0)
+			c.start(0)
+			var has []string
+			for _, v := range c.servers[0].Volumes() {
+				has = append(has, string(c.connectTo(0, v.Name()).read(0, 4)))
+			}
+			slices.Sort(has)
+			if !slices.Equal(has, []string{"vol1", "vol2"}) || c.servers[0].Volume("vol1") == nil {
+				t.Fatalf("there are %q", has)
+			}
+		}
+		for _, v := range c.servers[0].Volumes() {
+			if v.Name() == "vol1" {
+				continue
+			}
+			if _, err := c.servers[0].RenameVolume(t.Context(), v.Name(), "found"); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// Bug: once no table named a server's only volume, status looked healthy and advised creating one. Such a
+// volume can also be removed for good, including the peer's copy.
+func TestServerReportsAVolumeThatNoTableNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out := false
+		c := newMemCluster(t, 2, func(o *Options) {
+			o.Rand = rand.Uint64 // a server that starts again must not draw the same ids
+			if out {
+				o.Volumes = nil
+			}
+		})
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.connect(0, "db").write(0, []byte("kept"))
+		restart := func(without bool) {
+			out = without
+			for i := range 2 {
+				c.kill(i)
+			}
+			c.start(0, 1)
+		}
+		restart(true)
+		time.Sleep(10 * time.Second)
+		st, _ := apiOf(c.servers[0]).(interface {
+			Status(context.Context) client.Status
+		})
+		if list := st.Status(t.Context()).Volumes; len(list) != 1 || list[0].State != StateFailed || !strings.Contains(list[0].Next, "put its table back") {
+			t.Errorf("status has %+v", list)
+		}
+		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: testSize}); err == nil || !strings.Contains(err.Error(), "put the table back") {
+			t.Errorf("an empty volume comes in its place: %v", err)
+		}
+		if _, problems := c.servers[0].UseTables(t.Context(), []VolumeOptions{c.volume}, nil); len(problems) > 0 {
+			t.Error(problems)
+		}
+		restart(false)
+		c.connect(1, "db").wantRead(0, []byte("kept"))
+		restart(true)
+		time.Sleep(10 * time.Second)
+		if kept, err := c.servers[1].lifecycle.Remove(t.Context(), "vol0", false); err != nil || !kept {
+			t.Fatal(kept, err)
+		}
+		time.Sleep(10 * time.Second)
+		for _, s := range c.servers {
+			if list := s.Unserved(); len(list) > 0 || len(s.lifecycle.Removed()) != 1 {
+				t.Errorf("server %s has %v, and removed ones %v", s.opt.ID, list, s.lifecycle.Removed())
+			}
+		}
+		if _, err := c.servers[0].lifecycle.Restore(t.Context(), "vol0"); err != nil {
+			t.Fatal(err)
+		}
+		c.connect(1, "db").wantRead(0, []byte("kept"))
+	})
+}
+
+// A volume that one server's table has begun to create goes with that table, or by command, and frees its name: another
+// server's table would else bring it into being later, and its empty image kept a new volume away.
+func TestVolumeThatATableHasOnlyBegunLeavesItsNameFree(t *testing.T) {
+	for _, how := range []string{"reload", "remove", "restart"} {
+		t.Run(how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var tables []VolumeOptions
+				c := newDiskCluster(t, 2, func(o *Options) {
+					if o.Volumes = nil; o.ID == mustID("a") {
+						o.Volumes = tables
+					}
+				})
+				tables = []VolumeOptions{c.volume}
+				c.start(0, 1)
+				time.Sleep(time.Minute)
+				if c.servers[0].Volume("vol0") == nil {
+					t.Fatal("the table has begun no volume")
+				}
+				tables = nil
+				switch how {
+				case "reload":
+					c.servers[0].UseTables(t.Context(), nil, nil)
+				case "remove":
+					if kept, err := c.servers[0].lifecycle.Remove(t.Context(), "vol0", false); err != nil || kept {
+						t.Fatal(kept, err)
+					}
+				case "restart":
+					c.stop(0, true)
+					c.start(0)
+					time.Sleep(time.Minute)
+				}
+				if v := c.servers[0].Volume("vol0"); v != nil {
+					t.Fatalf("%s is still there", v.Name())
+				}
+				if err := c.create(1, "vol0", client.CreateRequest{SizeBytes: 2 * testSize}); err != nil {
+					t.Fatal(err)
+				}
+				c.connectTo(0, "vol0").write(0, []byte("new"))
+				for range 2 {
+					c.kill(0)
+					c.start(0)
+					c.connectTo(0, "vol0").wantRead(0, []byte("new"))
+				}
+			})
+		})
+	}
+}

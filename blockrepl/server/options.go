@@ -1,0 +1,341 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Options configures a Server. The hooks at the end are for the simulator; nil selects the real
+// implementation.
+type Options struct {
+	Cluster string // must be equal on every server
+	ID      record.ServerID
+	DataDir string
+	// JournalDir is a directory for the journal alone; "": the journal is in DataDir.
+	JournalDir string
+	// WriteTwice makes images copy large writes even where they could clone them from the journal.
+	WriteTwice bool
+	// Pool is the thin pool for new images; zero: they are files in DataDir.
+	Pool lvm.Name
+
+	Peers   string       // address to listen on for other servers; "" with a single server
+	Servers []ServerAddr // every server, itself included
+	Volumes []VolumeOptions
+	// Unlisted are configured volumes that do not list this server. It serves those whose saved roster
+	// includes it.
+	Unlisted []VolumeOptions
+
+	PeerTimeout time.Duration // silence after which a peer is down; 0: DefaultPeerTimeout
+	IOTimeout   time.Duration // how long a client's request may wait; 0: DefaultIOTimeout
+	RingBytes   int64         // memory for recent records of all volumes; 0: 32 MiB
+
+	TLS      *tls.Config // between servers, mutual; nil: plain TCP
+	Insecure bool        // plain TCP is allowed off loopback
+	// Guest, if not nil, receives connections to Peers that negotiate a TLS protocol other than the servers'
+	// own; remote admins use this. It must not block.
+	Guest func(net.Conn)
+	// Door makes the server refuse every volume, so that it only serves the clients of its host.
+	Door bool
+	// Tunnel, if not nil, serves the connections that peers open with Server.DialTunnel.
+	Tunnel peer.TunnelFunc
+
+	Archive *ArchiveOptions // nil disables archiving
+	Fleet   heal.Settings
+
+	Logger  *slog.Logger
+	Version string
+	// OnEvent, if not nil, is called for each event added to this server's event log. It must not block.
+	OnEvent func(client.StateChange)
+
+	Clock       func() replica.Time // boot-time clock
+	Wall        func() time.Time    // for display
+	Rand        func() uint64
+	Files       datadir.Files
+	Net         Net
+	OpenJournal func(journal.Options) (*journal.Journal, error)
+	OpenImage   func(image.Options) (*image.Image, error)
+}
+
+// ServerAddr is where a server listens for its peers.
+type ServerAddr = peer.ServerAddr
+
+// VolumeOptions configures one volume. Size, the servers, OnDegraded, Shared and Keep apply only at creation;
+// afterwards the volume's own state holds them.
+type VolumeOptions struct {
+	Name       string
+	Size       int64             // bytes, a multiple of 512
+	Servers    []record.ServerID // a full copy each; the first creates the volume
+	Witnesses  []record.ServerID // vote and hold no data
+	Async      []record.ServerID // non-voting copies that writes do not wait for
+	OnDegraded roster.OnDegraded // 0: roster.Suspend
+	Keep       int64             // bytes; 0: DefaultKeep
+	Shared     bool
+	// History is the initial length of the history; SetHistory overrides it.
+	History time.Duration
+	Image   string // a device or file; "": DataDir/images/NAME.img
+	// UUID is set for a volume created by command. If zero, it is generated at creation.
+	UUID  record.VolumeID
+	table bool // created by a [[volume]] table, although UUID is set
+	// former and also are earlier names, as in datadir.Entry.
+	former, also []string
+
+	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
+	Copies    int
+	Placement roster.Placement
+}
+
+// Net opens the links between servers.
+type Net = peer.Net
+
+type tcpNet struct{}
+
+func (tcpNet) Listen(ctx context.Context, addr string) (net.Listener, error) {
+	return peer.ListenTCP(ctx, addr)
+}
+
+func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	var d net.Dialer
+	return d.DialContext(ctx, "tcp", addr)
+}
+
+// recordsDir returns the directory with the journal's files.
+func (o *Options) recordsDir() string { return datadir.RecordsDir(o.DataDir, o.JournalDir) }
+
+// journalHome returns the configured directory that holds the journal.
+func (o *Options) journalHome() string {
+	return cmp.Or(datadir.OwnJournalDir(o.DataDir, o.JournalDir), o.DataDir)
+}
+
+// setDefaults replaces zero fields with their defaults.
+func (o *Options) setDefaults() {
+	if o.PeerTimeout == 0 {
+		o.PeerTimeout = DefaultPeerTimeout
+	}
+	if o.IOTimeout == 0 {
+		o.IOTimeout = DefaultIOTimeout
+	}
+	if o.RingBytes == 0 {
+		o.RingBytes = ringBytes
+	}
+	if o.Archive != nil {
+		a := *o.Archive
+		a.Every, a.Bases = cmp.Or(a.Every, DefaultArchiveEvery), cmp.Or(a.Bases, DefaultArchiveBases)
+		o.Archive = &a
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Clock == nil {
+		o.Clock = clock.New().Now
+	}
+	if o.Wall == nil {
+		o.Wall = time.Now
+	}
+	if o.Rand == nil {
+		o.Rand = rand.Uint64
+	}
+	if o.Files == nil {
+		o.Files = datadir.OSFiles{}
+	}
+	if o.Net == nil {
+		o.Net = tcpNet{}
+	}
+	if o.OpenJournal == nil {
+		o.OpenJournal = journal.Open
+	}
+	if o.OpenImage == nil {
+		o.OpenImage = image.Open
+	}
+	o.Volumes, o.Unlisted = o.withDefaults(o.Volumes), o.withDefaults(o.Unlisted)
+}
+
+func (o *Options) withDefaults(list []VolumeOptions) []VolumeOptions {
+	list = slices.Clone(list)
+	for i := range list {
+		v := &list[i]
+		if v.OnDegraded == 0 {
+			v.OnDegraded = roster.Suspend
+		}
+		if v.Keep == 0 {
+			v.Keep = DefaultKeep
+		}
+		if v.Image == "" {
+			v.Image = datadir.ImageFile(o.DataDir, v.Name)
+		}
+	}
+	return list
+}
+
+// Check validates o without touching any file.
+func (o *Options) Check() error {
+	if o.Cluster == "" || len(o.Cluster) > wire.MaxName {
+		return fmt.Errorf("cluster %q: must have 1 to %d bytes", o.Cluster, wire.MaxName)
+	}
+	if o.ID.IsZero() {
+		return errors.New("id: is missing")
+	}
+	if o.DataDir == "" {
+		return errors.New("data: is missing")
+	}
+	if len(o.Volumes) > datadir.VolumesMax {
+		return fmt.Errorf("%d volumes, at most %d are allowed", len(o.Volumes), datadir.VolumesMax)
+	}
+	if err := cmp.Or(o.checkPlain(), o.Fleet.Check()); err != nil {
+		return err
+	}
+	known := map[record.ServerID]bool{}
+	for _, s := range o.Servers {
+		if known[s.ID] {
+			return fmt.Errorf("server %s: is listed twice", s.ID)
+		}
+		known[s.ID] = true
+	}
+	if !known[o.ID] {
+		return fmt.Errorf("server %s: this server is not in the list of servers", o.ID)
+	}
+	if len(o.Servers) > 1 && o.Peers == "" {
+		return errors.New("peers: the address to listen on for other servers is missing")
+	}
+	names, images, tags := map[string]bool{}, map[string]string{}, map[uint64]string{}
+	for i := range o.Volumes {
+		v := &o.Volumes[i]
+		if err := v.check(known); err != nil {
+			return fmt.Errorf("volume %q: %w", v.Name, err)
+		}
+		if names[v.Name] {
+			return fmt.Errorf("volume %q: is listed twice", v.Name)
+		}
+		names[v.Name] = true
+		tag := v.tag()
+		if other, ok := tags[tag]; ok {
+			return fmt.Errorf("volumes %q and %q have names that collide in messages between servers: rename one", other, v.Name)
+		}
+		tags[tag] = v.Name
+		if v.Image != "" && images[v.Image] != "" {
+			return fmt.Errorf("volume %q: image %s is also that of volume %q", v.Name, v.Image, images[v.Image])
+		}
+		images[v.Image] = v.Name
+	}
+	return nil
+}
+
+// checkPlain rejects plain TCP to non-loopback IP addresses. The caller resolves and checks host names.
+func (o *Options) checkPlain() error {
+	if o.TLS != nil || o.Insecure {
+		return nil
+	}
+	for _, s := range append([]ServerAddr{{ID: o.ID, Addr: o.Peers}}, o.Servers...) {
+		host, _, err := net.SplitHostPort(s.Addr)
+		if err != nil {
+			continue
+		}
+		if ip := net.ParseIP(host); ip != nil && !ip.IsLoopback() {
+			return fmt.Errorf("server %s: address %s is not on this host and there are no TLS keys: configure them, or set insecure = true", s.ID, s.Addr)
+		}
+	}
+	return nil
+}
+
+// CheckSize validates a volume size in bytes.
+func CheckSize(size int64) error {
+	if size <= 0 || size%512 != 0 || size > record.MaxSize {
+		return fmt.Errorf("size %d: must be a multiple of 512 bytes, at least 512 and at most %d", size, int64(record.MaxSize))
+	}
+	return nil
+}
+
+// ErrName describes a valid volume name.
+var ErrName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
+
+func (v *VolumeOptions) check(known map[record.ServerID]bool) error {
+	if !client.ValidName(v.Name) {
+		return ErrName
+	}
+	if err := CheckSize(v.Size); err != nil {
+		return err
+	}
+	if v.Keep < 0 {
+		return fmt.Errorf("keep %d: must not be negative", v.Keep)
+	}
+	if len(v.Servers) == 0 {
+		return errors.New("servers: is empty")
+	}
+	all := v.all()
+	if len(all) > replica.MembersMax {
+		return fmt.Errorf("%d servers, at most %d can take part in a volume", len(all), replica.MembersMax)
+	}
+	if len(v.Witnesses) > 0 && len(v.Servers) < 2 {
+		return errors.New("witnesses: a witness needs two servers or more beside it")
+	}
+	for i, id := range all {
+		if !known[id] {
+			return fmt.Errorf("no server is called %s: this one knows %s", id, listed(known))
+		}
+		if slices.Contains(all[:i], id) {
+			return fmt.Errorf("server %s: is listed twice", id)
+		}
+	}
+	return nil
+}
+
+// listed names servers for a message, as "a, b, c".
+func listed(known map[record.ServerID]bool) string {
+	ids := slices.SortedFunc(maps.Keys(known), record.ServerID.Compare)
+	return strings.ReplaceAll(roster.Names(ids), " ", ", ")
+}
+
+// Named returns the configured volumes, for comparison with the data directory.
+func (o *Options) Named() []datadir.Volume {
+	var list []datadir.Volume
+	for i := range o.Volumes {
+		list = append(list, o.Volumes[i].named())
+	}
+	return list
+}
+
+func (v *VolumeOptions) named() datadir.Volume {
+	return datadir.Volume{Name: v.Name, Size: v.Size, Servers: v.all()}
+}
+
+// all returns the servers of every role.
+func (v *VolumeOptions) all() []record.ServerID {
+	return slices.Concat(v.Servers, v.Witnesses, v.Async)
+}
+
+// members returns the initial roster's members.
+func (v *VolumeOptions) members() []roster.Member {
+	list := slices.Concat(roster.Members(roster.Copy, v.Servers...), roster.Members(roster.Witness, v.Witnesses...), roster.Members(roster.Async, v.Async...))
+	slices.SortFunc(list, func(a, b roster.Member) int { return a.ID.Compare(b.ID) })
+	return list
+}
+
+// draw16 draws 16 random bytes, not all zero.
+func draw16(rand func() uint64) (b [16]byte) {
+	binary.LittleEndian.PutUint64(b[:], rand())
+	binary.LittleEndian.PutUint64(b[8:], rand()|1)
+	return b
+}

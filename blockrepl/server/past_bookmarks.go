@@ -1,0 +1,199 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: bookmark commands, and clients that open a past state. Does: collects the bookmarks from all
+// servers of a volume. Goes to: package admin and past_read.go.
+
+// OwnOnly is a parameter of GET /v1/volumes/{name}/bookmarks that limits the list to the queried server.
+const OwnOnly = "own"
+
+// Behind is a parameter that delays the answer until a number is applied, by at most half of bookmarksWait.
+const Behind = "behind"
+
+// AtMoment is a parameter that names a moment to look up.
+const AtMoment = "at"
+
+// AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
+func (v *Volume) AwaitApplied(ctx context.Context, seq record.Seq) {
+	if v.app == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, bookmarksWait/2)
+	defer cancel()
+	_ = v.app.Reach(ctx, seq)
+}
+
+// OwnBookmarks returns this server's part of the bookmark list.
+func (v *Volume) OwnBookmarks() client.BookmarkList {
+	list := client.BookmarkList{Volume: v.Name(), Bookmarks: []client.Bookmark{}}
+	for _, b := range v.Bookmarks() {
+		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
+			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Servers: []string{v.s.opt.ID.String()}})
+	}
+	if h := v.History(); h != nil {
+		list.History = map[string]client.HistoryStatus{v.s.opt.ID.String(): *h}
+	}
+	if v.past != nil {
+		list.RoomBytes = map[string]int64{v.s.opt.ID.String(): max(0, v.pastRoom())}
+	}
+	if v.finding.Now() != nil {
+		list.Differing = []string{v.s.opt.ID.String()}
+	}
+	if names := v.clients.names(); len(names) > 0 {
+		list.Clients = map[string][]string{v.s.opt.ID.String(): names}
+	}
+	if names := v.clients.lately(time.Now()); len(names) > 0 {
+		list.Left = map[string][]string{v.s.opt.ID.String(): names}
+	}
+	list.UpSeconds = map[string]float64{v.s.opt.ID.String(): time.Since(v.began).Seconds()}
+	return list
+}
+
+// AllBookmarks queries all copies of the volume in parallel. old names a server whose version lacks
+// bookmarks, if one was found.
+func (v *Volume) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
+	return v.BookmarksAt(ctx, client.Moment{})
+}
+
+// BookmarksAt is like AllBookmarks, and also finds the readable state closest to a moment.
+func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
+	all = v.OwnBookmarks()
+	all.Moment = v.OwnMoment(at)
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		all.Silent = map[string]string{v.s.opt.ID.String(): err.Error()}
+		return all, ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, bookmarksWait)
+	defer cancel()
+	var (
+		asked sync.WaitGroup
+		mu    sync.Mutex // guards all and old
+	)
+	for _, m := range view.Config.Members {
+		if m.ID == v.s.opt.ID || m.Role == roster.Witness {
+			continue
+		}
+		asked.Go(func() {
+			list, err := v.bookmarksOf(ctx, m.ID, at)
+			mu.Lock()
+			defer mu.Unlock()
+			if errors.Is(err, errOlder) {
+				old = m.ID.String()
+			}
+			if err != nil {
+				if all.Silent == nil {
+					all.Silent = map[string]string{}
+				}
+				all.Silent[m.ID.String()] = err.Error()
+			}
+			join(&all, &list)
+		})
+	}
+	asked.Wait()
+	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
+	if copies := view.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
+		all.Differing = nil // without a majority, either side may be wrong
+	}
+	for i := range all.Bookmarks {
+		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
+	}
+	if all.Moment != nil {
+		all.Moment.Servers = preferIntact(all.Moment.Servers, all.Differing)
+	}
+	return all, old
+}
+
+// preferIntact omits the servers whose images failed verification, unless no others remain.
+func preferIntact(servers, differing []string) []string {
+	slices.Sort(servers)
+	if others := slices.DeleteFunc(slices.Clone(servers), func(id string) bool { return slices.Contains(differing, id) }); len(others) > 0 {
+		return others
+	}
+	return servers
+}
+
+// join merges a peer's list into all.
+func join(all, list *client.BookmarkList) {
+	switch m := list.Moment; {
+	case m == nil || all.Moment != nil && m.Seq < all.Moment.Seq:
+	case all.Moment == nil || m.Seq > all.Moment.Seq:
+		all.Moment = m
+	default:
+		all.Moment.Servers = append(all.Moment.Servers, m.Servers...)
+	}
+	all.History = merged(all.History, list.History)
+	all.RoomBytes = merged(all.RoomBytes, list.RoomBytes)
+	all.Clients = merged(all.Clients, list.Clients)
+	all.Left = merged(all.Left, list.Left)
+	all.UpSeconds = merged(all.UpSeconds, list.UpSeconds)
+	all.Differing = append(all.Differing, list.Differing...)
+	for _, b := range list.Bookmarks {
+		i := slices.IndexFunc(all.Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq })
+		if i < 0 {
+			all.Bookmarks = append(all.Bookmarks, b)
+			continue
+		}
+		have := &all.Bookmarks[i]
+		have.Servers = append(have.Servers, b.Servers...)
+		have.LeftSeconds = max(have.LeftSeconds, b.LeftSeconds)
+	}
+}
+
+// merged returns all with a peer's entries added.
+func merged[V any](all, own map[string]V) map[string]V {
+	if all == nil {
+		return own
+	}
+	maps.Copy(all, own)
+	return all
+}
+
+var errOlder = errors.New("it runs an older version, which knows no bookmarks")
+
+func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
+	path := "/v1/volumes/" + url.PathEscape(v.Name()) + "/bookmarks?" + OwnOnly
+	if v.app != nil { // otherwise a lagging peer could list a removed bookmark and block the reuse of its name
+		path += fmt.Sprintf("&%s=%d", Behind, max(v.app.Applied(), record.Seq(v.commit.Load())))
+	}
+	if at != (client.Moment{}) {
+		path += "&" + AtMoment + "=" + url.QueryEscape(at.String())
+	}
+	code, text, err := v.s.Ask(ctx, id, http.MethodGet, path, nil)
+	if err != nil {
+		return list, err
+	}
+	if code == http.StatusOK {
+		return list, json.Unmarshal(text, &list)
+	}
+	refusal := client.CommandError{}
+	if json.Unmarshal(text, &refusal) != nil || refusal.Text == "" { // the peer lacks this endpoint
+		return list, errOlder
+	}
+	return list, &refusal
+}
+
+// CommitBookmark commits a record that takes or removes a bookmark, or starts or ends a rollback.
+func (v *Volume) CommitBookmark(ctx context.Context, b writers.Bookmark) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b} })
+	return err
+}

@@ -1,0 +1,195 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the diff command and incremental NBD backups. Does: finds a server that has both moments,
+// preferably this one, and queries the extents changed between them. Goes to: past.View.ChangesFrom on that
+// server.
+
+// Changes lists the extents that differ between two moments of a volume. It is safe for concurrent use.
+type Changes struct {
+	From client.Bookmark
+	To   client.Bookmark // unnamed for the present
+	v    *Volume
+	at   record.ServerID // the server to query
+	view *past.View      // the local view of From; opened on demand if nil
+}
+
+// changesMax bounds the extents of one answer.
+const changesMax = 1 << 15
+
+// Changes compares two moments, in either order. Each is a bookmark name or a client.Moment; an empty to
+// means the present. Moments between bookmarks are rounded outwards, so no change is missed.
+func (v *Volume) Changes(ctx context.Context, from, to string) (*Changes, error) {
+	list, _ := v.AllBookmarks(ctx)
+	c := &Changes{v: v}
+	below, above, err := around(&list, from)
+	if err == nil && to != "" {
+		var low, high client.Bookmark
+		if low, high, err = around(&list, to); low.Seq < below.Seq {
+			below = low
+		} else {
+			above = high
+		}
+	} else {
+		above = client.Bookmark{}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotFound, err)
+	}
+	c.From, c.To = below, above
+	servers := slices.DeleteFunc(slices.Clone(below.Servers), func(id string) bool { return above.Name != "" && !slices.Contains(above.Servers, id) })
+	switch own := v.s.opt.ID; {
+	case len(servers) == 0:
+		return nil, fmt.Errorf("%w: no server has both %s and %s: one was resynced in between", ErrNotFound, c.From.Name, c.To.Name)
+	case slices.Contains(servers, own.String()):
+		c.at = own
+	default:
+		c.at, err = record.ParseServerID(servers[0])
+	}
+	return c, err
+}
+
+// around returns the last bookmark at or before a moment, and the first at or after it. above is unnamed if
+// there is none yet.
+func around(list *client.BookmarkList, at string) (below, above client.Bookmark, err error) {
+	now := time.Now()
+	if below, err = list.Find(at, now); err != nil || client.ValidBookmark(at) {
+		return below, below, err
+	}
+	m, err := client.ParseMoment(at, now)
+	for _, b := range list.Bookmarks {
+		if m.Seq != 0 && b.Seq >= m.Seq || m.Seq == 0 && !b.Time.Before(m.Time) {
+			return below, b, err
+		}
+	}
+	return below, above, err
+}
+
+// Present waits, as a read does, until this server has every write that completed before.
+func (v *Volume) Present(ctx context.Context) (client.Bookmark, error) {
+	conn, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: "diff", ReadOnly: true})
+	if err != nil {
+		return client.Bookmark{}, err
+	}
+	defer conn.Close()
+	size, err := conn.SizeNow(ctx)
+	return client.Bookmark{Seq: uint64(v.app.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
+}
+
+// Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset
+// for the following call, or 0 at the end. A comparison with the present covers every change applied locally.
+func (c *Changes) Extents(ctx context.Context, off int64, limit int) (list []record.Extent, next int64, err error) {
+	return c.until(ctx, uint64(c.v.app.Applied()), off, limit)
+}
+
+// until is like Extents, but the present includes at least number reach.
+func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int) (list []record.Extent, next int64, err error) {
+	q := ChangesQuery{Since: c.From.Seq, Until: c.To.Seq, Off: off, Limit: min(limit, changesMax)}
+	if c.To.Name == "" {
+		q.Until, q.Reach = 0, reach
+	}
+	if c.at == c.v.s.opt.ID {
+		return c.v.changesHere(ctx, &q, c.view)
+	}
+	text, err := json.Marshal(q)
+	if err != nil {
+		return nil, 0, fmt.Errorf("encode question for changes: %w", err)
+	}
+	path := "/v1/volumes/" + url.PathEscape(c.v.Name()) + "/changes?q=" + url.QueryEscape(string(text))
+	status, text, err := c.v.s.Ask(ctx, c.at, http.MethodGet, path, nil)
+	if err != nil {
+		return nil, 0, err
+	}
+	var a ChangesAnswer
+	if refusal := (client.CommandError{}); status != http.StatusOK {
+		_ = json.Unmarshal(text, &refusal) // any other body leaves the text empty
+		return nil, 0, fmt.Errorf("server %v does not say what changed since %s: answer %d: %s", c.at, c.From.Name, status, refusal.Text)
+	}
+	err = json.Unmarshal(text, &a)
+	return a.Extents, a.Next, err
+}
+
+// ChangesQuery requests changed extents from a peer.
+type ChangesQuery struct {
+	Since uint64 `json:"since"` // the number of a bookmark
+	Until uint64 `json:"until"` // of a later one; 0: the present
+	Reach uint64 `json:"reach"` // answer when everything through it is applied
+	Off   int64  `json:"off"`
+	Limit int    `json:"limit"`
+}
+
+// ChangesAnswer is its answer.
+type ChangesAnswer struct {
+	Extents []record.Extent `json:"extents"`
+	Next    int64           `json:"next"`
+}
+
+// ChangesFor answers another server.
+func (v *Volume) ChangesFor(ctx context.Context, q *ChangesQuery) (a ChangesAnswer, err error) {
+	if q.Off < 0 || q.Limit < 1 || q.Limit > changesMax {
+		return a, fmt.Errorf("%w: %d changes from byte %d on", ErrBadRequest, q.Limit, q.Off)
+	}
+	a.Extents, a.Next, err = v.changesHere(ctx, q, nil)
+	return a, err
+}
+
+func (v *Volume) changesHere(ctx context.Context, q *ChangesQuery, view *past.View) ([]record.Extent, int64, error) {
+	var until *past.Bookmark
+	if q.Until != 0 {
+		own := v.Bookmarks()
+		i := slices.IndexFunc(own, func(b past.Bookmark) bool { return uint64(b.Seq) == q.Until })
+		if i < 0 {
+			return nil, 0, fmt.Errorf("%w: number %d", past.ErrGone, q.Until)
+		}
+		until = &own[i]
+	} else if err := v.app.Reach(ctx, record.Seq(q.Reach)); err != nil {
+		return nil, 0, err
+	}
+	if view == nil {
+		var err error
+		if view, err = v.heldView(ctx, record.Seq(q.Since)); err != nil {
+			return nil, 0, err
+		}
+	}
+	return view.ChangesFrom(q.Off, until, q.Limit)
+}
+
+// Diff returns one page of the differences between two moments, starting at off.
+func (v *Volume) Diff(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
+	if off < 0 {
+		return r, fmt.Errorf("%w: offset %d", ErrBadRequest, off)
+	}
+	c, err := v.Changes(ctx, from, to)
+	if err != nil {
+		return r, err
+	}
+	r = client.DiffReport{Volume: v.Name(), From: c.From, To: c.To, Extents: []client.DifferentExtent{}}
+	if c.To.Name == "" {
+		if r.To, err = v.Present(ctx); errors.Is(err, ErrAborted) {
+			return r, fmt.Errorf("what %s holds now is not known: %w", v.Name(), err)
+		} else if err != nil {
+			return r, err
+		}
+	}
+	list, next, err := c.Extents(ctx, off, changesMax)
+	for _, x := range list {
+		r.Extents = append(r.Extents, client.DifferentExtent{Offset: x.Lo, Length: x.Len()})
+		r.Bytes += x.Len()
+	}
+	r.Next = next
+	return r, err
+}

@@ -1,0 +1,312 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: an NBD client that opens a past state, a clone, or a rollback. Does: reads that state
+// locally, or from a peer if this server lacks it. Goes to: package past, here or on the peer.
+
+// LookBack reads a volume as it was at a bookmark, or between two. It is safe for concurrent use.
+type LookBack struct {
+	client.Bookmark
+	s      *Server
+	v      *Volume         // nil if this server does not have the volume
+	volume string          // its name in that case
+	from   record.ServerID // the server that reads
+	view   *past.View      // nil if that is a peer, or if the view is borrowed from v.held
+	// zero is set if the last remote read returned only zeroes. Only then is it worth a round
+	// trip to ask how far they extend.
+	zero atomic.Bool
+}
+
+// openTriesMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
+// attempt falls back to the preceding bookmark.
+const openTriesMax = 3
+
+// LookBack opens the past state that FindMoment resolves at to.
+func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
+	for try := 1; ; try++ {
+		found, below, err := v.FindMoment(ctx, at)
+		if err != nil {
+			return nil, err
+		}
+		if try == openTriesMax {
+			found = below
+		}
+		l, err := v.OpenBookmark(ctx, found)
+		if err == nil || found.Seq == below.Seq || ctx.Err() != nil {
+			return l, err
+		}
+	}
+}
+
+// OpenBookmark opens b on the first of b.Servers that can read it, preferring this server.
+func (v *Volume) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, s: v.s, v: v}
+	return l, l.open(ctx, func() (err error) {
+		l.view, err = v.LookAt(ctx, record.Seq(b.Seq))
+		return err
+	})
+}
+
+// BorrowBookmark is like OpenBookmark, but this server need not have the volume, and a local view
+// stays cached after Close. It suits a series of short requests.
+func (s *Server) BorrowBookmark(ctx context.Context, volume string, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, s: s, v: s.Volume(volume), volume: volume}
+	return l, l.open(ctx, func() error {
+		_, err := l.localView(ctx)
+		return err
+	})
+}
+
+// open sets l.from.
+func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
+	self := l.s.opt.ID
+	err := fmt.Errorf("%w: no server has number %d of %s", ErrBadRequest, l.Seq, l.volumeName())
+	if l.v != nil && slices.Contains(l.Servers, self.String()) {
+		l.from, err = self, openLocal()
+	}
+	for _, name := range l.Servers {
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+		if id, bad := record.ParseServerID(name); bad == nil && id != self {
+			l.from = id
+			_, err = l.ask(ctx, "past", 0, 1) // makes the peer open its view
+		}
+	}
+	return err
+}
+
+// volumeName follows a rename where it can.
+func (l *LookBack) volumeName() string {
+	if l.v != nil {
+		return l.v.Name()
+	}
+	return l.volume
+}
+
+func (l *LookBack) localView(ctx context.Context) (*past.View, error) {
+	if l.view != nil {
+		return l.view, nil
+	}
+	return l.v.heldView(ctx, record.Seq(l.Seq))
+}
+
+// Server returns the server that reads the old content.
+func (l *LookBack) Server() record.ServerID { return l.from }
+
+// Close releases the local view.
+func (l *LookBack) Close() {
+	if l.view != nil {
+		l.view.Close()
+	}
+}
+
+// ReadAt reads the old content at off into p.
+func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if l.from == l.s.opt.ID {
+		view, err := l.localView(ctx)
+		if err != nil {
+			return err
+		}
+		return readPast(ctx, view, p, off)
+	}
+	for part := range slices.Chunk(p, pastReadMax) {
+		data, err := l.ask(ctx, "past", off, int64(len(part)))
+		if err != nil {
+			return err
+		}
+		if len(data) != len(part) {
+			return fmt.Errorf("server %v returned %d bytes of %s instead of %d", l.from, len(data), l.volumeName(), len(part))
+		}
+		off += int64(copy(part, data))
+	}
+	l.zero.Store(record.IsZero(p))
+	return nil
+}
+
+// Zeroes returns how many bytes at the start of [off, end) are known to be zero without reading them.
+func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err error) {
+	if l.from == l.s.opt.ID {
+		view, err := l.localView(ctx)
+		if err != nil {
+			return 0, err
+		}
+		return zeroesIn(view, off, end)
+	}
+	if !l.zero.Load() {
+		return 0, nil
+	}
+	text, err := l.ask(ctx, "zeroes", off, end-off)
+	if err == nil {
+		err = json.Unmarshal(text, &n)
+	}
+	return min(n, end-off), err
+}
+
+// Changed yields, in ascending order, the extents written between l and the current commit number.
+// They may hold the same data again. Space added by a resize is left out. This server must have the volume.
+func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
+	c := Changes{v: l.v, at: l.from, From: l.Bookmark, view: l.view}
+	reach := l.v.commit.Load()
+	return func(yield func(record.Extent, error) bool) {
+		for next, more := int64(0), true; more; more = next != 0 {
+			var list []record.Extent
+			var err error
+			if list, next, err = c.until(ctx, reach, next, changesMax); err != nil {
+				yield(record.Extent{}, err)
+				return
+			}
+			for _, x := range list {
+				if x.Hi = min(x.Hi, l.SizeBytes); x.Lo < x.Hi && !yield(x, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// ask sends a query about a range to the peer.
+func (l *LookBack) ask(ctx context.Context, query string, off, n int64) ([]byte, error) {
+	path := fmt.Sprintf("/v1/volumes/%s/%s?seq=%d&off=%d&len=%d", url.PathEscape(l.volumeName()), query, l.Seq, off, n)
+	status, body, err := l.s.Ask(ctx, l.from, http.MethodGet, path, nil)
+	if err == nil && status != http.StatusOK {
+		err = fmt.Errorf("server %v cannot read number %d of %s: %s", l.from, l.Seq, l.volumeName(), relay.Refusal(status, body).Text)
+	}
+	return body, err
+}
+
+// pastReadMax bounds one remote read, in bytes.
+const pastReadMax = 4 << 20
+
+// readPast reads from a view. While the image has no room for a change it waits, as other reads do.
+func readPast(ctx context.Context, view *past.View, p []byte, off int64) error {
+	for {
+		err := view.ReadAt(p, off)
+		if !errors.Is(err, image.ErrNoSpace) {
+			return err
+		}
+		if !clock.Sleep(ctx, stalePoll) {
+			return ErrAborted
+		}
+	}
+}
+
+// Extents describes [off, off+n) from its beginning, in at most limit segments; it may stop early.
+func (l *LookBack) Extents(off, n int64, limit int) ([]image.Segment, error) {
+	data := []image.Segment{{Extent: record.Extent{Lo: off, Hi: off + n}}}
+	if l.view == nil {
+		return data, nil
+	}
+	list, err := l.view.Segments(off, off+n, limit)
+	if errors.Is(err, image.ErrNoSpace) {
+		return data, nil
+	}
+	return list, err
+}
+
+// heldViews caches the views that peers and clones read, because opening one may read long lists.
+type heldViews struct {
+	mu   sync.Mutex // no I/O under it
+	list map[record.Seq]*heldView
+}
+
+type heldView struct {
+	*past.View
+	used replica.Time
+}
+
+// heldFor is the idle time after which a cached view is closed; heldMax bounds their number.
+const (
+	heldFor = time.Minute
+	heldMax = 16
+)
+
+// PastAt serves a peer's read of the state after record seq.
+func (v *Volume) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
+	view, err := v.heldView(ctx, seq)
+	if err != nil {
+		return err
+	}
+	return readPast(ctx, view, p, off)
+}
+
+// ZeroesAt serves a peer's LookBack.Zeroes for the state after record seq.
+func (v *Volume) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
+	view, err := v.heldView(ctx, seq)
+	if err != nil {
+		return 0, err
+	}
+	return zeroesIn(view, off, end)
+}
+
+func zeroesIn(view *past.View, off, end int64) (int64, error) {
+	to, zero, err := view.Segment(off, end)
+	if !zero || errors.Is(err, image.ErrNoSpace) {
+		return 0, nil // the following read waits for space or reports the error
+	}
+	return to - off, err
+}
+
+func (v *Volume) heldView(ctx context.Context, seq record.Seq) (*past.View, error) {
+	h := &v.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if there := h.list[seq]; there != nil && there.Gone() {
+		there.Close()
+		delete(h.list, seq)
+	} else if there != nil {
+		there.used = v.s.opt.Clock()
+		return there.View, nil
+	}
+	if len(h.list) >= heldMax {
+		return nil, fmt.Errorf("%d bookmarks are being read for other servers, try again later", heldMax)
+	}
+	h.mu.Unlock()
+	view, err := v.LookAt(ctx, seq)
+	h.mu.Lock()
+	if err != nil {
+		return nil, err
+	}
+	if h.list == nil {
+		h.list = map[record.Seq]*heldView{}
+	}
+	if there := h.list[seq]; there != nil {
+		view.Close()
+		return there.View, nil
+	}
+	h.list[seq] = &heldView{view, v.s.opt.Clock()}
+	return view, nil
+}
+
+// release closes idle views.
+func (h *heldViews) release(now replica.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for seq, view := range h.list {
+		if now.Sub(view.used) > heldFor {
+			view.Close()
+			delete(h.list, seq)
+		}
+	}
+}

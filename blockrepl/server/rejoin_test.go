@@ -1,0 +1,193 @@
+package server
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// guest is a cluster in which tables make vol0 on a and b. No table names c, nor has c's file any.
+func guest(t *testing.T) *cluster {
+	c := newDiskCluster(t, 3, nil)
+	c.change = func(o *Options) {
+		o.Volumes[0].Servers = o.Volumes[0].Servers[:2]
+		if o.ID == mustID("c") {
+			o.Volumes = nil
+		}
+	}
+	return c
+}
+
+// member makes c one of vol0's servers in that role; "": none of them.
+func (c *cluster) member(role string) {
+	c.t.Helper()
+	if _, err := command[client.MemberReport](c.t.Context(), c.servers[0].Volume("vol0"), "member", `{"server":"c","role":"`+role+`"}`); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// exchange puts an empty machine in the place of c.
+func (c *cluster) exchange() {
+	c.t.Helper()
+	c.kill(2)
+	if slices.Contains(c.status(0).InSync, "c") {
+		if err := c.forget(0, "c", true); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	if err := os.RemoveAll(c.options(2).DataDir); err != nil {
+		c.t.Fatal(err)
+	}
+	c.start(2)
+}
+
+// takesPart waits until c does, and the volume is healthy.
+func (c *cluster) takesPart(role string) {
+	c.t.Helper()
+	c.awaitOf(c.has(2, "vol0"), "healthy", func(s VolumeStatus) bool {
+		return s.State == StateHealthy && slices.Contains(s.InSync, "c") == (role == "copy")
+	})
+	c.awaitHealthy(0)
+}
+
+// The volume of a table came to a member only by its own file, or by "member add" while the server ran. A machine
+// that took the place of such a member never got it: a witness was missing, and no one took over any more.
+func TestMemberOfATablesVolumeGetsItWheneverItComes(t *testing.T) {
+	for _, role := range []string{"copy", "witness", "async"} {
+		t.Run(role, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var reported atomic.Int64
+				c := guest(t)
+				table := c.change
+				c.change = func(o *Options) {
+					table(o)
+					countLines(o, "c", "counts on this one", &reported)
+				}
+				c.start(0, 1)
+				c.awaitHealthy(0, 1)
+				c.connect(0, "db").write(0, []byte("1"))
+				c.member(role) // c has never run
+				c.start(2)
+				c.takesPart(role)
+				c.exchange()
+				c.takesPart(role)
+				before := c.change
+				c.change = func(o *Options) { // the others' tables are corrected
+					if before(o); o.ID != mustID("c") {
+						o.Volumes[0].Servers = c.volume.Servers
+					}
+				}
+				for i := range 2 {
+					c.stop(i, false)
+					c.start(i)
+					c.takesPart(role)
+				}
+				c.exchange()
+				c.takesPart(role)
+				c.kill(2)
+				c.start(2)
+				c.takesPart(role)
+				if n := reported.Load(); n > 0 {
+					t.Errorf("the log advises %d times to add the volume to the file of c", n)
+				}
+			})
+		})
+	}
+}
+
+// c's file has a table for a volume of its own, and none for vol0: nor do the others' tables name c.
+func TestMemberWithTablesOfItsOwnGetsTheVolumeBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := guest(t)
+		table := c.change
+		c.change = func(o *Options) {
+			if table(o); o.ID == mustID("c") {
+				o.Volumes = []VolumeOptions{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
+			}
+		}
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.member("copy")
+		c.start(2)
+		c.takesPart("copy")
+		c.exchange()
+		c.takesPart("copy")
+	})
+}
+
+// It comes as soon as another server describes it.
+func TestVolumeThatCannotComeAtOnceComesLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := guest(t)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.member("copy")
+		for i := range 2 {
+			c.servers[i].SetHandler(http.NotFoundHandler())
+		}
+		c.start(2)
+		time.Sleep(10 * time.Second)
+		if c.servers[2].Volume("vol0") != nil {
+			t.Fatal("c has a volume that nobody has described")
+		}
+		for i := range 2 {
+			c.servers[i].SetHandler(apiOf(c.servers[i]))
+		}
+		c.takesPart("copy")
+	})
+}
+
+// A copy that the operator has removed does not come back either.
+func TestServerThatWasTakenOutOfAVolumeStaysOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := guest(t)
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1)
+		c.member("copy")
+		c.takesPart("copy")
+		c.member("")
+		c.awaitHealthy(0)
+		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			time.Sleep(time.Minute)
+			if c.servers[2].Volume("vol0") != nil {
+				t.Fatal("c has the volume again")
+			}
+			c.exchange()
+		}
+	})
+}
+
+// The image of a's table lies on a's host. c opened the same path on its own, and would have overwritten the file there.
+func TestMemberHasItsOwnPlaceForTheImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := guest(t)
+		table, disk := c.change, filepath.Join(t.TempDir(), "disk")
+		c.change = func(o *Options) {
+			if table(o); o.ID == mustID("a") {
+				o.Volumes[0].Image = disk
+			}
+		}
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1)
+		c.member("copy")
+		c.takesPart("copy")
+		c.exchange()
+		c.takesPart("copy")
+		if got, want := c.servers[2].Volume("vol0").opt.Image, datadir.ImageFile(c.options(2).DataDir, "vol0"); got != want {
+			t.Errorf("the image of c is %s, want %s", got, want)
+		}
+	})
+}

@@ -1,0 +1,255 @@
+package server
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// appoint has server i do something for vol0, by a command at server at.
+func (c *cluster) appoint(at int, id, role string) {
+	c.t.Helper()
+	if _, err := command[client.MemberReport](c.t.Context(), c.servers[at].Volume("vol0"), "member", `{"server":"`+id+`","role":"`+role+`","yes":true}`); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// whole waits until the volume is healthy at these servers, all of which are in sync.
+func (c *cluster) whole(name string, which ...int) {
+	c.t.Helper()
+	for _, i := range which {
+		c.awaitOf(c.has(i, name), "healthy with all in sync", func(s VolumeStatus) bool {
+			return s.State == StateHealthy && !slices.ContainsFunc(which, func(i int) bool { return !slices.Contains(s.InSync, c.addrs[i].ID.String()) })
+		})
+	}
+}
+
+// replace puts an empty machine with the same configuration in the place of a server.
+func (c *cluster) replace(i int) {
+	c.t.Helper()
+	c.kill(i)
+	if err := os.RemoveAll(c.options(i).DataDir); err != nil {
+		c.t.Fatal(err)
+	}
+	c.start(i)
+}
+
+// Its table names one server, which made the volume. An empty machine in the place of that one made another
+// volume of the name.
+func TestOnlyServerOfATableIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, func(o *Options) {
+			o.Volumes[0].Servers = []record.ServerID{mustID("a")}
+			if o.ID != mustID("a") {
+				o.Volumes, o.Unlisted = nil, o.Volumes
+			}
+		})
+		c.start(0, 1, 2)
+		c.awaitHealthy(0)
+		c.connect(0, "db").write(0, []byte("1"))
+		c.appoint(0, "b", "copy")
+		c.whole("vol0", 0, 1)
+		c.appoint(0, "c", "copy")
+		c.whole("vol0", 0, 1, 2)
+		if _, err := command[client.SetReport](t.Context(), c.servers[0].Volume("vol0"), "set", `{"on_degraded":"`+roster.Majority.String()+`"}`); err != nil {
+			t.Fatal(err)
+		}
+		c.replace(0)
+		c.whole("vol0", 0, 1, 2)
+		c.connect(0, "db").wantRead(0, []byte("1"))
+	})
+}
+
+// Its copy had been removed, and it was off when it was made a server of the volume again. It never took part.
+func TestServerThatIsAddedWhileItIsOffTakesPartWhenItStarts(t *testing.T) {
+	for _, made := range []string{"by a table", "by a table that was taken out", "by a command"} {
+		t.Run(made, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				taken := false
+				c := newDiskCluster(t, 3, func(o *Options) {
+					if made == "by a command" || taken && o.ID == mustID("c") {
+						o.Volumes = nil
+					}
+				})
+				c.start(0, 1, 2)
+				time.Sleep(time.Second) // until they are linked
+				if made == "by a command" {
+					if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}, OnDegraded: "suspend"}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				c.whole("vol0", 0, 1, 2)
+				c.connect(0, "db").write(0, []byte("1"))
+				taken = made == "by a table that was taken out"
+				for _, discard := range []bool{false, true} {
+					c.appoint(0, "c", "")
+					c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
+					if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
+						t.Fatal(err)
+					}
+					if discard {
+						c.servers[2].lifecycle.Expire(t.Context(), lifecycle.RemovedKept)
+					}
+					time.Sleep(time.Minute)
+					if c.servers[2].Volume("vol0") != nil {
+						t.Fatal("the removed copy is back")
+					}
+					c.kill(2)
+					synctest.Wait() // until a has noticed that the link is gone
+					c.appoint(0, "c", "copy")
+					c.start(2)
+					c.whole("vol0", 0, 1, 2)
+					c.kill(2)
+					c.start(2)
+					c.whole("vol0", 0, 1, 2)
+				}
+			})
+		})
+	}
+}
+
+// The new machine's configuration of the volume is as old as the volume, older, or missing.
+func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
+	table := func(o *Options, servers ...string) {
+		o.Volumes = []VolumeOptions{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+		for _, id := range servers {
+			o.Volumes[0].Servers = append(o.Volumes[0].Servers, mustID(id))
+		}
+		if !slices.Contains(servers, o.ID.String()) {
+			o.Volumes, o.Unlisted = nil, o.Volumes
+		}
+	}
+	for _, file := range []struct {
+		name   string
+		before func(*Options) // where the volume comes into being
+		after  func(*Options) // of the new machine
+	}{
+		{"a table of another volume", func(o *Options) { table(o, "a", "b", "c") }, func(o *Options) {
+			o.Volumes = []VolumeOptions{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
+		}},
+		{"a table that does not name it", func(o *Options) { table(o, "a", "b", "c") }, func(o *Options) { table(o, "a", "b") }},
+		{"a table of the volume, which a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { table(o, "a", "b", "c") }},
+		{"a table of itself alone, of a volume that a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { table(o, "c") }},
+	} {
+		t.Run(file.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newDiskCluster(t, 3, file.before)
+				c.start(0, 1, 2)
+				time.Sleep(time.Second) // until they are linked
+				if c.servers[0].Volume("vol0") == nil {
+					if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}, OnDegraded: "suspend"}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				c.whole("vol0", 0, 1, 2)
+				c.connect(0, "db").write(0, []byte("1"))
+				c.change = file.after
+				for range 2 {
+					c.kill(2)
+					if err := c.forget(0, "c", true); err != nil {
+						t.Fatal(err)
+					}
+					c.replace(2)
+					c.whole("vol0", 0, 1, 2)
+					c.kill(2)
+					c.start(2)
+					c.whole("vol0", 0, 1, 2)
+				}
+				c.connect(2, "db").wantRead(0, []byte("1"))
+			})
+		})
+	}
+}
+
+// It was refused, unless all files of the other servers were corrected before.
+func TestReplacedServerMayHaveAnotherAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		moved := false
+		c := newDiskCluster(t, 3, func(o *Options) {
+			if moved && o.ID == mustID("c") {
+				o.Peers, o.Servers = "c:2", append(slices.Clone(o.Servers[:2]), ServerAddr{ID: o.ID, Addr: "c:2"})
+			}
+		})
+		c.start(0, 1, 2)
+		c.whole("vol0", 0, 1, 2)
+		if err := c.servers[0].CheckJoin(mustID("c"), "c:2"); err == nil {
+			t.Error("c may be replaced while it runs")
+		}
+		c.kill(2)
+		if err := c.forget(0, "c", true); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.servers[0].CheckJoin(mustID("c"), "c:2"); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.servers[0].Join(t.Context(), mustID("c"), "c:2"); err != nil {
+			t.Fatal(err)
+		}
+		moved = true
+		c.replace(2)
+		c.whole("vol0", 0, 1, 2)
+		c.kill(0)
+		c.start(0)
+		c.whole("vol0", 0, 1, 2)
+	})
+}
+
+// The others took it for a server that is off, and advised to start it.
+func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, func(o *Options) { o.Volumes = nil })
+		c.start(0, 1, 2)
+		time.Sleep(time.Second) // until they are linked
+		for name, servers := range map[string][]string{"vol0": {"a", "b"}, "other": {"c"}} {
+			if err := c.create(0, name, client.CreateRequest{SizeBytes: 1 << 20, Servers: servers, OnDegraded: "suspend"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.kill(0)
+		c.kill(1)
+		if _, err := c.servers[2].RenameVolume(t.Context(), "other", "vol0"); err != nil {
+			t.Fatal(err)
+		}
+		c.kill(2)
+		c.start(0, 1)
+		c.whole("vol0", 0, 1)
+		c.appoint(0, "c", "copy")
+		c.start(2)
+		st := c.await(0, "giving the reason", func(s VolumeStatus) bool { return strings.Contains(s.Reason, "server c has vol0") })
+		t.Logf("%s; next: %s", st.Reason, st.Next)
+		if strings.Contains(st.Next, "start c") {
+			t.Errorf("people are to start c, which runs: %s", st.Next)
+		}
+	})
+}
+
+// It had no history before the next automatic bookmark, and none at all where nobody wrote.
+func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, nil)
+		c.start(0, 1, 2)
+		c.whole("vol0", 0, 1, 2)
+		c.connect(0, "db").write(0, []byte("1"))
+		if err := c.vol(0).SetHistory(t.Context(), 24*time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		c.kill(2)
+		if err := c.forget(0, "c", true); err != nil {
+			t.Fatal(err)
+		}
+		c.replace(2)
+		c.whole("vol0", 0, 1, 2)
+		c.awaitOf(c.vol(2), "history", func(VolumeStatus) bool {
+			h := c.vol(2).History()
+			return h != nil && h.WantedSeconds == 24*60*60 && !h.ExactSince.IsZero()
+		})
+	})
+}

@@ -1,0 +1,145 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the resize command. Does: checks that every server's image can grow to the new size. Goes to:
+// the state machine, which numbers the resize.
+//
+// A numbered resize cannot be undone, and is redone at every start, so a mistyped size could fail all servers
+// permanently. Changes between the check and the numbering are not detected.
+
+// sizing holds the size queries in flight.
+type sizing struct {
+	busy    atomic.Bool // a peer's query is being served
+	answers pending.Answers[*wire.SizeAnswer]
+}
+
+// SizeAnswer reports whether a server's image can grow to a size.
+type SizeAnswer struct {
+	wire.SizeAnswer
+	Server record.ServerID
+}
+
+// AskSize queries this server, then all other copies in parallel. A peer that does not answer within
+// peer_timeout counts as uncertain.
+func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) {
+	answers := []SizeAnswer{{v.holds(size), v.s.opt.ID}}
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.s.opt.PeerTimeout)
+	defer cancel()
+	var asked []func() SizeAnswer
+	for _, m := range view.Config.Members {
+		if m.ID != v.s.opt.ID && m.Role != roster.Witness {
+			asked = append(asked, v.askSizeOf(ctx, &view, m.ID, size))
+		}
+	}
+	for _, answer := range asked {
+		answers = append(answers, answer())
+	}
+	return answers, nil
+}
+
+// askSizeOf sends a query and returns a function that waits for the answer. A slave without a link refers the
+// operator to the master, even with force, since the master may have one.
+func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.ServerID, size int64) func() SizeAnswer {
+	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id} }
+	l := v.s.links.To(id)
+	switch {
+	case l == nil && view.Role != wire.RoleMaster:
+		return func() SizeAnswer {
+			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", view.Config.Master())}, id}
+		}
+	case l == nil:
+		return func() SizeAnswer { return unknown("there is no link to it, bring it back") }
+	}
+	n, answer := v.sizing.answers.Ask()
+	l.Send(v.tag, &wire.SizeQuery{ID: n, Size: size})
+	return func() SizeAnswer {
+		defer v.sizing.answers.Drop(n)
+		select {
+		case m := <-answer:
+			return SizeAnswer{*m, id}
+		case <-l.Done():
+			return unknown("the link to it was closed, try again")
+		case <-ctx.Done():
+			return unknown(fmt.Sprintf("it did not answer within %v, look at its status", v.s.opt.PeerTimeout))
+		}
+	}
+}
+
+// examine serves a peer's query in a goroutine, so that the disk cannot block the link. One query at a time
+// suffices.
+func (v *Volume) examine(l resync.Link, m *wire.SizeQuery) {
+	if !v.sizing.busy.CompareAndSwap(false, true) {
+		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
+		return
+	}
+	v.wg.Go(func() {
+		a := v.holds(m.Size)
+		a.ID = m.ID
+		v.sizing.busy.Store(false)
+		l.Send(v.tag, &a)
+	})
+}
+
+// holds reports whether the local image can grow to size.
+func (v *Volume) holds(size int64) wire.SizeAnswer {
+	if size <= v.size.Load() {
+		return wire.SizeAnswer{OK: true}
+	}
+	if v.witness {
+		return wire.SizeAnswer{OK: true}
+	}
+	if v.img == nil {
+		return wire.SizeAnswer{Force: true, Reason: v.closed().Error()}
+	}
+	missing, err := v.img.Holds(size)
+	switch {
+	case err != nil:
+		return wire.SizeAnswer{Force: !errors.Is(err, image.ErrSize), Reason: err.Error()}
+	case missing > 0:
+		return wire.SizeAnswer{Force: true, Reason: fmt.Sprintf("the file system of image %s lacks %d MiB to take all of it", v.img.Path(), missing>>20+1)}
+	}
+	return wire.SizeAnswer{OK: true}
+}
+
+// resizeImage resizes the image and shows progress. Zeroing the new part of a device may take minutes and
+// blocks the applier, since later records may write there. It cannot start earlier, because the volume does
+// not own those bytes until the resize is numbered.
+func (v *Volume) resizeImage(size int64) error {
+	progress, end := v.growing()
+	defer end()
+	return v.img.Resize(size, progress)
+}
+
+// growing returns callbacks that show zeroing in the status once it starts.
+func (v *Volume) growing() (progress func(done, total int64), end func()) {
+	var w *resync.Work
+	progress = func(done, total int64) {
+		if w == nil {
+			w = v.works.Begin("resize", total)
+		}
+		w.Reach(done)
+	}
+	return progress, func() {
+		if w != nil {
+			w.End()
+		}
+	}
+}

@@ -1,0 +1,292 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// roomy gives servers images that can have any size: what an image is that the
+// program itself opens. Its writes wait for hold.
+func (c *cluster) roomy(ids string, hold func()) {
+	change := c.change
+	c.change = func(o *Options) {
+		if change != nil {
+			change(o)
+		}
+		if !strings.Contains(ids, o.ID.String()) {
+			return
+		}
+		o.OpenImage = func(i image.Options) (*image.Image, error) {
+			i.OpenFile = func() (image.File, error) {
+				f, err := os.OpenFile(i.Path, os.O_RDWR|os.O_CREATE, 0o600)
+				return &slow{f, hold}, err
+			}
+			return image.Open(i)
+		}
+	}
+}
+
+// slow is an image file whose writes wait.
+type slow struct {
+	image.File
+	hold func()
+}
+
+func (s *slow) WriteAt(p []byte, off int64) (int, error) {
+	s.hold()
+	return s.File.WriteAt(p, off)
+}
+
+// awaitLinks waits until each server has a link to each other one: also slaves, which
+// need none to be healthy.
+func (c *cluster) awaitLinks(which ...int) {
+	c.t.Helper()
+	for _, i := range which {
+		c.await(i, "linked", func(VolumeStatus) bool {
+			ls := c.servers[i].links
+			return len(ls.Up()) == len(ls.Others())
+		})
+	}
+}
+
+func (c *cluster) resize(i int, size int64, force bool) (client.ResizeReport, error) {
+	return command[client.ResizeReport](c.t.Context(), c.vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"force":%t}`, size, force))
+}
+
+func (c *cluster) wantRefused(err error, words ...string) {
+	c.t.Helper()
+	var refusal *client.CommandError
+	if !errors.As(err, &refusal) || refusal.Code != client.CodeRefused {
+		c.t.Fatalf("resize: %v, want a refusal", err)
+	}
+	for _, word := range words {
+		if !strings.Contains(err.Error(), word) {
+			c.t.Errorf("the refusal lacks %q: %v", word, err)
+		}
+	}
+}
+
+// Only the asked server's image was looked at: a size that another server's cannot
+// have was numbered, and that server failed for good.
+func TestResizeThatAnotherServerCannotTakeIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, patient)
+		c.roomy("ac", func() {})
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		c.awaitLinks(0, 1, 2)
+		for asked := range 3 { // b itself, the master, another slave
+			for _, force := range []bool{false, true} {
+				rep, err := c.resize(asked, record.MaxSize, force)
+				if err == nil && force && rep.Warning != "" {
+					t.Skip("a file system without a largest file: ", rep.Warning)
+				}
+				c.wantRefused(err, "server b: resize image")
+			}
+		}
+		cl := c.connect(1, "client")
+		cl.write(0, bytes.Repeat([]byte("1"), 512))
+		for i := range 3 {
+			c.await(i, "as it was", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == testSize })
+		}
+	})
+}
+
+func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 2, patient)
+		c.roomy("a", func() {})
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		u, err := c.vol(1).img.Usage()
+		if err != nil {
+			t.Fatal(err)
+		}
+		size := (u.Allocated+u.Free)>>30<<30 + 16<<30
+		_, err = c.resize(0, size, false)
+		c.wantRefused(err, "server b: the file system of image", "MiB", "--force")
+		rep, err := c.resize(0, size, true)
+		if err != nil || !strings.Contains(rep.Warning, "server b") {
+			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
+		}
+		for i := range 2 {
+			c.await(i, "resized", func(s VolumeStatus) bool { return s.SizeBytes == size })
+		}
+	})
+}
+
+// With one server down the volume goes on under "continue", and so does a resize, by
+// the operator's word that the absent one will be able to follow.
+func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.volume.OnDegraded = roster.Continue
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.kill(1)
+		c.await(0, "alone", func(s VolumeStatus) bool { return len(s.InSync) == 1 })
+		_, err := c.resize(0, 2*testSize, false)
+		c.wantRefused(err, "server b: there is no link to it", "--force")
+		if rep, err := c.resize(0, 2*testSize, true); err != nil || !strings.Contains(rep.Warning, "server b") {
+			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
+		}
+		c.start(1)
+		c.await(1, "followed", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == 2*testSize })
+	})
+}
+
+// The master may have the link that a slave lacks, and so the better answer.
+func TestResizeAskedAtASlaveWithoutALinkIsTheMastersToAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, nil)
+		c.volume.OnDegraded = roster.Continue
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		c.kill(1)
+		c.await(2, "without b", func(s VolumeStatus) bool { return len(s.InSync) == 2 })
+		_, err := c.resize(2, 2*testSize, true)
+		c.wantRefused(err, "server b: there is no link to it from here, ask the master a")
+		if _, err := c.resize(0, 2*testSize, true); err != nil {
+			t.Errorf("the same at the master: %v", err)
+		}
+	})
+}
+
+func TestResizeDoesNotWaitForAServerThatDoesNotAnswer(t *testing.T) {
+	c := newCluster(t, 2, nil)
+	var on atomic.Bool
+	held, let := make(chan struct{}, 1), make(chan struct{})
+	free := sync.OnceFunc(func() { close(let) })
+	t.Cleanup(free)
+	c.roomy("b", func() {
+		if on.Load() {
+			held <- struct{}{}
+			<-let
+		}
+	})
+	c.start(0, 1)
+	c.awaitHealthy(0, 1)
+	cl := c.connect(0, "client")
+	c.equalImages(0, 1)
+	on.Store(true)
+	cl.write(0, bytes.Repeat([]byte("1"), 512))
+	<-held // b's image is busy with it
+	on.Store(false)
+	const silent = "server b: it did not answer within 1s"
+	_, err := c.resize(0, 2*testSize, false)
+	c.wantRefused(err, silent)
+	answered := func() (err error) { // on a machine that stalls b looks silent when it is not
+		for range 10 {
+			if _, err = c.resize(0, 2*testSize, false); err == nil || !strings.Contains(err.Error(), silent) {
+				break
+			}
+		}
+		return err
+	}
+	c.wantRefused(answered(), "server b: its image is examined for another resize") // for the first question
+	free()
+	c.await(1, "applied, and the first question answered", func(s VolumeStatus) bool {
+		return s.Applied == s.Last && !c.vol(1).sizing.busy.Load()
+	})
+	if err := answered(); err != nil {
+		t.Errorf("resize when b answers again: %v", err)
+	}
+}
+
+// Bug: a lagging slave offered new clients the size from before a resize. A connected client may use the new
+// size as soon as it learns it from any server.
+func TestClientOfASlaveThatIsBehindWaitsForTheSize(t *testing.T) {
+	c := newCluster(t, 2, nil)
+	var on atomic.Bool
+	held, let := make(chan struct{}, 1), make(chan struct{})
+	free := sync.OnceFunc(func() { close(let) })
+	t.Cleanup(free)
+	c.roomy("b", func() {
+		if on.Load() {
+			held <- struct{}{}
+			<-let
+		}
+	})
+	c.start(0, 1)
+	c.awaitHealthy(0, 1)
+	cl := c.connect(0, "client")
+	c.equalImages(0, 1)
+	standing, err := c.vol(1).Connect(t.Context(), ClientInfo{Identity: "client", ReadOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer standing.Close()
+	on.Store(true)
+	cl.write(0, bytes.Repeat([]byte("1"), 512))
+	<-held // b applies nothing
+	on.Store(false)
+	if _, err := c.resize(0, 2*testSize, true); err != nil {
+		t.Fatal(err)
+	}
+	c.await(0, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
+	size := make(chan int64, 1)
+	go func() {
+		conn, err := c.vol(1).Connect(context.Background(), ClientInfo{Identity: "client"})
+		if err != nil {
+			t.Errorf("connect to b: %v", err)
+			size <- 0
+			return
+		}
+		size <- conn.Size()
+		conn.Close()
+	}()
+	now := make(chan int64, 1)
+	go func() {
+		size, err := standing.SizeNow(context.Background())
+		if err != nil {
+			t.Errorf("ask b for the size: %v", err)
+		}
+		now <- size
+	}()
+	c.await(1, "asked by its clients", func(VolumeStatus) bool {
+		v := c.vol(1)
+		v.clients.mu.Lock()
+		defer v.clients.mu.Unlock()
+		waits := 0
+		for _, round := range v.clients.rounds {
+			waits += len(round)
+		}
+		return waits >= 2
+	})
+	free()
+	if got := <-size; got != 2*testSize {
+		t.Errorf("b offered %d bytes, want %d", got, 2*testSize)
+	}
+	if got := <-now; got != 2*testSize {
+		t.Errorf("b says %d bytes to a client that is connected, want %d", got, 2*testSize)
+	}
+}
+
+// Requests wait for a master, so a client must be let in although there is none.
+func TestClientIsAdmittedWithoutAMaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		c.await(1, "created there, too", func(s VolumeStatus) bool { return s.Applied > 0 })
+		c.kill(0)
+		c.await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		cl := c.connect(1, "client")
+		if got := cl.Size(); got != testSize {
+			t.Errorf("b offers %d bytes, want %d", got, testSize)
+		}
+	})
+}

@@ -1,0 +1,67 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+)
+
+// Bug: a client that moved across a split brain found its last writes missing, and the operator could discard
+// a side on which clients were writing.
+func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		db := c.connect(0, "db")
+		db.write(0, make([]byte, 512))
+		c.kill(1)
+		if err := c.forget(0, "b", true); err != nil {
+			t.Fatal(err)
+		}
+		db.write(512, make([]byte, 512))
+		c.kill(0)
+		c.start(1)
+		if _, err := c.promote(1, replica.Promote{OldMasterDead: true}); err != nil {
+			t.Fatal(err)
+		}
+		c.start(0)
+		c.await(1, "name the split brain", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
+		c.await(0, "name it, too", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
+
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
+		defer cancel()
+		if conn, err := c.vol(1).Connect(ctx, ClientInfo{Identity: "db", Addr: "test"}); !errors.Is(err, ErrAborted) || !strings.Contains(err.Error(), "side of server a") {
+			t.Errorf("db is let in on the side that lacks its last write: %v, %v", conn, err)
+		}
+		if s := c.status(1); !strings.Contains(s.Reason, "db must wait on this server") {
+			t.Errorf("status says %q, want it to name db", s.Reason)
+		}
+
+		looks := c.connectAs(1, ClientInfo{Identity: "looks", StaleOK: true})
+		_, err := command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
+		if err == nil || !strings.Contains(err.Error(), "looks at b") {
+			t.Errorf("resolve in favour of a, with a client at b: %v", err)
+		}
+		if err := looks.Close(); err != nil {
+			t.Fatal(err)
+		}
+		c.servers[1].SetHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+		_, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
+		if err == nil || !strings.Contains(err.Error(), "did not say which clients") {
+			t.Errorf("resolve in favour of a, while b does not say who is attached there: %v", err)
+		}
+		c.servers[1].SetHandler(apiOf(c.servers[1]))
+		if _, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`); err != nil {
+			t.Errorf("resolve in favour of a without clients at b: %v", err)
+		}
+		c.awaitHealthy(0, 1)
+		c.connect(1, "db").write(512, make([]byte, 512))
+	})
+}

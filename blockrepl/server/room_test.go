@@ -1,0 +1,78 @@
+package server
+
+import (
+	"bytes"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+// An image whose file system was full although the last look had found room made its server
+// leave the volume until a restart.
+func TestChangesThatFindNoRoomInAnImageAreMadeAgain(t *testing.T) {
+	for i, name := range []string{"master", "slave"} {
+		t.Run(name, func(t *testing.T) {
+			full := &roomless{}
+			c := newCluster(t, 2, nil)
+			c.change = func(o *Options) {
+				if o.ID == c.addrs[i].ID {
+					o.OpenImage = full.open
+				}
+			}
+			c.start(0, 1)
+			cl := c.connect(i, "client")
+			one, two := bytes.Repeat([]byte("1"), 4096), bytes.Repeat([]byte("2"), 4096)
+			cl.write(2<<20, one)
+			cl.wantRead(2<<20, one)
+			full.on.Store(true)
+			write := cl.begin(OpWrite, 2<<20, two, 0)
+			c.await(i, "out of room", func(s VolumeStatus) bool {
+				return s.State == StateSuspended && strings.Contains(s.Reason, "room") && strings.Contains(s.Next, "make room")
+			})
+			read := make(chan []byte, 1)
+			go func() { read <- cl.read(2<<20, 4096) }()
+			full.on.Store(false)
+			if err := <-write; err != nil {
+				t.Errorf("write: %v", err)
+			}
+			if got := <-read; !bytes.Equal(got, one) && !bytes.Equal(got, two) {
+				t.Error("a read shows half a write")
+			}
+			cl.wantRead(2<<20, two)
+			c.awaitHealthy(0, 1)
+			c.equalImages(0, 1)
+		})
+	}
+}
+
+// So did one that was being filled by a resync.
+func TestResyncWaitsForRoomInTheImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		full := &roomless{}
+		c := newDiskCluster(t, 2, nil)
+		c.change = func(o *Options) {
+			if o.ID == c.addrs[1].ID {
+				o.OpenImage = full.open
+			}
+		}
+		c.start(0, 1)
+		cl := c.connect(0, "client")
+		cl.write(2<<20, bytes.Repeat([]byte("1"), 4096))
+		c.awaitHealthy(0, 1)
+		c.kill(1)
+		if err := os.RemoveAll(c.options(1).DataDir); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.forget(0, "b", true); err != nil {
+			t.Fatal(err)
+		}
+		cl.write(2<<20, bytes.Repeat([]byte("2"), 4096))
+		full.on.Store(true)
+		c.start(1)
+		c.await(1, "out of room", func(s VolumeStatus) bool { return strings.Contains(s.Next, "make room") })
+		full.on.Store(false)
+		c.awaitHealthy(0, 1)
+		c.equalImages(0, 1)
+	})
+}

@@ -1,0 +1,181 @@
+package server
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the data directory's catalog. Does: merges volumes created or removed by command with the
+// configured ones. Goes to: Server.Start.
+
+// entryOf converts volume options to a catalog entry.
+func (s *Server) entryOf(o *VolumeOptions) datadir.Entry {
+	e := datadir.Entry{
+		Name: o.Name, UUID: o.UUID, Size: o.Size, Servers: o.Servers, Witnesses: o.Witnesses, Async: o.Async,
+		OnDegraded: o.OnDegraded.String(), Keep: o.Keep, Shared: o.Shared, Table: o.table,
+		Former: o.former, Also: o.also,
+	}
+	if o.Image != datadir.ImageFile(s.opt.DataDir, o.Name) { // the default path moves with the data directory
+		e.Image = o.Image
+	}
+	return e
+}
+
+// optionsOf is the inverse of entryOf.
+func (s *Server) optionsOf(e *datadir.Entry) (VolumeOptions, error) {
+	policy, err := roster.ParseOnDegraded(e.OnDegraded)
+	return VolumeOptions{
+		Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
+		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(s.opt.DataDir), table: e.Table,
+		former: e.Former, also: e.Also, Placement: e.Placement,
+	}, err
+}
+
+// openCatalog merges the catalog with the configuration's tables. Every live catalog volume is served; a
+// table controls only the volume that it created. Damaged entries are logged and left untouched.
+func (s *Server) openCatalog() error {
+	list, damaged, err := s.data.Catalog.Load()
+	if err != nil {
+		return err
+	}
+	s.lifecycle = lifecycle.New(lifecycle.Options{
+		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, LVM: s.lvm, PeerTimeout: s.opt.PeerTimeout,
+		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle,
+	}, list)
+	for _, t := range slices.Concat(s.opt.Volumes, s.opt.Unlisted) {
+		s.lifecycle.List(t.Name)
+	}
+	if err := s.renameDuplicates(list); err != nil {
+		return err
+	}
+	var living []VolumeOptions
+	for i := range list {
+		if e := &list[i]; !e.IsRemoved() {
+			o, err := s.optionsOf(e)
+			if err != nil {
+				damaged[e.UUID] = err
+				continue
+			}
+			living = append(living, o)
+		}
+	}
+	for id, why := range damaged {
+		s.markDamaged(id, why, living)
+	}
+	if err := s.joinTables(list, living, len(damaged) > 0); err != nil {
+		return err
+	}
+	for i := range list {
+		if err := s.finishInterrupted(&list[i]); err != nil {
+			return fmt.Errorf("volume %s: %w", list[i].Name, err)
+		}
+	}
+	return nil
+}
+
+// renameDuplicates renames live volumes with duplicate names, which older versions could create.
+func (s *Server) renameDuplicates(list []datadir.Entry) error {
+	taken := map[string]bool{}
+	for i := range list {
+		e := &list[i]
+		if e.IsRemoved() {
+			continue
+		}
+		if name := e.Name; taken[name] {
+			e.Rename(e.Aside(name))
+			s.opt.Logger.Warn("two volumes have one name, so one is called otherwise: see what it holds, then rename or remove it", "volume", e.Name, "name", name)
+			if err := s.lifecycle.Keep(*e); err != nil {
+				return err
+			}
+		}
+		taken[e.Name] = true
+	}
+	return nil
+}
+
+// finishInterrupted finishes a removal or restoration interrupted by a crash. It runs once the live volumes are known, so
+// that it never moves their images aside.
+func (s *Server) finishInterrupted(e *datadir.Entry) error {
+	path := e.Path(s.opt.DataDir)
+	aside := e.Aside(path)
+	if !e.IsRemoved() {
+		if s.lifecycle.IsThere(aside) && !s.lifecycle.IsThere(path) {
+			return s.lifecycle.MoveImage(aside, path)
+		}
+		return nil
+	}
+	if e.Shadows && !slices.ContainsFunc(e.Names(), s.lifecycle.Listed) { // its table is gone; a later one makes a new volume
+		e.Shadows = false
+		if err := s.lifecycle.Keep(*e); err != nil {
+			return err
+		}
+	}
+	if e.State == datadir.EntryRemoved && usesImage(s.opt.Volumes, path) == nil && !s.lifecycle.IsThere(aside) {
+		return s.lifecycle.MoveImage(path, aside)
+	}
+	return nil
+}
+
+// markDamaged registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
+// volume uses it.
+func (s *Server) markDamaged(id record.VolumeID, why error, living []VolumeOptions) {
+	name := id.String()
+	if log, err := s.journal.Log(id); err == nil {
+		hard, ok, err := datadir.LoadHard(log)
+		taken := slices.ContainsFunc(living, func(o VolumeOptions) bool { return o.Name == hard.State.Name })
+		for _, other := range s.lifecycle.Lost() {
+			taken = taken || other.Name == hard.State.Name
+		}
+		if ok && err == nil && hard.State.Name != "" && !taken {
+			name = hard.State.Name
+		}
+	}
+	s.lifecycle.Lose(id, name, why)
+	s.opt.Volumes, s.opt.Unlisted = without(s.opt.Volumes, name), without(s.opt.Unlisted, name)
+	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
+}
+
+// tag identifies the volume in peer messages. A volume created by command uses its uuid, so it cannot be
+// confused with the remains of an earlier one of the same name.
+func (v *VolumeOptions) tag() uint64 {
+	if v.UUID.IsZero() || v.table {
+		return wire.Tag(namesOf(v).first)
+	}
+	return wire.Tag(v.UUID.String())
+}
+
+// firstLog returns the id of the log that holds the volume's promises before it is created.
+func (v *VolumeOptions) firstLog() record.VolumeID {
+	if v.UUID.IsZero() {
+		return datadir.NameID(v.Name)
+	}
+	return v.UUID
+}
+
+// findLog returns the volume's log, or nil if the volume has not been created.
+func (v *Volume) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
+	if v.opt.UUID.IsZero() {
+		return logs.Of(v.Name())
+	}
+	log, err := v.s.journal.Log(v.opt.UUID)
+	if err != nil {
+		return nil, err
+	}
+	if hard, _, err := datadir.LoadHard(log); err != nil || hard.State.Name == "" {
+		return nil, err
+	}
+	return log, nil
+}
+
+// findLogs finds the logs of the configuration's volumes by name.
+func (s *Server) findLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
+	return datadir.FindLogs(s.journal, s.tables.Load().named, s.lifecycle.Has, log)
+}

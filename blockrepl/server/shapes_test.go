@@ -1,0 +1,69 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// API is a server's admin handler. Package admin imports this one, so an external test sets NewAPI
+// (imports_test.go).
+type API interface {
+	http.Handler
+	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
+}
+
+// Refill is a refill.Service, which these tests cannot import either.
+type Refill interface {
+	CreatePartial(context.Context, *Volume, *client.CloneRequest, VolumeOptions) (client.CloneReport, error)
+	CopyPart(context.Context, *Volume, *client.FillRequest) (client.FillReport, error)
+	FromArchive(context.Context, *Volume, client.FromArchiveRequest) (client.FromArchiveReport, error)
+	RollBack(context.Context, *Volume, client.RollbackRequest) (client.RollbackReport, error)
+}
+
+var (
+	NewAPI    func(*Server) API
+	NewRefill func(*Server) Refill
+	Init      func(context.Context, *Volume, client.InitRequest) (client.InitReport, error)
+)
+
+// apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
+var apis sync.Map
+
+// apiOf returns the server's API, and installs it on first use.
+func apiOf(s *Server) API {
+	api, ok := apis.Load(s)
+	if !ok {
+		api, _ = apis.LoadOrStore(s, NewAPI(s))
+	}
+	return api.(API)
+}
+
+// The shapes that nearly every test here asks a status for.
+type VolumeStatus = client.VolumeStatus
+
+const (
+	StateHealthy   = client.StateHealthy
+	StateDegraded  = client.StateDegraded
+	StateSuspended = client.StateSuspended
+	StateDiverged  = client.StateDiverged
+	StateFailed    = client.StateFailed
+)
+
+// command has a server's door carry a command out, as the program does.
+func command[Report any](ctx context.Context, v *Volume, what, body string) (report Report, err error) {
+	rec := httptest.NewRecorder()
+	apiOf(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
+	if rec.Code == http.StatusOK {
+		err = json.Unmarshal(rec.Body.Bytes(), &report)
+		return report, err
+	}
+	refusal := new(client.CommandError)
+	return report, errors.Join(json.Unmarshal(rec.Body.Bytes(), refusal), refusal)
+}

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+)
+
+// Bug: the lag in seconds was the time since the last contact. It showed 3 s both after an idle day and for a
+// slave that was an hour behind.
+func TestLagIsTheAgeOfTheOldestRecordThatAServerLacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var later atomic.Int64
+		c := newMemCluster(t, 2, func(o *Options) {
+			o.Wall = func() time.Time { return time.Now().Add(time.Duration(later.Load())) }
+		})
+		c.volume.OnDegraded = roster.Continue
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		conn := c.connect(0, "client")
+		conn.write(0, noise(seeded(t), 4096))
+		c.awaitHealthy(0, 1)
+		c.kill(1)
+		later.Store(int64(24 * time.Hour)) // while nothing is written
+		conn.write(0, noise(seeded(t), 4096))
+		c.await(0, "going on without b", func(s VolumeStatus) bool { return s.State == StateDegraded })
+		lag := func(what string, least time.Duration) {
+			t.Helper()
+			st := c.await(0, what, func(s VolumeStatus) bool { return s.Peers[0].LagRecords > 0 && s.Committed == s.Last })
+			if got := time.Duration(st.Peers[0].LagSeconds * float64(time.Second)); got < least || got > least+testTimeout {
+				t.Errorf("%s: b lacks %d records, the oldest of %v ago; want %v", what, st.Peers[0].LagRecords, got, least)
+			}
+		}
+		lag("a write behind", 0)
+		later.Add(int64(time.Hour))
+		conn.write(0, noise(seeded(t), 4096))
+		lag("an hour later, with another write", time.Hour)
+		c.kill(0)
+		c.start(0)
+		lag("after a restart of the master", time.Hour)
+	})
+}

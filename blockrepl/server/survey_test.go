@@ -1,0 +1,111 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+)
+
+// survey returns a server's view of the cluster: the servers that answer, and the others in brackets.
+func (c *cluster) survey(i int) (client.ClusterStatus, string) {
+	c.t.Helper()
+	st, _ := ask[client.ClusterStatus](c.t, c.servers[i], "GET", "/v1/status?cluster=1&detail=vol0", "")
+	var there []string
+	for _, s := range st.Servers {
+		if s.Answers {
+			there = append(there, s.Server)
+		} else {
+			there = append(there, "("+s.Server+")")
+		}
+	}
+	return st, strings.Join(there, " ")
+}
+
+func TestEveryServerShowsTheSameCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, patient)
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		cl := c.connect(1, "db1") // at a slave
+		cl.write(0, make([]byte, 4096))
+		c.await(0, "has applied who holds the volume", func(st VolumeStatus) bool { return st.Holder == "db1" })
+		for i := range c.servers {
+			st, there := c.survey(i)
+			if there != "a b c" || st.Server != c.addrs[i].ID.String() || len(st.Volumes) != 1 || len(st.ClusterVolumes) != 1 {
+				t.Fatalf("server %d: %s, %+v", i, there, st)
+			}
+			v := st.ClusterVolumes[0]
+			if v.State != client.StateHealthy || v.Master != "a" || v.Server != "a" || v.Holder != "db1" || v.Clients() != 1 || v.Served[1].Writes != 1 || v.Served[1].WrittenBytes != 4096 {
+				t.Errorf("server %d says %+v", i, v)
+			}
+			if v.Detail == nil || v.Detail.Role != "master" || len(v.Detail.Peers) != 2 || v.Detail.Peers[0].Durable == 0 {
+				t.Errorf("server %d gives as the master's knowledge %+v", i, v.Detail)
+			}
+			if s := st.Servers[2]; s.Version != "test" || s.FreeBytes == 0 || len(s.Links) != 2 || !s.Links[0].Up || s.Volumes != 1 || st.Servers[0].Leads != 1 {
+				t.Errorf("server %d says of the servers %+v", i, st.Servers)
+			}
+		}
+		c.kill(2)
+		c.await(0, "c is away", func(st VolumeStatus) bool { return st.State == client.StateSuspended })
+		for i := range 2 {
+			began := time.Now()
+			st, there := c.survey(i)
+			if v := st.ClusterVolumes[0]; there != "a b (c)" || v.State != client.StateSuspended || !strings.Contains(v.Reason, "waiting for c") || st.Servers[2].Next == "" {
+				t.Errorf("server %d without c: %s, %+v", i, there, v)
+			}
+			if took := time.Since(began); took > testTimeout/2 { // it is not waited for
+				t.Errorf("server %d answers after %v", i, took)
+			}
+		}
+	})
+}
+
+// apart is a network in which one address cannot be reached.
+type apart struct {
+	peer.Net
+	from string
+}
+
+func (n apart) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if addr == n.from {
+		return nil, errors.New("no route to host")
+	}
+	return n.Net.Dial(ctx, addr)
+}
+
+// An unreachable server is queried through a third one, and the missing link is reported.
+func TestServerIsAskedThroughAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 3, nil)
+		c.volume.Servers = c.volume.Servers[:2]
+		c.change = func(o *Options) {
+			o.PeerTimeout = 12 * time.Second
+			switch o.ID.String() {
+			case "a":
+				o.Net = apart{o.Net, c.addrs[2].Addr}
+			case "c":
+				o.Net, o.Volumes, o.Unlisted = apart{o.Net, c.addrs[0].Addr}, nil, o.Volumes
+			}
+		}
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1)
+		for _, i := range []int{0, 2} {
+			for deadline := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
+				st, there := c.survey(i)
+				if there == "a b c" && strings.HasPrefix(st.Servers[0].Reason, "no link to c") && st.ClusterVolumes[0].State == client.StateHealthy {
+					break
+				}
+				if time.Now().After(deadline) {
+					t.Fatalf("server %d says %s, %+v", i, there, st)
+				}
+			}
+		}
+	})
+}

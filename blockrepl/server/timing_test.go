@@ -1,0 +1,192 @@
+package server
+
+import (
+	"net/http/httptest"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// observed returns the count and the sum of a histogram.
+func observed(t *testing.T, o prometheus.Observer) (uint64, float64) {
+	t.Helper()
+	reg := prometheus.NewRegistry()
+	reg.MustRegister(o.(prometheus.Histogram))
+	families, err := reg.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := families[0].Metric[0].Histogram
+	return h.GetSampleCount(), h.GetSampleSum()
+}
+
+// A batch that is acknowledged in another epoch, twice, or by half is not measured again.
+func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
+	a, b := record.MustServerID("a"), record.MustServerID("b")
+	epoch := record.Epoch{Counter: 3, Server: a}
+	m := newTimes()
+	batch := func(id uint64, first, last record.Seq) *saved.Store {
+		s := &saved.Store{ID: id}
+		for seq := first; seq <= last; seq++ {
+			s.Records = append(s.Records, &record.Record{Header: record.Header{Seq: seq, Epoch: epoch}})
+		}
+		return s
+	}
+	ack := func(e record.Epoch, seq record.Seq, at replica.Time) {
+		m.received(replica.Received{Peer: b, Msg: &wire.Ack{Epoch: e, Durable: record.Pos{Seq: seq}}}, at)
+	}
+	counted := func(id record.ServerID) uint64 {
+		n, _ := observed(t, m.acks.WithLabelValues(id.String()))
+		return n
+	}
+	const ms = replica.Time(time.Millisecond)
+	m.numbered(a, epoch, batch(1, 5, 7), 1*ms)
+	m.numbered(a, epoch, batch(2, 8, 8), 2*ms)
+	ack(record.Epoch{Counter: 2, Server: a}, 8, 3*ms)
+	ack(epoch, 6, 3*ms)
+	if n := counted(b); n != 0 {
+		t.Errorf("%d records of b measured before a batch was whole", n)
+	}
+	ack(epoch, 7, 4*ms)
+	ack(epoch, 7, 5*ms)
+	ack(epoch, 8, 6*ms)
+	m.stored(a, 1, 6*ms)
+	if n := counted(b); n != 4 {
+		t.Errorf("%d records of b measured, want 4", n)
+	}
+	if n := counted(a); n != 3 {
+		t.Errorf("%d records of a measured, want 3", n)
+	}
+	m.committed(7, 9*ms)
+	if n, sum := observed(t, m.commit()); n != 3 || sum < 0.0239 || sum > 0.0241 {
+		t.Errorf("%d commits measured, %v s together, want 3 of 8 ms", n, sum)
+	}
+	// A slave numbers nothing.
+	m.numbered(b, epoch, batch(3, 9, 9), 10*ms)
+	m.committed(9, 11*ms)
+	if n, _ := observed(t, m.commit()); n != 4 {
+		t.Errorf("%d commits measured, want 4", n)
+	}
+}
+
+// The loop and the connections skip some readings of the clocks. A write must not get the time of one
+// that was answered before it came.
+func TestWritesCarryTheirOwnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.start(0, 1)
+		c.awaitHealthy(0, 1)
+		for i := range 2 { // the slave forwards its writes
+			conn := c.connect(i, "client")
+			for range 3 {
+				time.Sleep(7 * time.Millisecond) // in the bubble; less than a tick
+				sent := time.Now()
+				conn.write(0, noise(seeded(t), 4096))
+				last := record.Seq(c.vol(0).commit.Load())
+				recs, err := c.vol(0).records(nil, last, last, 1, 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if at := time.Unix(0, recs[0].Time); at.Before(sent) || at.After(time.Now()) {
+					t.Errorf("server %d: a write sent at %v has the time %v", i, sent, at)
+				}
+			}
+			if n, sum := observed(t, c.vol(i).times.requests[OpWrite]()); n != 3 || sum >= 0.007 {
+				t.Errorf("server %d: %d writes took %v s, which includes the pauses between them", i, n, sum)
+			}
+		}
+	})
+}
+
+func TestMetricsTimeEachStage(t *testing.T) {
+	c := newCluster(t, 3, patient)
+	c.start(0, 1, 2)
+	cl := c.connect(0, "db1")
+	for n := range 10 {
+		cl.write(int64(n*4096), make([]byte, 4096))
+		cl.write(int64(n*4096), []byte(strings.Repeat("x", 4096)))
+	}
+	cl.read(0, 4096)
+	c.awaitHealthy(0, 1, 2)
+	rec := httptest.NewRecorder()
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	value := func(name string) float64 {
+		m := regexp.MustCompile(`(?m)^blockrepl_` + regexp.QuoteMeta(name) + ` (\S+)$`).FindStringSubmatch(rec.Body.String())
+		if m == nil {
+			t.Errorf("metrics lack %s", name)
+			return 0
+		}
+		v, err := strconv.ParseFloat(m[1], 64)
+		if err != nil {
+			t.Error(err)
+		}
+		return v
+	}
+	for name, least := range map[string]float64{
+		`volume_request_seconds_count{cluster="lab",kind="write",volume="vol0"}`: 20,
+		`volume_request_seconds_count{cluster="lab",kind="read",volume="vol0"}`:  1,
+		`volume_commit_seconds_count{cluster="lab",volume="vol0"}`:               20,
+		`server_ack_seconds_count{cluster="lab",server="a",volume="vol0"}`:       20,
+		`server_ack_seconds_count{cluster="lab",server="b",volume="vol0"}`:       20,
+		`server_ack_seconds_count{cluster="lab",server="c",volume="vol0"}`:       20,
+		`volume_fsync_seconds_count{cluster="lab",of="journal",volume="vol0"}`:   1,
+		`volume_apply_seconds_count{cluster="lab",volume="vol0"}`:                1,
+		`volume_written_bytes_total{cluster="lab",volume="vol0"}`:                20 * 4096,
+		`volume_read_bytes_total{cluster="lab",volume="vol0"}`:                   4096,
+		`peer_lag_seconds{cluster="lab",peer="b",volume="vol0"}`:                 0,
+	} {
+		if got := value(name); got < least {
+			t.Errorf("%s is %v, want at least %v", name, got, least)
+		}
+	}
+	for _, le := range []string{"1.6e-05", "0.001024", "16.777216"} { // dashboards depend on the bounds
+		value(`volume_commit_seconds_bucket{cluster="lab",volume="vol0",le="` + le + `"}`)
+	}
+	if strings.Contains(rec.Body.String(), `kind="trim"`) {
+		t.Error("metrics have a histogram of trims, although there were none")
+	}
+	// Each write is as slow as the slowest server.
+	if commit, ack := value(`volume_commit_seconds_sum{cluster="lab",volume="vol0"}`), value(`server_ack_seconds_sum{cluster="lab",server="a",volume="vol0"}`); commit < ack/2 || commit <= 0 {
+		t.Errorf("commits took %v s, this server's acknowledgements %v s", commit, ack)
+	}
+}
+
+// A witness holds no records and a slave knows nothing of the others: an alarm on what they
+// lack would never end.
+func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
+	c := newCluster(t, 3, patient)
+	c.volume.Servers, c.volume.Witnesses = c.volume.Servers[:2], []record.ServerID{mustID("c")}
+	c.start(0, 1, 2)
+	cl := c.connect(0, "db1")
+	for n := range 5 {
+		cl.write(int64(n*4096), make([]byte, 4096))
+	}
+	c.awaitHealthy(0, 1)
+	for i, want := range []string{"b", "", ""} {
+		rec := httptest.NewRecorder()
+		apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+		for _, name := range []string{"records", "bytes", "seconds"} {
+			var peers string
+			for _, m := range regexp.MustCompile(`blockrepl_peer_lag_`+name+`\{.*peer="(.)"`).FindAllStringSubmatch(rec.Body.String(), -1) {
+				peers += m[1]
+			}
+			if peers != want {
+				t.Errorf("server %d reports the lag in %s of %q, want %q", i, name, peers, want)
+			}
+		}
+	}
+	if p := c.status(0).Peers[1]; p.Role != client.RoleWitness || p.LagRecords != 0 || p.LagSeconds != 0 {
+		t.Errorf("the witness lacks %+v", p)
+	}
+}

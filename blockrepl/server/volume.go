@@ -1,0 +1,308 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is one volume on this server: the state machine and the goroutines that execute its decisions.
+//
+//	runLoop      owns rep and eff; takes the inbox, Steps, carries out (loop.go)
+//	committer    waits for the journal's fsyncs
+//	applier      brings committed records to the image
+//	checkpointer fsyncs the image
+//	sweep        disconnects clients whose requests wait too long
+//	resync       on demand: copies a whole image (package resync)
+//
+// stop ends them.
+type Volume struct {
+	s     *Server
+	names atomic.Pointer[names]
+	tag   uint64
+	opt   VolumeOptions // as opened; options returns the current names
+	began time.Time
+	logr  *slog.Logger
+
+	disks     // the image, the journal's log and their writers
+	machine   // the state machine
+	published // its state, for other goroutines
+	copying   // resync, verify and repair
+	watching  // status, metrics and log
+
+	in *inbox
+
+	catchUp        peer.CatchUpLimit // kept records sent while clients write
+	clients        clients
+	results        pending.Answers[replica.Result] // of commands
+	sizing         sizing
+	tidying        tidying
+	marking        tidying         // of automatic bookmarks
+	roomSince      replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
+	met            []roster.Server // servers seen in the in-sync set; owned by the loop
+	newer          atomic.Bool     // one of them is new and unaware of the history
+	held           heldViews
+	identityChecks identityChecks
+	rollbackStall  atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
+	looking        atomic.Bool                   // the image is being scanned for content (volume_blank.go)
+
+	archiver *archiver    // nil: there is no archive
+	recorded atomic.Int64 // bytes of clients' changes since the start
+
+	wg       sync.WaitGroup // all goroutines but the loop
+	sweepEnd chan struct{}  // closed by stop
+	loopDone chan struct{}
+	created  chan struct{} // closed by the loop once the volume exists and its size is known
+	failOnce [2]sync.Once
+	failed   atomic.Pointer[string] // the reason, once the volume has failed
+	broken   chan struct{}          // closed on failure
+}
+
+// newVolume opens a volume without starting it. On error it still returns the volume, in a failed state that
+// reports the error to clients, the operator and peers, and neither trusts nor modifies its files. An image
+// that cannot be opened is retried (volume_reopen.go).
+func newVolume(s *Server, opt VolumeOptions) (*Volume, error) {
+	v := bareVolume(s, opt)
+	return v, v.openAll(s.logs.Load())
+}
+
+// openAll opens the log and the image, and builds the state machine.
+func (v *Volume) openAll(logs *datadir.FoundLogs) error {
+	saved, broken := v.open(logs)
+	v.assemble(saved)
+	if broken == nil {
+		return nil
+	}
+	if broken.what == "image" {
+		why := broken.what + ": " + broken.err.Error()
+		v.openErr.Store(&why)
+	}
+	v.fail(broken.what, broken.err) // the loop's first event
+	return fmt.Errorf("volume %q: %w", v.Name(), broken.err)
+}
+
+func bareVolume(s *Server, opt VolumeOptions) *Volume {
+	v := &Volume{
+		s: s, tag: opt.tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), sweepEnd: make(chan struct{}), created: make(chan struct{}),
+		broken: make(chan struct{}),
+	}
+	v.works.Clock = s.opt.Clock
+	v.times = newTimes()
+	v.names.Store(namesOf(&opt))
+	v.logr = slog.New(named{s.opt.Logger.Handler(), v})
+	v.finding.Keep = v.keepFinding
+	v.waits.look.Store(true)
+	return v
+}
+
+// assemble builds the state machine and its helpers from the saved state.
+func (v *Volume) assemble(saved saved.Start) {
+	s, opt := v.s, &v.opt
+	v.ring.Budget = s.ring
+	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
+	saved.Image.At = saved.Hard.Checkpoint
+	v.newPipeline(&saved)
+	history := slices.Clone(saved.Hard.History)
+	v.history.Store(&history)
+	if s.opt.Archive != nil && v.img != nil {
+		v.archiver = newArchiver(v)
+	}
+	v.addRoom()
+	now := v.room.Now()
+	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
+	cfg := replica.Config{
+		Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, PeerTimeout: s.opt.PeerTimeout,
+		First: opt.Servers[0], OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, Say: explain.Detail,
+		Create: wire.State{
+			Roster: roster.Roster{
+				Members: opt.members(),
+				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep},
+				Healing: roster.Healing{Placement: opt.Placement},
+			},
+			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, record.VolumeID(draw16(s.opt.Rand))),
+		},
+	}
+	if opt.UUID.IsZero() { // defined by a table, and possibly created long ago
+		cfg.Outside = s.outside(opt)
+	}
+	v.clients.init(v)
+	v.rep = replica.New(cfg, saved, s.opt.Clock())
+	v.story = events.NewStory(s.opt.ID, &saved.Hard.State)
+	v.catchUp = peer.NewCatchUpLimit()
+	v.copier = resync.NewCopier(resyncAdapter{v}, v.img, &v.extents, s.resyncSlots, s.opt.Clock)
+	v.repairer = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
+	v.answer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
+	v.publish()
+	v.publishCircle()
+}
+
+// start starts the goroutines.
+func (v *Volume) start() {
+	for _, run := range []func(){v.writer.Run, v.app.Run, v.check.Run, v.runSweep} {
+		v.wg.Go(run)
+	}
+	if v.looking.Load() {
+		v.wg.Go(v.scanBlank)
+	}
+	if v.archiver != nil {
+		v.wg.Go(v.archiver.run)
+	}
+	if v.finding.Now() != nil {
+		v.in.post(replica.Compared{Differs: true})
+	}
+	go func() {
+		defer close(v.loopDone)
+		v.runLoop()
+	}()
+}
+
+// fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,
+// because the state machine does not track read-only ones.
+func (v *Volume) fail(what string, err error) {
+	i := 0
+	if what == "image" {
+		i = 1
+	}
+	v.failOnce[i].Do(func() {
+		why := fmt.Sprintf("%s: %v", what, err)
+		if v.failed.CompareAndSwap(nil, &why) {
+			close(v.broken)
+		}
+		late := v.openErr.Load() != nil
+		if !late { // otherwise the state machine's note suffices
+			v.logr.Error("volume failed", "what", what, "err", err)
+		}
+		v.in.post(replica.Failed{What: what, Err: err, Late: late})
+		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}}) // later commands are queued after Failed
+		v.clients.abortAll("the volume failed on this server")
+	})
+}
+
+// View returns a snapshot of the state machine.
+func (v *Volume) View(ctx context.Context) (replica.View, error) {
+	view, err := askLoop(ctx, v, func() replica.View { return v.rep.View(v.s.opt.Clock()) })
+	view.Name = v.Name()
+	return view, err
+}
+
+// askLoop runs f on the volume's loop and returns its result.
+func askLoop[T any](ctx context.Context, v *Volume, f func() T) (answer T, err error) {
+	got := make(chan T, 1)
+	if !v.in.call(func() { got <- f() }) {
+		return answer, ErrStopped
+	}
+	select {
+	case answer = <-got:
+		return answer, nil
+	case <-ctx.Done():
+		return answer, fmt.Errorf("volume %q: ask for its state: %w", v.Name(), ctx.Err())
+	case <-v.loopDone:
+		return answer, ErrStopped
+	}
+}
+
+// ErrStopped means that the server is stopping or has stopped.
+var ErrStopped = apply.ErrStopped
+
+// Members returns the servers that the volume was opened with. View has the current ones.
+func (v *Volume) Members() []record.ServerID { return v.opt.all() }
+
+// Exported reports whether clients may open the volume here. Witnesses and removed members have no copy.
+func (v *Volume) Exported() bool { return v.shown.Load() }
+
+// Size returns the current size in bytes.
+func (v *Volume) Size() int64 { return v.size.Load() }
+
+// handOver asks the state machine to stop, and waits up to handoverTimeout for its answer.
+func (v *Volume) handOver(ctx context.Context, handover bool) {
+	v.awaitCommit(ctx)
+	wait, cancel := context.WithTimeout(ctx, handoverTimeout)
+	var watch sync.WaitGroup
+	watch.Go(func() { v.s.links.WhenAlone(wait, cancel) })
+	defer watch.Wait()
+	defer cancel()
+	_, err := v.Command(wait, func(id uint64) replica.Event { return replica.Stop{ID: id, Handover: handover} })
+	if err != nil && !errors.Is(err, ErrStopped) {
+		v.logr.Warn("stopping without handover", "err", err)
+	}
+}
+
+// awaitCommit waits until the whole journal is applied, but only briefly. A slave receives the commit number up to
+// applyLinger late, and its image should hold every answered write after a stop.
+func (v *Volume) awaitCommit(ctx context.Context) {
+	if log := v.log.Load(); log != nil && v.img != nil {
+		wait, cancel := context.WithTimeout(ctx, 4*applyLinger)
+		defer cancel()
+		_ = v.app.Reach(wait, log.Last().Seq) // the rest may never commit
+	}
+}
+
+// drain waits for the applier, fsyncs the image and stores a checkpoint, so that the next start has nothing
+// to redo.
+func (v *Volume) drain(ctx context.Context) {
+	if !v.app.Wait(ctx) || v.failed.Load() != nil || v.img == nil {
+		return
+	}
+	if err := v.check.Sync(); err != nil {
+		v.fail("image", err)
+		return
+	}
+	// Two rounds ensure that ImageSynced was processed and its Store queued. The committer waits for the
+	// Store on close.
+	for range 2 {
+		if _, err := v.View(ctx); err != nil {
+			return
+		}
+	}
+}
+
+// stop ends clients, resync, loop, committer, applier and checkpointer, in that order, then closes the image.
+// The links must already be closed. running reports whether start was called.
+func (v *Volume) stop(running bool) {
+	v.clients.abortAll("the server stops")
+	v.copier.Stop()
+	v.answer.Stop()
+	v.repairer.Stop()
+	v.in.close()
+	if running {
+		<-v.loopDone
+		v.writer.Close()
+		v.app.Close()
+		v.check.Close()
+		close(v.sweepEnd)
+		v.wg.Wait()
+	}
+	callAll(v.lines.Due(v.s.opt.Clock(), true))
+	v.results.Close(replica.Result{Err: ErrStopped})
+	v.ring.Clear()
+	v.room.Close()
+	if v.img == nil {
+		return
+	}
+	if v.past != nil {
+		v.past.Close()
+	}
+	if err := v.img.Close(); err != nil {
+		v.logr.Warn("image not closed", "err", err)
+	}
+}

@@ -1,0 +1,180 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// Comes from: newVolume. Does: reads a volume's journal, marks and image, and decides whether to trust them.
+// Goes to: the state machine, as saved.Start.
+
+// failure names the part that failed.
+type failure struct {
+	what string
+	err  error
+}
+
+// open loads the saved state and opens the image. If only the image fails, the state is still returned.
+func (v *Volume) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
+	var start saved.Start
+	var expect datadir.Image
+	log, err := v.findLog(logs)
+	if err == nil {
+		start, expect, err = v.load(log)
+	}
+	if err == nil {
+		logr := v.logr
+		if v.retried {
+			logr = slog.New(slog.DiscardHandler) // the first attempt logged it
+		}
+		err = v.finding.load(v.log.Load(), logr)
+	}
+	if err != nil {
+		return saved.Start{}, &failure{"journal", fmt.Errorf("%w; put the data directory back, or start with an empty one", err)}
+	}
+	if v.holdsNothing(&start) {
+		v.witness = true
+		return start, nil
+	}
+	named := v.opt.named()
+	renamed := ""
+	if v.opt.UUID.IsZero() {
+		renamed = datadir.Renamed(v.s.opt.DataDir, &named, v.s.tables.Load().named, logs.Whole)
+	}
+	if err := v.openImage(&start, &expect, renamed); err != nil {
+		return start, &failure{"image", err}
+	}
+	if err := v.openPast(&start); err != nil {
+		return start, &failure{"journal", err}
+	}
+	return start, nil
+}
+
+// load reads the saved state and checks it against the marks.
+func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
+	if log == nil {
+		// A volume has no uuid until it is created.
+		var err error
+		if log, err = v.s.journal.Log(v.opt.firstLog()); err != nil {
+			return saved.Start{}, datadir.Image{}, fmt.Errorf("open journal: %w", err)
+		}
+		start, _, err := datadir.LoadSaved(log)
+		if err != nil {
+			return start, datadir.Image{}, err
+		}
+		v.log.Store(log)
+		return start, datadir.Image{}, nil
+	}
+	start, expect, err := datadir.LoadSaved(log)
+	if err == nil {
+		err = hideHistory(log, &start)
+	}
+	if err != nil {
+		return start, expect, err
+	}
+	v.log.Store(log)
+	v.uuid.Store(&start.Hard.State.UUID)
+	start.Forgot = v.s.data.Marks.Forgotten(log, &start)
+	if start.Forgot != "" && !v.retried {
+		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.Forgot)
+	}
+	return start, expect, nil
+}
+
+// openImage opens the image, or creates it for a new volume. A missing image of an existing volume is not
+// recreated, since its disk may not be mounted yet. An image is distrusted if it is empty, has content
+// unknown to the journal, or differs from the samples of the last checkpoint.
+func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
+	known := !start.Hard.State.Epoch.IsZero()
+	size := v.opt.Size
+	if known {
+		if size = expect.Size; size != v.opt.Size && !v.retried {
+			v.logr.Info("the volume has another size than the configuration names, which counts at its creation only; `blockrepl resize` changes it",
+				"bytes", size, "configured", v.opt.Size)
+		}
+	}
+	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow}
+	if !v.s.opt.WriteTwice {
+		o.CloneFrom = v.s.opt.recordsDir()
+		o.OnCloneRefused = func(err error) {
+			v.logr.Warn("the file system refuses to clone; large writes go to the disk twice until the server restarts", "err", err)
+		}
+	}
+	if known {
+		o.OnCreate = func(empty bool) error {
+			if !empty && start.Last.Seq != 0 { // a witness that becomes a copy never had one
+				return imageLost(v.opt.Image)
+			}
+			return v.emptied(start)
+		}
+	}
+	img, pool, err := v.s.openImage(o)
+	if err != nil {
+		return err
+	}
+	v.img, v.pool, v.seen = img, pool, apply.NewSampler(img, v.logr)
+	v.lv, _ = lvm.Linked(v.opt.Image)
+	switch {
+	case o.OnCreate != nil && img.Created(): // emptied has set the reason
+	case known && start.Last.Seq == 0 && start.Forgot == "" && !img.Blank():
+		start.Forgot = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
+	case !known && !img.Blank() && start.Forgot == "":
+		start.Unlike = unseen(v.opt.Image)
+		v.looking.Store(true)
+		return nil
+	case renamed != "" && start.Forgot == "":
+		start.Unlike = renamed
+		v.logr.Warn("volume does not come into being by itself", "reason", start.Unlike)
+		return nil
+	default:
+		why := v.seen.Unlike(expect.Samples, start.Hard.Checkpoint)
+		if v.seen.Begin(start.Hard.Image); why == "" || start.Forgot != "" {
+			return nil
+		}
+		start.Unlike = why
+	}
+	v.logr.Warn("image is not believed", "reason", cmp.Or(start.Forgot, start.Unlike))
+	return nil
+}
+
+func imageLost(path string) error {
+	return fmt.Errorf("%w: mount its disk or correct the path; if it is lost, make an empty file, as the user that the server runs as, to be filled from another server: touch %s", fs.ErrNotExist, path)
+}
+
+// ImageThere returns an error if the image of an existing volume is missing.
+func ImageThere(path string) error {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && image.MayCreate(path) == nil {
+		return imageLost(path)
+	}
+	return nil
+}
+
+// emptied durably records that the image was empty, before it is recreated. Otherwise a crash would leave an
+// image that looks valid.
+func (v *Volume) emptied(start *saved.Start) error {
+	if start.Forgot != "" {
+		return nil // already distrusted
+	}
+	start.Forgot = fmt.Sprintf("the image %s was empty", v.opt.Image)
+	h := start.Hard
+	h.Forgot = start.Forgot
+	p, err := v.log.Load().Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &h}), Urgent: true})
+	if err == nil {
+		err = p.Wait()
+	}
+	if err != nil {
+		return fmt.Errorf("note that it was empty: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,459 @@
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's loop, as the highest number that is committed and durable here. Does: reads the
+// records in order from the ring or the journal, decompresses them, and writes them to the image in batches.
+// Goes to: the loop (Applied) and the checkpointer. One goroutine per volume.
+
+// Limits of one batch to the image, in records and in bytes, both encoded and plain. They keep Applied
+// frequent and the scratch memory within the CPU cache. A larger record forms a batch of its own.
+const (
+	RecordsMax = 512
+	BytesMax   = 1 << 20
+)
+
+// Applier writes committed records to the image.
+type Applier struct {
+	v     Volume
+	img   *image.Image // nil if this server has no image, and so nothing to apply
+	seen  *Sampler
+	ring  *Ring
+	log   func() *journal.Log
+	past  *past.Past // may be nil
+	check *Checkpointer
+
+	mu     sync.Mutex
+	wake   sync.Cond // target, closed or busy changed
+	target record.Seq
+	busy   bool // between taking records and Applied
+	held   int  // number of active Holds
+	resets int  // incremented at the start and at the end of each Reset
+	stuck  bool // at a damaged record, until reset
+	closed bool
+
+	// applied is the last number in the image. applying is raised before the image changes, so it is an upper
+	// bound on anything that a reader has seen.
+	//
+	// Invariant: applied <= applying; equal while nothing is under way.
+	applied  atomic.Uint64
+	applying atomic.Uint64
+
+	calls // times the writes to the image
+
+	missed []record.Seq     // records that were unreadable at startup
+	found  []*record.Record // the missed records in the current batch
+
+	// Scratch of the goroutine.
+	recs    []*record.Record
+	changes []image.Change
+	plain   []byte
+	taken   [][]byte        // cached uncompressed payloads, taken from the records
+	loans   []*journal.Loan // payloads that changes clone from
+}
+
+// Options configures a volume's applier and checkpointer.
+type Options struct {
+	Image   *image.Image        // nil if this server has none
+	Samples *Sampler            // of the image
+	Ring    *Ring               // the newest records; older ones are read from Log
+	Log     func() *journal.Log // returns nil until the log exists
+	Past    *past.Past          // saves old contents for bookmarks; may be nil
+	Applied record.Seq          // the last number in the image
+	Missed  []record.Seq        // records unreadable at startup; later passed to Volume.Applied
+	Clock   func() replica.Time
+	// TookApply and TookSync receive the duration of each image write and fsync.
+	TookApply, TookSync func(time.Duration)
+}
+
+// New returns a volume's applier and checkpointer. The caller must start both Run methods.
+func New(v Volume, o Options) (*Applier, *Checkpointer) {
+	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, past: o.Past, target: o.Applied, missed: o.Missed}
+	a.calls.now, a.calls.took = o.Clock, o.TookApply
+	a.wake.L = &a.mu
+	a.applied.Store(uint64(o.Applied))
+	a.applying.Store(uint64(o.Applied))
+	a.check = &Checkpointer{v: v, img: o.Image, seen: o.Samples, app: a, wake: make(chan struct{}, 1), quit: make(chan struct{})}
+	a.check.calls.now, a.check.calls.took = o.Clock, o.TookSync
+	return a, a.check
+}
+
+// Applied returns the last number in the image.
+func (a *Applier) Applied() record.Seq { return record.Seq(a.applied.Load()) }
+
+// Applying returns an upper bound on the number of any data in the image.
+func (a *Applier) Applying() record.Seq { return record.Seq(a.applying.Load()) }
+
+// To allows all records through seq to be applied.
+func (a *Applier) To(seq record.Seq) {
+	a.mu.Lock()
+	if seq > a.target {
+		a.target = seq
+		a.wake.Broadcast()
+	}
+	a.mu.Unlock()
+}
+
+// Reset restarts the applier after seq, once the journal was dropped. It waits for the current batch and for
+// all Holds to end.
+func (a *Applier) Reset(seq record.Seq) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.target = a.Applied() // start no further batch
+	a.resets++             // holders that see this do not hold again
+	for a.busy || a.held > 0 {
+		a.wake.Wait()
+	}
+	a.resets++
+	if a.img != nil {
+		a.img.ForgetTorn() // a change that ran out of space will not be retried
+	}
+	a.target, a.stuck = seq, false
+	a.applied.Store(uint64(seq))
+	a.applying.Store(uint64(seq))
+	a.wake.Broadcast()
+}
+
+// Close ends Run after the call under way.
+func (a *Applier) Close() {
+	a.mu.Lock()
+	a.closed = true
+	a.wake.Broadcast()
+	a.mu.Unlock()
+}
+
+// next waits for work: the first and last number to apply.
+func (a *Applier) next() (from, to record.Seq, ok bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.busy {
+		a.busy = false
+		a.wake.Broadcast()
+	}
+	for !a.closed && (a.held > 0 || a.stuck || a.target <= a.Applied()) {
+		a.wake.Wait()
+	}
+	if a.closed {
+		return 0, 0, false
+	}
+	a.busy = true
+	return a.Applied() + 1, a.target, true
+}
+
+// Run applies records until Close or a disk failure.
+func (a *Applier) Run() {
+	for {
+		from, to, ok := a.next()
+		if !ok {
+			return
+		}
+		gen, resets := a.v.Generation(), a.Place().Resets
+		last, bytes, err := a.step(from, to)
+		if err != nil && a.repair(gen, err.err) {
+			continue
+		}
+		if err != nil && errors.Is(err.err, image.ErrNoSpace) {
+			a.v.Full(err.err)
+			a.backOff()
+			continue
+		}
+		var c *journal.CorruptError
+		if err != nil && errors.As(err.err, &c) {
+			a.stick(resets, c.Seq, err.err)
+			continue
+		}
+		if err != nil {
+			a.v.Fail(err.what, err.err)
+			a.mu.Lock()
+			a.busy, a.closed = false, true
+			a.wake.Broadcast()
+			a.mu.Unlock()
+			return
+		}
+		a.v.Applied(gen, last, a.found) // report first: the loop ignores a checkpoint above its applied number
+		a.applied.Store(uint64(last))
+		a.v.Fits()
+		a.check.Dirtied(bytes)
+	}
+}
+
+// stick reports a damaged record to the state machine, and pauses until that resets the journal.
+func (a *Applier) stick(resets int, seq record.Seq, damage error) {
+	a.mu.Lock()
+	if a.resets == resets { // otherwise the reset has already happened
+		a.stuck = true
+		a.v.Unreadable(seq, damage)
+	}
+	a.mu.Unlock()
+}
+
+// failure names the part that failed.
+type failure struct {
+	what string
+	err  error
+}
+
+// repair fetches a damaged record from the peers and reports whether to retry. It clears busy meanwhile, so
+// that a Reset does not wait for unresponsive peers. After a Reset the record no longer matters.
+func (a *Applier) repair(gen uint64, err error) bool {
+	var c *journal.CorruptError
+	if !errors.As(err, &c) {
+		return false
+	}
+	a.mu.Lock()
+	a.busy = false
+	a.wake.Broadcast()
+	a.mu.Unlock()
+	return a.v.Mend(err) || a.v.Generation() != gen
+}
+
+// step applies one batch, a prefix of the records from..to.
+func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, failed *failure) {
+	recs, own, err := a.read(from, to)
+	if err != nil {
+		return 0, 0, &failure{"journal", fmt.Errorf("read record %d to apply it: %w", from, err)}
+	}
+	defer a.giveBack()
+	all := recs
+	recs = recs[:fits(recs, BytesMax)]
+	// A resize is applied alone, because a batch that runs out of space is retried from its start. So is a
+	// bookmark, which needs the image exactly at its number.
+	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.BookmarkOf(rec) != nil }); i >= 0 {
+		recs = recs[:max(1, i)]
+	}
+	last = recs[len(recs)-1].Seq
+	a.applying.Store(uint64(last))
+	a.changes, a.plain, a.found = a.changes[:0], a.plain[:0], nil
+	for _, rec := range recs {
+		if slices.Contains(a.missed, rec.Seq) {
+			a.found = append(a.found, rec)
+		}
+		if !rec.Kind.ChangesImage() && rec.Kind != record.KindResize {
+			if err := a.bookmark(rec); err != nil {
+				return 0, 0, err
+			}
+			continue
+		}
+		if rec.Kind == record.KindResize {
+			if err := a.v.Resize(rec.Length); err != nil {
+				return 0, 0, &failure{"image", fmt.Errorf("record %d: %w", rec.Seq, err)}
+			}
+			continue
+		}
+		c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}
+		if rec.Kind == record.KindWrite {
+			if c.Data, err = a.payload(rec); err != nil {
+				return 0, 0, &failure{"journal", err}
+			}
+			c.From = a.borrow(rec)
+		}
+		a.changes = append(a.changes, c)
+		bytes += int64(len(c.Data)) + 4096
+	}
+	if err := a.keep(recs[0].Seq); err != nil {
+		return 0, 0, err
+	}
+	if err := a.flush(); err != nil {
+		return 0, 0, err
+	}
+	if own {
+		a.free(all)
+	}
+	clear(all)
+	a.recs = all
+	if cap(a.plain) > BytesMax {
+		a.plain = nil // drop oversized scratch: a server may have a thousand volumes
+	}
+	return last, bytes, nil
+}
+
+// read returns records from the ring or, failing that, the journal. In the second case own is true and the
+// caller must free them.
+func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, err error) {
+	if recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, BytesMax); len(recs) > 0 {
+		return recs, false, nil
+	}
+	recs, err = ReadLog(a.log(), a.recs[:0], from, to, RecordsMax, BytesMax)
+	return recs, true, err
+}
+
+// free frees the records, except those passed to the loop.
+func (a *Applier) free(recs []*record.Record) {
+	for _, rec := range recs {
+		if !slices.Contains(a.found, rec) {
+			rec.Free()
+		}
+	}
+}
+
+// fits returns how many records, at least one, decompress to at most plainMax bytes. Their encoded size is no
+// bound on that.
+func fits(recs []*record.Record, plainMax int64) int {
+	n := int64(0)
+	for i, rec := range recs {
+		if rec.Kind == record.KindWrite {
+			n += rec.Length
+		}
+		if i > 0 && n > plainMax {
+			return i
+		}
+	}
+	return len(recs)
+}
+
+// payload decompresses into scratch that stays valid until the changes are flushed. A
+// growing scratch leaves earlier payloads where they are.
+func (a *Applier) payload(rec *record.Record) ([]byte, error) {
+	if rec.Codec == record.CodecNone {
+		return rec.Payload(nil)
+	}
+	if p := rec.TakePlain(); p != nil {
+		a.taken = append(a.taken, p)
+		return p, nil
+	}
+	n := len(a.plain)
+	if cap(a.plain)-n < int(rec.Length) {
+		a.plain, n = make([]byte, 0, max(int(rec.Length), BytesMax)), 0
+	}
+	out, err := rec.AppendPayload(a.plain)
+	if err != nil {
+		return nil, err
+	}
+	a.plain = out
+	return out[n:], nil
+}
+
+func (a *Applier) flush() *failure {
+	if len(a.changes) == 0 {
+		return nil
+	}
+	a.begin()
+	err := a.img.Apply(a.changes)
+	a.end()
+	a.seen.Note(a.changes[len(a.changes)-1].Off)
+	clear(a.changes)
+	a.changes = a.changes[:0]
+	for i, p := range a.taken {
+		record.Free(p)
+		a.taken[i] = nil
+	}
+	a.taken = a.taken[:0]
+	if err != nil {
+		return &failure{"image", err}
+	}
+	return nil
+}
+
+// Wait blocks until the applier has no more work. It returns false if ctx ends or the applier closes first.
+func (a *Applier) Wait(ctx context.Context) bool {
+	stop := context.AfterFunc(ctx, func() {
+		a.mu.Lock()
+		a.wake.Broadcast()
+		a.mu.Unlock()
+	})
+	defer stop()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for (a.busy || !a.stuck && a.target > a.Applied()) && !a.closed && ctx.Err() == nil {
+		a.wake.Wait()
+	}
+	return !a.closed && ctx.Err() == nil
+}
+
+// Place identifies a state of the image: its last number, and the journal that the number belongs to.
+type Place struct {
+	Seq    record.Seq
+	Resets int // changes whenever the journal is dropped
+}
+
+// Place returns the image's current Place.
+func (a *Applier) Place() Place {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.placeLocked()
+}
+
+func (a *Applier) placeLocked() Place { return Place{a.Applied(), a.resets} }
+
+// Hold pauses the applier until Release and returns the image's Place. The caller must not wait for the
+// volume's loop in between.
+func (a *Applier) Hold() Place {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.held++
+	for a.busy {
+		a.wake.Wait()
+	}
+	return a.placeLocked()
+}
+
+// Release ends one Hold.
+func (a *Applier) Release() {
+	a.mu.Lock()
+	a.held--
+	a.wake.Broadcast()
+	a.mu.Unlock()
+}
+
+// ErrStopped means that the server is stopping or has stopped.
+var ErrStopped = errors.New("server has stopped")
+
+// Reach waits until the image holds everything through seq.
+func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
+	if a.Applied() < seq {
+		a.v.Awaited()
+	}
+	stop := context.AfterFunc(ctx, func() {
+		a.mu.Lock()
+		a.wake.Broadcast()
+		a.mu.Unlock()
+	})
+	defer stop()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for a.Applied() < seq {
+		if a.closed {
+			return ErrStopped
+		}
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("wait until number %d is applied: %w", seq, err)
+		}
+		a.wake.Wait()
+	}
+	return nil
+}
+
+// backOff waits before a retry, without blocking Hold or Reset.
+func (a *Applier) backOff() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.busy = false
+	a.wake.Broadcast()
+	over := false
+	t := time.AfterFunc(space.Every, func() {
+		a.mu.Lock()
+		over = true
+		a.wake.Broadcast()
+		a.mu.Unlock()
+	})
+	defer t.Stop()
+	for !over && !a.closed {
+		a.wake.Wait()
+	}
+}

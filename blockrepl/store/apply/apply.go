@@ -1,0 +1,66 @@
+// Package apply writes a volume's records to this server's disks.
+//
+//	Writer        batches to the journal, in order; waits for their fsyncs
+//	Ring          keeps the newest records in memory, for the applier and the senders
+//	Applier       committed records to the image, neighbours in one call
+//	Checkpointer  fsyncs the image, so that records need not be kept
+//	Sampler       hashes a few blocks, to recognize the image after a restart
+//
+// It makes no decisions: the volume's state machine determines which records are committed or may be trimmed.
+// Progress is reported as a number through which all work is done.
+package apply
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is the applier's and checkpointer's view of their volume. Only Mend and Resize may block.
+type Volume interface {
+	// Generation counts the journal's resets. It is read before the work and passed to Applied or Synced, so
+	// that results from before a reset can be ignored.
+	Generation() uint64
+	// Applied reports that the image holds all records through seq. missed are those that were unreadable at
+	// startup.
+	Applied(gen uint64, seq record.Seq, missed []*record.Record)
+	// Synced reports that the image is fsynced through seq, with samples of its blocks.
+	Synced(gen uint64, seq record.Seq, image []saved.Sample)
+	// Awaited reports that somebody waits for records to be applied.
+	Awaited()
+
+	// Mend fetches a damaged record from a peer. It returns false if none has it.
+	Mend(damage error) bool
+	// Unreadable reports that a record which must be applied could not be repaired.
+	Unreadable(seq record.Seq, damage error)
+	// Resize changes the image's size.
+	Resize(size int64) error
+	// Full reports that a change found the image's file system full and will be retried. Fits reports that a
+	// change succeeded.
+	Full(err error)
+	Fits()
+	// Fail fails the volume on this server. what is "journal" or "image".
+	Fail(what string, err error)
+}
+
+// calls times one goroutine's calls to the image.
+type calls struct {
+	now   func() replica.Time
+	took  func(time.Duration) // receives each call's duration
+	since atomic.Int64        // replica.Time at which the current call began, or 0
+}
+
+func (c *calls) begin() { c.since.Store(int64(c.now())) }
+
+func (c *calls) end() { c.took(c.now().Sub(replica.Time(c.since.Swap(0)))) }
+
+// Waits returns how long the current call has been running, or 0 if there is none.
+func (c *calls) Waits() time.Duration {
+	if since := replica.Time(c.since.Load()); since != 0 {
+		return c.now().Sub(since)
+	}
+	return 0
+}

@@ -1,0 +1,110 @@
+package apply
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the applier, as a count of bytes written, and the loop, when it needs the image durable. Does:
+// fsyncs the image periodically, concurrently with the applier. Goes to: the loop (ImageSynced), which stores
+// the number. One goroutine per volume.
+//
+// No acknowledgement waits for it: it bounds the redo after a crash and lets
+// records be trimmed.
+
+// The image is fsynced when either limit is reached. They bound the redo after a crash, and allow records to
+// be trimmed while the journal's memtable is only half full. With 64 MiB, more records were flushed to
+// tables: write amplification was 1.75 instead of 1.63 for half-compressible data.
+const (
+	checkpointBytes = 32 << 20
+	checkpointEvery = 5 * time.Second
+)
+
+// Checkpointer makes the image durable.
+type Checkpointer struct {
+	v     Volume
+	img   *image.Image
+	seen  *Sampler
+	app   *Applier
+	wake  chan struct{} // capacity 1
+	quit  chan struct{} // closed by Close
+	dirty atomic.Int64  // bytes applied since the last fsync began
+	want  atomic.Uint64 // the number for which an fsync is requested, or 0
+
+	calls // times Run's fsyncs
+}
+
+func (c *Checkpointer) notify() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Dirtied counts bytes that went to the image.
+func (c *Checkpointer) Dirtied(n int64) {
+	now := c.dirty.Add(n)
+	if now == n || now >= checkpointBytes || c.want.Load() != 0 {
+		c.notify()
+	}
+}
+
+// Ask requests an fsync once all records through seq are applied.
+func (c *Checkpointer) Ask(seq record.Seq) {
+	c.want.Store(uint64(seq))
+	c.notify()
+}
+
+// Run takes checkpoints until Close or a failed fsync.
+func (c *Checkpointer) Run() {
+	timer := time.NewTimer(checkpointEvery)
+	defer timer.Stop()
+	timer.Stop()
+	armed := false
+	for {
+		late := false
+		select {
+		case <-c.quit:
+			return
+		case <-c.wake:
+		case <-timer.C:
+			armed, late = false, true
+		}
+		want := c.want.Load()
+		asked := want != 0 && c.app.applied.Load() >= want
+		switch {
+		case asked, c.dirty.Load() >= checkpointBytes, late && c.dirty.Load() > 0:
+			if asked {
+				c.want.CompareAndSwap(want, 0)
+			}
+			c.begin()
+			err := c.Sync()
+			c.end()
+			if err != nil {
+				c.v.Fail("image", err)
+				return
+			}
+		case c.dirty.Load() > 0 && !armed:
+			timer.Reset(checkpointEvery)
+			armed = true
+		}
+	}
+}
+
+// Sync fsyncs the image and reports the number that is now durable in it.
+func (c *Checkpointer) Sync() error {
+	gen := c.v.Generation()
+	c.dirty.Store(0)
+	seq := c.app.Applied()
+	if err := c.img.Sync(); err != nil {
+		return err
+	}
+	c.v.Synced(gen, seq, c.seen.Take())
+	return nil
+}
+
+// Close ends Run.
+func (c *Checkpointer) Close() { close(c.quit) }

@@ -1,0 +1,31 @@
+package apply
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the applier, for each write. Does: borrows its payload from the journal for the length of one
+// batch. Goes to: the image, which clones it instead of writing it a second time.
+
+// borrow returns where the journal has the payload of rec, or nil if the image must copy it.
+func (a *Applier) borrow(rec *record.Record) *image.Origin {
+	if !a.img.Clones() {
+		return nil
+	}
+	loan := a.log().Lend(rec)
+	if loan == nil {
+		return nil
+	}
+	a.loans = append(a.loans, loan)
+	return &image.Origin{File: loan.File, Off: loan.Off}
+}
+
+// giveBack ends the loans of a batch.
+func (a *Applier) giveBack() {
+	for _, loan := range a.loans {
+		loan.Close()
+	}
+	clear(a.loans)
+	a.loans = a.loans[:0]
+}

@@ -1,0 +1,48 @@
+package apply
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the applier. Does: passes on each bookmark, and each change before it reaches the image. Goes
+// to: package past, which makes the old contents durable before it returns.
+
+// keep saves the old contents that a.changes will overwrite. from is the first record of the batch.
+func (a *Applier) keep(from record.Seq) *failure {
+	if a.past == nil || len(a.changes) == 0 {
+		return nil
+	}
+	return pastFailed(a.past.Keep(from, a.changes))
+}
+
+// bookmark takes, updates or removes a bookmark if rec is a bookmark record.
+func (a *Applier) bookmark(rec *record.Record) *failure {
+	b := writers.BookmarkOf(rec)
+	switch {
+	case b == nil || a.past == nil:
+		return nil
+	case b.Remove && b.Name == past.NoHistory:
+		return pastFailed(a.past.Forgo(rec.Seq))
+	case b.Remove:
+		return pastFailed(a.past.Remove(b.Name, rec.Seq))
+	case b.Done:
+		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
+	}
+	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.Back}))
+}
+
+func pastFailed(err error) *failure {
+	if err == nil {
+		return nil
+	}
+	if e := (*image.Error)(nil); errors.As(err, &e) || errors.Is(err, image.ErrNoSpace) {
+		return &failure{"image", err}
+	}
+	return &failure{"journal", fmt.Errorf("bookmarks: %w", err)}
+}

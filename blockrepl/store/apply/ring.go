@@ -1,0 +1,203 @@
+package apply
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records
+// within a byte budget, or twice that for records not yet applied. Goes to: the applier and the senders,
+// which then rarely read the journal.
+
+// Budget is the memory that the rings of all volumes share.
+type Budget struct {
+	max   int64
+	share atomic.Int64 // guaranteed bytes per volume
+	used  atomic.Int64
+}
+
+// ringShareMin is the minimum share of a volume, in bytes.
+const ringShareMin = 256 << 10
+
+// NewBudget returns a budget of bytesMax for the given number of volumes.
+func NewBudget(bytesMax int64, volumes int) *Budget {
+	b := &Budget{max: bytesMax}
+	b.Share(volumes)
+	return b
+}
+
+// Share updates the number of volumes that share the budget.
+func (b *Budget) Share(volumes int) {
+	b.share.Store(max(ringShareMin, b.max/int64(max(1, volumes))))
+}
+
+// Used returns the bytes in use.
+func (b *Budget) Used() int64 { return b.used.Load() }
+
+// Ring holds the records first .. first+count-1 of one volume.
+//
+// Invariant: slots[(head+i) % len(slots)] is record first+i for every i < count;
+// len(slots) is zero or a power of two.
+type Ring struct {
+	Budget *Budget
+
+	mu    sync.RWMutex
+	slots []*record.Record
+	head  int
+	count int
+	first record.Seq
+	bytes int64
+}
+
+// Add appends consecutive records, and first empties the ring if they leave a gap. It evicts the oldest
+// records to meet the budget, but those above applied only at twice the budget, and never the newest.
+func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
+	if len(recs) == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.count > 0 && recs[0].Seq != r.first+record.Seq(r.count) {
+		r.clearLocked()
+	}
+	for _, rec := range recs {
+		if r.count == 0 {
+			r.first = rec.Seq
+		}
+		if r.count == len(r.slots) {
+			r.growLocked()
+		}
+		r.slots[(r.head+r.count)&(len(r.slots)-1)] = rec
+		r.count++
+		r.accountLocked(cost(rec))
+	}
+	share := r.Budget.share.Load()
+	for r.count > 1 && r.bytes > share && r.Budget.used.Load() > r.Budget.max {
+		if r.first > applied && r.Budget.used.Load() <= 2*r.Budget.max {
+			break
+		}
+		r.dropFirstLocked()
+	}
+}
+
+// cost returns the bytes charged for a record: its buffer plus overhead.
+func cost(rec *record.Record) int64 { return int64(cap(rec.Raw)) + 256 }
+
+func (r *Ring) accountLocked(n int64) {
+	r.bytes += n
+	r.Budget.used.Add(n)
+}
+
+func (r *Ring) growLocked() {
+	grown := make([]*record.Record, max(64, 2*len(r.slots)))
+	for i := range r.count {
+		grown[i] = r.slots[(r.head+i)&(len(r.slots)-1)]
+	}
+	r.slots, r.head = grown, 0
+}
+
+func (r *Ring) dropFirstLocked() {
+	r.accountLocked(-cost(r.slots[r.head]))
+	r.slots[r.head] = nil
+	r.head = (r.head + 1) & (len(r.slots) - 1)
+	r.count--
+	r.first++
+}
+
+func (r *Ring) clearLocked() {
+	for r.count > 0 {
+		r.dropFirstLocked()
+	}
+	r.slots, r.head = nil, 0
+}
+
+// Clear forgets everything: a reset journal, or a closing volume.
+func (r *Ring) Clear() {
+	r.mu.Lock()
+	r.clearLocked()
+	r.mu.Unlock()
+}
+
+// Cut forgets the records above last.
+func (r *Ring) Cut(last record.Seq) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.count > 0 && r.first+record.Seq(r.count)-1 > last {
+		r.count--
+		i := (r.head + r.count) & (len(r.slots) - 1)
+		r.accountLocked(-cost(r.slots[i]))
+		r.slots[i] = nil
+	}
+}
+
+// Get appends the records from..to to dst as far as they are held without a gap,
+// at most recordsMax of them and bytesMax encoded bytes (but at least one). It
+// appends nothing when from is not held.
+func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) []*record.Record {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if from < r.first || from >= r.first+record.Seq(r.count) {
+		return dst
+	}
+	last := min(to, r.first+record.Seq(r.count)-1)
+	var n int64
+	for seq, added := from, 0; seq <= last && added < recordsMax; seq, added = seq+1, added+1 {
+		rec := r.slots[(r.head+int(seq-r.first))&(len(r.slots)-1)]
+		n += int64(len(rec.Raw))
+		if n > bytesMax && added > 0 {
+			break
+		}
+		dst = append(dst, rec)
+	}
+	return dst
+}
+
+// Has reports whether the ring holds record seq.
+func (r *Ring) Has(seq record.Seq) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return seq >= r.first && seq < r.first+record.Seq(r.count)
+}
+
+// Read returns a non-empty prefix of the records from..to, from the ring or else from log, which may be nil.
+// It passes on journal errors such as ErrTrimmed.
+func (r *Ring) Read(log *journal.Log, dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	if dst = r.Get(dst, from, to, recordsMax, bytesMax); len(dst) > 0 {
+		return dst, nil
+	}
+	return ReadLog(log, dst, from, to, recordsMax, bytesMax)
+}
+
+// ReadLog appends a non-empty prefix of the journal's records from..to to dst, which must be empty. The
+// caller owns the records.
+func ReadLog(log *journal.Log, dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	if log == nil {
+		return dst, fmt.Errorf("record %d: %w", from, journal.ErrNotYet)
+	}
+	var n int64
+	err := datadir.ReadRecords(log, from, to, func(rec *record.Record) error {
+		n += int64(len(rec.Raw))
+		if len(dst) > 0 && (n > bytesMax || len(dst) >= recordsMax) {
+			rec.Free()
+			return errEnough
+		}
+		dst = append(dst, rec)
+		return nil
+	})
+	if err != nil && !errors.Is(err, errEnough) {
+		return dst, err
+	}
+	if len(dst) == 0 {
+		return dst, fmt.Errorf("record %d: %w", from, journal.ErrNotYet)
+	}
+	return dst, nil
+}
+
+// errEnough stops an iteration over records early.
+var errEnough = errors.New("enough")

@@ -1,0 +1,113 @@
+package apply
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/zeebo/xxh3"
+)
+
+// Comes from: the applier (its latest offsets) and the checkpointer. Does: hashes a few image blocks at each
+// checkpoint: the first, the last and the most recently written. Goes to: Hard.Image, stored with the
+// checkpoint and checked at the next start.
+//
+// Every byte of an image belongs to the client, so it has no header with its volume or number. Without
+// samples, a different disk under the same device name, or an image restored without its journal, would pass
+// as the checkpoint, and the redo would mix two states. Recently written blocks are the ones that an old copy
+// lacks.
+//
+// A sample is void once a record above the checkpoint touches its block, because that record may have been
+// applied before or after the sampling. The journal keeps all such records. The only other writers are a
+// resync, which has no samples until it ends, and a repair, which is followed by a checkpoint.
+
+const (
+	// samplesRecent is the number of recently written blocks in a checkpoint's samples, in addition to the
+	// first and last block.
+	samplesRecent = datadir.SamplesMax - 2
+	// sampleBytes is how large a block is: each costs a read from the page cache every
+	// checkpointEvery, and about 60 bytes of the saved state.
+	sampleBytes = 4096
+)
+
+// Sampler takes the samples that identify an image.
+type Sampler struct {
+	img *image.Image
+	log *slog.Logger
+
+	mu     sync.Mutex
+	recent [samplesRecent]int64 // offsets; a ring
+	n      int                  // offsets recorded in total
+}
+
+// NewSampler returns a Sampler for img.
+func NewSampler(img *image.Image, log *slog.Logger) *Sampler { return &Sampler{img: img, log: log} }
+
+// Note remembers where a group of changes ended.
+func (s *Sampler) Note(off int64) {
+	s.mu.Lock()
+	s.recent[s.n%samplesRecent] = off
+	s.n++
+	s.mu.Unlock()
+}
+
+// Take samples the image. The caller has just fsynced it.
+func (s *Sampler) Take() []saved.Sample {
+	size := s.img.Size()
+	s.mu.Lock()
+	offs := slices.Clone(s.recent[:min(s.n, samplesRecent)])
+	s.mu.Unlock()
+	offs = append(offs, 0, size-1)
+	for i := range offs {
+		offs[i] = offs[i] / sampleBytes * sampleBytes
+	}
+	slices.Sort(offs)
+	var list []saved.Sample
+	buf := make([]byte, sampleBytes)
+	for _, off := range slices.Compact(offs) {
+		if off >= size {
+			continue // the volume has shrunk
+		}
+		p := buf[:min(sampleBytes, size-off)]
+		if err := s.img.ReadAt(p, off); err != nil {
+			s.log.Debug("block not sampled", "offset", off, "err", err)
+			continue
+		}
+		list = append(list, saved.Sample{Off: off, Len: int64(len(p)), Sum: xxh3.Hash(p)})
+	}
+	return list
+}
+
+// Begin seeds the recent offsets from the last run's samples, which remain the best evidence until new writes
+// replace them.
+func (s *Sampler) Begin(samples []saved.Sample) {
+	for _, x := range samples {
+		if x.Off != 0 {
+			s.Note(x.Off)
+		}
+	}
+}
+
+// Unlike describes how the image differs from the samples, or returns "". An unreadable block does not count
+// as a difference.
+func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
+	for _, x := range samples {
+		if x.Len <= 0 || x.Len > sampleBytes || x.Off < 0 || x.Off > s.img.Size()-x.Len {
+			continue
+		}
+		p := make([]byte, x.Len)
+		if err := s.img.ReadAt(p, x.Off); err != nil {
+			s.log.Warn("block of the image not compared with what it held", "offset", x.Off, "err", err)
+			continue
+		}
+		if xxh3.Hash(p) != x.Sum {
+			return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, x.Off)
+		}
+	}
+	return ""
+}

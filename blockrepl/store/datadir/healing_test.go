@@ -1,0 +1,33 @@
+package datadir
+
+import (
+	"bytes"
+	"os"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Healing is one optional key of the saved state. Older versions ignore it, and their states lack it.
+func TestSavedHealingIsAsItWas(t *testing.T) {
+	var got, want saved.Hard
+	if b := encodeMeta(keyHard, &want); bytes.Contains(b, []byte("Heal")) {
+		t.Errorf("a state without healing is stored as %q", b)
+	}
+	id := record.MustServerID
+	want.State.Healing = roster.Healing{
+		Placement: roster.Placement{HealAfter: time.Hour, Tags: "fast,ssd", Apart: "zone"},
+		Move:      roster.Move{From: id("c"), To: id("d"), Cause: roster.Drain}, Evicted: []record.ServerID{id("e")},
+	}
+	b, err := os.ReadFile("testdata/hard-healing")
+	if err == nil {
+		err = decodeMeta(keyHard, b, &got)
+	}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v; %v", got, want, err)
+	}
+}

@@ -1,0 +1,352 @@
+package datadir
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/zeebo/xxh3"
+)
+
+// Comes from: the committers, after each durable batch. Does: records how far each volume's journal has
+// reached, in a file outside the journal. Goes to: saved.Start.Forgot at the next start (see Forgotten).
+//
+// The marks detect a journal that was restored from an old copy or silently lost its end (a flipped bit near
+// the end of a live log looks like a torn tail). That works even for a volume with no peer to remember it.
+//
+// The file DATA/marks has two slots of 64 KiB; the one with the older generation
+// is written, so that a torn write leaves the other. Little-endian:
+//
+//	 0  u32  magic        'B' 'R' 'M' and the version, 1
+//	 4  u32  count        entries, at most 1000: of volumes that are gone no longer
+//	                      than there is room
+//	 8  u64  generation   the higher valid one counts
+//	16  count x 64 bytes, ascending by volume:
+//	      0  [16]  volume          uuid
+//	     16  u64   durable number  and
+//	     24  u64   its header sum
+//	     32  u64   following counter, 40 [8] following server
+//	     48  u64   promised counter,  56 [8] promised server
+//	..  u64  XXH3-64 of all before it
+
+const (
+	marksMagic = 'B' | 'R'<<8 | 'M'<<16 | 1<<24
+	markSlot   = 64 << 10
+	markHead   = 16
+	markSize   = 64
+	// marksEvery is the minimum interval between writes of the file.
+	marksEvery = 200 * time.Millisecond
+)
+
+// VolumesMax bounds the volumes of one server: the marks file has room for them. More are
+// refused at the start.
+const VolumesMax = 1000
+
+// Mark is one volume's high-water mark. All of it was durable in the journal when it was set.
+type Mark struct {
+	Durable   record.Pos
+	Following record.Epoch
+	Promised  record.Epoch
+}
+
+// Marks owns the file. Only Run writes it after open.
+type Marks struct {
+	file File
+	log  *slog.Logger
+
+	mu    sync.Mutex
+	byVol map[record.VolumeID]Mark
+	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
+	// the volume.
+	used  map[record.VolumeID]uint64
+	uses  uint64
+	dirty bool
+	gen   uint64
+	wake  chan struct{} // capacity 1
+}
+
+// openMarks reads the marks or makes the file.
+func openMarks(o *Options) (*Marks, error) {
+	path := filepath.Join(o.Dir, "marks")
+	m := &Marks{log: o.Logger, byVol: map[record.VolumeID]Mark{}, used: map[record.VolumeID]uint64{}, wake: make(chan struct{}, 1)}
+	f, err := o.Files.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return m, m.create(o, path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open marks: %w", err)
+	}
+	m.file = f
+	b, err := readFile(o.Files, path)
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("open marks: %w", err)
+	}
+	valid := 0
+	for at := 0; at < 2*markSlot && at < len(b); at += markSlot {
+		gen, byVol, ok := decodeMarks(b[at:min(len(b), at+markSlot)])
+		if ok && gen >= m.gen {
+			m.gen, m.byVol = gen, byVol
+		}
+		if ok {
+			valid++
+		}
+	}
+	if valid == 0 {
+		// Missing marks are no reason to reject the journal, since the peers remember too. But a single crash
+		// cannot damage both slots, so warn.
+		o.Logger.Warn("marks file is damaged; what this server once held is known to its peers only", "file", path)
+	}
+	return m, nil
+}
+
+func (m *Marks) create(o *Options, path string) error {
+	f, err := o.Files.Create(path)
+	if err != nil {
+		return fmt.Errorf("create marks: %w", err)
+	}
+	m.file = f
+	if err := m.write(); err != nil {
+		f.Close()
+		return err
+	}
+	if err := o.Files.SyncDir(o.Dir); err != nil {
+		f.Close()
+		return fmt.Errorf("create marks: %w", err)
+	}
+	return nil
+}
+
+// Get returns a volume's mark, or the zero Mark.
+func (m *Marks) Get(v record.VolumeID) Mark {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.useLocked(v)
+	return m.byVol[v]
+}
+
+func (m *Marks) useLocked(v record.VolumeID) {
+	m.uses++
+	m.used[v] = m.uses
+}
+
+// Set records the journal's durable position, without I/O. Within an epoch the mark moves back only with
+// lower, which the server passes if it knows that it lost data or is being resynced. Otherwise a truncated
+// journal would erase the evidence with its first fsync.
+func (m *Marks) Set(v record.VolumeID, k Mark, lower bool) {
+	m.mu.Lock()
+	m.useLocked(v)
+	old := m.byVol[v]
+	if k.Following == old.Following && k.Durable.Seq < old.Durable.Seq && !lower {
+		k.Durable = old.Durable
+	}
+	changed := old != k
+	if changed {
+		m.byVol[v] = k
+		m.dirty = true
+	}
+	m.mu.Unlock()
+	if changed {
+		m.notify()
+	}
+}
+
+// Drop forgets a mark.
+func (m *Marks) Drop(v record.VolumeID) {
+	m.mu.Lock()
+	_, had := m.byVol[v]
+	delete(m.byVol, v)
+	delete(m.used, v)
+	m.dirty = m.dirty || had
+	m.mu.Unlock()
+	if had {
+		m.notify()
+	}
+}
+
+func (m *Marks) notify() {
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run writes the file when something changed, at most every marksEvery, and once
+// more when ctx ends.
+func (m *Marks) Run(ctx context.Context) {
+	failing := false
+	note := func(err error) {
+		if err != nil && !failing {
+			m.log.Warn("marks not written", "err", err)
+		}
+		failing = err != nil
+		if failing {
+			m.notify() // retry after marksEvery
+		}
+	}
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			note(m.write())
+			return
+		case <-m.wake:
+		}
+		note(m.write())
+		timer.Reset(marksEvery)
+		select {
+		case <-ctx.Done():
+		case <-timer.C:
+		}
+	}
+}
+
+func (m *Marks) write() error {
+	m.mu.Lock()
+	if !m.dirty && m.gen > 0 {
+		m.mu.Unlock()
+		return nil
+	}
+	m.dirty = false
+	m.gen++
+	gen := m.gen
+	gone := m.makeRoomLocked()
+	b := encodeMarks(gen, m.byVol)
+	m.mu.Unlock()
+	for _, v := range gone {
+		m.log.Warn("marks file is full; what this server once held of a volume is known to its peers only", "volume", v.String())
+	}
+
+	slot := gen % 2
+	_, err := m.file.WriteAt(b, int64(slot)*markSlot)
+	if err == nil {
+		err = m.file.Sync()
+	}
+	if err != nil {
+		// The slot may be torn: the next write goes there again, never to the other.
+		m.mu.Lock()
+		m.gen, m.dirty = gen-1, true
+		m.mu.Unlock()
+		return fmt.Errorf("write marks: %w", err)
+	}
+	return nil
+}
+
+// makeRoomLocked evicts the least recently used marks that do not fit the file. They belong to volumes that
+// the server no longer has.
+func (m *Marks) makeRoomLocked() (gone []record.VolumeID) {
+	if len(m.byVol) <= VolumesMax {
+		return nil
+	}
+	vols := slices.SortedFunc(maps.Keys(m.byVol), func(a, b record.VolumeID) int {
+		return cmp.Or(cmp.Compare(m.used[a], m.used[b]), bytes.Compare(a[:], b[:]))
+	})
+	gone = vols[:len(vols)-VolumesMax]
+	for _, v := range gone {
+		delete(m.byVol, v)
+		delete(m.used, v)
+	}
+	return gone
+}
+
+func (m *Marks) close() error { return m.file.Close() }
+
+func encodeMarks(gen uint64, byVol map[record.VolumeID]Mark) []byte {
+	vols := make([]record.VolumeID, 0, len(byVol))
+	for v := range byVol {
+		vols = append(vols, v)
+	}
+	slices.SortFunc(vols, func(a, b record.VolumeID) int { return cmp.Compare(string(a[:]), string(b[:])) })
+	le := binary.LittleEndian
+	b := make([]byte, 0, markHead+len(vols)*markSize+8)
+	b = le.AppendUint32(b, marksMagic)
+	b = le.AppendUint32(b, uint32(len(vols)))
+	b = le.AppendUint64(b, gen)
+	for _, v := range vols {
+		k := byVol[v]
+		b = append(b, v[:]...)
+		b = le.AppendUint64(b, uint64(k.Durable.Seq))
+		b = le.AppendUint64(b, k.Durable.Sum)
+		for _, e := range []record.Epoch{k.Following, k.Promised} {
+			b = le.AppendUint64(b, e.Counter)
+			b = append(b, e.Server[:]...)
+		}
+	}
+	return le.AppendUint64(b, xxh3.Hash(b))
+}
+
+// decodeMarks decodes one slot; anything wrong makes it invalid.
+func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]Mark, ok bool) {
+	le := binary.LittleEndian
+	if len(b) < markHead+8 || le.Uint32(b) != marksMagic || le.Uint32(b[4:]) > VolumesMax {
+		return 0, nil, false
+	}
+	n := int(le.Uint32(b[4:]))
+	end := markHead + n*markSize
+	if len(b) < end+8 || le.Uint64(b[end:]) != xxh3.Hash(b[:end]) {
+		return 0, nil, false
+	}
+	byVol = make(map[record.VolumeID]Mark, n)
+	for at := markHead; at < end; at += markSize {
+		e := b[at : at+markSize]
+		k := Mark{Durable: record.Pos{Seq: record.Seq(le.Uint64(e[16:])), Sum: le.Uint64(e[24:])}}
+		for i, ep := range []*record.Epoch{&k.Following, &k.Promised} {
+			ep.Counter = le.Uint64(e[32+16*i:])
+			copy(ep.Server[:], e[40+16*i:])
+		}
+		byVol[record.VolumeID(e[:16])] = k
+	}
+	return le.Uint64(b[8:]), byVol, true
+}
+
+// forgot compares a mark with the journal and describes the loss, or returns "". sumAt returns a kept
+// record's header sum.
+//
+// A journal is cut only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if
+// it follows a newer epoch, but not if it follows the same. If it follows or has promised an older epoch, it
+// has lost a batch.
+func (k Mark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
+	switch {
+	case k == Mark{}:
+		return ""
+	case h.Promised.Less(k.Promised):
+		return fmt.Sprintf("the journal promised epoch %s, the marks file remembers a promise of %s", h.Promised, k.Promised)
+	case h.Following.Less(k.Following):
+		return fmt.Sprintf("the journal follows epoch %s, the marks file remembers %s", h.Following, k.Following)
+	case k.Following.Less(h.Following) || h.Resync != nil:
+		return ""
+	case last.Seq < k.Durable.Seq:
+		return fmt.Sprintf("the journal ends at number %d, the marks file remembers %d", last.Seq, k.Durable.Seq)
+	}
+	if sum, ok := sumAt(k.Durable.Seq); ok && sum != k.Durable.Sum {
+		return fmt.Sprintf("record %d of the journal has sum %016x, the marks file remembers %016x", k.Durable.Seq, sum, k.Durable.Sum)
+	}
+	return ""
+}
+
+// Forgotten describes the loss in a volume's journal since its mark was set, or returns "". It also
+// protects the mark from eviction.
+func (m *Marks) Forgotten(l *journal.Log, s *saved.Start) string {
+	k := m.Get(s.Hard.State.UUID)
+	return k.forgot(&s.Hard, s.Last, func(seq record.Seq) (uint64, bool) {
+		if sum, ok := sumOf(s, seq); ok {
+			return sum, true
+		}
+		pos, err := l.Position(seq)
+		return pos.Sum, err == nil
+	})
+}

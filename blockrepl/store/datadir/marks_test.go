@@ -1,0 +1,201 @@
+package datadir
+
+import (
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"pgregory.net/rapid"
+)
+
+func TestMarksRoundTrip(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		byVol := map[record.VolumeID]Mark{}
+		for range rapid.IntRange(0, 20).Draw(t, "volumes") {
+			var v record.VolumeID
+			copy(v[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "volume"))
+			byVol[v] = Mark{
+				Durable:   record.Pos{Seq: record.Seq(rapid.Uint64().Draw(t, "seq")), Sum: rapid.Uint64().Draw(t, "sum")},
+				Following: record.Epoch{Counter: rapid.Uint64().Draw(t, "following"), Server: record.MustServerID("a")},
+				Promised:  record.Epoch{Counter: rapid.Uint64().Draw(t, "promised"), Server: record.MustServerID("b")},
+			}
+		}
+		gen := rapid.Uint64().Draw(t, "gen")
+		b := encodeMarks(gen, byVol)
+		gotGen, got, ok := decodeMarks(append(b, make([]byte, 100)...))
+		if !ok || gotGen != gen || len(got) != len(byVol) {
+			t.Fatalf("decode: %v, generation %d, %d entries", ok, gotGen, len(got))
+		}
+		for v, k := range byVol {
+			if got[v] != k {
+				t.Fatalf("volume %s: got %+v, want %+v", v, got[v], k)
+			}
+		}
+		b[rapid.IntRange(0, len(b)-1).Draw(t, "byte")] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
+		if _, _, ok := decodeMarks(b); ok {
+			t.Fatal("a flipped bit was not found")
+		}
+	})
+}
+
+func FuzzDecodeMarks(f *testing.F) {
+	f.Add(encodeMarks(1, map[record.VolumeID]Mark{{1}: {Durable: record.Pos{Seq: 7, Sum: 8}}}))
+	f.Add([]byte{})
+	f.Fuzz(func(t *testing.T, b []byte) {
+		gen, byVol, ok := decodeMarks(b)
+		if !ok {
+			return
+		}
+		again, same, ok := decodeMarks(encodeMarks(gen, byVol))
+		if !ok || again != gen || len(same) != len(byVol) {
+			t.Fatalf("decoded marks do not survive a round trip")
+		}
+	})
+}
+
+func TestForgot(t *testing.T) {
+	e := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: record.MustServerID("a")} }
+	k := Mark{Durable: record.Pos{Seq: 10, Sum: 100}, Following: e(3), Promised: e(4)}
+	sum := func(record.Seq) (uint64, bool) { return 100, true }
+	for _, c := range []struct {
+		name string
+		hard saved.Hard
+		last record.Seq
+		sum  uint64
+		want string
+	}{
+		{"as remembered", saved.Hard{Following: e(3), Promised: e(4)}, 10, 100, ""},
+		{"more than remembered", saved.Hard{Following: e(3), Promised: e(5)}, 12, 100, ""},
+		{"shorter", saved.Hard{Following: e(3), Promised: e(4)}, 9, 100, "ends at number 9"},
+		{"another sum", saved.Hard{Following: e(3), Promised: e(4)}, 10, 101, "has sum"},
+		{"cut by a newer epoch", saved.Hard{Following: e(5), Promised: e(5)}, 7, 100, ""},
+		{"an older epoch", saved.Hard{Following: e(2), Promised: e(4)}, 20, 100, "follows epoch 2.a"},
+		{"a lost promise", saved.Hard{Following: e(3), Promised: e(3)}, 10, 100, "promised epoch 3.a"},
+		{"resyncing", saved.Hard{Following: e(3), Promised: e(4), Resync: &saved.Resync{}}, 5, 100, ""},
+	} {
+		sum = func(record.Seq) (uint64, bool) { return c.sum, true }
+		got := k.forgot(&c.hard, record.Pos{Seq: c.last}, sum)
+		if (c.want == "") != (got == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+	if got := (Mark{}).forgot(&saved.Hard{}, record.Pos{}, sum); got != "" {
+		t.Errorf("no mark: got %q", got)
+	}
+}
+
+// tornFile fails a write after it has destroyed the old content.
+type tornFile struct {
+	File
+	fail bool
+}
+
+func (f *tornFile) WriteAt(p []byte, off int64) (int, error) {
+	if f.fail {
+		_, err := f.File.WriteAt(make([]byte, len(p)), off)
+		return 0, errors.Join(syscall.EIO, err)
+	}
+	return f.File.WriteAt(p, off)
+}
+
+// A write that failed may have torn its slot. The other slot is the only one that is
+// left, so the next write must not go there.
+func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
+	o := &Options{Dir: t.TempDir(), Files: OSFiles{}, Logger: slog.New(slog.DiscardHandler)}
+	m, err := openMarks(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	vol := record.VolumeID{1}
+	k := Mark{Durable: record.Pos{Seq: 7, Sum: 8}}
+	m.Set(vol, k, false)
+	if err := m.write(); err != nil {
+		t.Fatal(err)
+	}
+	torn := &tornFile{File: m.file, fail: true}
+	m.file = torn
+	m.Set(vol, Mark{Durable: record.Pos{Seq: 9, Sum: 9}}, false)
+	for range 3 {
+		if err := m.write(); !errors.Is(err, syscall.EIO) {
+			t.Fatalf("write: %v, want EIO", err)
+		}
+		again, err := openMarks(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := again.Get(vol); got != k {
+			t.Errorf("after a failed write the marks are %+v, want %+v", got, k)
+		}
+		if err := again.close(); err != nil {
+			t.Error(err)
+		}
+	}
+	torn.fail = false
+	if err := m.write(); err != nil {
+		t.Fatal(err)
+	}
+	if again, err := openMarks(o); err != nil || again.Get(vol).Durable.Seq != 9 {
+		t.Errorf("marks that were written at last: %+v, %v", again.Get(vol), err)
+	} else if err := again.close(); err != nil {
+		t.Error(err)
+	}
+	if err := m.close(); err != nil {
+		t.Error(err)
+	}
+}
+
+// The marks file has room for a thousand volumes, and nothing took out those that the
+// configuration no longer names. From the thousand and first on it lost marks by the
+// order of their ids, without a word: also those of volumes in use.
+func TestMarksOfVolumesThatAreGoneMakeRoom(t *testing.T) {
+	o := Options{Dir: t.TempDir(), Files: OSFiles{}, Logger: slog.New(slog.DiscardHandler)}
+	m, err := openMarks(&o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	again := func() {
+		t.Helper()
+		if err := errors.Join(m.write(), m.close()); err != nil {
+			t.Fatal(err)
+		}
+		if m, err = openMarks(&o); err != nil {
+			t.Fatal(err)
+		}
+	}
+	nth := func(i uint32) (v record.VolumeID) {
+		binary.BigEndian.PutUint32(v[:], i)
+		return v
+	}
+	live := record.VolumeID{0xff}
+	k := Mark{Durable: record.Pos{Seq: 7, Sum: 8}}
+	for i := range uint32(VolumesMax) { // one after the other, over the years
+		m.Set(nth(i+1), k, false)
+	}
+	m.Set(live, k, false)
+	again()
+	if got := m.Get(live); got != k {
+		t.Errorf("the mark of the volume in use is %+v, want %+v", got, k)
+	}
+	// The volumes of a server that has just started are those that were asked for.
+	idle := nth(2)
+	if got := m.Get(idle); got != k {
+		t.Fatalf("the mark of the oldest that fits is %+v, want %+v", got, k)
+	}
+	m.Set(nth(VolumesMax+1), k, false)
+	again()
+	defer func() {
+		if err := m.close(); err != nil {
+			t.Error(err)
+		}
+	}()
+	for v, want := range map[record.VolumeID]Mark{idle: k, live: k, nth(VolumesMax + 1): k, nth(1): {}, nth(3): {}, nth(4): k} {
+		if got := m.Get(v); got != want {
+			t.Errorf("the mark of %v is %+v, want %+v", v, got, want)
+		}
+	}
+}

@@ -1,0 +1,284 @@
+package datadir
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/zeebo/xxh3"
+)
+
+// Comes from: the state machine's Stores. Does: writes its small state beside the
+// records, in the same journal batches, and reads it at the start.
+// Goes to: saved.Start.
+//
+// Each value is a version byte, the XXH3-64 of the rest (little-endian), and JSON. JSON suits values that are
+// small, rarely written, and inspected with `journal show`.
+
+// ErrState means that a volume's saved state in the journal is damaged.
+var ErrState = errors.New("volume's saved state is damaged")
+
+// The keys of a volume's metadata in the journal.
+const (
+	keyHard   = "hard"
+	keyTable  = "table"
+	keyMemory = "memory"
+	keyVerify = "verify" // the last verify finding; for status only, unknown to the state machine
+	keySeal   = "seal"   // the sum of "hard" as this program wrote it (Sealed)
+)
+
+const (
+	metaHead = 9
+	// SamplesMax bounds the samples of an image in a volume's state: it must fit a value of
+	// the journal.
+	SamplesMax = 16
+)
+
+// metaVersion returns the format version of a key's value. For version 1 of "hard", see saved.go.
+func metaVersion(key string) byte {
+	if key == keyHard {
+		return 2
+	}
+	return 1
+}
+
+func encodeMeta(key string, v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", v, err))
+	}
+	out := make([]byte, metaHead, metaHead+len(b))
+	out[0] = metaVersion(key)
+	binary.LittleEndian.PutUint64(out[1:], xxh3.Hash(b))
+	return append(out, b...)
+}
+
+func decodeMeta(key string, b []byte, v any) error {
+	switch {
+	case len(b) < metaHead:
+		return fmt.Errorf("%w: %q has %d bytes", ErrState, key, len(b))
+	case b[0] != metaVersion(key) && !(key == keyHard && b[0] == 1):
+		return fmt.Errorf("%w: %q has version %d, this program knows %d", ErrState, key, b[0], metaVersion(key))
+	case binary.LittleEndian.Uint64(b[1:]) != xxh3.Hash(b[metaHead:]):
+		return fmt.Errorf("%w: the sum of %q does not match", ErrState, key)
+	}
+	var err error
+	if h, ok := v.(*saved.Hard); ok && b[0] == 1 {
+		*h, err = hardOfVersion1(b[metaHead:])
+	} else {
+		err = json.Unmarshal(b[metaHead:], v)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %q: %w", ErrState, key, err)
+	}
+	return nil
+}
+
+// MetaOps returns the metadata operations of a Store.
+func MetaOps(s *saved.Store) []journal.MetaOp {
+	var ops []journal.MetaOp
+	if s.Hard != nil {
+		ops = append(ops, hardOps(s.Hard)...)
+	}
+	if s.Table != nil {
+		ops = append(ops, journal.MetaOp{Key: keyTable, Value: encodeMeta(keyTable, s.Table)})
+	}
+	if s.Memory != nil {
+		ops = append(ops, journal.MetaOp{Key: keyMemory, Value: encodeMeta(keyMemory, s.Memory)})
+	}
+	return ops
+}
+
+func hardOps(h *saved.Hard) []journal.MetaOp {
+	value := encodeMeta(keyHard, h)
+	return []journal.MetaOp{{Key: keyHard, Value: value}, {Key: keySeal, Value: sealOf(value)}}
+}
+
+func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }
+
+// Sealed reports whether the volume's state was last stored by a version that supports bookmarks. Older
+// versions write no seal, and change the image without saving its old contents.
+func Sealed(l *journal.Log) (bool, error) {
+	hard, _, err := l.Meta(keyHard)
+	if err != nil {
+		return false, err
+	}
+	seal, _, err := l.Meta(keySeal)
+	return bytes.Equal(seal, sealOf(hard)), err
+}
+
+// loadMeta reads one value; v stays as it is when there is none.
+func loadMeta(l *journal.Log, key string, v any) (bool, error) {
+	b, ok, err := l.Meta(key)
+	if err != nil || !ok {
+		return false, err
+	}
+	return true, decodeMeta(key, b, v)
+}
+
+// LoadHard reads a volume's saved state (name, epochs, in-sync set) for inspection. It returns false if there
+// is none.
+func LoadHard(l *journal.Log) (saved.Hard, bool, error) {
+	var h saved.Hard
+	ok, err := loadMeta(l, keyHard, &h)
+	return h, ok, err
+}
+
+// LoadFinding reads the last verify finding into v. It returns false if there is none.
+func LoadFinding(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyVerify, v) }
+
+// FindingOp returns the operation that stores a verify finding, or deletes it if v is nil.
+func FindingOp[T any](v *T) journal.MetaOp {
+	op := journal.MetaOp{Key: keyVerify}
+	if v != nil {
+		op.Value = encodeMeta(keyVerify, v)
+	}
+	return op
+}
+
+// Image describes the image that a volume's journal expects.
+type Image struct {
+	Size    int64          // bytes; 0: the volume does not exist yet
+	Grow    bool           // its file may be shorter, after a crash
+	Samples []saved.Sample // the checkpoint's samples that no later record touches
+}
+
+// LoadSaved reads a volume's startup state from the journal. It reads only the records after the checkpoint
+// or the table, so startup time depends on recent writes and not on the journal's size.
+//
+// Damaged state is never recreated; the volume stays offline instead. The table cannot be rebuilt, because
+// its records are trimmed soon after it is stored, and an empty table would shrink a grown volume to its
+// initial size. A resync would restore it, but an operator who accepts a loss might promote this server first
+// and lose the end of the volume. The memory is in no record either, and a server without it would vouch for
+// a member that was restored from an old copy (rule M10). A server that starts blank vouches for no one.
+func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
+	hard, _, err := LoadHard(l)
+	if err != nil {
+		return s, img, err
+	}
+	s.Hard = hard
+	if _, err := loadMeta(l, keyTable, &s.Table); err != nil {
+		return s, img, err
+	}
+	var memory []wire.Memory
+	if _, err := loadMeta(l, keyMemory, &memory); err != nil {
+		return s, img, err
+	}
+	s.Memory = memory
+	s.First, s.Last, s.Bytes = l.First(), l.Last(), l.Bytes()
+	if img, err = loadRecords(l, &s); err != nil {
+		return s, img, err
+	}
+	if len(s.Sums) == 0 && s.Last.Seq > 0 {
+		s.Sums = []uint64{s.Last.Sum}
+	}
+	if !hard.State.Epoch.IsZero() {
+		img.Size = cmp.Or(s.Table.Size, hard.State.Size)
+	}
+	if m := hard.Resync; m != nil {
+		img.Grow = true
+		if m.Target == 0 {
+			img.Samples = nil // it is being copied
+		}
+	}
+	return s, img, nil
+}
+
+// loadRecords reads the sums and marks after the checkpoint and the table. A damaged record does not stop the
+// server: its successor holds its sum, and package resync fetches it from a peer before it is applied. That
+// also reveals whether it was a mark or a resize.
+func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
+	img.Samples = slices.Clone(s.Hard.Image)
+	from := max(s.First, min(s.Table.AsOf, s.Hard.Checkpoint)+1)
+	first, hole := true, false
+	for next := from; next <= s.Last.Seq; {
+		err := ReadRecords(l, next, s.Last.Seq, func(rec *record.Record) error {
+			if first {
+				s.Sums = append(s.Sums, rec.Prev) // number from-1 may be trimmed, and a slave may end there
+			}
+			if hole {
+				s.Sums[len(s.Sums)-1] = rec.Prev
+			}
+			first, hole = false, false
+			s.Sums = append(s.Sums, rec.Sum)
+			if rec.Seq > s.Table.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
+				s.Marks = append(s.Marks, rec)
+			}
+			if rec.Seq > s.Hard.Checkpoint {
+				img.Samples = untouched(img.Samples, rec)
+				// The table reflects applied records, the checkpoint only fsynced ones.
+				img.Grow = img.Grow || rec.Kind == record.KindResize && rec.Seq <= s.Table.AsOf
+			}
+			next = rec.Seq + 1
+			return nil
+		})
+		var c *journal.CorruptError
+		if err == nil {
+			break
+		}
+		if !errors.As(err, &c) || c.Seq < next {
+			return img, fmt.Errorf("read records %d..%d: %w", next, s.Last.Seq, err)
+		}
+		if c.Seq > s.Table.AsOf {
+			s.Missed = append(s.Missed, c.Seq)
+		}
+		if c.Seq > s.Hard.Checkpoint {
+			img.Samples = nil // its extent is unknown
+		}
+		if hole { // two in a row: the first one's sum is unknown
+			s.Sums = s.Sums[:0]
+		}
+		s.Sums = append(s.Sums, 0) // set from the next record or the journal's end
+		first, hole = false, true
+		next = c.Seq + 1
+	}
+	if hole {
+		s.Sums[len(s.Sums)-1] = s.Last.Sum
+	}
+	return img, nil
+}
+
+// untouched returns the samples that rec does not affect.
+func untouched(samples []saved.Sample, rec *record.Record) []saved.Sample {
+	return slices.DeleteFunc(samples, func(x saved.Sample) bool {
+		switch {
+		case rec.Kind == record.KindResize:
+			return x.Off+x.Len > rec.Length
+		case rec.Kind.ChangesImage():
+			return rec.Extent().Overlaps(record.Extent{Lo: x.Off, Hi: x.Off + x.Len})
+		}
+		return false
+	})
+}
+
+// readBytes bounds the bytes read through one iterator, because an open iterator pins trimmed data on disk.
+const readBytes = 8 << 20
+
+// ReadRecords calls fn for the records from..to, however many bytes they are.
+func ReadRecords(l *journal.Log, from, to record.Seq, fn func(*record.Record) error) error {
+	for from <= to {
+		next, err := l.Read(from, to, readBytes, fn)
+		if err != nil {
+			return err
+		}
+		from = next
+	}
+	return nil
+}
+
+// sumOf returns the header sum of record seq, if s has it.
+func sumOf(s *saved.Start, seq record.Seq) (uint64, bool) {
+	i := int64(seq) - int64(s.Last.Seq) + int64(len(s.Sums)) - 1
+	if i < 0 || i >= int64(len(s.Sums)) {
+		return 0, false
+	}
+	return s.Sums[i], true
+}

@@ -1,0 +1,62 @@
+package datadir
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a journal's logs, by name. Does: detects a volume that was renamed only in the configuration,
+// which would create an empty, healthy volume where clients expect their data. Goes to: startup and
+// `blockrepl check`.
+
+// Volume is a volume in the configuration.
+type Volume struct {
+	Name    string
+	Size    int64             // bytes
+	Servers []record.ServerID // all that take part, in any order
+}
+
+// Renamed returns a warning if v looks like a renamed volume, or "". That is the case if v has no log, while
+// a log with the same size and servers is no longer configured. data is the data directory, for the message.
+func Renamed(data string, v *Volume, configured []Volume, logs map[string]*journal.Log) string {
+	if logs[v.Name] != nil {
+		return ""
+	}
+	named := func(name string) bool {
+		return slices.ContainsFunc(configured, func(o Volume) bool { return o.Name == name })
+	}
+	for _, name := range slices.Sorted(maps.Keys(logs)) {
+		if named(name) || !looksLike(v, logs[name]) {
+			continue
+		}
+		return fmt.Sprintf("the data directory has volume %q, which the configuration no longer names, and %q has its size and servers: a table does not rename a volume, so name it %q again, and use `blockrepl volume rename`; or, if that one is retired, remove it: blockrepl journal remove %s %s",
+			name, v.Name, name, data, name)
+	}
+	return ""
+}
+
+// looksLike reports whether log belongs to an existing volume with v's size and servers.
+func looksLike(v *Volume, log *journal.Log) bool {
+	hard, ok, err := LoadHard(log)
+	if err != nil || !ok || hard.State.Epoch.IsZero() {
+		return false
+	}
+	var table writers.Table
+	if _, err := loadMeta(log, keyTable, &table); err != nil {
+		return false
+	}
+	size := cmp.Or(table.Size, hard.State.Size)
+	return (v.Size == size || v.Size == hard.State.Size) && slices.Equal(sortedIDs(v.Servers), sortedIDs(hard.State.MemberIDs()))
+}
+
+func sortedIDs(ids []record.ServerID) []record.ServerID {
+	sorted := slices.Clone(ids)
+	slices.SortFunc(sorted, record.ServerID.Compare)
+	return sorted
+}

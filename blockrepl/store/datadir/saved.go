@@ -1,0 +1,115 @@
+package datadir
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume's state as releases before 0.2.0 wrote it. Does: converts it to a roster. Goes to:
+// persist.go, which stores the current format with the next change.
+//
+// All servers of a volume are upgraded together, in whatever state they are, and must derive the same roster
+// from the same state. So the conversion uses nothing that only one server knew.
+
+// state1 is a volume's state in version 1.
+type state1 struct {
+	Number     uint64
+	Epoch      record.Epoch
+	InSync     []roster.Server
+	Members    []record.ServerID
+	Size       int64
+	OnDegraded roster.OnDegraded
+	Shared     bool
+	Keep       int64
+	UUID       record.VolumeID
+	Name       string
+	Forced     bool // changed without a majority
+	Overruled  record.Epoch
+}
+
+// hard1 holds the fields of version 1 that are still relevant.
+type hard1 struct {
+	State     state1
+	Promised  record.Epoch
+	Rivals    []record.Epoch
+	Following record.Epoch
+	History   []struct {
+		Epoch record.Epoch
+		First record.Pos
+		Loss  bool
+	}
+	Checkpoint record.Seq
+	Resync     *saved.Resync
+	Proposed   *state1 // the newest change whose outcome its master may not have learned
+	Match      record.Seq
+	Vow        record.Epoch
+	Lease      time.Duration
+	Image      []saved.Sample
+	Forgot     string
+	Held       []record.ServerID
+}
+
+func hardOfVersion1(b []byte) (saved.Hard, error) {
+	var old hard1
+	if err := json.Unmarshal(b, &old); err != nil {
+		return saved.Hard{}, err
+	}
+	st := &old.State
+	if p := old.Proposed; p != nil && p.Epoch == st.Epoch && p.Number > st.Number {
+		st = p // every commit waited for both sets
+	}
+	h := saved.Hard{
+		State: st.convert(), Promised: old.Promised, Following: old.Following, Checkpoint: old.Checkpoint,
+		Resync: old.Resync, Match: old.Match, Vow: old.Vow, Lease: old.Lease, Image: old.Image, Forgot: old.Forgot, KeptOut: old.Held,
+	}
+	for _, e := range old.Rivals { // any of them may have begun
+		if h.Promised.Less(e) {
+			h.Promised = e
+		}
+	}
+	for _, l := range old.History {
+		if l.First.Sum == 0 && l.First.Seq > 0 && l.Epoch != st.Epoch {
+			continue // its record never came
+		}
+		h.History = append(h.History, wire.EpochStart{Epoch: l.Epoch, First: l.First, Forced: l.Loss, Loss: l.Loss})
+		if l.Loss && len(h.History) > 1 && h.State.Overruled.Less(h.History[len(h.History)-2].Epoch) {
+			h.State.Overruled = h.History[len(h.History)-2].Epoch
+		}
+	}
+	return h, nil
+}
+
+// convert returns the equivalent roster. Version 1 did not store the incarnation of an out-of-sync server, so
+// it votes with any. If an operator forced the in-sync servers to continue without a majority, only they
+// vote.
+func (s *state1) convert() wire.State {
+	st := wire.State{UUID: s.UUID, Name: s.Name, Size: s.Size, Shared: s.Shared}
+	if s.Epoch.IsZero() {
+		return st
+	}
+	st.Roster = roster.Roster{
+		Epoch: s.Epoch, Number: s.Number, InSync: s.InSync, Overruled: s.Overruled,
+		Options: roster.Options{OnDegraded: s.OnDegraded, Keep: s.Keep},
+	}
+	for _, id := range s.Members {
+		m := roster.Member{Server: roster.Server{ID: id}, Role: roster.Copy, Votes: !s.Forced}
+		if i := slices.IndexFunc(s.InSync, func(in roster.Server) bool { return in.ID == id }); i >= 0 {
+			m.Server, m.Votes = s.InSync[i], true
+		}
+		st.Members = append(st.Members, m)
+	}
+	if s.Forced {
+		for _, in := range s.InSync {
+			if in.ID == s.Epoch.Server {
+				st.Forks = []roster.Fork{{ID: s.Epoch.Counter<<32 | s.Number, Server: in, Epoch: s.Epoch, Number: s.Number}}
+			}
+		}
+	}
+	return st
+}

@@ -1,0 +1,133 @@
+package lvm
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// Comes from: the writes of images, the space watch and placement. Does: measures a pool, and keeps account of
+// the chunks that writes in the page cache may still allocate. Goes to: the caller.
+
+const (
+	// measureKept is how long a measurement of a pool is used.
+	measureKept = 100 * time.Millisecond
+	// floorBytes stay free in a pool whatever is written.
+	floorBytes = 8 << 20
+	// Claims are crowded beyond half of the free space above crowdBytes, the reserve of the space watch, and
+	// never below claimsLeast. The watch sees only allocated chunks, so they must not lag far behind.
+	crowdBytes  = 256 << 20
+	claimsLeast = 16 << 20
+	// growAgain is the pause before a failed lvextend is repeated.
+	growAgain = 5 * time.Second
+)
+
+// pool is a thin pool with the claims on it.
+type pool struct {
+	s    *Store
+	name Name
+
+	mu       sync.Mutex // guards the fields below; held while the device mapper answers
+	claimed  int64      // bytes
+	space    poolSpace
+	measured time.Time // zero: space is outdated
+}
+
+func (s *Store) poolOf(name Name) *pool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pools == nil {
+		s.pools = map[Name]*pool{}
+	}
+	if s.pools[name] == nil {
+		s.pools[name] = &pool{s: s, name: name}
+	}
+	return s.pools[name]
+}
+
+// Space returns the bytes that a pool can still allocate, and its size. It runs no program.
+func (s *Store) Space(pool Name) (free, total int64, err error) {
+	space, err := s.poolOf(pool).measure(measureKept)
+	return space.free, space.total, err
+}
+
+// measure returns a measurement of up to the given age.
+func (p *pool) measure(age time.Duration) (poolSpace, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.measureLocked(age)
+}
+
+func (p *pool) measureLocked(age time.Duration) (poolSpace, error) {
+	if time.Since(p.measured) < age {
+		return p.space, nil
+	}
+	space, err := p.s.measurePool(p.name)
+	if err != nil {
+		return space, fmt.Errorf("measure thin pool %s: %w", p.name, err)
+	}
+	p.space, p.measured = space, time.Now()
+	return space, nil
+}
+
+// device implements image.Thin.
+type device struct {
+	s     *Store
+	name  Name
+	pool  *pool
+	chunk int64
+
+	growErr error // of the last Grow, at growAt; owned by the image's writer
+	growAt  time.Time
+}
+
+func (d *device) Chunk() int64 { return d.chunk }
+
+// Reserve refuses if the pool cannot be measured.
+func (d *device) Reserve(n int64) (ok, crowded bool) {
+	p := d.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	space, err := p.measureLocked(measureKept)
+	if err != nil || p.claimed+n > space.free-floorBytes {
+		return false, true
+	}
+	p.claimed += n
+	return true, p.claimed > max(claimsLeast, (space.free-crowdBytes)/2)
+}
+
+// Release outdates the measurement, which may predate the allocations of these claims.
+func (d *device) Release(n int64) {
+	p := d.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.claimed, p.measured = p.claimed-n, time.Time{}
+}
+
+// Writable returns false if the pool cannot be measured.
+func (d *device) Writable() bool {
+	space, err := d.pool.measure(0)
+	return err == nil && space.writable
+}
+
+func (d *device) Space() (image.ThinSpace, error) {
+	space, err := d.pool.measure(measureKept)
+	if err != nil {
+		return image.ThinSpace{}, err
+	}
+	allocated, err := d.s.Allocated(d.name)
+	return image.ThinSpace{Allocated: allocated, Free: space.free, Total: space.total, Pool: space.device}, err
+}
+
+func (d *device) Grow(size int64) error {
+	if d.growErr != nil && time.Since(d.growAt) < growAgain {
+		return d.growErr
+	}
+	d.s.commands.Lock()
+	defer d.s.commands.Unlock()
+	d.growErr = d.s.extend(d.name, size)
+	d.growAt = time.Now()
+	return d.growErr
+}

@@ -1,0 +1,468 @@
+package past
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the applier, with pending changes and bookmarks; the volume, when its image is discarded. Does:
+// maintains the list of bookmarks and the log of old contents. Goes to: the journal and the views.
+
+// MetaKey is the meta key that marks a journal log as a past.
+const MetaKey = "past"
+
+// Options configures a Past.
+type Options struct {
+	Image *image.Image
+	Self  record.ServerID
+	Log   func() (*journal.Log, error) // opens the past's own log, or makes it
+	// Records returns the volume's own log, or nil until it exists.
+	Records func() *journal.Log
+	// Trim asks the volume to trim that log again, as far as Past.Trim allows. It must not block.
+	Trim func()
+	Wall func() time.Time
+	// Room returns how many more bytes the past may use on the journal's disk. It is negative if the past
+	// uses too much.
+	Room func() int64
+	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
+	Mixed func() record.Seq
+	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
+	Scratch func() (Scratch, error)
+	// Busy reports whether clients are writing, in which case building a layout is throttled.
+	Busy   func() bool
+	Logger *slog.Logger
+	// Gone is called with the reason when a bookmark is dropped without a command. It must not block.
+	Gone func(b *Bookmark, why string)
+}
+
+// Past holds one volume's bookmarks and old contents on one server. Only the applier may call Keep, Take and
+// Remove; the other methods are safe from any goroutine.
+type Past struct {
+	o    Options
+	idle atomic.Bool                 // no bookmarks, and no writes awaiting durability
+	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
+
+	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
+	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
+	turn    chan struct{}
+	pending []*journal.Pending
+	owed    bool // the stored bookmarks are stale, because the update found the disk full
+	since   blocks
+	trimmed credit
+	warned  bool          // the early loss of an automatic bookmark was reported
+	spent   time.Duration // not stored yet
+	batch   []*record.Record
+	bytes   int64 // of batch
+	habit   record.Habit
+	// Limits that tests lower; see the constants of the same names.
+	listMax     int
+	spillPieces int
+	layLeast    int64
+	laySlow     time.Duration
+	layStep     int
+
+	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
+	marks     bookmarks
+	tail      []content // contents after the newest list
+	tailBytes int64     // bytes of their records
+	views     map[*View]struct{}
+	// closed prevents new layouts.
+	closed bool
+	// In the volume's own log, only the past needs the records through spared, and those through trimmedTo
+	// may be gone.
+	spared, trimmedTo record.Seq
+	// exact is the automatic bookmark above which records are retained for history, or 0.
+	exact record.Seq
+	auto  struct { // the newest automatic bookmark seen
+		seq record.Seq
+		at  time.Time
+	}
+
+	layouts sync.WaitGroup // their goroutines
+	laying  chan struct{}  // a lock: one layout is built at a time
+}
+
+// credit is freed space that the file system does not show yet.
+type credit struct {
+	bytes int64
+	until time.Time
+}
+
+const (
+	// creditFor is how long the journal may take to free the space of trimmed records.
+	creditFor = 10 * time.Second
+	// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
+	spentMax = 10 * time.Minute
+)
+
+// New makes a past without bookmarks.
+func New(o Options) *Past {
+	p := &Past{o: o, turn: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
+	p.idle.Store(true)
+	return p
+}
+
+// Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
+// changed without saving old contents, possibly for all records through last; Load then drops the bookmarks.
+func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
+	value, ok, err := log.Meta(MetaKey)
+	if err != nil || !ok {
+		return err
+	}
+	p.turn <- struct{}{}
+	defer p.leave()
+	p.log.Store(log)
+	err = p.marks.decode(value)
+	if err == nil && len(p.marks.List) > 0 && broken == "" {
+		err = p.loadTail()
+	}
+	if err != nil {
+		broken = err.Error()
+	}
+	if broken != "" {
+		return p.drop(broken, bookmarks{Passed: last, History: p.marks.History})
+	}
+	p.change(p.loadHistory)
+	return nil
+}
+
+// leave releases turn.
+func (p *Past) leave() {
+	p.idle.Store(len(p.marks.List) == 0 && len(p.pending) == 0 && !p.owed)
+	<-p.turn
+}
+
+// Bookmarks returns the bookmarks available on this server, oldest first.
+func (p *Past) Bookmarks() []Bookmark {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return append([]Bookmark(nil), p.marks.List...)
+}
+
+// Bytes returns the size of the old contents in the journal.
+func (p *Past) Bytes() int64 {
+	if log := p.log.Load(); log != nil {
+		return log.Bytes()
+	}
+	return 0
+}
+
+// Take creates a bookmark at b.Seq, which must be the last applied record, and returns once it is durable. It
+// sets Size and After itself.
+func (p *Past) Take(b Bookmark) error {
+	p.turn <- struct{}{}
+	defer p.leave()
+	p.change(func() { p.noteAutomatic(&b) })
+	if mixed := p.o.Mixed(); b.Seq <= mixed {
+		p.reportGone([]Bookmark{b}, "its image was being copied from another server when it was taken")
+		return p.settle()
+	}
+	if err := p.makeLog(); err != nil {
+		return err
+	}
+	b.Size, b.After = p.o.Image.Size(), p.log.Load().Last().Seq
+	var gone []Bookmark
+	taken := false
+	p.change(func() {
+		p.marks.setRetention(&b)
+		if gone, taken = p.marks.take(b); taken && p.exact == 0 && b.Automatic() {
+			p.exact = b.Seq
+		}
+	})
+	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
+	if taken {
+		for p.lacks(0) && p.shorten() {
+		}
+		if p.lacks(0) && b.Back == 0 {
+			p.change(func() { p.marks.remove(b.Name, b.Seq+1) })
+			p.reportGone([]Bookmark{b}, noRoom)
+		}
+		if err := p.store(nil); err != nil {
+			return err
+		}
+		p.reportGone(gone, fmt.Sprintf("a volume has at most %d bookmarks", bookmarksMax))
+		p.forget()
+	}
+	return p.settle()
+}
+
+// makeLog opens the log of old contents unless it is open.
+func (p *Past) makeLog() error {
+	if p.log.Load() != nil {
+		return nil
+	}
+	log, err := p.o.Log()
+	if err != nil {
+		return fmt.Errorf("open the log of old contents: %w", err)
+	}
+	p.log.Store(log)
+	return nil
+}
+
+// Back returns the bookmark at which a running rollback started, or false if there is none.
+func (p *Past) Back() (Bookmark, bool) {
+	if p.idle.Load() {
+		return Bookmark{}, false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.marks.back()
+}
+
+// Remove removes a bookmark, as ordered by record seq.
+func (p *Past) Remove(name string, seq record.Seq) error {
+	return p.update(func() bool { return p.marks.remove(name, seq) })
+}
+
+// Arrived marks the rollback from the named bookmark as finished by record seq.
+func (p *Past) Arrived(name string, seq record.Seq) error {
+	return p.update(func() bool { return p.marks.arrived(name, seq) })
+}
+
+func (p *Past) update(do func() (changed bool)) error {
+	if p.idle.Load() {
+		return nil
+	}
+	p.turn <- struct{}{}
+	defer p.leave()
+	changed := false
+	p.change(func() { changed = do() })
+	if !changed {
+		return p.settle()
+	}
+	if err := p.store(nil); err != nil {
+		return err
+	}
+	p.forget()
+	return p.settle()
+}
+
+// Drop removes all bookmarks, before the journal is reset and the image is changed other than by records. It
+// does not wait for the disk, because later journal writes become durable only after it.
+func (p *Past) Drop(why string) {
+	p.change(func() { p.spared, p.trimmedTo = 0, 0 })
+	if p.log.Load() == nil {
+		return
+	}
+	p.turn <- struct{}{}
+	defer p.leave()
+	p.report(p.drop(why, bookmarks{}))
+}
+
+// drop replaces the state with now, and reports the old bookmarks as gone.
+func (p *Past) drop(why string, now bookmarks) error {
+	gone := p.marks.List
+	now.Lists = p.marks.Lists
+	p.change(func() { p.marks = now })
+	p.reportGone(gone, why)
+	if err := p.store(nil); err != nil {
+		return err
+	}
+	p.forget()
+	return nil
+}
+
+// Idle reports whether there is nothing to tidy.
+func (p *Past) Idle() bool { return p.idle.Load() }
+
+// Tidy expires bookmarks and frees space if it is short. It is called periodically and may block on the disk.
+func (p *Past) Tidy(passed time.Duration) {
+	p.turn <- struct{}{}
+	defer p.leave()
+	var over []Bookmark
+	p.change(func() { over = p.marks.spend(passed) })
+	p.reportGone(over, timeOver)
+	if p.spent += passed; len(over) > 0 || p.spent >= spentMax {
+		p.report(p.store(nil))
+	}
+	if len(over) > 0 {
+		p.forget()
+	}
+	if p.lacks(0) && p.marks.spare() {
+		_, err := p.evict(noRoom)
+		p.report(err)
+	}
+	p.report(p.settle())
+}
+
+func (p *Past) report(err error) {
+	if err != nil && !errors.Is(err, journal.ErrClosed) {
+		p.o.Logger.Warn("the list of bookmarks is not stored yet", "err", err)
+	}
+}
+
+// Close ends all views and waits for pending writes. The applier must have stopped.
+func (p *Past) Close() {
+	p.turn <- struct{}{}
+	defer p.leave()
+	if err := p.settle(); err != nil {
+		p.o.Logger.Debug("past not closed in order", "err", err)
+	}
+	p.change(func() { p.closed = true })
+	for _, v := range p.watchers() {
+		v.end("the server stops")
+	}
+	p.layouts.Wait()
+}
+
+// change runs f under mu.
+func (p *Past) change(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+// Reasons for dropping a bookmark without a command.
+const (
+	noRoom   = "the journal's disk has no room for old contents"
+	timeOver = "its time is over"
+)
+
+// room returns how many more bytes the past may use.
+func (p *Past) room() int64 {
+	if p.trimmed.bytes != 0 && time.Now().After(p.trimmed.until) {
+		p.trimmed = credit{}
+	}
+	return p.o.Room() + p.trimmed.bytes
+}
+
+// lacks reports whether n more bytes would not fit, even after dropping the views' layouts.
+func (p *Past) lacks(n int64) bool {
+	if p.room() >= n {
+		return false
+	}
+	for _, v := range p.watchers() {
+		if v.drop() {
+			p.credit(v.laid[0].bytes.Load() + v.laid[1].bytes.Load())
+		}
+	}
+	return p.room() < n
+}
+
+// credit notes room that the disk will show soon.
+func (p *Past) credit(n int64) {
+	p.trimmed = credit{p.trimmed.bytes + n, time.Now().Add(creditFor)}
+}
+
+// evict frees the oldest retained records or, if there are none, the oldest bookmark. It returns false if
+// there is no bookmark.
+func (p *Past) evict(why string) (bool, error) {
+	if len(p.marks.List) == 0 {
+		return false, nil
+	}
+	if p.shorten() {
+		return true, nil
+	}
+	if !p.marks.spare() {
+		return true, fmt.Errorf("%w for old contents while the volume goes back to a bookmark: free some on the journal's disk", image.ErrNoSpace)
+	}
+	oldest := p.marks.List[:1]
+	p.change(func() { p.marks.List = p.marks.List[1:] })
+	p.reportGone(oldest, why)
+	if err := p.store(nil); err != nil {
+		return true, err
+	}
+	p.forget()
+	return true, nil
+}
+
+// reportGone reports bookmarks that were dropped without a command. Automatic ones expire routinely, so it
+// reports only the first of a series that is dropped early.
+func (p *Past) reportGone(gone []Bookmark, why string) {
+	for i := range gone {
+		if gone[i].Automatic() {
+			warned := p.warned
+			if p.warned = why != timeOver; warned || !p.warned {
+				continue
+			}
+		}
+		p.o.Gone(&gone[i], why)
+	}
+}
+
+// forget trims the contents that no bookmark needs, and ends the views of dropped bookmarks.
+func (p *Past) forget() {
+	there := map[record.Seq]bool{}
+	for _, b := range p.marks.List {
+		there[b.Seq] = true
+	}
+	for _, v := range p.watchers() {
+		if !there[v.below.Seq] {
+			v.end("bookmark " + v.below.Name + " is gone")
+		}
+	}
+	p.change(p.advanceExact)
+	p.release()
+	log := p.log.Load()
+	upto := p.marks.needs(log.Last().Seq)
+	before := log.Bytes()
+	if err := log.Trim(upto); err != nil {
+		p.o.Logger.Warn("old contents that nobody needs are not freed yet", "err", err)
+		return
+	}
+	p.credit(before - log.Bytes())
+	p.change(func() {
+		for len(p.tail) > 0 && p.tail[0].Seq <= upto {
+			p.tailBytes -= p.tail[0].weight()
+			p.tail = p.tail[1:]
+		}
+		if p.marks.Lists <= upto {
+			p.marks.Lists = 0
+		}
+	})
+}
+
+func (p *Past) watchers() (list []*View) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for v := range p.views {
+		list = append(list, v)
+	}
+	return list
+}
+
+// store writes recs to the journal or, if recs is nil, the bookmarks. Call settle to make them durable.
+func (p *Past) store(recs []*record.Record) error {
+	b := journal.Batch{Records: recs}
+	if recs == nil {
+		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.marks.encode()}}
+		b.Urgent, p.owed = true, true
+	}
+	w, err := p.log.Load().Write(b)
+	if err != nil {
+		return fmt.Errorf("keep old contents: %w", err)
+	}
+	if recs == nil {
+		p.owed, p.spent = false, 0
+	}
+	p.pending = append(p.pending, w)
+	return nil
+}
+
+// settle waits until all that was handed to the journal is durable.
+func (p *Past) settle() error {
+	if p.owed {
+		if err := p.store(nil); errors.Is(err, journal.ErrNoSpace) {
+			return fmt.Errorf("%w: %w", image.ErrNoSpace, err) // the image must wait
+		} else if err != nil {
+			return err
+		}
+	}
+	for len(p.pending) > 0 {
+		w := p.pending[0]
+		p.pending = p.pending[1:]
+		if err := w.Wait(); err != nil {
+			return fmt.Errorf("keep old contents: %w", err)
+		}
+	}
+	p.pending = nil
+	return nil
+}

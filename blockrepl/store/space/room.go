@@ -1,0 +1,145 @@
+package space
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the journal or the image, when a file system is full although the last check found room. Does:
+// waits, retries and warns the operator. Nothing fails and clients see no error; the state machine stops
+// numbering writes until there is room. Goes to: the volume.
+
+// Volume is a Room's view of its volume. No method may block.
+type Volume interface {
+	// Applied returns the last number in the image.
+	Applied() record.Seq
+	// Space reports the available space to the state machine.
+	Space(replica.Space)
+	// Full notifies the operator that a part is out of space or, if err is nil, has space again.
+	Full(p Part, err error)
+}
+
+// Image is a Room's view of an image.
+type Image interface {
+	Device() bool
+	Size() int64
+	Room() (image.Room, bool)
+	KeepBlocks(bool)
+}
+
+// Part is a part of a volume that needs disk space.
+type Part int
+
+// The parts of a volume.
+const (
+	InJournal Part = iota
+	InImage
+	parts
+)
+
+// Room tracks the disk space of one volume.
+type Room struct {
+	w      *Watch
+	volume Volume
+	image  Image  // nil if this server has none
+	dir    string // the image's directory
+	full   [parts]atomic.Bool
+	asked  record.Seq // applied number at the last refresh, or neverAsked; owned by the Watch
+
+	// Guarded by w.mu.
+	reported bool // the volume has received last
+	last     replica.Space
+	still    *image.Room // how much the image can still grow, as of the last refresh
+}
+
+// neverAsked differs from every applied number.
+const neverAsked = record.Seq(math.MaxUint64)
+
+// Add registers a volume and returns its Room. img, which may be nil, is the image at path, or in the thin
+// pool that path names.
+func (w *Watch) Add(v Volume, img Image, path string) *Room {
+	r := &Room{w: w, volume: v, image: img, asked: neverAsked}
+	if img != nil {
+		r.dir = dirOf(path)
+	}
+	w.mu.Lock()
+	w.rooms = append(w.rooms, r)
+	w.mu.Unlock()
+	return r
+}
+
+// Close unregisters the room. A check in progress may still call the volume.
+func (r *Room) Close() {
+	r.w.mu.Lock()
+	defer r.w.mu.Unlock()
+	if i := slices.Index(r.w.rooms, r); i >= 0 {
+		r.w.rooms = slices.Delete(r.w.rooms, i, i+1)
+	}
+}
+
+// Now checks and returns the available space.
+func (r *Room) Now() replica.Space {
+	r.refresh()
+	now, _ := r.w.freeOf(r, newCheckCache())
+	return now
+}
+
+// refresh updates how much the image can still grow. If the image cannot answer now, the old value stays.
+func (r *Room) refresh() {
+	if r.image == nil || r.image.Device() {
+		return
+	}
+	if room, ok := r.image.Room(); ok {
+		r.w.mu.Lock()
+		r.still = &room
+		r.w.mu.Unlock()
+	}
+}
+
+// Full reports whether a part waits for room.
+func (r *Room) Full(p Part) bool { return r.full[p].Load() }
+
+// Missing records that a write ran out of space, and notifies the state machine without waiting for the next
+// check.
+func (r *Room) Missing(p Part, err error) {
+	if !r.full[p].Swap(true) {
+		r.volume.Full(p, err)
+	}
+	r.w.mu.Lock()
+	now := r.last
+	r.reported = false // the next check must report again
+	r.w.mu.Unlock()
+	now.Free = 1
+	r.volume.Space(now)
+}
+
+// Found records that a write succeeded.
+func (r *Room) Found(p Part) {
+	if r.full[p].Load() && r.full[p].Swap(false) {
+		r.volume.Full(p, nil)
+	}
+}
+
+// Await retries do until it no longer fails for lack of space, or ctx ends. A failed change may be partly
+// applied, and the image cannot be read until it is complete.
+func (r *Room) Await(ctx context.Context, do func() error) error {
+	for {
+		err := do()
+		if !errors.Is(err, image.ErrNoSpace) {
+			r.Found(InImage)
+			return err
+		}
+		r.Missing(InImage, err)
+		if !clock.Sleep(ctx, Every) {
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,217 @@
+package space
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the file systems of the journal and the images. Does: periodically checks the available space.
+// Goes to: each volume's state machine and from there to the master, which blocks writes before any server's
+// disk is full (rule M11). The journal and this package keep reserves of their own.
+
+const (
+	// Every is the interval between checks of the free space, and between retries of a write that found none.
+	Every = 250 * time.Millisecond
+	// step is the smallest change of free space that is reported, in bytes. With much free space the
+	// threshold is 1/stepDivisor of it, or every check would wake all of a server's 1,000 volumes. A volume
+	// that is being written gets every result.
+	step        = 1 << 20
+	stepDivisor = 16
+	// idleChecks is the number of checks between two refreshes of an idle image.
+	idleChecks = 8
+	// boundless is the room reported for an image that needs none, in bytes.
+	boundless = math.MaxInt64 / 4
+)
+
+// Watch monitors a server's free disk space.
+type Watch struct {
+	Data    string                          // the data directory, or the journal's own
+	Volumes int                             // expected number of volumes, used until all are registered
+	Journal func() (free, reserve int64)    // journal.Journal.Space
+	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
+	Logger  *slog.Logger
+
+	mu     sync.Mutex // guards rooms and their mutable fields
+	rooms  []*Room
+	checks int // checks so far; owned by Run
+}
+
+// Run checks the space periodically until ctx ends.
+func (w *Watch) Run(ctx context.Context) {
+	t := time.NewTicker(Every)
+	defer t.Stop()
+	for {
+		w.check() // at once: shares computed during startup did not count all volumes
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+	}
+}
+
+// check notifies the volumes whose available space has changed.
+func (w *Watch) check() {
+	w.mu.Lock()
+	rooms := slices.Clone(w.rooms)
+	w.mu.Unlock()
+	// Read all applied numbers before measuring, so that the measurement covers at least those records.
+	at := make([]record.Seq, len(rooms))
+	for i, r := range rooms {
+		at[i] = r.volume.Applied()
+	}
+	w.checks++
+	for i, r := range rooms {
+		if r.asked != at[i] || (w.checks+i)%idleChecks == 0 {
+			r.refresh()
+			r.asked = at[i]
+		}
+	}
+	seen := newCheckCache()
+	for i, r := range rooms {
+		now, takers := w.freeOf(r, seen)
+		now.Image.At = at[i]
+		if r.shouldReport(&now, takers) {
+			r.volume.Space(now)
+		}
+	}
+}
+
+// shouldReport reports whether now differs enough from the last report, and if so records it.
+func (r *Room) shouldReport(now *replica.Space, takers int64) bool {
+	r.w.mu.Lock()
+	defer r.w.mu.Unlock()
+	old := &r.last
+	// A record is charged against the room until a check has covered it, so always report a new At.
+	if r.reported && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, takers) &&
+		!far(now.Disk.Free, old.Disk.Free, 1) { // status shows changes below the reserve too
+		return false
+	}
+	r.last, r.reported = *now, true
+	return true
+}
+
+func far(a, b, takers int64) bool {
+	near := max(step/takers, (min(a, b)-replica.SpaceReserve)/stepDivisor)
+	return a-b >= near || b-a >= near
+}
+
+// shareParts divides each image's share when several use one file system. The margin covers a slow image that
+// still has an earlier allowance in flight while the others have used theirs and received more.
+const shareParts = 4
+
+// poolParts divides the share further in a thin pool, where a small write may allocate a whole chunk.
+const poolParts = 4
+
+// share returns how much of a file system's room one image may use until the next check. The master delays
+// writes, without failing them, while more than the share minus SpaceReserve would be in flight. So all
+// images' writes in flight fit, except for one change of any size each, which the reserve covers.
+func share(room, takers int64) int64 {
+	if takers > 1 {
+		takers *= shareParts
+	}
+	return min(room, replica.SpaceReserve) + max(0, room-replica.SpaceReserve)/takers
+}
+
+// dirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used
+// as is, and so is the name of a thin pool.
+func dirOf(path string) string {
+	if isPool(path) {
+		return path
+	}
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		path = real
+	}
+	return filepath.Dir(path)
+}
+
+func isPool(place string) bool { return strings.HasPrefix(place, lvm.Prefix) }
+
+// checkCache caches results during one check, so that each file system is queried once for all its images.
+type checkCache struct {
+	free   map[string]int64  // by directory
+	demand map[uint64]demand // by image.Room.FileSystem
+}
+
+// demand is the number of images that can still grow on a file system, and their total growth.
+type demand struct{ images, left int64 }
+
+func newCheckCache() *checkCache { return &checkCache{map[string]int64{}, map[uint64]demand{}} }
+
+// freeOf returns a volume's available space, including its image's share in uncompressed bytes, and the
+// number of images that share the file system.
+func (w *Watch) freeOf(r *Room, seen *checkCache) (now replica.Space, takers int64) {
+	free, reserve := w.Journal()
+	now.Disk = wire.Disk{Free: min(free, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: w.Data}
+	// Report at least one byte, because peers read zero as unknown.
+	now.Free = max(1, free-reserve)
+	if r.image == nil || r.image.Device() {
+		now.Image.Bytes = boundless // all of it is allocated
+		return now, 1
+	}
+	n, asked := seen.free[r.dir]
+	if !asked {
+		var err error
+		if n, err = w.Free(r.dir); err != nil {
+			w.Logger.Debug("free space not known", "dir", r.dir, "err", err)
+			n = boundless
+		}
+		seen.free[r.dir] = n
+	}
+	var still image.Room
+	still, reserve, takers = w.reserve(r, seen)
+	if isPool(r.dir) {
+		takers *= poolParts
+	}
+	// When space is short, keep a fully allocated image allocated. Blocks freed by TRIM could be taken by
+	// others before they are rewritten.
+	most := ImageReserve(still.Total)
+	r.image.KeepBlocks(still.Left == 0 && reserve < most && n < 2*most)
+	now.Image.Bytes = max(1, share(n-reserve, takers))
+	if still.Left == 0 && still.Spare == 0 {
+		now.Image.Bytes = boundless // overwritten in place
+	}
+	if n-reserve < now.Free {
+		now.Free = max(1, n-reserve)
+		now.Disk = wire.Disk{Free: min(n, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: r.dir}
+	}
+	return now, takers
+}
+
+// reserve returns how much a volume's image can still grow, the reserve on its file system, and how many
+// images there can grow. The reserve is capped at their total growth. Allocated blocks need none, but blocks
+// freed by TRIM count again.
+func (w *Watch) reserve(r *Room, seen *checkCache) (still image.Room, need, takers int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if r.still == nil {
+		return image.Room{Left: r.image.Size()}, imageReserveMost, int64(w.Volumes)
+	}
+	still = *r.still
+	all, ok := seen.demand[still.FileSystem]
+	if !ok {
+		for _, o := range w.rooms {
+			if o.still != nil && o.still.FileSystem == still.FileSystem && (o.still.Left > 0 || o.still.Spare > 0) {
+				all.images, all.left = all.images+1, min(all.left+o.still.Left, boundless)
+			}
+		}
+		seen.demand[still.FileSystem] = all
+	}
+	needs := Needs{Total: still.Total, Spare: still.Spare}
+	if still.Left > 0 { // the other images may use the space first
+		needs.Left = all.left
+	}
+	return still, needs.images(), max(1, all.images)
+}
