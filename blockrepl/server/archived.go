@@ -158,7 +158,7 @@ func (c *baseSource) upto() (record.Seq, error) {
 	if !c.whole() {
 		return 0, fmt.Errorf("the image of volume %s was changed by a resync or a repair meanwhile", c.v.Name())
 	}
-	return c.v.app.Applying(), nil
+	return c.v.applier.Applying(), nil
 }
 
 func (c *baseSource) whole() bool { return c.v.consistent.Load() && c.v.mixed.Load() == c.mixed }

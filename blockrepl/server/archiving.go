@@ -86,7 +86,7 @@ type archiver struct {
 	used   atomic.Bool   // the volume has been written to
 
 	next     time.Time // of the next round
-	recorded int64     // Volume.recorded at the last round
+	recorded int64     // Volume.writtenBytes at the last round
 	failures int       // consecutive failed rounds
 	audited  auditState
 	base     baseWork
@@ -119,7 +119,7 @@ func (a *archiver) run() {
 	defer cancel()
 	a.v.wg.Go(func() {
 		select {
-		case <-a.v.sweepEnd:
+		case <-a.v.stopping:
 			cancel()
 		case <-ctx.Done():
 		}
@@ -142,7 +142,7 @@ func (a *archiver) tick(ctx context.Context, now time.Time) {
 	if a.v.uuid.Load() == nil || a.v.commit.Load() == 0 {
 		return
 	}
-	waits := a.v.recorded.Load() - a.recorded
+	waits := a.v.writtenBytes.Load() - a.recorded
 	if now.Before(a.next) && (a.failures > 0 || waits < archive.PartBytes) {
 		return
 	}

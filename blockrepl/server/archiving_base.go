@@ -116,7 +116,7 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 }
 
 func (a *archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {
-	if err := a.v.app.Reach(ctx, c.From()); err != nil {
+	if err := a.v.applier.Reach(ctx, c.From()); err != nil {
 		return err
 	}
 	work := a.v.works.Begin("archive", src.Size())

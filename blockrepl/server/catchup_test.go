@@ -15,7 +15,7 @@ import (
 func TestOnlyCommittedRecordsWaitForClientsWork(t *testing.T) {
 	v := &Volume{s: &Server{opt: Options{Clock: func() replica.Time { return 1 }}}, catchUp: peer.NewCatchUpLimit()}
 	v.ring.Budget = apply.NewBudget(1<<20, 1)
-	v.busyAt.Store(1)
+	v.lastWriteAt.Store(1)
 	v.commit.Store(10)
 	for v.catchUp.Delay(time.Now()) == 0 { // its burst
 	}

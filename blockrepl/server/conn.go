@@ -158,7 +158,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	if c.firstWrite.Load() == 0 {
 		c.firstWrite.CompareAndSwap(0, int64(o.at))
 	}
-	if err := c.v.clients.room.Acquire(ctx, o.cost); err != nil {
+	if err := c.v.clients.budget.Acquire(ctx, o.cost); err != nil {
 		w.Done(ErrAborted) // Data stays valid, for Payload
 		return
 	}
@@ -183,7 +183,7 @@ func (c *Conn) arrival() replica.Time {
 // enqueue passes an operation to the volume's loop.
 func (c *Conn) enqueue(o *op) {
 	if !c.push(o) {
-		c.v.clients.room.Release(o.cost)
+		c.v.clients.budget.Release(o.cost)
 		o.done(ErrAborted)
 		return
 	}
@@ -279,7 +279,7 @@ func (c *Conn) abandon(err error) {
 		c.v.in.withdraw(c) // before their budget is released
 	}
 	for o := list; o != nil; o = o.next {
-		c.v.clients.room.Release(o.cost)
+		c.v.clients.budget.Release(o.cost)
 		o.done(err)
 	}
 }

@@ -72,8 +72,8 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
 	v := c.v
 	mixed = v.mixed.Load()
-	at = v.app.Applied()
-	if !v.consistent.Load() || v.app.Waits() > holeCheckMax {
+	at = v.applier.Applied()
+	if !v.consistent.Load() || v.applier.Waits() > holeCheckMax {
 		return 0, mixed
 	}
 	hole := false
@@ -105,7 +105,7 @@ func (c *Conn) isCurrent() (mixed uint64, ok bool) {
 		mixed = v.mixed.Load()
 		return mixed, v.consistent.Load()
 	}
-	return 0, v.lease.Load() != 0 && uint64(v.app.Applied()) >= v.commit.Load()
+	return 0, v.lease.Load() != 0 && uint64(v.applier.Applied()) >= v.commit.Load()
 }
 
 // wasCurrent reports whether the image stayed current. now must be read after the image.

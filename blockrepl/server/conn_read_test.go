@@ -44,7 +44,7 @@ func TestReadOfAHangingImageSendsItsClientAway(t *testing.T) {
 			o.setDefaults()
 			v := &Volume{s: &Server{opt: o}, in: newInbox()}
 			v.clients.init(v)
-			v.app, _ = apply.New(nil, apply.Options{})
+			v.applier, _ = apply.New(nil, apply.Options{})
 			if master {
 				v.lease.Store(int64(o.Clock().Add(time.Hour)))
 			}

@@ -56,7 +56,7 @@ func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, ro
 
 // Position returns the newest record known here to be committed. It covers every write completed on this server.
 func (v *Volume) Position() epochs.Point {
-	seq := max(record.Seq(v.commit.Load()), v.app.Applied())
+	seq := max(record.Seq(v.commit.Load()), v.applier.Applied())
 	return epochs.At(*v.history.Load(), seq)
 }
 

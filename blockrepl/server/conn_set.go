@@ -18,9 +18,9 @@ import (
 
 // clients is the set of a volume's connections.
 type clients struct {
-	v    *Volume
-	room *semaphore.Weighted // bytes of unanswered operations
-	gate *semaphore.Weighted // reads under way
+	v      *Volume
+	budget *semaphore.Weighted // bytes of unanswered operations
+	gate   *semaphore.Weighted // reads under way
 
 	clash atomic.Pointer[clash] // nil if there is none
 
@@ -40,7 +40,7 @@ func (cs *clients) init(v *Volume) {
 	cs.v = v
 	cs.conns, cs.cutOff = map[uint64]*Conn{}, map[caller]time.Time{}
 	cs.rounds = map[uint64][]*readWait{}
-	cs.room = semaphore.NewWeighted(opsBytesMax)
+	cs.budget = semaphore.NewWeighted(opsBytesMax)
 	cs.gate = semaphore.NewWeighted(readsMax)
 }
 
@@ -110,7 +110,7 @@ func (cs *clients) finish(o *op, err error) {
 	if !o.conn.pull(o) {
 		return
 	}
-	cs.room.Release(o.cost)
+	cs.budget.Release(o.cost)
 	o.done(err)
 }
 
@@ -160,7 +160,7 @@ func (v *Volume) runSweep() {
 	for {
 		t.Reset(clock.UntilBeat(v.s.opt.Clock().Sub(v.s.began), sweepEvery))
 		select {
-		case <-v.sweepEnd:
+		case <-v.stopping:
 			return
 		case <-t.C:
 			v.clients.sweep(v.s.opt.Clock())

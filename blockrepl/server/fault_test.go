@@ -206,7 +206,7 @@ func TestServerWithAFailedImageLeavesTheSet(t *testing.T) {
 				on.Store(true)
 				written := make(chan error, 1)
 				go func() { written <- cl.change(OpWrite, 4096, one, 0) }()
-				c.vol(1).check.Ask(1)
+				c.vol(1).checkpointer.Ask(1)
 				st := c.await(1, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 				if !strings.Contains(st.Reason, "image") {
 					t.Errorf("reason is %q", st.Reason)

@@ -54,8 +54,8 @@ func (v *Volume) newPipeline(start *saved.Start) {
 	if m := start.Hard.Resync; m != nil {
 		at = max(at, m.Base)
 	}
-	v.app, v.check = apply.New(applyAdapter{v}, apply.Options{
-		Image: v.img, Samples: v.seen, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
+	v.applier, v.checkpointer = apply.New(applyAdapter{v}, apply.Options{
+		Image: v.img, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
 	})
 	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe, Clones: v.clones})
@@ -68,7 +68,7 @@ func (v *Volume) clones() bool { return v.img != nil && v.img.Clones() }
 // decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
 // spare the network.
 func (v *Volume) wouldClone(off, n int64) bool {
-	return v.s.journal.Lends(off, n) && v.clones() && !v.far.Load()
+	return v.s.journal.Lends(off, n) && v.clones() && !v.hasAsync.Load()
 }
 
 // records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.

@@ -171,7 +171,7 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	o, err := s.optionsOf(e)
 	if err == nil {
 		known := s.known()
-		for _, j := range s.near.now.Load().joined { // a roster may still name a retired server
+		for _, j := range s.membership.now.Load().joined { // a roster may still name a retired server
 			known[j.ID] = true
 		}
 		err = o.check(known)

@@ -22,7 +22,7 @@ import (
 func (s *Server) newLinks() *peer.Links {
 	return peer.New(peer.Config{
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
-		Listen: s.opt.Peers, Servers: s.near.now.Load().servers(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
+		Listen: s.opt.Peers, Servers: s.membership.now.Load().servers(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
 		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
 		Volumes: func() (list []peer.Volume) {
@@ -86,7 +86,7 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v, size := l.v, 0
 	switch m := msg.(type) {
 	case *wire.HashQuery:
-		v.answer.Ask(from, m)
+		v.answerer.Ask(from, m)
 		return
 	case *wire.ExtentData:
 		v.extents.Deliver(m.ID, m)
@@ -131,7 +131,7 @@ func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
 
 // busy reports whether clients of any server have written lately.
 func (v *Volume) busy() bool {
-	at := replica.Time(v.busyAt.Load())
+	at := replica.Time(v.lastWriteAt.Load())
 	return at != 0 && v.s.opt.Clock().Sub(at) < time.Second
 }
 

@@ -60,10 +60,10 @@ func (r resyncAdapter) Leads(epoch record.Epoch) bool {
 }
 
 func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
-	return r.v.app.Reach(ctx, record.Seq(r.v.commit.Load()))
+	return r.v.applier.Reach(ctx, record.Seq(r.v.commit.Load()))
 }
 
-func (r resyncAdapter) Applying() record.Seq { return r.v.app.Applying() }
+func (r resyncAdapter) Applying() record.Seq { return r.v.applier.Applying() }
 
 func (r resyncAdapter) Busy() bool { return r.v.busy() }
 
@@ -71,7 +71,7 @@ func (r resyncAdapter) Busy() bool { return r.v.busy() }
 
 func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
 
-func (r resyncAdapter) Wrote(off int64) { r.v.seen.Note(off) }
+func (r resyncAdapter) Wrote(off int64) { r.v.sampler.Note(off) }
 
 func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
 	return r.v.room.Await(ctx, do)
@@ -79,7 +79,7 @@ func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
 
 func (r resyncAdapter) Copied() []saved.Sample {
 	r.v.finding.Copied()
-	return r.v.seen.Take()
+	return r.v.sampler.Take()
 }
 
 // order starts or stops a resync for the state machine.
@@ -127,14 +127,14 @@ func (v *Volume) working() *client.WorkStatus {
 
 func (r resyncAdapter) Epoch() record.Epoch { return *r.v.epoch.Load() }
 
-func (r resyncAdapter) Place() resync.Place { return resync.Place(r.v.app.Place()) }
+func (r resyncAdapter) Place() resync.Place { return resync.Place(r.v.applier.Place()) }
 
-func (r resyncAdapter) Hold() resync.Place { return resync.Place(r.v.app.Hold()) }
+func (r resyncAdapter) Hold() resync.Place { return resync.Place(r.v.applier.Hold()) }
 
-func (r resyncAdapter) Release() { r.v.app.Release() }
+func (r resyncAdapter) Release() { r.v.applier.Release() }
 
 func (r resyncAdapter) Reach(ctx context.Context, seq record.Seq) error {
-	return r.v.app.Reach(ctx, seq)
+	return r.v.applier.Reach(ctx, seq)
 }
 
 func (r resyncAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
@@ -142,13 +142,13 @@ func (r resyncAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
 }
 
 func (r resyncAdapter) Overwrite(c image.Change) error {
-	defer r.v.check.Dirtied(c.Len)
+	defer r.v.checkpointer.Dirtied(c.Len)
 	r.v.mixed.Add(1) // invalidates reads in flight
 	return r.v.img.Apply([]image.Change{c})
 }
 
 func (r resyncAdapter) Sync() error {
-	err := r.v.check.Sync()
+	err := r.v.checkpointer.Sync()
 	if err != nil {
 		r.v.fail("image", err)
 	}

@@ -9,7 +9,7 @@ import (
 // spaceAdapter adapts a Volume to package space.
 type spaceAdapter struct{ v *Volume }
 
-func (r spaceAdapter) Applied() record.Seq { return r.v.app.Applied() }
+func (r spaceAdapter) Applied() record.Seq { return r.v.applier.Applied() }
 
 func (r spaceAdapter) Space(s replica.Space) {
 	r.v.s.emitDiskState(r.v, s.Disk)

@@ -22,7 +22,7 @@ type inbox struct {
 	wake chan struct{} // capacity 1: something was posted
 
 	mu     sync.Mutex
-	room   sync.Cond // signalled when peers' messages were taken, and at close
+	taken  sync.Cond // signalled when peers' messages were taken, and at close
 	closed bool
 	now    arrivals
 	spare  arrivals // the arrays of the last round, for reuse
@@ -64,7 +64,7 @@ func (t *arrivals) onlyReplicates() bool {
 
 func newInbox() *inbox {
 	in := &inbox{wake: make(chan struct{}, 1)}
-	in.room.L = &in.mu
+	in.taken.L = &in.mu
 	return in
 }
 
@@ -88,7 +88,7 @@ func (in *inbox) take() *arrivals {
 	in.rounds.Add(1)
 	in.stuck = false
 	if in.spare.recv > 0 {
-		in.room.Broadcast()
+		in.taken.Broadcast()
 	}
 	in.mu.Unlock()
 	return &in.spare
@@ -122,7 +122,7 @@ func (in *inbox) receive(ev replica.Received, n int) {
 	defer in.notify()
 	defer in.mu.Unlock()
 	for in.now.recv > inboxBytesMax && !in.closed && !in.stuck {
-		in.awaitRoomLocked()
+		in.awaitTakeLocked()
 	}
 	if _, records := ev.Msg.(*wire.Append); in.closed || records && in.now.recv > inboxBytesMax {
 		return
@@ -131,18 +131,18 @@ func (in *inbox) receive(ev replica.Received, n int) {
 	in.now.recv += int64(n)
 }
 
-// awaitRoomLocked waits for the next take, for at most inboxPatience.
-func (in *inbox) awaitRoomLocked() {
+// awaitTakeLocked waits for the next take, for at most inboxPatience.
+func (in *inbox) awaitTakeLocked() {
 	rounds := in.rounds.Load()
 	late := time.AfterFunc(inboxPatience, func() {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		if in.rounds.Load() == rounds {
 			in.stuck = true
-			in.room.Broadcast()
+			in.taken.Broadcast()
 		}
 	})
-	in.room.Wait()
+	in.taken.Wait()
 	late.Stop()
 }
 
@@ -236,7 +236,7 @@ func (in *inbox) reset() {
 func (in *inbox) close() {
 	in.mu.Lock()
 	in.closed = true
-	in.room.Broadcast()
+	in.taken.Broadcast()
 	in.mu.Unlock()
 	in.notify()
 }

@@ -55,7 +55,7 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
 		return out, err
 	}
-	v.check.Ask(1) // a swapped image goes undetected until the first checkpoint
+	v.checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
 	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.size.Load()}, nil
 }
 
@@ -63,8 +63,8 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 // neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
 // also blocks a resync because that starts by resetting the applier.
 func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) error {
-	v.app.Hold()
-	defer v.app.Release()
+	v.applier.Hold()
+	defer v.applier.Release()
 	switch mode {
 	case client.InitZero:
 		return v.img.ZeroAll(ctx, nil)

@@ -21,7 +21,7 @@ func lingering(t *testing.T) (*cluster, *testConn) {
 	time.Sleep(time.Minute) // connecting counts as a read
 	cl.write(0, []byte("second"))
 	synctest.Wait()
-	if v := c.vol(0); v.app.Applied() == record.Seq(v.commit.Load()) {
+	if v := c.vol(0); v.applier.Applied() == record.Seq(v.commit.Load()) {
 		t.Fatal("the master applied a write at once, although nobody reads")
 	}
 	return c, cl
@@ -54,7 +54,7 @@ func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
 		c, _ := lingering(t)
 		slave, want := c.vol(1), record.Seq(c.vol(0).commit.Load())
 		c.stop(1, true)
-		if got := slave.app.Applied(); got < want {
+		if got := slave.applier.Applied(); got < want {
 			t.Errorf("the image holds number %d, want %d", got, want)
 		}
 	})

@@ -184,18 +184,18 @@ func (v *Volume) publish() {
 	v.consistent.Store(v.rep.StaleReadable())
 	v.alone.Store(v.rep.Alone())
 	v.split.Store(v.rep.Split())
-	v.far.Store(v.rep.HasAsync())
+	v.hasAsync.Store(v.rep.HasAsync())
 	if stranded := v.rep.Stranded(); stranded != v.stranded.Load() {
 		v.stranded.Store(stranded)
 		v.clients.dismissStranded()
 	}
-	v.shown.Store(v.rep.HasCopy())
-	if !v.replaced && v.rep.NeedsImage() {
-		v.replaced = true
+	v.hasCopy.Store(v.rep.HasCopy())
+	if !v.becomesCopy && v.rep.NeedsImage() {
+		v.becomesCopy = true
 		v.s.openCopy(v)
 	}
 	v.size.Store(v.rep.Size())
-	v.back.Store(v.rep.Back())
+	v.rollback.Store(v.rep.Back())
 	v.mixedSeq.Store(uint64(v.rep.Mixed()))
 	if !v.isCreated && v.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
 		v.isCreated = true
@@ -225,10 +225,10 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.s.links.Stream(peerAdapter{v}, st)
 	}
 	if e.Apply != 0 {
-		v.app.To(e.Apply)
+		v.applier.To(e.Apply)
 	}
 	if e.SyncImage != 0 {
-		v.check.Ask(e.SyncImage)
+		v.checkpointer.Ask(e.SyncImage)
 	}
 	for i := range e.Complete {
 		v.clients.complete(e.Complete[i])
@@ -249,7 +249,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.trim(e.Trim)
 	}
 	if e.Fail != nil {
-		v.app.Close()
+		v.applier.Close()
 		v.fail(e.Fail.What, e.Fail.Err)
 	}
 	for i := range e.Results {
@@ -291,9 +291,9 @@ func (v *Volume) clientsWrote(recs []*record.Record) {
 		}
 	}
 	if n > 0 {
-		v.busyAt.Store(int64(v.roundAt))
+		v.lastWriteAt.Store(int64(v.roundAt))
 		v.catchUp.Wrote(n)
-		v.recorded.Add(n)
+		v.writtenBytes.Add(n)
 	}
 }
 
@@ -328,14 +328,14 @@ func (v *Volume) follow(s *saved.Store) {
 	if s.Reset != nil {
 		v.ring.Clear()
 		v.s.links.Unstream(peerAdapter{v})
-		v.app.Reset(s.Reset.Seq)
+		v.applier.Reset(s.Reset.Seq)
 		if v.past != nil {
 			v.past.Drop("the journal begins anew, and the image may be copied from another server")
 		}
 		v.in.reset()
 		v.mixed.Add(1)
 	}
-	v.ring.Add(s.Records, v.app.Applied())
+	v.ring.Add(s.Records, v.applier.Applied())
 }
 
 // retry writes the batches that were waiting for space.

@@ -25,7 +25,7 @@ func (v *Volume) CollectTimings(ch chan<- prometheus.Metric) {
 
 // Traffic returns the bytes read and written by local clients, and the bytes sent for resyncs.
 func (v *Volume) Traffic() (read, written, resynced uint64) {
-	return v.times.read.Load(), v.times.written.Load(), v.answer.Sent()
+	return v.times.read.Load(), v.times.written.Load(), v.answerer.Sent()
 }
 
 // Cloned returns the bytes that the image took from the journal without writing them again.

@@ -22,7 +22,7 @@ import (
 // a test means to look at, or to damage. It is to be called before that write.
 func (c *cluster) keepRecords(which ...int) {
 	for _, i := range which {
-		c.vol(i).check.Dirtied(math.MinInt64 / 2)
+		c.vol(i).checkpointer.Dirtied(math.MinInt64 / 2)
 	}
 }
 
@@ -112,10 +112,10 @@ func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
 		c.damage(1, 6)
 		c.start(1) // nobody there to ask
 		v := c.vol(1)
-		v.app.To(8)
+		v.applier.To(8)
 		<-asking
-		v.app.Hold()
-		defer v.app.Release()
+		v.applier.Hold()
+		defer v.applier.Release()
 		if why := v.failed.Load(); why != nil {
 			t.Errorf("the image was not let go of before the server gave up: %s", *why)
 		}

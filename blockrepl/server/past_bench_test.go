@@ -36,7 +36,7 @@ func fill(b *testing.B, conn *Conn) {
 
 // settle waits until all that is committed is in the image.
 func settle(b *testing.B, v *Volume) {
-	if err := v.app.Reach(b.Context(), record.Seq(v.commit.Load())); err != nil {
+	if err := v.applier.Reach(b.Context(), record.Seq(v.commit.Load())); err != nil {
 		b.Fatal(err)
 	}
 }

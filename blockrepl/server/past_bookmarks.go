@@ -34,12 +34,12 @@ const AtMoment = "at"
 
 // AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
 func (v *Volume) AwaitApplied(ctx context.Context, seq record.Seq) {
-	if v.app == nil {
+	if v.applier == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookmarksWait/2)
 	defer cancel()
-	_ = v.app.Reach(ctx, seq)
+	_ = v.applier.Reach(ctx, seq)
 }
 
 // OwnBookmarks returns this server's part of the bookmark list.
@@ -172,8 +172,8 @@ var errOlder = errors.New("it runs an older version, which knows no bookmarks")
 
 func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
 	path := "/v1/volumes/" + url.PathEscape(v.Name()) + "/bookmarks?" + OwnOnly
-	if v.app != nil { // otherwise a lagging peer could list a removed bookmark and block the reuse of its name
-		path += fmt.Sprintf("&%s=%d", Behind, max(v.app.Applied(), record.Seq(v.commit.Load())))
+	if v.applier != nil { // otherwise a lagging peer could list a removed bookmark and block the reuse of its name
+		path += fmt.Sprintf("&%s=%d", Behind, max(v.applier.Applied(), record.Seq(v.commit.Load())))
 	}
 	if at != (client.Moment{}) {
 		path += "&" + AtMoment + "=" + url.QueryEscape(at.String())

@@ -26,7 +26,7 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 			want  time.Duration
 		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, bookmarksWait, bookmarksWait / 2}} {
 			synctest.Wait()
-			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", OwnOnly, Behind, uint64(v.app.Applied())+q.ahead)
+			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", OwnOnly, Behind, uint64(v.applier.Applied())+q.ahead)
 			if q.ahead > 0 {
 				time.AfterFunc(q.write, func() { conn.begin(OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
 			}
@@ -52,13 +52,13 @@ func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		time.Sleep(time.Minute) // in the bubble: writes gather again
 		conn.write(0, noise(seeded(t), 4096))
 		answered := record.Seq(c.vol(0).commit.Load())
-		if got := c.vol(0).app.Applied(); got >= answered {
+		if got := c.vol(0).applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
 		if list, _ := c.vol(0).AllBookmarks(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
-		if got := c.vol(1).app.Applied(); got < answered {
+		if got := c.vol(1).applier.Applied(); got < answered {
 			t.Errorf("b answered at %d, before write %d", got, answered)
 		}
 	})

@@ -87,13 +87,13 @@ func (v *Volume) Present(ctx context.Context) (client.Bookmark, error) {
 	}
 	defer conn.Close()
 	size, err := conn.SizeNow(ctx)
-	return client.Bookmark{Seq: uint64(v.app.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
+	return client.Bookmark{Seq: uint64(v.applier.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
 }
 
 // Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset
 // for the following call, or 0 at the end. A comparison with the present covers every change applied locally.
 func (c *Changes) Extents(ctx context.Context, off int64, limit int) (list []record.Extent, next int64, err error) {
-	return c.until(ctx, uint64(c.v.app.Applied()), off, limit)
+	return c.until(ctx, uint64(c.v.applier.Applied()), off, limit)
 }
 
 // until is like Extents, but the present includes at least number reach.
@@ -156,7 +156,7 @@ func (v *Volume) changesHere(ctx context.Context, q *ChangesQuery, view *past.Vi
 			return nil, 0, fmt.Errorf("%w: number %d", past.ErrGone, q.Until)
 		}
 		until = &own[i]
-	} else if err := v.app.Reach(ctx, record.Seq(q.Reach)); err != nil {
+	} else if err := v.applier.Reach(ctx, record.Seq(q.Reach)); err != nil {
 		return nil, 0, err
 	}
 	if view == nil {

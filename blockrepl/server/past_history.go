@@ -71,10 +71,10 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 	if v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false
 	}
-	if v.canRestartHistory(h, now) || leads && v.newer.Swap(false) {
+	if v.canRestartHistory(h, now) || leads && v.hasNewInSync.Swap(false) {
 		return h.Wanted, true
 	}
-	written := v.app.Applied() - min(h.Newest, v.app.Applied())
+	written := v.applier.Applied() - min(h.Newest, v.applier.Applied())
 	if written == 0 {
 		return 0, false
 	}
@@ -91,13 +91,13 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 // noteInSync detects servers that are new in the in-sync set. They learn from the next automatic bookmark
 // that history is on.
 func (v *Volume) noteInSync(inSync []roster.Server) {
-	first := len(v.met) == 0
+	first := len(v.seenInSync) == 0
 	for _, s := range inSync {
-		if slices.Contains(v.met, s) {
+		if slices.Contains(v.seenInSync, s) {
 			continue
 		}
-		v.newer.Store(v.newer.Load() || !first)
-		v.met = append(slices.DeleteFunc(v.met, func(o roster.Server) bool { return o.ID == s.ID }), s)
+		v.hasNewInSync.Store(v.hasNewInSync.Load() || !first)
+		v.seenInSync = append(slices.DeleteFunc(v.seenInSync, func(o roster.Server) bool { return o.ID == s.ID }), s)
 	}
 }
 
@@ -106,11 +106,11 @@ func (v *Volume) noteInSync(inSync []roster.Server) {
 func (v *Volume) canRestartHistory(h past.History, now replica.Time) bool {
 	free, reserve := v.s.journal.Space()
 	if h.Exact.Name != "" || v.mixedSeq.Load() != 0 || free < (pastReserves+1)*reserve {
-		v.roomSince = 0
+		v.spaceSince = 0
 		return false
 	}
-	v.roomSince = cmp.Or(v.roomSince, now)
-	return v.lease.Load() != 0 || now.Sub(v.roomSince) >= historyRetry
+	v.spaceSince = cmp.Or(v.spaceSince, now)
+	return v.lease.Load() != 0 || now.Sub(v.spaceSince) >= historyRetry
 }
 
 func (v *Volume) mark(ctx context.Context, keep time.Duration) error {

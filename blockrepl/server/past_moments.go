@@ -32,7 +32,7 @@ func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
 	if i < 0 || log.First() > list[i].Seq+1 {
 		return nil
 	}
-	last := max(v.app.Applied(), min(record.Seq(v.commit.Load()), log.Last().Seq)) // LookAt waits until it is applied
+	last := max(v.applier.Applied(), min(record.Seq(v.commit.Load()), log.Last().Seq)) // LookAt waits until it is applied
 	if m.Seq != 0 {
 		last = min(last, record.Seq(m.Seq))
 	}
@@ -113,7 +113,7 @@ func (v *Volume) LookAt(ctx context.Context, seq record.Seq) (*past.View, error)
 	if v.past == nil {
 		return nil, v.closed()
 	}
-	if err := v.app.Reach(ctx, seq); err != nil {
+	if err := v.applier.Reach(ctx, seq); err != nil {
 		return nil, err
 	}
 	for _, b := range slices.Backward(v.Bookmarks()) {

@@ -22,7 +22,7 @@ func (s *Server) OnRollback(f RollbackFunc) { s.rollback.Store(&f) }
 
 // PendingRollback returns the rollback in progress, or nil.
 func (v *Volume) PendingRollback() *writers.Back {
-	if b := v.back.Load(); b != nil || v.past == nil {
+	if b := v.rollback.Load(); b != nil || v.past == nil {
 		return b
 	}
 	// Older versions record a rollback only in the bookmark, not in the table that they store or send.
@@ -71,7 +71,7 @@ func (v *Volume) driveRollback() {
 	defer cancel()
 	v.wg.Go(func() {
 		select {
-		case <-v.sweepEnd:
+		case <-v.stopping:
 			cancel()
 		case <-ctx.Done():
 		}

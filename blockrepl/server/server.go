@@ -38,23 +38,23 @@ import (
 type Server struct {
 	*relay.Relay // admin requests to and from peers
 
-	opt       Options
-	data      *datadir.Dir
-	journal   *journal.Journal
-	ring      *apply.Budget
-	space     *space.Watch
-	log       *events.Log // nil until data is open
-	logMerger logMerger   // warnings of volumes
-	full      fullDisks
-	lifecycle *lifecycle.Volumes
-	healer    *heal.Healer
-	lvm       *lvm.Store
-	logs      atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
-	tables    atomic.Pointer[tables]
-	set       atomic.Pointer[volumeSet] // changed by links.Exchange only
-	links     *peer.Links
-	near      clusterState // the cluster's servers
-	began     replica.Time // of Start
+	opt        Options
+	data       *datadir.Dir
+	journal    *journal.Journal
+	ring       *apply.Budget
+	space      *space.Watch
+	log        *events.Log // nil until data is open
+	logMerger  logMerger   // warnings of volumes
+	full       fullDisks
+	lifecycle  *lifecycle.Volumes
+	healer     *heal.Healer
+	lvm        *lvm.Store
+	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
+	tables     atomic.Pointer[tables]
+	set        atomic.Pointer[volumeSet] // changed by links.Exchange only
+	links      *peer.Links
+	membership clusterState // the cluster's servers
+	began      replica.Time // of Start
 	// resyncSlots limits concurrent resyncs.
 	resyncSlots resync.Turns
 	archiving   archiving
@@ -128,7 +128,7 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.links.Start(ctx); err != nil {
 		return err
 	}
-	if !s.near.now.Load().entry(s.opt.ID).ID.IsZero() {
+	if !s.membership.now.Load().entry(s.opt.ID).ID.IsZero() {
 		s.links.Seek()
 	}
 	s.lifecycle.Start()

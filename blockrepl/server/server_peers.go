@@ -126,7 +126,7 @@ func (s *Server) loadJoined() {
 			s.opt.Logger.Warn("this server's new address cannot be saved; it is announced again after the next start", "err", err)
 		}
 	}
-	s.near.now.Store(n)
+	s.membership.now.Store(n)
 	s.warnOutdatedTables(n)
 }
 
@@ -148,9 +148,9 @@ func (s *Server) warnOutdatedTables(n *membership) {
 // changeMembership applies f to a copy of the membership, then saves and activates it. f reports whether it
 // changed the joined list.
 func (s *Server) changeMembership(f func(*membership) (joined bool, err error)) error {
-	s.near.changing.Lock()
-	defer s.near.changing.Unlock()
-	next := *s.near.now.Load()
+	s.membership.changing.Lock()
+	defer s.membership.changing.Unlock()
+	next := *s.membership.now.Load()
 	joined, err := f(&next)
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func (s *Server) changeMembership(f func(*membership) (joined bool, err error)) 
 	if err := s.links.Use(s.running, next.servers()); err != nil {
 		return err
 	}
-	s.near.now.Store(&next)
+	s.membership.now.Store(&next)
 	if !next.entry(s.opt.ID).ID.IsZero() {
 		s.links.Seek()
 	}
@@ -204,7 +204,7 @@ func (s *Server) Listen(ctx context.Context, addr string) error { return s.links
 
 // CheckJoin returns an error if the server cannot join the cluster.
 func (s *Server) CheckJoin(id record.ServerID, addr string) error {
-	n := s.near.now.Load()
+	n := s.membership.now.Load()
 	own, _ := n.table(s.opt.ID)
 	known := len(s.links.Others()) + 1
 	servers := n.servers()
@@ -274,7 +274,7 @@ func (s *Server) MergeJoined(list []datadir.Joined) error {
 			return fmt.Errorf("%w: server %q: %w", ErrBadRequest, j.ID, err)
 		}
 	}
-	now := s.near.now.Load()
+	now := s.membership.now.Load()
 	if !slices.ContainsFunc(list, func(j datadir.Joined) bool { own := now.entry(j.ID); return newerJoined(&j, &own) }) {
 		return nil
 	}
@@ -297,7 +297,7 @@ func (s *Server) runGossip(ctx context.Context) {
 	type version struct{ session, change uint64 }
 	sent := map[record.ServerID]version{}
 	for clock.Sleep(ctx, gossipEvery) {
-		n := s.near.now.Load()
+		n := s.membership.now.Load()
 		if len(n.joined) == 0 {
 			continue
 		}
@@ -312,7 +312,7 @@ func (s *Server) runGossip(ctx context.Context) {
 
 // gossipNow sends the list to the linked peers now. runGossip covers the rest.
 func (s *Server) gossipNow(ctx context.Context) {
-	list := s.near.now.Load().joined
+	list := s.membership.now.Load().joined
 	var all sync.WaitGroup
 	for _, id := range s.Linked() {
 		all.Go(func() { _ = s.sendJoined(ctx, id, list) })

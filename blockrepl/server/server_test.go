@@ -240,7 +240,7 @@ func TestOwnRecordsAreNoClientsWork(t *testing.T) {
 			t.Errorf("busy is %t after %d records of the server's own", c.vol(0).busy(), st.Last)
 		}
 		c.connect(0, "client").write(0, make([]byte, 512))
-		if c.vol(0).busyAt.Load() == 0 {
+		if c.vol(0).lastWriteAt.Load() == 0 {
 			t.Error("a client's write does not make the volume busy")
 		}
 	})
@@ -258,7 +258,7 @@ func TestPowerCutAfterAResizeLeavesAShortImage(t *testing.T) {
 		one := bytes.Repeat([]byte("1"), 4096)
 		cl.write(0, one)
 		v := c.vol(0)
-		gen, before := v.in.generation(), v.app.Applied()
+		gen, before := v.in.generation(), v.applier.Applied()
 		if _, err := command[client.ResizeReport](t.Context(), v, "resize", `{"size_bytes":33554432}`); err != nil {
 			t.Fatal(err)
 		}
@@ -276,7 +276,7 @@ func TestPowerCutAfterAResizeLeavesAShortImage(t *testing.T) {
 		cl.wantRead(0, one)
 		cl.wantRead(testSize, one)
 		cl.wantRead(testSize+4096, make([]byte, 4096))
-		c.vol(0).check.Ask(1)
+		c.vol(0).checkpointer.Ask(1)
 		c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == s.Last })
 		c.stop(0, false)
 		if err := os.Truncate(c.imagePath(0), testSize); err != nil {

@@ -70,7 +70,7 @@ func (v *Volume) unreadable() Unreadable {
 	u := &v.readErrors
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	stuck, why := v.answer.Stuck()
+	stuck, why := v.answerer.Stuck()
 	return Unreadable{u.n, u.last, stuck, why}
 }
 
@@ -79,14 +79,14 @@ func (v *Volume) Local() Local {
 	l := Local{
 		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.s.opt.journalHome(), SizeBytes: v.size.Load(), Clients: v.clients.status(), Work: v.working(),
 		JournalFull: v.room.Full(space.InJournal), ImageFull: v.room.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.finding.Now(),
-		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.answer.Sent(), "records_mended": v.repairer.Count(),
-			"resync_queries_dropped": v.answer.Dropped()},
+		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.answerer.Sent(), "records_mended": v.repairer.Count(),
+			"resync_queries_dropped": v.answerer.Dropped()},
 	}
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads
 	if why := v.openErr.Load(); why != nil {
 		l.Late = *why
 	}
-	if v.looking.Load() {
+	if v.scanning.Load() {
 		l.Unseen = unseen(v.opt.Image)
 	}
 	l.GoesBack, l.RollbackStall = v.PendingRollback() != nil, v.rollbackStall.Load()

@@ -10,7 +10,7 @@ import (
 
 // imageHangs returns how long the image has been blocked if that exceeds the I/O timeout, otherwise 0.
 func (v *Volume) imageHangs() time.Duration {
-	if d := max(v.app.Waits(), v.check.Waits()); d > v.s.opt.IOTimeout {
+	if d := max(v.applier.Waits(), v.checkpointer.Waits()); d > v.s.opt.IOTimeout {
 		return d.Round(time.Second)
 	}
 	return 0

@@ -26,7 +26,7 @@ func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 		}
 		checkpoint := func() VolumeStatus {
 			c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last || s.State == StateFailed })
-			if err := c.vol(0).check.Sync(); err != nil {
+			if err := c.vol(0).checkpointer.Sync(); err != nil {
 				t.Fatal(err)
 			}
 			c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == s.Last || s.State == StateFailed })

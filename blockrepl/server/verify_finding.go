@@ -53,6 +53,6 @@ func (v *Volume) findingOf(r *client.VerifyReport) *client.VerifyFinding {
 	if r.DifferentBytes == 0 || r.Repaired {
 		return nil
 	}
-	return &client.VerifyFinding{Source: r.Source, Number: uint64(v.app.Applied()), Time: v.s.opt.Wall().UTC(),
+	return &client.VerifyFinding{Source: r.Source, Number: uint64(v.applier.Applied()), Time: v.s.opt.Wall().UTC(),
 		DifferentBytes: r.DifferentBytes, Different: r.Different}
 }

@@ -58,19 +58,19 @@ type Volume struct {
 	sizing         sizing
 	tidying        tidying
 	marking        tidying         // of automatic bookmarks
-	roomSince      replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
-	met            []roster.Server // servers seen in the in-sync set; owned by the loop
-	newer          atomic.Bool     // one of them is new and unaware of the history
+	spaceSince     replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
+	seenInSync     []roster.Server // servers seen in the in-sync set; owned by the loop
+	hasNewInSync   atomic.Bool     // one of them is new and unaware of the history
 	held           heldViews
 	identityChecks identityChecks
 	rollbackStall  atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
-	looking        atomic.Bool                   // the image is being scanned for content (volume_blank.go)
+	scanning       atomic.Bool                   // the image is being scanned for content (volume_blank.go)
 
-	archiver *archiver    // nil: there is no archive
-	recorded atomic.Int64 // bytes of clients' changes since the start
+	archiver     *archiver    // nil: there is no archive
+	writtenBytes atomic.Int64 // bytes of clients' changes since the start
 
 	wg       sync.WaitGroup // all goroutines but the loop
-	sweepEnd chan struct{}  // closed by stop
+	stopping chan struct{}  // closed by stop
 	loopDone chan struct{}
 	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	failOnce [2]sync.Once
@@ -103,7 +103,7 @@ func (v *Volume) openAll(logs *datadir.FoundLogs) error {
 
 func bareVolume(s *Server, opt VolumeOptions) *Volume {
 	v := &Volume{
-		s: s, tag: opt.tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), sweepEnd: make(chan struct{}), created: make(chan struct{}),
+		s: s, tag: opt.tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), stopping: make(chan struct{}), created: make(chan struct{}),
 		broken: make(chan struct{}),
 	}
 	v.works.Clock = s.opt.Clock
@@ -151,17 +151,17 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.catchUp = peer.NewCatchUpLimit()
 	v.copier = resync.NewCopier(resyncAdapter{v}, v.img, &v.extents, s.resyncSlots, s.opt.Clock)
 	v.repairer = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
-	v.answer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
+	v.answerer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
 	v.publish()
 	v.publishCircle()
 }
 
 // start starts the goroutines.
 func (v *Volume) start() {
-	for _, run := range []func(){v.writer.Run, v.app.Run, v.check.Run, v.runSweep} {
+	for _, run := range []func(){v.writer.Run, v.applier.Run, v.checkpointer.Run, v.runSweep} {
 		v.wg.Go(run)
 	}
-	if v.looking.Load() {
+	if v.scanning.Load() {
 		v.wg.Go(v.scanBlank)
 	}
 	if v.archiver != nil {
@@ -228,7 +228,7 @@ var ErrStopped = apply.ErrStopped
 func (v *Volume) Members() []record.ServerID { return v.opt.all() }
 
 // Exported reports whether clients may open the volume here. Witnesses and removed members have no copy.
-func (v *Volume) Exported() bool { return v.shown.Load() }
+func (v *Volume) Exported() bool { return v.hasCopy.Load() }
 
 // Size returns the current size in bytes.
 func (v *Volume) Size() int64 { return v.size.Load() }
@@ -253,17 +253,17 @@ func (v *Volume) awaitCommit(ctx context.Context) {
 	if log := v.log.Load(); log != nil && v.img != nil {
 		wait, cancel := context.WithTimeout(ctx, 4*applyLinger)
 		defer cancel()
-		_ = v.app.Reach(wait, log.Last().Seq) // the rest may never commit
+		_ = v.applier.Reach(wait, log.Last().Seq) // the rest may never commit
 	}
 }
 
 // drain waits for the applier, fsyncs the image and stores a checkpoint, so that the next start has nothing
 // to redo.
 func (v *Volume) drain(ctx context.Context) {
-	if !v.app.Wait(ctx) || v.failed.Load() != nil || v.img == nil {
+	if !v.applier.Wait(ctx) || v.failed.Load() != nil || v.img == nil {
 		return
 	}
-	if err := v.check.Sync(); err != nil {
+	if err := v.checkpointer.Sync(); err != nil {
 		v.fail("image", err)
 		return
 	}
@@ -281,15 +281,15 @@ func (v *Volume) drain(ctx context.Context) {
 func (v *Volume) stop(running bool) {
 	v.clients.abortAll("the server stops")
 	v.copier.Stop()
-	v.answer.Stop()
+	v.answerer.Stop()
 	v.repairer.Stop()
 	v.in.close()
 	if running {
 		<-v.loopDone
 		v.writer.Close()
-		v.app.Close()
-		v.check.Close()
-		close(v.sweepEnd)
+		v.applier.Close()
+		v.checkpointer.Close()
+		close(v.stopping)
 		v.wg.Wait()
 	}
 	callAll(v.lines.Due(v.s.opt.Clock(), true))

@@ -18,12 +18,12 @@ func unseen(path string) string {
 
 // scanBlank stops at the first non-zero byte, or when init or a peer creates the volume.
 func (v *Volume) scanBlank() {
-	defer v.looking.Store(false)
+	defer v.scanning.Store(false)
 	w := v.works.Begin("look", v.img.Size())
 	defer w.End()
 	found, off, err := resync.LookBlank(v.img, w, func() bool {
 		select {
-		case <-v.sweepEnd:
+		case <-v.stopping:
 		case <-v.created:
 		default:
 			return false
@@ -45,6 +45,6 @@ func (v *Volume) scanBlank() {
 	v.in.call(func() { close(seen) })
 	select {
 	case <-seen:
-	case <-v.sweepEnd:
+	case <-v.stopping:
 	}
 }

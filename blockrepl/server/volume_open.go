@@ -123,7 +123,7 @@ func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed st
 	if err != nil {
 		return err
 	}
-	v.img, v.pool, v.seen = img, pool, apply.NewSampler(img, v.logr)
+	v.img, v.pool, v.sampler = img, pool, apply.NewSampler(img, v.logr)
 	v.lv, _ = lvm.Linked(v.opt.Image)
 	switch {
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason
@@ -131,15 +131,15 @@ func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed st
 		start.Forgot = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
 	case !known && !img.Blank() && start.Forgot == "":
 		start.Unlike = unseen(v.opt.Image)
-		v.looking.Store(true)
+		v.scanning.Store(true)
 		return nil
 	case renamed != "" && start.Forgot == "":
 		start.Unlike = renamed
 		v.logr.Warn("volume does not come into being by itself", "reason", start.Unlike)
 		return nil
 	default:
-		why := v.seen.Unlike(expect.Samples, start.Hard.Checkpoint)
-		if v.seen.Begin(start.Hard.Image); why == "" || start.Forgot != "" {
+		why := v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint)
+		if v.sampler.Begin(start.Hard.Image); why == "" || start.Forgot != "" {
 			return nil
 		}
 		start.Unlike = why

@@ -70,7 +70,7 @@ func (s *Server) retryOpen(ctx context.Context, v *Volume) {
 // reopen is like newVolume, but does not repeat the first attempt's log lines.
 func (v *Volume) reopen() (*Volume, *failure) {
 	again := bareVolume(v.s, v.options())
-	again.retried, again.copies = true, v.copies
+	again.retried, again.wantsImage = true, v.wantsImage
 	saved, broken := again.open(v.s.logs.Load())
 	if broken == nil {
 		again.assemble(saved)

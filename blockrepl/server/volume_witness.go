@@ -14,7 +14,7 @@ import (
 
 // holdsNothing reports whether this server is a witness without data. A former copy keeps its data.
 func (v *Volume) holdsNothing(saved *saved.Start) bool {
-	if v.copies || saved.Last.Seq != 0 {
+	if v.wantsImage || saved.Last.Seq != 0 {
 		return false
 	}
 	if saved.Hard.State.IsZero() {
@@ -48,7 +48,7 @@ func (s *Server) replaceWitness(v *Volume) *Volume {
 		}
 		v.stop(true)
 		again = bareVolume(s, v.options())
-		again.copies = true
+		again.wantsImage = true
 		logs, err := s.findLogs(s.opt.Logger)
 		if err != nil { // opening it as new would forget its promises
 			logs = &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
