@@ -1,6 +1,9 @@
 package client
 
-import "context"
+import (
+	"context"
+	"net/url"
+)
 
 // Creating, listing, renaming and removing volumes. Any server accepts these requests, even if it is not a
 // member of the volume.
@@ -134,4 +137,17 @@ type KeptVolume struct {
 // Volumes lists the volumes.
 func (c *Client) Volumes(ctx context.Context) (VolumeList, error) {
 	return get[VolumeList](ctx, c, "/v1/volumes")
+}
+
+// Presence is the answer to GET /v1/volumes/{name}/presence?uuid=.
+type Presence struct {
+	// Gone is set if the volume was removed, or if every server says that it does not have it.
+	Gone   bool     `json:"gone"`
+	Silent []string `json:"silent"` // servers that may hold volumes and did not answer
+}
+
+// Presence tells a removed volume from one whose servers are away; Volumes omits both. It asks about the volume
+// with that uuid, or about any volume of that name if uuid is "".
+func (c *Client) Presence(ctx context.Context, name, uuid string) (Presence, error) {
+	return get[Presence](ctx, c, "/v1/volumes/"+url.PathEscape(name)+"/presence?uuid="+url.QueryEscape(uuid))
 }

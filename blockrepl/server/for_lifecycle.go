@@ -107,6 +107,7 @@ func (s *Server) known() map[record.ServerID]bool {
 type lifecycleServer struct{ s *Server }
 
 func (h lifecycleServer) Others() []record.ServerID            { return h.s.links.Others() }
+func (h lifecycleServer) IsDoor(id record.ServerID) bool       { return h.s.Healer().Profile(id).Door }
 func (h lifecycleServer) Linked(id record.ServerID) bool       { return h.s.links.To(id) != nil }
 func (h lifecycleServer) DropRecords(id record.VolumeID) error { return h.s.dropRecords(id) }
 func (h lifecycleServer) Go(f func(context.Context))           { h.s.background.Go(func() { f(h.s.running) }) }

@@ -15,6 +15,7 @@
 //	volumes.go  Volumes: the entries of one server, and locks on names
 //	part.go     requests between servers
 //	locate.go   finds a volume on other servers, and keeps its name unique
+//	presence.go tells a removed volume from one whose servers are away
 //	create.go   Create: all servers examine the new volume, then add it
 //	place.go    choosing servers if the operator names none; evicting a replaced copy
 //	birth.go    a new volume on one server, until its creation commits or is undone

@@ -50,6 +50,8 @@ type Answer struct {
 	Taken     bool           `json:"taken,omitempty"`   // another volume or command here has the name
 	Uses      []string       `json:"uses,omitempty"`    // old names
 	Entry     *datadir.Entry `json:"entry,omitempty"`
+	Stopped   bool           `json:"stopped,omitempty"` // the volume with the uuid is here, but does not run
+	Deleted   bool           `json:"deleted,omitempty"` // it was removed while this server was a member
 	Location  Location       `json:"location,omitzero"`
 }
 
@@ -62,6 +64,7 @@ func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, 
 		a.Taken = l.reserved[name]
 		l.mu.Unlock()
 		a.Location = l.locationHere(ctx, name, e.UUID)
+		a.Stopped, a.Deleted = l.catalogued(e.UUID)
 		last, removed := l.whole(name)
 		if a.Has = l.Server.Volume(name) != nil; removed {
 			a.Entry = &last

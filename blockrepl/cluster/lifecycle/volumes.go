@@ -35,6 +35,8 @@ type Server interface {
 	// Others returns the other servers of the cluster. Linked reports whether one is reachable.
 	Others() []record.ServerID
 	Linked(id record.ServerID) bool
+	// IsDoor reports whether a server is known never to hold a volume.
+	IsDoor(id record.ServerID) bool
 	// Ask runs a request on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
 

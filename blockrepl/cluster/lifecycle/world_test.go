@@ -48,7 +48,8 @@ type node struct {
 	records map[record.VolumeID]bool
 	run     *run // nil: it is dead
 	hung    bool // it answers no request
-	asked   int  // requests sent to it
+	door    bool
+	asked   int // requests sent to it
 }
 
 // run is the life of a server between start and death.
@@ -174,6 +175,8 @@ func (r *run) op(f func() error) error {
 }
 
 func (r *run) Others() []record.ServerID { return without(r.n.w.ids(), r.n.id) }
+
+func (r *run) IsDoor(id record.ServerID) bool { return r.n.w.nodes[id].door }
 
 func (r *run) Linked(id record.ServerID) bool {
 	r.n.w.mu.Lock()

@@ -84,6 +84,7 @@ func New(s *server.Server, o Options) *API {
 	d.query("past", readPast)
 	d.query("zeroes", zeroes)
 	d.mux.HandleFunc("GET /v1/volumes/{name}/diff", d.diff)
+	d.mux.HandleFunc("GET /v1/volumes/{name}/presence", d.presence)
 	d.query("changes", changes)
 	d.query("journal", streamJournal)
 	d.query("journal/info", d.journalInfo)
