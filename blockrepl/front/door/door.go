@@ -79,6 +79,8 @@ type Layout struct {
 	Copies []record.ServerID // the members that hold data
 	InSync []record.ServerID
 	Shared bool
+	// Current is set by Config.Locate if the answer came from a member at which clients can write.
+	Current bool `json:"-"`
 }
 
 // Question selects the answer that Query returns.
@@ -109,8 +111,10 @@ type Config struct {
 	Self   record.ServerID
 	Member Member
 	Peers  Peers
-	// Locate asks the cluster where a volume is. It returns nbd.ErrUnknownExport if the volume does not exist.
+	// Locate asks the cluster where a volume is. It returns an error if no server that answers has it.
 	Locate func(ctx context.Context, id record.VolumeID) (Layout, error)
+	// Gone reports whether a volume has ceased to exist, which the silence of its servers does not prove.
+	Gone func(ctx context.Context, name string, id record.VolumeID) bool
 
 	PeerTimeout, IOTimeout time.Duration
 	Logger                 *slog.Logger

@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -30,6 +31,9 @@ type world struct {
 	mu      sync.Mutex
 	layout  Layout
 	frozen  map[record.ServerID]bool
+	refuse  map[record.ServerID]error // returned by Connect
+	located *Layout                   // the answer of Locate, if it differs from layout
+	removed bool
 	slow    bool // writes never complete, although reads would
 	onClaim func()
 	lose    int           // claims whose answers are lost
@@ -53,7 +57,15 @@ func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
 func (w *world) newDoor(id record.ServerID) *Door {
 	m := &fakeMember{world: w, id: id}
 	return New(Config{Self: id, Member: m, Peers: w, IOTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
-		Locate: func(ctx context.Context, _ record.VolumeID) (Layout, error) { return m.Layout(ctx) }})
+		Locate: func(ctx context.Context, _ record.VolumeID) (Layout, error) {
+			l, err := m.Layout(ctx)
+			w.locked(func() { l = *cmp.Or(w.located, &l) })
+			return l, err
+		},
+		Gone: func(context.Context, string, record.VolumeID) (gone bool) {
+			w.locked(func() { gone = w.removed })
+			return gone
+		}})
 }
 
 func (w *world) locked(f func()) {
@@ -90,8 +102,11 @@ type fakeMember struct {
 func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Link, Opened, error) {
 	m.resumed.Store(r.Resume != nil)
 	var frozen bool
-	if m.locked(func() { frozen = m.frozen[m.id] }); frozen {
+	var refusal error
+	if m.locked(func() { frozen, refusal = m.frozen[m.id], m.refuse[m.id] }); frozen {
 		<-ctx.Done()
+	} else if refusal != nil {
+		return nil, Opened{}, refusal
 	}
 	layout, _ := m.Layout(ctx)
 	return m, Opened{Layout: layout}, ctx.Err()
@@ -230,6 +245,40 @@ func TestOnlyAPatientClientOutlastsAnOutage(t *testing.T) {
 			w.expect(time.Minute, want...)
 			if c.Gone() == patient {
 				t.Errorf("patient %v: disconnected %v", patient, c.Gone())
+			}
+		})
+	}
+}
+
+// Bug: a door that had missed a move took the former member's "unknown export" for the end of the volume.
+func TestClientIsDisconnectedOnlyIfTheVolumeIsGoneOrRejectsIt(t *testing.T) {
+	both, unknown := []record.ServerID{idA, idB}, nbd.ErrUnknownExport
+	for name, tt := range map[string]struct {
+		a, b          error
+		located       Layout
+		removed, want bool
+	}{
+		"moved to a server that is away":      {a: unknown, b: unknown},
+		"only a stale witness knows of it":    {a: unknown, b: unknown, located: Layout{Copies: both}},
+		"one member rejects, and one is away": {a: nbd.ErrNotPermitted, b: nbd.ErrHang},
+		"removed":                             {a: unknown, b: unknown, removed: true, want: true},
+		"removed while a member is away":      {a: unknown, b: nbd.ErrHang, removed: true, want: true},
+		"the permission was revoked":          {a: unknown, b: unknown, located: Layout{Copies: both, Current: true}, want: true},
+		"the other side of a split brain":     {a: server.ErrDiverged, b: unknown, located: Layout{Copies: both}, want: true},
+	} {
+		inWorld(t, idDoor, func(t *testing.T, w *world) {
+			c := w.open(true)
+			w.locked(func() {
+				w.refuse, w.located, w.removed = map[record.ServerID]error{idA: tt.a, idB: tt.b}, &tt.located, tt.removed
+			})
+			c.link.Load().Abort(errSilent)
+			w.write(c, "data")
+			if w.expect(10 * time.Minute); c.Gone() != tt.want {
+				t.Fatalf("%s: got disconnected %v, want %v", name, c.Gone(), tt.want)
+			}
+			if !tt.want {
+				w.locked(func() { w.located = &Layout{Copies: []record.ServerID{record.MustServerID("c")}, Current: true} })
+				w.expect(3*time.Second, "c claim", "c data")
 			}
 		})
 	}

@@ -289,22 +289,22 @@ func (d *Disk) resend(l *link) bool {
 // reconnect searches until a member serves the client. An error means that the client must be disconnected.
 func (d *Disk) reconnect() (*link, error) {
 	var logged time.Time
-	hopeful := time.Now() // when a search last ended with anything but refusals
+	var refused time.Time // when the present run of hopeless searches began
 	for pause := pauseMin; ; pause = backoff(pause) {
 		l, err := d.connect(d.ctx, true, false)
 		failed, ok := errors.AsType[*searchError](err)
 		if !ok {
 			return l, err
 		}
-		round, cancel := d.door.round(d.ctx)
-		layout, unknown := d.door.cfg.Locate(round, d.request.ID)
-		cancel()
-		d.group.setLayout(layout)
-		moved := slices.ContainsFunc(layout.Copies, func(id record.ServerID) bool { return !slices.Contains(failed.members, id) })
-		if moved || failed.refusal() == nil || unknown != nil && !errors.Is(unknown, nbd.ErrUnknownExport) {
-			hopeful = time.Now()
+		switch {
+		case !d.hopeless(failed):
+			refused = time.Time{}
+		case refused.IsZero():
+			refused = time.Now()
+		case time.Since(refused) >= refusedFor:
+			return nil, err
 		}
-		if time.Since(hopeful) >= refusedFor || !d.patient && !d.reachable() {
+		if !d.patient && !d.reachable() {
 			return nil, err
 		}
 		if pause == pauseMax && time.Since(logged) >= time.Minute {
@@ -315,6 +315,19 @@ func (d *Disk) reconnect() (*link, error) {
 			return nil, err
 		}
 	}
+}
+
+// hopeless asks the cluster why a search has failed, and updates the layout. It reports whether the volume is gone,
+// or its members reject the client.
+func (d *Disk) hopeless(failed *searchError) bool {
+	round, cancel := d.door.round(d.ctx)
+	defer cancel()
+	layout, _ := d.door.cfg.Locate(round, d.request.ID) // empty after an error
+	d.group.setLayout(layout)
+	if failed.rejects(&layout) {
+		return true
+	}
+	return !layout.Current && slices.ContainsFunc(failed.errs, unknown) && d.door.cfg.Gone(round, d.request.Export.Volume, d.request.ID)
 }
 
 // reachable reports whether another server with a copy accepts tunnels.

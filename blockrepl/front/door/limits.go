@@ -17,8 +17,8 @@ const (
 	// pauseMin and pauseMax bound the exponential backoff between searches.
 	pauseMin = 25 * time.Millisecond
 	pauseMax = time.Second
-	// refusedFor is how long all members must refuse a client before its connection is closed. A lagging
-	// server may answer from stale state.
+	// refusedFor is how long the volume must be gone, or all members must refuse a client, before the connection
+	// is closed. A lagging server may answer from stale state.
 	refusedFor = 10 * time.Second
 	// addressTimeout bounds how long a frozen member delays a client that asks for the addresses.
 	addressTimeout = 500 * time.Millisecond

@@ -154,17 +154,27 @@ func (e *searchError) Error() string {
 // refusal returns one member's refusal if all members have refused, or nil.
 func (e *searchError) refusal() (err error) {
 	for _, err = range e.errs {
-		if !denied(err) && !errors.Is(err, nbd.ErrUnknownExport) && !errors.Is(err, server.ErrDiverged) {
+		if !denied(err) && !unknown(err) && !errors.Is(err, server.ErrDiverged) {
 			return nil
 		}
 	}
 	return err
 }
 
+// rejects reports whether the members in a fresh layout have all rejected the client. "Unknown export" also comes
+// from a server that the volume has left, so it counts only if the layout is current.
+func (e *searchError) rejects(fresh *Layout) bool {
+	untried := slices.ContainsFunc(fresh.Copies, func(id record.ServerID) bool { return !slices.Contains(e.members, id) })
+	knows := slices.ContainsFunc(e.errs, func(err error) bool { return !unknown(err) })
+	return !untried && e.refusal() != nil && (fresh.Current || knows)
+}
+
 // denied reports whether a member knows the volume and rejects the client.
 func denied(err error) bool {
 	return !endsLink(err) && (errors.Is(err, nbd.ErrNotPermitted) || errors.Is(err, nbd.ErrTLSRequired))
 }
+
+func unknown(err error) bool { return errors.Is(err, nbd.ErrUnknownExport) }
 
 func superseded(err error) bool { return errors.Is(err, server.ErrSuperseded) }
 

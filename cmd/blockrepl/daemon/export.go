@@ -46,7 +46,10 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
 	e.door = door.New(door.Config{Self: server.ID(), Member: e.member, Peers: server, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout),
-		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) }})
+		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) },
+		Gone: func(ctx context.Context, name string, id record.VolumeID) bool {
+			return server.Lifecycle().Presence(ctx, name, id).Gone
+		}})
 	return e
 }
 
@@ -230,5 +233,5 @@ func (e *exports) locate(ctx context.Context, name string, id record.VolumeID) (
 	if errors.Is(err, lifecycle.ErrNotFound) {
 		err = fmt.Errorf("%w: %q", nbd.ErrUnknownExport, name)
 	}
-	return door.Layout{ID: at.ID, Master: at.Master, Copies: slices.Clone(at.Members)}, err
+	return door.Layout{ID: at.ID, Master: at.Master, Copies: slices.Clone(at.Members), Current: at.Usable}, err
 }
