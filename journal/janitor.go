@@ -182,7 +182,7 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 		j.recycle()
 		w.excise(ctx, j, needed)
 		w.compact(ctx, j)
-		if j.space.roomForBallast() {
+		if j.space.hasSpaceForBallast() {
 			j.ballast.make()
 		}
 	}

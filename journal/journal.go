@@ -84,7 +84,7 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	j.space.init(&j.o)
 	j.space.ballast, j.space.logged, j.space.work = j.ballast, j.files.logged.Load, j.janitor.wake
 	if err := j.openDB(); err != nil {
-		return nil, fmt.Errorf("open journal %s: %w", o.Dir, j.lacksRoom(err))
+		return nil, fmt.Errorf("open journal %s: %w", o.Dir, j.lacksSpace(err))
 	}
 	err := j.checkFormat()
 	if err == nil {
@@ -98,7 +98,7 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	}
 	if err != nil {
 		closing := j.closeDB()
-		if err = j.lacksRoom(err); errors.Is(err, ErrNoSpace) {
+		if err = j.lacksSpace(err); errors.Is(err, ErrNoSpace) {
 			closing = nil // it would repeat err
 		}
 		return nil, errors.Join(fmt.Errorf("open journal %s: %w", o.Dir, err), closing)

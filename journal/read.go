@@ -183,8 +183,8 @@ func decodeRecord(value []byte, from *payloadReader) (*record.Record, error) {
 	return r, nil
 }
 
-// place is where a record stands, without its payload.
-type place struct {
+// location is where a record stands, without its payload.
+type location struct {
 	pos    record.Pos
 	prev   uint64 // header sum of the record before
 	offset uint64 // behind the record
@@ -192,9 +192,9 @@ type place struct {
 }
 
 // place reads a record's header. A damaged payload does not hinder.
-func (l *Log) place(seq record.Seq) (place, error) {
+func (l *Log) place(seq record.Seq) (location, error) {
 	h, offset, size, err := l.header(seq)
-	return place{h.Pos(), h.Prev, offset, size}, err
+	return location{h.Pos(), h.Prev, offset, size}, err
 }
 
 // header returns a record's header, the offset after it, and its size.

@@ -81,7 +81,7 @@ func (l *Log) holds(r keyRange, pos record.Pos) (bool, error) {
 }
 
 // wholeOf returns the place of the run's first or last intact record, or nil.
-func (l *Log) wholeOf(r keyRange, last bool) (*place, error) {
+func (l *Log) wholeOf(r keyRange, last bool) (*location, error) {
 	for n := range r.Last - r.First + 1 {
 		seq := r.First + n
 		if last {
@@ -89,7 +89,7 @@ func (l *Log) wholeOf(r keyRange, last bool) (*place, error) {
 		}
 		rec, offset, err := l.j.getRecord(l.v, r.Segment, seq)
 		if err == nil {
-			return &place{rec.Pos(), rec.Prev, offset, uint64(len(rec.Raw))}, nil
+			return &location{rec.Pos(), rec.Prev, offset, uint64(len(rec.Raw))}, nil
 		}
 		var c *CorruptError
 		if !errors.As(err, &c) {

@@ -136,8 +136,8 @@ func (s *space) full() {
 	s.mu.Unlock()
 }
 
-// roomForBallast reports whether the ballast is missing and can be recreated without starving clients.
-func (s *space) roomForBallast() bool {
+// hasSpaceForBallast reports whether the ballast is missing and can be recreated without starving clients.
+func (s *space) hasSpaceForBallast() bool {
 	return s.ballast.lacks() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
 }
 
@@ -151,8 +151,8 @@ func (j *Journal) diskFull() {
 	j.space.full()
 }
 
-// lacksRoom adds to an ENOSPC from Open the space that it needs to flush the logs to tables.
-func (j *Journal) lacksRoom(err error) error {
+// lacksSpace adds to an ENOSPC from Open the space that it needs to flush the logs to tables.
+func (j *Journal) lacksSpace(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err
 	}

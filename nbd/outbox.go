@@ -82,7 +82,7 @@ func (o *outbox) small(add func(b []byte) []byte, cost int64) {
 		o.quota.release(1, cost)
 		return
 	}
-	p := o.roomLocked()
+	p := o.freePieceLocked()
 	p.b = add(p.b)
 	p.reqs++
 	p.cost += cost
@@ -102,7 +102,7 @@ func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 		o.giveBack([]piece{payload})
 		return
 	}
-	p := o.roomLocked()
+	p := o.freePieceLocked()
 	p.b = add(p.b)
 	o.queue = append(o.queue, payload)
 	o.tail = false
@@ -112,8 +112,8 @@ func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 // smallMax is the most bytes that one small reply may take.
 const smallMax = 256
 
-// roomLocked returns a last piece that has room for one more small reply.
-func (o *outbox) roomLocked() *piece {
+// freePieceLocked returns a last piece that has room for one more small reply.
+func (o *outbox) freePieceLocked() *piece {
 	if o.tail {
 		if p := &o.queue[len(o.queue)-1]; cap(p.b)-len(p.b) >= smallMax {
 			return p

@@ -36,14 +36,14 @@ type Gathering struct {
 	// Gap is the longest gap between two merged events; 0 means three seconds.
 	Gap time.Duration
 
-	list   []StateChange    // each Text still describes one volume
-	until  []time.Time      // time of the last event merged into each
-	newest map[string]int   // by reason: the last event in list
-	last   map[string]place // by volume
+	list   []StateChange           // each Text still describes one volume
+	until  []time.Time             // time of the last event merged into each
+	newest map[string]int          // by reason: the last event in list
+	last   map[string]eventIndexes // by volume
 }
 
-// place holds the list indexes of a volume's last two events, or -1.
-type place struct{ last, before int }
+// eventIndexes holds the list indexes of a volume's last two events, or -1.
+type eventIndexes struct{ last, before int }
 
 // Len returns the number of events after merging.
 func (g *Gathering) Len() int { return len(g.list) }
@@ -57,13 +57,13 @@ func (g *Gathering) Joins(e *StateChange) bool {
 }
 
 // placeOf returns the place of the volume's last event, skipping one that e replaces.
-func (g *Gathering) placeOf(e *StateChange) place {
+func (g *Gathering) placeOf(e *StateChange) eventIndexes {
 	p, ok := g.last[e.Volume]
 	switch {
 	case !ok:
-		return place{-1, -1}
+		return eventIndexes{-1, -1}
 	case g.ends(e, &g.list[p.last]):
-		return place{p.before, -1}
+		return eventIndexes{p.before, -1}
 	}
 	return p
 }
@@ -76,7 +76,7 @@ func (g *Gathering) ends(e, last *StateChange) bool {
 // Add appends an event or merges it into an earlier one.
 func (g *Gathering) Add(e *StateChange) {
 	if g.newest == nil {
-		g.newest, g.last = map[string]int{}, map[string]place{}
+		g.newest, g.last = map[string]int{}, map[string]eventIndexes{}
 	}
 	if e.Volume == "" {
 		g.list, g.until = append(g.list, *e), append(g.until, e.Time)
@@ -101,7 +101,7 @@ func (g *Gathering) Add(e *StateChange) {
 	} else {
 		first.Volumes = append(first.Volumes, e.Volume)
 	}
-	g.last[e.Volume] = place{i, before.last}
+	g.last[e.Volume] = eventIndexes{i, before.last}
 }
 
 // Take returns the events and resets g.

@@ -42,7 +42,7 @@ type session struct {
 	stop   context.CancelFunc
 	opened chan struct{} // closed after the first attach
 	ended  chan struct{} // closed when run has returned and err is set
-	room   chan struct{} // semaphore: one slot per outstanding request
+	slots  chan struct{} // semaphore: one slot per outstanding request
 	wake   chan struct{} // wakes the sender
 
 	token   uint64  // owned by run: the newest connection's token
@@ -72,7 +72,7 @@ func newSession(o Opener, volume string, addrs []Addr) *session {
 	if m, err := ParseMoment(o.At, time.Now()); err == nil {
 		o.At = m.String() // pin a relative time, so that reconnects see the same moment
 	}
-	s := &session{as: o, volume: volume, given: addrs, opened: make(chan struct{}), ended: make(chan struct{}), room: make(chan struct{}, requestsMax),
+	s := &session{as: o, volume: volume, given: addrs, opened: make(chan struct{}), ended: make(chan struct{}), slots: make(chan struct{}, requestsMax),
 		wake: make(chan struct{}, 1), failover: newFailover(addrs, 0, o.Silence)}
 	s.lookout = Lookout{As: o, Volume: volume}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -89,7 +89,7 @@ func (s *session) close() {
 // submit queues a request. It blocks while requestsMax are outstanding.
 func (s *session) submit(ctx context.Context, r *request) error {
 	select {
-	case s.room <- struct{}{}:
+	case s.slots <- struct{}{}:
 	case <-ctx.Done():
 		return s.waitError(ctx)
 	case <-s.ended:
@@ -98,7 +98,7 @@ func (s *session) submit(ctx context.Context, r *request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err != nil {
-		<-s.room
+		<-s.slots
 		return s.err
 	}
 	s.flight.unsent = append(s.flight.unsent, r)
@@ -139,7 +139,7 @@ func (s *session) waitError(ctx context.Context) error {
 func (s *session) settle(list ...*request) {
 	for _, r := range list {
 		close(r.done)
-		<-s.room
+		<-s.slots
 	}
 }
 

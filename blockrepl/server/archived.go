@@ -22,16 +22,16 @@ type archived struct{ v *Volume }
 
 func (a archived) Committed() record.Seq { return record.Seq(a.v.commit.Load()) }
 
-func (a archived) Place(seq record.Seq) (archive.Place, error) {
+func (a archived) TimedPos(seq record.Seq) (archive.TimedPos, error) {
 	pos, err := a.v.position(seq)
 	if err != nil {
-		return archive.Place{}, err
+		return archive.TimedPos{}, err
 	}
 	at := a.v.s.opt.Wall().UnixNano()
 	if recs, err := a.v.records(nil, seq, seq, 1, 0); err == nil { // otherwise it was just trimmed
 		at = recs[0].Time
 	}
-	return archive.Place{Pos: pos, Time: at}, nil
+	return archive.TimedPos{Pos: pos, Time: at}, nil
 }
 
 // archiveRecordsMax bounds the records of one object.
@@ -48,7 +48,7 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 	if err != nil {
 		return nil, err
 	}
-	links := map[record.ServerID]resync.Link{}
+	links := map[record.ServerID]resync.Transport{}
 	for _, l := range resyncAdapter(a).Links() {
 		links[l.Peer()] = l
 	}
@@ -88,14 +88,14 @@ func (a archived) history() []wire.EpochStart {
 }
 
 func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record.Seq, diverged bool) {
-	ours := epochs.Journal{History: a.history(), Last: a.v.log.Load().Last().Seq}
+	ours := epochs.Journal{Epochs: a.history(), Last: a.v.log.Load().Last().Seq}
 	other := epochs.Journal{Last: last}
 	for _, e := range theirs {
 		if e.First <= last {
-			other.History = append(other.History, wire.EpochStart{Epoch: e.Epoch, First: record.Pos{Seq: e.First, Sum: e.Sum}})
+			other.Epochs = append(other.Epochs, wire.EpochStart{Epoch: e.Epoch, First: record.Pos{Seq: e.First, Sum: e.Sum}})
 		}
 	}
-	if n := len(other.History); n == 0 || epochs.BeforeAll(ours.History, other.History[n-1].Epoch) { // all servers agreed on epochs this old
+	if n := len(other.Epochs); n == 0 || epochs.BeforeAll(ours.Epochs, other.Epochs[n-1].Epoch) { // all servers agreed on epochs this old
 		return last, false
 	}
 	common = epochs.Records(ours, other)

@@ -23,7 +23,7 @@ type auditState struct {
 // if a later audit of the same range fails too.
 type suspectBase struct {
 	name      archive.BaseName
-	end       archive.Place
+	end       archive.TimedPos
 	recheck   time.Time
 	confirmed bool
 }

@@ -78,7 +78,7 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 			return err
 		}
 		rival = v.rep.Rival(c.info.Identity)
-		j := epochs.Journal{History: *v.history.Load(), Last: v.Position().Seq}
+		j := epochs.Journal{Epochs: *v.history.Load(), Last: v.Position().Seq}
 		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
 	})
 	if err != nil {

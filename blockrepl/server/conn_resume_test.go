@@ -16,7 +16,7 @@ import (
 func TestTrailDecidesWhetherAClientContinues(t *testing.T) {
 	a, b := mustID("a"), mustID("b")
 	first := record.Epoch{Counter: 1, Server: a}
-	j := epochs.Journal{Last: 30, History: []wire.EpochStart{{Epoch: first, First: record.Pos{Seq: 1}}, {Epoch: record.Epoch{Counter: 2, Server: b}, First: record.Pos{Seq: 20}}}}
+	j := epochs.Journal{Last: 30, Epochs: []wire.EpochStart{{Epoch: first, First: record.Pos{Seq: 1}}, {Epoch: record.Epoch{Counter: 2, Server: b}, First: record.Pos{Seq: 20}}}}
 	for name, tt := range map[string]struct {
 		seen, gen, rolledBack record.Seq
 		rival                 writers.Entry
@@ -111,7 +111,7 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 		master, slave, thaw := c.vol(0), c.vol(1), make(chan struct{})
 		slave.in.call(func() { <-thaw })
 		synctest.Wait()
-		go master.CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", Back: 1})
+		go master.CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: 1})
 		synctest.Wait()
 		go func() {
 			synctest.Wait() // until Connect waits for the loop

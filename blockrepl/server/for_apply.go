@@ -14,7 +14,7 @@ type applyAdapter struct{ v *Volume }
 
 func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
 
-func (a applyAdapter) Mark(k datadir.Mark, lower bool) {
+func (a applyAdapter) Mark(k datadir.HighWaterMark, lower bool) {
 	if id := a.v.uuid.Load(); id != nil { // without a uuid there is nothing to lose
 		a.v.s.data.Marks.Set(*id, k, lower)
 	}

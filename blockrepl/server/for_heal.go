@@ -89,19 +89,19 @@ func (h healHost) Unserved() (names []string) {
 	return names
 }
 
-func (h healHost) Links() map[record.ServerID]heal.Link {
+func (h healHost) Links() map[record.ServerID]heal.LinkState {
 	others := h.s.links.Others()
-	links := make(map[record.ServerID]heal.Link, len(others))
+	links := make(map[record.ServerID]heal.LinkState, len(others))
 	for _, id := range others {
 		switch l := h.s.links.To(id); {
 		case l == nil:
-			links[id] = heal.Link{}
+			links[id] = heal.LinkState{}
 		case l.Version() < wire.HealingSince:
-			links[id] = heal.Link{Session: l.Session(), Mute: heal.MuteOld}
+			links[id] = heal.LinkState{Session: l.Session(), Mute: heal.MuteOld}
 		case !l.Private():
-			links[id] = heal.Link{Session: l.Session(), Mute: heal.MutePlain}
+			links[id] = heal.LinkState{Session: l.Session(), Mute: heal.MutePlain}
 		default:
-			links[id] = heal.Link{Session: l.Session()}
+			links[id] = heal.LinkState{Session: l.Session()}
 		}
 	}
 	return links
@@ -136,7 +136,7 @@ func (h healHost) Load() (load placement.Load, unfit string) {
 	if err != nil {
 		return load, "unreadable disk"
 	}
-	load.TotalBytes = max(free, image.RoomOf(dir, 0).Total)
+	load.TotalBytes = max(free, image.SpaceNeedOf(dir, 0).Total)
 	room := free
 	if !s.opt.Pool.IsZero() {
 		if room, load.TotalBytes, err = s.lvm.Space(s.opt.Pool); err != nil {
@@ -178,7 +178,7 @@ func (v healVolume) DataBytes() int64 {
 		return bytes
 	}
 	size := v.Size()
-	if room := image.RoomOf(v.opt.Image, size); room.Total > 0 && v.Pinned() == "" {
+	if room := image.SpaceNeedOf(v.opt.Image, size); room.Total > 0 && v.Pinned() == "" {
 		return max(0, size-room.Left)
 	}
 	return size

@@ -224,8 +224,8 @@ func (h lifecycleServer) Had(id record.VolumeID) bool {
 	return err == nil && slices.Contains(ids, id)
 }
 
-// Room returns the free space for an image. Devices are checked later, when they are opened.
-func (h lifecycleServer) Room(e *datadir.Entry) (free int64, err error) {
+// FreeSpace returns the free space for an image. Devices are checked later, when they are opened.
+func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 	s, path := h.s, e.Path(h.s.opt.DataDir)
 	if free, err = s.opt.Files.Free(filepath.Dir(path)); err != nil {
 		free = 0 // assume the worst
@@ -239,7 +239,7 @@ func (h lifecycleServer) Room(e *datadir.Entry) (free int64, err error) {
 	if err := image.CanHold(path, e.Size); err != nil {
 		return free, fmt.Errorf("server %s: %w", s.opt.ID, err)
 	}
-	if missing := image.RoomOf(path, e.Size).Left - free; missing > 0 {
+	if missing := image.SpaceNeedOf(path, e.Size).Left - free; missing > 0 {
 		return free, fmt.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, path, missing>>20+1)
 	}
 	return free, nil

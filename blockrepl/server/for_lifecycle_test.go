@@ -292,7 +292,7 @@ func TestServerJoinsAVolumeThatACommandHasCreated(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
-		return replica.Member{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
+		return replica.SetMember{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -510,7 +510,7 @@ func TestServerWhoseTableLacksItBecomesAMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
-		return replica.Member{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
+		return replica.SetMember{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -30,8 +30,8 @@ func (r resyncAdapter) Record(seq record.Seq) (*record.Record, error) {
 	return recs[0], nil
 }
 
-func (r resyncAdapter) Links() []resync.Link {
-	var up []resync.Link
+func (r resyncAdapter) Links() []resync.Transport {
+	var up []resync.Transport
 	for _, l := range r.v.s.links.Up() {
 		up = append(up, l)
 	}
@@ -127,9 +127,11 @@ func (v *Volume) working() *client.WorkStatus {
 
 func (r resyncAdapter) Epoch() record.Epoch { return *r.v.epoch.Load() }
 
-func (r resyncAdapter) Place() resync.Place { return resync.Place(r.v.applier.Place()) }
+func (r resyncAdapter) ImageVersion() resync.ImageVersion {
+	return resync.ImageVersion(r.v.applier.ImageVersion())
+}
 
-func (r resyncAdapter) Hold() resync.Place { return resync.Place(r.v.applier.Hold()) }
+func (r resyncAdapter) Hold() resync.ImageVersion { return resync.ImageVersion(r.v.applier.Hold()) }
 
 func (r resyncAdapter) Release() { r.v.applier.Release() }
 

@@ -44,7 +44,7 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 			t.Skipf("needs a file system that allocates: %v", err)
 		}
 		f.Close()
-		if r := image.RoomOf(path, testSize); r.Left > 0 || r.Spare > 64<<20 {
+		if r := image.SpaceNeedOf(path, testSize); r.Left > 0 || r.Spare > 64<<20 {
 			t.Skipf("needs a file system that overwrites in place: %+v", r)
 		}
 		free.Store(100 << 20)
@@ -57,7 +57,7 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 			t.Fatalf("trim: %v", err)
 		}
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		if r := image.RoomOf(path, testSize); r.Left > 0 {
+		if r := image.SpaceNeedOf(path, testSize); r.Left > 0 {
 			t.Errorf("a trim gave %d bytes back", r.Left)
 		}
 		cl.write(8192, one)
@@ -70,7 +70,7 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 			if err := cl.change(OpTrim, 0, nil, testSize); err != nil {
 				t.Fatalf("trim: %v", err)
 			}
-			return image.RoomOf(path, testSize).Left > 0
+			return image.SpaceNeedOf(path, testSize).Left > 0
 		})
 		free.Store(replica.SpaceReserve + 1<<20)
 		c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })

@@ -195,7 +195,7 @@ func (v *Volume) publish() {
 		v.s.openCopy(v)
 	}
 	v.size.Store(v.rep.Size())
-	v.rollback.Store(v.rep.Back())
+	v.rollback.Store(v.rep.Rollback())
 	v.mixedSeq.Store(uint64(v.rep.Mixed()))
 	if !v.isCreated && v.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
 		v.isCreated = true
@@ -315,7 +315,7 @@ func (v *Volume) openLog(s *saved.Store) error {
 // follow updates the ring, the applier and the links for a batch.
 func (v *Volume) follow(s *saved.Store) {
 	if s.Hard != nil {
-		v.history.Store(&s.Hard.History)
+		v.history.Store(&s.Hard.Epochs)
 		v.noteInSync(s.Hard.State.InSync)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {

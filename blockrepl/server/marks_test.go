@@ -328,10 +328,10 @@ func TestVolumeHasOneMark(t *testing.T) {
 			if got := d.Marks.Get(*uuid); got.Durable.Seq == 0 {
 				t.Errorf("the volume has no mark: %+v", got)
 			}
-			if got := d.Marks.Get(named); got != (datadir.Mark{}) {
+			if got := d.Marks.Get(named); got != (datadir.HighWaterMark{}) {
 				t.Errorf("its name has a mark, too: %+v", got)
 			}
-			d.Marks.Set(named, datadir.Mark{Durable: record.Pos{Seq: 1, Sum: 1}}, false) // as an older server did
+			d.Marks.Set(named, datadir.HighWaterMark{Durable: record.Pos{Seq: 1, Sum: 1}}, false) // as an older server did
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			d.Marks.Run(ctx) // it writes once more

@@ -53,7 +53,7 @@ func (v *Volume) Space() *client.SpaceStatus {
 	}
 	used, dir := size, v.s.opt.DataDir
 	if st, err := os.Stat(v.opt.Image); err == nil && st.Mode().IsRegular() {
-		used, dir = max(0, size-image.RoomOf(v.opt.Image, size).Left), filepath.Dir(v.opt.Image)
+		used, dir = max(0, size-image.SpaceNeedOf(v.opt.Image, size).Left), filepath.Dir(v.opt.Image)
 	}
 	free, err := v.s.opt.Files.Free(dir)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 // openPast loads the bookmarks of the previous run.
 func (v *Volume) openPast(start *saved.Start) error {
 	v.past = past.New(past.Options{
-		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr, Room: v.pastRoom,
+		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr, FreeSpace: v.pastRoom,
 		Trim:    func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.mixedSeq.Load()) },
 		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
@@ -37,7 +37,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 	if err != nil {
 		return err
 	}
-	broken := cmp.Or(start.Forgot, start.Unlike)
+	broken := cmp.Or(start.DistrustReason, start.ImageMismatch)
 	if sealed, err := datadir.Sealed(v.log.Load()); err != nil {
 		return err
 	} else if !sealed {

@@ -85,7 +85,7 @@ func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.Se
 
 // examine serves a peer's query in a goroutine, so that the disk cannot block the link. One query at a time
 // suffices.
-func (v *Volume) examine(l resync.Link, m *wire.SizeQuery) {
+func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
 	if !v.sizing.busy.CompareAndSwap(false, true) {
 		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
 		return

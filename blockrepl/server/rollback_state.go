@@ -15,19 +15,19 @@ import (
 
 // RollbackFunc writes the old content of b and commits the record that ends the rollback. It returns
 // a RollbackStall with its error if no reachable server has that content.
-type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Back) (*RollbackStall, error)
+type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Rollback) (*RollbackStall, error)
 
 // OnRollback registers the function that a master calls, repeatedly if it fails, while a rollback is pending.
 func (s *Server) OnRollback(f RollbackFunc) { s.rollback.Store(&f) }
 
 // PendingRollback returns the rollback in progress, or nil.
-func (v *Volume) PendingRollback() *writers.Back {
+func (v *Volume) PendingRollback() *writers.Rollback {
 	if b := v.rollback.Load(); b != nil || v.past == nil {
 		return b
 	}
 	// Older versions record a rollback only in the bookmark, not in the table that they store or send.
 	if b, ok := v.past.Back(); ok {
-		return &writers.Back{Name: b.Name, To: b.Back}
+		return &writers.Rollback{Name: b.Name, To: b.Back}
 	}
 	return nil
 }

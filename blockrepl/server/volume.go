@@ -122,7 +122,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
-	history := slices.Clone(saved.Hard.History)
+	history := slices.Clone(saved.Hard.Epochs)
 	v.history.Store(&history)
 	if s.opt.Archive != nil && v.img != nil {
 		v.archiver = newArchiver(v)

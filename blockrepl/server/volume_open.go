@@ -85,9 +85,9 @@ func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	}
 	v.log.Store(log)
 	v.uuid.Store(&start.Hard.State.UUID)
-	start.Forgot = v.s.data.Marks.Forgotten(log, &start)
-	if start.Forgot != "" && !v.retried {
-		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.Forgot)
+	start.DistrustReason = v.s.data.Marks.Forgotten(log, &start)
+	if start.DistrustReason != "" && !v.retried {
+		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.DistrustReason)
 	}
 	return start, expect, nil
 }
@@ -127,24 +127,24 @@ func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed st
 	v.lv, _ = lvm.Linked(v.opt.Image)
 	switch {
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason
-	case known && start.Last.Seq == 0 && start.Forgot == "" && !img.Blank():
-		start.Forgot = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
-	case !known && !img.Blank() && start.Forgot == "":
-		start.Unlike = unseen(v.opt.Image)
+	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
+		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
+	case !known && !img.Blank() && start.DistrustReason == "":
+		start.ImageMismatch = unseen(v.opt.Image)
 		v.scanning.Store(true)
 		return nil
-	case renamed != "" && start.Forgot == "":
-		start.Unlike = renamed
-		v.logr.Warn("volume does not come into being by itself", "reason", start.Unlike)
+	case renamed != "" && start.DistrustReason == "":
+		start.ImageMismatch = renamed
+		v.logr.Warn("volume does not come into being by itself", "reason", start.ImageMismatch)
 		return nil
 	default:
 		why := v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint)
-		if v.sampler.Begin(start.Hard.Image); why == "" || start.Forgot != "" {
+		if v.sampler.Begin(start.Hard.Image); why == "" || start.DistrustReason != "" {
 			return nil
 		}
-		start.Unlike = why
+		start.ImageMismatch = why
 	}
-	v.logr.Warn("image is not believed", "reason", cmp.Or(start.Forgot, start.Unlike))
+	v.logr.Warn("image is not believed", "reason", cmp.Or(start.DistrustReason, start.ImageMismatch))
 	return nil
 }
 
@@ -163,12 +163,12 @@ func ImageThere(path string) error {
 // emptied durably records that the image was empty, before it is recreated. Otherwise a crash would leave an
 // image that looks valid.
 func (v *Volume) emptied(start *saved.Start) error {
-	if start.Forgot != "" {
+	if start.DistrustReason != "" {
 		return nil // already distrusted
 	}
-	start.Forgot = fmt.Sprintf("the image %s was empty", v.opt.Image)
+	start.DistrustReason = fmt.Sprintf("the image %s was empty", v.opt.Image)
 	h := start.Hard
-	h.Forgot = start.Forgot
+	h.DistrustReason = start.DistrustReason
 	p, err := v.log.Load().Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &h}), Urgent: true})
 	if err == nil {
 		err = p.Wait()

@@ -29,7 +29,7 @@ type disks struct {
 	wantsImage   bool                   // open the image even if the saved role is witness (volume_witness.go)
 	openErr      atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
 	retried      bool                   // this is not the first try
-	room         *space.Room
+	room         *space.Account
 	sampler      *apply.Sampler // of img
 	past         *past.Past     // of img; nil without one
 	ring         apply.Ring
@@ -70,7 +70,7 @@ type published struct {
 	uuid       atomic.Pointer[record.VolumeID]
 	history    atomic.Pointer[[]wire.EpochStart]
 	circle     atomic.Pointer[circle]
-	rollback   atomic.Pointer[writers.Back] // the pending rollback, or nil
+	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
 	// mixed is incremented whenever the image stops being the state after a prefix of the log. Reads in
 	// flight are then repeated.
 	mixed       atomic.Uint64

@@ -30,7 +30,7 @@ const (
 // TestSchedules plays fresh seeds and prints any that fails, with its minimized form. With -failures it first
 // saves the seed, and then continues.
 func TestSchedules(t *testing.T) {
-	c := &campaign{t: t, began: time.Now(), marks: &Marks{}, first: *fromFlag}
+	c := &campaign{t: t, began: time.Now(), marks: &Coverage{}, first: *fromFlag}
 	if c.first == 0 {
 		c.first = uint64(c.began.UnixNano())
 	}
@@ -72,7 +72,7 @@ type campaign struct {
 	t      *testing.T
 	began  time.Time
 	first  uint64
-	marks  *Marks
+	marks  *Coverage
 	played int
 	failed int
 

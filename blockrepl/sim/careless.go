@@ -184,7 +184,7 @@ func (s *Sim) inherits(n *node, e record.Epoch) {
 		base := h.State.Epoch
 		// If n holds that epoch's first record, givenUp finds it. A history may also name an epoch whose
 		// record never arrived.
-		begun := slices.ContainsFunc(n.journal.os.hard.History, func(b wire.EpochStart) bool {
+		begun := slices.ContainsFunc(n.journal.os.hard.Epochs, func(b wire.EpochStart) bool {
 			return b.Epoch == base && b.First.Seq <= n.journal.os.last.Seq
 		})
 		if h.Promised == e && base.Less(e) && t.wild[base] != "" && t.wild[e] == "" && !begun {
@@ -195,7 +195,7 @@ func (s *Sim) inherits(n *node, e record.Epoch) {
 
 // before returns n's epoch history without the epoch it has just begun.
 func (n *node) before() []wire.EpochStart {
-	h := n.journal.os.hard.History
+	h := n.journal.os.hard.Epochs
 	return h[:max(0, len(h)-1)]
 }
 

@@ -293,8 +293,8 @@ func (n *node) complete(done *replica.Completion) {
 	q, k := s.reqs[done.Op.Rec.Time], s.conns[done.Op.Conn]
 	switch {
 	case done.Err != nil:
-	case done.Behind != 0:
-		s.truth.idle(n, q, done.Behind)
+	case done.After != 0:
+		s.truth.idle(n, q, done.After)
 	default:
 		s.truth.completed(n, q)
 	}

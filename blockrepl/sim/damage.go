@@ -120,7 +120,7 @@ type backup struct {
 	image   [sectorsMax]uint64
 	size    int
 	disk    uint64
-	mark    mark
+	mark    highWaterMark
 }
 
 func (n *node) backup() *backup {

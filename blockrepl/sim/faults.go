@@ -175,7 +175,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		if k := r.IntN(1 << 10); k%2 == 0 {
 			n.post(replica.Space{Free: int64(k)})
 		} else { // the image has little room, and is not measured again
-			n.post(replica.Space{Free: s.prof.free, Image: wire.Room{Bytes: replica.SpaceReserve + int64(k), At: n.app.applied}})
+			n.post(replica.Space{Free: s.prof.free, Image: wire.ImageSpace{Bytes: replica.SpaceReserve + int64(k), At: n.app.applied}})
 		}
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: uint64(n.run)})
 	case fStranded:

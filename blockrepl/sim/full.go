@@ -51,9 +51,9 @@ func (n *node) emptied() {
 	n.full = 0
 }
 
-// checkRoom checks that a full master numbers nothing that takes space (rule M11). A Space event applies only
+// checkSpace checks that a full master numbers nothing that takes space (rule M11). A Space event applies only
 // to later steps.
-func (s *Sim) checkRoom(n *node, ev replica.Event, stores []saved.Store) {
+func (s *Sim) checkSpace(n *node, ev replica.Event, stores []saved.Store) {
 	if sp, ok := ev.(replica.Space); ok {
 		n.knownFree = sp.Free
 		return

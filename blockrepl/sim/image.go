@@ -156,7 +156,7 @@ func (n *node) applyBatch(from, to record.Seq) {
 		if !n.s.applying(n, q, rec) {
 			return
 		}
-		if rec.Kind.ChangesImage() && n.refuses(takesRoom(rec)) {
+		if rec.Kind.ChangesImage() && n.refuses(takesSpace(rec)) {
 			n.image.apply(rec, n.s.dice.sick.IntN(int(rec.Length/sectorBytes)+1))
 			n.writeFails()
 			return

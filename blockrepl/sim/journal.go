@@ -178,7 +178,7 @@ func (j *journal) loseTail(k int) record.Seq {
 func (j *journal) saved() saved.Start {
 	c := &j.os
 	s := saved.Start{Hard: c.hard, First: c.first, Last: c.last, Table: c.table, Memory: slices.Clone(c.memory)}
-	s.Hard.History = slices.Clone(c.hard.History)
+	s.Hard.Epochs = slices.Clone(c.hard.Epochs)
 	if m := c.hard.Resync; m != nil {
 		k := *m
 		s.Hard.Resync = &k

@@ -5,18 +5,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// mark models the marks file (rule M10), a second record of how far the journal was durable.
-type mark struct {
+// highWaterMark models the marks file (rule M10), a second record of how far the journal was durable.
+type highWaterMark struct {
 	durable   record.Pos
 	following record.Epoch
 	promised  record.Epoch
 }
 
 // forgot compares the marks with the journal, as the shell does at a start.
-func (k *mark) forgot(saved *saved.Start, j *journal) string {
+func (k *highWaterMark) forgot(saved *saved.Start, j *journal) string {
 	h := &saved.Hard
 	switch {
-	case *k == mark{}:
+	case *k == highWaterMark{}:
 		return ""
 	case h.Promised.Less(k.promised):
 		return "the journal promised less than the marks remember"

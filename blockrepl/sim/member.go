@@ -53,7 +53,7 @@ func (o *operator) members(s *Sim) {
 		return
 	}
 	s.logf(n.i, "make %v role %v", m.id, role)
-	n.post(replica.Member{ID: o.next, Server: m.id, Role: role, OneCopy: true})
+	n.post(replica.SetMember{ID: o.next, Server: m.id, Role: role, OneCopy: true})
 }
 
 // restore makes one server a copy again in the calm, and reports whether it did.
@@ -75,7 +75,7 @@ func (o *operator) restore(s *Sim) bool {
 		}
 		o.next++
 		s.logf(n.i, "make %v a copy again", m.id)
-		n.post(replica.Member{ID: o.next, Server: m.id, Role: roster.Copy})
+		n.post(replica.SetMember{ID: o.next, Server: m.id, Role: roster.Copy})
 		return true
 	}
 	return false

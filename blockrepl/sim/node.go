@@ -23,8 +23,8 @@ type node struct {
 	timeout     time.Duration // replica.Config.PeerTimeout of this run
 	journal     journal
 	image       image
-	mark        mark // in memory
-	markFile    mark // on disk
+	mark        highWaterMark // in memory
+	markFile    highWaterMark // on disk
 
 	// One run.
 	up        bool
@@ -138,7 +138,7 @@ func (n *node) newData() {
 	n.image.init(n.s.prof.sectors)
 	n.s.disks++
 	n.image.disk = n.s.disks
-	n.mark, n.markFile = mark{}, mark{}
+	n.mark, n.markFile = highWaterMark{}, highWaterMark{}
 }
 
 func (n *node) now() replica.Time { return n.clock.at(n.s.now) }
@@ -168,16 +168,16 @@ func (n *node) start() {
 	n.busyUntil, n.tickAt, n.nextTick = 0, 0, n.now()
 	saved := n.journal.saved()
 	saved.Free = cmp.Or(n.full, n.s.prof.free)
-	saved.Forgot = n.markFile.forgot(&saved, &n.journal)
-	if saved.Hard.State.Epoch.IsZero() && n.image.val != [sectorsMax]uint64{} && saved.Forgot == "" {
-		saved.Unlike = "the image has content, and the journal knows nothing of it"
+	saved.DistrustReason = n.markFile.forgot(&saved, &n.journal)
+	if saved.Hard.State.Epoch.IsZero() && n.image.val != [sectorsMax]uint64{} && saved.DistrustReason == "" {
+		saved.ImageMismatch = "the image has content, and the journal knows nothing of it"
 	}
-	if saved.Forgot == "" && saved.Unlike == "" {
-		saved.Unlike = n.mistaken()
+	if saved.DistrustReason == "" && saved.ImageMismatch == "" {
+		saved.ImageMismatch = n.mistaken()
 	}
 	n.image.evict(n, false)
 	if n.sick == sickFull {
-		saved.Image = wire.Room{Bytes: 1, At: saved.Hard.Checkpoint}
+		saved.Image = wire.ImageSpace{Bytes: 1, At: saved.Hard.Checkpoint}
 	}
 	conf := n.config()
 	n.s.misconfigure(n, &conf)
@@ -192,7 +192,7 @@ func (n *node) start() {
 	n.image.seq, n.image.sum = at, n.journal.os.sumAt(at)
 	n.line = n.s.truth.lineOf(n)
 	n.seen = saved.Hard.Checkpoint
-	n.s.logf(n.i, "starts: journal %v..%v, checkpoint %v, forgot %q", saved.First, saved.Last.Seq, at, saved.Forgot)
+	n.s.logf(n.i, "starts: journal %v..%v, checkpoint %v, forgot %q", saved.First, saved.Last.Seq, at, saved.DistrustReason)
 	n.publish()
 	n.kick()
 	n.s.connectAll(n)
@@ -302,7 +302,7 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 	stores := len(n.eff.Stores)
 	n.rep.Step(now, ev, &n.eff)
 	n.s.watch(n)
-	n.s.checkRoom(n, ev, n.eff.Stores[stores:])
+	n.s.checkSpace(n, ev, n.eff.Stores[stores:])
 	if k := len(n.eff.Stores); k > 0 && (n.eff.Stores[k-1].Cut != nil || n.eff.Stores[k-1].Reset != nil) || n.eff.Resync != nil {
 		n.finish()
 	}
@@ -456,7 +456,7 @@ func (n *node) fsynced(store uint64) {
 		return
 	}
 	j.durableThrough(store)
-	n.mark = mark{j.durable.last, j.durable.hard.Following, j.durable.hard.Promised}
+	n.mark = highWaterMark{j.durable.last, j.durable.hard.Following, j.durable.hard.Promised}
 	if !n.sync.marks {
 		n.sync.marks = true
 		n.after(exp(n.s.dice.disk, peerTimeout/4), event{what: evMarks})

@@ -196,10 +196,10 @@ func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 		s.usurps(n)
 	case replica.NoteWithout:
 		s.marks.note(ntLeftOut)
-		if t.Args[3].([]health.Reason)[0].Why == health.WhyNoRoom {
+		if t.Args[3].([]health.Reason)[0].Why == health.WhyNoSpace {
 			s.marks.note(ntFullOut)
 		}
-	case replica.NoteNoRoom:
+	case replica.NoteNoSpace:
 		s.marks.note(ntFullOver)
 	case replica.NoteShed:
 		s.marks.note(ntShed)
@@ -218,8 +218,8 @@ func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 func (s *Sim) builtOn(st *wire.State, e record.Epoch) bool {
 	for _, n := range s.nodes {
 		for _, h := range []*saved.Hard{&n.journal.os.hard, &n.journal.durable.hard} {
-			if !e.IsZero() && h.State.Epoch == st.Epoch && len(h.History) > 0 && !e.Less(h.History[0].Epoch) {
-				return slices.ContainsFunc(h.History, func(x wire.EpochStart) bool { return x.Epoch == e })
+			if !e.IsZero() && h.State.Epoch == st.Epoch && len(h.Epochs) > 0 && !e.Less(h.Epochs[0].Epoch) {
+				return slices.ContainsFunc(h.Epochs, func(x wire.EpochStart) bool { return x.Epoch == e })
 			}
 		}
 	}

@@ -258,7 +258,7 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 func (s *Sim) yielding(n *node, st *saved.Store) {
 	old := n.journal.os.hard.Following
 	chosen := func(h wire.EpochStart) bool { return h.Loss && old.Less(h.Epoch) }
-	if st.Hard != nil && !slices.ContainsFunc(st.Hard.History, chosen) {
+	if st.Hard != nil && !slices.ContainsFunc(st.Hard.Epochs, chosen) {
 		s.fail("no side yields by itself", "%v gives up committed records above %v to follow %v; nobody has chosen that side", n.id, *st.Cut, st.Hard.Following)
 	}
 }

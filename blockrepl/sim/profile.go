@@ -13,7 +13,7 @@ type Options struct {
 	Off      []string      // names of faults that never strike
 	Length   time.Duration // of the time of faults; 0: drawn
 	Restless bool          // masterships change hands all the time
-	Marks    *Marks        // counts fault × state; nil: not wanted
+	Marks    *Coverage     // counts fault × state; nil: not wanted
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
 	Prompt bool

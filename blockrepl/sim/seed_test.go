@@ -71,7 +71,7 @@ func TestCoverage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("checks the simulator itself; `make test SHORT=` runs it")
 	}
-	marks := &Marks{}
+	marks := &Coverage{}
 	for seed := uint64(1); seed <= coverSeeds; seed++ {
 		if f := New(seed, Options{Marks: marks}).Run(); f != nil {
 			t.Fatal(report(f, Options{}))

@@ -57,7 +57,7 @@ func (s *Sim) sicken() {
 	switch kind {
 	case sickFull:
 		if r.IntN(2) == 0 { // otherwise the shell has not noticed yet
-			n.post(replica.Space{Free: s.prof.free, Image: n.room()})
+			n.post(replica.Space{Free: s.prof.free, Image: n.imageSpace()})
 		}
 	case sickRead:
 		for i := range n.image.size {
@@ -77,8 +77,8 @@ func (n *node) recover() {
 	n.sick, n.image.bad = sickNone, 0
 }
 
-// room returns the image space that the shell reports for a full file system.
-func (n *node) room() wire.Room { return wire.Room{Bytes: 1, At: n.app.applied} }
+// imageSpace returns the image space that the shell reports for a full file system.
+func (n *node) imageSpace() wire.ImageSpace { return wire.ImageSpace{Bytes: 1, At: n.app.applied} }
 
 // broken reports whether n has failed or is about to.
 func (n *node) broken() bool { return n.dead || n.ill }
@@ -97,8 +97,8 @@ func (n *node) failImage(t notable) {
 }
 
 // refuses reports whether an image write fails now. room is true if the write allocates space.
-func (n *node) refuses(room bool) bool {
-	return n.sick == sickWrite || n.sick == sickFull && room
+func (n *node) refuses(needsSpace bool) bool {
+	return n.sick == sickWrite || n.sick == sickFull && needsSpace
 }
 
 // writeFails handles a failed write. On a full disk the write is retried until there is space.
@@ -122,8 +122,8 @@ func (n *node) syncFails() {
 	n.failImage(ntImageSync)
 }
 
-// takesRoom reports whether a record may need blocks that the image does not have.
-func takesRoom(rec *record.Record) bool {
+// takesSpace reports whether a record may need blocks that the image does not have.
+func takesSpace(rec *record.Record) bool {
 	return rec.Kind.ChangesImage() && rec.Kind != record.KindTrim
 }
 

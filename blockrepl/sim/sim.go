@@ -95,7 +95,7 @@ type Sim struct {
 	clients   []*client
 	oper      operator
 	truth     truth
-	marks     *Marks
+	marks     *Coverage
 	odd       *node  // whose configuration differs
 	disks     uint64 // how many images there were beside the first ones
 	cached    bool   // Options.KeepCache
@@ -170,7 +170,7 @@ func (s *Sim) fail(rule, format string, args ...any) {
 func New(seed uint64, opt Options) *Sim {
 	s := &Sim{Seed: seed, marks: opt.Marks, cached: opt.KeepCache}
 	if s.marks == nil {
-		s.marks = &Marks{}
+		s.marks = &Coverage{}
 	}
 	stream := func(i uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, i)) }
 	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40)}

@@ -9,7 +9,7 @@ import (
 
 // Comes from: the heap. Does: restarts a server with the wrong image, as if its disk were not mounted or a
 // copy had been restored, and puts the right one back later. In the calm it may stay away if another server
-// has everything. Goes to: a start, as saved.Start.Unlike.
+// has everything. Goes to: a start, as saved.Start.ImageMismatch.
 //
 // Like sick.go, it has its own timers and random stream.
 

@@ -26,8 +26,8 @@ import (
 // version of that format.
 const markPrefix = "blockrepl-csi:1:"
 
-// mark is all that a restarted driver needs to reconnect a device.
-type mark struct {
+// deviceMark is all that a restarted driver needs to reconnect a device.
+type deviceMark struct {
 	Node     string `json:"node"`
 	ID       string `json:"id"`
 	Volume   string `json:"volume"`
@@ -36,12 +36,12 @@ type mark struct {
 	ReadOnly bool   `json:"read_only"`
 }
 
-func (m mark) String() string {
+func (m deviceMark) String() string {
 	text, _ := json.Marshal(m) // it has only strings and numbers
 	return markPrefix + string(text)
 }
 
-func parseMark(text string) (m mark, ok bool) {
+func parseMark(text string) (m deviceMark, ok bool) {
 	text, ok = strings.CutPrefix(text, markPrefix)
 	return m, ok && json.Unmarshal([]byte(text), &m) == nil
 }
@@ -63,7 +63,7 @@ type devices struct {
 
 // device is an attached volume.
 type device struct {
-	mark
+	deviceMark
 	path string // "/dev/nbd128"
 	stop context.CancelFunc
 	done chan struct{} // closed when it is no longer kept connected
@@ -88,7 +88,7 @@ func (ds *devices) get(id string) *device {
 }
 
 // attached reports whether the kernel still has the device. Once it has not, its path may belong to another volume.
-func (d *device) attached() bool { return d != nil && attach.Marks()[d.path] == d.mark.String() }
+func (d *device) attached() bool { return d != nil && attach.Marks()[d.path] == d.deviceMark.String() }
 
 // usable reports whether the device is attached and has not lost its volume.
 func (d *device) usable() bool {
@@ -105,7 +105,7 @@ func (d *device) usable() bool {
 
 // attach connects a new device.
 func (ds *devices) attach(ctx context.Context, e client.ExportName) (*device, error) {
-	m := mark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly}
+	m := deviceMark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly}
 	l := ds.local(m, "")
 	began := time.Now()
 	l.Locate = func(ctx context.Context) (string, error) { return ds.locate(ctx, m.ID, began) }
@@ -140,9 +140,9 @@ func freeDevice(next *int) (string, error) {
 }
 
 // keep starts the goroutine that reconnects a device until it is detached or lost.
-func (ds *devices) keep(m mark, path string) *device {
+func (ds *devices) keep(m deviceMark, path string) *device {
 	ctx, stop := context.WithCancel(ds.ctx)
-	d := &device{mark: m, path: path, stop: stop, done: make(chan struct{})}
+	d := &device{deviceMark: m, path: path, stop: stop, done: make(chan struct{})}
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	ds.byID[m.ID] = d
@@ -182,7 +182,7 @@ func (ds *devices) detach(d *device) error {
 	return nil
 }
 
-func (ds *devices) local(m mark, path string) attach.Local {
+func (ds *devices) local(m deviceMark, path string) attach.Local {
 	var missing, last time.Time // the first and the latest of the searches in a row that found no volume
 	return attach.Local{Device: path, Mark: m.String(), Server: ds.nbd, Log: ds.log,
 		Export: client.ExportName{Volume: m.Volume, ID: m.ID, Client: m.Client, Token: m.Token, ReadOnly: m.ReadOnly},

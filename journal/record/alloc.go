@@ -85,14 +85,14 @@ func Uncleared(n int) []byte {
 // HeaderSize+MaxPayload, for Decode. Record.Free releases it.
 func AllocRaw(n int) []byte {
 	p := Alloc(n - HeaderSize)
-	raw, _ := withRoom(p)
+	raw, _ := withHeadroom(p)
 	return raw
 }
 
 // Free releases a buffer from Alloc. Any other slice is ignored, so that a caller need not know where it came
 // from. The caller must not use p again.
 func Free(p []byte) {
-	raw, ok := withRoom(p)
+	raw, ok := withHeadroom(p)
 	if !ok {
 		return
 	}
@@ -114,9 +114,9 @@ func (r *Record) Free() {
 	r.Raw = nil
 }
 
-// withRoom returns the array of a slice of Alloc, from the header's room to the end of the payload, capacity
+// withHeadroom returns the array of a slice of Alloc, from the header's room to the end of the payload, capacity
 // to the array's end.
-func withRoom(p []byte) ([]byte, bool) {
+func withHeadroom(p []byte) ([]byte, bool) {
 	c := cap(p)
 	if c < classMin+classSpare+guardSize {
 		return nil, false

@@ -30,7 +30,7 @@ func TestForeignOrCutBuffersAreCopiedAndNeverPooled(t *testing.T) {
 		"foreign": random(3, 4096), "front cut": whole[512:], "capacity cut": whole[:4096:4096],
 		"nil": nil, "same capacity as a class": make([]byte, classSize(6)+classSpare+guardSize),
 	} {
-		if _, ok := withRoom(p); ok {
+		if _, ok := withHeadroom(p); ok {
 			t.Errorf("%s: taken for a buffer of Alloc", name)
 		}
 		Free(p)
@@ -58,11 +58,11 @@ func TestClassesHoldEveryLengthAndGuardEveryBuffer(t *testing.T) {
 	}
 	for _, n := range []int{0, 1, 511, 512, 513, 5000} {
 		p := Alloc(n)
-		if _, ok := withRoom(p[:0]); !ok {
+		if _, ok := withHeadroom(p[:0]); !ok {
 			t.Errorf("Alloc(%d) is not known as such", n)
 		}
 		Free(p)
-		if _, ok := withRoom(p); ok && n <= poolSizeMax {
+		if _, ok := withHeadroom(p); ok && n <= poolSizeMax {
 			t.Errorf("Alloc(%d): known after Free", n)
 		}
 	}

@@ -101,11 +101,11 @@ func checkExtent(offset, length, lengthMax int64) {
 func draft(h Header, stored []byte) *Record {
 	h.Stored = uint32(len(stored))
 	h.PayloadSum = crc32.Checksum(stored, castagnoli)
-	raw, ok := withRoom(stored)
+	raw, ok := withHeadroom(stored)
 	if !ok {
 		p := Alloc(len(stored))
 		copy(p, stored)
-		raw, _ = withRoom(p)
+		raw, _ = withHeadroom(p)
 	}
 	return &Record{Header: h, Raw: raw}
 }

@@ -30,7 +30,7 @@ func TestSparsePayloadIsPackedWithoutItsZeroes(t *testing.T) {
 			return
 		}
 		packed++
-		if _, ok := withRoom(stored); !ok || len(stored) > minSaving.mostStored(len(data)) {
+		if _, ok := withHeadroom(stored); !ok || len(stored) > minSaving.mostStored(len(data)) {
 			t.Fatalf("seed %d: %d bytes of %d, with room for a header: %t", seed, len(stored), len(data), ok)
 		}
 		if got, err := Unpack(nil, CodecS2, stored, len(data)); err != nil || !bytes.Equal(got, data) {

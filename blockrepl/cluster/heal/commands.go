@@ -18,7 +18,7 @@ import (
 // Goes to: their Healers. No command waits for a move.
 
 // server resolves an id that the operator typed.
-func (h *Healer) server(name string) (id record.ServerID, link Link, err error) {
+func (h *Healer) server(name string) (id record.ServerID, link LinkState, err error) {
 	if id, err = record.ParseServerID(name); err != nil {
 		return id, link, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 	}

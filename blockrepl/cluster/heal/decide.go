@@ -15,10 +15,10 @@ import (
 type Facts struct {
 	Name    string
 	Roster  roster.Roster
-	Members map[record.ServerID]Member // a missing entry is a member in good order
-	Least   time.Duration              // the minimum of every grace period
-	Pinned  string                     // why its copies must not move automatically, or ""
-	Level   record.ServerID            // the member that the operator asked to move, or zero
+	Members map[record.ServerID]MemberCondition // a missing entry is a member in good order
+	Least   time.Duration                       // the minimum of every grace period
+	Pinned  string                              // why its copies must not move automatically, or ""
+	Level   record.ServerID                     // the member that the operator asked to move, or zero
 }
 
 // Trouble is the reason to replace a member. It completes a sentence that begins with the server's name.
@@ -31,8 +31,8 @@ const (
 	Full   Trouble = "has had a full disk"
 )
 
-// Member is the condition of one member.
-type Member struct {
+// MemberCondition is the condition of one member.
+type MemberCondition struct {
 	Trouble  Trouble
 	For      time.Duration // since the trouble began
 	Draining bool
@@ -42,7 +42,7 @@ type Member struct {
 }
 
 // votes reports whether the member can take part in a majority.
-func (m Member) votes() bool { return m.Trouble == "" || m.Trouble == Full }
+func (m MemberCondition) votes() bool { return m.Trouble == "" || m.Trouble == Full }
 
 // Order is the operator's instruction to replace a server that is away without further waiting.
 type Order uint8

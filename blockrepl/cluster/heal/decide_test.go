@@ -17,7 +17,7 @@ var id = record.MustServerID
 // factsOf returns a volume on a, b and c, led by a, with heal_after of an hour, changed by phrases such as
 // "c away 2h, c heal d".
 func factsOf(t *testing.T, text string) *Facts {
-	f := &Facts{Name: "v", Members: map[record.ServerID]Member{}, Least: time.Second}
+	f := &Facts{Name: "v", Members: map[record.ServerID]MemberCondition{}, Least: time.Second}
 	r := &f.Roster
 	r.Epoch.Server, r.HealAfter = id("a"), time.Hour
 	for phrase := range strings.SplitSeq("a synced, b synced, c synced, "+text, ",") {

@@ -46,7 +46,7 @@ type stored struct {
 
 // peer is the state of another server.
 type peer struct {
-	Link
+	LinkState
 	since     time.Duration // when the link last came up or went down, or when this server started
 	announced uint64        // the session on which it received this server's current profile
 	retry     backoff       // of that announcement
@@ -115,8 +115,8 @@ func (h *Healer) watchLinks() {
 			p = &peer{since: now}
 			h.peers[id] = p
 		}
-		if p.Link != l {
-			*p = peer{Link: l, since: now}
+		if p.LinkState != l {
+			*p = peer{LinkState: l, since: now}
 			h.changedLocked()
 		}
 		if l.Session != 0 && h.stored.Orders[id] != 0 {

@@ -39,7 +39,7 @@ type Healer struct {
 	led          map[record.VolumeID]*led
 	leveling     map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
 	acting       int                             // tasks at work on volumes
-	reservations map[record.VolumeID]*reservation
+	reservations map[record.VolumeID]*heldReservation
 	suspects     map[record.VolumeID]*backoff
 	sweeping     bool
 	slots        slots
@@ -82,7 +82,7 @@ func New(o Options, s Settings) *Healer {
 		Options: o, wake: make(chan struct{}, 1), wakeDirectory: make(chan struct{}, 1), saving: make(chan struct{}, 1),
 		stored: stored{Profiles: map[record.ServerID]Profile{}, Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*led{}, leveling: map[record.VolumeID]roster.Move{},
-		reservations: map[record.VolumeID]*reservation{}, suspects: map[record.VolumeID]*backoff{},
+		reservations: map[record.VolumeID]*heldReservation{}, suspects: map[record.VolumeID]*backoff{},
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout},
 	}
 	if err := datadir.LoadFleet(o.Data, o.Files, &h.stored); err != nil {
@@ -240,11 +240,11 @@ func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *led, f *Fa
 func (h *Healer) factsLocked(now time.Duration, l *led) *Facts {
 	f := &Facts{
 		Name: l.Name(), Roster: l.view.Config.Roster, Least: leastTimeouts * h.PeerTimeout, Pinned: l.pinned, Level: h.leveling[l.ID()].From,
-		Members: map[record.ServerID]Member{h.ID: {Draining: h.stored.Draining}},
+		Members: map[record.ServerID]MemberCondition{h.ID: {Draining: h.stored.Draining}},
 	}
 	for i := range l.view.Peers {
 		id := l.view.Peers[i].Server
-		m := Member{Trouble: troubleOf(&l.view.Peers[i]), Draining: h.stored.Profiles[id].Draining}
+		m := MemberCondition{Trouble: troubleOf(&l.view.Peers[i]), Draining: h.stored.Profiles[id].Draining}
 		if m.Trouble != "" {
 			if _, ok := l.troubled[id]; !ok {
 				l.troubled[id] = now

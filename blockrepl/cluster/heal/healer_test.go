@@ -19,11 +19,13 @@ import (
 // emptyHost has 100 free bytes, no volumes, and a peer b that is away. Package bubble tests whole servers.
 type emptyHost struct{}
 
-func (emptyHost) Links() map[record.ServerID]Link { return map[record.ServerID]Link{id("b"): {}} }
-func (emptyHost) Volumes() []Volume               { return nil }
-func (emptyHost) Unserved() []string              { return nil }
-func (emptyHost) Event(client.StateChange)        {}
-func (emptyHost) Load() (placement.Load, string)  { return placement.Load{FreeBytes: 100}, "" }
+func (emptyHost) Links() map[record.ServerID]LinkState {
+	return map[record.ServerID]LinkState{id("b"): {}}
+}
+func (emptyHost) Volumes() []Volume              { return nil }
+func (emptyHost) Unserved() []string             { return nil }
+func (emptyHost) Event(client.StateChange)       {}
+func (emptyHost) Load() (placement.Load, string) { return placement.Load{FreeBytes: 100}, "" }
 
 func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
 
@@ -40,7 +42,7 @@ func TestReservationsHoldRoomAndTurnsForAMinute(t *testing.T) {
 	reserve := func(volume byte, bytes int64, unfit string, busy bool) {
 		t.Helper()
 		h.round(t.Context())
-		if r := h.offer(t.Context(), &Room{Volume: record.VolumeID{volume}, Bytes: bytes}); r.Unfit != unfit || r.Load.Busy != busy {
+		if r := h.offer(t.Context(), &Reservation{Volume: record.VolumeID{volume}, Bytes: bytes}); r.Unfit != unfit || r.Load.Busy != busy {
 			t.Errorf("got %+v, want unfit %q, busy %v", r, unfit, busy)
 		}
 	}

@@ -50,7 +50,7 @@ func (s Settings) Check() error {
 // Host is the server that a Healer runs on.
 type Host interface {
 	// Links returns an entry for every other server of the cluster. It does not block.
-	Links() map[record.ServerID]Link
+	Links() map[record.ServerID]LinkState
 	// Post sends an admin request to a server and decodes the answer.
 	Post(ctx context.Context, to record.ServerID, path string, request, reply any) error
 	Volumes() []Volume
@@ -63,8 +63,8 @@ type Host interface {
 	Event(client.StateChange)
 }
 
-// Link is the connection to another server.
-type Link struct {
+// LinkState is the connection to another server.
+type LinkState struct {
 	Session uint64 // 0: down
 	Mute    string // why it carries no requests of this package, or ""
 }

@@ -132,9 +132,9 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 
 // fixed returns the members that could not move now, each with the reason.
 func (o *observed) fixed(ctx context.Context) map[string]string {
-	f := Facts{Name: o.Name(), Roster: o.view.Config.Roster, Pinned: o.pinned, Members: map[record.ServerID]Member{}}
+	f := Facts{Name: o.Name(), Roster: o.view.Config.Roster, Pinned: o.pinned, Members: map[record.ServerID]MemberCondition{}}
 	for i := range o.view.Peers {
-		f.Members[o.view.Peers[i].Server] = Member{Trouble: troubleOf(&o.view.Peers[i])}
+		f.Members[o.view.Peers[i].Server] = MemberCondition{Trouble: troubleOf(&o.view.Peers[i])}
 	}
 	bookmarks, _ := o.AllBookmarks(ctx)
 	fixed := map[string]string{}

@@ -18,15 +18,15 @@ const Path = "/v1/healer"
 
 // Request is a message between Healers. Do selects the fields that apply.
 type Request struct {
-	Do      string                          `json:"do"`
-	From    record.ServerID                 `json:"from"`
-	Profile Profile                         `json:"profile,omitzero"`
-	Claim   Claim                           `json:"claim,omitzero"`
-	Room    Room                            `json:"room,omitzero"`
-	Volumes []record.VolumeID               `json:"volumes,omitempty"`
-	Orders  map[record.ServerID]Order       `json:"orders,omitempty"`
-	Moves   map[record.VolumeID]roster.Move `json:"moves,omitempty"`
-	Query   Query                           `json:"query,omitzero"`
+	Do          string                          `json:"do"`
+	From        record.ServerID                 `json:"from"`
+	Profile     Profile                         `json:"profile,omitzero"`
+	Claim       Claim                           `json:"claim,omitzero"`
+	Reservation Reservation                     `json:"room,omitzero"`
+	Volumes     []record.VolumeID               `json:"volumes,omitempty"`
+	Orders      map[record.ServerID]Order       `json:"orders,omitempty"`
+	Moves       map[record.VolumeID]roster.Move `json:"moves,omitempty"`
+	Query       Query                           `json:"query,omitzero"`
 }
 
 // The values of Request.Do, with the fields of the request and of the reply.
@@ -60,7 +60,7 @@ func (h *Healer) Serve(ctx context.Context, q Request) (r Reply, err error) {
 	case doLoad:
 		r = h.offer(ctx, nil)
 	case doReserve:
-		r = h.offer(ctx, &q.Room)
+		r = h.offer(ctx, &q.Reservation)
 	case doRosters:
 		r.Rosters, r.Removed = h.rosters(ctx, q.Volumes), h.removedWithout(q.From, q.Volumes)
 	case doReport:
@@ -93,7 +93,7 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 		}
 		h.learnLocked(q.From, q.Profile)
 	case doRelease:
-		delete(h.reservations, q.Room.Volume)
+		delete(h.reservations, q.Reservation.Volume)
 	case doClaim:
 		r.Granted = h.slots.claim(h.Clock(), q.From, q.Claim, h.settings.MovesPerCluster)
 	case doOrder:

@@ -14,8 +14,8 @@ import (
 // Comes from: a master that has chosen this server. Does: holds room and one of the server's turns until the
 // new member is complete. Goes to: the load that other masters see.
 
-// Room is a request to hold room for a new member.
-type Room struct {
+// Reservation is a request to hold room for a new member.
+type Reservation struct {
 	Volume record.VolumeID `json:"volume"`
 	Bytes  int64           `json:"bytes,omitempty"`
 	// Epoch and Number identify the roster before the move.
@@ -23,14 +23,14 @@ type Room struct {
 	Number uint64       `json:"number,omitempty"`
 }
 
-type reservation struct {
-	Room
+type heldReservation struct {
+	Reservation
 	until time.Duration
 }
 
 // offer returns this server's profile and load, less the room it has promised. If want is not nil and the reply
 // is neither unfit nor busy, that room is now reserved.
-func (h *Healer) offer(ctx context.Context, want *Room) (r Reply) {
+func (h *Healer) offer(ctx context.Context, want *Reservation) (r Reply) {
 	r.Load, r.Unfit = h.Host.Load()
 	arrived := map[record.VolumeID]int64{}
 	for _, v := range h.incoming() {
@@ -53,7 +53,7 @@ func (h *Healer) offer(ctx context.Context, want *Room) (r Reply) {
 	case r.Load.FreeBytes < want.Bytes:
 		r.Unfit = "too little room"
 	default:
-		h.reservations[want.Volume] = &reservation{*want, h.Clock() + reservationTime}
+		h.reservations[want.Volume] = &heldReservation{*want, h.Clock() + reservationTime}
 		signal(h.wake)
 	}
 	return r
@@ -82,12 +82,12 @@ func (h *Healer) watchReservationsLocked(now time.Duration, volumes []observed) 
 		switch arriving := r.Move.To == h.ID; {
 		case arriving && (o.view.Resync == nil || o.adrift()):
 		case arriving && held == nil: // this server has restarted, and no longer knows how much is to come
-			h.reservations[o.ID()] = &reservation{Room{Volume: o.ID(), Bytes: o.view.Size}, now + reservationTime}
+			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.view.Size}, now + reservationTime}
 		case arriving:
 			held.until = now + reservationTime
 		case held != nil && r.Compare(&roster.Roster{Epoch: held.Epoch, Number: held.Number}) > 0:
 			delete(h.reservations, o.ID())
 		}
 	}
-	maps.DeleteFunc(h.reservations, func(_ record.VolumeID, r *reservation) bool { return now > r.until })
+	maps.DeleteFunc(h.reservations, func(_ record.VolumeID, r *heldReservation) bool { return now > r.until })
 }

@@ -189,11 +189,11 @@ func (o *observed) soleBookmark(all *client.BookmarkList, from record.ServerID) 
 
 // invite reserves room on a server and has it add the volume.
 func (h *Healer) invite(ctx context.Context, l *led, to record.ServerID, q *placement.Request) error {
-	room, role := Room{Volume: l.ID(), Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}, roster.Witness
+	want, role := Reservation{Volume: l.ID(), Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}, roster.Witness
 	if !q.Witness {
-		room.Bytes, role = q.Bytes, roster.Copy
+		want.Bytes, role = q.Bytes, roster.Copy
 	}
-	switch reply, err := h.ask(ctx, to, Request{Do: doReserve, Room: room}); {
+	switch reply, err := h.ask(ctx, to, Request{Do: doReserve, Reservation: want}); {
 	case err != nil:
 		return err
 	case reply.Unfit != "":
@@ -209,7 +209,7 @@ func (h *Healer) invite(ctx context.Context, l *led, to record.ServerID, q *plac
 }
 
 func (h *Healer) release(ctx context.Context, l *led, at record.ServerID) {
-	_, _ = h.ask(ctx, at, Request{Do: doRelease, Room: Room{Volume: l.ID()}}) // otherwise it expires
+	_, _ = h.ask(ctx, at, Request{Do: doRelease, Reservation: Reservation{Volume: l.ID()}}) // otherwise it expires
 }
 
 func (h *Healer) propose(ctx context.Context, l *led, m roster.Move) error {

@@ -78,7 +78,7 @@ func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, 
 	case partCheck:
 		l.clearLeftover(ctx, name)
 		a.Leads = l.Server.Leads()
-		a.FreeBytes, err = l.Server.Room(e)
+		a.FreeBytes, err = l.Server.FreeSpace(e)
 		if q.Force {
 			err = nil
 		}

@@ -47,8 +47,8 @@ type Server interface {
 	// data directory was lost. MayAdd sets e's image to the one that a local table names, or to another name
 	// if an empty image occupies the default.
 	MayAdd(e *datadir.Entry, again bool) error
-	// Room returns the free bytes on the image's file system, and an error if they are too few.
-	Room(e *datadir.Entry) (int64, error)
+	// FreeSpace returns the free bytes on the image's file system, and an error if they are too few.
+	FreeSpace(e *datadir.Entry) (int64, error)
 	// ImageOf returns the name of the running volume whose image is at path, or "".
 	ImageOf(path string) string
 	// Leads counts the volumes of which this server is master.

@@ -34,10 +34,10 @@ func (r *Replica) awaitsTail(set []roster.Server) bool {
 	if from == nil {
 		return false
 	}
-	if contains(r.givenUp, from.id) && c.tail == from.id && r.overdue(c.tailing) > 0 {
+	if contains(r.givenUp, from.id) && c.tailFrom == from.id && r.overdue(c.tailProgressAt) > 0 {
 		// The operator has given up on this server and the records it failed to send.
-		c.mute = append(c.mute, from.id)
-		c.tail = record.ServerID{}
+		c.tailFailed = append(c.tailFailed, from.id)
+		c.tailFrom = record.ServerID{}
 		return true
 	}
 	if from.session == 0 {
@@ -50,22 +50,22 @@ func (r *Replica) awaitsTail(set []roster.Server) bool {
 		r.stepDown(health.Fact(health.WhyNoTail))
 		return true
 	}
-	if c.tail != from.id || r.now >= c.tailAt {
-		if c.tail != from.id {
-			c.tailing = r.now
+	if c.tailFrom != from.id || r.now >= c.tailRequestAt {
+		if c.tailFrom != from.id {
+			c.tailProgressAt = r.now
 			r.note(NoteFetches, "peer", from.id.String(), "first", uint64(r.last.Seq+1), "last", uint64(end))
 		}
-		c.tail, c.tailAt = from.id, r.now.Add(r.cfg.PeerTimeout/4)
+		c.tailFrom, c.tailRequestAt = from.id, r.now.Add(r.cfg.PeerTimeout/4)
 		r.send(from, &wire.Request{Epoch: c.epoch, From: r.last.Seq + 1, To: end})
 	}
-	r.wake(c.tailAt)
+	r.wake(c.tailRequestAt)
 	return true
 }
 
 // adopt appends the records that awaitsTail requested. It returns false if a is not such a reply.
 func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	c := r.candidate
-	if r.role() != wire.RoleCandidate || c.tail != p.id || a.Epoch != r.hard.Following {
+	if r.role() != wire.RoleCandidate || c.tailFrom != p.id || a.Epoch != r.hard.Following {
 		return false
 	}
 	for _, rec := range a.Records {
@@ -78,7 +78,7 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 			return true
 		}
 		r.push(rec)
-		c.tailing, c.tailAt = r.now, r.now.Add(r.cfg.PeerTimeout/4)
+		c.tailProgressAt, c.tailRequestAt = r.now, r.now.Add(r.cfg.PeerTimeout/4)
 		c.deadline = max(c.deadline, r.now.Add(r.cfg.PeerTimeout))
 	}
 	return true

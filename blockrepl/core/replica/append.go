@@ -98,23 +98,23 @@ func (r *Replica) recordMismatch(rec *record.Record) health.Reason {
 func (r *Replica) askMissing(p *peer) {
 	first, ok := r.slave.window.First()
 	if !ok {
-		r.slave.asked = 0
+		r.slave.requested = 0
 		return
 	}
-	if r.slave.asked >= first-1 && r.now < r.slave.askAt {
-		r.wake(r.slave.askAt)
+	if r.slave.requested >= first-1 && r.now < r.slave.requestedAt {
+		r.wake(r.slave.requestedAt)
 		return
 	}
-	r.slave.asked, r.slave.askAt = first-1, r.now.Add(requestAgain)
+	r.slave.requested, r.slave.requestedAt = first-1, r.now.Add(requestAgain)
 	r.count("requests_sent", 1)
 	r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: first - 1})
-	r.wake(r.slave.askAt)
+	r.wake(r.slave.requestedAt)
 }
 
 // learnCommit adopts the master's commit number. Numbers below the epoch record are ignored, because a new
 // master does not yet know how far the log is committed.
 func (r *Replica) learnCommit(c record.Seq) {
-	if !r.slave.joined || c < r.slave.begin {
+	if !r.slave.joined || c < r.slave.epochStart {
 		return
 	}
 	if c > r.commit {
@@ -152,7 +152,7 @@ func (r *Replica) ack() *wire.Ack {
 	return &wire.Ack{
 		Epoch: r.hard.Following, Incarnation: r.me().Incarnation,
 		Durable: record.Pos{Seq: durable, Sum: sum}, Applied: r.applied,
-		Free: r.free, Image: r.image, Resyncing: r.resyncing(),
+		Free: r.freeBytes, Image: r.imageSpace, Resyncing: r.resyncing(),
 	}
 }
 
@@ -167,7 +167,7 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 	if r.role() != wire.RoleSlave || r.slave.master != p.id || h.Epoch != r.hard.Following || !r.takes(h.Epoch) || a == nil {
 		switch {
 		case h.Epoch.IsZero():
-		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.forgot != "":
+		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.distrustReason != "":
 			r.send(p, r.greeting()) // fences a master that has no writes in flight
 		default: // not joined yet: without a reply the master would consider this server dead and never join it
 			r.send(p, &wire.HeartbeatAck{Ack: wire.Ack{Epoch: h.Epoch, Incarnation: r.me().Incarnation}, SentAt: h.SentAt})

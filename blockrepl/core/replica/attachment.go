@@ -14,42 +14,42 @@ import (
 
 // attachment groups one client's connections to this server.
 type attachment struct {
-	identity string
-	token    uint64
-	route    uint64
-	takeover bool
-	gen      uint64 // number of its attach record; 0 until that is applied here
-	asking   bool   // its attach record is in flight
-	ended    bool   // a newer generation replaced it, or its last connection closed
-	conns    []uint64
-	server   bool            // the client is this server itself
-	there    record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
-	pending  []*Op           // changes that wait until gen is known
+	identity  string
+	token     uint64
+	route     uint64
+	takeover  bool
+	gen       uint64 // number of its attach record; 0 until that is applied here
+	attaching bool   // its attach record is in flight
+	ended     bool   // a newer generation replaced it, or its last connection closed
+	conns     []uint64
+	internal  bool            // the client is this server itself
+	otherSide record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
+	pending   []*Op           // changes that wait until gen is known
 }
 
 // open adds a connection to its attachment. A new token starts a new attachment. The client acquires the
 // volume only with its first write.
 func (r *Replica) open(ev Open) {
 	id := writers.Identity(ev.Identity)
-	i := slices.IndexFunc(r.atts, func(a *attachment) bool {
+	i := slices.IndexFunc(r.attachments, func(a *attachment) bool {
 		return a.identity == id && a.token == ev.Token && a.route == ev.Route && !a.ended
 	})
 	if i < 0 {
-		i = len(r.atts)
-		r.atts = append(r.atts, &attachment{identity: id, token: ev.Token, route: ev.Route})
+		i = len(r.attachments)
+		r.attachments = append(r.attachments, &attachment{identity: id, token: ev.Token, route: ev.Route})
 	}
-	a := r.atts[i]
+	a := r.attachments[i]
 	a.takeover = a.takeover || ev.Takeover
 	a.conns = append(a.conns, ev.Conn)
-	a.server = a.server || ev.Own
+	a.internal = a.internal || ev.Own
 	if r.markOtherSide(a) {
-		r.out.Abort = append(r.out.Abort, Abort{ev.Conn, health.Fact(health.WhyWroteThere, a.there)})
+		r.out.Abort = append(r.out.Abort, Abort{ev.Conn, health.Fact(health.WhyWroteThere, a.otherSide)})
 	}
 }
 
 // attachmentOf returns a connection's attachment, or nil if the connection is not open.
 func (r *Replica) attachmentOf(conn uint64) *attachment {
-	for _, a := range r.atts {
+	for _, a := range r.attachments {
 		if slices.Contains(a.conns, conn) {
 			return a
 		}
@@ -68,7 +68,7 @@ func (r *Replica) gone(conn uint64) {
 	drop := func(op *Op) bool { return op.Conn == conn }
 	a.pending, r.pending = slices.DeleteFunc(a.pending, drop), slices.DeleteFunc(r.pending, drop)
 	if len(a.conns) == 0 {
-		r.atts = slices.DeleteFunc(r.atts, func(b *attachment) bool { return a == b })
+		r.attachments = slices.DeleteFunc(r.attachments, func(b *attachment) bool { return a == b })
 		r.detach(a)
 	}
 }
@@ -77,28 +77,28 @@ func (r *Replica) gone(conn uint64) {
 // finishes the job.
 func (r *Replica) detach(a *attachment) {
 	if a.gen != 0 && !a.ended {
-		r.route(r.mark(writers.Mark{Detach: true}, nil, a.gen))
+		r.route(r.mark(writers.MarkPayload{Detach: true}, nil, a.gen))
 	}
 	a.ended = true
 }
 
 // mark builds an operation that changes the writer table, on behalf of a. It is an ordinary record, so it is
 // ordered with the writes and survives a change of master.
-func (r *Replica) mark(m writers.Mark, a *attachment, gen uint64) *Op {
+func (r *Replica) mark(m writers.MarkPayload, a *attachment, gen uint64) *Op {
 	return r.own(&Op{Rec: m.Record(), att: a}, gen)
 }
 
 // attach asks for the attachment's generation.
 func (r *Replica) attach(a *attachment, fence record.Seq) {
-	if !a.asking {
-		a.asking = true
-		r.route(r.mark(writers.Mark{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}, a, 0))
+	if !a.attaching {
+		a.attaching = true
+		r.route(r.mark(writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}, a, 0))
 	}
 }
 
 // attached sets the attachment's generation and routes the changes that waited for it.
 func (r *Replica) attached(a *attachment, gen record.Seq) {
-	a.gen, a.asking = uint64(gen), false
+	a.gen, a.attaching = uint64(gen), false
 	if a.ended { // while the attach record was in flight
 		a.ended = false
 		r.detach(a)
@@ -145,7 +145,7 @@ func (r *Replica) LastAttached(identity string) record.Seq {
 // changeTable applies a change to the writer table and closes the local connections whose generation it ends.
 func (r *Replica) changeTable(c writers.Change) {
 	r.tables.Add(c, r.hard.State.Shared)
-	for _, a := range r.atts {
+	for _, a := range r.attachments {
 		if a.gen != 0 && !a.ended && !r.tables.Numbered.Live(a.gen) {
 			r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		}
@@ -169,7 +169,7 @@ func (r *Replica) abort(a *attachment, why health.Reason) {
 
 // abortAll closes every client's connection without a reply.
 func (r *Replica) abortAll(why health.Reason) {
-	for _, a := range r.atts {
+	for _, a := range r.attachments {
 		r.abort(a, why)
 	}
 }

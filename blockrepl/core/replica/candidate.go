@@ -16,30 +16,30 @@ import (
 
 // candidate is the state of a server that is collecting promises.
 type candidate struct {
-	why     candidacy
-	epoch   record.Epoch
-	vote    *roster.Candidacy // nil while it creates the volume
-	own     bool              // our own promise is durable; until then the epoch is not revealed
-	command uint64            // the Promote to answer
-	report  *promotion.Report // of the Promote
+	why         candidacy
+	epoch       record.Epoch
+	vote        *roster.Candidacy // nil while it creates the volume
+	ownPromised bool              // our own promise is durable; until then the epoch is not revealed
+	command     uint64            // the Promote to answer
+	report      *promotion.Report // of the Promote
 
-	asserted bool // the operator asserts that the old master is dead
-	handover bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
-	alone    bool // creating: by Init, without asking anyone
-	lease    Time // when our lease to the old master expires
-	wait     Time // restarting: how long to wait for the peers' greetings
-	until    Time // servers that have not promised by then may be excluded
-	asked    Time // when promises were last asked for
-	deadline Time // promoting: when the promotion times out
-	retry    Time // when to retry with a higher epoch; 0: never
+	oldMasterDead bool // the operator asserts that the old master is dead
+	handover      bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
+	alone         bool // creating: by Init, without asking anyone
+	leaseUntil    Time // when our lease to the old master expires
+	greetUntil    Time // restarting: how long to wait for the peers' greetings
+	promiseUntil  Time // servers that have not promised by then may be excluded
+	askedAt       Time // when promises were last asked for
+	deadline      Time // promoting: when the promotion times out
+	retryAt       Time // when to retry with a higher epoch; 0: never
 
-	// tail is the server whose longer journal is being fetched, and tailAt the time of the next request
+	// tailFrom is the server whose longer journal is being fetched, and tailAt the time of the next request
 	// (adopt.go).
-	tail    record.ServerID
-	tailAt  Time
-	tailing Time              // when the fetch last made progress
-	mute    []record.ServerID // forgotten servers that failed to send their tail; their promises do not count
-	ownTail bool              // stop fetching and begin with our own tail
+	tailFrom       record.ServerID
+	tailRequestAt  Time
+	tailProgressAt Time              // when the fetch last made progress
+	tailFailed     []record.ServerID // forgotten servers that failed to send their tail; their promises do not count
+	ownTail        bool              // stop fetching and begin with our own tail
 }
 
 type candidacy uint8
@@ -71,19 +71,19 @@ func (r *Replica) mayRestart() {
 		!r.intact() || r.deposed(st) || r.diskHangsFor() > r.cfg.PeerTimeout {
 		return
 	}
-	if !r.allGreeted() && r.now < r.started.Add(r.cfg.PeerTimeout/4) {
-		r.wake(r.started.Add(r.cfg.PeerTimeout / 4))
+	if !r.allGreeted() && r.now < r.startedAt.Add(r.cfg.PeerTimeout/4) {
+		r.wake(r.startedAt.Add(r.cfg.PeerTimeout / 4))
 		return // a peer may know of a newer master
 	}
 	if r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout) {
 		return // the candidate that holds our promise may still use it
 	}
-	r.beginCandidacy(&candidate{why: restarting, wait: r.started.Add(r.cfg.PeerTimeout / 2)})
+	r.beginCandidacy(&candidate{why: restarting, greetUntil: r.startedAt.Add(r.cfg.PeerTimeout / 2)})
 }
 
 // intact reports whether this server's data allows it to lead without the operator's consent.
 func (r *Replica) intact() bool {
-	return !r.blank() && r.forgot == "" && r.hard.Resync == nil && r.splitBy.IsZero() && !r.historyFull()
+	return !r.blank() && r.distrustReason == "" && r.hard.Resync == nil && r.splitBy.IsZero() && !r.epochsFull()
 }
 
 // promoting reports whether a command is waiting for this server to lead.
@@ -109,13 +109,13 @@ func (r *Replica) restart() { r.beginCandidacy(&candidate{why: restarting}) }
 // beginCandidacy makes our own promise durable, then requests the peers' promises.
 func (r *Replica) beginCandidacy(c *candidate) {
 	c.epoch = r.nextEpoch()
-	c.until = r.now.Add(r.cfg.PeerTimeout)
+	c.promiseUntil = r.now.Add(r.cfg.PeerTimeout)
 	if c.deadline == 0 { // a retry keeps the command's original deadline
 		c.deadline = r.now.Add(5 * r.cfg.PeerTimeout)
 	}
 	r.resetRole(health.Fact(health.WhyNewEpoch))
 	r.candidate = c
-	c.own, c.retry = false, 0
+	c.ownPromised, c.retryAt = false, 0
 	if c.why != creating {
 		c.vote = roster.Stand(c.epoch, r.me(), r.hard.State.Roster)
 	}
@@ -125,7 +125,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 		if r.candidate != c {
 			return
 		}
-		c.own = true
+		c.ownPromised = true
 		if c.why == promoting && r.now >= c.deadline {
 			r.stepDown(health.Fact(health.WhyOwnPromise))
 			return
@@ -141,7 +141,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 // resetRole discards the state of the current role. Commands that wait for a roster change fail with why.
 func (r *Replica) resetRole(why health.Reason) {
 	if r.master != nil {
-		for _, a := range r.master.asked {
+		for _, a := range r.master.commands {
 			r.result(Result{ID: a.command, Err: ErrFenced, Why: []health.Reason{why}})
 		}
 	}
@@ -152,7 +152,7 @@ func (r *Replica) resetRole(why health.Reason) {
 	r.reads.Restart()
 	r.stopResync()
 	for _, p := range r.peers {
-		p.joined, p.joining, p.lease, p.promise = false, false, 0, nil
+		p.joined, p.joining, p.leaseUntil, p.promise = false, false, 0, nil
 	}
 }
 
@@ -165,7 +165,7 @@ func (r *Replica) promiseOf(id record.ServerID) *wire.Greeting {
 }
 
 func (r *Replica) askPromise(p *peer) {
-	if r.candidate.alone || !r.candidate.own {
+	if r.candidate.alone || !r.candidate.ownPromised {
 		return // no promise is needed, or our own is not durable yet and may never be
 	}
 	st := r.hard.State
@@ -233,8 +233,8 @@ func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 		return health.Fact(health.WhyIsPromised, r.hard.Promised)
 	case r.blank() && creates && differs.Why != "":
 		return health.Reason{Why: health.WhyConfigs, Cause: &differs}
-	case r.blank() && creates && r.forgot != "":
-		return health.Fact(health.WhyImageNotBlank, r.forgot)
+	case r.blank() && creates && r.distrustReason != "":
+		return health.Fact(health.WhyImageNotBlank, r.distrustReason)
 	case !r.blank() && creates:
 		return health.Fact(health.WhyExistsIn, r.cfg.Self, st.Epoch)
 	case !r.blank() && q.State.UUID != st.UUID:
@@ -257,7 +257,7 @@ func (r *Replica) leaveMaster() {
 // onPromise handles the reply to a Prepare.
 func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 	g := m.Greeting
-	p.greeting, p.incarnation, p.stale = &g, g.Incarnation, false
+	p.greeting, p.incarnation, p.staleGreeting = &g, g.Incarnation, false
 	r.observeEpoch(&g)
 	r.checkOwnPast(p, &g)
 	c := r.candidate
@@ -301,8 +301,8 @@ func (r *Replica) outbid() {
 			rank++
 		}
 	}
-	if r.candidate.retry == 0 {
-		r.candidate.retry = r.now.Add(time.Duration(rank) * r.cfg.PeerTimeout / outbidParts)
+	if r.candidate.retryAt == 0 {
+		r.candidate.retryAt = r.now.Add(time.Duration(rank) * r.cfg.PeerTimeout / outbidParts)
 	}
-	r.wake(r.candidate.retry)
+	r.wake(r.candidate.retryAt)
 }

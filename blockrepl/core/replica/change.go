@@ -17,8 +17,8 @@ import (
 // the peers, and tracks which roster is in force. Goes to: commit.go, which waits for the in-sync set of
 // every roster that may be in force.
 
-// asked is a command that is answered when a roster is in force.
-type asked struct {
+// rosterCommand is a command that is answered when a roster is in force.
+type rosterCommand struct {
 	command uint64
 	number  uint64          // of the roster
 	details []health.Reason // included in the result
@@ -67,13 +67,13 @@ func (r *Replica) propose(next roster.Roster, command uint64, details ...health.
 	for _, p := range r.peers { // a re-added peer stopped following when it learned of its removal
 		_, was := st.Member(p.id)
 		if _, is := ro.Member(p.id); is && !was {
-			p.joined, p.joining, p.stale = false, false, true
+			p.joined, p.joining, p.staleGreeting = false, false, true
 		}
 	}
 	st.Roster = ro
-	r.hard.State, m.changed = st, r.now
+	r.hard.State, m.proposedAt = st, r.now
 	if command != 0 {
-		m.asked = append(m.asked, asked{command: command, number: ro.Number, details: details})
+		m.commands = append(m.commands, rosterCommand{command: command, number: ro.Number, details: details})
 	}
 	r.setPeers(roster.Everyone(ro.Members, m.state.Members)) // a removed member stays a peer until its removal is in force
 	r.settle()
@@ -141,7 +141,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 	switch {
 	case st.Master() != p.id || st.IsZero() || !r.blank() && st.UUID != r.hard.State.UUID:
 		return
-	case r.blank() && !witness && (!voter || r.forgot != "" || r.role() != wire.RoleSlave):
+	case r.blank() && !witness && (!voter || r.distrustReason != "" || r.role() != wire.RoleSlave):
 		return
 	case st.Epoch == r.hard.State.Epoch && st.Number == r.hard.State.Number:
 	default:
@@ -200,7 +200,7 @@ func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 		r.settle()
 	}
 	if r.survey.open && !a.Epoch.Less(r.hard.State.Epoch) {
-		r.survey.led = true
+		r.survey.masterHeard = true
 	}
 }
 
@@ -208,7 +208,7 @@ func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 // commands.
 func (r *Replica) settle() {
 	m := r.master
-	m.waits = roster.IDs(m.lead.WaitsFor())
+	m.waitsFor = roster.IDs(m.lead.WaitsFor())
 	ro, ok := m.lead.InForce()
 	if !ok || m.inForce && ro.Number == m.state.Number {
 		return
@@ -221,11 +221,11 @@ func (r *Replica) settle() {
 		in := inSync(&m.state, p.id)
 		if in && !inSync(&old, p.id) {
 			p.probation.Returned(time.Duration(r.now))
-			p.lost = nil
+			p.excludeReasons = nil
 		}
-		if !in && p.lost != nil {
-			r.warn(NoteWithout, "server", p.id.String(), "reason", p.lost)
-			p.lost = nil
+		if !in && p.excludeReasons != nil {
+			r.warn(NoteWithout, "server", p.id.String(), "reason", p.excludeReasons)
+			p.excludeReasons = nil
 		}
 	}
 	if m.lead.Settled() {
@@ -233,7 +233,7 @@ func (r *Replica) settle() {
 	}
 	r.saveKeptOut()
 	r.numberState()
-	m.asked = slices.DeleteFunc(m.asked, func(a asked) bool {
+	m.commands = slices.DeleteFunc(m.commands, func(a rosterCommand) bool {
 		if a.number <= ro.Number {
 			r.result(Result{ID: a.command, Why: a.details})
 		}
@@ -274,7 +274,7 @@ func (r *Replica) waited(id record.ServerID) bool {
 		return inSync(&r.hard.State, id)
 	}
 	p := r.peer(id)
-	return contains(r.master.waits, id) || p != nil && p.rejoining()
+	return contains(r.master.waitsFor, id) || p != nil && p.rejoining()
 }
 
 // rejoining reports whether writes wait for a peer that is not in sync yet, so that it can catch up completely.

@@ -120,7 +120,7 @@ func (c *cluster) start(ids ...string) {
 				n.cfg.Outside = append(n.cfg.Outside, o.id)
 			}
 		}
-		s := saved.Start{Hard: n.hard, First: n.base.Seq + 1, Last: n.base, Table: n.table, Memory: n.memory, Free: 1 << 40, Forgot: n.forgot, Unlike: n.unlike}
+		s := saved.Start{Hard: n.hard, First: n.base.Seq + 1, Last: n.base, Table: n.table, Memory: n.memory, Free: 1 << 40, DistrustReason: n.forgot, ImageMismatch: n.unlike}
 		for _, rec := range n.log {
 			s.Last = rec.Pos()
 			if slices.Contains(n.bad, rec.Seq) && slices.Contains(n.bad, rec.Seq-1) {

@@ -31,14 +31,14 @@ func (r *Replica) onAck(p *peer, a *wire.Ack) {
 		r.closeLink(p, health.Fact(health.WhyOtherSum, a.Durable.Seq, health.Sum(a.Durable.Sum), health.Sum(sum)))
 		return
 	}
-	p.free, p.image, p.resyncing = a.Free, a.Image, a.Resyncing
+	p.freeBytes, p.imageSpace, p.resyncing = a.Free, a.Image, a.Resyncing
 	p.applied = max(p.applied, a.Applied)
 	if a.Durable.Seq > p.durable {
 		if inSync(r.state(), p.id) {
 			r.master.pace.Acknowledged(p.id, p.durable, a.Durable.Seq, time.Duration(r.now))
 		}
-		p.catchUp.Takes(r.backlogOf(a.Durable.Seq), r.kept.Above(p.durable)-r.kept.Above(a.Durable.Seq))
-		p.durable, p.moved, p.stalled = a.Durable.Seq, r.now, 0
+		p.catchUp.Takes(r.backlogOf(a.Durable.Seq), r.keptBytes.Above(p.durable)-r.keptBytes.Above(a.Durable.Seq))
+		p.durable, p.progressAt, p.stalledSince = a.Durable.Seq, r.now, 0
 		r.remember(p, a.Durable)
 	}
 	r.progressed(p)
@@ -81,8 +81,8 @@ func (r *Replica) complete() {
 	early := r.role() == wire.RoleMaster && r.master.serving
 	var later []*Op
 	n := 0
-	for ; n < len(r.found) && r.found[n].seq <= r.commit; n++ {
-		op := r.found[n]
+	for ; n < len(r.numbered) && r.numbered[n].seq <= r.commit; n++ {
+		op := r.numbered[n]
 		if op.seq > r.applied {
 			if !early || r.lagging(op.seq) {
 				break
@@ -102,23 +102,23 @@ func (r *Replica) complete() {
 			r.result(Result{ID: op.result})
 		}
 	}
-	r.found = slices.Replace(r.found, 0, n, later...)
+	r.numbered = slices.Replace(r.numbered, 0, n, later...)
 }
 
 // lagging reports whether the image is too far behind to complete seq early.
 func (r *Replica) lagging(seq record.Seq) bool {
-	return seq > r.applied+applyLagRecords || r.plain.Above(r.applied)-r.plain.Above(seq) > applyLagBytes
+	return seq > r.applied+applyLagRecords || r.plainBytes.Above(r.applied)-r.plainBytes.Above(seq) > applyLagBytes
 }
 
 // sendCommit sends the commit number in an empty Append if no record carries it soon enough.
 func (r *Replica) sendCommit() {
-	due := r.linger.ended || r.master.commitDue != 0 && r.now >= r.master.commitDue
+	due := r.linger.stopping || r.master.commitDue != 0 && r.now >= r.master.commitDue
 	var next Time // when the first commit number that still waits is due
 	for _, p := range r.peers {
-		if !p.joined || p.commitSent >= r.commit || p.gather != 0 {
+		if !p.joined || p.commitSent >= r.commit || p.batchDue != 0 {
 			continue
 		}
-		if !due && !p.eager {
+		if !due && !p.hasClients {
 			at := r.now.Add(r.commitDelay(p))
 			next = min(cmp.Or(next, at), at)
 			continue
@@ -179,7 +179,7 @@ func (r *Replica) addMissed(recs []*record.Record) {
 
 // imageSynced moves the checkpoint: the table and the number are stored together.
 func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
-	if r.unlike {
+	if r.imageMismatch {
 		return // keep the samples of the correct image
 	}
 	ends := r.resync.ending && seq >= r.hard.Resync.Target

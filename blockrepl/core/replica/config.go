@@ -24,8 +24,8 @@ type Config struct {
 	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
 	// volume, and First checks with them before creating it.
 	Outside []record.ServerID
-	// History is how many entries of the epoch history survive pruning; 0 means 64.
-	History int
+	// EpochsKept is how many entries of the epoch history survive pruning; 0 means 64.
+	EpochsKept int
 	// Linger is how long committed writes may gather before they are applied, and their commit number before
 	// it is sent, while nothing waits for either (linger.go). 0 applies them at once.
 	Linger time.Duration

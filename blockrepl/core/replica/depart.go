@@ -25,23 +25,23 @@ const departParts = 2
 func (r *Replica) depart(command uint64) {
 	p := r.peer(r.slave.master)
 	if r.role() != wire.RoleSlave || !r.slave.joined || p == nil || !inSync(&r.hard.State, r.cfg.Self) ||
-		r.hard.State.OnDegraded == roster.Suspend || r.leaves.command != 0 {
+		r.hard.State.OnDegraded == roster.Suspend || r.departure.command != 0 {
 		r.vow(command)
 		return
 	}
-	r.leaves = departure{command, r.now.Add(r.cfg.PeerTimeout / departParts)}
-	r.wake(r.leaves.until)
+	r.departure = departure{command, r.now.Add(r.cfg.PeerTimeout / departParts)}
+	r.wake(r.departure.until)
 	r.send(p, &wire.TakeOver{Epoch: r.hard.Following})
 }
 
 // departed ends a departure once the roster excludes this server or the deadline has passed.
 func (r *Replica) departed() {
-	d, st := r.leaves, &r.hard.State
+	d, st := r.departure, &r.hard.State
 	out := !inSync(st, r.cfg.Self)
 	if d.command == 0 || !out && r.now < d.until {
 		return
 	}
-	r.leaves = departure{}
+	r.departure = departure{}
 	r.vow(d.command)
 }
 
@@ -50,18 +50,18 @@ func (r *Replica) departed() {
 // reads without this slave's lease (rule M9).
 func (r *Replica) vow(command uint64) {
 	in := inSync(&r.hard.State, r.cfg.Self)
-	if r.role() != wire.RoleSlave || !r.slave.joined || r.vowing != 0 ||
+	if r.role() != wire.RoleSlave || !r.slave.joined || r.vowCommand != 0 ||
 		in && r.hard.State.OnDegraded == roster.Majority { // the majority will exclude it
 		r.result(Result{ID: command})
 		return
 	}
 	epoch, was := r.hard.Following, r.hard.State.Roster
-	if r.vowing = command; in {
+	if r.vowCommand = command; in {
 		r.hard.Vow = epoch
 	}
 	r.saveHard(func() {
-		id := r.vowing
-		r.vowing = 0
+		id := r.vowCommand
+		r.vowCommand = 0
 		if r.hard.State.Compare(&was) != 0 || in && r.hard.Vow != epoch {
 			r.depart(id) // a readmission, a mastership or a new Join has canceled the vow meanwhile
 			return

@@ -86,8 +86,8 @@ type Stream struct {
 type Completion struct {
 	Op  *Op
 	Err error
-	// Behind is nonzero for a no-op that got no record. The operation is ordered after that number (idle.go).
-	Behind record.Seq
+	// After is nonzero for a no-op that got no record. The operation is ordered after that number (idle.go).
+	After record.Seq
 }
 
 // Abort closes a client's connection without a reply.

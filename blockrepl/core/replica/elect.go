@@ -20,7 +20,7 @@ import (
 // tryElect begins the epoch if enough promises have arrived (rule M4).
 func (r *Replica) tryElect() {
 	c := r.candidate
-	if !c.own || c.late(r.now) {
+	if !c.ownPromised || c.late(r.now) {
 		return
 	}
 	if c.why == creating {
@@ -33,10 +33,10 @@ func (r *Replica) tryElect() {
 		}
 		return
 	}
-	first, err := c.vote.Begin(r.now < c.lease)
+	first, err := c.vote.Begin(r.now < c.leaseUntil)
 	leased := errors.Is(err, roster.ErrLeased)
 	if leased {
-		r.wake(c.lease)
+		r.wake(c.leaseUntil)
 	}
 	if leased || r.mustWait() {
 		if c.why == promoting && r.now >= c.deadline {
@@ -68,8 +68,8 @@ func (r *Replica) tryElect() {
 // mustWait reports whether the candidate must keep waiting even if it has a majority.
 func (r *Replica) mustWait() bool {
 	c := r.candidate
-	if r.now < c.wait && !r.allGreeted() {
-		r.wake(c.wait)
+	if r.now < c.greetUntil && !r.allGreeted() {
+		r.wake(c.greetUntil)
 		return true
 	}
 	if c.handover && r.promiseOf(r.hard.State.Master()) == nil {
@@ -80,13 +80,13 @@ func (r *Replica) mustWait() bool {
 		if c.why == restarting && c.vote.Newest().OnDegraded != roster.Majority {
 			return true
 		}
-		if c.why == promoting && !c.asserted && c.vote.Newest().OnDegraded == roster.Continue && id == c.vote.Newest().Master() && r.promiseOf(id) == nil {
+		if c.why == promoting && !c.oldMasterDead && c.vote.Newest().OnDegraded == roster.Continue && id == c.vote.Newest().Master() && r.promiseOf(id) == nil {
 			return true // the old master answered the survey and may lead alone by now, unless the operator asserts its death
 		}
 		p := r.peer(id)
-		answers := p != nil && p.session != 0 && p.greeting != nil && p.state != health.Down && id != r.takeover.unfit
-		if r.promiseOf(id) == nil && (answers || c.why == restarting) && r.now < c.until {
-			r.wake(c.until)
+		answers := p != nil && p.session != 0 && p.greeting != nil && p.state != health.Down && id != r.takeover.hungMaster
+		if r.promiseOf(id) == nil && (answers || c.why == restarting) && r.now < c.promiseUntil {
+			r.wake(c.promiseUntil)
 			return true
 		}
 	}
@@ -107,7 +107,7 @@ func (r *Replica) unpromised() (list []record.ServerID) {
 // promiseCounts reports whether a server has promised and still holds the journal that made it in sync.
 func (r *Replica) promiseCounts(id record.ServerID) bool {
 	p, g := r.peer(id), r.promiseOf(id)
-	if g == nil || contains(r.candidate.mute, id) {
+	if g == nil || contains(r.candidate.tailFailed, id) {
 		return false
 	}
 	newest := r.candidate.newest(r)
@@ -121,7 +121,7 @@ func (r *Replica) promiseCounts(id record.ServerID) bool {
 func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	e := st.Epoch
 	var s saved.Store
-	if line.Loss && r.forgot != "" {
+	if line.Loss && r.distrustReason != "" {
 		s = r.acceptOwnData()
 	}
 	rec := record.NewState(record.KindEpoch, st.Summary(st.Size, r.hard.KeptOut))
@@ -133,17 +133,17 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	r.hard.State, r.hard.Following = st, e
 	r.hard.Match = min(r.hard.Match, first.Seq) // any loss above this was accepted
 	line.Epoch, line.First = e, first
-	r.hard.History = append(epochs.Reached(r.hard.History, r.last.Seq), line)
+	r.hard.Epochs = append(epochs.Reached(r.hard.Epochs, r.last.Seq), line)
 	r.candidate, r.givenUp = nil, nil
-	r.master = &master{start: first.Seq, since: r.now, recent: tail.Recent{Since: first.Seq}, lead: roster.Lead(r.me(), st.Roster), state: st, changed: r.now}
+	r.master = &master{start: first.Seq, since: r.now, recent: tail.Recent{Since: first.Seq}, lead: roster.Lead(r.me(), st.Roster), state: st, proposedAt: r.now}
 	// After an accepted loss the old commit number may exceed our journal. New records that reuse those
 	// numbers are not committed.
 	r.commit = min(r.commit, first.Seq-1)
 	r.setPeers(st.Members)
 	for _, p := range r.peers {
-		p.vowed, p.stale = false, p.greeting != nil && p.promise == nil
+		p.vowed, p.staleGreeting = false, p.greeting != nil && p.promise == nil
 		p.ackEpoch, p.durable = record.Epoch{}, 0
-		p.moved, p.stalled = r.now, 0
+		p.progressAt, p.stalledSince = r.now, 0
 		if contains(r.hard.KeptOut, p.id) && !p.probation.KeptOut {
 			p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
 		}
@@ -211,15 +211,15 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 		}
 	}
 	if r.master != nil { // the forced roster also completes the pending commands
-		for _, a := range r.master.asked {
+		for _, a := range r.master.commands {
 			commands = append(commands, a.command)
 		}
-		r.master.asked = nil
+		r.master.commands = nil
 	}
 	r.resetRole(health.Fact(health.WhyNewEpoch))
 	r.beginEpoch(st, wire.EpochStart{Forced: true, Loss: loss})
 	for _, id := range commands {
-		r.master.asked = append(r.master.asked, asked{command: id, number: st.Number, details: barred(st.OutOfSync()...)})
+		r.master.commands = append(r.master.commands, rosterCommand{command: id, number: st.Number, details: barred(st.OutOfSync()...)})
 	}
 }
 
@@ -229,13 +229,13 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 // would count as applied and never reach the image.
 func (r *Replica) acceptOwnData() saved.Store {
 	r.trust()
-	r.hard.History, r.hard.Image = epochs.Unlike(r.hard.History), nil
+	r.hard.Epochs, r.hard.Image = epochs.Unlike(r.hard.Epochs), nil
 	at := record.Pos{Seq: max(r.hard.Checkpoint, r.tables.Applied.AsOf)}
 	if at.Seq <= r.last.Seq {
 		return saved.Store{}
 	}
 	t := r.tables.Applied.Clone()
 	t.AsOf = at.Seq
-	r.beginBehind(at, t)
+	r.beginAfter(at, t)
 	return saved.Store{Reset: &at, Table: &t}
 }

@@ -126,7 +126,7 @@ type Failed struct {
 // data may take. Disk describes the fullest file system, for status.
 type Space struct {
 	Free  int64
-	Image wire.Room
+	Image wire.ImageSpace
 	Disk  wire.Disk
 }
 
@@ -213,8 +213,8 @@ type Move struct {
 	Number uint64
 }
 
-// Member: the operator makes Server a copy, a witness or an asynchronous copy, or removes it if Role is 0.
-type Member struct {
+// SetMember: the operator makes Server a copy, a witness or an asynchronous copy, or removes it if Role is 0.
+type SetMember struct {
 	ID     uint64 // answered by a Result
 	Server record.ServerID
 	Role   roster.Role
@@ -236,7 +236,7 @@ type Init struct{ ID uint64 }
 type InitEnd struct{}
 
 // Blank: the image of a server that never had the volume turned out to be all zeroes. Until then
-// saved.Start.Unlike marked it as unknown.
+// saved.Start.ImageMismatch marked it as unknown.
 type Blank struct{}
 
 // Stop: the server is about to stop. With Handover a master first asks a live in-sync slave to take over, and
@@ -273,11 +273,11 @@ func (ev Bookmark) take(r *Replica)       { r.bookmark(ev) }
 func (ev Freeze) take(r *Replica)         { r.freeze(ev) }
 func (ev Thaw) take(r *Replica)           { r.thaw(ev) }
 func (ev SetOptions) take(r *Replica)     { r.setOptions(ev) }
-func (ev Member) take(r *Replica)         { r.member(ev) }
+func (ev SetMember) take(r *Replica)      { r.setMember(ev) }
 func (ev Move) take(r *Replica)           { r.move(ev) }
 func (ev InitStart) take(r *Replica)      { r.initStart(ev) }
 func (ev Init) take(r *Replica)           { r.initialize(ev) }
 func (InitEnd) take(r *Replica)           { r.initEnd() }
 func (Blank) take(r *Replica)             { r.foundBlank() }
 func (ev Stop) take(r *Replica)           { r.stop(ev) }
-func (ev Compared) take(r *Replica)       { r.differing = ev.Differs }
+func (ev Compared) take(r *Replica)       { r.imageDiffers = ev.Differs }

@@ -92,7 +92,7 @@ func (r *Replica) autoExclude(p *peer, why ...health.Reason) {
 	case policy == roster.Continue:
 		r.warn(NoteOnContinue, "server", p.id.String(), "reason", why)
 	default:
-		p.lost = why
+		p.excludeReasons = why
 	}
 	p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 }
@@ -138,7 +138,7 @@ func (r *Replica) excludeHung() {
 		return
 	}
 	for _, p := range r.peers {
-		if r.blocksWrites(p) && r.now.Sub(p.last()) > most || r.lacksRoster(p) && r.now.Sub(max(r.master.changed, p.since)) > most {
+		if r.blocksWrites(p) && r.now.Sub(p.last()) > most || r.lacksRoster(p) && r.now.Sub(max(r.master.proposedAt, p.since)) > most {
 			if at := r.gap(); at != 0 && at <= r.master.hole && r.peersCanElect() {
 				r.failAt(at)
 				return
@@ -155,7 +155,7 @@ func (r *Replica) excludeHung() {
 func (r *Replica) gap() record.Seq {
 	at := max(r.master.hole, r.master.mending)
 	for _, p := range r.peers {
-		at = max(at, p.past.hole)
+		at = max(at, p.failedMatch.hole)
 	}
 	if at <= r.applied || slices.ContainsFunc(r.peers, func(p *peer) bool { return p.joined && p.durable >= at }) {
 		return 0
@@ -243,7 +243,7 @@ func (r *Replica) forget(ev Forget) {
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
 	case r.dropped(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
-		r.master.asked = append(r.master.asked, asked{ev.ID, r.hard.State.Number, r.forgetWarnings(p, &r.hard.State.Roster), ev.Force})
+		r.master.commands = append(r.master.commands, rosterCommand{ev.ID, r.hard.State.Number, r.forgetWarnings(p, &r.hard.State.Roster), ev.Force})
 		return
 	}
 	slow := r.makesProgress(p)
@@ -266,7 +266,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 		return false
 	}
 	if have >= need && r.propose(next, ev.ID, r.forgetWarnings(p, &next)...) == nil {
-		r.master.asked[len(r.master.asked)-1].force = ev.Force
+		r.master.commands[len(r.master.commands)-1].force = ev.Force
 		return true
 	}
 	if !r.master.heir.IsZero() {
@@ -279,7 +279,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 
 // forceIfStuck leads alone when a change requested with --force can no longer reach a majority.
 func (r *Replica) forceIfStuck() {
-	if r.master.lead.Settled() || !r.master.heir.IsZero() || !slices.ContainsFunc(r.master.asked, func(a asked) bool { return a.force }) {
+	if r.master.lead.Settled() || !r.master.heir.IsZero() || !slices.ContainsFunc(r.master.commands, func(a rosterCommand) bool { return a.force }) {
 		return
 	}
 	if have, need := r.canAccept(&r.hard.State.Roster); have < need {

@@ -12,19 +12,19 @@ import (
 func (r *Replica) facts() *health.Facts {
 	f := &health.Facts{
 		Self: r.me(), Role: r.role(), Config: &r.cfg.Create, First: r.cfg.First, State: &r.hard.State, InForce: r.state(), Newest: r.newest(),
-		Blank: r.blank(), Peers: make([]health.Peer, len(r.peers)), Failure: r.failure, Hole: r.hole, Split: r.splitBy, KeptOff: r.keptOff,
-		Forgot: r.forgot, Unlike: r.unlike, Resyncing: r.hard.Resync != nil, Last: r.last.Seq, Durable: r.durable, Applied: r.applied,
-		DiskHangs: r.diskHangs(), Room: r.roomOf(nil), Reserve: SpaceReserve,
+		Blank: r.blank(), Peers: make([]health.Peer, len(r.peers)), Failure: r.failure, Hole: r.hole, Split: r.splitBy, RejectedClients: r.rejectedClients,
+		DistrustReason: r.distrustReason, ImageMismatch: r.imageMismatch, Resyncing: r.hard.Resync != nil, Last: r.last.Seq, Durable: r.durable, Applied: r.applied,
+		DiskHangs: r.diskHangs(), Space: r.spaceOf(nil), Reserve: SpaceReserve,
 		Promised: r.hard.Promised, Unused: r.now >= r.promisedAt.Add(2*r.cfg.PeerTimeout), Takeover: r.takeover.why,
 	}
 	if r.blank() && r.cfg.First == r.cfg.Self {
 		f.Unasked, _ = r.unconfirmed()
 	}
 	if p := r.peer(r.splitBy); p != nil {
-		f.SplitFrom = p.sideOf
+		f.SplitFrom = p.sideMaster
 	}
-	if r.historyFull() {
-		f.History = record.Seq(len(r.hard.History))
+	if r.epochsFull() {
+		f.EpochCount = record.Seq(len(r.hard.Epochs))
 	}
 	for i, p := range r.peers {
 		f.Peers[i] = r.factsOf(p)
@@ -33,7 +33,7 @@ func (r *Replica) facts() *health.Facts {
 	case wire.RoleMaster:
 		m := r.master
 		have, need := r.canAccept(&r.hard.State.Roster)
-		f.Needed = roomFor(r.largestPending())
+		f.Needed = spaceFor(r.largestPending())
 		f.Master = health.Master{
 			Serving: m.serving, Stuck: !m.lead.Settled() && have < need, Hole: m.hole, Mending: m.mending, Slow: m.pace.Slow, Slowed: m.throttle.Slow,
 			Tight: m.imageWait.id, TightAt: m.imageWait.at, TightFor: r.overdue(m.imageWait.since),
@@ -41,8 +41,8 @@ func (r *Replica) facts() *health.Facts {
 	case wire.RoleCandidate:
 		c := r.candidate
 		f.Candidate = health.Candidate{
-			Asks: c.own && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < max(c.wait, c.lease),
-			Tail: c.tail, TailFor: r.overdue(c.tailing),
+			Asks: c.ownPromised && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < max(c.greetUntil, c.leaseUntil),
+			Tail: c.tailFrom, TailFor: r.overdue(c.tailProgressAt),
 		}
 		if c.vote != nil {
 			f.Candidate.Away, f.Candidate.Newest = r.unpromised(), c.vote.Newest()
@@ -59,9 +59,9 @@ func (r *Replica) facts() *health.Facts {
 
 func (r *Replica) factsOf(p *peer) health.Peer {
 	f := health.Peer{
-		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.asked, Heard: r.silence(p), Silent: r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout,
+		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.querying, Heard: r.silence(p), Silent: r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout,
 		Greeting: p.greeting, GreetingOld: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Promised: p.promise != nil,
-		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Room: r.roomOf(p),
+		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
 	}
 	if r.blank() && p.greeting != nil {
 		f.Differs = r.differs(p.id, p.greeting.Servers, p.greeting.Size)
@@ -72,18 +72,18 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 	b := &p.probation
 	f.Follows, f.Forced = p.ackEpoch == r.epoch(), r.requiresForce(p)
 	f.Matches = f.Follows && p.durable >= r.master.start
-	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.past.hole, r.hangs(p), r.lacksRosterFor(p), r.roomToRejoin(p), p.shed
+	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.failedMatch.hole, r.hangs(p), r.lacksRosterFor(p), r.spaceToRejoin(p), p.recordsShed
 	f.KeptOut, f.Stops, f.Unsteady, f.Probation, f.First = b.KeptOut, b.Stops, b.Unsteady(r.cfg.PeerTimeout), b.Lasts(r.cfg.PeerTimeout).Round(time.Second), b.First()
 	return f
 }
 
-// roomOf returns the spare space of p, or of this server if p is nil.
-func (r *Replica) roomOf(p *peer) health.Room {
+// spaceOf returns the spare space of p, or of this server if p is nil.
+func (r *Replica) spaceOf(p *peer) health.Space {
 	spare, known := r.spare(p)
 	if p == nil {
-		return health.Room{Spare: spare, Known: known, Disk: r.disk}
+		return health.Space{Spare: spare, Known: known, Disk: r.disk}
 	}
-	return health.Room{Spare: spare, Known: known, Disk: p.disk}
+	return health.Space{Spare: spare, Known: known, Disk: p.disk}
 }
 
 // newest returns the newest state known to this server or a connected peer.

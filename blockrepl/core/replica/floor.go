@@ -13,11 +13,11 @@ import (
 // trimPlain drops, in batches, the uncompressed byte counts that are no longer needed.
 func (r *Replica) trimPlain() {
 	low := r.applied
-	for _, at := range r.rooms() {
+	for _, at := range r.imageSpaces() {
 		low = min(low, at.At)
 	}
-	if low >= r.plain.First()+trimStep {
-		r.plain.Trim(low)
+	if low >= r.plainBytes.First()+trimStep {
+		r.plainBytes.Trim(low)
 	}
 }
 
@@ -29,13 +29,13 @@ func (r *Replica) Floor() record.Seq {
 		return min(f, r.slave.floor)
 	}
 	keep := r.hard.State.Keep
-	absent, joined := r.kept.Below(keep), r.kept.Below(2*keep)
+	absent, joined := r.keptBytes.Below(keep), r.keptBytes.Below(2*keep)
 	for _, p := range r.peers {
 		need := r.needs(p)
 		if p.joined {
 			need = max(need, joined)
 		} else if !r.waited(p.id) {
-			if p.shed {
+			if p.recordsShed {
 				continue
 			}
 			need = max(need, absent)
@@ -66,22 +66,22 @@ func (r *Replica) acknowledged(id record.ServerID) record.Seq {
 // advanceTrim trims the journal up to the floor, in batches unless space is short.
 func (r *Replica) advanceTrim() {
 	f, trimmed := r.Floor(), r.first-1
-	pressed := r.master != nil && r.master.pressed || f == r.last.Seq
+	pressed := r.master != nil && r.master.trimNow || f == r.last.Seq
 	if f < trimmed+trimStep && !(f > trimmed && pressed) {
 		return
 	}
 	if r.master != nil {
-		r.master.pressed = false
+		r.master.trimNow = false
 	}
 	r.first = f + 1
-	r.kept.Trim(f)
+	r.keptBytes.Trim(f)
 	r.out.Trim = f
 }
 
-// shortenHistory prunes epoch history entries that no member can need again.
-func (r *Replica) shortenHistory() {
-	n := len(r.hard.History)
-	if n < 2*r.cfg.History || !r.master.serving || !r.master.lead.Settled() {
+// pruneEpochs prunes epoch history entries that no member can need again.
+func (r *Replica) pruneEpochs() {
+	n := len(r.hard.Epochs)
+	if n < 2*r.cfg.EpochsKept || !r.master.serving || !r.master.lead.Settled() {
 		return
 	}
 	for _, p := range r.peers {
@@ -92,11 +92,11 @@ func (r *Replica) shortenHistory() {
 			return
 		}
 	}
-	r.note(NoteShortens, "lines", n-r.cfg.History)
-	r.hard.History = slices.Clone(r.hard.History[n-r.cfg.History:])
+	r.note(NoteShortens, "lines", n-r.cfg.EpochsKept)
+	r.hard.Epochs = slices.Clone(r.hard.Epochs[n-r.cfg.EpochsKept:])
 	r.saveHard(nil)
 }
 
-// historyFull reports whether the history has no room for another automatic mastership. A master in a crash
+// epochsFull reports whether the history has no room for another automatic mastership. A master in a crash
 // loop must not use up the entries that the operator needs to bring all members in sync.
-func (r *Replica) historyFull() bool { return len(r.hard.History) >= HistoryMax-historyReserve }
+func (r *Replica) epochsFull() bool { return len(r.hard.Epochs) >= EpochsMax-epochsReserve }

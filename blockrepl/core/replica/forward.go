@@ -19,22 +19,22 @@ func (r *Replica) forward(op *Op) {
 	op.link, op.Rec.Volume = r.slave.link, r.hard.State.UUID
 	op.Rec.SealDraft()
 	r.sent[keyOf(op.Rec)] = op
-	r.slave.out = append(r.slave.out, op)
+	r.slave.outbox = append(r.slave.outbox, op)
 	r.count("forwards", 1)
 }
 
 // sendForwards sends the queued changes.
 func (r *Replica) sendForwards() {
-	out := r.slave.out
+	out := r.slave.outbox
 	if len(out) == 0 {
 		return
 	}
-	r.slave.out = nil
+	r.slave.outbox = nil
 	p := r.peer(r.slave.master)
 	r.sendZeroes(p, out)
 	for len(out) > 0 {
-		r.slave.index++
-		f := &wire.Forward{Epoch: r.hard.Following, Index: r.slave.index}
+		r.slave.forwards++
+		f := &wire.Forward{Epoch: r.hard.Following, Index: r.slave.forwards}
 		for bytes := 0; len(out) > 0 && (bytes == 0 || bytes+len(out[0].Rec.Raw) <= forwardBytesMax && len(f.Records) < forwardRecordsMax); out = out[1:] {
 			bytes += len(out[0].Rec.Raw)
 			f.Records = append(f.Records, out[0].Rec)
@@ -60,7 +60,7 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 		r.closeLink(p, health.Fact(health.WhyManyForwards))
 		return
 	}
-	p.forwards, p.eager = f.Index, true
+	p.forwards, p.hasClients = f.Index, true
 	ops := make([]Op, len(f.Records))
 	for i, rec := range f.Records {
 		if rec.Origin != p.id {
@@ -100,10 +100,10 @@ func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
 // master's last number at the Join (rule M8). A forward not found by then will never be numbered, so it is safe
 // to retry.
 func (r *Replica) settleForwards() {
-	if r.slave.lined || r.last.Seq < r.slave.line {
+	if r.slave.lineSettled || r.last.Seq < r.slave.line {
 		return
 	}
-	r.slave.lined = true
+	r.slave.lineSettled = true
 	r.retryForwards()
 }
 
@@ -143,14 +143,14 @@ func (r *Replica) forgetForwards() {
 		op.seq = 0
 		return op.att != nil // a detach or resize is safe to repeat
 	})
-	r.found = nil
-	for _, a := range r.atts {
+	r.numbered = nil
+	for _, a := range r.attachments {
 		if a.ended {
 			continue
 		}
 		r.endAttachment(a, health.Fact(health.WhyJournalAnew))
 		if a.gen != 0 && r.tables.Applied.Live(a.gen) {
-			r.pending = append(r.pending, r.mark(writers.Mark{Detach: true}, nil, a.gen))
+			r.pending = append(r.pending, r.mark(writers.MarkPayload{Detach: true}, nil, a.gen))
 		}
 	}
 }

@@ -21,9 +21,9 @@ import (
 type freeze struct {
 	group int64 // Freeze.Group; 0: changes are numbered
 	since Time
-	// mark is the number of a bookmark that is not applied yet, or 0. result is its answer.
-	mark   record.Seq
-	result Result
+	// bookmark is the number of a bookmark that is not applied yet, or 0. result is its answer.
+	bookmark record.Seq
+	result   Result
 }
 
 // freeze stops numbering changes. It requires a lease, so that clients do not wait for a bookmark that could
@@ -32,7 +32,7 @@ func (r *Replica) freeze(ev Freeze) {
 	switch {
 	case r.role() != wire.RoleMaster:
 		r.refuseElsewhere(ev.ID)
-	case r.frozen() || r.master.freeze.mark != 0:
+	case r.frozen() || r.master.freeze.bookmark != 0:
 		r.result(Result{ID: ev.ID, Err: ErrFrozen})
 	case !r.leased():
 		r.result(Result{ID: ev.ID, Err: ErrNotReady})
@@ -60,10 +60,10 @@ func (r *Replica) thaw(ev Thaw) {
 	case !r.inService(): // the successor may already know the journal's end
 		r.result(Result{ID: ev.ID, Err: ErrThawed})
 	default:
-		rec := r.own(&Op{Rec: writers.Mark{Detach: true, Bookmark: ev.Bookmark}.Record()}, 0).Rec
+		rec := r.own(&Op{Rec: writers.MarkPayload{Detach: true, Bookmark: ev.Bookmark}.Record()}, 0).Rec
 		rec.Time = ev.Group
 		r.number(rec)
-		f.mark = rec.Seq
+		f.bookmark = rec.Seq
 	}
 }
 
@@ -71,8 +71,8 @@ func (r *Replica) thaw(ev Thaw) {
 func (r *Replica) advanceFreeze() {
 	f := &r.master.freeze
 	switch {
-	case f.mark != 0 && r.applied >= f.mark:
-		f.mark = 0
+	case f.bookmark != 0 && r.applied >= f.bookmark:
+		f.bookmark = 0
 		r.result(f.result)
 	case r.frozen() && r.now.Sub(f.since) >= FreezeMax:
 		f.group = 0
@@ -84,7 +84,7 @@ func (r *Replica) advanceFreeze() {
 
 // abandonFreeze answers a pending Thaw when the mastership ends. The next master may still commit its bookmark.
 func (r *Replica) abandonFreeze() {
-	if r.master != nil && r.master.freeze.mark != 0 {
+	if r.master != nil && r.master.freeze.bookmark != 0 {
 		r.result(Result{ID: r.master.freeze.result.ID, Err: ErrFenced})
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // askHandover asks the old master to step down.
 func (r *Replica) askHandover(base *wire.State) {
-	r.survey.handing = true
+	r.survey.handoverAsked = true
 	r.survey.until = r.now.Add(3 * r.cfg.PeerTimeout)
 	r.survey.epoch = base.Epoch
 	r.wake(r.survey.until)
@@ -31,20 +31,20 @@ func (r *Replica) onHandover(p *peer, m *wire.Handover) {
 		no(health.WhyNotMaster, r.cfg.Self, m.Epoch)
 	case !r.master.serving:
 		no(health.WhyNotServing, m.Epoch)
-	case r.master.leaving != nil:
-		no(health.WhyHandsOverTo, r.master.leaving.to)
+	case r.master.handover != nil:
+		no(health.WhyHandsOverTo, r.master.handover.to)
 	case !inSync(r.state(), p.id):
 		no(health.WhyNotSynced, p.id, roster.IDs(r.state().InSync))
 	default:
 		r.note(NoteHandsOver, "to", p.id.String(), "epoch", m.Epoch.String(), "seq", uint64(r.last.Seq))
-		r.master.leaving = &handover{to: p.id, until: r.now.Add(2 * r.cfg.PeerTimeout)}
-		r.wake(r.master.leaving.until)
+		r.master.handover = &handover{to: p.id, until: r.now.Add(2 * r.cfg.PeerTimeout)}
+		r.wake(r.master.handover.until)
 	}
 }
 
 // handOver sends HandoverReady once everything is committed.
 func (r *Replica) handOver() {
-	h := r.master.leaving
+	h := r.master.handover
 	if h == nil || h.ready || r.commit < r.last.Seq || !r.master.lead.Settled() {
 		return
 	}
@@ -60,7 +60,7 @@ func (r *Replica) handOver() {
 
 // onHandoverReady continues the promotion.
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
-	if !r.survey.open || !r.survey.handing || m.Epoch != r.survey.epoch {
+	if !r.survey.open || !r.survey.handoverAsked || m.Epoch != r.survey.epoch {
 		return
 	}
 	if !m.OK {
@@ -80,7 +80,7 @@ func (r *Replica) notHandedOver() {
 	if r.survey.ask.OldMasterDead && base.Epoch == r.survey.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
 		rep.Graceful, rep.Why = false, []health.Reason{health.Because(health.WhyNoHandover, base.Master())}
 		r.warn(NoteNotHandedOver, "master", base.Master().String(), "epoch", r.survey.epoch.String())
-		r.survey.handing = false
+		r.survey.handoverAsked = false
 		r.stand(false)
 		return
 	}
@@ -100,7 +100,7 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 		return
 	}
 	if p.disk.Short() {
-		p.yielded = r.now
+		p.yieldedAt = r.now
 	}
 	r.promote(Promote{})
 }
@@ -108,14 +108,14 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 // stop prepares a graceful stop. With Handover a master asks a live in-sync slave to take over, and finishes
 // once it follows that server.
 func (r *Replica) stop(ev Stop) {
-	r.linger.ended = true
+	r.linger.stopping = true
 	if r.role() == wire.RoleMaster && r.master.serving && ev.Handover {
-		if h := r.master.leaving; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
+		if h := r.master.handover; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
 			r.cancelHandover() // otherwise onHandover would refuse the next successor
 		}
 		for _, p := range r.peers {
 			if p.joined && p.state == health.Live && inSync(r.state(), p.id) {
-				r.stopID, r.stopTo, r.master.heir = ev.ID, p.id, p.id
+				r.stopID, r.successor, r.master.heir = ev.ID, p.id, p.id
 				r.send(p, &wire.TakeOver{Epoch: r.epoch()})
 				return
 			}

@@ -23,10 +23,10 @@ func (r *Replica) hangs(p *peer) time.Duration {
 // last returns when the peer last made progress. Reconnecting does not count: some network paths pass small
 // packets but no records.
 func (p *peer) last() Time {
-	if p.stalled != 0 {
-		return p.stalled
+	if p.stalledSince != 0 {
+		return p.stalledSince
 	}
-	return p.moved
+	return p.progressAt
 }
 
 // blocksWrites reports whether writes are waiting for a connected peer.
@@ -44,7 +44,7 @@ func (r *Replica) diskHangsFor() time.Duration {
 	if len(r.storing) == 0 {
 		return 0
 	}
-	return r.now.Sub(r.synced)
+	return r.now.Sub(r.syncedAt)
 }
 
 // overdue returns the time since at, rounded to seconds, or 0 if it is within peer_timeout.
@@ -60,7 +60,7 @@ func (r *Replica) lacksRosterFor(p *peer) time.Duration {
 	if !r.lacksRoster(p) {
 		return 0
 	}
-	return r.overdue(max(r.master.changed, p.since))
+	return r.overdue(max(r.master.proposedAt, p.since))
 }
 
 // lacksRoster reports whether a responsive peer has yet to accept a pending roster.

@@ -20,7 +20,7 @@ func TestStatusNamesAHungDiskDuringASplitBrain(t *testing.T) {
 	s.frozen = true
 	a.write(a.open("db1", 0), 0, "x")
 	c.pass(time.Minute)
-	s.r.splitBy, s.r.peer(record.MustServerID("b")).sideOf = record.MustServerID("b"), record.MustServerID("b")
+	s.r.splitBy, s.r.peer(record.MustServerID("b")).sideMaster = record.MustServerID("b"), record.MustServerID("b")
 	v := s.r.View(c.now)
 	if v.State != health.SplitBrain || !strings.Contains(facts(v.Reasons), "disk-hangs") || steps(v.Next) != "repair-disk c; then stop-clients; then resolve a b; or resolve b a" {
 		t.Errorf("status is %s, %q, next %q", v.State, facts(v.Reasons), steps(v.Next))

@@ -30,7 +30,7 @@ func (r *Replica) completeNoOp(op *Op, behind record.Seq) {
 		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: behind})
 		return
 	}
-	r.out.Complete = append(r.out.Complete, Completion{Op: op, Behind: behind})
+	r.out.Complete = append(r.out.Complete, Completion{Op: op, After: behind})
 }
 
 // sendZeroes announces which of the following forwards look like no-ops to this slave. A master that does not

@@ -23,7 +23,7 @@ type InFlight struct {
 	Reads       int // queued reads
 	Strangers   int // links to non-members
 	Memory      int // servers that are remembered
-	History     int // entries
+	Epochs      int // entries
 	Kept        int // samples of the journal's length
 	Counters    int
 }
@@ -33,11 +33,11 @@ func (r *Replica) InFlight() InFlight {
 	h := InFlight{
 		Window: r.slave.window.Len(), Sums: r.sums.Len(),
 		Storing: len(r.storing), Lookups: len(r.lookups), Marks: len(r.tables.Between),
-		Found: len(r.found), Sent: len(r.sent), Attachments: len(r.atts),
+		Found: len(r.numbered), Sent: len(r.sent), Attachments: len(r.attachments),
 		Strangers: len(r.strangers), Memory: len(r.memory.Servers),
-		History: len(r.hard.History), Kept: r.kept.Len() + r.plain.Len(), Counters: len(r.counters),
+		Epochs: len(r.hard.Epochs), Kept: r.keptBytes.Len() + r.plainBytes.Len(), Counters: len(r.counters),
 	}
-	for _, a := range r.atts {
+	for _, a := range r.attachments {
 		h.Conns += len(a.conns)
 		h.Pending += len(a.pending)
 	}
@@ -70,7 +70,7 @@ func (r *Replica) Overfull() string {
 		{"table records", h.Marks, above(min(r.applied, r.tables.Applied.AsOf))},
 		{"changes with a number", h.Found, above(r.applied)},
 		{"remembered servers", h.Memory, len(r.hard.State.Members) + len(r.cfg.Create.Members)},
-		{"lines of the epoch history", h.History, HistoryMax},
+		{"lines of the epoch history", h.Epochs, EpochsMax},
 		{"counters", h.Counters, countersMax},
 		{"attachments", h.Attachments, h.Conns},
 	} {

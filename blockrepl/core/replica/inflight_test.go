@@ -52,12 +52,12 @@ func TestOverfullNamesTheExceededBound(t *testing.T) {
 			}
 		},
 		"table records":         func(r *Replica) { r.tables.Between = make([]writers.Change, 1) },
-		"changes with a number": func(r *Replica) { r.found = make([]*Op, 1) },
+		"changes with a number": func(r *Replica) { r.numbered = make([]*Op, 1) },
 		"remembered servers":    func(r *Replica) { r.memory.Servers = make([]wire.Memory, 7) },
 		"entries of the table":  func(r *Replica) { r.tables.Numbered.Entries = make([]writers.Entry, 5000) },
-		"attachments":           func(r *Replica) { r.atts = []*attachment{{}} },
+		"attachments":           func(r *Replica) { r.attachments = []*attachment{{}} },
 		"lines of the epoch history": func(r *Replica) {
-			r.hard.History = make([]wire.EpochStart, HistoryMax+1)
+			r.hard.Epochs = make([]wire.EpochStart, EpochsMax+1)
 		},
 	} {
 		r := *c.node("a").r

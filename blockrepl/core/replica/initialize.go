@@ -13,12 +13,12 @@ import (
 // mayCreate creates the volume once every member reports that it never had it and that its image is empty
 // (rule M1).
 func (r *Replica) mayCreate() {
-	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.forgot != "" ||
+	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
 		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self {
 		return
 	}
 	for _, p := range r.peers {
-		if g := p.greeting; g == nil || !g.UUID.IsZero() || g.Forgot || r.differs(p.id, g.Servers, g.Size).Why != "" {
+		if g := p.greeting; g == nil || !g.UUID.IsZero() || g.Distrusted || r.differs(p.id, g.Servers, g.Size).Why != "" {
 			return // status says why
 		}
 	}
@@ -42,8 +42,8 @@ func (r *Replica) initStart(ev InitStart) {
 	if !r.mayInit(ev.ID) {
 		return
 	}
-	r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitWrites)), false
-	r.hard.Forgot = r.forgot
+	r.distrustReason, r.imageMismatch = r.cfg.Say(health.Fact(health.WhyInitWrites)), false
+	r.hard.DistrustReason = r.distrustReason
 	r.initializing = true
 	r.saveHard(func() {
 		for _, p := range r.peers {
@@ -66,7 +66,7 @@ func (r *Replica) mayInit(command uint64) bool {
 		r.refuse(command, health.Because(health.WhyMayCreate, by))
 		return false
 	}
-	if id := cmp.Or(r.elsewhere.Server, r.facts().Keeper()); !id.IsZero() {
+	if id := cmp.Or(r.refusedEpoch.Server, r.facts().Keeper()); !id.IsZero() {
 		r.refuse(command, health.Because(health.WhyCopyToCome, id))
 		return false
 	}
@@ -80,7 +80,7 @@ func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
 	if !r.initializing {
 		return false
 	}
-	r.elsewhere = j.Epoch
+	r.refusedEpoch = j.Epoch
 	r.notJoined(p, j, false, health.Fact(health.WhyInitRunning))
 	return true
 }
@@ -98,10 +98,10 @@ func (r *Replica) initEnd() {
 
 // foundBlank re-enables automatic creation, unless an init has begun or the volume exists.
 func (r *Replica) foundBlank() {
-	if !r.blank() || !r.unlike || r.role() != wire.RoleSlave {
+	if !r.blank() || !r.imageMismatch || r.role() != wire.RoleSlave {
 		return
 	}
-	r.forgot, r.unlike = "", false
+	r.distrustReason, r.imageMismatch = "", false
 	for _, p := range r.peers {
 		r.send(p, r.greeting())
 	}
@@ -112,7 +112,9 @@ func (r *Replica) foundBlank() {
 // server that has promised allows an init after twice its peer_timeout. If that timeout is less than half of
 // ours, only its greeting reveals the init (firstState). If the greeting is lost too, the volume starts with
 // a server that distrusts its own image, and waits for it.
-func (c *candidate) late(now Time) bool { return c.why == creating && !c.alone && now >= c.until }
+func (c *candidate) late(now Time) bool {
+	return c.why == creating && !c.alone && now >= c.promiseUntil
+}
 
 // initialize creates the volume on this server alone from the content of its image, the alternative to rule
 // M1. The other members join by a full resync.
@@ -122,8 +124,8 @@ func (r *Replica) initialize(ev Init) {
 		return
 	}
 	r.initializing = false
-	if r.forgot == "" { // there was no InitStart: block creation by other servers from now on
-		r.forgot = r.cfg.Say(health.Fact(health.WhyInitCreates))
+	if r.distrustReason == "" { // there was no InitStart: block creation by other servers from now on
+		r.distrustReason = r.cfg.Say(health.Fact(health.WhyInitCreates))
 	}
 	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID})
 }
@@ -145,7 +147,7 @@ func (r *Replica) firstState() (wire.State, bool) {
 		if r.candidate.alone {
 			continue
 		}
-		if g == nil || !g.UUID.IsZero() || g.Forgot || p.session == 0 || p.greeting == nil || p.greeting.Forgot { // an init may have begun there since
+		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.greeting == nil || p.greeting.Distrusted { // an init may have begun there since
 			return st, false
 		}
 		m.Incarnation, m.Votes = g.Incarnation, m.Role != roster.Async
@@ -182,7 +184,7 @@ func (r *Replica) differs(id record.ServerID, servers []record.ServerID, size in
 // askWhetherCreated polls the peers while the volume waits for an init here. No peer contacts a blank server
 // on its own, and status must not advise creating a volume that exists by now.
 func (r *Replica) askWhetherCreated() {
-	if !r.blank() || r.forgot == "" || r.role() != wire.RoleSlave {
+	if !r.blank() || r.distrustReason == "" || r.role() != wire.RoleSlave {
 		return
 	}
 	for _, p := range r.peers {

@@ -36,7 +36,7 @@ func (r *Replica) join(p *peer) {
 		r.fenced(p, g.Promised)
 		return
 	}
-	if p.stale {
+	if p.staleGreeting {
 		if p.askedAt == 0 || r.now.Sub(p.askedAt) >= r.cfg.PeerTimeout/4 {
 			p.askedAt = r.now
 			r.send(p, &wire.Query{})
@@ -62,7 +62,7 @@ func (r *Replica) join(p *peer) {
 	at := epochs.Common(r.journal(), epochs.SideOf(p.id, g).Journal)
 	// A blank peer that took part in the volume's creation can follow from record 1. Any other needs a
 	// resync: records may be trimmed, or the initial content came from an image.
-	fresh := g.UUID.IsZero() || g.Last.Seq == 0 && len(g.History) == 0
+	fresh := g.UUID.IsZero() || g.Last.Seq == 0 && len(g.Epochs) == 0
 	m, _ := r.hard.State.Member(p.id)
 	switch {
 	case fresh && (r.first > 1 || !m.Votes || m.Server != p.server()):
@@ -81,7 +81,7 @@ func (r *Replica) join(p *peer) {
 		r.joinResync(p, health.Fact(health.WhyBeginsAbove, g.First, at))
 		return
 	}
-	if p.past.asked != 0 && p.past.at == at && p.past.end == g.Last && r.now.Sub(p.past.asked) < pastAgain*r.cfg.PeerTimeout {
+	if p.failedMatch.failedAt != 0 && p.failedMatch.at == at && p.failedMatch.end == g.Last && r.now.Sub(p.failedMatch.failedAt) < pastAgain*r.cfg.PeerTimeout {
 		r.joinWithoutMatch(p)
 		return
 	}
@@ -90,7 +90,7 @@ func (r *Replica) join(p *peer) {
 			r.matchUnreadable(p, at)
 			return
 		}
-		p.past = past{}
+		p.failedMatch = failedMatch{}
 		if at == g.Last.Seq && pos.Sum != g.Last.Sum && at > 0 {
 			r.joinResync(p, health.Fact(health.WhyOtherSum, at, health.Sum(g.Last.Sum), health.Sum(pos.Sum)))
 			return
@@ -117,7 +117,7 @@ func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
 	r.dropForwards(p)
 	p.forwards, p.joinRoster = 0, r.stable.State.Number
 	j := &wire.Join{
-		Epoch: r.epoch(), State: r.stable.State, History: slices.Clone(r.hard.History),
+		Epoch: r.epoch(), State: r.stable.State, Epochs: slices.Clone(r.hard.Epochs),
 		Match: match, Resync: resync, Last: r.last.Seq, Commit: r.commit,
 	}
 	if resync {
@@ -175,7 +175,7 @@ func (r *Replica) refuseJoin(p *peer, j *wire.Join) bool {
 	why := r.joinRefusal(p, j)
 	if why.Why != "" {
 		r.notJoined(p, j, false, why)
-		if r.role() != wire.RoleCandidate || r.candidate.own { // otherwise the greeting holds no news and would only trigger another Join
+		if r.role() != wire.RoleCandidate || r.candidate.ownPromised { // otherwise the greeting holds no news and would only trigger another Join
 			r.send(p, r.greeting())
 		}
 	}
@@ -189,16 +189,16 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 		return health.Fact(health.WhyNotItsEpoch, j.Epoch, p.id)
 	case !r.mayPromise(j.Epoch):
 		return health.Fact(health.WhyIsPromised, r.hard.Promised)
-	case j.State.Epoch != j.Epoch || len(j.History) == 0 || j.History[len(j.History)-1].Epoch != j.Epoch:
+	case j.State.Epoch != j.Epoch || len(j.Epochs) == 0 || j.Epochs[len(j.Epochs)-1].Epoch != j.Epoch:
 		return health.Fact(health.WhyBadState)
 	case !r.blank() && j.State.UUID != r.hard.State.UUID:
 		return health.Fact(health.WhyOtherHere, r.cfg.Self, r.hard.State.UUID, j.State.UUID)
-	case !r.blank() && !r.removed() && epochs.Parted(r.side(), &epochs.Side{Server: p.server(), State: &j.State, Following: j.Epoch, Journal: epochs.Journal{History: j.History, Last: j.Last}, Committed: j.Commit}):
+	case !r.blank() && !r.removed() && epochs.Parted(r.side(), &epochs.Side{Server: p.server(), State: &j.State, Following: j.Epoch, Journal: epochs.Journal{Epochs: j.Epochs, Last: j.Last}, Committed: j.Commit}):
 		return health.Fact(health.WhyResolveFirst)
 	case !contains(j.State.MemberIDs(), r.cfg.Self) || !contains(j.State.MemberIDs(), p.id):
 		return health.Fact(health.WhyNotAmong, r.cfg.Self, p.id, j.State.MemberIDs())
 	case r.cfg.Imageless:
-		r.asCopy = true
+		r.askedAsCopy = true
 		return health.Fact(health.WhyWasWitness)
 	case r.initializing: // init began during the lookup
 		return health.Fact(health.WhyInitRunning)
@@ -238,7 +238,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	}
 	r.stopResync() // it used another master or link, and resumes once this Join is durable
 	newEpoch := r.hard.Following != j.Epoch
-	if m := r.hard.Resync; m != nil && !j.Resync && m.High > epochs.Common(epochs.Journal{History: r.hard.History, Last: max(r.last.Seq, m.High)}, epochs.Journal{History: j.History, Last: j.Last}) {
+	if m := r.hard.Resync; m != nil && !j.Resync && m.High > epochs.Common(epochs.Journal{Epochs: r.hard.Epochs, Last: max(r.last.Seq, m.High)}, epochs.Journal{Epochs: j.Epochs, Last: j.Last}) {
 		r.warn(NoteCopiesAnew, "high", uint64(m.High), "epoch", j.Epoch.String())
 		m.Restart()
 		r.resync.ending = false
@@ -249,13 +249,13 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	if newer(&j.State, &r.hard.State) {
 		r.hard.State = j.State
 	}
-	r.hard.History = j.History
+	r.hard.Epochs = j.Epochs
 	r.setPeers(r.hard.State.Members)
 	r.recheckSplit() // a peer marked as split may belong to this epoch
 	p = r.peer(p.id)
 	r.takeover.hasLed(r.now)
 	r.givenUp = nil
-	r.slave = slave{master: p.id, joined: true, begin: j.History[len(j.History)-1].First.Seq, line: j.Last, floor: r.slave.floor, link: r.slave.link + 1}
+	r.slave = slave{master: p.id, joined: true, epochStart: j.Epochs[len(j.Epochs)-1].First.Seq, line: j.Last, floor: r.slave.floor, link: r.slave.link + 1}
 	r.reads.Restart()
 	if newEpoch {
 		r.redo.to = 0 // the previous master's commit number may never be reached
@@ -287,8 +287,8 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 		if p.session != session || r.hard.Following != j.Epoch {
 			return
 		}
-		if r.forgot != "" {
-			r.notJoined(p, j, true, health.Quote(r.forgot))
+		if r.distrustReason != "" {
+			r.notJoined(p, j, true, health.Quote(r.distrustReason))
 			return
 		}
 		r.send(p, &wire.Joined{Epoch: j.Epoch, OK: true, Last: j.Match})
@@ -307,7 +307,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.joining = false
 	switch {
 	case !j.OK:
-		p.refused, p.rosterSentAt = r.now, 0 // send the roster separately: even a server being removed must accept it
+		p.refusedAt, p.rosterSentAt = r.now, 0 // send the roster separately: even a server being removed must accept it
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
 		return
 	case j.Resync:
@@ -321,13 +321,13 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		return
 	}
 	if j.Last.Seq > p.durable {
-		p.stalled = 0
+		p.stalledSince = 0
 	}
-	p.joined, p.refused, p.ackEpoch, p.durable, p.probation.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
-	p.free, p.image = p.greeting.Free, wire.Room{} // until its first answer
-	p.full, p.shed = 0, false
+	p.joined, p.refusedAt, p.ackEpoch, p.durable, p.probation.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
+	p.freeBytes, p.imageSpace = p.greeting.Free, wire.ImageSpace{} // until its first answer
+	p.fullSince, p.recordsShed = 0, false
 	p.greeting.Promised = r.epoch()
-	p.streamed, p.gather, p.commitSent, p.moved = r.last.Seq, 0, r.commit, r.now
+	p.streamed, p.batchDue, p.commitSent, p.progressAt = r.last.Seq, 0, r.commit, r.now
 	// This is a guess. The first acknowledgement corrects it before writes can wait for the peer
 	// (probation.Account).
 	p.resyncing = p.state == health.Resync || p.greeting.Resyncing

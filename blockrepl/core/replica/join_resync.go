@@ -41,7 +41,7 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 		r.sendRosterEvenIfBlank(p) // the roster may need its vote, and no Join delivers it yet
 		return
 	}
-	if p.refused == 0 { // after a refusal keep showing its reason until the peer joins
+	if p.refusedAt == 0 { // after a refusal keep showing its reason until the peer joins
 		r.setState(p, health.Resync, why)
 	}
 	begin := r.applied
@@ -61,30 +61,30 @@ func (r *Replica) matchUnreadable(p *peer, at record.Seq) {
 		r.joinResync(p, health.Fact(health.WhyNotKept, at))
 		return
 	}
-	p.past = past{asked: r.now, at: at, end: p.greeting.Last}
+	p.failedMatch = failedMatch{failedAt: r.now, at: at, end: p.greeting.Last}
 	r.joinWithoutMatch(p)
 }
 
 // joinWithoutMatch resyncs the peer after a failed lookup, or reports the hole if our image lacks the record.
 func (r *Replica) joinWithoutMatch(p *peer) {
-	if at := p.past.at; at >= r.applied {
-		p.past.hole = at + 1
+	if at := p.failedMatch.at; at >= r.applied {
+		p.failedMatch.hole = at + 1
 		r.setState(p, health.Probe, health.Fact(health.WhyDamagedHere, at+1))
 		return
 	}
-	p.past.hole = 0
-	r.joinResync(p, health.Fact(health.WhyUnreadable, p.past.at, r.cfg.Self))
+	p.failedMatch.hole = 0
+	r.joinResync(p, health.Fact(health.WhyUnreadable, p.failedMatch.at, r.cfg.Self))
 }
 
 // needsResync returns why records alone cannot bring this server to the master's state, or the zero Reason.
 func (r *Replica) needsResync(j *wire.Join) health.Reason {
-	switch held := r.maybeApplied(j.History); {
+	switch held := r.maybeApplied(j.Epochs); {
 	case j.Match.Seq < held:
 		return health.Fact(health.WhyImageAhead, held, j.Match.Seq)
 	case j.Match.Seq > r.last.Seq:
 		return health.Fact(health.WhyEndsAt, r.last.Seq, j.Match.Seq)
 	}
-	return health.Quote(r.forgot)
+	return health.Quote(r.distrustReason)
 }
 
 // maybeApplied returns the highest number that the image may hold and history h may lack. An elected master
@@ -94,7 +94,7 @@ func (r *Replica) maybeApplied(h []wire.EpochStart) record.Seq {
 	if m := r.hard.Resync; m != nil && m.Target == 0 {
 		return r.applyTo // the image is already marked inconsistent
 	}
-	theirs := epochs.Lacked(r.hard.History, h)
+	theirs := epochs.Lacked(r.hard.Epochs, h)
 	forced := slices.ContainsFunc(theirs, func(s wire.EpochStart) bool { return s.Forced })
 	if !forced || r.committedWith(theirs[0].Epoch.Server) && !slices.ContainsFunc(theirs, func(s wire.EpochStart) bool { return s.Loss }) {
 		return r.applyTo
@@ -113,7 +113,7 @@ func (r *Replica) committedWith(id record.ServerID) bool {
 // followByResync joins an epoch through a resync. Records that the master lacks are quarantined before the
 // journal is reset, since the operator may need them.
 func (r *Replica) followByResync(p *peer, j *wire.Join) {
-	at := max(epochs.Records(r.journal(), epochs.Journal{History: j.History, Last: j.Last}), r.first-1)
+	at := max(epochs.Records(r.journal(), epochs.Journal{Epochs: j.Epochs, Last: j.Last}), r.first-1)
 	if r.blank() || r.hard.Resync != nil || at >= r.last.Seq {
 		r.follow(p, j, nil)
 		return

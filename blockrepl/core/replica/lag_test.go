@@ -45,10 +45,10 @@ func TestAnswersWaitForAnImageThatIsFarBehind(t *testing.T) {
 func TestAnswersWaitForALargeWriteToReachTheImage(t *testing.T) {
 	var k tail.Bytes
 	k.Reset(0)
-	r := &Replica{plain: k}
+	r := &Replica{plainBytes: k}
 	const size = 1 << 20
 	for seq := record.Seq(1); seq <= 64; seq++ {
-		r.plain.Add(seq, size)
+		r.plainBytes.Add(seq, size)
 	}
 	for seq, want := range map[record.Seq]bool{1: false, applyLagBytes / size: false, applyLagBytes/size + 2: true, 64: true} {
 		if got := r.lagging(seq); got != want {
@@ -89,7 +89,7 @@ func TestWritesWaitForAnImageThatTheyMightFill(t *testing.T) {
 		conn := a.open("db1", 0)
 		a.mustComplete(a.write(conn, 0, "first"))
 		look := func() {
-			n.step(Space{Free: 1 << 40, Image: wire.Room{Bytes: SpaceReserve + 3<<20, At: n.r.applied}})
+			n.step(Space{Free: 1 << 40, Image: wire.ImageSpace{Bytes: SpaceReserve + 3<<20, At: n.r.applied}})
 			c.pass(time.Second)
 		}
 		look()
@@ -127,7 +127,7 @@ func TestForwardIsNumberedAsFarAsTheImagesHaveRoom(t *testing.T) {
 	a, b := c.node("a"), c.node("b")
 	conn := b.open("db1", 0)
 	b.mustComplete(b.write(conn, 0, "first"))
-	a.step(Space{Free: 1 << 40, Image: wire.Room{Bytes: SpaceReserve + 1<<20, At: a.r.applied}})
+	a.step(Space{Free: 1 << 40, Image: wire.ImageSpace{Bytes: SpaceReserve + 1<<20, At: a.r.applied}})
 	before := a.r.last.Seq
 	same := []byte(strings.Repeat("a", 1<<20))
 	var ops []*Op
@@ -140,7 +140,7 @@ func TestForwardIsNumberedAsFarAsTheImagesHaveRoom(t *testing.T) {
 		t.Errorf("%d of 8 writes were numbered at once, room was for 1", n)
 	}
 	for range 8 {
-		a.step(Space{Free: 1 << 40, Image: wire.Room{Bytes: SpaceReserve + 1<<20, At: a.r.applied}})
+		a.step(Space{Free: 1 << 40, Image: wire.ImageSpace{Bytes: SpaceReserve + 1<<20, At: a.r.applied}})
 		c.pass(time.Second)
 	}
 	for i, op := range ops {

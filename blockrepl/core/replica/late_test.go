@@ -56,8 +56,8 @@ func TestRecordsThatAnotherMasterGaveUpAreNotForgotten(t *testing.T) {
 	g.Committed = s.r.last.Seq + 1
 	s.step(Received{a.id, s.links[a.id], g})
 	c.run()
-	if s.r.forgot != "" {
-		t.Fatalf("c: %s", s.r.forgot)
+	if s.r.distrustReason != "" {
+		t.Fatalf("c: %s", s.r.distrustReason)
 	}
 }
 

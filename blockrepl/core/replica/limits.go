@@ -20,11 +20,11 @@ const (
 	// SpaceReserve is the space that the master leaves free on every in-sync server, in
 	// bytes: for metadata, other volumes and records already under way.
 	SpaceReserve = 16 << 20
-	// roomLow is the spare space of an in-sync server, in bytes, below which records kept for out-of-sync
-	// servers are dropped. roomAgain is the space that a server needs to take over, or to return after it was
+	// spaceLow is the spare space of an in-sync server, in bytes, below which records kept for out-of-sync
+	// servers are dropped. spaceAgain is the space that a server needs to take over, or to return after it was
 	// excluded for being full. The margin prevents flapping.
-	roomLow   = 8 * SpaceReserve
-	roomAgain = 4 * SpaceReserve
+	spaceLow   = 8 * SpaceReserve
+	spaceAgain = 4 * SpaceReserve
 	// smallMost bounds the uncommitted trims and attach records that may bypass changes waiting for space.
 	smallMost = 1024
 	// forwardBytesMax and forwardRecordsMax bound one Forward frame; the rest goes
@@ -34,14 +34,14 @@ const (
 	// pendingMax bounds the changes that wait for a number. A link that forwards more is closed, and its
 	// slave retries them.
 	pendingMax = 1 << 20
-	// HistoryMax bounds the epoch history so that the saved state fits in one journal value. At the limit no
+	// EpochsMax bounds the epoch history so that the saved state fits in one journal value. At the limit no
 	// mastership begins, and a peer that claims more entries is rejected. The history is pruned whenever all
 	// members are in sync, so only a very long absence reaches the limit.
-	HistoryMax = 4352
-	// historyReserve entries are reserved for promotions by the operator.
-	historyReserve = 256
-	// historyKeep is Config.History when unset.
-	historyKeep = 64
+	EpochsMax = 4352
+	// epochsReserve entries are reserved for promotions by the operator.
+	epochsReserve = 256
+	// epochsKeep is Config.History when unset.
+	epochsKeep = 64
 )
 
 // After a start, creation waits for unreachable servers of Config.Outside, which may hold the volume. It

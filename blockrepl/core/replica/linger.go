@@ -14,21 +14,21 @@ import (
 
 // linger tracks the reasons to apply at once.
 type linger struct {
-	due    Time       // when the gathered writes must be applied; 0: there are none
-	prompt Time       // no writes gather before this time; hurry sets it
-	urgent record.Seq // the newest record that changes the volume's state instead of its image
-	ended  bool       // the server is stopping, so no writes gather
+	due         Time       // when the gathered writes must be applied; 0: there are none
+	promptUntil Time       // no writes gather before this time; hurry sets it
+	urgent      record.Seq // the newest record that changes the volume's state instead of its image
+	stopping    bool       // the server is stopping, so no writes gather
 }
 
 // hurry stops writes from gathering for a while. One read or comparison is usually followed by more.
-func (r *Replica) hurry() { r.linger.prompt = r.now.Add(lingerRest) }
+func (r *Replica) hurry() { r.linger.promptUntil = r.now.Add(lingerRest) }
 
 // lingers reports whether the records through to may wait, and asks for a Tick when they are due.
 func (r *Replica) lingers(to record.Seq) bool {
 	if r.linger.due == 0 {
 		r.linger.due = r.now.Add(r.cfg.Linger)
 	}
-	if r.now >= r.linger.due || r.linger.ended || r.imageAwaited() || to-r.applyTo >= lingerRecords || r.plain.Above(r.applyTo) >= lingerBytes {
+	if r.now >= r.linger.due || r.linger.stopping || r.imageAwaited() || to-r.applyTo >= lingerRecords || r.plainBytes.Above(r.applyTo) >= lingerBytes {
 		r.linger.due = 0
 		return false
 	}
@@ -40,14 +40,14 @@ func (r *Replica) lingers(to record.Seq) bool {
 func (r *Replica) imageAwaited() bool {
 	_, reads := r.reads.Next()
 	forwarded := r.role() != wire.RoleMaster && len(r.sent) > 0
-	return reads > 0 || r.now < r.linger.prompt || forwarded || r.linger.urgent > r.applyTo || r.redo.pending || r.hard.Resync != nil
+	return reads > 0 || r.now < r.linger.promptUntil || forwarded || r.linger.urgent > r.applyTo || r.redo.pending || r.hard.Resync != nil
 }
 
 // commitDelay returns how long the commit number may wait for a frame that carries it. A change of state must not
 // wait long: a slave that has not seen the end of a rollback, for example, refuses clients. A verify needs both
 // images current.
 func (r *Replica) commitDelay(p *peer) time.Duration {
-	if r.linger.urgent > p.commitSent || r.now < r.linger.prompt {
+	if r.linger.urgent > p.commitSent || r.now < r.linger.promptUntil {
 		return commitDelayMin
 	}
 	return max(commitDelayMin, r.cfg.Linger)

@@ -61,8 +61,8 @@ func TestLossIsNotedBesideAnotherImage(t *testing.T) {
 	s.unlike = "block 0 of the image is not what it was"
 	c.start("c")
 	c.pass(time.Second)
-	if s.hard.Forgot == "" {
-		t.Errorf("c lacks what it acknowledged; nothing is noted of that, it says %q", s.r.forgot)
+	if s.hard.DistrustReason == "" {
+		t.Errorf("c lacks what it acknowledged; nothing is noted of that, it says %q", s.r.distrustReason)
 	}
 }
 

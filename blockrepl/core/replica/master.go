@@ -20,21 +20,21 @@ type master struct {
 	serving bool
 	since   Time // start of the mastership; earlier silence of peers does not count
 
-	lead    *roster.Leader
-	state   wire.State        // holds the roster in force, or the epoch's first until one is
-	inForce bool              // a roster of this epoch is in force
-	changed Time              // when the newest roster was proposed
-	waits   []record.ServerID // in sync by a roster that may be in force: every commit needs them
-	asked   []asked           // commands that wait for a roster
+	lead       *roster.Leader
+	state      wire.State        // holds the roster in force, or the epoch's first until one is
+	inForce    bool              // a roster of this epoch is in force
+	proposedAt Time              // when the newest roster was proposed
+	waitsFor   []record.ServerID // in sync by a roster that may be in force: every commit needs them
+	commands   []rosterCommand   // commands that wait for a roster
 
-	freeze  freeze
-	leaving *handover
+	freeze   freeze
+	handover *handover
 	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
 	// this master must no longer lead alone.
 	heir      record.ServerID
-	beat      Time // of the last round of heartbeats
+	beatAt    Time // of the last round of heartbeats
 	commitDue Time // when the commit number must be sent on its own; 0: not pending
-	again     Time // when to replace this fenced epoch; 0: not fenced
+	restartAt Time // when to replace this fenced epoch; 0: not fenced
 	// leaseFrom: replies to earlier heartbeats grant no lease. It is set when a handover is canceled, because
 	// the successor may have begun to serve.
 	leaseFrom Time
@@ -50,10 +50,10 @@ type master struct {
 	pace      pace.Meter
 	throttle  pace.Throttle
 
-	full    Time // when this server ran out of space; 0: it has space
-	offered Time // when a peer was last asked to take over for lack of space
-	pressed bool // trim at once instead of in batches
-	starved int  // number of queued changes already checked while space was short
+	fullSince      Time // when this server ran out of space; 0: it has space
+	offeredAt      Time // when a peer was last asked to take over for lack of space
+	trimNow        bool // trim at once instead of in batches
+	pendingChecked int  // number of queued changes already checked while space was short
 }
 
 // handover is the state of a master that is stepping down for a successor.
@@ -80,17 +80,17 @@ func (r *Replica) advanceMaster() {
 
 // tickMaster runs the master's timers: heartbeats, silent peers, a fenced epoch.
 func (r *Replica) tickMaster() {
-	r.shortenHistory()
+	r.pruneEpochs()
 	r.trackImageWait()
 	r.detectSlowServer()
 	r.adjustThrottle()
-	r.master.starved = 0
+	r.master.pendingChecked = 0
 	every := r.beatEvery()
-	if r.now.Sub(r.master.beat) >= every {
+	if r.now.Sub(r.master.beatAt) >= every {
 		r.heartbeat()
 	}
 	if every < r.cfg.PeerTimeout/4 { // sooner than the usual tick
-		r.wake(r.master.beat.Add(every))
+		r.wake(r.master.beatAt.Add(every))
 	}
 	for _, p := range r.peers {
 		silent := r.silent(p)
@@ -107,28 +107,28 @@ func (r *Replica) tickMaster() {
 			r.excludeIfAbsent(p, silent)
 		}
 		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
-		waits := p.refused != 0 && r.now.Sub(p.refused) < r.cfg.PeerTimeout/4
+		waits := p.refusedAt != 0 && r.now.Sub(p.refusedAt) < r.cfg.PeerTimeout/4
 		if p.session != 0 && p.greeting != nil && !p.joined && !p.joining && !silent && !waits {
 			r.join(p)
 		}
 	}
-	if r.master.again != 0 && r.now >= r.master.again {
-		r.master.again = 0
-		if r.historyFull() {
-			r.stepDown(health.Fact(health.WhyHistoryEnds))
+	if r.master.restartAt != 0 && r.now >= r.master.restartAt {
+		r.master.restartAt = 0
+		if r.epochsFull() {
+			r.stepDown(health.Fact(health.WhyEpochsEnd))
 			return
 		}
 		r.note(NoteAgain, "epoch", r.epoch().String())
 		r.restart()
 		return
 	}
-	if h := r.master.leaving; h != nil && r.now >= h.until {
+	if h := r.master.handover; h != nil && r.now >= h.until {
 		r.warn(NoteNotTakenOver, "to", h.to.String())
 		r.cancelHandover()
 		r.routePending()
 	}
 	r.takeover.hasLed(r.now)
-	r.makeRoom()
+	r.makeSpace()
 	r.excludeHung()
 	if r.master != nil {
 		r.retireIncarnations()
@@ -139,7 +139,7 @@ func (r *Replica) tickMaster() {
 }
 
 func (r *Replica) heartbeat() {
-	r.master.beat = r.now
+	r.master.beatAt = r.now
 	for _, p := range r.peers {
 		h := &wire.Heartbeat{Epoch: r.epoch(), SentAt: int64(r.now), Last: r.last.Seq, Floor: r.Floor()}
 		// Any other peer may not know the in-sync set of this commit, and would accuse an excluded server of
@@ -153,9 +153,9 @@ func (r *Replica) heartbeat() {
 
 // cancelHandover resumes the mastership after an unused handover.
 func (r *Replica) cancelHandover() {
-	r.master.leaving, r.master.leaseFrom = nil, r.now
+	r.master.handover, r.master.leaseFrom = nil, r.now
 	for _, p := range r.peers {
-		p.lease = 0
+		p.leaseUntil = 0
 	}
 }
 
@@ -190,8 +190,8 @@ func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 		r.leadAlone(false)
 		return
 	}
-	if g.Forgot && p.joined { // it discovered its data loss after joining
-		p.joined, p.lease = false, 0
+	if g.Distrusted && p.joined { // it discovered its data loss after joining
+		p.joined, p.leaseUntil = false, 0
 	}
 	// join does nothing while a Join is outstanding: after a second one the slave would retry forwards that
 	// are still waiting here for a number.
@@ -202,8 +202,8 @@ func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 // happens when it is restored from an old copy and forced to lead before it meets a peer. The rosters of the
 // two masterships would be indistinguishable.
 func (r *Replica) ledBefore(g *wire.Greeting) bool {
-	own := r.hard.History[len(r.hard.History)-1]
-	return own.Forced && slices.ContainsFunc(g.History, func(l wire.EpochStart) bool {
+	own := r.hard.Epochs[len(r.hard.Epochs)-1]
+	return own.Forced && slices.ContainsFunc(g.Epochs, func(l wire.EpochStart) bool {
 		return l.Epoch == own.Epoch && l.First.Sum != 0 && l.First != own.First
 	})
 }
@@ -213,8 +213,8 @@ func (r *Replica) ledBefore(g *wire.Greeting) bool {
 func (r *Replica) fenced(p *peer, by record.Epoch) {
 	p.joined = false
 	r.setState(p, health.Probe, health.Fact(health.WhyHasPromised, by))
-	if r.master.again == 0 {
-		r.master.again = r.now.Add(r.cfg.PeerTimeout)
+	if r.master.restartAt == 0 {
+		r.master.restartAt = r.now.Add(r.cfg.PeerTimeout)
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 // new roster. Goes to: change.go. A new copy is resynced like one that lost its disk (join_resync.go), and
 // writes wait for it only once it has caught up (readmit.go).
 
-// member handles a Member command.
-func (r *Replica) member(ev Member) {
+// setMember handles a Member command.
+func (r *Replica) setMember(ev SetMember) {
 	st := &r.hard.State
 	if !r.mayChange(ev.ID) {
 		return

@@ -27,14 +27,14 @@ func (r *Replica) checkOwnPast(p *peer, g *wire.Greeting) {
 
 // distrust marks this server as having lost data.
 func (r *Replica) distrust(why health.Reason) {
-	if r.forgot != "" && !r.unlike {
+	if r.distrustReason != "" && !r.imageMismatch {
 		return
 	}
-	r.forgot, r.unlike = r.cfg.Say(why), false
+	r.distrustReason, r.imageMismatch = r.cfg.Say(why), false
 	r.newIncarnation()
-	r.warn(NoteDistrusted, "reason", r.forgot)
-	if r.survey.open && r.survey.handing { // the promotion was approved before the loss was known
-		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.forgot})
+	r.warn(NoteDistrusted, "reason", r.distrustReason)
+	if r.survey.open && r.survey.handoverAsked { // the promotion was approved before the loss was known
+		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.distrustReason})
 	}
 	if r.role() != wire.RoleSlave {
 		r.stepDown(health.Fact(health.WhyDataLost))
@@ -73,7 +73,7 @@ func (r *Replica) rememberGreeting(p *peer, g *wire.Greeting) {
 // amnesia returns how greeting g contradicts our memory of the peer, or the zero Reason.
 func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {
 	in, _ := r.hard.State.Synced(p.id)
-	return memory.Amnesia(&p.known, in, g)
+	return memory.Amnesia(&p.remembered, in, g)
 }
 
 // remember notes the highest durable position that a peer acknowledged.

@@ -23,7 +23,7 @@ func (r *Replica) move(ev Move) {
 	}
 	have, need := r.canAccept(&next)
 	switch unfit := r.additionRefusal(ev.Start.To); {
-	case !ok || st.Epoch != ev.Epoch || st.Number != ev.Number || !r.master.lead.Settled() || r.master.leaving != nil:
+	case !ok || st.Epoch != ev.Epoch || st.Number != ev.Number || !r.master.lead.Settled() || r.master.handover != nil:
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 	case unfit.Why != "":
 		r.refuse(ev.ID, unfit)
@@ -62,7 +62,7 @@ func (r *Replica) admission(p *peer) (roster.Roster, bool) {
 // advanceMove takes the steps that do not depend on a copy catching up; readmit takes that one.
 func (r *Replica) advanceMove() {
 	m := r.master
-	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.leaving != nil {
+	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.handover != nil {
 		return
 	}
 	to := r.me()

@@ -41,7 +41,7 @@ const (
 	NoteSlowed     = "writes are slowed down until a server has caught up; it takes them more slowly than clients write"
 	NoteSlowedOver = "writes are no longer slowed down"
 	NoteThawed     = "writes were held for a bookmark of several volumes that did not arrive; they resume"
-	NoteNoRoom     = "this server has no room; another one is asked to take over"
+	NoteNoSpace    = "this server has no room; another one is asked to take over"
 	NoteShed       = "the records that a server out of sync lacks are deleted to make room; it will be resynced"
 )
 

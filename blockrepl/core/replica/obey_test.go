@@ -241,7 +241,7 @@ func (w *world) act(n *node, a *health.Advice) {
 		for _, m := range w.nodes {
 			w.repair(m)
 		}
-	case health.DoRestart, health.DoRepairDisk, health.DoCheck, health.DoMakeRoom:
+	case health.DoRestart, health.DoRepairDisk, health.DoCheck, health.DoMakeSpace:
 		w.repair(servers[0])
 	case health.DoCheckDisk:
 		w.repair(n)

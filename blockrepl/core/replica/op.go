@@ -11,7 +11,7 @@ type Op struct {
 	// through this number; 0: not known.
 	ZeroAt record.Seq
 	// Fence, if not 0, makes the operation a claim: it has no record, and completes once its connection has a
-	// generation. See writers.Mark.Fence.
+	// generation. See writers.MarkPayload.Fence.
 	Fence record.Seq
 
 	att    *attachment // nil for the server's own operations

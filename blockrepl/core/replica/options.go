@@ -16,8 +16,8 @@ func (r *Replica) setOptions(ev SetOptions) {
 	switch {
 	case !r.mayChange(ev.ID):
 		return
-	case r.master.leaving != nil:
-		r.refuse(ev.ID, health.Because(health.WhyHandsOver, r.master.leaving.to))
+	case r.master.handover != nil:
+		r.refuse(ev.ID, health.Because(health.WhyHandsOver, r.master.handover.to))
 		return
 	case !r.master.lead.Settled():
 		r.refuse(ev.ID, health.Because(health.WhyChanging))

@@ -14,33 +14,33 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// past records a failed lookup of the sum needed to match a peer's journal.
-type past struct {
-	asked Time       // when the lookup failed on this link; 0: it did not
-	at    record.Seq // the number looked up
-	end   record.Pos // of the peer's journal
-	hole  record.Seq // the damaged record, if our own image lacks it too
+// failedMatch records a failed lookup of the sum needed to match a peer's journal.
+type failedMatch struct {
+	failedAt Time       // when the lookup failed on this link; 0: it did not
+	at       record.Seq // the number looked up
+	end      record.Pos // of the peer's journal
+	hole     record.Seq // the damaged record, if our own image lacks it too
 }
 
 // peer is this server's view of another member.
 type peer struct {
-	link
+	linkState
 	id          record.ServerID
 	role        roster.Role
 	incarnation record.Incarnation // as last announced
 	lastHeard   Time
 	lastRefusal Time // rate-limits the greetings that fence an old epoch
-	// known is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
+	// remembered is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
 	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
-	known      wire.Memory
-	promise    *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
-	promisedAt Time            // when that promise last arrived
-	split      bool            // it is known to be on the other side of a split brain
-	clients    *writers.Table  // that side's writer table; nil: not received
-	parted     record.Seq      // through this number the two sides agree
-	sideOf     record.ServerID // that side's master
-	foreign    bool            // it holds a different or incompatible volume
-	vowed      bool            // it stopped gracefully and will not be promoted before it rejoins
+	remembered    wire.Memory
+	promise       *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
+	promisedAt    Time            // when that promise last arrived
+	split         bool            // it is known to be on the other side of a split brain
+	clients       *writers.Table  // that side's writer table; nil: not received
+	agreedThrough record.Seq      // through this number the two sides agree
+	sideMaster    record.ServerID // that side's master
+	foreign       bool            // it holds a different or incompatible volume
+	vowed         bool            // it stopped gracefully and will not be promoted before it rejoins
 
 	state  health.PeerState
 	reason health.Reason // explains state; may be zero
@@ -50,54 +50,54 @@ type peer struct {
 	//
 	// Invariant: durable > 0 only if ackEpoch is the present epoch and the peer's
 	// journal equalled ours up to durable when it said so.
-	ackEpoch record.Epoch
-	durable  record.Seq
-	applied  record.Seq
-	moved    Time // when durable last grew, or the peer last began to owe an acknowledgement
-	// stalled is the start of a stall that spans reconnects. Progress or a long absence resets it to 0.
-	stalled   Time
-	resyncing bool
-	answered  Time              // send time of the newest heartbeat it has answered
-	probation probation.Account // while out of sync
-	catchUp   pace.CatchUp      // while out of sync
-	lost      []health.Reason   // why it is being excluded, until that is logged
-	free      int64
-	image     wire.Room
-	full      Time // when it ran out of space while in sync; 0: it has space
-	crowded   bool // it was excluded for being full, and needs roomAgain to return
-	shed      bool // since it last joined, records that it lacks were dropped to free space
+	ackEpoch   record.Epoch
+	durable    record.Seq
+	applied    record.Seq
+	progressAt Time // when durable last grew, or the peer last began to owe an acknowledgement
+	// stalledSince is the start of a stall that spans reconnects. Progress or a long absence resets it to 0.
+	stalledSince   Time
+	resyncing      bool
+	answeredBeat   Time              // send time of the newest heartbeat it has answered
+	probation      probation.Account // while out of sync
+	catchUp        pace.CatchUp      // while out of sync
+	excludeReasons []health.Reason   // why it is being excluded, until that is logged
+	freeBytes      int64
+	imageSpace     wire.ImageSpace
+	fullSince      Time // when it ran out of space while in sync; 0: it has space
+	excludedFull   bool // it was excluded for being full, and needs spaceAgain to return
+	recordsShed    bool // since it last joined, records that it lacks were dropped to free space
 }
 
-// link is the per-session state of a peer. It is zero while there is no session.
-type link struct {
+// linkState is the per-session state of a peer. It is zero while there is no session.
+type linkState struct {
 	session   uint64
 	greeting  *wire.Greeting // the newest; nil before the first
 	greetedAt Time           // when it came
-	asked     bool           // a Query is unanswered
+	querying  bool           // a Query is unanswered
 	askedAt   Time
-	// stale: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
+	// staleGreeting: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
 	// before it is joined.
-	stale bool
-	disk  wire.Disk // as last announced, for status
-	// yielded is when it asked this server to take over while its disk was full; 0: it did not.
-	yielded Time
-	named   record.Seq // in a split brain: AsOf of the last writer table sent to it
+	staleGreeting bool
+	disk          wire.Disk // as last announced, for status
+	// yieldedAt is when it asked this server to take over while its disk was full; 0: it did not.
+	yieldedAt Time
+	tableSent record.Seq // in a split brain: AsOf of the last writer table sent to it
 
 	joined       bool // it answered Join in this epoch
 	joining      bool // Join is sent or being prepared
-	refused      Time // when it refused to join; 0: it did not, or joined since
-	past         past
+	refusedAt    Time // when it refused to join; 0: it did not, or joined since
+	failedMatch  failedMatch
 	joinRoster   uint64        // the number of the roster in the Join
 	rosterSentAt Time          // when it was last sent a roster
 	streamed     record.Seq    // the sender's cursor may go up to here
-	gather       Time          // when the batch for an asynchronous copy is due; 0: no batch
+	batchDue     Time          // when the batch for an asynchronous copy is due; 0: no batch
 	commitSent   record.Seq    // the last commit number sent
-	eager        bool          // it serves clients, so it gets commit numbers without delay
+	hasClients   bool          // it serves clients, so it gets commit numbers without delay
 	forwards     uint64        // Forward frames received
 	zeroes       wire.Zeroes   // its latest announcement of no-op trims
-	round        uint64        // its read round that waits for the lease; 0: none
-	lease        Time          // it will not be promoted before this time
-	granted      time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
+	readRound    uint64        // its read round that waits for the lease; 0: none
+	leaseUntil   Time          // it will not be promoted before this time
+	leaseLength  time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
 	// needsCopy: it is in sync but has lost data, and will be resynced once it is excluded.
 	needsCopy bool
 	failed    bool // it reported that its journal or image has failed
@@ -179,11 +179,11 @@ func (r *Replica) linkUp(ev LinkUp) {
 	if p.session != 0 {
 		r.unlink(p, health.Fact(health.WhyNewerLink))
 	}
-	p.link = link{session: ev.Session}
-	p.incarnation, p.lastHeard, p.known = ev.Incarnation, r.now, r.memory.Of(p.id)
-	p.vowed, p.moved, p.probation.Stops = false, r.now, false
+	p.linkState = linkState{session: ev.Session}
+	p.incarnation, p.lastHeard, p.remembered = ev.Incarnation, r.now, r.memory.Of(p.id)
+	p.vowed, p.progressAt, p.probation.Stops = false, r.now, false
 	if r.now.Sub(p.since) > r.cfg.PeerTimeout {
-		p.stalled = 0
+		p.stalledSince = 0
 	}
 	r.setState(p, health.Probe, health.Reason{})
 	r.send(p, r.greeting())
@@ -219,15 +219,15 @@ func (r *Replica) adoptStrangers() {
 
 // unlink discards a peer's per-session state.
 func (r *Replica) unlink(p *peer, reason health.Reason) {
-	if p.stalled == 0 && r.master != nil && p.joined && r.blocksWrites(p) {
-		p.stalled = p.moved
+	if p.stalledSince == 0 && r.master != nil && p.joined && r.blocksWrites(p) {
+		p.stalledSince = p.progressAt
 	}
-	p.link = link{}
+	p.linkState = linkState{}
 	r.setState(p, health.Down, reason)
 	if r.role() == wire.RoleSlave && r.slave.master == p.id {
 		r.leaveMaster()
 	}
-	if r.stopID != 0 && r.stopTo == p.id {
+	if r.stopID != 0 && r.successor == p.id {
 		id := r.stopID // the chosen successor is gone: try another
 		r.stopID = 0
 		r.stop(Stop{ID: id, Handover: true})
@@ -239,16 +239,16 @@ func (r *Replica) unlink(p *peer, reason health.Reason) {
 // a power cut the old one, which a master had written off, would vote again.
 func (r *Replica) greeting() *wire.Greeting {
 	promised := r.hard.Promised
-	if r.role() == wire.RoleCandidate && !r.candidate.own {
+	if r.role() == wire.RoleCandidate && !r.candidate.ownPromised {
 		promised = r.stable.Promised
 	}
 	return &wire.Greeting{
 		Name: r.cfg.Create.Name, UUID: r.hard.State.UUID, Incarnation: r.stable.Incarnation(r.cfg.Incarnation),
 		State: r.hard.State, Promised: promised, Following: r.stable.Following,
-		History: slices.Clone(r.hard.History), Last: r.durablePos(), First: r.first,
+		Epochs: slices.Clone(r.hard.Epochs), Last: r.durablePos(), First: r.first,
 		Checkpoint: r.hard.Checkpoint, Applied: r.applied, Committed: r.commit, Role: r.role(),
-		Resyncing: r.resyncing(), Forgot: r.forgot != "", SplitBrain: !r.splitBy.IsZero(),
-		Size: r.cfg.Create.Size, Memory: slices.Clone(r.memory.Servers), Free: r.free,
+		Resyncing: r.resyncing(), Distrusted: r.distrustReason != "", SplitBrain: !r.splitBy.IsZero(),
+		Size: r.cfg.Create.Size, Memory: slices.Clone(r.memory.Servers), Free: r.freeBytes,
 		Servers: creatorFirst(r.cfg.First, r.cfg.Create.MemberIDs()),
 	}
 }
@@ -270,7 +270,7 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 		return
 	}
 	p.greeting, p.greetedAt, p.incarnation = g, r.now, g.Incarnation
-	p.asked, p.stale, p.needsCopy = false, false, false
+	p.querying, p.staleGreeting, p.needsCopy = false, false, false
 	r.learnMembers(g)
 	r.observeEpoch(g)
 	r.checkOwnPast(p, g)
@@ -309,8 +309,8 @@ func (r *Replica) volumeMismatch(g *wire.Greeting) health.Reason {
 	if !r.blank() && !g.UUID.IsZero() && g.UUID != r.hard.State.UUID {
 		return health.Fact(health.WhyOtherUUID, g.UUID, r.hard.State.UUID)
 	}
-	if len(g.History) > HistoryMax {
-		return health.Fact(health.WhyManyEpochs, len(g.History))
+	if len(g.Epochs) > EpochsMax {
+		return health.Fact(health.WhyManyEpochs, len(g.Epochs))
 	}
 	return health.Reason{}
 }
@@ -323,7 +323,7 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	}
 	r.note(NotePeerLeaves, "peer", p.id.String(), "reason", []health.Reason{reason}, "failed", m.Failed)
 	p.vowed = p.vowed || p.joined && r.role() == wire.RoleMaster && m.Vow == r.epoch()
-	p.joined, p.joining, p.lease = false, false, 0
+	p.joined, p.joining, p.leaseUntil = false, false, 0
 	p.greeting, p.probation.Stops = nil, m.Restart
 	if m.Restart { // a deliberate restart clears its penalty
 		p.probation.Forgive()

@@ -19,7 +19,7 @@ func (r *Replica) progressed(p *peer) {
 		if p.state != health.Resync {
 			r.setState(p, health.Resync, health.Fact(health.WhyBeingCopied))
 		}
-	case p.durable+liveLag >= r.last.Seq && r.kept.Above(p.durable) <= liveLagBytes && p.state != health.Live:
+	case p.durable+liveLag >= r.last.Seq && r.keptBytes.Above(p.durable) <= liveLagBytes && p.state != health.Live:
 		r.setState(p, health.Live, health.Reason{})
 	case p.state == health.Down || p.state == health.Resync:
 		r.setState(p, health.CatchUp, health.Reason{})

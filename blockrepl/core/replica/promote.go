@@ -16,16 +16,16 @@ import (
 
 // survey is the round of queries that precedes a promotion.
 type survey struct {
-	ask     Promote
-	keep    uint64 // ID of the Resolve command, if the survey is for that instead
-	open    bool
-	asked   []record.ServerID // peers that have yet to reply
-	until   Time
-	leads   bool // this server was the master when the survey began
-	handing bool // the old master was asked to step down
-	led     bool // a peer still receives the master's heartbeats
-	epoch   record.Epoch
-	report  *promotion.Report
+	ask           Promote
+	resolveID     uint64 // ID of the Resolve command, if the survey is for that instead
+	open          bool
+	awaited       []record.ServerID // peers that have yet to reply
+	until         Time
+	wasMaster     bool // this server was the master when the survey began
+	handoverAsked bool // the old master was asked to step down
+	masterHeard   bool // a peer still receives the master's heartbeats
+	epoch         record.Epoch
+	report        *promotion.Report
 }
 
 // promote starts a survey. On the master it only results in a report.
@@ -36,8 +36,8 @@ func (r *Replica) promote(ev Promote) {
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 		return
 	case leads:
-	case len(r.hard.History) >= HistoryMax:
-		r.refuse(ev.ID, health.Reason{Why: health.WhyNoHistory, Seq: HistoryMax})
+	case len(r.hard.Epochs) >= EpochsMax:
+		r.refuse(ev.ID, health.Reason{Why: health.WhyNoMoreEpochs, Seq: EpochsMax})
 		return
 	case r.blank():
 		r.refuse(ev.ID, health.Because(health.WhyBlank))
@@ -49,7 +49,7 @@ func (r *Replica) promote(ev Promote) {
 		r.refuse(ev.ID, health.Reason{Why: health.WhyWitness, Servers: roster.IDs(r.hard.State.InSync)})
 		return
 	}
-	r.beginSurvey(survey{ask: ev, leads: leads})
+	r.beginSurvey(survey{ask: ev, wasMaster: leads})
 }
 
 // beginSurvey begins a survey with every server that has a link.
@@ -59,9 +59,9 @@ func (r *Replica) beginSurvey(s survey) {
 	for _, p := range r.peers {
 		if p.session != 0 {
 			if !s.ask.automatic || p.state != health.Down { // a takeover does not wait for a peer that is already down
-				r.survey.asked = append(r.survey.asked, p.id)
+				r.survey.awaited = append(r.survey.awaited, p.id)
 			}
-			p.asked = true
+			p.querying = true
 			r.send(p, &wire.Query{})
 		}
 	}
@@ -73,7 +73,7 @@ func (r *Replica) beginSurvey(s survey) {
 // StateAck.
 func (r *Replica) onQuery(p *peer) {
 	st := &r.stable.State
-	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.ended == 0 &&
+	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.endedAt == 0 &&
 		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts {
 		r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
 	}
@@ -82,15 +82,15 @@ func (r *Replica) onQuery(p *peer) {
 
 // surveyed notes an answer.
 func (r *Replica) surveyed(p *peer) {
-	r.survey.asked = slices.DeleteFunc(r.survey.asked, func(id record.ServerID) bool { return id == p.id })
+	r.survey.awaited = slices.DeleteFunc(r.survey.awaited, func(id record.ServerID) bool { return id == p.id })
 	r.judgeWhenDone()
 }
 
 func (r *Replica) judgeWhenDone() {
-	if !r.survey.open || r.survey.handing || len(r.survey.asked) > 0 && r.now < r.survey.until {
+	if !r.survey.open || r.survey.handoverAsked || len(r.survey.awaited) > 0 && r.now < r.survey.until {
 		return
 	}
-	if r.survey.keep != 0 {
+	if r.survey.resolveID != 0 {
 		r.judgeSide()
 		return
 	}
@@ -116,10 +116,10 @@ func (r *Replica) judgeWhenDone() {
 // to a candidate that got our promise during the survey, and never does anything that needs a flag.
 func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	switch {
-	case r.takeover.asked == 0 || r.promisedAt >= r.takeover.asked:
+	case r.takeover.askedAt == 0 || r.promisedAt >= r.takeover.askedAt:
 		return false
-	case r.survey.led && r.takeover.ended == 0: // retry soon: the master may have just died, or may exclude us
-		r.takeover.tries, r.takeover.again = r.takeover.tries-1, r.now.Add(r.cfg.PeerTimeout/4)
+	case r.survey.masterHeard && r.takeover.endedAt == 0: // retry soon: the master may have just died, or may exclude us
+		r.takeover.tries, r.takeover.retryAt = r.takeover.tries-1, r.now.Add(r.cfg.PeerTimeout/4)
 		return false
 	case rep.Graceful:
 		r.takeover.hasLed(r.now)
@@ -137,13 +137,13 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 // stand begins the candidacy. The old master may still serve reads, so our lease to it must expire first,
 // unless it hands over or the operator asserts that it is dead.
 func (r *Replica) stand(asserted bool) {
-	c := &candidate{why: promoting, command: r.survey.ask.ID, asserted: asserted, handover: r.survey.handing, report: r.survey.report}
+	c := &candidate{why: promoting, command: r.survey.ask.ID, oldMasterDead: asserted, handover: r.survey.handoverAsked, report: r.survey.report}
 	if r.promoting() {
 		r.endSurvey(ErrRefused, health.Because(health.WhyPromoting))
 		return
 	}
 	if !asserted && !c.handover {
-		c.lease = r.lease.until
+		c.leaseUntil = r.lease.until
 	}
 	r.survey = survey{}
 	r.beginCandidacy(c)
@@ -173,14 +173,14 @@ func (r *Replica) endSurvey(err error, why ...health.Reason) {
 func (r *Replica) promotion() *promotion.Case {
 	c := &promotion.Case{
 		Facts: r.facts(), OldMasterDead: r.survey.ask.OldMasterDead, AcceptLoss: r.survey.ask.AcceptLoss,
-		Side: r.side(), Known: max(r.slave.line, r.commit), Vow: r.hard.Vow, Leads: r.survey.led, Led: r.survey.leads,
+		Side: r.side(), Known: max(r.slave.line, r.commit), Vow: r.hard.Vow, Leads: r.survey.masterHeard, Led: r.survey.wasMaster,
 	}
 	if r.slave.beat != nil {
 		c.Known = max(c.Known, r.slave.beat.Last)
 	}
 	if m := r.master; m != nil {
-		if c.Ends = m.again != 0; m.leaving != nil {
-			c.HandsTo = m.leaving.to
+		if c.Ends = m.restartAt != 0; m.handover != nil {
+			c.HandsTo = m.handover.to
 		}
 	}
 	return c
@@ -188,7 +188,7 @@ func (r *Replica) promotion() *promotion.Case {
 
 // hasFollowed reports whether epoch e is part of this server's history.
 func (r *Replica) hasFollowed(e record.Epoch) bool {
-	return epochs.Knows(r.hard.History, e)
+	return epochs.Knows(r.hard.Epochs, e)
 }
 
 // promoted answers a promotion whose epoch has begun, naming the copies it excluded: they will lack
@@ -215,7 +215,7 @@ func (r *Replica) tickSurvey() {
 	if !r.survey.open {
 		return
 	}
-	if r.survey.handing && r.now >= r.survey.until {
+	if r.survey.handoverAsked && r.now >= r.survey.until {
 		r.notHandedOver()
 		return
 	}

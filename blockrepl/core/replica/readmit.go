@@ -20,7 +20,7 @@ import (
 // makesProgress reports whether writes make any progress with p. A forgotten server that was merely slow
 // gets a long probation; one that had stalled may return as soon as it responds.
 func (r *Replica) makesProgress(p *peer) bool {
-	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.roomToRejoin(p)) && r.master.imageWait.id != p.id
+	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.spaceToRejoin(p)) && r.master.imageWait.id != p.id
 }
 
 // unforget clears a server's probation penalty.
@@ -76,7 +76,7 @@ func (r *Replica) readmit() {
 		}
 		r.updateProbation(p)
 	}
-	if !r.master.serving || !r.master.lead.Settled() || r.master.leaving != nil {
+	if !r.master.serving || !r.master.lead.Settled() || r.master.handover != nil {
 		return
 	}
 	for _, p := range r.peers {
@@ -98,7 +98,7 @@ func (r *Replica) readmit() {
 
 // updateProbation updates the probation of an out-of-sync peer.
 func (r *Replica) updateProbation(p *peer) {
-	fit := p.joined && p.state == health.Live && !p.resyncing && !p.probation.Stops && !r.short(p, r.roomToRejoin(p))
+	fit := p.joined && p.state == health.Live && !p.resyncing && !p.probation.Stops && !r.short(p, r.spaceToRejoin(p))
 	if p.probation.Try(r.probationFacts(p), fit) {
 		r.note(NoteFallsBehind, "peer", p.id.String(), "seq", uint64(p.durable))
 	}
@@ -107,7 +107,7 @@ func (r *Replica) updateProbation(p *peer) {
 // probationFacts collects the input for package probation.
 func (r *Replica) probationFacts(p *peer) *probation.Seen {
 	return &probation.Seen{
-		Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Live: r.now.Sub(p.since), Answered: time.Duration(p.answered),
+		Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Live: r.now.Sub(p.since), Answered: time.Duration(p.answeredBeat),
 		Durable: p.durable, Applied: p.applied, Last: r.last.Seq, Committed: r.commit,
 	}
 }

@@ -23,7 +23,7 @@ type lease struct {
 // noteLease updates Hard.Lease. If peer_timeout was lowered since the last run, the old value stays until the
 // leases of that run have expired.
 func (r *Replica) noteLease() {
-	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.started.Add(r.hard.Lease) {
+	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.startedAt.Add(r.hard.Lease) {
 		r.hard.Lease = r.cfg.PeerTimeout
 	}
 }
@@ -61,20 +61,20 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() {
 		return
 	}
-	p.eager, p.round = true, m.ID
+	p.hasClients, p.readRound = true, m.ID
 	r.serveReads()
 }
 
 // serveReads answers the read rounds and local reads that wait for the master's lease.
 func (r *Replica) serveReads() {
 	for _, p := range r.peers {
-		if p.round == 0 || !r.leased() {
+		if p.readRound == 0 || !r.leased() {
 			continue
 		}
 		if p.joined {
-			r.send(p, &wire.ReadIndexOK{Epoch: r.epoch(), ID: p.round, Commit: r.commit})
+			r.send(p, &wire.ReadIndexOK{Epoch: r.epoch(), ID: p.readRound, Commit: r.commit})
 		}
-		p.round = 0
+		p.readRound = 0
 	}
 	r.askRound()
 }
@@ -104,11 +104,11 @@ func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
 		return
 	}
 	if Time(m.SentAt) <= r.now && Time(m.SentAt) >= r.master.leaseFrom {
-		p.granted = min(max(0, time.Duration(m.Lease)), r.cfg.PeerTimeout)
-		p.lease = max(p.lease, Time(m.SentAt).Add(p.granted-p.granted/leaseMargin))
+		p.leaseLength = min(max(0, time.Duration(m.Lease)), r.cfg.PeerTimeout)
+		p.leaseUntil = max(p.leaseUntil, Time(m.SentAt).Add(p.leaseLength-p.leaseLength/leaseMargin))
 	}
 	if Time(m.SentAt) <= r.now {
-		p.answered = max(p.answered, Time(m.SentAt))
+		p.answeredBeat = max(p.answeredBeat, Time(m.SentAt))
 		p.probation.Lags(r.now.Sub(Time(m.SentAt)), r.cfg.PeerTimeout)
 	}
 	r.onAck(p, &m.Ack)
@@ -119,8 +119,8 @@ func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
 func (r *Replica) beatEvery() time.Duration {
 	least := r.cfg.PeerTimeout * leaseParts / 8
 	for _, p := range r.peers {
-		if p.granted > 0 && r.waited(p.id) {
-			least = min(least, p.granted)
+		if p.leaseLength > 0 && r.waited(p.id) {
+			least = min(least, p.leaseLength)
 		}
 	}
 	return max(2*least/3, min(beatLeast, r.cfg.PeerTimeout/4))
@@ -132,7 +132,7 @@ func (r *Replica) leased() bool {
 	if r.now < r.Lease() {
 		return true
 	}
-	if r.now.Sub(r.master.beat) >= beatLeast {
+	if r.now.Sub(r.master.beatAt) >= beatLeast {
 		r.heartbeat()
 	}
 	return false
@@ -141,13 +141,13 @@ func (r *Replica) leased() bool {
 // Lease returns the time until which the master may read its image without asking a peer, or zero. The caller
 // must compare it with the clock after the read.
 func (r *Replica) Lease() Time {
-	if r.role() != wire.RoleMaster || !r.master.serving || r.master.leaving != nil {
+	if r.role() != wire.RoleMaster || !r.master.serving || r.master.handover != nil {
 		return 0
 	}
 	until := r.now.Add(time.Hour)
 	for _, p := range r.peers {
 		if r.waited(p.id) && !p.vowed {
-			until = min(until, p.lease)
+			until = min(until, p.leaseUntil)
 		}
 	}
 	return until

@@ -24,31 +24,31 @@ type Replica struct {
 	wall int64 // ns since 1970, stamped on the server's own records
 	out  *Effects
 
-	hard    saved.Hard
-	first   record.Seq  // lowest number kept
-	last    record.Pos  // the journal's end, including records not yet durable
-	durable record.Seq  // fsynced here
-	stable  *saved.Hard // the last fsynced version of hard, safe to reveal to peers
-	commit  record.Seq
-	applyTo record.Seq // the last Effects.Apply
-	applied record.Seq
-	sums    tail.Sums
-	free    int64
-	image   wire.Room
-	disk    wire.Disk // as last announced to peers
+	hard       saved.Hard
+	first      record.Seq  // lowest number kept
+	last       record.Pos  // the journal's end, including records not yet durable
+	durable    record.Seq  // fsynced here
+	stable     *saved.Hard // the last fsynced version of hard, safe to reveal to peers
+	commit     record.Seq
+	applyTo    record.Seq // the last Effects.Apply
+	applied    record.Seq
+	sums       tail.Sums
+	freeBytes  int64
+	imageSpace wire.ImageSpace
+	disk       wire.Disk // as last announced to peers
 
-	failure string // why this server has failed; "": it has not
-	forgot  string // why this server is distrusted; "": it is trusted
-	unlike  bool   // the distrust concerns only the image (saved.Start.Unlike), and is not persisted
-	// differing: this image is known to differ from a peer's. Either may be correct, so this only makes the
+	failure        string // why this server has failed; "": it has not
+	distrustReason string // why this server is distrusted; "": it is trusted
+	imageMismatch  bool   // the distrust concerns only the image (saved.Start.ImageMismatch), and is not persisted
+	// imageDiffers: this image is known to differ from a peer's. Either may be correct, so this only makes the
 	// server the last choice in a takeover.
-	differing bool
-	hole      record.Seq // a record that can never be applied here; 0: none
-	started   Time
+	imageDiffers bool
+	hole         record.Seq // a record that can never be applied here; 0: none
+	startedAt    Time
 	// initializing: init is writing the image. elsewhere is the epoch of any Join refused meanwhile.
 	initializing bool
-	asCopy       bool // a master asked this server, which opened no image, to follow it
-	elsewhere    record.Epoch
+	askedAsCopy  bool // a master asked this server, which opened no image, to follow it
+	refusedEpoch record.Epoch
 	// promisedAt is when this server last promised another candidate's epoch.
 	promisedAt Time
 
@@ -64,20 +64,20 @@ type Replica struct {
 	strangers []stranger
 
 	// The journal.
-	storeID uint64
-	storing []storing
-	synced  Time             // when a Store last completed, or storing became non-empty
-	batch   []*record.Record // numbered or received in this Step, not yet in a Store
+	storeID  uint64
+	storing  []storing
+	syncedAt Time             // when a Store last completed, or storing became non-empty
+	batch    []*record.Record // numbered or received in this Step, not yet in a Store
 
 	// The clients that may write.
 	tables writers.Tables
 
 	// The changes of this server's clients, and of its slaves' as the master.
-	atts    []*attachment
-	pending []*Op         // changes that wait for a master, or for a number
-	sent    map[opKey]*Op // forwarded or numbered here, and not completed
-	found   []*Op         // the numbered operations of sent, ascending
-	lastID  uint64        // newID
+	attachments []*attachment
+	pending     []*Op         // changes that wait for a master, or for a number
+	sent        map[opKey]*Op // forwarded or numbered here, and not completed
+	numbered    []*Op         // the numbered operations of sent, ascending
+	lastID      uint64        // newID
 
 	reads    reads.Queue
 	linger   linger
@@ -88,19 +88,19 @@ type Replica struct {
 	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
 	givenUp []record.ServerID
 
-	lookups  []lookup
-	counters map[string]uint64
-	memory   memory.List
-	splitBy  record.ServerID
-	splitAt  Time            // when the other side of a split brain was last queried
-	keptOff  []string        // clients rejected because they wrote on the other side, for status
-	stopID   uint64          // the Stop command to be answered; 0: none
-	leaves   departure       // a Stop that waits for this server's exclusion
-	vowing   uint64          // a Stop that waits for the vow to be durable
-	stepped  Time            // time of the last Step
-	stopTo   record.ServerID // the successor chosen for stopID
-	kept     tail.Bytes      // of records in the journal
-	plain    tail.Bytes      // uncompressed bytes that records write to the image
+	lookups         []lookup
+	counters        map[string]uint64
+	memory          memory.List
+	splitBy         record.ServerID
+	splitPolledAt   Time            // when the other side of a split brain was last queried
+	rejectedClients []string        // clients rejected because they wrote on the other side, for status
+	stopID          uint64          // the Stop command to be answered; 0: none
+	departure       departure       // a Stop that waits for this server's exclusion
+	vowCommand      uint64          // a Stop that waits for the vow to be durable
+	steppedAt       Time            // time of the last Step
+	successor       record.ServerID // the successor chosen for stopID
+	keptBytes       tail.Bytes      // of records in the journal
+	plainBytes      tail.Bytes      // uncompressed bytes that records write to the image
 }
 
 // New returns the replica of a server that has just started.
@@ -109,9 +109,9 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		cfg.Say = health.Reason.String
 	}
 	r := &Replica{
-		cfg: cfg, now: now, started: now,
+		cfg: cfg, now: now, startedAt: now,
 		hard: was.Hard, stable: &was.Hard, first: max(was.First, 1), last: was.Last, durable: was.Last.Seq,
-		free: was.Free, image: was.Image, forgot: was.Forgot,
+		freeBytes: was.Free, imageSpace: was.Image, distrustReason: was.DistrustReason,
 		sums: tail.NewSums(was.Last, was.Sums), memory: memory.List{Servers: was.Memory},
 		counters: map[string]uint64{}, sent: map[opKey]*Op{}, lastID: cfg.OpBase,
 	}
@@ -129,29 +129,29 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		c, _ := writers.ChangeOf(rec)
 		r.changeTable(c)
 	}
-	if r.cfg.History == 0 {
-		r.cfg.History = historyKeep
+	if r.cfg.EpochsKept == 0 {
+		r.cfg.EpochsKept = epochsKeep
 	}
-	if r.forgot == "" {
-		r.forgot = cfg.Say(r.hard.Lost(cfg.Self, was.Last.Seq))
+	if r.distrustReason == "" {
+		r.distrustReason = cfg.Say(r.hard.Lost(cfg.Self, was.Last.Seq))
 	}
-	if r.forgot != "" && r.hard.Forgot == "" {
+	if r.distrustReason != "" && r.hard.DistrustReason == "" {
 		r.newIncarnation()
 	}
-	if r.forgot == "" {
-		r.forgot = r.hard.Forgot
+	if r.distrustReason == "" {
+		r.distrustReason = r.hard.DistrustReason
 	}
-	if r.forgot == "" {
-		r.forgot, r.unlike = was.Unlike, was.Unlike != ""
+	if r.distrustReason == "" {
+		r.distrustReason, r.imageMismatch = was.ImageMismatch, was.ImageMismatch != ""
 	}
 	r.takeover.hasLed(now)
 	r.lease.until = now.Add(max(cfg.PeerTimeout, r.hard.Lease)) // the last run may have granted it
 	r.promisedAt = now
 	r.setPeers(r.members())
 	r.redo = redo{pending: !r.blank(), journalEnd: was.Last.Seq}
-	r.kept.Reset(r.first - 1)
-	r.kept.Found(r.last.Seq, was.Bytes)
-	r.plain.Reset(r.last.Seq) // records above the checkpoint are applied before this server serves
+	r.keptBytes.Reset(r.first - 1)
+	r.keptBytes.Found(r.last.Seq, was.Bytes)
+	r.plainBytes.Reset(r.last.Seq) // records above the checkpoint are applied before this server serves
 	return r
 }
 
@@ -161,13 +161,13 @@ func (r *Replica) SetWall(ns int64) { r.wall = ns }
 // Step handles one event and appends its effects to out.
 func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	r.now, r.out = max(now, r.now), out
-	if r.stepped != 0 && r.now.Sub(r.stepped) > r.cfg.PeerTimeout/2 {
+	if r.steppedAt != 0 && r.now.Sub(r.steppedAt) > r.cfg.PeerTimeout/2 {
 		r.afterPause()
 	}
-	r.stepped = r.now
+	r.steppedAt = r.now
 	if r.role() != wire.RoleFailed {
-		if r.forgot != r.hard.Forgot && !r.unlike {
-			r.hard.Forgot = r.forgot
+		if r.distrustReason != r.hard.DistrustReason && !r.imageMismatch {
+			r.hard.DistrustReason = r.distrustReason
 			r.saveHard(r.greetAll) // announces the new incarnation
 		}
 		ev.take(r)
@@ -275,7 +275,7 @@ func (r *Replica) role() wire.Role {
 }
 
 // trust clears the distrust of this server, because its data is being replaced or the operator accepts it.
-func (r *Replica) trust() { r.forgot, r.hard.Forgot, r.unlike = "", "", false }
+func (r *Replica) trust() { r.distrustReason, r.hard.DistrustReason, r.imageMismatch = "", "", false }
 
 // blank reports whether this server has never seen the volume.
 func (r *Replica) blank() bool { return r.hard.State.Epoch.IsZero() }
@@ -331,8 +331,8 @@ func (r *Replica) fail(ev Failed) {
 	}
 	r.abandonFreeze()
 	r.master, r.candidate = nil, nil
-	r.result(Result{ID: r.vowing})
-	r.result(Result{ID: r.leaves.command})
+	r.result(Result{ID: r.vowCommand})
+	r.result(Result{ID: r.departure.command})
 	r.batch = nil
 	r.abortAll(health.Quote(r.failure))
 }
@@ -368,7 +368,7 @@ func (r *Replica) stepFailed(ev Event) {
 		failed(ev.ID)
 	case SetOptions:
 		failed(ev.ID)
-	case Member:
+	case SetMember:
 		failed(ev.ID)
 	case Move:
 		failed(ev.ID)

@@ -49,15 +49,15 @@ func (r *Replica) Mixed() record.Seq {
 // with the reset.
 func (r *Replica) beginResync(base record.Pos, t writers.Table) {
 	r.warn(NoteResync, "seq", uint64(base.Seq), "master", r.slave.master.String())
-	r.beginBehind(base, t)
+	r.beginAfter(base, t)
 	r.hard.Resync = &saved.Resync{Base: base.Seq, High: base.Seq}
 	r.trust()
 	r.resync = resync{order: r.resync.order}
 }
 
-// beginBehind resets the journal to start after base, treating the image and writer table t as being at base.
+// beginAfter resets the journal to start after base, treating the image and writer table t as being at base.
 // The caller issues the Store with the Reset.
-func (r *Replica) beginBehind(base record.Pos, t writers.Table) {
+func (r *Replica) beginAfter(base record.Pos, t writers.Table) {
 	r.flush()
 	for i := range r.storing {
 		r.storing[i].seq = 0
@@ -65,8 +65,8 @@ func (r *Replica) beginBehind(base record.Pos, t writers.Table) {
 	r.last, r.durable, r.first = base, 0, base.Seq+1
 	r.commit, r.applied, r.applyTo = base.Seq, base.Seq, base.Seq
 	r.sums = tail.NewSums(base, []uint64{base.Sum})
-	r.kept.Reset(base.Seq)
-	r.plain.Reset(base.Seq)
+	r.keptBytes.Reset(base.Seq)
+	r.plainBytes.Reset(base.Seq)
 	r.tables.Begin(t)
 	r.hard.Checkpoint, r.hard.Image = base.Seq, nil
 	r.redo = redo{}

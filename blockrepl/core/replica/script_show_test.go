@@ -114,8 +114,8 @@ func (s *script) store(n *node, st *saved.Store) {
 	if h.State.Compare(&old.State.Roster) != 0 {
 		s.say("%v stores: roster %s", n.id, stateText(&h.State))
 	}
-	if h.Forgot != old.Forgot && h.Forgot != "" {
-		s.say("%v stores: not believed, %s", n.id, h.Forgot)
+	if h.DistrustReason != old.DistrustReason && h.DistrustReason != "" {
+		s.say("%v stores: not believed, %s", n.id, h.DistrustReason)
 	}
 	if (h.Resync != nil) != (old.Resync != nil) {
 		s.say("%v stores: resyncing %v", n.id, h.Resync != nil)

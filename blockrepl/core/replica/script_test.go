@@ -282,7 +282,7 @@ func (s *script) ask(n *node, what string, args []string, has func(string) bool)
 		n.step(Forget{ID: id, Server: s.node(args[0]).id, Force: has("force"), Undo: has("undo")})
 	case "member": // at n: SERVER copy|witness|async|remove
 		roles := map[string]roster.Role{"copy": roster.Copy, "witness": roster.Witness, "async": roster.Async}
-		n.step(Member{ID: id, Server: s.node(args[0]).id, Role: roles[args[1]], DryRun: has("dry-run"), OneCopy: has("yes")})
+		n.step(SetMember{ID: id, Server: s.node(args[0]).id, Role: roles[args[1]], DryRun: has("dry-run"), OneCopy: has("yes")})
 	case "resolve":
 		n.step(Resolve{ID: id, AcceptLoss: has("accept-loss")})
 	case "resize":

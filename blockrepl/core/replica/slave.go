@@ -11,20 +11,20 @@ import (
 
 // slave is the state of the slave role.
 type slave struct {
-	master record.ServerID
-	joined bool       // our journal equals the master's up to last
-	begin  record.Seq // number of the epoch record: commit numbers count from there
-	line   record.Seq // forwards of earlier links are numbered at or below this, or never
-	lined  bool       // settleForwards has settled those forwards
-	window tail.Window
-	acked  record.Seq // the last number acknowledged
-	asked  record.Seq // the last number requested after a gap
-	askAt  Time
-	beat   *wire.Heartbeat // the newest, for status
-	index  uint64          // Forwards sent on this link
-	link   uint64          // incremented for each new master or link to it
-	out    []*Op           // forwarded in this Step
-	floor  record.Seq
+	master      record.ServerID
+	joined      bool       // our journal equals the master's up to last
+	epochStart  record.Seq // number of the epoch record: commit numbers count from there
+	line        record.Seq // forwards of earlier links are numbered at or below this, or never
+	lineSettled bool       // settleForwards has settled those forwards
+	window      tail.Window
+	acked       record.Seq // the last number acknowledged
+	requested   record.Seq // the last number requested after a gap
+	requestedAt Time
+	beat        *wire.Heartbeat // the newest, for status
+	forwards    uint64          // Forwards sent on this link
+	link        uint64          // incremented for each new master or link to it
+	outbox      []*Op           // forwarded in this Step
+	floor       record.Seq
 	// stalled: records after stalledAt were missing at the last heartbeat. If none arrives before the next,
 	// the end of the stream was lost.
 	stalled   bool

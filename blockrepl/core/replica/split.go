@@ -20,7 +20,7 @@ func (r *Replica) side() *epochs.Side {
 
 // journal returns this journal's epoch history and last number.
 func (r *Replica) journal() epochs.Journal {
-	return epochs.Journal{History: r.hard.History, Last: r.last.Seq}
+	return epochs.Journal{Epochs: r.hard.Epochs, Last: r.last.Seq}
 }
 
 // split reports whether a peer is on the other side of a split brain, and marks or clears it accordingly.
@@ -35,12 +35,12 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 		return false
 	}
 	reason := health.Fact(health.WhyBothWentOn, g.State.Epoch, r.hard.State.Epoch)
-	p.sideOf = g.State.Master()
+	p.sideMaster = g.State.Master()
 	if !p.split {
 		r.warn(NoteSplit, "peer", p.id.String(),
-			"ours", r.hard.State.Epoch.String(), "theirs", g.State.Epoch.String(), "next", health.Resolve(r.hard.State.Master(), p.sideOf))
+			"ours", r.hard.State.Epoch.String(), "theirs", g.State.Epoch.String(), "next", health.Resolve(r.hard.State.Master(), p.sideMaster))
 	}
-	p.split, p.parted = true, epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
+	p.split, p.agreedThrough = true, epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
 	r.noteSplit()
 	r.setState(p, health.Down, reason)
 	r.sendWriterTable()
@@ -51,7 +51,7 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 // noteSplit updates splitBy after a peer changed sides.
 func (r *Replica) noteSplit() {
 	if r.splitBy = r.splitPeer(); r.splitBy.IsZero() {
-		r.keptOff = nil
+		r.rejectedClients = nil
 	}
 }
 
@@ -85,10 +85,10 @@ func (r *Replica) OtherSide() (list []record.ServerID) {
 
 // pollOtherSide polls the other side of a split brain, which may have joined ours since.
 func (r *Replica) pollOtherSide() {
-	if r.splitBy.IsZero() || r.now.Sub(r.splitAt) < r.cfg.PeerTimeout {
+	if r.splitBy.IsZero() || r.now.Sub(r.splitPolledAt) < r.cfg.PeerTimeout {
 		return
 	}
-	r.splitAt = r.now
+	r.splitPolledAt = r.now
 	for _, p := range r.peers {
 		if p.split {
 			r.send(p, &wire.Query{})
@@ -128,7 +128,7 @@ func (r *Replica) resolve(ev Resolve) {
 	case ev.AcceptLoss:
 		r.keepSide(ev.ID)
 	default:
-		r.beginSurvey(survey{keep: ev.ID})
+		r.beginSurvey(survey{resolveID: ev.ID})
 	}
 }
 
@@ -138,11 +138,11 @@ func (r *Replica) resolveRefusal() []health.Reason {
 	switch {
 	case r.splitBy.IsZero():
 		return []health.Reason{health.Because(health.WhyNoSplit)}
-	case len(r.hard.History) >= HistoryMax:
-		return []health.Reason{{Why: health.WhyNoHistory, Seq: HistoryMax}}
+	case len(r.hard.Epochs) >= EpochsMax:
+		return []health.Reason{{Why: health.WhyNoMoreEpochs, Seq: EpochsMax}}
 	case r.hard.Resync != nil:
 		return []health.Reason{health.Because(health.WhyResyncing)}
-	case !inSync(st, r.cfg.Self) || r.forgot != "":
+	case !inSync(st, r.cfg.Self) || r.distrustReason != "":
 		// This server may lack writes that its own side acknowledged.
 		return []health.Reason{{Why: health.WhyPartOfSide, Servers: roster.IDs(st.InSync)}}
 	case r.role() == wire.RoleSlave && r.slave.joined:
@@ -154,7 +154,7 @@ func (r *Replica) resolveRefusal() []health.Reason {
 
 // judgeSide ends the survey of a Resolve.
 func (r *Replica) judgeSide() {
-	id, silent := r.survey.keep, r.survey.asked
+	id, silent := r.survey.resolveID, r.survey.awaited
 	r.survey = survey{}
 	if why := r.resolveRefusal(); len(why) > 0 {
 		r.refuse(id, why...)

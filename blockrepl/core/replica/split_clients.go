@@ -23,8 +23,8 @@ func (r *Replica) sendWriterTable() {
 		return
 	}
 	for _, p := range r.peers {
-		if t := &r.tables.Numbered; p.split && p.session != 0 && p.named < t.AsOf && p.role != roster.Witness {
-			p.named = t.AsOf
+		if t := &r.tables.Numbered; p.split && p.session != 0 && p.tableSent < t.AsOf && p.role != roster.Witness {
+			p.tableSent = t.AsOf
 			r.send(p, &wire.Clients{Table: t.Encode()})
 		}
 	}
@@ -54,7 +54,7 @@ func (r *Replica) WroteThere(identity string) record.ServerID {
 	there := func(id record.ServerID) bool { p := r.peer(id); return p != nil && p.split }
 	identity = writers.Identity(identity)
 	for _, p := range r.peers {
-		if p.split && p.role != roster.Witness && writers.WroteThere(identity, &r.tables.Numbered, p.clients, p.parted, there) {
+		if p.split && p.role != roster.Witness && writers.WroteThere(identity, &r.tables.Numbered, p.clients, p.agreedThrough, there) {
 			return p.id
 		}
 	}
@@ -64,25 +64,25 @@ func (r *Replica) WroteThere(identity string) record.ServerID {
 // KeepOff is WroteThere for a client that connects. It notes the client for status.
 func (r *Replica) KeepOff(identity string) record.ServerID {
 	id := r.WroteThere(identity)
-	if !id.IsZero() && !slices.Contains(r.keptOff, identity) && len(r.keptOff) < keptOffMax {
-		r.keptOff = append(r.keptOff, identity)
+	if !id.IsZero() && !slices.Contains(r.rejectedClients, identity) && len(r.rejectedClients) < keptOffMax {
+		r.rejectedClients = append(r.rejectedClients, identity)
 	}
 	return id
 }
 
 // dropSplitClients closes the connections of clients that have written on the other side.
 func (r *Replica) dropSplitClients() {
-	for _, a := range r.atts {
-		if a.there.IsZero() && r.markOtherSide(a) {
-			r.abort(a, health.Fact(health.WhyWroteThere, a.there))
+	for _, a := range r.attachments {
+		if a.otherSide.IsZero() && r.markOtherSide(a) {
+			r.abort(a, health.Fact(health.WhyWroteThere, a.otherSide))
 		}
 	}
 }
 
 // markOtherSide records and reports whether an attachment's client wrote on the other side.
 func (r *Replica) markOtherSide(a *attachment) bool {
-	if !a.server {
-		a.there = r.KeepOff(a.identity)
+	if !a.internal {
+		a.otherSide = r.KeepOff(a.identity)
 	}
-	return !a.there.IsZero()
+	return !a.otherSide.IsZero()
 }

@@ -31,8 +31,8 @@ func (r *Replica) push(rec *record.Record) {
 	}
 	r.last = rec.Pos()
 	r.sums.Push(rec.Sum, r.durable) // greetings need the durable record's sum, however slow the disk is
-	r.kept.Add(rec.Seq, int64(len(rec.Raw)))
-	r.plain.Add(rec.Seq, rec.PlainBytes())
+	r.keptBytes.Add(rec.Seq, int64(len(rec.Raw)))
+	r.plainBytes.Add(rec.Seq, rec.PlainBytes())
 	r.batch = append(r.batch, rec)
 	if !rec.Kind.ChangesImage() {
 		r.linger.urgent = rec.Seq
@@ -47,17 +47,17 @@ func (r *Replica) push(rec *record.Record) {
 func (r *Replica) find(rec *record.Record) {
 	if op := r.sent[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
 		op.seq = rec.Seq
-		r.found = append(r.found, op)
+		r.numbered = append(r.numbered, op)
 	}
 }
 
 // unfind clears the numbers above last, whose records were cut.
 func (r *Replica) unfind(last record.Seq) {
-	n := len(r.found)
-	for ; n > 0 && r.found[n-1].seq > last; n-- {
-		r.found[n-1].seq = 0
+	n := len(r.numbered)
+	for ; n > 0 && r.numbered[n-1].seq > last; n-- {
+		r.numbered[n-1].seq = 0
 	}
-	r.found = r.found[:n]
+	r.numbered = r.numbered[:n]
 }
 
 // stream releases newly numbered records to every joined slave.
@@ -65,7 +65,7 @@ func (r *Replica) stream() {
 	for _, p := range r.peers {
 		if p.joined && p.streamed < r.last.Seq && !r.paused(p) && !r.batchesFor(p) {
 			if p.durable >= p.streamed {
-				p.moved = r.now
+				p.progressAt = r.now
 			}
 			p.streamed = r.last.Seq
 			p.commitSent = r.commit
@@ -77,18 +77,18 @@ func (r *Replica) stream() {
 // batchesFor reports whether records for an asynchronous copy are held back to form a batch. No write waits for
 // that copy, and a frame, fsync and acknowledgement per write would slow the clients.
 func (r *Replica) batchesFor(p *peer) bool {
-	if p.role != roster.Async || p.eager {
-		p.gather = 0
+	if p.role != roster.Async || p.hasClients {
+		p.batchDue = 0
 		return false
 	}
-	if p.gather == 0 {
-		p.gather = r.now.Add(gatherFor)
+	if p.batchDue == 0 {
+		p.batchDue = r.now.Add(gatherFor)
 	}
-	if r.now >= p.gather || r.kept.Above(p.streamed) >= gatherBytes {
-		p.gather = 0
+	if r.now >= p.batchDue || r.keptBytes.Above(p.streamed) >= gatherBytes {
+		p.batchDue = 0
 		return false
 	}
-	r.wake(p.gather)
+	r.wake(p.batchDue)
 	return true
 }
 
@@ -115,7 +115,7 @@ func (r *Replica) storeSeq(s saved.Store, seq record.Seq, act func()) {
 	r.storeID++
 	s.ID = r.storeID
 	if len(r.storing) == 0 {
-		r.synced = r.now
+		r.syncedAt = r.now
 	}
 	r.out.Stores = append(r.out.Stores, s)
 	r.storing = append(r.storing, storing{s.ID, seq, s.Hard, act})
@@ -131,7 +131,7 @@ func (r *Replica) stored(id uint64) {
 	before := r.durable
 	for len(r.storing) > 0 && r.storing[0].id <= id {
 		s := r.storing[0]
-		r.storing, r.synced = r.storing[1:], r.now
+		r.storing, r.syncedAt = r.storing[1:], r.now
 		r.durable = max(r.durable, s.seq)
 		if s.hard != nil {
 			r.stable = s.hard
@@ -160,8 +160,8 @@ func (r *Replica) cutTo(to record.Pos) {
 		r.storing[i].seq = min(r.storing[i].seq, to.Seq)
 	}
 	r.sums.Cut(to)
-	r.kept.Cut(to.Seq)
-	r.plain.Cut(to.Seq)
+	r.keptBytes.Cut(to.Seq)
+	r.plainBytes.Cut(to.Seq)
 	r.tables.Cut(to.Seq, r.hard.State.Shared)
 	r.unfind(to.Seq)
 }

@@ -71,7 +71,7 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 // may be off, so each wait is bounded; next is the earliest deadline.
 func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
 	for _, id := range r.cfg.Outside {
-		until := r.started.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
+		until := r.startedAt.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
 		if i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id }); i >= 0 {
 			s := &r.strangers[i]
 			if s.lacks || s.greeting != nil {

@@ -32,8 +32,8 @@ func TestSuspendedVolumeNumbersOnlySoMuch(t *testing.T) {
 		a.step(Submit{[]*Op{op}})
 		c.run()
 	}
-	if held := len(a.r.pending); held == 0 || a.r.kept.Above(a.r.commit) > tailMax+4<<20 {
-		t.Fatalf("%d bytes are numbered and not committed, %d changes wait", a.r.kept.Above(a.r.commit), held)
+	if held := len(a.r.pending); held == 0 || a.r.keptBytes.Above(a.r.commit) > tailMax+4<<20 {
+		t.Fatalf("%d bytes are numbered and not committed, %d changes wait", a.r.keptBytes.Above(a.r.commit), held)
 	}
 	c.start("b")
 	c.pass(2 * time.Second)

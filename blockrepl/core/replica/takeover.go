@@ -17,18 +17,18 @@ import (
 
 // takeover is the state of the master failure detector.
 type takeover struct {
-	// led is when this server last led or followed a live master. A start or a pause of the process resets
+	// ledAt is when this server last led or followed a live master. A start or a pause of the process resets
 	// it, since no heartbeat could be received then.
-	led      Time
+	ledAt    Time
 	lastBeat Time // when the last heartbeat arrived; 0: never
-	asked    Time // start of the last automatic survey; 0: none since led
-	again    Time // earliest time of the next attempt
-	// ended is when the master's process was seen to exit, or the master to step down; 0: neither.
-	ended Time
-	// unfit is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
-	unfit record.ServerID
-	tries int
-	why   []health.Reason // why the last attempt was refused; nil: none was since led
+	askedAt  Time // start of the last automatic survey; 0: none since led
+	retryAt  Time // earliest time of the next attempt
+	// endedAt is when the master's process was seen to exit, or the master to step down; 0: neither.
+	endedAt Time
+	// hungMaster is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
+	hungMaster record.ServerID
+	tries      int
+	why        []health.Reason // why the last attempt was refused; nil: none was since led
 }
 
 const (
@@ -47,16 +47,16 @@ const (
 )
 
 // hasLed records that a master leads, which resets all attempts.
-func (a *takeover) hasLed(now Time) { *a = takeover{led: now, lastBeat: a.lastBeat} }
+func (a *takeover) hasLed(now Time) { *a = takeover{ledAt: now, lastBeat: a.lastBeat} }
 
 // onEnded starts a takeover without waiting for peer_timeout when the master's process has exited. A false
 // report costs a change of master but is safe, because the lease must still expire.
 func (r *Replica) onEnded(id record.ServerID) {
 	p := r.peer(id)
-	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.ended != 0 {
+	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.endedAt != 0 {
 		return
 	}
-	r.takeover.ended = r.now
+	r.takeover.endedAt = r.now
 	r.takeOver()
 }
 
@@ -64,8 +64,8 @@ func (r *Replica) onEnded(id record.ServerID) {
 // successor.
 func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
 	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
-	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.ended == 0 {
-		r.takeover.ended, r.takeover.unfit = r.now, p.id
+	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.endedAt == 0 {
+		r.takeover.endedAt, r.takeover.hungMaster = r.now, p.id
 		r.wake(r.now)
 	}
 }
@@ -73,23 +73,23 @@ func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
 // takeOver starts an automatic promotion once this server's turn has come.
 func (r *Replica) takeOver() {
 	a := &r.takeover
-	if r.newest().OnDegraded != roster.Majority || r.now < a.again || !r.intact() ||
-		r.survey.open || r.stopID != 0 || r.leaves.command != 0 || r.vowing != 0 {
+	if r.newest().OnDegraded != roster.Majority || r.now < a.retryAt || !r.intact() ||
+		r.survey.open || r.stopID != 0 || r.departure.command != 0 || r.vowCommand != 0 {
 		return
 	}
 	if _, witness := r.witness(&r.hard.State); witness || r.role() == wire.RoleMaster || r.role() == wire.RoleCandidate && r.candidate.why != restarting {
 		return
 	}
 	turn := time.Duration(r.turn()) * r.cfg.PeerTimeout / 4
-	due := a.led.Add(takeOverParts*r.cfg.PeerTimeout/4 + turn)
+	due := a.ledAt.Add(takeOverParts*r.cfg.PeerTimeout/4 + turn)
 	switch used := r.hard.Promised == r.hard.State.Epoch; {
 	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+turn):
 		return // the candidate that holds our promise may be about to lead
-	case used && a.ended != 0:
-		due = min(due, a.ended.Add(time.Duration(max(r.turn(), 1)-1)*r.cfg.PeerTimeout/endedParts))
+	case used && a.endedAt != 0:
+		due = min(due, a.endedAt.Add(time.Duration(max(r.turn(), 1)-1)*r.cfg.PeerTimeout/endedParts))
 	}
 	if r.candidate != nil { // give our own restart time to finish
-		due = max(due, r.candidate.until.Add(r.cfg.PeerTimeout/4))
+		due = max(due, r.candidate.promiseUntil.Add(r.cfg.PeerTimeout/4))
 	}
 	if r.now < due {
 		r.wake(due)
@@ -98,8 +98,8 @@ func (r *Replica) takeOver() {
 	if r.diskHangsFor() > r.cfg.PeerTimeout/2 {
 		return
 	}
-	a.asked, a.tries = r.now, min(a.tries+1, triesMost)
-	a.again = r.now.Add(r.cfg.PeerTimeout<<a.tries + turn)
+	a.askedAt, a.tries = r.now, min(a.tries+1, triesMost)
+	a.retryAt = r.now.Add(r.cfg.PeerTimeout<<a.tries + turn)
 	r.promote(Promote{automatic: true})
 }
 
@@ -108,7 +108,7 @@ func (r *Replica) takeOver() {
 // before the master died. A server that is full or whose image differs from a peer's also goes last.
 func (r *Replica) turn() int {
 	n, st := 0, &r.hard.State
-	if !inSync(st, r.cfg.Self) || r.differing || r.short(nil, SpaceReserve) {
+	if !inSync(st, r.cfg.Self) || r.imageDiffers || r.short(nil, SpaceReserve) {
 		return len(st.InSync)
 	}
 	for _, m := range st.InSync {

@@ -32,13 +32,13 @@ func (r *Replica) numberThrottled() {
 // catchesUp reports whether clients may be throttled for p. During a resync that applies only once its
 // backlog exceeds Keep.
 func (r *Replica) catchesUp(p *peer) bool {
-	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.probation.KeptOut && !p.probation.Stops && !r.short(p, r.roomToRejoin(p)) &&
-		(!p.resyncing || r.kept.Above(p.durable) > r.state().Keep)
+	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.probation.KeptOut && !p.probation.Stops && !r.short(p, r.spaceToRejoin(p)) &&
+		(!p.resyncing || r.keptBytes.Above(p.durable) > r.state().Keep)
 }
 
 // backlogOf returns the position and backlog of a server that holds records through seq.
 func (r *Replica) backlogOf(seq record.Seq) *pace.Held {
-	return &pace.Held{Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Durable: seq, Last: r.last.Seq, Lag: r.kept.Above(seq)}
+	return &pace.Held{Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Durable: seq, Last: r.last.Seq, Lag: r.keptBytes.Above(seq)}
 }
 
 // adjustThrottle limits clients to the rate that the slowest catching-up peer allows.

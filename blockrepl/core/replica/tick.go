@@ -38,18 +38,18 @@ func (r *Replica) tickCandidate() {
 		r.stepDown(health.Fact(health.WhyCreationLate))
 		return
 	}
-	if c.retry != 0 && r.now >= c.retry {
+	if c.retryAt != 0 && r.now >= c.retryAt {
 		again := *c
 		r.beginCandidacy(&again)
 		return
 	}
-	if !c.own && c.why == promoting && r.now >= c.deadline && c.command != 0 {
+	if !c.ownPromised && c.why == promoting && r.now >= c.deadline && c.command != 0 {
 		r.notElected(health.Reason{Why: health.WhyDiskHangs, For: r.diskHangsFor(), Seq: r.durable})
 	}
-	if r.now.Sub(c.asked) < r.cfg.PeerTimeout/4 {
+	if r.now.Sub(c.askedAt) < r.cfg.PeerTimeout/4 {
 		return
 	}
-	c.asked = r.now
+	c.askedAt = r.now
 	for _, p := range r.peers {
 		if p.greeting != nil && (p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout) {
 			r.askPromise(p)

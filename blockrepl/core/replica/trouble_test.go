@@ -283,7 +283,7 @@ var troubles = []struct {
 	}},
 	{"is removed", func(w *world, n *node) {
 		for _, m := range w.masters() {
-			m.command(func(id uint64) Event { return Member{ID: id, Server: n.id} })
+			m.command(func(id uint64) Event { return SetMember{ID: id, Server: n.id} })
 		}
 	}},
 }

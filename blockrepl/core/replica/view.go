@@ -118,8 +118,10 @@ func (r *Replica) Attached() (list []writers.Entry) {
 	return list
 }
 
-// Back returns the rollback in progress at the journal's end or in the image, or nil.
-func (r *Replica) Back() *writers.Back { return cmp.Or(r.tables.Numbered.Back, r.tables.Applied.Back) }
+// Rollback returns the rollback in progress at the journal's end or in the image, or nil.
+func (r *Replica) Rollback() *writers.Rollback {
+	return cmp.Or(r.tables.Numbered.Rollback, r.tables.Applied.Rollback)
+}
 
 // View returns the volume's status on this server.
 func (r *Replica) View(now Time) View {
@@ -155,7 +157,7 @@ func (r *Replica) View(now Time) View {
 				w.LagRecords = uint64(r.last.Seq - w.Durable)
 			}
 			if w.LagRecords > 0 {
-				w.LagBytes = r.kept.Above(w.Durable)
+				w.LagBytes = r.keptBytes.Above(w.Durable)
 			}
 		}
 		v.Peers = append(v.Peers, w)
@@ -176,7 +178,7 @@ func (r *Replica) reachedBy(p *peer) record.Seq {
 		return 0
 	}
 	last := min(m.Durable.Seq, r.last.Seq)
-	for _, h := range r.hard.History {
+	for _, h := range r.hard.Epochs {
 		if m.Epoch.Less(h.Epoch) && h.First.Seq <= last {
 			return h.First.Seq - 1
 		}

@@ -33,7 +33,7 @@ func (r *Replica) witnessCommits(h *wire.Heartbeat) {
 
 // NeedsImage reports whether a server that opened no image now needs one.
 func (r *Replica) NeedsImage() bool {
-	return r.cfg.Imageless && (r.asCopy || r.HasCopy() && !r.blank())
+	return r.cfg.Imageless && (r.askedAsCopy || r.HasCopy() && !r.blank())
 }
 
 // HasCopy reports whether this server holds or will hold the volume's data, and may therefore serve clients.

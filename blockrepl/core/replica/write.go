@@ -24,8 +24,8 @@ func (r *Replica) submit(ops []*Op) {
 		}
 		op.att = a
 		switch {
-		case !a.there.IsZero():
-			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyWroteThere, a.there)})
+		case !a.otherSide.IsZero():
+			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyWroteThere, a.otherSide)})
 		case a.ended:
 			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyNewerClient)})
 		case a.gen != 0:
@@ -78,7 +78,7 @@ func (r *Replica) order(op *Op) {
 			r.completeNoOp(op, r.commit)
 			return
 		}
-		if r.hasRoom(rec) && !r.overtakes(rec) {
+		if r.hasSpace(rec) && !r.overtakes(rec) {
 			if rec.Origin == r.cfg.Self {
 				r.sent[keyOf(rec)] = op
 			}
@@ -91,14 +91,14 @@ func (r *Replica) order(op *Op) {
 
 // inService reports whether this master accepts client changes.
 func (r *Replica) inService() bool {
-	return r.role() == wire.RoleMaster && r.master.serving && r.master.leaving == nil
+	return r.role() == wire.RoleMaster && r.master.serving && r.master.handover == nil
 }
 
-// numbering reports whether client changes may be numbered now; hasRoom also checks disk space. The
+// numbering reports whether client changes may be numbered now; hasSpace also checks disk space. The
 // uncommitted tail is bounded, so that changes abandoned by their clients cannot fill the journals while an
 // in-sync server is away.
 func (r *Replica) numbering() bool {
-	return r.inService() && !r.frozen() && r.master.throttle.Open() && (r.commit == r.last.Seq || r.kept.Above(r.commit) < tailMax)
+	return r.inService() && !r.frozen() && r.master.throttle.Open() && (r.commit == r.last.Seq || r.keptBytes.Above(r.commit) < tailMax)
 }
 
 // number seals a draft with the next number and appends it. The caller has validated it.
@@ -122,14 +122,14 @@ func (r *Replica) overtakes(rec *record.Record) bool {
 // changed.
 func (r *Replica) numberPending() {
 	held := r.pending
-	if len(held) == 0 || !r.numbering() || len(held) == r.master.starved && !r.lackingRoom(0).IsZero() {
+	if len(held) == 0 || !r.numbering() || len(held) == r.master.pendingChecked && !r.lackingSpace(0).IsZero() {
 		return
 	}
 	r.pending = nil
 	for _, op := range held {
 		r.order(op)
 	}
-	r.master.starved = len(r.pending)
+	r.master.pendingChecked = len(r.pending)
 }
 
 // admissible validates a draft. It returns code 0 if the draft may be numbered.
@@ -226,7 +226,7 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 	default:
 		ops := []*Op{op}
 		if op.Conn == 0 { // the attach was refused; the next write retries it
-			ops, a.pending, a.asking = a.pending, nil, false
+			ops, a.pending, a.attaching = a.pending, nil, false
 		}
 		for _, o := range ops {
 			r.out.Complete = append(r.out.Complete, Completion{Op: o, Err: fmt.Errorf("%w: %s", err, r.cfg.Say(why))})
@@ -254,7 +254,7 @@ func (r *Replica) bookmark(ev Bookmark) {
 		return
 	}
 	b := ev.Bookmark
-	r.route(r.own(&Op{Rec: writers.Mark{Detach: true, Bookmark: &b}.Record(), result: ev.ID}, 0))
+	r.route(r.own(&Op{Rec: writers.MarkPayload{Detach: true, Bookmark: &b}.Record(), result: ev.ID}, 0))
 }
 
 func shrinks(size int64) health.Reason {

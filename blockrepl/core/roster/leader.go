@@ -27,11 +27,11 @@ var (
 // Leader tracks a master's rosters for one epoch. It is not persisted: a restarted master takes a new epoch.
 type Leader struct {
 	self Server
-	// list begins with the roster in force, or with the epoch's first one while none is.
+	// proposals begins with the roster in force, or with the epoch's first one while none is.
 	//
 	// Invariant: it is not empty; numbers ascend by one.
-	list []proposal
-	gone []Server
+	proposals []proposal
+	gone      []Server
 }
 
 type proposal struct {
@@ -42,16 +42,16 @@ type proposal struct {
 // Lead returns a Leader for the epoch's first roster. The master must accept that roster like any other
 // server.
 func Lead(self Server, first Roster) *Leader {
-	return &Leader{self: self, list: []proposal{{Roster: first}}}
+	return &Leader{self: self, proposals: []proposal{{Roster: first}}}
 }
 
 // Newest returns the most recently proposed roster.
-func (l *Leader) Newest() Roster { return l.list[len(l.list)-1].Roster }
+func (l *Leader) Newest() Roster { return l.proposals[len(l.proposals)-1].Roster }
 
 // InForce returns the newest roster accepted by a majority of its voters and by its whole in-sync set (rule
 // R6). It returns false while there is none, and the master must not serve until then (rule R4).
 func (l *Leader) InForce() (Roster, bool) {
-	return l.list[0].Roster, l.inForce(&l.list[0])
+	return l.proposals[0].Roster, l.inForce(&l.proposals[0])
 }
 
 func (l *Leader) inForce(p *proposal) bool {
@@ -78,7 +78,7 @@ func (l *Leader) Enough(r *Roster, some []Server) (have, need int) {
 // hasAllRemaining reports whether some includes every voter of every roster that may be in force, ignoring
 // incarnations that are gone.
 func (l *Leader) hasAllRemaining(some []Server) bool {
-	return !slices.ContainsFunc(l.list, func(p proposal) bool { return !within(l.remaining(&p.Roster), some) })
+	return !slices.ContainsFunc(l.proposals, func(p proposal) bool { return !within(l.remaining(&p.Roster), some) })
 }
 
 // Gone records that incarnation s has ended: its server came back with a different one.
@@ -96,8 +96,8 @@ func (l *Leader) Back(s Server) {
 
 // Accepted notes that a server has accepted one of the epoch's rosters durably.
 func (l *Leader) Accepted(by Server, number uint64) {
-	for i := range l.list {
-		if p := &l.list[i]; p.Number == number && !slices.Contains(p.accepted, by) {
+	for i := range l.proposals {
+		if p := &l.proposals[i]; p.Number == number && !slices.Contains(p.accepted, by) {
 			p.accepted = append(p.accepted, by)
 		}
 	}
@@ -106,9 +106,9 @@ func (l *Leader) Accepted(by Server, number uint64) {
 
 // settle forgets the rosters before the newest one in force.
 func (l *Leader) settle() {
-	for i := len(l.list) - 1; i > 0; i-- {
-		if l.inForce(&l.list[i]) {
-			l.list = slices.Clone(l.list[i:])
+	for i := len(l.proposals) - 1; i > 0; i-- {
+		if l.inForce(&l.proposals[i]) {
+			l.proposals = slices.Clone(l.proposals[i:])
 			return
 		}
 	}
@@ -145,7 +145,7 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	case changed > 0 && !l.Settled():
 		return Roster{}, ErrPending
 	}
-	l.list = append(l.list, proposal{Roster: r})
+	l.proposals = append(l.proposals, proposal{Roster: r})
 	return r, nil
 }
 
@@ -156,14 +156,16 @@ const forksKept = 16
 // agreed reports whether every member has accepted the roster in force. If so, no two members can disagree
 // about an earlier fork.
 func (l *Leader) agreed() bool {
-	return l.Settled() && !slices.ContainsFunc(l.list[0].Members, func(m Member) bool { return l.Lacks(m.Server) })
+	return l.Settled() && !slices.ContainsFunc(l.proposals[0].Members, func(m Member) bool { return l.Lacks(m.Server) })
 }
 
 // Settled reports whether the newest roster is in force.
-func (l *Leader) Settled() bool { return len(l.list) == 1 && l.inForce(&l.list[0]) }
+func (l *Leader) Settled() bool { return len(l.proposals) == 1 && l.inForce(&l.proposals[0]) }
 
 // Lacks reports whether a server has not accepted the newest roster.
-func (l *Leader) Lacks(s Server) bool { return !slices.Contains(l.list[len(l.list)-1].accepted, s) }
+func (l *Leader) Lacks(s Server) bool {
+	return !slices.Contains(l.proposals[len(l.proposals)-1].accepted, s)
+}
 
 // WaitsFor returns the servers that must acknowledge a write (rule R5): the in-sync sets of the roster in
 // force and of every later proposal.
@@ -179,8 +181,8 @@ func (l *Leader) WaitsFor() []Server {
 
 // awaited yields the servers of WaitsFor, some repeatedly. It allocates nothing: Durable runs for every event.
 func (l *Leader) awaited(yield func(Server) bool) {
-	for i := range l.list {
-		for _, s := range l.list[i].InSync {
+	for i := range l.proposals {
+		for _, s := range l.proposals[i].InSync {
 			if !yield(s) {
 				return
 			}

@@ -143,7 +143,7 @@ func TestMessagesAboveABoundAreNotEncoded(t *testing.T) {
 		&HashQuery{Offset: -1},
 		&ExtentData{Chunks: []Chunk{{Data: make([]byte, MaxBody+1)}}},
 		&ExtentData{Chunks: []Chunk{{Data: make([]byte, MaxBody)}}},
-		&Join{History: make([]EpochStart, MaxHistory+1)},
+		&Join{Epochs: make([]EpochStart, MaxEpochs+1)},
 		&Greeting{Name: strings.Repeat("n", MaxName+1)},
 		&Greeting{Name: strings.Repeat("n", 1<<16+1)},
 		&Greeting{Name: "\xff"},

@@ -49,8 +49,8 @@ func (c *coder) fail(name, format string, args ...any) {
 	}
 }
 
-// room returns the n bytes of the next field to write or read, or nil after an error.
-func (c *coder) room(name string, n int) []byte {
+// reserve returns the n bytes of the next field to write or read, or nil after an error.
+func (c *coder) reserve(name string, n int) []byte {
 	if c.err != nil {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (c *coder) traced(name string, p []byte) {
 }
 
 func (c *coder) u8(name string, v *uint8) {
-	p := c.room(name, 1)
+	p := c.reserve(name, 1)
 	switch {
 	case p == nil:
 	case c.enc:
@@ -105,7 +105,7 @@ func (c *coder) flag(name string, v *bool) {
 }
 
 func (c *coder) u16(name string, v *uint16) {
-	p := c.room(name, 2)
+	p := c.reserve(name, 2)
 	switch {
 	case p == nil:
 	case c.enc:
@@ -117,7 +117,7 @@ func (c *coder) u16(name string, v *uint16) {
 }
 
 func (c *coder) u32(name string, v *uint32) {
-	p := c.room(name, 4)
+	p := c.reserve(name, 4)
 	switch {
 	case p == nil:
 	case c.enc:
@@ -129,7 +129,7 @@ func (c *coder) u32(name string, v *uint32) {
 }
 
 func (c *coder) u64(name string, v *uint64) {
-	p := c.room(name, 8)
+	p := c.reserve(name, 8)
 	switch {
 	case p == nil:
 	case c.enc:
@@ -157,7 +157,7 @@ func (c *coder) size(name string, v *int64) {
 }
 
 func (c *coder) fixed(name string, v []byte) {
-	p := c.room(name, len(v))
+	p := c.reserve(name, len(v))
 	switch {
 	case p == nil:
 	case c.enc:
@@ -201,7 +201,7 @@ func (c *coder) text(name string, v *string, lenMax int) {
 		c.fail(name, "%d bytes, at most %d are allowed", n, lenMax)
 		return
 	}
-	p := c.room(name, int(n))
+	p := c.reserve(name, int(n))
 	switch {
 	case p == nil:
 	case c.enc:
@@ -249,7 +249,7 @@ func (c *coder) part(name string, v *[]byte) {
 		c.fail(name, "%d bytes, at most %d are allowed", len(*v), MaxBody)
 		return
 	}
-	p := c.room(name, int(n))
+	p := c.reserve(name, int(n))
 	switch {
 	case p == nil:
 	case c.enc:

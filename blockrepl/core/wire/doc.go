@@ -72,13 +72,13 @@
 // And these the messages:
 //
 //	 1 Greeting       text name, uuid volume, uuid incarnation, state, epoch promised,
-//	                  epoch following, list(start) history,
+//	                  epoch following, list(start) epochs,
 //	                  pos last, u64 first, u64 checkpoint, u64 applied, u64 committed,
-//	                  enum role, flag resyncing, flag forgot, flag split-brain,
+//	                  enum role, flag resyncing, flag distrusted, flag split-brain,
 //	                  size, list(memory), i64 free, list(server) servers
 //	 2 Prepare        epoch, state
 //	 3 Promise        epoch, flag ok, text reason, Greeting
-//	 4 Join           epoch, state, list(start) history, pos match, flag resync,
+//	 4 Join           epoch, state, list(start) epochs, pos match, flag resync,
 //	                  u64 last, u64 commit, blob table
 //	 5 Joined         epoch, flag ok, text reason, pos last, flag resync
 //	 6 Append         epoch, u64 commit, u64 floor, u32 count; records

@@ -85,8 +85,8 @@ func (m *Memory) fields(c *coder) {
 	c.pos("remembered durable", &m.Durable)
 }
 
-func (c *coder) history(v *[]EpochStart) {
-	list(c, "history", v, MaxHistory, 34, func(c *coder, h *EpochStart) { h.fields(c) })
+func (c *coder) epochs(v *[]EpochStart) {
+	list(c, "history", v, MaxEpochs, 34, func(c *coder, h *EpochStart) { h.fields(c) })
 }
 
 func (c *coder) memory(v *[]Memory) {
@@ -100,7 +100,7 @@ func (m *Greeting) fields(c *coder) {
 	m.State.fields(c)
 	c.epoch("promised", &m.Promised)
 	c.epoch("following", &m.Following)
-	c.history(&m.History)
+	c.epochs(&m.Epochs)
 	c.pos("last", &m.Last)
 	c.seq("first", &m.First)
 	c.seq("checkpoint", &m.Checkpoint)
@@ -108,7 +108,7 @@ func (m *Greeting) fields(c *coder) {
 	c.seq("committed", &m.Committed)
 	c.enum("role", (*uint8)(&m.Role), uint8(RoleFailed))
 	c.flag("resyncing", &m.Resyncing)
-	c.flag("forgot", &m.Forgot)
+	c.flag("forgot", &m.Distrusted)
 	c.flag("split brain", &m.SplitBrain)
 	c.size("size", &m.Size)
 	c.memory(&m.Memory)
@@ -131,7 +131,7 @@ func (m *Promise) fields(c *coder) {
 func (m *Join) fields(c *coder) {
 	c.epoch("epoch", &m.Epoch)
 	m.State.fields(c)
-	c.history(&m.History)
+	c.epochs(&m.Epochs)
 	c.pos("match", &m.Match)
 	c.flag("resync", &m.Resync)
 	c.seq("last", &m.Last)

@@ -17,8 +17,8 @@ const (
 	// is headroom.
 	MaxServers = 16
 
-	// MaxHistory bounds the epoch history; package replica keeps far less.
-	MaxHistory = 1 << 16
+	// MaxEpochs bounds the epoch history; package replica keeps far less.
+	MaxEpochs = 1 << 16
 
 	// MaxHashes bounds the blocks of one HashQuery: 512 KiB of hashes, which is
 	// 4 GiB of image at 64 KiB a block.

@@ -65,7 +65,7 @@ type Greeting struct {
 	State       State
 	Promised    record.Epoch
 	Following   record.Epoch // the epoch that wrote the journal's tail
-	History     []EpochStart
+	Epochs      []EpochStart
 	Last        record.Pos
 	First       record.Seq // lowest number kept; Last+1 when none is
 	Checkpoint  record.Seq
@@ -73,7 +73,7 @@ type Greeting struct {
 	Committed   record.Seq
 	Role        Role
 	Resyncing   bool
-	Forgot      bool // its marks show that it has lost records
+	Distrusted  bool // its marks show that it has lost records
 	SplitBrain  bool
 	Size        int64 // bytes, from the configuration; for creation
 	Memory      []Memory
@@ -99,13 +99,13 @@ type Promise struct {
 // Join makes a slave follow an epoch from the position where the journals agree. The slave quarantines its
 // records above Match.
 type Join struct {
-	Epoch   record.Epoch
-	State   State
-	History []EpochStart
-	Match   record.Pos // last common record; the stream starts after it
-	Resync  bool       // drop the journal, begin after Match, copy the extents
-	Last    record.Seq // rule M8: forwards from older links are numbered up to here or never
-	Commit  record.Seq
+	Epoch  record.Epoch
+	State  State
+	Epochs []EpochStart
+	Match  record.Pos // last common record; the stream starts after it
+	Resync bool       // drop the journal, begin after Match, copy the extents
+	Last   record.Seq // rule M8: forwards from older links are numbered up to here or never
+	Commit record.Seq
 	// Table is set with Resync. It holds the attachments and the size at Match, encoded by package replica.
 	Table []byte
 }
@@ -134,13 +134,13 @@ type Ack struct {
 	Durable     record.Pos
 	Applied     record.Seq
 	Free        int64 // journal bytes that may still be reserved
-	Image       Room
+	Image       ImageSpace
 	Resyncing   bool
 }
 
-// Room is the number of uncompressed bytes that a server's image can still accept from records above At. Zero
+// ImageSpace is the number of uncompressed bytes that a server's image can still accept from records above At. Zero
 // means unknown.
-type Room struct {
+type ImageSpace struct {
 	Bytes int64
 	At    record.Seq
 }
@@ -291,8 +291,8 @@ type ExtentData struct {
 	Chunks  []Chunk
 }
 
-// room returns an upper bound of the encoded size in bytes.
-func (m *ExtentData) room() int {
+// maxBytes returns an upper bound of the encoded size in bytes.
+func (m *ExtentData) maxBytes() int {
 	n := 128
 	for i := range m.Chunks {
 		n += 64 + len(m.Chunks[i].Data)

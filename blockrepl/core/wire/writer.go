@@ -35,7 +35,7 @@ func (w *Writer) Add(tag uint64, m Message) error {
 	start := len(w.heads)
 	c := &w.c
 	if data, ok := m.(*ExtentData); ok {
-		w.grow(HeaderSize + data.room()) // avoids repeated doubling
+		w.grow(HeaderSize + data.maxBytes()) // avoids repeated doubling
 	}
 	*c = coder{enc: true, version3: w.Version == 3, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
 	defer func() { clear(c.raws) }()

@@ -95,7 +95,7 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 		}
 	}
 	res, err := v.Command(ctx, func(n uint64) replica.Event {
-		return replica.Member{ID: n, Server: id, Role: role, DryRun: q.DryRun, OneCopy: q.Yes}
+		return replica.SetMember{ID: n, Server: id, Role: role, DryRun: q.DryRun, OneCopy: q.Yes}
 	})
 	if err != nil {
 		return out, err

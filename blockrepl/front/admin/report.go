@@ -83,7 +83,7 @@ func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
 	for i, f := range full {
 		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, events.Size(f.Free), events.Size(f.Need))
 	}
-	return strings.Join(whys, "; "), roomAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+	return strings.Join(whys, "; "), spaceAdviceAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 }
 
 // about returns a status without volumes.
@@ -274,7 +274,7 @@ func (d *API) promoteReport(v *server.Volume, res *replica.Result) client.Promot
 	out.InSync = append(out.InSync, names(r.InSync)...)
 	if r.Already && here.JournalFull {
 		out.Already, out.Allowed = false, false
-		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeRoom, here.DataDir)
+		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeSpace, here.DataDir)
 	}
 	return out
 }

@@ -24,7 +24,7 @@ import (
 // Messages for a full journal, which the state machine learns of only at the next disk check.
 const (
 	journalFull = "{at}no room for the journal; what was numbered waits in memory"
-	makeRoom    = "{on}make room on the file system of %s"
+	makeSpace   = "{on}make room on the file system of %s"
 )
 
 // archiveLate is the archive lag above which the status warns. A shorter lag may be just a restart.
@@ -51,16 +51,16 @@ func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, s
 	t.move(st.Move)
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // other states already carry advice
 	if fine && here.JournalFull {
-		t.instead(client.StateSuspended, say.Text(journalFull), t.room(here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text(journalFull), t.spaceAdvice(here, here.DataDir))
 	}
 	// A new master reports only that it is waiting for its disk.
 	waits := slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no room to keep what it held before"), t.room(here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no room to keep what it held before"), t.spaceAdvice(here, here.DataDir))
 	default:
-		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.room(here, here.ImagePlace))
+		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.spaceAdvice(here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -125,11 +125,13 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which no server that answers can show", lost.To), strings.Join(next, "; "))
 }
 
-// room returns advice on freeing space at path. A removed volume occupies its space for days.
-func (t *diagnosis) room(here *server.Local, path string) string { return roomAt(t.say, here, path) }
+// spaceAdvice returns advice on freeing space at path. A removed volume occupies its space for days.
+func (t *diagnosis) spaceAdvice(here *server.Local, path string) string {
+	return spaceAdviceAt(t.say, here, path)
+}
 
-func roomAt(say explain.Speaker, here *server.Local, path string) string {
-	next := say.Text(makeRoom, path)
+func spaceAdviceAt(say explain.Speaker, here *server.Local, path string) string {
+	next := say.Text(makeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
 		next = say.Text("{on}make room in thin pool %s, for example with lvextend", pool)
 	}

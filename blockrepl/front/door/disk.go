@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: an NBD connection. Does: passes each request to the current link, and keeps it for the next link
-// if that one ends. Goes to: the Member, or remote.go.
+// Comes from: an NBD connection. Does: passes each request to the current upstream, and keeps it for the next upstream
+// if that one ends. Goes to: the Backend, or remote.go.
 
-// Disk is one connection's view of a volume, across links. Two goroutines, run and watch, end with it.
+// Disk is one connection's view of a volume, across upstreams. Two goroutines, run and watch, end with it.
 type Disk struct {
 	door    *Door
 	request Request // fixed once Open returns
@@ -32,11 +32,11 @@ type Disk struct {
 	wake   chan struct{} // signals run that writes are parked
 
 	started, finished atomic.Uint64 // requests
-	link              atomic.Pointer[link]
+	upstream          atomic.Pointer[upstream]
 	calm              atomic.Pointer[moment] // the latest at which no write was waiting in this door
 
 	mu sync.Mutex // never held while blocking
-	// parked are the writes that wait for a claimed link, oldest first. Package nbd bounds them.
+	// parked are the writes that wait for a claimed upstream, oldest first. Package nbd bounds them.
 	parked []*write
 	ended  bool // run has exited, so nothing may be parked
 }
@@ -83,9 +83,9 @@ func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool) *
 	return disk
 }
 
-// start serves the client on its first link.
-func (d *Disk) start(l *link) {
-	d.link.Store(l)
+// start serves the client on its first upstream.
+func (d *Disk) start(l *upstream) {
+	d.upstream.Store(l)
 	d.calm.Store(&moment{time.Now(), l.Position().Seq})
 	d.wg.Go(d.run)
 	d.wg.Go(d.watch)
@@ -94,19 +94,19 @@ func (d *Disk) start(l *link) {
 // busy reports whether any request is unanswered.
 func (d *Disk) busy() bool { return d.finished.Load() != d.started.Load() }
 
-// retry calls f on one link after another until it has a result for the client.
-func (d *Disk) retry(f func(*link) error) error {
+// retry calls f on one upstream after another until it has a result for the client.
+func (d *Disk) retry(f func(*upstream) error) error {
 	d.started.Add(1)
 	return d.repeat(f)
 }
 
 // repeat is retry for a request that counts as started already.
-func (d *Disk) repeat(f func(*link) error) error {
+func (d *Disk) repeat(f func(*upstream) error) error {
 	defer d.finished.Add(1)
 	for {
-		l := d.link.Load()
+		l := d.upstream.Load()
 		err := l.use(f)
-		if !endsLink(err) {
+		if !endsUpstream(err) {
 			return err
 		}
 		l.Abort(err)
@@ -122,12 +122,12 @@ func (d *Disk) closed() error { return fmt.Errorf("%w: %v", nbd.ErrHang, context
 
 // ReadNow implements nbd.NowReader.
 func (d *Disk) ReadNow(p []byte, off int64) (bool, error) {
-	l := d.link.Load()
+	l := d.upstream.Load()
 	if l.now == nil || l.ctx.Err() != nil {
 		return false, nil
 	}
 	done, err := l.now.ReadNow(p, off)
-	if endsLink(err) {
+	if endsUpstream(err) {
 		l.Abort(err)
 		return false, nil
 	}
@@ -136,28 +136,28 @@ func (d *Disk) ReadNow(p []byte, off int64) (bool, error) {
 
 // ReadAt implements nbd.Disk.
 func (d *Disk) ReadAt(_ context.Context, p []byte, off int64) error {
-	return d.retry(func(l *link) error { return l.ReadAt(l.ctx, p, off) })
+	return d.retry(func(l *upstream) error { return l.ReadAt(l.ctx, p, off) })
 }
 
 // Distant implements nbd.ReadStarter.
 func (d *Disk) Distant() bool {
-	_, ok := d.link.Load().Link.(*remote)
+	_, ok := d.upstream.Load().Upstream.(*remote)
 	return ok
 }
 
 // StartRead implements nbd.ReadStarter. Only a read that must be repeated gets a goroutine.
 func (d *Disk) StartRead(p []byte, off int64, done func(error)) {
 	d.started.Add(1)
-	l := d.link.Load()
+	l := d.upstream.Load()
 	returned := func(err error) {
-		if !endsLink(err) {
+		if !endsUpstream(err) {
 			d.finished.Add(1)
 			done(err)
 			return
 		}
-		d.wg.Go(func() { done(d.repeat(func(l *link) error { return l.ReadAt(l.ctx, p, off) })) })
+		d.wg.Go(func() { done(d.repeat(func(l *upstream) error { return l.ReadAt(l.ctx, p, off) })) })
 	}
-	if r, ok := l.Link.(*remote); ok && l.ctx.Err() == nil {
+	if r, ok := l.Upstream.(*remote); ok && l.ctx.Err() == nil {
 		r.startRead(p, off, returned)
 	} else {
 		returned(context.Canceled)
@@ -166,19 +166,19 @@ func (d *Disk) StartRead(p []byte, off int64, done func(error)) {
 
 // Extents implements nbd.Disk.
 func (d *Disk) Extents(_ context.Context, off, n int64, limit int) (list []nbd.Extent, err error) {
-	err = d.retry(func(l *link) (err error) { list, err = l.Extents(l.ctx, off, n, limit); return err })
+	err = d.retry(func(l *upstream) (err error) { list, err = l.Extents(l.ctx, off, n, limit); return err })
 	return list, err
 }
 
 // ReadMeta implements nbd.MetaReader.
 func (d *Disk) ReadMeta(_ context.Context, name string, off, n int64, limit int) (list []nbd.Mark, err error) {
-	err = d.retry(func(l *link) (err error) { list, err = l.ReadMeta(l.ctx, name, off, n, limit); return err })
+	err = d.retry(func(l *upstream) (err error) { list, err = l.ReadMeta(l.ctx, name, off, n, limit); return err })
 	return list, err
 }
 
 // SizeNow implements nbd.Grower.
 func (d *Disk) SizeNow(context.Context) (size int64, err error) {
-	err = d.retry(func(l *link) (err error) { size, err = l.SizeNow(l.ctx); return err })
+	err = d.retry(func(l *upstream) (err error) { size, err = l.SizeNow(l.ctx); return err })
 	return size, err
 }
 
@@ -194,12 +194,12 @@ func (d *Disk) Alloc(n int) []byte { return record.Alloc(n) }
 // Free implements nbd.Disk.
 func (d *Disk) Free(p []byte) { record.Free(p) }
 
-// write is a client's change, across links. It is pooled, so that the steady state allocates nothing.
+// write is a client's change, across upstreams. It is pooled, so that the steady state allocates nothing.
 type write struct {
 	nbd.Write
-	disk  *Disk
-	link  *link       // where it was submitted last
-	reply func(error) // the NBD request's Done
+	disk     *Disk
+	upstream *upstream   // where it was submitted last
+	reply    func(error) // the NBD request's Done
 }
 
 var writes sync.Pool
@@ -215,35 +215,35 @@ func (d *Disk) Submit(_ context.Context, r *nbd.Write) {
 	w.Write, w.disk, w.reply = *r, d, r.Done
 	w.Done = done
 	d.started.Add(1)
-	if l := d.link.Load(); l.writable.Load() {
+	if l := d.upstream.Load(); l.writable.Load() {
 		w.submit(l)
 	} else {
 		d.park(w)
 	}
 }
 
-func (w *write) submit(l *link) {
-	w.link = l
+func (w *write) submit(l *upstream) {
+	w.upstream = l
 	l.Submit(l.ctx, &w.Write)
 }
 
-// returned receives a link's result. It never blocks.
+// returned receives an upstream's result. It never blocks.
 func (w *write) returned(err error) {
-	if endsLink(err) {
+	if endsUpstream(err) {
 		// The write may still be under way, so no connection of the client may keep this generation.
-		w.link.route.end(err)
-		w.link.cancel(err)
+		w.upstream.route.end(err)
+		w.upstream.cancel(err)
 		w.disk.park(w)
 		return
 	}
-	w.disk.group.advance(w.link.Position())
+	w.disk.group.advance(w.upstream.Position())
 	w.finish(err)
 }
 
 func (w *write) finish(err error) {
 	reply := w.reply
 	w.disk.finished.Add(1)
-	w.disk, w.link, w.reply, w.Data = nil, nil, nil, nil
+	w.disk, w.upstream, w.reply, w.Data = nil, nil, nil, nil
 	writes.Put(w)
 	reply(err)
 }
@@ -276,7 +276,7 @@ func (d *Disk) unpark() []*write {
 }
 
 // Leave implements nbd.Leaver.
-func (d *Disk) Leave() { d.link.Load().Leave() }
+func (d *Disk) Leave() { d.upstream.Load().Leave() }
 
 // Close implements nbd.Disk.
 func (d *Disk) Close() error {

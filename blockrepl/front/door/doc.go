@@ -1,11 +1,11 @@
 // Package door keeps an NBD client connected to a volume while the volume's servers fail and change.
 //
-// A [Disk] stands between one NBD connection and one [Link] to a member: this server's own copy, called
-// directly, or another server's, through a tunnel. When the link ends or stalls, the Disk opens another and
+// A [Disk] stands between one NBD connection and one [Upstream] to a member: this server's own copy, called
+// directly, or another server's, through a tunnel. When the upstream ends or stalls, the Disk opens another and
 // resends the unanswered requests. The client sees a pause and never an error.
 //
-//	disk.go      the client's requests, and the writes that wait for a link
-//	failover.go  replaces the link, and claims the volume on the new one
+//	disk.go      the client's requests, and the writes that wait for an upstream
+//	failover.go  replaces the upstream, and claims the volume on the new one
 //	group.go     the connections of one client, which move together
 //	search.go    chooses a member
 //	watch.go     leaves a member that stalls, or that is no longer the nearest
@@ -17,7 +17,7 @@
 // A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
 // elsewhere and is overwritten. Rules D1 to D4 keep the first copy from taking effect:
 //
-//   - D1. A door sends no write over a link before it has claimed a generation there. Every write is thus bound to a
+//   - D1. A door sends no write over an upstream before it has claimed a generation there. Every write is thus bound to a
 //     generation that any later attachment ends.
 //   - D2. Between the claim and the writes, the door asks the kernel whether its client is still connected. A client
 //     that moves on after that check attaches later than the claim.

@@ -37,18 +37,18 @@ type Client interface {
 	Abort(error) // closes the connection without a reply; never blocks
 }
 
-// Member serves this server's own copies. Its errors are those of nbd.Exports, server.ErrSuperseded and
+// Backend serves this server's own copies. Its errors are those of nbd.Exports, server.ErrSuperseded and
 // server.ErrDiverged.
-type Member interface {
-	// Connect opens a link that ends with ctx. For a resuming client it waits until the copy can serve reads.
-	Connect(ctx context.Context, r *Request, c Client) (Link, Opened, error)
+type Backend interface {
+	// Connect opens an upstream that ends with ctx. For a resuming client it waits until the copy can serve reads.
+	Connect(ctx context.Context, r *Request, c Client) (Upstream, Opened, error)
 	// Query answers a question about an export without opening it.
 	Query(ctx context.Context, r *Request, q Question) (Answer, error)
 }
 
-// Link is an open export at one member. An error that wraps nbd.ErrHang or a context's error ends the link; a
+// Upstream is an open export at one member. An error that wraps nbd.ErrHang or a context's error ends the upstream; a
 // write that ends so has its Data back.
-type Link interface {
+type Upstream interface {
 	// ReadAt, Submit, Extents and Close are those of nbd.Disk. Payloads come from record.Alloc.
 	ReadAt(ctx context.Context, p []byte, off int64) error
 	Submit(ctx context.Context, w *nbd.Write)
@@ -57,9 +57,9 @@ type Link interface {
 	nbd.Grower
 	nbd.MetaReader
 	nbd.Leaver
-	// Claim obtains the generation for the link's writes; see server.Conn.Claim.
+	// Claim obtains the generation for the upstream's writes; see server.Conn.Claim.
 	Claim(ctx context.Context, t server.Trail) (record.Seq, error)
-	// Position covers every claim and write that has completed on the link. It never blocks.
+	// Position covers every claim and write that has completed on the upstream. It never blocks.
 	Position() epochs.Point
 	// Layout returns where the volume is now.
 	Layout(ctx context.Context) (Layout, error)
@@ -108,9 +108,9 @@ type Peers interface {
 
 // Config connects a Door to its server.
 type Config struct {
-	Self   record.ServerID
-	Member Member
-	Peers  Peers
+	Self    record.ServerID
+	Backend Backend
+	Peers   Peers
 	// Locate asks the cluster where a volume is. It returns an error if no server that answers has it.
 	Locate func(ctx context.Context, id record.VolumeID) (Layout, error)
 	// Gone reports whether a volume has ceased to exist, which the silence of its servers does not prove.

@@ -56,7 +56,7 @@ func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
 
 func (w *world) newDoor(id record.ServerID) *Door {
 	m := &fakeMember{world: w, id: id}
-	return New(Config{Self: id, Member: m, Peers: w, IOTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
+	return New(Config{Self: id, Backend: m, Peers: w, IOTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
 		Locate: func(ctx context.Context, _ record.VolumeID) (Layout, error) {
 			l, err := m.Layout(ctx)
 			w.locked(func() { l = *cmp.Or(w.located, &l) })
@@ -94,12 +94,12 @@ func (w *world) expect(d time.Duration, want ...string) {
 }
 
 type fakeMember struct {
-	Link
+	Upstream
 	*world
 	id record.ServerID
 }
 
-func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Link, Opened, error) {
+func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Upstream, Opened, error) {
 	m.resumed.Store(r.Resume != nil)
 	var frozen bool
 	var refusal error
@@ -220,15 +220,15 @@ func TestWriteOfAClientThatLeftDuringTheClaimIsDropped(t *testing.T) {
 func TestAbandonedWriteEndsTheGenerationOfAllConnections(t *testing.T) {
 	inWorld(t, idDoor, func(t *testing.T, w *world) {
 		first, second := w.open(true), w.open(true)
-		route := first.link.Load().route
-		if second.link.Load().route != route {
+		route := first.upstream.Load().route
+		if second.upstream.Load().route != route {
 			t.Error("two connections of one client do not share a route")
 		}
 		w.locked(func() { w.slow = true })
 		w.write(first, "stale")
 		synctest.Wait()
 		first.gone.Store(true)
-		if w.open(true).link.Load().route == route {
+		if w.open(true).upstream.Load().route == route {
 			t.Error("a new connection shares the generation of an abandoned write")
 		}
 	})
@@ -271,7 +271,7 @@ func TestClientIsDisconnectedOnlyIfTheVolumeIsGoneOrRejectsIt(t *testing.T) {
 			w.locked(func() {
 				w.refuse, w.located, w.removed = map[record.ServerID]error{idA: tt.a, idB: tt.b}, &tt.located, tt.removed
 			})
-			c.link.Load().Abort(errSilent)
+			c.upstream.Load().Abort(errSilent)
 			w.write(c, "data")
 			if w.expect(10 * time.Minute); c.Gone() != tt.want {
 				t.Fatalf("%s: got disconnected %v, want %v", name, c.Gone(), tt.want)
@@ -394,7 +394,7 @@ func TestNewConnectionResumesForItsSiblings(t *testing.T) {
 	inWorld(t, idDoor, func(t *testing.T, w *world) {
 		first := w.open(true)
 		first.cancel(net.ErrClosed) // it has not searched again yet
-		first.link.Load().route.end(errSilent)
+		first.upstream.Load().route.end(errSilent)
 		synctest.Wait()
 		first.gone.Store(false)
 		if w.open(true); !w.resumed.Load() {
@@ -412,7 +412,7 @@ func TestReadStuckInTheLocalDiskDisconnectsTheClient(t *testing.T) {
 	c := w.open(true)
 	go c.ReadAt(t.Context(), make([]byte, 512), 0)
 	w.disk <- struct{}{}
-	c.link.Load().Abort(errSilent)
+	c.upstream.Load().Abort(errSilent)
 	select {
 	case <-c.ctx.Done():
 	case <-time.After(10 * time.Second):

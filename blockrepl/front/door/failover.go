@@ -17,15 +17,15 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: a Disk that has no link. Does: finds a member, claims the volume there, and resends the parked
+// Comes from: a Disk that has no upstream. Does: finds a member, claims the volume there, and resends the parked
 // writes. Goes to: search.go and group.go.
 
-// link is a Link in use. It is also the Client that its member sees.
-type link struct {
-	Link
+// upstream is an Upstream in use. It is also the Client that its member sees.
+type upstream struct {
+	Upstream
 	Info   nbd.Info
 	At     string
-	layout Layout        // when the link was opened
+	layout Layout        // when the upstream was opened
 	now    nbd.NowReader // nil if every read may block
 	disk   *Disk
 	route  *route
@@ -33,17 +33,17 @@ type link struct {
 	ctx      context.Context // ends with the disk or the route
 	cancel   context.CancelCauseFunc
 	writable atomic.Bool   // claimed, and all parked writes are sent
-	replaced chan struct{} // closed once Disk.link is its successor
+	replaced chan struct{} // closed once Disk.upstream is its successor
 	calls    sync.RWMutex  // held shared by blocking calls, and exclusively by close
 }
 
-func (l *link) Gone() bool { return l.ctx.Err() != nil || l.disk.client.Gone() }
+func (l *upstream) Gone() bool { return l.ctx.Err() != nil || l.disk.client.Gone() }
 
-// Abort ends the link. The client stays connected.
-func (l *link) Abort(err error) { l.cancel(err) }
+// Abort ends the upstream. The client stays connected.
+func (l *upstream) Abort(err error) { l.cancel(err) }
 
-// use calls f unless the link has ended.
-func (l *link) use(f func(*link) error) error {
+// use calls f unless the upstream has ended.
+func (l *upstream) use(f func(*upstream) error) error {
 	if l.ctx.Err() != nil || !l.calls.TryRLock() {
 		return context.Canceled
 	}
@@ -51,16 +51,16 @@ func (l *link) use(f func(*link) error) error {
 	return f(l)
 }
 
-// close waits for the link's calls, which a hung disk may block indefinitely.
-func (l *link) close() {
+// close waits for the upstream's calls, which a hung disk may block indefinitely.
+func (l *upstream) close() {
 	l.cancel(net.ErrClosed)
 	l.calls.Lock()
 	l.Close()
 }
 
-// retire closes a used link in the background. A read that is stuck in the local disk cannot be repeated
+// retire closes a used upstream in the background. A read that is stuck in the local disk cannot be repeated
 // elsewhere, since it owns the client's buffer, so the client is disconnected after the I/O timeout.
-func (d *Disk) retire(l *link) {
+func (d *Disk) retire(l *upstream) {
 	d.wg.Go(func() {
 		stuck := time.AfterFunc(d.door.cfg.IOTimeout, func() { d.cancel(errSilent) })
 		defer stuck.Stop()
@@ -68,17 +68,17 @@ func (d *Disk) retire(l *link) {
 	})
 }
 
-// discard closes an unused link in the background.
-func (d *Disk) discard(l *link) {
+// discard closes an unused upstream in the background.
+func (d *Disk) discard(l *upstream) {
 	d.wg.Go(func() {
 		l.Leave()
 		l.close()
 	})
 }
 
-// open opens a link on a route. ctx bounds only the opening.
-func (d *Disk) open(ctx context.Context, r Request, route *route) (*link, error) {
-	l := &link{disk: d, route: route, replaced: make(chan struct{})}
+// open opens an upstream on a route. ctx bounds only the opening.
+func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, error) {
+	l := &upstream{disk: d, route: route, replaced: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(d.ctx)
 	unhook := context.AfterFunc(route.ctx, func() { l.cancel(context.Cause(route.ctx)) })
 	context.AfterFunc(l.ctx, func() { unhook() })
@@ -86,23 +86,23 @@ func (d *Disk) open(ctx context.Context, r Request, route *route) (*link, error)
 	r.Route = route.id
 	var opened Opened
 	var err error
-	if l.Link, opened, err = d.door.connect(l.ctx, route.member, &r, l); err != nil {
+	if l.Upstream, opened, err = d.door.connect(l.ctx, route.member, &r, l); err != nil {
 		l.cancel(err)
-		if endsLink(err) && ctx.Err() != nil {
+		if endsUpstream(err) && ctx.Err() != nil {
 			err = errSilent
 		}
 		return nil, err
 	}
 	l.Info, l.At, l.layout = opened.Info, opened.At, opened.Layout
-	l.now, _ = l.Link.(nbd.NowReader)
+	l.now, _ = l.Upstream.(nbd.NowReader)
 	return l, nil
 }
 
 var errSilent = errors.New("no answer")
 
-func (d *Door) connect(ctx context.Context, id record.ServerID, r *Request, c Client) (Link, Opened, error) {
+func (d *Door) connect(ctx context.Context, id record.ServerID, r *Request, c Client) (Upstream, Opened, error) {
 	if id == d.cfg.Self {
-		return d.cfg.Member.Connect(ctx, r, c)
+		return d.cfg.Backend.Connect(ctx, r, c)
 	}
 	t, err := d.dial(ctx, id, c)
 	if err != nil {
@@ -116,8 +116,8 @@ func (d *Door) connect(ctx context.Context, id record.ServerID, r *Request, c Cl
 	return t, opened, nil
 }
 
-// connectFirst opens a new client's first link.
-func (d *Disk) connectFirst(here bool) (*link, error) {
+// connectFirst opens a new client's first upstream.
+func (d *Disk) connectFirst(here bool) (*upstream, error) {
 	if here {
 		return d.connect(d.ctx, false, true)
 	}
@@ -127,7 +127,7 @@ func (d *Disk) connectFirst(here bool) (*link, error) {
 }
 
 // connect joins the group's route, or searches once for a new one.
-func (d *Disk) connect(ctx context.Context, resume, here bool) (*link, error) {
+func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error) {
 	g := d.group
 	for ctx.Err() == nil {
 		route := g.liveRoute()
@@ -163,7 +163,7 @@ func (d *Disk) seen() *server.Trail {
 }
 
 // reroute searches for a member and makes it the group's. The caller holds the group's turn.
-func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *link, err error) {
+func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err error) {
 	g, self, r := d.group, d.door.cfg.Self, d.request
 	var lost record.ServerID
 	g.mu.Lock()
@@ -172,9 +172,9 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *link, err err
 		lost = g.route.member
 	}
 	g.mu.Unlock()
-	s := search[*link]{members: layout.order(cmp.Or(next, layout.nearest(self)), lost), final: denied, discard: d.discard}
-	s.try = func(ctx context.Context, id record.ServerID) (*link, error) { return d.open(ctx, r, newRoute(id)) }
-	s.prefer = func(first *link) record.ServerID { return cmp.Or(next, first.layout.nearest(self)) }
+	s := search[*upstream]{members: layout.order(cmp.Or(next, layout.nearest(self)), lost), final: denied, discard: d.discard}
+	s.try = func(ctx context.Context, id record.ServerID) (*upstream, error) { return d.open(ctx, r, newRoute(id)) }
+	s.prefer = func(first *upstream) record.ServerID { return cmp.Or(next, first.layout.nearest(self)) }
 	if resume || !lost.IsZero() { // a new connection must not hide a rollback from its siblings
 		r.Resume, s.final = &trail, superseded
 	}
@@ -196,9 +196,9 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *link, err err
 	return l, nil
 }
 
-// run serves one link after another, until the client leaves or must be disconnected.
+// run serves one upstream after another, until the client leaves or must be disconnected.
 func (d *Disk) run() {
-	l := d.link.Load()
+	l := d.upstream.Load()
 	for pause := time.Duration(0); ; {
 		began := time.Now()
 		cause := d.serve(l)
@@ -216,7 +216,7 @@ func (d *Disk) run() {
 		if lost.Sub(began) > pauseMax {
 			pause = 0
 		}
-		clock.Sleep(d.ctx, pause) // a member may accept every link and end it at once
+		clock.Sleep(d.ctx, pause) // a member may accept every upstream and end it at once
 		pause = backoff(pause)
 		next, err := d.reconnect()
 		if err != nil {
@@ -225,14 +225,14 @@ func (d *Disk) run() {
 		}
 		d.log.Info("client continues", "from", l.route.member.String(), "to", next.route.member.String(),
 			"reason", cause, "took", time.Since(lost).Round(time.Millisecond))
-		d.link.Store(next)
+		d.upstream.Store(next)
 		close(l.replaced)
 		l = next
 		d.keepHolding()
 	}
 }
 
-// keepHolding claims the volume on a new link if the client has written, even though it is idle now.
+// keepHolding claims the volume on a new upstream if the client has written, even though it is idle now.
 func (d *Disk) keepHolding() {
 	if trail, _ := d.group.snapshot(); trail.Gen != 0 && !d.request.Export.ReadOnly {
 		signal(d.wake)
@@ -242,7 +242,7 @@ func (d *Disk) keepHolding() {
 func backoff(pause time.Duration) time.Duration { return min(max(2*pause, pauseMin), pauseMax) }
 
 // serve sends parked writes over l until it ends, and returns the cause.
-func (d *Disk) serve(l *link) error {
+func (d *Disk) serve(l *upstream) error {
 	for {
 		select {
 		case <-l.ctx.Done():
@@ -265,14 +265,14 @@ func (d *Disk) serve(l *link) error {
 			l.cancel(nbd.ErrPeerClosed)
 		}
 		if !d.resend(l) {
-			signal(d.wake) // for the next link
+			signal(d.wake) // for the next upstream
 			return context.Cause(l.ctx)
 		}
 	}
 }
 
 // resend submits the parked writes, and then opens l to new ones. It returns false if l has ended.
-func (d *Disk) resend(l *link) bool {
+func (d *Disk) resend(l *upstream) bool {
 	for l.ctx.Err() == nil {
 		list := d.unpark()
 		if len(list) == 0 {
@@ -287,7 +287,7 @@ func (d *Disk) resend(l *link) bool {
 }
 
 // reconnect searches until a member serves the client. An error means that the client must be disconnected.
-func (d *Disk) reconnect() (*link, error) {
+func (d *Disk) reconnect() (*upstream, error) {
 	var logged time.Time
 	var refused time.Time // when the present run of hopeless searches began
 	for pause := pauseMin; ; pause = backoff(pause) {

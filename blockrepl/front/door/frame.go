@@ -23,7 +23,7 @@ import (
 //	version 1 | op 1 | status 1 | flags 1 | payload length 4 | id 8 | offset 8 | length 8 | position 24 | payload
 //
 // The first request is opConnect or opQuery. Replies come in any order and repeat the id. Each carries the
-// link's position (epoch counter, epoch server, number), for which NBD has no field. Reads and writes have raw
+// upstream's position (epoch counter, epoch server, number), for which NBD has no field. Reads and writes have raw
 // payloads, errors have their text, and the rest is JSON. There is no checksum, because tunnels use TLS or
 // loopback.
 const (
@@ -98,7 +98,7 @@ var statuses = []error{nil, server.ErrSuperseded, server.ErrDiverged, nbd.ErrHan
 	nbd.ErrTLSRequired, syscall.EPERM, syscall.ENOSPC, syscall.EINVAL, syscall.EIO}
 
 func statusOf(err error) uint8 {
-	if endsLink(err) {
+	if endsUpstream(err) {
 		err = errors.Join(err, nbd.ErrHang)
 	}
 	err = errors.Join(err, syscall.EIO)
@@ -125,8 +125,8 @@ func (e *memberError) Unwrap() error {
 	return statuses[e.status]
 }
 
-// endsLink reports whether err must be retried on another link and not returned to the client.
-func endsLink(err error) bool {
+// endsUpstream reports whether err must be retried on another upstream and not returned to the client.
+func endsUpstream(err error) bool {
 	return err != nil && (errors.Is(err, nbd.ErrHang) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
 }
 

@@ -21,7 +21,7 @@ type group struct {
 	turn  chan struct{} // held during a search or a claim
 
 	mu     sync.Mutex // never held while blocking
-	route  *route     // nil before the first link
+	route  *route     // nil before the first upstream
 	trail  server.Trail
 	layout Layout
 	next   record.ServerID // has passed a probe, so the next search prefers it
@@ -33,7 +33,7 @@ type groupKey struct {
 	token    uint64
 }
 
-// route is one attachment at one member. Ending it ends all its links.
+// route is one attachment at one member. Ending it ends all its upstreams.
 type route struct {
 	id     uint64
 	member record.ServerID
@@ -128,7 +128,7 @@ func (g *group) setLayout(l Layout) {
 }
 
 // claim obtains a generation on l (rules D1 and D3).
-func (g *group) claim(l *link) error {
+func (g *group) claim(l *upstream) error {
 	if err := g.acquire(l.ctx); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (g *group) claim(l *link) error {
 	gen, err := l.Claim(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
-	} else if endsLink(err) {
+	} else if endsUpstream(err) {
 		g.pin(l.disk)
 	}
 	g.mu.Lock()
@@ -157,7 +157,7 @@ func (g *group) claim(l *link) error {
 	switch {
 	case err == nil:
 		g.trail.Gen, g.trail.Lost, g.trail.Unsure = gen, nil, nil
-	case endsLink(err):
+	case endsUpstream(err):
 		g.trail.Lost = append(slices.Clone(trail.Lost[max(0, len(trail.Lost)+1-lostMax):]), l.route.id)
 		if l.disk.patient && !slices.Contains(trail.Unsure, l.route.member) {
 			g.trail.Unsure = append(slices.Clone(trail.Unsure), l.route.member)

@@ -19,7 +19,7 @@ import (
 // Comes from: a Disk whose member is another server. Does: sends its calls through a tunnel, without copying
 // payloads. Goes to: serve.go on that server.
 
-// remote is a Link through a tunnel. A receiver and a sender run until the tunnel fails or is closed.
+// remote is an Upstream through a tunnel. A receiver and a sender run until the tunnel fails or is closed.
 type remote struct {
 	*stream
 	ended chan struct{} // closed when both goroutines have exited and all calls have ended
@@ -49,7 +49,7 @@ func (c call) finish(payload []byte, err error) {
 	case c.read != nil:
 		c.read(err)
 	case c.write != nil:
-		if !endsLink(err) {
+		if !endsUpstream(err) {
 			record.Free(c.write.Data)
 		}
 		c.write.Done(err)

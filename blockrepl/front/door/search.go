@@ -171,7 +171,7 @@ func (e *searchError) rejects(fresh *Layout) bool {
 
 // denied reports whether a member knows the volume and rejects the client.
 func denied(err error) bool {
-	return !endsLink(err) && (errors.Is(err, nbd.ErrNotPermitted) || errors.Is(err, nbd.ErrTLSRequired))
+	return !endsUpstream(err) && (errors.Is(err, nbd.ErrNotPermitted) || errors.Is(err, nbd.ErrTLSRequired))
 }
 
 func unknown(err error) bool { return errors.Is(err, nbd.ErrUnknownExport) }
@@ -223,7 +223,7 @@ func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) []client.Add
 
 func (d *Door) query(ctx context.Context, id record.ServerID, r *Request, q Question) (Answer, error) {
 	if id == d.cfg.Self {
-		return d.cfg.Member.Query(ctx, r, q)
+		return d.cfg.Backend.Query(ctx, r, q)
 	}
 	t, err := d.dial(ctx, id, nil)
 	if err != nil {

@@ -16,18 +16,18 @@ import (
 )
 
 // Comes from: remote.go on another server, authenticated by package peer. Does: carries out the requests of
-// that door's client. Goes to: this server's Member.
+// that door's client. Goes to: this server's Backend.
 
 // inbound is the member's end of a tunnel.
 type inbound struct {
 	*stream
-	member    Member
+	member    Backend
 	from      record.ServerID
 	certified bool
 
-	room *semaphore.Weighted
-	wg   sync.WaitGroup       // the sender, and requests that may block
-	link atomic.Pointer[Link] // nil until opConnect has succeeded
+	budget   *semaphore.Weighted
+	wg       sync.WaitGroup           // the sender, and requests that may block
+	upstream atomic.Pointer[Upstream] // nil until opConnect has succeeded
 }
 
 // Serve serves a tunnel until it or ctx ends. It is a peer.TunnelFunc.
@@ -37,10 +37,10 @@ func (d *Door) Serve(ctx context.Context, conn net.Conn, from record.ServerID, c
 	if d.tunnels.Add(1) > tunnelsMax {
 		return
 	}
-	t := &inbound{stream: newStream(ctx, conn), member: d.cfg.Member, from: from, certified: certified, room: semaphore.NewWeighted(tunnelBytes)}
+	t := &inbound{stream: newStream(ctx, conn), member: d.cfg.Backend, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
 	t.sent = func(f *frame) {
 		record.Free(f.payload)
-		t.room.Release(f.cost)
+		t.budget.Release(f.cost)
 	}
 	t.wg.Go(t.runSender)
 	err := t.serveNext(true)
@@ -49,7 +49,7 @@ func (d *Door) Serve(ctx context.Context, conn net.Conn, from record.ServerID, c
 	}
 	t.cancel(err)
 	t.wg.Wait()
-	if l := t.link.Load(); l != nil {
+	if l := t.upstream.Load(); l != nil {
 		(*l).Close()
 	}
 	if errors.Is(err, errProtocol) {
@@ -66,15 +66,15 @@ func (t *inbound) serveNext(first bool) error {
 	if err != nil {
 		return err
 	}
-	link := t.link.Load()
-	if first != (h.op == opConnect || h.op == opQuery) || !first && link == nil {
+	upstream := t.upstream.Load()
+	if first != (h.op == opConnect || h.op == opQuery) || !first && upstream == nil {
 		return fmt.Errorf("%w: request %d is out of order", errProtocol, h.op)
 	}
 	id, cost := h.id, requestCost+int64(h.size)
 	if h.op == opRead {
 		cost += h.n
 	}
-	if err := t.room.Acquire(t.ctx, cost); err != nil {
+	if err := t.budget.Acquire(t.ctx, cost); err != nil {
 		return err
 	}
 	var payload []byte
@@ -86,9 +86,9 @@ func (t *inbound) serveNext(first bool) error {
 	}
 	switch {
 	case h.op == opRead:
-		t.read(*link, id, cost, record.Alloc(int(h.n)), h.off)
+		t.read(*upstream, id, cost, record.Alloc(int(h.n)), h.off)
 	case changes[h.op] != 0:
-		(*link).Submit(t.ctx, &nbd.Write{Op: changes[h.op], Off: h.off, Len: h.n, Data: payload, NoHole: h.flags&flagNoHole != 0,
+		(*upstream).Submit(t.ctx, &nbd.Write{Op: changes[h.op], Off: h.off, Len: h.n, Data: payload, NoHole: h.flags&flagNoHole != 0,
 			Done: func(err error) { t.reply(id, cost, nil, err) }})
 	default:
 		var args arguments
@@ -108,8 +108,8 @@ func (t *inbound) serveNext(first bool) error {
 }
 
 // read answers from the receiving goroutine if that needs no waiting.
-func (t *inbound) read(link Link, id uint64, cost int64, p []byte, off int64) {
-	if now, ok := link.(nbd.NowReader); ok {
+func (t *inbound) read(upstream Upstream, id uint64, cost int64, p []byte, off int64) {
+	if now, ok := upstream.(nbd.NowReader); ok {
 		if done, err := now.ReadNow(p, off); done || err != nil {
 			if t.push(t.replyFrame(id, cost, p, err)); t.in.Buffered() == 0 && len(p) <= loneBytes {
 				t.flushNow()
@@ -119,26 +119,26 @@ func (t *inbound) read(link Link, id uint64, cost int64, p []byte, off int64) {
 			return
 		}
 	}
-	t.wg.Go(func() { t.reply(id, cost, p, link.ReadAt(t.ctx, p, off)) })
+	t.wg.Go(func() { t.reply(id, cost, p, upstream.ReadAt(t.ctx, p, off)) })
 }
 
 func (t *inbound) answer(h header, args *arguments) (any, error) {
 	if h.op == opConnect || h.op == opQuery {
 		return t.begin(h.op, args)
 	}
-	switch link := *t.link.Load(); h.op {
+	switch upstream := *t.upstream.Load(); h.op {
 	case opExtents:
-		return link.Extents(t.ctx, h.off, h.n, max(1, args.Limit))
+		return upstream.Extents(t.ctx, h.off, h.n, max(1, args.Limit))
 	case opMeta:
-		return link.ReadMeta(t.ctx, args.Context, h.off, h.n, max(1, args.Limit))
+		return upstream.ReadMeta(t.ctx, args.Context, h.off, h.n, max(1, args.Limit))
 	case opSize:
-		return link.SizeNow(t.ctx)
+		return upstream.SizeNow(t.ctx)
 	case opClaim:
-		return link.Claim(t.ctx, args.Trail)
+		return upstream.Claim(t.ctx, args.Trail)
 	case opLayout:
-		return link.Layout(t.ctx)
+		return upstream.Layout(t.ctx)
 	case opLeave:
-		link.Leave()
+		upstream.Leave()
 		return nil, nil
 	}
 	return nil, fmt.Errorf("%w: unknown request %d", nbd.ErrHang, h.op)
@@ -154,9 +154,9 @@ func (t *inbound) begin(op op, args *arguments) (any, error) {
 	if op == opQuery {
 		return t.member.Query(t.ctx, r, args.Question)
 	}
-	link, opened, err := t.member.Connect(t.ctx, r, t)
+	upstream, opened, err := t.member.Connect(t.ctx, r, t)
 	if err == nil {
-		t.link.Store(&link)
+		t.upstream.Store(&upstream)
 	}
 	return opened, err
 }
@@ -171,7 +171,7 @@ func (t *inbound) replyFrame(id uint64, cost int64, payload []byte, err error) f
 	if err != nil {
 		record.Free(payload)
 		f.status, f.payload = statusOf(err), []byte(err.Error())
-	} else if l := t.link.Load(); l != nil {
+	} else if l := t.upstream.Load(); l != nil {
 		f.at = (*l).Position()
 	}
 	return f

@@ -10,7 +10,7 @@ import (
 )
 
 // Comes from: a ticker for each Disk. Does: notices a member that is frozen, cut off or being resynced, none of
-// which closes a link, and a volume that has moved. Goes to: failover.go, by ending the route.
+// which closes an upstream, and a volume that has moved. Goes to: failover.go, by ending the route.
 
 // progress decides when unanswered requests justify a probe. It has no clock and no I/O.
 type progress struct {
@@ -64,7 +64,7 @@ func (d *Disk) watch() {
 			return
 		case <-tick.C:
 		}
-		l := d.link.Load()
+		l := d.upstream.Load()
 		now := &moment{time.Now(), l.Position().Seq}
 		if now.follows(last) && !d.hasParked() {
 			d.calm.Store(last)
@@ -87,7 +87,7 @@ func (d *Disk) watch() {
 }
 
 // refresh updates the list of members, and moves the client to a nearer one.
-func (d *Disk) refresh(l *link) {
+func (d *Disk) refresh(l *upstream) {
 	ctx, cancel := context.WithTimeout(l.ctx, stallMin)
 	defer cancel()
 	layout, err := l.Layout(ctx)
@@ -102,15 +102,15 @@ func (d *Disk) refresh(l *link) {
 
 // probe returns one of the members that can serve reads. It favours l's member, which may merely be slow, and
 // also returns it if none can.
-func (d *Disk) probe(l *link, members []record.ServerID) record.ServerID {
+func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 	current := l.route.member
 	ctx, cancel := d.door.round(l.ctx)
 	defer cancel()
 	r := d.request
 	r.Export.ReadOnly, r.Resume = true, d.seen()
-	found, err := search[*link]{members: members, final: superseded, discard: d.discard,
-		try:    func(ctx context.Context, id record.ServerID) (*link, error) { return d.open(ctx, r, newRoute(id)) },
-		prefer: func(*link) record.ServerID { return current },
+	found, err := search[*upstream]{members: members, final: superseded, discard: d.discard,
+		try:    func(ctx context.Context, id record.ServerID) (*upstream, error) { return d.open(ctx, r, newRoute(id)) },
+		prefer: func(*upstream) record.ServerID { return current },
 	}.run(ctx)
 	switch {
 	case err == nil:
@@ -129,7 +129,7 @@ func (d *Disk) probe(l *link, members []record.ServerID) record.ServerID {
 }
 
 // move ends l's route in favour of another member.
-func (d *Disk) move(l *link, to record.ServerID, why string) {
+func (d *Disk) move(l *upstream, to record.ServerID, why string) {
 	if to == l.route.member || l.ctx.Err() != nil {
 		return
 	}

@@ -59,7 +59,7 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 	if q.DryRun {
 		return r, nil
 	}
-	var end archive.Place
+	var end archive.TimedPos
 	from := &content{from: at, copy: func(ctx context.Context, put func(image.Change) error) error {
 		work := v.BeginWork("restore", r.ReadBytes)
 		defer work.End()

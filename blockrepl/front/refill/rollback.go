@@ -92,7 +92,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 				id, n>>20, v.Name(), r.Bytes>>20)
 		}
 	}
-	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), Back: record.Seq(r.To.Seq)}
+	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq)}
 	if err := v.CommitBookmark(ctx, order); err != nil {
 		return r, err
 	}
@@ -166,7 +166,7 @@ func least(short map[string]int64) (id string, room int64) {
 var errSuperseded = errors.New("the rollback was superseded")
 
 // runRollback implements server.RollbackFunc.
-func runRollback(ctx context.Context, v *server.Volume, b *writers.Back) (*server.RollbackStall, error) {
+func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*server.RollbackStall, error) {
 	old, stall, err := openTarget(ctx, v, b)
 	if err != nil {
 		return stall, err
@@ -198,7 +198,7 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Back) (*serve
 }
 
 // openTarget opens the rollback's target state, locally if possible.
-func openTarget(ctx context.Context, v *server.Volume, b *writers.Back) (*server.LookBack, *server.RollbackStall, error) {
+func openTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (*server.LookBack, *server.RollbackStall, error) {
 	to := client.Moment{Seq: uint64(b.To)}
 	list, _ := v.BookmarksAt(ctx, to)
 	stall := &server.RollbackStall{To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
@@ -221,7 +221,7 @@ func openTarget(ctx context.Context, v *server.Volume, b *writers.Back) (*server
 }
 
 // rollbackPass copies the old content over every extent that has changed since.
-func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Back, w *writer, old *server.LookBack) (sum copied, err error) {
+func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Rollback, w *writer, old *server.LookBack) (sum copied, err error) {
 	var total int64
 	for x, err := range old.Changed(ctx) {
 		if err != nil {

@@ -61,7 +61,7 @@ type stuck struct {
 }
 
 type queuedQuery struct {
-	link Link
+	link Transport
 	msg  *wire.HashQuery
 }
 
@@ -74,7 +74,7 @@ func NewAnswerer(v Source, img *image.Image, tag uint64, log *slog.Logger) *Answ
 }
 
 // Ask queues a query from a link's reader without blocking.
-func (a *Answerer) Ask(l Link, m *wire.HashQuery) {
+func (a *Answerer) Ask(l Transport, m *wire.HashQuery) {
 	a.start.Do(func() { a.wg.Go(a.run) })
 	select {
 	case a.queue <- queuedQuery{l, m}:
@@ -108,7 +108,7 @@ func (a *Answerer) run() {
 	}
 }
 
-func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
+func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 	if !a.v.Leads(m.Epoch) {
 		return nil // the peer retries
 	}
@@ -142,7 +142,7 @@ func (a *Answerer) answer(l Link, m *wire.HashQuery) error {
 }
 
 // send completes and sends an answer for which read bytes were read.
-func (a *Answerer) send(l Link, out *wire.ExtentData, read int64) {
+func (a *Answerer) send(l Transport, out *wire.ExtentData, read int64) {
 	out.Applied = a.v.Applying()
 	if !a.v.Leads(out.Epoch) {
 		return // the loop publishes this before touching the image, so the data may be from another history

@@ -15,7 +15,7 @@ var ErrNotKept = errors.New("it does not keep the record")
 
 // Borrow fetches records from..to, which this journal has trimmed, from a peer: at least one, and up to about
 // bytesMax. It does not store them. The caller must check that they belong to the volume's history.
-func (m *Mender) Borrow(ctx context.Context, l Link, from, to record.Seq, bytesMax int64) (recs []*record.Record, err error) {
+func (m *Mender) Borrow(ctx context.Context, l Transport, from, to record.Seq, bytesMax int64) (recs []*record.Record, err error) {
 	for bytes := int64(0); from <= to && (len(recs) == 0 || bytes < bytesMax); {
 		some, err := m.borrow(ctx, l, from, min(to, from+borrowedAtOnce-1))
 		if len(some) == 0 && len(recs) == 0 {
@@ -33,7 +33,7 @@ func (m *Mender) Borrow(ctx context.Context, l Link, from, to record.Seq, bytesM
 }
 
 // borrow requests all the records at once, and returns those before the first missing one.
-func (m *Mender) borrow(ctx context.Context, l Link, from, to record.Seq) (recs []*record.Record, err error) {
+func (m *Mender) borrow(ctx context.Context, l Transport, from, to record.Seq) (recs []*record.Record, err error) {
 	var answers []<-chan *record.Record
 	for seq := from; seq <= to; seq++ {
 		answers = append(answers, m.answers.AskFor(uint64(seq)))

@@ -38,7 +38,7 @@ type copying struct {
 	sent   atomic.Int64 // bytes that differed
 	effort effort
 
-	room  chan struct{} // semaphore: one slot per window, from hashing to completion
+	slots chan struct{} // semaphore: one slot per window, from hashing to completion
 	saves chan synced   // closed after the last window
 
 	// Owned by copyAll, which calls walk.
@@ -78,7 +78,7 @@ func (c *copying) run() error {
 			return err
 		}
 	}
-	c.room, c.saves = make(chan struct{}, inFlight), make(chan synced)
+	c.slots, c.saves = make(chan struct{}, inFlight), make(chan synced)
 	g, ctx := errgroup.WithContext(c.ctx)
 	g.Go(func() error { return c.copyAll(ctx) })
 	g.Go(func() error { return c.save(ctx) })
@@ -172,7 +172,7 @@ func (c *copying) write(ch image.Change) error {
 func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error {
 	for x := range p.windows() {
 		select {
-		case c.room <- struct{}{}:
+		case c.slots <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -268,7 +268,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 		c.unsaved += c.windows[0].len
 		c.effort.spend(c.windows[0].len)
 		c.windows = c.windows[1:]
-		<-c.room
+		<-c.slots
 	}
 	return nil
 }

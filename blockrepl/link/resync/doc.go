@@ -18,8 +18,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Link is a connection to one peer.
-type Link interface {
+// Transport is a connection to one peer.
+type Transport interface {
 	Peer() record.ServerID
 	Send(tag uint64, msg wire.Message) // about the volume of that tag; never waits
 	Close(reason string)

@@ -21,8 +21,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeLink is a link to a peer with scripted responses.
-type fakeLink struct {
+// fakeTransport is a link to a peer with scripted responses.
+type fakeTransport struct {
 	peer record.ServerID
 	done chan struct{}
 	hear func(wire.Message) // called in Send
@@ -31,15 +31,15 @@ type fakeLink struct {
 	closed string // why
 }
 
-func newLink(peer string, hear func(wire.Message)) *fakeLink {
-	return &fakeLink{peer: record.MustServerID(peer), done: make(chan struct{}), hear: hear}
+func newLink(peer string, hear func(wire.Message)) *fakeTransport {
+	return &fakeTransport{peer: record.MustServerID(peer), done: make(chan struct{}), hear: hear}
 }
 
-func (l *fakeLink) Peer() record.ServerID           { return l.peer }
-func (l *fakeLink) Send(_ uint64, msg wire.Message) { l.hear(msg) }
-func (l *fakeLink) Done() <-chan struct{}           { return l.done }
+func (l *fakeTransport) Peer() record.ServerID           { return l.peer }
+func (l *fakeTransport) Send(_ uint64, msg wire.Message) { l.hear(msg) }
+func (l *fakeTransport) Done() <-chan struct{}           { return l.done }
 
-func (l *fakeLink) Close(reason string) {
+func (l *fakeTransport) Close(reason string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed == "" {

@@ -19,7 +19,7 @@ import (
 type Journal interface {
 	Log() *journal.Log
 	Record(seq record.Seq) (*record.Record, error) // from the journal, or from memory
-	Links() []Link                                 // that are up
+	Links() []Transport                            // that are up
 	Alone() bool                                   // the cluster has no other server
 	Mending(seq record.Seq)                        // a damaged record is being fetched from the peers
 	Mended()                                       // damaged records are readable again
@@ -147,7 +147,7 @@ func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
 
 // fetchRun fetches a record and the damaged ones after it from one peer, since a bad table block holds many.
 // It works backwards, because each record verifies its predecessor.
-func (m *Mender) fetchRun(l Link, seq record.Seq) bool {
+func (m *Mender) fetchRun(l Transport, seq record.Seq) bool {
 	select {
 	case m.run <- struct{}{}:
 	default:
@@ -190,7 +190,7 @@ func (m *Mender) damagedThrough(seq record.Seq) record.Seq {
 }
 
 // fetch asks one server for one record.
-func (m *Mender) fetch(l Link, seq record.Seq) bool {
+func (m *Mender) fetch(l Transport, seq record.Seq) bool {
 	answer := m.answers.AskFor(uint64(seq))
 	defer m.answers.Drop(uint64(seq))
 	l.Send(m.tag, &wire.Fetch{Seq: seq})
@@ -206,7 +206,7 @@ func (m *Mender) fetch(l Link, seq record.Seq) bool {
 	return false
 }
 
-func (m *Mender) replace(l Link, rec *record.Record) bool {
+func (m *Mender) replace(l Transport, rec *record.Record) bool {
 	if err := m.v.Log().Replace(rec); err != nil {
 		m.v.Say(slog.LevelWarn, "another server's record does not mend ours", "peer", l.Peer().String(), "seq", rec.Seq, "err", err)
 		return false
@@ -225,7 +225,7 @@ func (m *Mender) Deliver(f *wire.Fetched) {
 }
 
 // Lend answers another server that asks for a record.
-func (m *Mender) Lend(l Link, f *wire.Fetch) {
+func (m *Mender) Lend(l Transport, f *wire.Fetch) {
 	out := &wire.Fetched{Seq: f.Seq}
 	if rec, err := m.v.Record(f.Seq); err == nil {
 		out.Records = []*record.Record{rec}

@@ -22,7 +22,7 @@ type damaged struct {
 	t     *testing.T
 	log   *journal.Log
 	whole []*record.Record // the original records; number n is whole[n-1]
-	links []Link
+	links []Transport
 
 	mu     sync.Mutex
 	events []string
@@ -30,7 +30,7 @@ type damaged struct {
 
 func (d *damaged) Log() *journal.Log                             { return d.log }
 func (d *damaged) Record(seq record.Seq) (*record.Record, error) { return d.log.Get(seq) }
-func (d *damaged) Links() []Link                                 { return d.links }
+func (d *damaged) Links() []Transport                            { return d.links }
 func (d *damaged) Alone() bool                                   { return false }
 func (d *damaged) Mending(record.Seq)                            { d.note("mending") }
 func (d *damaged) Mended()                                       { d.note("mended") }

@@ -15,9 +15,9 @@ import (
 
 // Compared is a Verification's view of its volume.
 type Compared interface {
-	Epoch() record.Epoch // the epoch followed now; changes before the journal or the image does
-	Place() Place        // of the image
-	Hold() Place         // keeps the image as it is until Release, which must come soon
+	Epoch() record.Epoch        // the epoch followed now; changes before the journal or the image does
+	ImageVersion() ImageVersion // of the image
+	Hold() ImageVersion         // keeps the image as it is until Release, which must come soon
 	Release()
 	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
 	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
@@ -26,9 +26,9 @@ type Compared interface {
 	Sync() error                  // makes the image durable
 }
 
-// Place identifies a state of the image: its last number, and the journal that the number belongs to. Resets
+// ImageVersion identifies a state of the image: its last number, and the journal that the number belongs to. Resets
 // changes whenever the journal is dropped.
-type Place struct {
+type ImageVersion struct {
 	Seq    record.Seq
 	Resets int
 }
@@ -49,7 +49,7 @@ type Verification struct {
 	Volume  Compared
 	Image   *image.Image
 	Tag     uint64
-	Master  Link
+	Master  Transport
 	Answers *Answers
 	Epoch   record.Epoch // of that master
 	Repair  bool
@@ -145,7 +145,7 @@ func (r *Verification) window(ctx context.Context, off, n int64) error {
 }
 
 // block decides whether a block differs. m is an answer that covers it.
-func (r *Verification) block(ctx context.Context, asked Place, m *wire.ExtentData, off, n int64) error {
+func (r *Verification) block(ctx context.Context, asked ImageVersion, m *wire.ExtentData, off, n int64) error {
 	for range verifyTries {
 		if err := r.Volume.Reach(ctx, m.Applied); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (r *Verification) block(ctx context.Context, asked Place, m *wire.ExtentDat
 
 // decide compares the block while the applier is paused. It returns false if the block was written meanwhile
 // and must be queried again.
-func (r *Verification) decide(asked Place, m *wire.ExtentData, off, n int64) (bool, error) {
+func (r *Verification) decide(asked ImageVersion, m *wire.ExtentData, off, n int64) (bool, error) {
 	holds := r.Volume.Hold()
 	defer r.Volume.Release()
 	if holds.Resets != asked.Resets {
@@ -249,8 +249,8 @@ func bytesOf(m *wire.ExtentData, off, n int64) ([]byte, error) {
 
 // ask sends a range's hashes to the master and waits for the response. It also returns the local image's
 // Place from before the hashing.
-func (r *Verification) ask(ctx context.Context, off, n int64) (Place, *wire.ExtentData, error) {
-	asked := r.Volume.Place()
+func (r *Verification) ask(ctx context.Context, off, n int64) (ImageVersion, *wire.ExtentData, error) {
+	asked := r.Volume.ImageVersion()
 	hashes, err := r.Image.HashBlocks(nil, off, n, Block)
 	if err != nil {
 		return asked, nil, err

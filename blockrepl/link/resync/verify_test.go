@@ -21,7 +21,7 @@ import (
 type slave struct {
 	img     *image.Image
 	epoch   atomic.Pointer[record.Epoch]
-	at      Place
+	at      ImageVersion
 	records []*record.Record // through at.Seq
 	synced  int
 	held    int
@@ -30,16 +30,16 @@ type slave struct {
 }
 
 func newSlave(img *image.Image) *slave {
-	s := &slave{img: img, at: Place{Seq: 42}}
+	s := &slave{img: img, at: ImageVersion{Seq: 42}}
 	s.epoch.Store(&masters)
 	return s
 }
 
-func (s *slave) Epoch() record.Epoch { return *s.epoch.Load() }
-func (s *slave) Place() Place        { return s.at }
-func (s *slave) Hold() Place         { s.held++; return s.at }
-func (s *slave) Release()            { s.held-- }
-func (s *slave) Sync() error         { s.synced++; return nil }
+func (s *slave) Epoch() record.Epoch        { return *s.epoch.Load() }
+func (s *slave) ImageVersion() ImageVersion { return s.at }
+func (s *slave) Hold() ImageVersion         { s.held++; return s.at }
+func (s *slave) Release()                   { s.held-- }
+func (s *slave) Sync() error                { s.synced++; return nil }
 
 func (s *slave) Reach(_ context.Context, seq record.Seq) error {
 	if seq > s.at.Seq {

@@ -71,7 +71,7 @@ var notes = map[string]noted{
 	replica.NoteEpochTwice:    {},
 	replica.NoteNotHandedOver: {},
 	replica.NoteExcluded:      {},
-	replica.NoteNoRoom:        {},
+	replica.NoteNoSpace:       {},
 	replica.NoteAdmits:        {},
 	replica.NoteFallsBehind:   {},
 	replica.NoteShortens:      {},

@@ -75,7 +75,7 @@ func (s *Story) Heard(h *saved.Hard) []client.StateChange {
 	if h.State.Master() == s.self {
 		return nil
 	}
-	return s.changes(&h.State, len(h.History) == 1 && h.History[0].First.Seq == 1, true)
+	return s.changes(&h.State, len(h.Epochs) == 1 && h.Epochs[0].First.Seq == 1, true)
 }
 
 // changes compares st with the last reported state. young means that the volume may have just been created.

@@ -33,7 +33,7 @@ var acts = map[health.Do]string{
 	health.DoCheck:        "check the disk of {server} and the network to it",
 	health.DoCheckDisk:    "check this server's disk",
 	health.DoRepairDisk:   "repair the disk of {server}, and restart it",
-	health.DoMakeRoom:     "make room on {server}{path}",
+	health.DoMakeSpace:    "make room on {server}{path}",
 	health.DoRestore:      "restore the data directory and image of {any}, both of the same moment",
 	health.DoRestoreImage: "put the right image back, and restart this server",
 	health.DoSwapBack:     "put the data directory of {server} back in its place",

@@ -23,7 +23,7 @@ var reasons = map[health.Why]string{
 	health.WhyNotBelieved: "{at}{text}",
 	health.WhyOnlyInSync:  "no other server is in sync",
 	health.WhyAllLost:     "every other server in sync has lost data too",
-	health.WhyHistoryFull: "the master has restarted or changed {number} times since all servers were last in sync; few more can be recorded, so this server no longer leads by itself",
+	health.WhyEpochsFull:  "the master has restarted or changed {number} times since all servers were last in sync; few more can be recorded, so this server no longer leads by itself",
 	health.WhyResyncing:   "this server's image is being resynced from the master; this server cannot be promoted until that ends",
 	health.WhyRemoved:     "this server is no longer one of the volume's servers ({servers})",
 	health.WhyDiskHangs:   "this server's journal has not finished an fsync for {time}; its last durable number is {number}",
@@ -53,7 +53,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoProgress:  "writes are blocked: {server} answers, but has stored nothing above number {number} for {time}",
 	health.WhyNotJoined:   "{server} has a link, but has not followed this master for {time}",
 	health.WhyNoMajority:  "writes are blocked until a majority accepts a change of the in-sync set",
-	health.WhyNoRoom:      "{server} has no room for more records{room}",
+	health.WhyNoSpace:     "{server} has no room for more records{room}",
 	health.WhyImageHangs:  "writes are blocked: the image of {server} has taken nothing above number {number} for {time}, and pending writes might fill it",
 
 	// Why a candidate does not lead yet.
@@ -95,33 +95,33 @@ var reasons = map[health.Why]string{
 	health.WhyNoWord:     "this witness hears nothing from {server}, the last master it knew",
 
 	// Why a command is refused.
-	health.WhyQuoted:      "{text}",
-	health.WhyBlank:       "this server has never had the volume",
-	health.WhyWitness:     "this server is a witness and holds no data; promote one of {servers}",
-	health.WhyIsMaster:    "{server} is the master; promote another server first",
-	health.WhyPromoting:   "another promotion is under way",
-	health.WhyChanging:    "the in-sync set is just changing; try again",
-	health.WhyHandsOver:   "the master is handing over to {server}; try again",
-	health.WhyEnding:      "this server is ceasing to be the master, or has just ceased; look at the status, then try again",
-	health.WhyNoHistory:   "the master has restarted or changed {number} times since all servers were last in sync, and no more can be recorded; copy the volume to a new one",
-	health.WhyNotApplied:  "this server's image can never hold record {number}; promote another server",
-	health.WhyNotElected:  "this server did not become the master",
-	health.WhyNoHandover:  "the master, {server}, answers but has not handed over{because}",
-	health.WhyStopFirst:   "{server} leads, and has what this server lacks; if that is to be given up, stop {server} first",
-	health.WhyIfItLeads:   "if {server} still leads, stop it, or cut it off from the other servers and the clients; then type: blockrepl promote {volume} --old-master-dead",
-	health.WhyNoSplit:     "the volume has no split brain",
-	health.WhyPartOfSide:  "this server may lack writes of its own side; keep one of {servers}",
-	health.WhySideWentOn:  "the other servers of this side may have gone on without this server: start them, or add --accept-loss to give up what only they hold",
-	health.WhyNeedsForce:  "add --force only if no other server leads, and nobody promotes {server} or another server that is out of sync; else two masters go on, and the writes of one are lost",
-	health.WhyNotMemberOf: "{server} is not one of the volume's servers ({others})",
-	health.WhyIsOut:       "{server} is out of sync already; in sync: {others}",
-	health.WhyMembersMax:  "a volume has at most {number} servers",
-	health.WhyFewVoters:   "on_degraded = majority needs three servers that vote, and there would be {number}; add one first, which may be a witness, or choose another on_degraded",
-	health.WhyOneCopy:     "only {server} holds all of the data then",
-	health.WhyNeedsYes:    "a failure of its disk would lose it; add --yes to accept that",
-	health.WhyOtherVolume: "{server} holds another volume called {volume}; if nobody needs that, stop {server} and type there: blockrepl journal remove DATA {volume}",
-	health.WhyLedAlone:    "{server} has led this volume by itself; if nobody needs what was written there, stop {server} and type there: blockrepl journal remove DATA {volume}",
-	health.WhyMayCreate:   "{server} may just be creating the volume; look at the status, then try again",
+	health.WhyQuoted:       "{text}",
+	health.WhyBlank:        "this server has never had the volume",
+	health.WhyWitness:      "this server is a witness and holds no data; promote one of {servers}",
+	health.WhyIsMaster:     "{server} is the master; promote another server first",
+	health.WhyPromoting:    "another promotion is under way",
+	health.WhyChanging:     "the in-sync set is just changing; try again",
+	health.WhyHandsOver:    "the master is handing over to {server}; try again",
+	health.WhyEnding:       "this server is ceasing to be the master, or has just ceased; look at the status, then try again",
+	health.WhyNoMoreEpochs: "the master has restarted or changed {number} times since all servers were last in sync, and no more can be recorded; copy the volume to a new one",
+	health.WhyNotApplied:   "this server's image can never hold record {number}; promote another server",
+	health.WhyNotElected:   "this server did not become the master",
+	health.WhyNoHandover:   "the master, {server}, answers but has not handed over{because}",
+	health.WhyStopFirst:    "{server} leads, and has what this server lacks; if that is to be given up, stop {server} first",
+	health.WhyIfItLeads:    "if {server} still leads, stop it, or cut it off from the other servers and the clients; then type: blockrepl promote {volume} --old-master-dead",
+	health.WhyNoSplit:      "the volume has no split brain",
+	health.WhyPartOfSide:   "this server may lack writes of its own side; keep one of {servers}",
+	health.WhySideWentOn:   "the other servers of this side may have gone on without this server: start them, or add --accept-loss to give up what only they hold",
+	health.WhyNeedsForce:   "add --force only if no other server leads, and nobody promotes {server} or another server that is out of sync; else two masters go on, and the writes of one are lost",
+	health.WhyNotMemberOf:  "{server} is not one of the volume's servers ({others})",
+	health.WhyIsOut:        "{server} is out of sync already; in sync: {others}",
+	health.WhyMembersMax:   "a volume has at most {number} servers",
+	health.WhyFewVoters:    "on_degraded = majority needs three servers that vote, and there would be {number}; add one first, which may be a witness, or choose another on_degraded",
+	health.WhyOneCopy:      "only {server} holds all of the data then",
+	health.WhyNeedsYes:     "a failure of its disk would lose it; add --yes to accept that",
+	health.WhyOtherVolume:  "{server} holds another volume called {volume}; if nobody needs that, stop {server} and type there: blockrepl journal remove DATA {volume}",
+	health.WhyLedAlone:     "{server} has led this volume by itself; if nobody needs what was written there, stop {server} and type there: blockrepl journal remove DATA {volume}",
+	health.WhyMayCreate:    "{server} may just be creating the volume; look at the status, then try again",
 
 	// Arguments for and against a promotion.
 	health.WhyLeads:        "this server is the master already",
@@ -187,7 +187,7 @@ func (s Speaker) reason(r *health.Reason) string {
 		"{number}", fmt.Sprint(r.Seq), "{of}", fmt.Sprint(r.Of), "{time}", long(r.For),
 		"{wait}", fine(r.For), "{least}", fine(r.Others),
 		"{have}", fmt.Sprint(r.Votes.Have), "{voters}", fmt.Sprint(r.Votes.Of), "{need}", fmt.Sprint(r.Votes.Need),
-		"{text}", text, "{because}", because(text), "{room}", room(&r.Disk),
+		"{text}", text, "{because}", because(text), "{room}", diskUsage(&r.Disk),
 		"{peer}", peer(r.Peer, text), "{state}", state(r.Peer, text),
 	).Replace(s.template(cmp.Or(reasons[r.Why], string(r.Why))))
 }
@@ -199,8 +199,8 @@ func because(text string) string {
 	return " (" + text + ")"
 }
 
-// room describes a disk's free and needed space, if known.
-func room(d *wire.Disk) string {
+// diskUsage describes a disk's free and needed space, if known.
+func diskUsage(d *wire.Disk) string {
 	const mib = 1 << 20
 	if d.Need == 0 {
 		return ""

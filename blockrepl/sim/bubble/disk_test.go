@@ -41,8 +41,8 @@ type disk struct {
 	faults []*fault
 }
 
-// roomy is how much is free on a disk that is not full, in bytes.
-const roomy = 1 << 40
+// ampleSpace is how much is free on a disk that is not full, in bytes.
+const ampleSpace = 1 << 40
 
 // fault happens at a changing call of a place: "journal", "images" or "other".
 type fault struct {
@@ -57,7 +57,7 @@ type fault struct {
 
 func newDisk(mem *vfs.MemFS, seed, boot uint64) *disk {
 	d := &disk{mem: mem, rng: rand.New(rand.NewPCG(seed, 'd'<<32|boot)), calls: map[string]int{}}
-	d.leave(roomy)
+	d.leave(ampleSpace)
 	d.fs = faultyFS{errorfs.Wrap(mem, errorfs.InjectorFunc(d.inject)), d}
 	return d
 }
@@ -69,9 +69,9 @@ func (d *disk) leave(free int64) {
 	defer d.mu.Unlock()
 	was := d.free.Swap(free)
 	switch {
-	case free < roomy && was == roomy:
+	case free < ampleSpace && was == ampleSpace:
 		close(d.full)
-	case free == roomy && was != roomy:
+	case free == ampleSpace && was != ampleSpace:
 		d.full = make(chan struct{})
 	}
 }

@@ -164,7 +164,7 @@ func (s *schedule) fault(name string) {
 		p.disk.leave(journalReserve * 3 / 4)
 		s.later.Go(func() {
 			time.Sleep(wait)
-			p.disk.leave(roomy)
+			p.disk.leave(ampleSpace)
 		})
 	case "hang":
 		p.disk.hung.Store(time.Now().Add(time.Duration(r.ExpFloat64() * float64(4*time.Second))).UnixNano())

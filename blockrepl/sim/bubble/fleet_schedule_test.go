@@ -74,7 +74,7 @@ func (s *fleetSchedule) episode() {
 		victim.process().disk.leave(0)
 		time.Sleep(2 * fleetHealAfter)
 		s.linger(fleetHealAfter)
-		victim.process().disk.leave(roomy)
+		victim.process().disk.leave(ampleSpace)
 		s.settle(drained...)
 	default:
 		victim.crash(s.rng.IntN(101))

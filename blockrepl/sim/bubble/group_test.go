@@ -83,15 +83,15 @@ func (c *chain) once(at, step string, do func() bool) {
 	c.intercept.Store(&see)
 }
 
-// link is the writer's connection to one volume.
-type link struct {
+// volumeConn is the writer's connection to one volume.
+type volumeConn struct {
 	conn *server.Conn
 	ctx  context.Context // ends with the connection
 	end  context.CancelFunc
 }
 
 func (c *chain) run() {
-	links, rng, token := make([]link, len(groupVolumes)), c.rand('w'), uint64(0)
+	links, rng, token := make([]volumeConn, len(groupVolumes)), c.rand('w'), uint64(0)
 	for n := uint64(1); c.ctx.Err() == nil; n++ {
 		i, began := n%uint64(len(links)), time.Now()
 		for c.ctx.Err() == nil && !c.write(&links[i], n) {
@@ -107,7 +107,7 @@ func (c *chain) run() {
 	}
 }
 
-func (c *chain) connect(m *machine, name string, token uint64) (l link) {
+func (c *chain) connect(m *machine, name string, token uint64) (l volumeConn) {
 	p := m.process()
 	p.use(func(ctx context.Context) {
 		l.ctx, l.end = context.WithCancel(ctx)
@@ -123,7 +123,7 @@ func (c *chain) connect(m *machine, name string, token uint64) (l link) {
 }
 
 // write reports whether n was acknowledged. A connection may end, but a write never fails.
-func (c *chain) write(l *link, n uint64) bool {
+func (c *chain) write(l *volumeConn, n uint64) bool {
 	if l.conn == nil {
 		return false
 	}

@@ -203,8 +203,8 @@ func (c *conn) Write(b []byte) (int, error) {
 		case sent == len(b):
 			return sent, nil
 		}
-		if room := socketBytes - len(h.fresh) - h.queued - len(h.buf); room > 0 {
-			k := min(room, len(b)-sent)
+		if free := socketBytes - len(h.fresh) - h.queued - len(h.buf); free > 0 {
+			k := min(free, len(b)-sent)
 			h.fresh = append(h.fresh, b[sent:sent+k]...)
 			sent += k
 			n.listLocked(h)

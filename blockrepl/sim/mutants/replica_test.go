@@ -31,7 +31,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"r.commit, r.applied, r.applyTo = r.hard.Checkpoint,", "r.commit, r.applied, r.applyTo = r.last.Seq,"},
 	}},
 	{"end the redo at any commit number", model(2645), edits{
-		{"if !r.slave.joined || c < r.slave.begin {", "if !r.slave.joined {"},
+		{"if !r.slave.joined || c < r.slave.epochStart {", "if !r.slave.joined {"},
 	}},
 	{"skip redo", model(0), edits{
 		{" && !r.redo.pending\n", "\n"},
@@ -40,7 +40,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"func (r *Replica) Floor() record.Seq {", "func (r *Replica) Floor() record.Seq {\nreturn r.applied"},
 	}},
 	{"number what has no room", model(0), edits{
-		{"func (r *Replica) hasRoom(rec *record.Record) bool {", "func (r *Replica) hasRoom(rec *record.Record) bool {\nreturn true"},
+		{"func (r *Replica) hasSpace(rec *record.Record) bool {", "func (r *Replica) hasSpace(rec *record.Record) bool {\nreturn true"},
 	}},
 
 	// Reads.
@@ -51,7 +51,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"until := r.now.Add(time.Hour)", "until := r.now.Add(time.Hour)\nreturn until"},
 	}},
 	{"believe that a lease lasts as long as ours", model(3299), edits{
-		{"p.granted = min(max(0, time.Duration(m.Lease)), r.cfg.PeerTimeout)", "p.granted = r.cfg.PeerTimeout"},
+		{"p.leaseLength = min(max(0, time.Duration(m.Lease)), r.cfg.PeerTimeout)", "p.leaseLength = r.cfg.PeerTimeout"},
 	}},
 	{"forget the leases of an earlier run", test("TestRestartWaitsForTheLeasesOfTheRunBefore"), edits{
 		{"max(cfg.PeerTimeout, r.hard.Lease)", "cfg.PeerTimeout"},
@@ -62,7 +62,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"if !r.tables.Numbered.Live(rec.Attachment) {", "if false {"},
 	}},
 	{"forward anew before the line", model(34), edits{
-		{"if r.slave.lined || r.last.Seq < r.slave.line {", "if r.slave.lined {"},
+		{"if r.slave.lineSettled || r.last.Seq < r.slave.line {", "if r.slave.lineSettled {"},
 	}},
 	{"shrink by a late resize", model(425), edits{
 		{"if rec.Length < r.tables.Numbered.Size {", "if false {"},
@@ -94,7 +94,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"if !asserted && !c.handover {", "if false {"},
 	}},
 	{"take over from a master that others hear", test("replica.TestScripts/majority_heard"), edits{
-		{"case r.survey.led && r.takeover.ended == 0:", "case false:"},
+		{"case r.survey.masterHeard && r.takeover.endedAt == 0:", "case false:"},
 	}},
 	{"never ask again who has promised", test("replica.TestScripts/rule02_epoch"), edits{
 		{"(p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout)", "p.promise == nil"},
@@ -150,7 +150,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"case !h.other.IsZero() &&", "case false &&"},
 	}},
 	{"resolve at any server", test("replica.TestScripts/split_outsider"), edits{
-		{`case !inSync(st, r.cfg.Self) || r.forgot != "":`, "case false:"},
+		{`case !inSync(st, r.cfg.Self) || r.distrustReason != "":`, "case false:"},
 	}},
 	{"resolve by what the others said before", test("replica.TestScripts/split"), edits{
 		{"slices.Contains(silent, p.id) {", "slices.Contains(silent[len(silent):], p.id) {"},
@@ -186,7 +186,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"if r.ledBefore(g) {", "if false {"},
 	}},
 	{"believe the roster of an old copy", test("TestOldCopyWithANewRosterIsNotASplitBrain"), edits{
-		{"BeforeAll(b.Journal.History, a.Following)", "BeforeAll(b.Journal.History, a.State.Epoch)"},
+		{"BeforeAll(b.Journal.Epochs, a.Following)", "BeforeAll(b.Journal.Epochs, a.State.Epoch)"},
 	}},
 	{"take a witness for an old copy", test("TestWitnessStaysPartedWhenTheHistoryIsShortened"), edits{
 		{"m.Role != roster.Witness && BeforeAll(", "(m.Role != roster.Witness || true) && BeforeAll("},
@@ -203,11 +203,11 @@ var replica = room{"blockrepl/core/replica", []mutation{
 	}},
 	{"believe a server that forgot", model(583), edits{
 		{"func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {", "func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {\nreturn health.Reason{}"},
-		{`if r.forgot != "" && !r.unlike {`, "if true {"},
-		{"if r.forgot == \"\" {\n\t\tr.forgot = cfg.Say(r.hard.Lost(", "r.forgot = \"\"\nif r.forgot == \"\" {\n\t\tr.forgot = cfg.Say(r.hard.Lost("},
+		{`if r.distrustReason != "" && !r.imageMismatch {`, "if true {"},
+		{"if r.distrustReason == \"\" {\n\t\tr.distrustReason = cfg.Say(r.hard.Lost(", "r.distrustReason = \"\"\nif r.distrustReason == \"\" {\n\t\tr.distrustReason = cfg.Say(r.hard.Lost("},
 	}},
 	{"believe another image", model(0), edits{
-		{`r.forgot, r.unlike = was.Unlike, was.Unlike != ""`, ""},
+		{`r.distrustReason, r.imageMismatch = was.ImageMismatch, was.ImageMismatch != ""`, ""},
 	}},
 
 	// Resyncs.
@@ -237,7 +237,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"if r.candidate.alone {\n\t\t\tcontinue", "if r.candidate.alone || g == nil {\n\t\t\tcontinue"},
 	}},
 	{"create while an init fills an image", model(4226), edits{
-		{`r.forgot, r.unlike = r.cfg.Say(health.Fact(health.WhyInitWrites)), false`, ""},
+		{`r.distrustReason, r.imageMismatch = r.cfg.Say(health.Fact(health.WhyInitWrites)), false`, ""},
 	}},
 	{"join while an init fills an image", model(120), edits{
 		{"r.initializing = true", "r.initializing = false"},

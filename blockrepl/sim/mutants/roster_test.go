@@ -61,10 +61,10 @@ var roster = room{"blockrepl/core/roster", []mutation{
 		{"case changed > 0 && !l.Settled():", "case false:"},
 	}},
 	{"commit by the newest set alone", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
-		{"range l.list[i].InSync {", "range l.list[max(i, len(l.list)-1)].InSync {"},
+		{"range l.proposals[i].InSync {", "range l.proposals[max(i, len(l.proposals)-1)].InSync {"},
 	}},
 	{"commit by the old set alone", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
-		{"range l.list[i].InSync {", "range l.list[min(i, 0)].InSync {"},
+		{"range l.proposals[i].InSync {", "range l.proposals[min(i, 0)].InSync {"},
 	}},
 }}
 

@@ -163,7 +163,7 @@ func (a *Applier) Run() {
 		if !ok {
 			return
 		}
-		gen, resets := a.v.Generation(), a.Place().Resets
+		gen, resets := a.v.Generation(), a.ImageVersion().Resets
 		last, bytes, err := a.step(from, to)
 		if err != nil && a.repair(gen, err.err) {
 			continue
@@ -376,24 +376,24 @@ func (a *Applier) Wait(ctx context.Context) bool {
 	return !a.closed && ctx.Err() == nil
 }
 
-// Place identifies a state of the image: its last number, and the journal that the number belongs to.
-type Place struct {
+// ImageVersion identifies a state of the image: its last number, and the journal that the number belongs to.
+type ImageVersion struct {
 	Seq    record.Seq
 	Resets int // changes whenever the journal is dropped
 }
 
-// Place returns the image's current Place.
-func (a *Applier) Place() Place {
+// ImageVersion returns the image's current Place.
+func (a *Applier) ImageVersion() ImageVersion {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.placeLocked()
 }
 
-func (a *Applier) placeLocked() Place { return Place{a.Applied(), a.resets} }
+func (a *Applier) placeLocked() ImageVersion { return ImageVersion{a.Applied(), a.resets} }
 
 // Hold pauses the applier until Release and returns the image's Place. The caller must not wait for the
 // volume's loop in between.
-func (a *Applier) Hold() Place {
+func (a *Applier) Hold() ImageVersion {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.held++

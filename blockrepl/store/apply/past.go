@@ -34,7 +34,7 @@ func (a *Applier) bookmark(rec *record.Record) *failure {
 	case b.Done:
 		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
 	}
-	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.Back}))
+	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo}))
 }
 
 func pastFailed(err error) *failure {

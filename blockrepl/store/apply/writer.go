@@ -63,7 +63,7 @@ func NewWriter(v Journaled, o WriterOptions) *Writer {
 		log: o.Log, wall: o.Wall, clones: o.Clones, checkpoint: hard.Checkpoint,
 		committer: committer{
 			v: v, clock: o.Clock, took: o.Took, queue: make(chan storing, storesMax),
-			at: datadir.Mark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
+			at: datadir.HighWaterMark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
 		},
 	}
 }
@@ -189,9 +189,9 @@ type committer struct {
 	v     Journaled
 	clock func() replica.Time
 	took  func(time.Duration)
-	queue chan storing // closed by the loop, its only sender
-	at    datadir.Mark // the durable position, for the marks file
-	lower bool         // the mark may move back, because data was lost or is being resynced
+	queue chan storing          // closed by the loop, its only sender
+	at    datadir.HighWaterMark // the durable position, for the marks file
+	lower bool                  // the mark may move back, because data was lost or is being resynced
 }
 
 // Journaled is the Writer's view of its volume. No method may block.
@@ -199,7 +199,7 @@ type Journaled interface {
 	// Stored reports that a batch and all earlier ones are fsynced.
 	Stored(id uint64)
 	// Mark records the journal's position in the marks file. With lower, it may move back.
-	Mark(k datadir.Mark, lower bool)
+	Mark(k datadir.HighWaterMark, lower bool)
 	// Fail fails the volume on this server. what is "journal".
 	Fail(what string, err error)
 }
@@ -231,7 +231,7 @@ func (c *committer) Run() {
 		c.at.Durable = s.last
 		if s.hard != nil {
 			c.at.Following, c.at.Promised = s.hard.Following, s.hard.Promised
-			c.lower = s.hard.Resync != nil || s.hard.Forgot != ""
+			c.lower = s.hard.Resync != nil || s.hard.DistrustReason != ""
 		}
 		c.v.Mark(c.at, c.lower)
 		c.v.Stored(s.id)

@@ -58,7 +58,7 @@ func (u *Uploader) backfill(ctx context.Context, h *Head, i int) error {
 		if err != nil {
 			return err
 		}
-		end = Place{part.To, part.Time}
+		end = TimedPos{part.To, part.Time}
 	}
 	if end.Pos == at {
 		h.Lines[i-1].To = h.Lines[i].To

@@ -110,15 +110,15 @@ func (s *stored) missing(b *Base) error {
 
 // chunker stores the chunks of one base.
 type chunker struct {
-	a     *Archive
-	src   Source
-	c     CopyOptions
-	b     *Base
-	put   *errgroup.Group
-	room  chan []byte // free buffers, which bound memory use
-	saved int64       // index of the first chunk after the last saved stretch
-	list  int         // len(b.chunks) at the last save
-	at    time.Time   // time of the last save
+	a       *Archive
+	src     Source
+	c       CopyOptions
+	b       *Base
+	put     *errgroup.Group
+	buffers chan []byte // free buffers, which bound memory use
+	saved   int64       // index of the first chunk after the last saved stretch
+	list    int         // len(b.chunks) at the last save
+	at      time.Time   // time of the last save
 }
 
 // CopyChunks uploads the content of src. The base becomes visible only with PutBase.
@@ -126,9 +126,9 @@ func (a *Archive) CopyChunks(ctx context.Context, src Source, c CopyOptions) (*B
 	if c.Last == nil {
 		c.Last = new(Base)
 	}
-	k := &chunker{a: a, src: src, c: c, b: &Base{Version: baseVersion, Size: src.Size()}, room: make(chan []byte, chunksInFlight), at: time.Now()}
+	k := &chunker{a: a, src: src, c: c, b: &Base{Version: baseVersion, Size: src.Size()}, buffers: make(chan []byte, chunksInFlight), at: time.Now()}
 	for range chunksInFlight {
-		k.room <- nil
+		k.buffers <- nil
 	}
 	whole := ctx
 	k.put, ctx = errgroup.WithContext(ctx)
@@ -176,7 +176,7 @@ func (k *chunker) run(ctx context.Context) error {
 func (k *chunker) copy(ctx context.Context, index int64) error {
 	var p []byte
 	select {
-	case p = <-k.room:
+	case p = <-k.buffers:
 	case <-ctx.Done():
 		return nil // put.Wait returns the cause
 	}
@@ -190,17 +190,17 @@ func (k *chunker) copy(ctx context.Context, index int64) error {
 		return err
 	}
 	if zero || record.IsZero(p) {
-		k.room <- p[:ChunkBytes]
+		k.buffers <- p[:ChunkBytes]
 		return nil
 	}
 	sum := k.a.Key.sum(p)
 	k.b.chunks = append(k.b.chunks, chunk{index, sum})
 	if k.c.present.has(sum) {
-		k.room <- p[:ChunkBytes]
+		k.buffers <- p[:ChunkBytes]
 		return nil
 	}
 	k.put.Go(func() error {
-		defer func() { k.room <- p[:ChunkBytes] }()
+		defer func() { k.buffers <- p[:ChunkBytes] }()
 		return k.a.putChunk(ctx, sum, p, k.c.present.isBad(sum))
 	})
 	return nil
@@ -214,12 +214,12 @@ func (k *chunker) save(ctx context.Context, end int64) error {
 	var idle [][]byte
 	defer func() {
 		for _, p := range idle {
-			k.room <- p
+			k.buffers <- p
 		}
 	}()
 	for len(idle) < chunksInFlight {
 		select {
-		case p := <-k.room:
+		case p := <-k.buffers:
 			idle = append(idle, p)
 		case <-ctx.Done():
 			return nil

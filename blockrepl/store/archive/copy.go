@@ -85,7 +85,7 @@ func (u *Uploader) holds(at record.Pos) (bool, error) {
 	if at.Seq < u.head.Lines[len(u.head.Lines)-1].From.Seq {
 		return false, nil
 	}
-	if present, err := u.Journal.Place(at.Seq); err == nil {
+	if present, err := u.Journal.TimedPos(at.Seq); err == nil {
 		return present.Pos == at, nil
 	}
 	if at.Seq >= u.head.End().Seq {
@@ -130,7 +130,7 @@ func (c *Copy) Run(ctx context.Context, src Source, steady bool, progress func(o
 		if err != nil {
 			return err
 		}
-		at, err := c.u.Journal.Place(seq)
+		at, err := c.u.Journal.TimedPos(seq)
 		if err != nil {
 			return err
 		}

@@ -73,10 +73,10 @@ func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 	if err := w.store.Put(t.Context(), join(a.dir(partsDir), last.name()), []byte("nonsense"), false); err != nil {
 		t.Fatal(err)
 	}
-	restore := func(upto record.Seq) (Place, error) {
+	restore := func(upto record.Seq) (TimedPos, error) {
 		p, err := a.Plan(t.Context(), func(seq record.Seq, _ int64) bool { return seq <= upto })
 		if err != nil {
-			return Place{}, err
+			return TimedPos{}, err
 		}
 		return p.Restore(t.Context(), new(memory), func(int) {})
 	}

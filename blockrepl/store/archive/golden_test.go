@@ -76,7 +76,7 @@ func small(t *testing.T, a *Archive) {
 		at = r.Pos()
 		recs = append(recs, r)
 	}
-	place := func(i int) Place { return Place{recs[i].Pos(), recs[i].Time} }
+	place := func(i int) TimedPos { return TimedPos{recs[i].Pos(), recs[i].Time} }
 	part, err := a.PutRecords(ctx, place(1).Pos, recs[2:])
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func small(t *testing.T, a *Archive) {
 	if err := a.PutBase(ctx, base); err != nil {
 		t.Fatal(err)
 	}
-	h := &Head{Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: time.Unix(1e9, 0).UTC(), Lines: []Line{{From: place(1), To: Place{part.To, part.Time}}},
+	h := &Head{Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: time.Unix(1e9, 0).UTC(), Lines: []Line{{From: place(1), To: TimedPos{part.To, part.Time}}},
 		Epochs: []Epoch{{recs[0].Epoch, 1, recs[0].Sum}}}
 	object, err := a.sealHead(h)
 	if err == nil {

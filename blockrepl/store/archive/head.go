@@ -46,8 +46,8 @@ func (h *Head) InHistory(r *record.Record) bool {
 
 // Line is the gapless run of records (From, To].
 type Line struct {
-	From Place `json:"from"`
-	To   Place `json:"to"`
+	From TimedPos `json:"from"`
+	To   TimedPos `json:"to"`
 	// hole is set if the stored head does not record the gap before this line, which means that the store
 	// lost records.
 	hole bool
@@ -58,26 +58,26 @@ func (l Line) Contains(b BaseName) bool {
 	return b.From.Seq >= l.From.Seq && b.At.Seq <= l.To.Seq && (b.At.Seq < l.To.Seq || b.At == l.To.Pos)
 }
 
-// Place is a position in the volume's history together with its time.
-type Place struct {
+// TimedPos is a position in the volume's history together with its time.
+type TimedPos struct {
 	record.Pos
 	Time int64 // the record's time, in Unix nanoseconds
 }
 
-type placeJSON struct {
+type timedPosJSON struct {
 	Number record.Seq `json:"number"`
 	Sum    string     `json:"sum"`
 	Time   time.Time  `json:"time"`
 }
 
 // MarshalJSON encodes the sum as 16 hexadecimal digits, because JSON numbers cannot hold 64 bits.
-func (p Place) MarshalJSON() ([]byte, error) {
-	return json.Marshal(placeJSON{p.Seq, hex16(p.Sum), time.Unix(0, p.Time).UTC()})
+func (p TimedPos) MarshalJSON() ([]byte, error) {
+	return json.Marshal(timedPosJSON{p.Seq, hex16(p.Sum), time.Unix(0, p.Time).UTC()})
 }
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (p *Place) UnmarshalJSON(b []byte) error {
-	var j placeJSON
+func (p *TimedPos) UnmarshalJSON(b []byte) error {
+	var j timedPosJSON
 	if err := json.Unmarshal(b, &j); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (p *Place) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return fmt.Errorf("header sum %q: %w", j.Sum, err)
 	}
-	*p = Place{record.Pos{Seq: j.Number, Sum: sum}, j.Time.UnixNano()}
+	*p = TimedPos{record.Pos{Seq: j.Number, Sum: sum}, j.Time.UnixNano()}
 	return nil
 }
 
@@ -99,10 +99,10 @@ const (
 )
 
 // End returns the end of the newest line.
-func (h *Head) End() Place { return h.Lines[len(h.Lines)-1].To }
+func (h *Head) End() TimedPos { return h.Lines[len(h.Lines)-1].To }
 
 // Begin starts a new line at a place, unless the newest line ends there.
-func (h *Head) Begin(at Place) {
+func (h *Head) Begin(at TimedPos) {
 	if n := len(h.Lines); n > 0 && h.End() == at {
 		return
 	}

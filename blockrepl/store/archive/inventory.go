@@ -72,7 +72,7 @@ func (a *Archive) extendIntoGaps(ctx context.Context, h *Head, parts []Part) err
 			if ok, err := a.connects(ctx, chains, end.Pos, tip.To); err != nil {
 				return err
 			} else if ok {
-				h.Lines[i].To = Place{tip.To, tip.Time}
+				h.Lines[i].To = TimedPos{tip.To, tip.Time}
 				break
 			}
 		}
@@ -97,7 +97,7 @@ func (a *Archive) addLoneBases(ctx context.Context, h *Head, bases []BaseName) e
 		var last record.Record
 		last.Epoch, last.Seq = b.Epoch, name.At.Seq
 		if h.InHistory(&last) || h.newer(&last) {
-			h.Begin(Place{name.At, name.Time})
+			h.Begin(TimedPos{name.At, name.Time})
 		}
 	}
 	return nil
@@ -130,7 +130,7 @@ func (a *Archive) reconcile(ctx context.Context, h *Head, parts []Part, skip aba
 
 // extendLines adds to h the parts stored after its newest line.
 func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains chains, skip abandoned) error {
-	var end Place
+	var end TimedPos
 	if len(h.Lines) > 0 {
 		end = h.End()
 	}
@@ -154,9 +154,9 @@ func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains
 			chain = chains.to(tips[0].To, end.Seq)
 		}
 		tip := tips[0] // the other tips are prefixes of this one, or abandoned
-		to := Place{tip.To, tip.Time}
+		to := TimedPos{tip.To, tip.Time}
 		if len(h.Lines) == 0 || chain[0].From.Seq > end.Seq { // records before these are missing
-			more = append(more, Line{Place{chain[0].From, chain[0].Time}, to, len(h.Lines) > 0})
+			more = append(more, Line{TimedPos{chain[0].From, chain[0].Time}, to, len(h.Lines) > 0})
 			below = chain[0].From.Seq
 			continue
 		}

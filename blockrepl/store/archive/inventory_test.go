@@ -281,12 +281,12 @@ func TestGapOfAnOlderServerIsClosed(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.writes(5)
-		at := Place{w.recs[began-1].Pos(), w.recs[began-1].Time}
+		at := TimedPos{w.recs[began-1].Pos(), w.recs[began-1].Time}
 		to, err := w.up[0].Archive.PutRecords(t.Context(), at.Pos, w.recs[began:])
 		if err != nil {
 			t.Fatal(err)
 		}
-		old.Lines = append(old.Lines, Line{From: at, To: Place{to.To, to.Time}})
+		old.Lines = append(old.Lines, Line{From: at, To: TimedPos{to.To, to.Time}})
 		object, err := w.up[0].Archive.sealHead(old)
 		if err != nil {
 			t.Fatal(err)
@@ -321,7 +321,7 @@ func TestGapOfAnOlderServerIsFilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := Place{w.last(), w.recs[w.commit-1].Time}
+	at := TimedPos{w.last(), w.recs[w.commit-1].Time}
 	old.Lines = append(old.Lines, Line{From: at, To: at})
 	object, err := w.up[0].Archive.sealHead(old)
 	if err != nil {

@@ -156,15 +156,15 @@ func (w *world) goBack() {
 
 func (w *world) Committed() record.Seq { return w.commit }
 
-func (w *world) Place(seq record.Seq) (Place, error) {
+func (w *world) TimedPos(seq record.Seq) (TimedPos, error) {
 	if seq < w.first-1 || seq > w.last().Seq {
-		return Place{}, errors.New("not there")
+		return TimedPos{}, errors.New("not there")
 	}
 	if seq == 0 {
-		return Place{}, nil
+		return TimedPos{}, nil
 	}
 	r := w.recs[seq-1]
-	return Place{r.Pos(), r.Time}, nil
+	return TimedPos{r.Pos(), r.Time}, nil
 }
 
 func (w *world) Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
@@ -190,7 +190,7 @@ func (w *world) Common(theirs []Epoch, last record.Seq) (record.Seq, bool) {
 	for _, e := range theirs {
 		h = append(h, wire.EpochStart{Epoch: e.Epoch, First: record.Pos{Seq: e.First, Sum: e.Sum}})
 	}
-	common := epochs.Records(epochs.Journal{History: h, Last: last}, epochs.Journal{History: w.epochs, Last: w.last().Seq})
+	common := epochs.Records(epochs.Journal{Epochs: h, Last: last}, epochs.Journal{Epochs: w.epochs, Last: w.last().Seq})
 	return common, common < min(last, w.last().Seq)
 }
 
@@ -344,7 +344,7 @@ func (w *world) checkLosses() (restored, refused int) {
 				if n < span.First.Seq || n > span.Last.Seq {
 					continue
 				}
-				at, m := Place{}, new(memory)
+				at, m := TimedPos{}, new(memory)
 				p, err := less.Plan(ctx, func(seq record.Seq, _ int64) bool { return seq <= n })
 				if err == nil && !p.Reaches(n) {
 					err = ErrMissing // as the restore command does

@@ -25,7 +25,7 @@ type Plan struct {
 	Head *Head
 	Base *Base
 	// End is the last included record as far as object names show. The last part may add more.
-	End  Place
+	End  TimedPos
 	Line int // in Head.Lines
 	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
 	Waits func(error)
@@ -138,7 +138,7 @@ func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains c
 		if !head.InHistory(recs[len(recs)-1]) {
 			continue
 		}
-		whole := Line{From: line.From, To: Place{end.To, end.Time}}
+		whole := Line{From: line.From, To: TimedPos{end.To, end.Time}}
 		p, err := a.planAlong(ctx, inv, chains.to(end.To, line.From.Seq), whole, wanted, until)
 		if err != nil {
 			return nil, err
@@ -179,7 +179,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 	return gapError(head, before, after)
 }
 
-func gapError(h *Head, before Place, after string) error {
+func gapError(h *Head, before TimedPos, after string) error {
 	return fmt.Errorf("%w: it lacks what was written to volume %s behind number %d; add --to %d for what it held before, at %s; %s",
 		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
@@ -205,7 +205,7 @@ func (a *Archive) onChain(ctx context.Context, chain []Part, line Line, b BaseNa
 
 // take selects the parts after the base that contain included records.
 func (p *Plan) take(chain []Part, base BaseName) {
-	p.End = Place{base.At, base.Time}
+	p.End = TimedPos{base.At, base.Time}
 	for _, part := range chain {
 		if part.To.Seq <= base.From.Seq {
 			continue
@@ -220,7 +220,7 @@ func (p *Plan) take(chain []Part, base BaseName) {
 		if !p.until(part.To.Seq, part.Time) {
 			return
 		}
-		p.End = Place{part.To, part.Time}
+		p.End = TimedPos{part.To, part.Time}
 	}
 }
 
@@ -244,7 +244,7 @@ func (p *Plan) Steps() int { return len(p.Base.chunks) + len(p.parts) }
 
 // Restore writes the volume to a zeroed sink and returns the moment restored. progress receives the number of
 // steps done.
-func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at Place, err error) {
+func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at TimedPos, err error) {
 	p.a.Store = WithRetries(p.a.Store, workPatience, p.Waits)
 	if err := to.Resize(p.Base.Size); err != nil {
 		return at, err
@@ -261,7 +261,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 	if err != nil {
 		return at, err
 	}
-	at = Place{p.Base.From, p.Base.Time}
+	at = TimedPos{p.Base.From, p.Base.Time}
 	size := p.Base.Size
 	err = prefetch(ctx, p.parts, p.records, func(_ Part, recs []*record.Record) error {
 		defer step()
@@ -278,7 +278,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 			if err := apply(to, r, &size); err != nil {
 				return fmt.Errorf("record %d: %w", r.Seq, err)
 			}
-			at = Place{r.Pos(), r.Time}
+			at = TimedPos{r.Pos(), r.Time}
 		}
 		return nil
 	})

@@ -18,7 +18,7 @@ type stretch struct {
 	Version int   `json:"version"`
 	Size    int64 `json:"size_bytes"` // of the volume
 	// Upto is the last record that may have affected these chunks.
-	Upto   Place `json:"upto"`
+	Upto   TimedPos `json:"upto"`
 	from   record.Pos
 	first  int64
 	end    int64
@@ -82,9 +82,9 @@ func (a *Archive) stretches(ctx context.Context) (list []*stretch, err error) {
 // partial is an unfinished base, assembled from its leading contiguous stretches.
 type partial struct {
 	from record.Pos
-	upto Place // the highest Upto of its stretches
-	base Base  // the chunks so far
-	next int64 // index of the first chunk still to copy
+	upto TimedPos // the highest Upto of its stretches
+	base Base     // the chunks so far
+	next int64    // index of the first chunk still to copy
 }
 
 // unfinished returns the newest resumable base that started after the given number, or nil. holds reports

@@ -14,7 +14,7 @@ import (
 
 // Span is a range in which the volume can be restored to any record.
 type Span struct {
-	First, Last Place
+	First, Last TimedPos
 	Bases       []BaseName // ascending
 }
 
@@ -58,7 +58,7 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 			s.Missing = append(s.Missing, fmt.Sprintf("records up to number %d, which number %d follows", reached, reached+1))
 		}
 		if len(span.Bases) > 0 {
-			span.First = Place{span.Bases[0].At, span.Bases[0].Time}
+			span.First = TimedPos{span.Bases[0].At, span.Bases[0].Time}
 			s.Spans = append(s.Spans, span)
 			for _, p := range chain {
 				if p.To.Seq > span.Bases[0].From.Seq {
@@ -86,14 +86,14 @@ func hasBaseBelow(bases []BaseName, line Line, reached record.Seq) bool {
 
 // Audit checks that the store lists everything needed to restore the place end from a base. damage describes the
 // first missing object, and err is a failure of the store.
-func (a *Archive) Audit(ctx context.Context, name BaseName, end Place) (damage, err error) {
+func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) (damage, err error) {
 	if err = a.audit(ctx, name, end); damaged(err) {
 		return err, nil
 	}
 	return nil, err
 }
 
-func (a *Archive) audit(ctx context.Context, name BaseName, end Place) error {
+func (a *Archive) audit(ctx context.Context, name BaseName, end TimedPos) error {
 	parts, err := a.parts(ctx, name.From.Seq)
 	if err != nil {
 		return err

@@ -23,8 +23,8 @@ import (
 type Journal interface {
 	// Committed returns the last committed number.
 	Committed() record.Seq
-	// Place returns the position and time of a record.
-	Place(seq record.Seq) (Place, error)
+	// TimedPos returns the position and time of a record.
+	TimedPos(seq record.Seq) (TimedPos, error)
 	// Records returns a prefix of [from, to] of up to bytesMax bytes, but at least one record.
 	Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error)
 	// Borrow is like Records, but fetches from peers. It returns ErrTrimmed if all of them lack the records.
@@ -66,7 +66,7 @@ type Uploader struct {
 
 // newer tracks a head from a newer mastership whose history diverges from the journal's.
 type newer struct {
-	end   Place     // of its records
+	end   TimedPos  // of its records
 	since time.Time // when end was first observed
 }
 
@@ -151,7 +151,7 @@ func (u *Uploader) HasName(name string) bool { return u.head != nil && u.head.Na
 
 // End returns the last record known to be archived, which is zero for an empty archive. It returns false
 // before the first successful Refresh.
-func (u *Uploader) End() (Place, bool) {
+func (u *Uploader) End() (TimedPos, bool) {
 	line, seen := u.Line()
 	return line.To, seen
 }
@@ -256,7 +256,7 @@ func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
 	}
 	u.touched.add(part, recs)
 	u.touchedNext.add(part, recs)
-	line.To = Place{part.To, part.Time}
+	line.To = TimedPos{part.To, part.Time}
 	return nil
 }
 
@@ -315,7 +315,7 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 // diverged reports whether the archive and the journal conflict, and returns their last common number.
 func (u *Uploader) diverged(h *Head) (common record.Seq, diverged bool) {
 	end := h.End()
-	if at, err := u.Journal.Place(end.Seq); err == nil && at.Pos == end.Pos {
+	if at, err := u.Journal.TimedPos(end.Seq); err == nil && at.Pos == end.Pos {
 		return end.Seq, false
 	}
 	return u.Journal.Common(h.Epochs, end.Seq)
@@ -363,7 +363,7 @@ func (u *Uploader) mayCut(h *Head) bool {
 }
 
 func (u *Uploader) begin(h *Head, now record.Seq) error {
-	at, err := u.Journal.Place(now)
+	at, err := u.Journal.TimedPos(now)
 	if err != nil {
 		return fmt.Errorf("begin the archive at number %d: %w", now, err)
 	}
@@ -392,7 +392,7 @@ func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
 	end := line.From
 	for _, p := range index(parts).to(line.To.Pos, line.From.Seq) {
 		if p.To.Seq <= last {
-			end = Place{p.To, p.Time}
+			end = TimedPos{p.To, p.Time}
 			continue
 		}
 		if p.From.Seq >= last {
@@ -409,7 +409,7 @@ func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
 		if p, err = a.PutRecords(ctx, p.From, recs); err != nil {
 			return err
 		}
-		end = Place{p.To, p.Time}
+		end = TimedPos{p.To, p.Time}
 		break
 	}
 	line.To = end

@@ -87,7 +87,7 @@ func TestMarksOutliveAPowerCutOnceTheyAreWritten(t *testing.T) {
 	}
 	vol := record.VolumeID{1}
 	for seq := record.Seq(1); seq < 4; seq++ {
-		m.Set(vol, Mark{Durable: record.Pos{Seq: seq, Sum: 7}}, false)
+		m.Set(vol, HighWaterMark{Durable: record.Pos{Seq: seq, Sum: 7}}, false)
 		if err := m.write(); err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestFlippedBitInTheSmallStateIsFound(t *testing.T) {
 }
 
 func TestFlippedBitInTheMarksIsFound(t *testing.T) {
-	b := encodeMarks(3, map[record.VolumeID]Mark{{1}: {Durable: record.Pos{Seq: 1234, Sum: 5678}}})
+	b := encodeMarks(3, map[record.VolumeID]HighWaterMark{{1}: {Durable: record.Pos{Seq: 1234, Sum: 5678}}})
 	for i := range 8 * len(b) {
 		bad := bytes.Clone(b)
 		bad[i/8] ^= 1 << (i % 8)

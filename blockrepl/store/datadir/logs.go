@@ -46,7 +46,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 		if damage.Seq == 0 {
 			part = "state"
 		}
-		h.Forgot = fmt.Sprintf("the journal's %s is damaged: %v", part, damage)
+		h.DistrustReason = fmt.Sprintf("the journal's %s is damaged: %v", part, damage)
 		last, err := l.Salvage(journal.Cut{
 			Quarantine: QuarantineID(wall(), damage.Seq), Reason: "damaged " + part + " of the journal", Time: wall().UnixNano(),
 		}, MetaOps(&saved.Store{Hard: &h}))

@@ -55,8 +55,8 @@ const (
 // refused at the start.
 const VolumesMax = 1000
 
-// Mark is one volume's high-water mark. All of it was durable in the journal when it was set.
-type Mark struct {
+// HighWaterMark is one volume's high-water mark. All of it was durable in the journal when it was set.
+type HighWaterMark struct {
 	Durable   record.Pos
 	Following record.Epoch
 	Promised  record.Epoch
@@ -68,7 +68,7 @@ type Marks struct {
 	log  *slog.Logger
 
 	mu    sync.Mutex
-	byVol map[record.VolumeID]Mark
+	byVol map[record.VolumeID]HighWaterMark
 	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
 	// the volume.
 	used  map[record.VolumeID]uint64
@@ -81,7 +81,7 @@ type Marks struct {
 // openMarks reads the marks or makes the file.
 func openMarks(o *Options) (*Marks, error) {
 	path := filepath.Join(o.Dir, "marks")
-	m := &Marks{log: o.Logger, byVol: map[record.VolumeID]Mark{}, used: map[record.VolumeID]uint64{}, wake: make(chan struct{}, 1)}
+	m := &Marks{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: make(chan struct{}, 1)}
 	f, err := o.Files.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, m.create(o, path)
@@ -131,7 +131,7 @@ func (m *Marks) create(o *Options, path string) error {
 }
 
 // Get returns a volume's mark, or the zero Mark.
-func (m *Marks) Get(v record.VolumeID) Mark {
+func (m *Marks) Get(v record.VolumeID) HighWaterMark {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.useLocked(v)
@@ -146,7 +146,7 @@ func (m *Marks) useLocked(v record.VolumeID) {
 // Set records the journal's durable position, without I/O. Within an epoch the mark moves back only with
 // lower, which the server passes if it knows that it lost data or is being resynced. Otherwise a truncated
 // journal would erase the evidence with its first fsync.
-func (m *Marks) Set(v record.VolumeID, k Mark, lower bool) {
+func (m *Marks) Set(v record.VolumeID, k HighWaterMark, lower bool) {
 	m.mu.Lock()
 	m.useLocked(v)
 	old := m.byVol[v]
@@ -224,7 +224,7 @@ func (m *Marks) write() error {
 	m.dirty = false
 	m.gen++
 	gen := m.gen
-	gone := m.makeRoomLocked()
+	gone := m.evictLocked()
 	b := encodeMarks(gen, m.byVol)
 	m.mu.Unlock()
 	for _, v := range gone {
@@ -246,9 +246,9 @@ func (m *Marks) write() error {
 	return nil
 }
 
-// makeRoomLocked evicts the least recently used marks that do not fit the file. They belong to volumes that
+// evictLocked evicts the least recently used marks that do not fit the file. They belong to volumes that
 // the server no longer has.
-func (m *Marks) makeRoomLocked() (gone []record.VolumeID) {
+func (m *Marks) evictLocked() (gone []record.VolumeID) {
 	if len(m.byVol) <= VolumesMax {
 		return nil
 	}
@@ -265,7 +265,7 @@ func (m *Marks) makeRoomLocked() (gone []record.VolumeID) {
 
 func (m *Marks) close() error { return m.file.Close() }
 
-func encodeMarks(gen uint64, byVol map[record.VolumeID]Mark) []byte {
+func encodeMarks(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
 	vols := make([]record.VolumeID, 0, len(byVol))
 	for v := range byVol {
 		vols = append(vols, v)
@@ -290,7 +290,7 @@ func encodeMarks(gen uint64, byVol map[record.VolumeID]Mark) []byte {
 }
 
 // decodeMarks decodes one slot; anything wrong makes it invalid.
-func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]Mark, ok bool) {
+func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterMark, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < markHead+8 || le.Uint32(b) != marksMagic || le.Uint32(b[4:]) > VolumesMax {
 		return 0, nil, false
@@ -300,10 +300,10 @@ func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]Mark, ok bool)
 	if len(b) < end+8 || le.Uint64(b[end:]) != xxh3.Hash(b[:end]) {
 		return 0, nil, false
 	}
-	byVol = make(map[record.VolumeID]Mark, n)
+	byVol = make(map[record.VolumeID]HighWaterMark, n)
 	for at := markHead; at < end; at += markSize {
 		e := b[at : at+markSize]
-		k := Mark{Durable: record.Pos{Seq: record.Seq(le.Uint64(e[16:])), Sum: le.Uint64(e[24:])}}
+		k := HighWaterMark{Durable: record.Pos{Seq: record.Seq(le.Uint64(e[16:])), Sum: le.Uint64(e[24:])}}
 		for i, ep := range []*record.Epoch{&k.Following, &k.Promised} {
 			ep.Counter = le.Uint64(e[32+16*i:])
 			copy(ep.Server[:], e[40+16*i:])
@@ -319,9 +319,9 @@ func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]Mark, ok bool)
 // A journal is cut only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if
 // it follows a newer epoch, but not if it follows the same. If it follows or has promised an older epoch, it
 // has lost a batch.
-func (k Mark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
+func (k HighWaterMark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.Seq) (uint64, bool)) string {
 	switch {
-	case k == Mark{}:
+	case k == HighWaterMark{}:
 		return ""
 	case h.Promised.Less(k.Promised):
 		return fmt.Sprintf("the journal promised epoch %s, the marks file remembers a promise of %s", h.Promised, k.Promised)

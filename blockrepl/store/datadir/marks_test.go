@@ -15,11 +15,11 @@ import (
 
 func TestMarksRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		byVol := map[record.VolumeID]Mark{}
+		byVol := map[record.VolumeID]HighWaterMark{}
 		for range rapid.IntRange(0, 20).Draw(t, "volumes") {
 			var v record.VolumeID
 			copy(v[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "volume"))
-			byVol[v] = Mark{
+			byVol[v] = HighWaterMark{
 				Durable:   record.Pos{Seq: record.Seq(rapid.Uint64().Draw(t, "seq")), Sum: rapid.Uint64().Draw(t, "sum")},
 				Following: record.Epoch{Counter: rapid.Uint64().Draw(t, "following"), Server: record.MustServerID("a")},
 				Promised:  record.Epoch{Counter: rapid.Uint64().Draw(t, "promised"), Server: record.MustServerID("b")},
@@ -44,7 +44,7 @@ func TestMarksRoundTrip(t *testing.T) {
 }
 
 func FuzzDecodeMarks(f *testing.F) {
-	f.Add(encodeMarks(1, map[record.VolumeID]Mark{{1}: {Durable: record.Pos{Seq: 7, Sum: 8}}}))
+	f.Add(encodeMarks(1, map[record.VolumeID]HighWaterMark{{1}: {Durable: record.Pos{Seq: 7, Sum: 8}}}))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		gen, byVol, ok := decodeMarks(b)
@@ -60,7 +60,7 @@ func FuzzDecodeMarks(f *testing.F) {
 
 func TestForgot(t *testing.T) {
 	e := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: record.MustServerID("a")} }
-	k := Mark{Durable: record.Pos{Seq: 10, Sum: 100}, Following: e(3), Promised: e(4)}
+	k := HighWaterMark{Durable: record.Pos{Seq: 10, Sum: 100}, Following: e(3), Promised: e(4)}
 	sum := func(record.Seq) (uint64, bool) { return 100, true }
 	for _, c := range []struct {
 		name string
@@ -84,7 +84,7 @@ func TestForgot(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
-	if got := (Mark{}).forgot(&saved.Hard{}, record.Pos{}, sum); got != "" {
+	if got := (HighWaterMark{}).forgot(&saved.Hard{}, record.Pos{}, sum); got != "" {
 		t.Errorf("no mark: got %q", got)
 	}
 }
@@ -112,14 +112,14 @@ func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	vol := record.VolumeID{1}
-	k := Mark{Durable: record.Pos{Seq: 7, Sum: 8}}
+	k := HighWaterMark{Durable: record.Pos{Seq: 7, Sum: 8}}
 	m.Set(vol, k, false)
 	if err := m.write(); err != nil {
 		t.Fatal(err)
 	}
 	torn := &tornFile{File: m.file, fail: true}
 	m.file = torn
-	m.Set(vol, Mark{Durable: record.Pos{Seq: 9, Sum: 9}}, false)
+	m.Set(vol, HighWaterMark{Durable: record.Pos{Seq: 9, Sum: 9}}, false)
 	for range 3 {
 		if err := m.write(); !errors.Is(err, syscall.EIO) {
 			t.Fatalf("write: %v, want EIO", err)
@@ -172,7 +172,7 @@ func TestMarksOfVolumesThatAreGoneMakeRoom(t *testing.T) {
 		return v
 	}
 	live := record.VolumeID{0xff}
-	k := Mark{Durable: record.Pos{Seq: 7, Sum: 8}}
+	k := HighWaterMark{Durable: record.Pos{Seq: 7, Sum: 8}}
 	for i := range uint32(VolumesMax) { // one after the other, over the years
 		m.Set(nth(i+1), k, false)
 	}
@@ -193,7 +193,7 @@ func TestMarksOfVolumesThatAreGoneMakeRoom(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	for v, want := range map[record.VolumeID]Mark{idle: k, live: k, nth(VolumesMax + 1): k, nth(1): {}, nth(3): {}, nth(4): k} {
+	for v, want := range map[record.VolumeID]HighWaterMark{idle: k, live: k, nth(VolumesMax + 1): k, nth(1): {}, nth(3): {}, nth(4): k} {
 		if got := m.Get(v); got != want {
 			t.Errorf("the mark of %v is %+v, want %+v", v, got, want)
 		}

@@ -53,7 +53,7 @@ func (m *Move) Run() (copied int64, err error) {
 	case to == "":
 		copied, err = m.back(from)
 	default:
-		copied, err = m.out(from, old, &place{ID: m.ID, Dir: to, Mover: id.Incarnation})
+		copied, err = m.out(from, old, &placeFile{ID: m.ID, Dir: to, Mover: id.Incarnation})
 	}
 	if err != nil {
 		return 0, err
@@ -65,7 +65,7 @@ func (m *Move) Run() (copied int64, err error) {
 }
 
 // out copies the journal to a directory of its own, and switches to it.
-func (m *Move) out(from string, old, next *place) (copied int64, err error) {
+func (m *Move) out(from string, old, next *placeFile) (copied int64, err error) {
 	records := filepath.Join(next.Dir, recordsName)
 	owner, err := readPlace(m.Files, filepath.Join(next.Dir, ownerName))
 	switch {
@@ -119,7 +119,7 @@ func (m *Move) back(from string) (int64, error) {
 }
 
 // tidy removes the journal's former copies. old is nil unless the journal has just left such a place.
-func (m *Move) tidy(old *place, to string) error {
+func (m *Move) tidy(old *placeFile, to string) error {
 	if err := m.Files.SyncDir(m.Data); err != nil { // the switch of a move that was killed may not be durable
 		return err
 	}

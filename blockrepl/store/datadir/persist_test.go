@@ -29,8 +29,8 @@ func TestFullHistoryFitsTheJournal(t *testing.T) {
 	for range roster.ForksMax {
 		h.State.Forks = append(h.State.Forks, roster.Fork{ID: 1<<64 - 1, Server: m, Epoch: e, Number: 1<<64 - 1})
 	}
-	for range replica.HistoryMax {
-		h.History = append(h.History, wire.EpochStart{Epoch: e, First: record.Pos{Seq: 1<<64 - 1, Sum: 1<<64 - 1}, Forced: true, Loss: true})
+	for range replica.EpochsMax {
+		h.Epochs = append(h.Epochs, wire.EpochStart{Epoch: e, First: record.Pos{Seq: 1<<64 - 1, Sum: 1<<64 - 1}, Forced: true, Loss: true})
 	}
 	for range SamplesMax {
 		h.Image = append(h.Image, saved.Sample{Off: 1<<63 - 1, Len: 4096, Sum: 1<<64 - 1})

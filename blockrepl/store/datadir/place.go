@@ -34,8 +34,8 @@ func (placeError) Is(target error) bool { return target == ErrJournalPlace }
 
 func misplaced(format string, args ...any) error { return placeError{fmt.Errorf(format, args...)} }
 
-// place is the content of journal.place and of owner, as JSON.
-type place struct {
+// placeFile is the content of journal.place and of owner, as JSON.
+type placeFile struct {
 	Version int                `json:"version"`
 	ID      record.Incarnation `json:"id"`  // drawn at the creation and at each move
 	Dir     string             `json:"dir"` // where the journal was last seen
@@ -86,7 +86,7 @@ func CheckJournal(data, key string) error {
 
 // checkPlace compares dir, which is "" for the data directory, with the recorded place. It returns that
 // place, or nil if there is none.
-func checkPlace(files Files, data, dir string) (*place, error) {
+func checkPlace(files Files, data, dir string) (*placeFile, error) {
 	p, err := readPlace(files, placePath(data))
 	switch {
 	case err != nil || p == nil && dir == "":
@@ -145,7 +145,7 @@ func checkVacant(files Files, dir string) error {
 }
 
 // checkOwner returns an error unless dir holds the journal of place p.
-func (p *place) checkOwner(files Files, data, dir string) error {
+func (p *placeFile) checkOwner(files Files, data, dir string) error {
 	owner, err := readPlace(files, filepath.Join(dir, ownerName))
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func openPlace(o *Options, dir string) error {
 		return err
 	}
 	if p == nil {
-		p = &place{ID: o.Draw(), Dir: dir}
+		p = &placeFile{ID: o.Draw(), Dir: dir}
 		if err := p.claim(o.Files); err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func markUsed(files Files, dir string) error {
 }
 
 // claim prepares the place's directory for a journal.
-func (p *place) claim(files Files) error {
+func (p *placeFile) claim(files Files) error {
 	if err := p.write(files, filepath.Join(p.Dir, ownerName)); err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func barDefault(files Files, data string) error {
 }
 
 // readPlace returns nil if there is no such file.
-func readPlace(files Files, path string) (*place, error) {
+func readPlace(files Files, path string) (*placeFile, error) {
 	b, err := readFile(files, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -231,7 +231,7 @@ func readPlace(files Files, path string) (*place, error) {
 	if err != nil {
 		return nil, fmt.Errorf("look for the journal: %w", err)
 	}
-	p := new(place)
+	p := new(placeFile)
 	err = json.Unmarshal(b, p)
 	if err == nil && p.Version > placeVersion {
 		return nil, misplaced("%s has version %d, this program knows %d", path, p.Version, placeVersion)
@@ -242,7 +242,7 @@ func readPlace(files Files, path string) (*place, error) {
 	return p, nil
 }
 
-func (p *place) write(files Files, path string) error {
+func (p *placeFile) write(files Files, path string) error {
 	p.Version = placeVersion
 	p.Sum = p.sum()
 	b, err := json.MarshalIndent(p, "", "  ")
@@ -252,7 +252,7 @@ func (p *place) write(files Files, path string) error {
 	return writeFile(files, path, append(b, '\n'))
 }
 
-func (p *place) sum() string {
+func (p *placeFile) sum() string {
 	bare := *p
 	bare.Sum = ""
 	b, err := json.Marshal(bare)

@@ -66,7 +66,7 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 	}
 	h := saved.Hard{
 		State: st.convert(), Promised: old.Promised, Following: old.Following, Checkpoint: old.Checkpoint,
-		Resync: old.Resync, Match: old.Match, Vow: old.Vow, Lease: old.Lease, Image: old.Image, Forgot: old.Forgot, KeptOut: old.Held,
+		Resync: old.Resync, Match: old.Match, Vow: old.Vow, Lease: old.Lease, Image: old.Image, DistrustReason: old.Forgot, KeptOut: old.Held,
 	}
 	for _, e := range old.Rivals { // any of them may have begun
 		if h.Promised.Less(e) {
@@ -77,9 +77,9 @@ func hardOfVersion1(b []byte) (saved.Hard, error) {
 		if l.First.Sum == 0 && l.First.Seq > 0 && l.Epoch != st.Epoch {
 			continue // its record never came
 		}
-		h.History = append(h.History, wire.EpochStart{Epoch: l.Epoch, First: l.First, Forced: l.Loss, Loss: l.Loss})
-		if l.Loss && len(h.History) > 1 && h.State.Overruled.Less(h.History[len(h.History)-2].Epoch) {
-			h.State.Overruled = h.History[len(h.History)-2].Epoch
+		h.Epochs = append(h.Epochs, wire.EpochStart{Epoch: l.Epoch, First: l.First, Forced: l.Loss, Loss: l.Loss})
+		if l.Loss && len(h.Epochs) > 1 && h.State.Overruled.Less(h.Epochs[len(h.Epochs)-2].Epoch) {
+			h.State.Overruled = h.Epochs[len(h.Epochs)-2].Epoch
 		}
 	}
 	return h, nil

@@ -184,7 +184,7 @@ func TestClonesOnXFS(t *testing.T) {
 	t.Run("make overwriting wait on a full disk", func(t *testing.T) {
 		im, from, model := open(t), newLender(t, dir), make([]byte, size)
 		applyAndCompare(t, im, model, from.write(0, fill(size, 1)))
-		if r, _ := im.Room(); r.Spare == 0 {
+		if r, _ := im.SpaceNeed(); r.Spare == 0 {
 			t.Errorf("shared blocks count as free to overwrite: %+v", r)
 		}
 		hog := newLender(t, dir).f

@@ -88,7 +88,7 @@ type disk interface {
 	holds(size int64) (missing int64, err error)
 	sync() error
 	usage() (Usage, error)
-	room() (Room, error)
+	spaceNeed() (SpaceNeed, error)
 	// keepBlocks sets whether zero keeps blocks allocated even if hole is set.
 	keepBlocks(keep bool)
 	close() error

@@ -103,8 +103,10 @@ func (d *plain) sync() error {
 
 func (d *plain) usage() (Usage, error) { return Usage{Allocated: d.size, Free: 0}, nil }
 
-// room is not known: all may still be to be allocated.
-func (d *plain) room() (Room, error) { return Room{Left: d.size, Spare: unknownSpare}, nil }
+// spaceNeed is not known: all may still be to be allocated.
+func (d *plain) spaceNeed() (SpaceNeed, error) {
+	return SpaceNeed{Left: d.size, Spare: unknownSpare}, nil
+}
 
 func (d *plain) keepBlocks(bool) {}
 

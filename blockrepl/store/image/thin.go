@@ -233,9 +233,9 @@ func (t *thin) usage() (Usage, error) {
 	return Usage{Allocated: s.Allocated, Free: s.Free}, err
 }
 
-func (t *thin) room() (Room, error) {
+func (t *thin) spaceNeed() (SpaceNeed, error) {
 	s, err := t.pool.Space()
-	return Room{Left: max(0, t.size-s.Allocated), Spare: unknownSpare, FileSystem: s.Pool, Total: s.Total}, err
+	return SpaceNeed{Left: max(0, t.size-s.Allocated), Spare: unknownSpare, FileSystem: s.Pool, Total: s.Total}, err
 }
 
 // close releases the claims. The last close of a device writes its cache back.

@@ -163,7 +163,7 @@ func (p *Past) shorten() bool {
 	}
 	for _, v := range p.watchers() {
 		if v.Seq > v.below.Seq && v.below.Seq < upto {
-			v.end(noRoom)
+			v.end(noSpace)
 			p.change(func() { delete(p.views, v) })
 		}
 	}

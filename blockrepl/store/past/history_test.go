@@ -82,7 +82,7 @@ func TestRecordsOfHistoryGoBeforeItsBookmarks(t *testing.T) {
 	defer v.Close()
 	var steps []string
 	for range 6 {
-		r.room.Store(-1)
+		r.free.Store(-1)
 		r.Past.trimmed = credit{} // the disk is as full as before
 		r.Tidy(time.Second)
 		h := r.History()
@@ -99,7 +99,7 @@ func TestRecordsOfHistoryGoBeforeItsBookmarks(t *testing.T) {
 	if got, want := strings.Join(steps, ", "), "22 of 0 10 20, 43 of 0 10 20, 63 of 0 10 20, 63 of 10 20, 63 of 20, 63 of "; got != want {
 		t.Errorf("records and bookmarks went so:\n%s, want\n%s", got, want)
 	}
-	r.room.Store(1 << 40)
+	r.free.Store(1 << 40)
 	r.auto(30, time.Hour)
 	r.write(0, 4096, 1)
 	if h := r.History(); h.Exact.Seq != r.seq-1 {

@@ -62,7 +62,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if len(fresh) == 0 {
 		return p.settle()
 	}
-	if there, err := p.makeRoom(fresh); err != nil || !there {
+	if there, err := p.makeSpace(fresh); err != nil || !there {
 		return errors.Join(err, p.settle())
 	}
 	at := p.log.Load().Last().Seq
@@ -118,8 +118,8 @@ func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
 	return joined
 }
 
-// makeRoom evicts the oldest bookmarks until the extents' data fits. It returns false if no bookmark is left.
-func (p *Past) makeRoom(list []record.Extent) (there bool, err error) {
+// makeSpace evicts the oldest bookmarks until the extents' data fits. It returns false if no bookmark is left.
+func (p *Past) makeSpace(list []record.Extent) (there bool, err error) {
 	need := int64(0)
 	for _, x := range list {
 		n, err := p.dataIn(x)
@@ -129,7 +129,7 @@ func (p *Past) makeRoom(list []record.Extent) (there bool, err error) {
 		need += n
 	}
 	for p.lacks(need) {
-		if there, err := p.evict(noRoom); !there || err != nil {
+		if there, err := p.evict(noSpace); !there || err != nil {
 			return false, err
 		}
 	}
@@ -237,7 +237,7 @@ func (p *Past) flush() error {
 			}
 			return err
 		}
-		there, err := p.evict(noRoom)
+		there, err := p.evict(noSpace)
 		if err != nil || !there || len(p.marks.List) == 0 {
 			return err
 		}

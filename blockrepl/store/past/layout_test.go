@@ -22,15 +22,15 @@ import (
 // read-ahead, as from a kernel. It is for synctest, where time is free.
 type head struct {
 	turn chan struct{}
-	at   place        // the head's position; guarded by turn
+	at   location     // the head's position; guarded by turn
 	owed atomic.Int64 // nanoseconds
 
 	mu    sync.Mutex
-	ends  map[place]bool           // where earlier reads ended
+	ends  map[location]bool        // where earlier reads ended
 	ahead map[string]record.Extent // the read-ahead range of each file
 }
 
-type place struct {
+type location struct {
 	file string
 	at   int64
 }
@@ -45,7 +45,7 @@ const (
 )
 
 func newHead() *head {
-	return &head{turn: make(chan struct{}, 1), ends: map[place]bool{}, ahead: map[string]record.Extent{}}
+	return &head{turn: make(chan struct{}, 1), ends: map[location]bool{}, ahead: map[string]record.Extent{}}
 }
 
 func (h *head) read(file string, off int64, n int) {
@@ -55,10 +55,10 @@ func (h *head) read(file string, off int64, n int) {
 	}
 	h.turn <- struct{}{}
 	defer func() { <-h.turn }()
-	if h.at != (place{file, off}) {
+	if h.at != (location{file, off}) {
 		time.Sleep(headSeek)
 	}
-	h.at = place{file, off + int64(n)}
+	h.at = location{file, off + int64(n)}
 	time.Sleep(time.Duration(n)*time.Microsecond/headSpeed + time.Duration(h.owed.Swap(0)))
 }
 
@@ -67,8 +67,8 @@ func (h *head) readOn(file string, off int64, n int) (more int, there bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	x := record.Extent{Lo: off, Hi: off + int64(n)}
-	goesOn := h.ends[place{file, off}]
-	h.ends[place{file, x.Hi}] = true
+	goesOn := h.ends[location{file, off}]
+	h.ends[location{file, x.Hi}] = true
 	if has := h.ahead[file]; has.Lo <= x.Lo && x.Hi <= has.Hi {
 		return n, true
 	}

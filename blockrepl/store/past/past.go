@@ -29,9 +29,9 @@ type Options struct {
 	// Trim asks the volume to trim that log again, as far as Past.Trim allows. It must not block.
 	Trim func()
 	Wall func() time.Time
-	// Room returns how many more bytes the past may use on the journal's disk. It is negative if the past
+	// FreeSpace returns how many more bytes the past may use on the journal's disk. It is negative if the past
 	// uses too much.
-	Room func() int64
+	FreeSpace func() int64
 	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
 	Mixed func() record.Seq
 	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
@@ -183,7 +183,7 @@ func (p *Past) Take(b Bookmark) error {
 		}
 		if p.lacks(0) && b.Back == 0 {
 			p.change(func() { p.marks.remove(b.Name, b.Seq+1) })
-			p.reportGone([]Bookmark{b}, noRoom)
+			p.reportGone([]Bookmark{b}, noSpace)
 		}
 		if err := p.store(nil); err != nil {
 			return err
@@ -287,7 +287,7 @@ func (p *Past) Tidy(passed time.Duration) {
 		p.forget()
 	}
 	if p.lacks(0) && p.marks.spare() {
-		_, err := p.evict(noRoom)
+		_, err := p.evict(noSpace)
 		p.report(err)
 	}
 	p.report(p.settle())
@@ -322,21 +322,21 @@ func (p *Past) change(f func()) {
 
 // Reasons for dropping a bookmark without a command.
 const (
-	noRoom   = "the journal's disk has no room for old contents"
+	noSpace  = "the journal's disk has no room for old contents"
 	timeOver = "its time is over"
 )
 
-// room returns how many more bytes the past may use.
-func (p *Past) room() int64 {
+// freeSpace returns how many more bytes the past may use.
+func (p *Past) freeSpace() int64 {
 	if p.trimmed.bytes != 0 && time.Now().After(p.trimmed.until) {
 		p.trimmed = credit{}
 	}
-	return p.o.Room() + p.trimmed.bytes
+	return p.o.FreeSpace() + p.trimmed.bytes
 }
 
 // lacks reports whether n more bytes would not fit, even after dropping the views' layouts.
 func (p *Past) lacks(n int64) bool {
-	if p.room() >= n {
+	if p.freeSpace() >= n {
 		return false
 	}
 	for _, v := range p.watchers() {
@@ -344,7 +344,7 @@ func (p *Past) lacks(n int64) bool {
 			p.credit(v.laid[0].bytes.Load() + v.laid[1].bytes.Load())
 		}
 	}
-	return p.room() < n
+	return p.freeSpace() < n
 }
 
 // credit notes room that the disk will show soon.

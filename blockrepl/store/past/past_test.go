@@ -27,7 +27,7 @@ type rig struct {
 	log *journal.Log
 	// records is the volume's own log.
 	records *journal.Log
-	room    atomic.Int64
+	free    atomic.Int64
 	copy    record.Seq // Options.Mixed
 	seq     record.Seq
 }
@@ -54,13 +54,13 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 		t.Fatal(err)
 	}
 	r := &rig{t: t, img: img, log: log, records: records}
-	r.room.Store(1 << 40)
+	r.free.Store(1 << 40)
 	r.Past = New(Options{Image: img, Self: record.MustServerID("a"), Log: func() (*journal.Log, error) { return log, nil }, Wall: time.Now,
 		Records: func() *journal.Log { return records }, Trim: func() {
 			if err := records.Trim(r.Past.Trim(r.Spared())); err != nil {
 				t.Error(err)
 			}
-		}, Room: r.room.Load, Mixed: func() record.Seq { return r.copy }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		}, FreeSpace: r.free.Load, Mixed: func() record.Seq { return r.copy }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	t.Cleanup(func() {
 		r.Close()
 		if err := errors.Join(j.Close(), img.Close()); err != nil {
@@ -199,7 +199,7 @@ func TestOldestBookmarkIsDroppedWhenSpaceRunsOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer v.Close()
-	r.room.Store(1 << 10)
+	r.free.Store(1 << 10)
 	r.write(0, 4096, 3)
 	if got := r.names(); got != "" {
 		// Bookmark a holds only a few compressed bytes, so dropping it does not free enough.
@@ -208,11 +208,11 @@ func TestOldestBookmarkIsDroppedWhenSpaceRunsOut(t *testing.T) {
 	if err := v.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrGone) {
 		t.Errorf("the view of a bookmark that went: %v", err)
 	}
-	r.room.Store(1 << 40)
+	r.free.Store(1 << 40)
 	r.take("c")
 	r.take("d")
 	r.write(0, 4096, 4)
-	r.room.Store(-1 << 30)
+	r.free.Store(-1 << 30)
 	r.Tidy(time.Second)
 	if got := r.names(); got != "d" {
 		t.Errorf("others want room: bookmarks %q are left, want d", got)
@@ -233,7 +233,7 @@ func TestNoBookmarkIsTakenOfAMixedImage(t *testing.T) {
 
 func TestBookmarkIsRefusedWhereThereIsNoRoom(t *testing.T) {
 	r := fileRig(t, 1<<20)
-	r.room.Store(-1)
+	r.free.Store(-1)
 	r.take("a")
 	if got := r.names(); got != "" {
 		t.Errorf("there are bookmarks: %q", got)

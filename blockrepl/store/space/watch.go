@@ -43,9 +43,9 @@ type Watch struct {
 	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
 	Logger  *slog.Logger
 
-	mu     sync.Mutex // guards rooms and their mutable fields
-	rooms  []*Room
-	checks int // checks so far; owned by Run
+	mu       sync.Mutex // guards rooms and their mutable fields
+	accounts []*Account
+	checks   int // checks so far; owned by Run
 }
 
 // Run checks the space periodically until ctx ends.
@@ -65,22 +65,22 @@ func (w *Watch) Run(ctx context.Context) {
 // check notifies the volumes whose available space has changed.
 func (w *Watch) check() {
 	w.mu.Lock()
-	rooms := slices.Clone(w.rooms)
+	accounts := slices.Clone(w.accounts)
 	w.mu.Unlock()
 	// Read all applied numbers before measuring, so that the measurement covers at least those records.
-	at := make([]record.Seq, len(rooms))
-	for i, r := range rooms {
+	at := make([]record.Seq, len(accounts))
+	for i, r := range accounts {
 		at[i] = r.volume.Applied()
 	}
 	w.checks++
-	for i, r := range rooms {
+	for i, r := range accounts {
 		if r.asked != at[i] || (w.checks+i)%idleChecks == 0 {
 			r.refresh()
 			r.asked = at[i]
 		}
 	}
 	seen := newCheckCache()
-	for i, r := range rooms {
+	for i, r := range accounts {
 		now, takers := w.freeOf(r, seen)
 		now.Image.At = at[i]
 		if r.shouldReport(&now, takers) {
@@ -90,7 +90,7 @@ func (w *Watch) check() {
 }
 
 // shouldReport reports whether now differs enough from the last report, and if so records it.
-func (r *Room) shouldReport(now *replica.Space, takers int64) bool {
+func (r *Account) shouldReport(now *replica.Space, takers int64) bool {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
 	old := &r.last
@@ -152,7 +152,7 @@ func newCheckCache() *checkCache { return &checkCache{map[string]int64{}, map[ui
 
 // freeOf returns a volume's available space, including its image's share in uncompressed bytes, and the
 // number of images that share the file system.
-func (w *Watch) freeOf(r *Room, seen *checkCache) (now replica.Space, takers int64) {
+func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers int64) {
 	free, reserve := w.Journal()
 	now.Disk = wire.Disk{Free: min(free, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: w.Data}
 	// Report at least one byte, because peers read zero as unknown.
@@ -170,7 +170,7 @@ func (w *Watch) freeOf(r *Room, seen *checkCache) (now replica.Space, takers int
 		}
 		seen.free[r.dir] = n
 	}
-	var still image.Room
+	var still image.SpaceNeed
 	still, reserve, takers = w.reserve(r, seen)
 	if isPool(r.dir) {
 		takers *= poolParts
@@ -193,16 +193,16 @@ func (w *Watch) freeOf(r *Room, seen *checkCache) (now replica.Space, takers int
 // reserve returns how much a volume's image can still grow, the reserve on its file system, and how many
 // images there can grow. The reserve is capped at their total growth. Allocated blocks need none, but blocks
 // freed by TRIM count again.
-func (w *Watch) reserve(r *Room, seen *checkCache) (still image.Room, need, takers int64) {
+func (w *Watch) reserve(r *Account, seen *checkCache) (still image.SpaceNeed, need, takers int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if r.still == nil {
-		return image.Room{Left: r.image.Size()}, imageReserveMost, int64(w.Volumes)
+		return image.SpaceNeed{Left: r.image.Size()}, imageReserveMost, int64(w.Volumes)
 	}
 	still = *r.still
 	all, ok := seen.demand[still.FileSystem]
 	if !ok {
-		for _, o := range w.rooms {
+		for _, o := range w.accounts {
 			if o.still != nil && o.still.FileSystem == still.FileSystem && (o.still.Left > 0 || o.still.Spare > 0) {
 				all.images, all.left = all.images+1, min(all.left+o.still.Left, boundless)
 			}

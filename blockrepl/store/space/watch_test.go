@@ -16,7 +16,7 @@ const mib = 1 << 20
 
 // disk is a volume and its image, which takes from a file system.
 type disk struct {
-	still image.Room
+	still image.SpaceNeed
 	keeps bool // allocated blocks
 
 	applied  record.Seq
@@ -24,10 +24,10 @@ type disk struct {
 	lines    []error
 }
 
-func (d *disk) Device() bool             { return false }
-func (d *disk) Size() int64              { return 1 << 40 }
-func (d *disk) Room() (image.Room, bool) { return d.still, true }
-func (d *disk) KeepBlocks(keep bool)     { d.keeps = keep }
+func (d *disk) Device() bool                       { return false }
+func (d *disk) Size() int64                        { return 1 << 40 }
+func (d *disk) SpaceNeed() (image.SpaceNeed, bool) { return d.still, true }
+func (d *disk) KeepBlocks(keep bool)               { d.keeps = keep }
 
 func (d *disk) Applied() record.Seq    { return d.applied }
 func (d *disk) Space(s replica.Space)  { d.reported = append(d.reported, s) }
@@ -35,30 +35,30 @@ func (d *disk) Full(_ Part, err error) { d.lines = append(d.lines, err) }
 
 // watched returns a watch of images on a file system of 1 GiB, with free bytes on it; the journal has a large
 // one of its own.
-func watched(free *int64, disks ...*disk) (*Watch, []*Room) {
+func watched(free *int64, disks ...*disk) (*Watch, []*Account) {
 	w := &Watch{
 		Data: "/data", Volumes: len(disks), Logger: slog.New(slog.DiscardHandler),
 		Journal: func() (int64, int64) { return 1 << 40, 64 * mib },
 		Free:    func(string) (int64, error) { return *free, nil },
 	}
-	var rooms []*Room
+	var accounts []*Account
 	for _, d := range disks {
 		d.still.FileSystem, d.still.Total = 7, 1<<30
-		rooms = append(rooms, w.Add(d, d, "/images/vol"))
+		accounts = append(accounts, w.Add(d, d, "/images/vol"))
 	}
-	return w, rooms
+	return w, accounts
 }
 
 // Each of several volumes with images on one file system promised all that was free there:
 // together they filled it.
 func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 	free := int64(900 * mib)
-	thin := func() *disk { return &disk{still: image.Room{Left: 1 << 40}} }
+	thin := func() *disk { return &disk{still: image.SpaceNeed{Left: 1 << 40}} }
 	one := thin()
 	w, _ := watched(&free, one)
 	w.check()
 	all := []*disk{thin(), thin(), thin()}
-	w, rooms := watched(&free, all...)
+	w, accounts := watched(&free, all...)
 	w.check() // before that not all are known
 	w.check()
 	var promised int64
@@ -69,7 +69,7 @@ func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 	if alone != free-ImageReserve(1<<30) || promised > alone/2 {
 		t.Errorf("alone an image may take %d MiB, and three of them %d", alone/mib, promised/mib)
 	}
-	for _, r := range rooms[1:] {
+	for _, r := range accounts[1:] {
 		r.Close()
 	}
 	w.check()
@@ -97,21 +97,21 @@ func TestAllocatedImageNeedsNoRoom(t *testing.T) {
 // A write that runs out of space is reported to the state machine at once, and to the operator only once.
 func TestWriteWithoutRoomIsReportedAtOnceAndRetried(t *testing.T) {
 	free := int64(900 * mib)
-	d := &disk{still: image.Room{Left: 1 << 40}}
-	w, rooms := watched(&free, d)
+	d := &disk{still: image.SpaceNeed{Left: 1 << 40}}
+	w, accounts := watched(&free, d)
 	w.check()
 	tries := 0
-	err := rooms[0].Await(t.Context(), func() error {
+	err := accounts[0].Await(t.Context(), func() error {
 		if tries++; tries < 3 {
 			return image.ErrNoSpace
 		}
-		if !rooms[0].Full(InImage) || d.reported[len(d.reported)-1].Free != 1 {
-			t.Errorf("full: %v, reported %+v", rooms[0].Full(InImage), d.reported)
+		if !accounts[0].Full(InImage) || d.reported[len(d.reported)-1].Free != 1 {
+			t.Errorf("full: %v, reported %+v", accounts[0].Full(InImage), d.reported)
 		}
 		return nil
 	})
-	if err != nil || rooms[0].Full(InImage) || len(d.lines) != 2 || !errors.Is(d.lines[0], image.ErrNoSpace) || d.lines[1] != nil {
-		t.Errorf("%v; full: %v, people read %v", err, rooms[0].Full(InImage), d.lines)
+	if err != nil || accounts[0].Full(InImage) || len(d.lines) != 2 || !errors.Is(d.lines[0], image.ErrNoSpace) || d.lines[1] != nil {
+		t.Errorf("%v; full: %v, people read %v", err, accounts[0].Full(InImage), d.lines)
 	}
 	reported := len(d.reported)
 	if w.check(); len(d.reported) != reported+1 || d.reported[reported].Free == 1 {
@@ -144,7 +144,7 @@ func TestFreeSpaceIsThatOfTheImageNotOfALinkToIt(t *testing.T) {
 // four times as long.
 func TestSmallChangeOfAmpleSpaceWakesOnlyWriters(t *testing.T) {
 	free := int64(900 * mib)
-	idle, busy := &disk{still: image.Room{Left: 1 << 40}}, &disk{still: image.Room{Left: 1 << 40}}
+	idle, busy := &disk{still: image.SpaceNeed{Left: 1 << 40}}, &disk{still: image.SpaceNeed{Left: 1 << 40}}
 	w, _ := watched(&free, idle, busy)
 	for _, step := range []struct {
 		free       int64

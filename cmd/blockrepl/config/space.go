@@ -24,7 +24,7 @@ type fsUsage struct {
 
 // SpaceWarnings returns a line for each file system that is too small for the configuration.
 func (c *Config) SpaceWarnings() []string {
-	var rooms []*fsUsage
+	var usages []*fsUsage
 	byID := map[uint64]*fsUsage{}
 	at := func(path string) *fsUsage {
 		fs, err := space.Below(path)
@@ -33,7 +33,7 @@ func (c *Config) SpaceWarnings() []string {
 		}
 		if byID[fs.ID] == nil {
 			byID[fs.ID] = &fsUsage{path: path, free: fs.Free, Needs: space.Needs{Total: fs.Total}}
-			rooms = append(rooms, byID[fs.ID])
+			usages = append(usages, byID[fs.ID])
 		}
 		return byID[fs.ID]
 	}
@@ -44,14 +44,14 @@ func (c *Config) SpaceWarnings() []string {
 			continue // it holds no data
 		}
 		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") && !c.lvm().Holds(path) {
-			at(path).Add(image.RoomOf(path, int64(v.Size)))
+			at(path).Add(image.SpaceNeedOf(path, int64(v.Size)))
 		}
 		if len(v.copies()) > 1 {
 			data.keep += int64(v.Keep)
 		}
 	}
 	var lines []string
-	for _, r := range rooms {
+	for _, r := range usages {
 		if text := r.shortfall(); text != "" {
 			lines = append(lines, fmt.Sprintf("the file system of %s has %s free, but needs %s", r.path, term.HumanBytes(r.free), text))
 		}

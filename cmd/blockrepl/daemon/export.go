@@ -32,7 +32,7 @@ const (
 
 // exports shows the cluster's volumes to NBD clients.
 type exports struct {
-	*member
+	*backend
 	door    *door.Door
 	queues  queueSets
 	started time.Time
@@ -42,9 +42,9 @@ var _ nbd.Exports = (*exports)(nil)
 
 func newExports(server *server.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
-	e := &exports{member: &member{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
+	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
 	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
-	e.door = door.New(door.Config{Self: server.ID(), Member: e.member, Peers: server, Logger: log,
+	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: server, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout),
 		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) },
 		Gone: func(ctx context.Context, name string, id record.VolumeID) bool {

@@ -60,7 +60,7 @@ func (d *pastDisk) Close() error {
 }
 
 // openPast connects a client to the volume as it was.
-func (m *member) openPast(ctx context.Context, r *door.Request) (*pastDisk, door.Opened, error) {
+func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, door.Opened, error) {
 	v, _, err := m.find(r)
 	if err != nil {
 		return nil, door.Opened{}, err
@@ -78,7 +78,7 @@ func (m *member) openPast(ctx context.Context, r *door.Request) (*pastDisk, door
 }
 
 // describePast returns the same information as openPast without opening the export.
-func (m *member) describePast(ctx context.Context, at string, v *server.Volume) (nbd.Info, error) {
+func (m *backend) describePast(ctx context.Context, at string, v *server.Volume) (nbd.Info, error) {
 	b, _, err := v.FindMoment(ctx, at)
 	if err != nil {
 		return nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err))
@@ -86,7 +86,7 @@ func (m *member) describePast(ctx context.Context, at string, v *server.Volume) 
 	return m.pastInfo(v, &b), nil
 }
 
-func (m *member) pastInfo(v *server.Volume, b *client.Bookmark) nbd.Info {
+func (m *backend) pastInfo(v *server.Volume, b *client.Bookmark) nbd.Info {
 	what := "bookmark"
 	if !client.ValidBookmark(b.Name) {
 		what = "number"

@@ -19,19 +19,19 @@ import (
 // Comes from: a client of this server or of another server's door. Does: applies this server's permissions, and
 // connects the client to the local copy. Goes to: disk.go and export_past.go.
 
-// member serves this server's own copies.
-type member struct {
+// backend serves this server's own copies.
+type backend struct {
 	server    *server.Server
 	admission *admission
 	config    func() *config.Config // the active one
 	about     string                // "cluster lab, server a"
 }
 
-var _ door.Member = (*member)(nil)
+var _ door.Backend = (*backend)(nil)
 
 // find returns the requested volume and the client's access to it. A door's client must satisfy the same rules
 // as a direct one, so that a lax door cannot expose the volumes of strict members.
-func (m *member) find(r *door.Request) (*server.Volume, server.ClientInfo, error) {
+func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, error) {
 	want := &r.Export
 	writes, ok := m.admission.access(r.TLSName, want.Volume)
 	info := server.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
@@ -56,7 +56,7 @@ func (m *member) find(r *door.Request) (*server.Volume, server.ClientInfo, error
 }
 
 // Query implements door.Member. It does not wait, so a lagging server may report the size from before a resize.
-func (m *member) Query(ctx context.Context, r *door.Request, q door.Question) (a door.Answer, err error) {
+func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (a door.Answer, err error) {
 	v, info, err := m.find(r)
 	switch {
 	case err != nil:
@@ -77,7 +77,7 @@ func (m *member) Query(ctx context.Context, r *door.Request, q door.Question) (a
 }
 
 // Connect implements door.Member.
-func (m *member) Connect(ctx context.Context, r *door.Request, c door.Client) (link door.Link, opened door.Opened, err error) {
+func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (link door.Upstream, opened door.Opened, err error) {
 	if r.Export.At != "" {
 		link, opened, err = m.openPast(ctx, r)
 	} else {
@@ -96,7 +96,7 @@ func (m *member) Connect(ctx context.Context, r *door.Request, c door.Client) (l
 }
 
 // open connects a client to the volume's present content. It waits until the volume has been created.
-func (m *member) open(ctx context.Context, r *door.Request, c door.Client) (*disk, nbd.Info, error) {
+func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*disk, nbd.Info, error) {
 	v, info, err := m.find(r)
 	if err != nil {
 		return nil, nbd.Info{}, err
@@ -162,7 +162,7 @@ func publicAddresses(cfg *config.Config) (list []client.Addr) {
 	return list
 }
 
-func (m *member) info(v *server.Volume, size int64, readOnly, stale bool) nbd.Info {
+func (m *backend) info(v *server.Volume, size int64, readOnly, stale bool) nbd.Info {
 	return nbd.Info{
 		Name:        v.Name(),
 		Description: "blockrepl volume " + v.Name() + ", " + m.about, // attach looks for this prefix

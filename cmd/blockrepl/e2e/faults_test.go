@@ -70,9 +70,9 @@ func ballast(t *testing.T, dir string, leave int64) (path string) {
 	return f.Name()
 }
 
-// roomyCluster has each server's data on a small file system of its own, and clients that
+// clusterWithSpace has each server's data on a small file system of its own, and clients that
 // write; an error reply would end them.
-func roomyCluster(t *testing.T, o setup) (c *cluster, disks map[string]string, h *history, l *load) {
+func clusterWithSpace(t *testing.T, o setup) (c *cluster, disks map[string]string, h *history, l *load) {
 	t.Helper()
 	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/loop-control"), "root and loop devices")
 	need(t, "mkfs.ext4", "mount", "umount")
@@ -108,7 +108,7 @@ func empty(t *testing.T, paths ...string) {
 // resume once there is room.
 func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 	t.Parallel()
-	c, disks, h, l := roomyCluster(t, setup{})
+	c, disks, h, l := clusterWithSpace(t, setup{})
 	for _, id := range []string{"b", "a"} {
 		// First cut into the reserve but leave room for the numbered records, then take the last byte.
 		full := []string{ballast(t, disks[id], 32<<20)}
@@ -132,7 +132,7 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 // ballast, serves reads and reports the shortage. Writes resume once there is room.
 func TestServerStartsOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	c, disks, h, l := roomyCluster(t, setup{})
+	c, disks, h, l := clusterWithSpace(t, setup{})
 	a := c.server("a")
 	full := []string{ballast(t, disks["a"], 0)}
 	c.awaitFull(a, "a")
@@ -156,7 +156,7 @@ func TestServerStartsOnAFullDisk(t *testing.T) {
 // TestMajorityContinuesWithoutAFullServer does so with on_degraded = majority: the others go
 // on without the full server, which comes back by itself.
 func TestMajorityContinuesWithoutAFullServer(t *testing.T) {
-	c, disks, _, l := roomyCluster(t, setup{onDegraded: "majority"})
+	c, disks, _, l := clusterWithSpace(t, setup{onDegraded: "majority"})
 	for _, id := range []string{"b", "a"} {
 		full := ballast(t, disks[id], 0)
 		c.await(soon, "the others go on without "+id, func() (bool, string) {

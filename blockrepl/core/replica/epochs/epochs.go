@@ -18,13 +18,13 @@ import (
 
 // Journal describes a journal by its epochs, ascending, and its last number.
 type Journal struct {
-	History []wire.EpochStart
-	Last    record.Seq
+	Epochs []wire.EpochStart
+	Last   record.Seq
 }
 
 // Common returns the last number at which two journals and their images are known to agree.
 func Common(a, b Journal) record.Seq {
-	x, y := aligned(a.History, b.History)
+	x, y := aligned(a.Epochs, b.Epochs)
 	n := parting(x, y)
 	if n == 0 {
 		return 0
@@ -34,7 +34,7 @@ func Common(a, b Journal) record.Seq {
 
 // Records returns the last number at which two journals agree, regardless of their images.
 func Records(a, b Journal) record.Seq {
-	x, y := aligned(a.History, b.History)
+	x, y := aligned(a.Epochs, b.Epochs)
 	if len(x) > 0 && len(y) > 0 && x[0].Epoch == y[0].Epoch {
 		y = slices.Clone(y)
 		y[0].First = x[0].First
@@ -71,7 +71,7 @@ func At(h []wire.EpochStart, seq record.Seq) Point {
 
 // Includes reports whether the journal continues from p. A point in a pruned epoch is judged by its number.
 func (j Journal) Includes(p Point) bool {
-	own := At(j.History, p.Seq)
+	own := At(j.Epochs, p.Seq)
 	return p.Seq <= j.Last && (own == p || own.Epoch.IsZero() || p.Epoch.IsZero())
 }
 

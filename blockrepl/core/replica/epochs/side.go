@@ -18,7 +18,7 @@ type Side struct {
 
 // SideOf returns the Side described by the greeting of server id.
 func SideOf(id record.ServerID, g *wire.Greeting) *Side {
-	return &Side{roster.Server{ID: id, Incarnation: g.Incarnation}, &g.State, g.Following, Journal{g.History, g.Last.Seq}, g.Committed}
+	return &Side{roster.Server{ID: id, Incarnation: g.Incarnation}, &g.State, g.Following, Journal{g.Epochs, g.Last.Seq}, g.Committed}
 }
 
 // Parted reports a split brain (rule R8): the server with the older roster cannot safely follow the other. It
@@ -34,7 +34,7 @@ func Parted(a, b *Side) bool {
 	at := Common(a.Journal, b.Journal)
 	// A copy that predates b's whole history is resynced. A witness has no journal that could be too old: it
 	// accepts or rejects b's roster by rule R8 alone, and this verdict must agree with that.
-	if m, _ := b.State.Member(a.Server.ID); m.Role != roster.Witness && BeforeAll(b.Journal.History, a.Following) {
+	if m, _ := b.State.Member(a.Server.ID); m.Role != roster.Witness && BeforeAll(b.Journal.Epochs, a.Following) {
 		return false
 	}
 	if at == a.Journal.Last { // a has nothing that b lacks, or is a witness

@@ -26,14 +26,14 @@ const (
 
 // Condition returns the volume's state on this server, with reasons and advice.
 func (f *Facts) Condition() (Condition, []Reason, []Advice) {
-	notBelieved := Reason{Why: WhyNotBelieved, Text: f.Forgot}
+	notBelieved := Reason{Why: WhyNotBelieved, Text: f.DistrustReason}
 	switch {
 	case f.Role == wire.RoleFailed:
 		return FailedHere, []Reason{{Why: WhyFailed, Text: f.Failure}}, f.afterFailure()
 	case !f.Split.IsZero():
 		why, next := []Reason{{Why: WhySplit, Servers: one(f.Split)}}, Resolve(f.State.Master(), f.SplitFrom)
-		if len(f.KeptOff) > 0 {
-			why = append(why, Reason{Why: WhyKeptOff, Servers: one(f.Split), Text: strings.Join(f.KeptOff, ", ")})
+		if len(f.RejectedClients) > 0 {
+			why = append(why, Reason{Why: WhyKeptOff, Servers: one(f.Split), Text: strings.Join(f.RejectedClients, ", ")})
 		}
 		if d := f.DiskHangs; d > 0 { // no command takes effect while it lasts
 			why = append(why, Reason{Why: WhyDiskHangs, For: d, Seq: f.Durable})
@@ -44,7 +44,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 	case f.Role != wire.RoleMaster && f.DiskHangs > 0:
 		why, next := f.diskCondition(f.DiskHangs)
 		return Suspended, why, next
-	case f.Forgot != "" && f.Blank:
+	case f.DistrustReason != "" && f.Blank:
 		if id := f.Keeper(); !id.IsZero() {
 			if why, next := f.copyToCome(id); next != nil { // the loss is irrelevant in that case
 				return Suspended, []Reason{why}, next
@@ -52,27 +52,27 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		}
 		why, next := f.nonEmpty()
 		return Diverged, append([]Reason{notBelieved}, why...), next
-	case f.Forgot != "" && len(f.members()) == 1:
+	case f.DistrustReason != "" && len(f.members()) == 1:
 		restore := Advice{Do: DoRestore, Servers: one(f.Self.ID)}
-		if f.Unlike { // only the image is wrong, so only the image needs restoring
+		if f.ImageMismatch { // only the image is wrong, so only the image needs restoring
 			restore.Do = DoRestoreImage
 		}
 		return Diverged, []Reason{notBelieved}, []Advice{restore, {Do: DoPromote, Loss: true}}
-	case f.Forgot != "" && !f.Resyncing && f.nobodyElse():
+	case f.DistrustReason != "" && !f.Resyncing && f.nobodyElse():
 		in, lost, promote := roster.IDs(f.Newest.InSync), Reason{Why: WhyAllLost}, promoteHighest
 		if len(in) == 1 {
 			lost.Why = WhyOnlyInSync
 			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Greeting != nil && p.Greeting.Last.Seq > f.Last })
 		}
 		return Diverged, []Reason{notBelieved, lost}, []Advice{{Do: DoRestore, Servers: in}, promote}
-	case f.Forgot != "" && !f.Resyncing && f.State.Master() == f.Self.ID:
+	case f.DistrustReason != "" && !f.Resyncing && f.State.Master() == f.Self.ID:
 		return Diverged, []Reason{notBelieved}, []Advice{PromoteAt(f.othersInSync(f.State)...)}
-	case f.Forgot != "" && !f.Resyncing:
+	case f.DistrustReason != "" && !f.Resyncing:
 		forget := f.forgetHere()
 		forget.Resync = true
 		return Diverged, []Reason{notBelieved}, []Advice{forget}
-	case f.Role == wire.RoleSlave && f.History > 0 && f.State.Master() == f.Self.ID:
-		return Suspended, []Reason{{Why: WhyHistoryFull, Seq: f.History}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
+	case f.Role == wire.RoleSlave && f.EpochCount > 0 && f.State.Master() == f.Self.ID:
+		return Suspended, []Reason{{Why: WhyEpochsFull, Seq: f.EpochCount}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
 	case f.Resyncing:
 		return Resyncing, []Reason{{Why: WhyResyncing}}, nil
 	}
@@ -135,7 +135,7 @@ func (f *Facts) nobodyElse() bool {
 	st := f.Newest // our own may be an old copy
 	for _, m := range st.InSync {
 		p := f.Peer(m.ID)
-		if m.ID != f.Self.ID && (p == nil || p.Greeting == nil || !p.Greeting.Forgot && !p.Greeting.Resyncing && !f.replaced(st, m.ID)) {
+		if m.ID != f.Self.ID && (p == nil || p.Greeting == nil || !p.Greeting.Distrusted && !p.Greeting.Resyncing && !f.replaced(st, m.ID)) {
 			return false
 		}
 	}

@@ -31,7 +31,7 @@ const (
 	WhyOwnPromise   Why = "own-promise"
 	WhyNewEpoch     Why = "new-epoch"
 	WhyNoPromises   Why = "no-promises"
-	WhyHistoryEnds  Why = "history-ends"
+	WhyEpochsEnd    Why = "history-ends"
 	WhyDataLost     Why = "data-lost"
 	WhyCreationLate Why = "creation-late"
 	WhyNoTail       Why = "no-tail"
@@ -129,7 +129,7 @@ const (
 	WhyCommittedThere Why = "committed-there" // number, server, number
 	WhyHeldMore       Why = "held-more"       // numbers, epoch
 	WhyImageHolds     Why = "image-holds"     // numbers
-	WhyBeginsBehind   Why = "begins-behind"   // epoch, numbers
+	WhyBeginsAfter    Why = "begins-behind"   // epoch, numbers
 	WhyInitWrites     Why = "init-writes"     // init is writing the image, or was interrupted
 	WhyInitCreates    Why = "init-creates"
 	WhyImageLacks     Why = "image-lacks" // number

@@ -27,20 +27,20 @@ type Facts struct {
 	Peers   []Peer
 	Unasked []record.ServerID // non-members that may already hold the volume to be created
 
-	Failure   string          // of the journal or the image; the role is RoleFailed then
-	Hole      record.Seq      // a record that can never be applied here; 0: none
-	Split     record.ServerID // the other side of a split brain; zero: there is none
-	SplitFrom record.ServerID // that side's master
-	KeptOff   []string        // clients rejected because they wrote on that side
-	Forgot    string          // why this server is distrusted; "": it is trusted
-	Unlike    bool            // the cause is an image that does not belong to the journal
-	Resyncing bool
-	History   record.Seq // length of the epoch history if it is nearly full, else 0
+	Failure         string          // of the journal or the image; the role is RoleFailed then
+	Hole            record.Seq      // a record that can never be applied here; 0: none
+	Split           record.ServerID // the other side of a split brain; zero: there is none
+	SplitFrom       record.ServerID // that side's master
+	RejectedClients []string        // clients rejected because they wrote on that side
+	DistrustReason  string          // why this server is distrusted; "": it is trusted
+	ImageMismatch   bool            // the cause is an image that does not belong to the journal
+	Resyncing       bool
+	EpochCount      record.Seq // length of the epoch history if it is nearly full, else 0
 
 	Last, Durable, Applied record.Seq // of this server's journal and image
 
 	DiskHangs time.Duration // how long a journal fsync has been pending; 0: not overdue
-	Room      Room
+	Space     Space
 	Reserve   int64 // spare bytes that every server must have
 	Needed    int64 // spare bytes required by the largest queued change
 
@@ -91,14 +91,14 @@ type Slave struct {
 	Ahead  record.Seq // the master's last number, when this server is far behind; else 0
 }
 
-// Room is a server's spare space in bytes, and its disk usage.
-type Room struct {
+// Space is a server's spare space in bytes, and its disk usage.
+type Space struct {
 	Spare int64
 	Known bool
 	Disk  wire.Disk
 }
 
-func (m *Room) short(least int64) bool { return m.Known && m.Spare < least }
+func (m *Space) short(least int64) bool { return m.Known && m.Spare < least }
 
 // Peer holds the facts about another server. The progress and probation fields are set only on the master.
 type Peer struct {
@@ -126,7 +126,7 @@ type Peer struct {
 	Hole             record.Seq    // a record that it needs to join and no server can send
 	Hangs            time.Duration // it makes nothing durable, or has not joined
 	NoRoster         time.Duration // it has not accepted the newest roster
-	Room             Room
+	Space            Space
 	Least            int64 // spare bytes that it needs to be readmitted
 	Shed             bool  // records that it lacks were dropped to free space
 

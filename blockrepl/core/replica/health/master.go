@@ -36,7 +36,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 	if next := f.stuck(); next != nil {
 		return Suspended, f.cutOff(Reason{Why: WhyNoMajority}), next
 	}
-	if why, next := f.roomCondition(); next != nil {
+	if why, next := f.spaceCondition(); next != nil {
 		return Suspended, []Reason{why}, next
 	}
 	if why, next := f.fullCondition(); next != nil {

@@ -40,7 +40,7 @@ const (
 	WhyNotBelieved Why = "not-believed"  // Text: the evidence of data loss
 	WhyOnlyInSync  Why = "only-in-sync"  // no other server is in sync
 	WhyAllLost     Why = "all-lost-data" // every other server in sync lost data, too
-	WhyHistoryFull Why = "history-full"  // Seq masterships since all servers were last in sync
+	WhyEpochsFull  Why = "history-full"  // Seq masterships since all servers were last in sync
 	WhyResyncing   Why = "resyncing"
 	WhyRemoved     Why = "removed" // Servers are those of the volume
 	WhyDiskHangs   Why = "disk-hangs"
@@ -74,7 +74,7 @@ const (
 	WhyNoProgress  Why = "no-progress"  // Servers[0] acknowledged nothing above Seq, For
 	WhyNotJoined   Why = "not-joined"   // Servers[0] is linked and has not joined, For
 	WhyNoMajority  Why = "no-majority"  // accepts the newest roster
-	WhyNoRoom      Why = "no-room"      // on Servers[0]; Disk, where it is known
+	WhyNoSpace     Why = "no-room"      // on Servers[0]; Disk, where it is known
 	WhyImageHangs  Why = "image-hangs"  // that of Servers[0], at Seq, For
 )
 
@@ -124,33 +124,33 @@ const (
 
 // Why a command is refused. Most kinds above are used for refusals too.
 const (
-	WhyQuoted      Why = "quoted"       // Text: an error, or a peer's message
-	WhyBlank       Why = "blank"        // this server has never had the volume
-	WhyWitness     Why = "witness"      // this server holds no data; Servers do
-	WhyIsMaster    Why = "is-master"    // the command cannot apply to the master, Servers[0]
-	WhyPromoting   Why = "promoting"    // another promotion is under way
-	WhyChanging    Why = "changing"     // the in-sync set
-	WhyHandsOver   Why = "hands-over"   // the master, to Servers[0]
-	WhyEnding      Why = "ending"       // this server's mastership, or it has ended
-	WhyNoHistory   Why = "no-history"   // Seq masterships are recorded, and no more can be
-	WhyNotApplied  Why = "not-applied"  // this server's image can never hold Seq
-	WhyNotElected  Why = "not-elected"  // the next reason explains why
-	WhyNoHandover  Why = "no-handover"  // the master, Servers[0], answers and has not handed over; Text
-	WhyStopFirst   Why = "stop-first"   // Servers[0] still leads and must be stopped first
-	WhyIfItLeads   Why = "if-it-leads"  // Servers[0] must be cut off first
-	WhyNoSplit     Why = "no-split"     // there is no split brain here
-	WhyPartOfSide  Why = "part-of-side" // this server may lack writes of its side; one of Servers has all
-	WhySideWentOn  Why = "side-went-on" // without this server, perhaps
-	WhyNeedsForce  Why = "needs-force"  // to exclude Servers[0]
-	WhyNotMemberOf Why = "no-member"    // Servers[0] is not among the members, Servers[1:]
-	WhyIsOut       Why = "is-out"       // Servers[0] is not in the in-sync set, Servers[1:]
-	WhyMembersMax  Why = "members-max"  // Seq
-	WhyFewVoters   Why = "few-voters"   // Seq, for the policy majority
-	WhyOneCopy     Why = "one-copy"     // only Servers[0] holds all of the data then
-	WhyNeedsYes    Why = "needs-yes"    // the operator must confirm that
-	WhyOtherVolume Why = "other-volume" // Servers[0] has one of this name
-	WhyLedAlone    Why = "led-alone"    // Servers[0] was forced to lead in a newer epoch
-	WhyMayCreate   Why = "may-create"   // Servers[0] may be creating the volume
+	WhyQuoted       Why = "quoted"       // Text: an error, or a peer's message
+	WhyBlank        Why = "blank"        // this server has never had the volume
+	WhyWitness      Why = "witness"      // this server holds no data; Servers do
+	WhyIsMaster     Why = "is-master"    // the command cannot apply to the master, Servers[0]
+	WhyPromoting    Why = "promoting"    // another promotion is under way
+	WhyChanging     Why = "changing"     // the in-sync set
+	WhyHandsOver    Why = "hands-over"   // the master, to Servers[0]
+	WhyEnding       Why = "ending"       // this server's mastership, or it has ended
+	WhyNoMoreEpochs Why = "no-history"   // Seq masterships are recorded, and no more can be
+	WhyNotApplied   Why = "not-applied"  // this server's image can never hold Seq
+	WhyNotElected   Why = "not-elected"  // the next reason explains why
+	WhyNoHandover   Why = "no-handover"  // the master, Servers[0], answers and has not handed over; Text
+	WhyStopFirst    Why = "stop-first"   // Servers[0] still leads and must be stopped first
+	WhyIfItLeads    Why = "if-it-leads"  // Servers[0] must be cut off first
+	WhyNoSplit      Why = "no-split"     // there is no split brain here
+	WhyPartOfSide   Why = "part-of-side" // this server may lack writes of its side; one of Servers has all
+	WhySideWentOn   Why = "side-went-on" // without this server, perhaps
+	WhyNeedsForce   Why = "needs-force"  // to exclude Servers[0]
+	WhyNotMemberOf  Why = "no-member"    // Servers[0] is not among the members, Servers[1:]
+	WhyIsOut        Why = "is-out"       // Servers[0] is not in the in-sync set, Servers[1:]
+	WhyMembersMax   Why = "members-max"  // Seq
+	WhyFewVoters    Why = "few-voters"   // Seq, for the policy majority
+	WhyOneCopy      Why = "one-copy"     // only Servers[0] holds all of the data then
+	WhyNeedsYes     Why = "needs-yes"    // the operator must confirm that
+	WhyOtherVolume  Why = "other-volume" // Servers[0] has one of this name
+	WhyLedAlone     Why = "led-alone"    // Servers[0] was forced to lead in a newer epoch
+	WhyMayCreate    Why = "may-create"   // Servers[0] may be creating the volume
 )
 
 // Reasons for and against a promotion.
@@ -185,14 +185,14 @@ func VotesOf(ro *roster.Roster, have, need int) Reason {
 	return Reason{Why: WhyVotes, Votes: Votes{len(ro.Voters()), have, need}}
 }
 
-// NoRoom returns the Reason for a server that needs more bytes beyond d.Need. Disk is left zero if d does not
+// NoSpace returns the Reason for a server that needs more bytes beyond d.Need. Disk is left zero if d does not
 // show the shortfall.
-func NoRoom(id record.ServerID, d wire.Disk, more int64) Reason {
+func NoSpace(id record.ServerID, d wire.Disk, more int64) Reason {
 	if d.Need == 0 || d.Free >= d.Need+more {
-		return Because(WhyNoRoom, id)
+		return Because(WhyNoSpace, id)
 	}
 	d.Need += more
-	return Reason{Why: WhyNoRoom, Servers: one(id), Disk: d}
+	return Reason{Why: WhyNoSpace, Servers: one(id), Disk: d}
 }
 
 func one(id record.ServerID) []record.ServerID { return []record.ServerID{id} }

@@ -26,14 +26,14 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 		why, next := f.masterless()
 		return Suspended, why, next
 	}
-	in, full := f.State.HasInSync(f.Self.ID), f.Room.short(f.Reserve)
+	in, full := f.State.HasInSync(f.Self.ID), f.Space.short(f.Reserve)
 	async := self.Role == roster.Async
 	notYet := Reason{Why: WhyNotYet, Seq: f.Last}
 	switch {
 	case in && full:
-		return Suspended, []Reason{f.noRoom(f.Self.ID, &f.Room, f.Reserve)}, []Advice{makeRoomOn(f.Self.ID, &f.Room)}
+		return Suspended, []Reason{f.noSpace(f.Self.ID, &f.Space, f.Reserve)}, []Advice{makeSpaceOn(f.Self.ID, &f.Space)}
 	case !in && full:
-		return CatchingUp, []Reason{notYet, f.noRoom(f.Self.ID, &f.Room, f.Reserve)}, []Advice{makeRoomOn(f.Self.ID, &f.Room)}
+		return CatchingUp, []Reason{notYet, f.noSpace(f.Self.ID, &f.Space, f.Reserve)}, []Advice{makeSpaceOn(f.Self.ID, &f.Space)}
 	case async && f.Slave.Ahead > 0:
 		return CatchingUp, []Reason{{Why: WhyAsyncAt, Seq: f.Last, Of: f.Slave.Ahead}}, nil
 	case async:
@@ -99,7 +99,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	}
 	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
 	help := look
-	switch lost := f.replaced(st, p.ID) || p.Greeting != nil && p.Greeting.Forgot; {
+	switch lost := f.replaced(st, p.ID) || p.Greeting != nil && p.Greeting.Distrusted; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
 	case lost: // it has lost data and needs a server like this one to lead

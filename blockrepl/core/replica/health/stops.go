@@ -82,8 +82,8 @@ func (f *Facts) fullCondition() (Reason, []Advice) {
 // diskCondition reports that this server's journal has hung for d.
 func (f *Facts) diskCondition(d time.Duration) ([]Reason, []Advice) {
 	why, repair := []Reason{{Why: WhyDiskHangs, For: d, Seq: f.Durable}}, Advice{Do: DoRepairDisk, Servers: one(f.Self.ID)}
-	if f.Room.short(f.Reserve) {
-		return append(why, f.noRoom(f.Self.ID, &f.Room, f.Reserve)), []Advice{makeRoomOn(f.Self.ID, &f.Room)}
+	if f.Space.short(f.Reserve) {
+		return append(why, f.noSpace(f.Self.ID, &f.Space, f.Reserve)), []Advice{makeSpaceOn(f.Self.ID, &f.Space)}
 	}
 	others := f.othersInSync(f.InForce)
 	switch {
@@ -95,27 +95,27 @@ func (f *Facts) diskCondition(d time.Duration) ([]Reason, []Advice) {
 	return why, []Advice{repair}
 }
 
-// roomCondition names the in-sync server whose lack of space blocks writes. The advice is nil if there is
+// spaceCondition names the in-sync server whose lack of space blocks writes. The advice is nil if there is
 // none.
-func (f *Facts) roomCondition() (Reason, []Advice) {
-	if f.Room.short(f.Needed) {
-		return f.noRoom(f.Self.ID, &f.Room, f.Needed), []Advice{makeRoomOn(f.Self.ID, &f.Room)}
+func (f *Facts) spaceCondition() (Reason, []Advice) {
+	if f.Space.short(f.Needed) {
+		return f.noSpace(f.Self.ID, &f.Space, f.Needed), []Advice{makeSpaceOn(f.Self.ID, &f.Space)}
 	}
 	for i := range f.Peers {
-		if p := &f.Peers[i]; p.Joined && f.InForce.HasInSync(p.ID) && p.Room.short(f.Needed) {
-			return f.noRoom(p.ID, &p.Room, f.Needed), f.orForget(makeRoomOn(p.ID, &p.Room), p.ID)
+		if p := &f.Peers[i]; p.Joined && f.InForce.HasInSync(p.ID) && p.Space.short(f.Needed) {
+			return f.noSpace(p.ID, &p.Space, f.Needed), f.orForget(makeSpaceOn(p.ID, &p.Space), p.ID)
 		}
 	}
 	return Reason{}, nil
 }
 
-// noRoom returns the Reason for a server with fewer than least spare bytes.
-func (f *Facts) noRoom(id record.ServerID, m *Room, least int64) Reason {
-	return NoRoom(id, m.Disk, least-f.Reserve)
+// noSpace returns the Reason for a server with fewer than least spare bytes.
+func (f *Facts) noSpace(id record.ServerID, m *Space, least int64) Reason {
+	return NoSpace(id, m.Disk, least-f.Reserve)
 }
 
-func makeRoomOn(id record.ServerID, m *Room) Advice {
-	return Advice{Do: DoMakeRoom, Servers: one(id), Path: m.Disk.Path}
+func makeSpaceOn(id record.ServerID, m *Space) Advice {
+	return Advice{Do: DoMakeSpace, Servers: one(id), Path: m.Disk.Path}
 }
 
 // outside explains why a server is out of sync.
@@ -124,13 +124,13 @@ func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
 	out := Reason{Why: WhyOutOfSync, Servers: id, Peer: p.State, Cause: &p.Reason}
 	takeBack := []Advice{{Do: DoTakeBack, Servers: id}}
 	switch {
-	case p.Room.Disk.Short(): // it may not even be able to join
+	case p.Space.Disk.Short(): // it may not even be able to join
 		out.Cause = nil
-		why = []Reason{out, f.noRoom(p.ID, &p.Room, p.Least)}
+		why = []Reason{out, f.noSpace(p.ID, &p.Space, p.Least)}
 	case !p.Joined, p.Reason.Why != "":
 		why = []Reason{out}
-	case p.Room.short(p.Least):
-		why = []Reason{out, f.noRoom(p.ID, &p.Room, p.Least)}
+	case p.Space.short(p.Least):
+		why = []Reason{out, f.noSpace(p.ID, &p.Space, p.Least)}
 	case p.Stops:
 		why = []Reason{out, {Why: WhyStopping, Servers: id}}
 	case p.KeptOut:
@@ -162,8 +162,8 @@ func (f *Facts) bringBack(why []Reason) (next []Advice) {
 	if p == nil {
 		return nil
 	}
-	if slices.ContainsFunc(why, func(r Reason) bool { return r.Why == WhyNoRoom }) {
-		next = append(next, makeRoomOn(p.ID, &p.Room))
+	if slices.ContainsFunc(why, func(r Reason) bool { return r.Why == WhyNoSpace }) {
+		next = append(next, makeSpaceOn(p.ID, &p.Space))
 	}
 	switch {
 	case p.Foreign:

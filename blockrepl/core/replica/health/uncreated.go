@@ -49,7 +49,7 @@ func (f *Facts) uncreated() (Reason, []Advice) {
 			missing = append(missing, p.ID)
 		case p.Differs.Why != "":
 			return Reason{Why: WhyConfigs, Cause: &p.Differs}, []Advice{{Do: DoConfigure}}
-		case g.Forgot:
+		case g.Distrusted:
 			nonEmpty = append(nonEmpty, p.ID)
 		}
 	}

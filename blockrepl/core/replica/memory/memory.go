@@ -67,7 +67,7 @@ func (l *List) ToStore() []wire.Memory {
 // set, or zero if it has none.
 func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reason {
 	switch {
-	case g.Forgot:
+	case g.Distrusted:
 		return health.Fact(health.WhyMarks)
 	case known.Server.IsZero():
 		return health.Reason{}
@@ -130,12 +130,12 @@ func (o *Own) lacks(g *wire.Greeting) bool {
 	if m, ok := o.State.Synced(o.Server.ID); !ok || m != o.Server {
 		return false
 	}
-	if epochs.BeforeAll(o.Journal.History, g.Following) {
+	if epochs.BeforeAll(o.Journal.Epochs, g.Following) {
 		return false // the peer is an old copy, and any losses accepted since are pruned from the history
 	}
-	for i := range o.Journal.History {
+	for i := range o.Journal.Epochs {
 		// If another server began an epoch without those records, that is not our loss.
-		h := &o.Journal.History[i]
+		h := &o.Journal.Epochs[i]
 		given := h.Loss || h.First.Seq <= g.Committed && h.Epoch.Server != o.Server.ID
 		if given && g.Following.Less(h.Epoch) {
 			return false

@@ -41,8 +41,8 @@ func TestLossIsDetectedFromAPeersMemory(t *testing.T) {
 		{"more is committed", &wire.Greeting{State: ours, Following: epoch(1), Committed: 11}, false, health.WhyCommittedThere},
 		{"more was committed, and given up", &wire.Greeting{State: ours, Following: epoch(1), Committed: 11}, true, ""},
 	} {
-		history := []wire.EpochStart{{Epoch: epoch(1), First: record.Pos{Seq: 1}}, {Epoch: epoch(2), First: record.Pos{Seq: 12}, Loss: c.loss}}
-		own := Own{Side: &epochs.Side{State: &ours, Following: epoch(2), Journal: epochs.Journal{History: history, Last: 10}}, Server: a, Promised: epoch(3)}
+		starts := []wire.EpochStart{{Epoch: epoch(1), First: record.Pos{Seq: 1}}, {Epoch: epoch(2), First: record.Pos{Seq: 12}, Loss: c.loss}}
+		own := Own{Side: &epochs.Side{State: &ours, Following: epoch(2), Journal: epochs.Journal{Epochs: starts, Last: 10}}, Server: a, Promised: epoch(3)}
 		if got := own.Lost(b.ID, c.g); got.Why != c.want {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}

@@ -43,7 +43,7 @@ type Slow struct {
 
 // Meter measures write latency per server. The zero value is ready to use.
 type Meter struct {
-	marks   []mark     // for uncommitted records, ascending
+	stamps  []stamp    // for uncommitted records, ascending
 	last    record.Seq // the last number covered by a mark
 	servers []*serverWaits
 	looked  time.Duration
@@ -52,8 +52,8 @@ type Meter struct {
 	Slow    Slow            // the last result of Look
 }
 
-// mark timestamps the records after the previous mark.
-type mark struct {
+// stamp timestamps the records after the previous mark.
+type stamp struct {
 	seq record.Seq
 	n   uint64        // how many
 	at  time.Duration // when they were numbered
@@ -74,11 +74,11 @@ type waitsPart struct {
 
 // Numbered timestamps the records through last and drops the marks of committed ones.
 func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
-	if last <= k.last && len(k.marks) == 0 {
+	if last <= k.last && len(k.stamps) == 0 {
 		return
 	}
 	if done, _ := k.find(commit + 1); done > 0 {
-		k.marks = slices.Delete(k.marks, 0, done)
+		k.stamps = slices.Delete(k.stamps, 0, done)
 	}
 	if last <= k.last {
 		return
@@ -88,16 +88,16 @@ func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
 		n = 1 // the epoch's first record
 	}
 	k.last = last
-	if len(k.marks) >= marksMax {
-		end := &k.marks[len(k.marks)-1]
+	if len(k.stamps) >= marksMax {
+		end := &k.stamps[len(k.stamps)-1]
 		end.seq, end.n = last, end.n+n
 		return
 	}
-	k.marks = append(k.marks, mark{last, n, now})
+	k.stamps = append(k.stamps, stamp{last, n, now})
 }
 
 func (k *Meter) find(seq record.Seq) (int, bool) {
-	return slices.BinarySearchFunc(k.marks, seq, func(m mark, seq record.Seq) int {
+	return slices.BinarySearchFunc(k.stamps, seq, func(m stamp, seq record.Seq) int {
 		return int(min(max(int64(m.seq)-int64(seq), -1), 1))
 	})
 }
@@ -105,8 +105,8 @@ func (k *Meter) find(seq record.Seq) (int, bool) {
 // Acknowledged notes that an awaited server has made from+1..to durable.
 func (k *Meter) Acknowledged(id record.ServerID, from, to record.Seq, now time.Duration) {
 	i, _ := k.find(from + 1)
-	for ; i < len(k.marks) && k.marks[i].seq <= to; i++ {
-		k.server(id).add(now, now-k.marks[i].at, k.marks[i].n)
+	for ; i < len(k.stamps) && k.stamps[i].seq <= to; i++ {
+		k.server(id).add(now, now-k.stamps[i].at, k.stamps[i].n)
 	}
 }
 

@@ -52,16 +52,16 @@ func TestUncommittedMarksAreBounded(t *testing.T) {
 	for seq := record.Seq(2); seq <= 3*marksMax; seq++ {
 		k.Numbered(seq, 0, now)
 	}
-	if len(k.marks) > marksMax {
-		t.Fatalf("%d marks are kept, want at most %d", len(k.marks), marksMax)
+	if len(k.stamps) > marksMax {
+		t.Fatalf("%d marks are kept, want at most %d", len(k.stamps), marksMax)
 	}
 	k.Acknowledged(b, 0, 3*marksMax, now+time.Second)
 	if got := k.Of(b, now+time.Second); got.Writes != 3*marksMax || got.Mean != time.Second {
 		t.Errorf("measured %+v, want %d writes of a second", got, 3*marksMax)
 	}
 	k.Numbered(3*marksMax, 3*marksMax, now)
-	if len(k.marks) != 0 {
-		t.Errorf("%d marks are left when all is committed", len(k.marks))
+	if len(k.stamps) != 0 {
+		t.Errorf("%d marks are left when all is committed", len(k.stamps))
 	}
 }
 

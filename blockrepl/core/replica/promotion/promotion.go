@@ -122,7 +122,7 @@ func (c *Case) Judge() (*Report, *Tally) {
 			known = max(known, g.Last.Seq)
 			at := epochs.Common(self.Journal, epochs.SideOf(p.ID, g).Journal)
 			switch {
-			case !epochs.Knows(self.Journal.History, g.Following):
+			case !epochs.Knows(self.Journal.Epochs, g.Following):
 				// The peer follows an epoch unknown here. After the point of divergence, the same numbers
 				// name different records.
 				same, end = min(same, at), max(end, g.Last.Seq, c.Last)
@@ -177,10 +177,10 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 		c.standing(rep, h)
 	case c.Resyncing:
 		no(health.Because(health.WhyResyncing))
-	case c.Forgot != "" && c.Hole > c.Applied: // it would lead, and never serve
+	case c.DistrustReason != "" && c.Hole > c.Applied: // it would lead, and never serve
 		no(health.Reason{Why: health.WhyNotApplied, Seq: c.Hole})
-	case c.Forgot != "":
-		ifLost(health.Reason{Why: health.WhyNotBelieved, Text: c.Forgot})
+	case c.DistrustReason != "":
+		ifLost(health.Reason{Why: health.WhyNotBelieved, Text: c.DistrustReason})
 	case !h.other.IsZero() && (h.master == nil || !base.HasInSync(c.Self.ID)):
 		// This server may have seen neither side's epoch, and so know of no split itself.
 		ifLost(health.Because(health.WhyParted, base.Epoch.Server, h.other))

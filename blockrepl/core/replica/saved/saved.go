@@ -28,17 +28,17 @@ type Start struct {
 	// Sums are the header sums of the last records, the newest last: Sums[len-1]
 	// is Last.Sum. At least those above Hard.Checkpoint, as far as kept.
 	Sums []uint64
-	// Forgot is the evidence from this server's marks file that its journal once held more, or "".
-	Forgot string
-	// Unlike explains why the image does not belong to the journal, or is "". It is not persisted and the
+	// DistrustReason is the evidence from this server's marks file that its journal once held more, or "".
+	DistrustReason string
+	// ImageMismatch explains why the image does not belong to the journal, or is "". It is not persisted and the
 	// samples stay unchanged, so the next start accepts the correct image if it is back.
-	Unlike string
+	ImageMismatch string
 	// Bytes is the total size of records First..Last.
 	Bytes int64
 	// Free is the number of bytes available for journal and image.
 	Free int64
 	// Image is the share of Free that the image may take.
-	Image wire.Room
+	Image wire.ImageSpace
 }
 
 // Store is one atomic journal batch: first Cut, then Reset, then the Records, with
@@ -58,10 +58,10 @@ type Store struct {
 //
 // Invariant: Following <= State.Epoch <= Promised.
 type Hard struct {
-	State     wire.State   // holds the newest accepted roster
-	Promised  record.Epoch // this server rejects all older epochs
-	Following record.Epoch // the epoch of the journal's tail
-	History   []wire.EpochStart
+	State     wire.State        // holds the newest accepted roster
+	Promised  record.Epoch      // this server rejects all older epochs
+	Following record.Epoch      // the epoch of the journal's tail
+	Epochs    []wire.EpochStart `json:"History"`
 	// Life is a random value drawn when this server finds that it lost acknowledged records or promises. It
 	// changes the server's Incarnation.
 	Life uint64 `json:",omitempty"`
@@ -81,9 +81,9 @@ type Hard struct {
 	// Image holds samples of the image at Checkpoint. The shell compares them at startup to detect a swapped
 	// image.
 	Image []Sample
-	// Forgot explains why this server is distrusted, or is "". It is persisted so that a second restart does
+	// DistrustReason explains why this server is distrusted, or is "". It is persisted so that a second restart does
 	// not hide the loss.
-	Forgot string
+	DistrustReason string `json:"Forgot"`
 	// KeptOut lists the responsive servers that the operator excluded, from the newest members record, so
 	// that the next master does not readmit them at once.
 	KeptOut []record.ServerID `json:"Held,omitempty"` // the key predates the field name
@@ -107,7 +107,7 @@ type Resync struct {
 // Clone copies the state, so that the copy may be written while the state changes.
 func (h *Hard) Clone() *Hard {
 	c := *h
-	c.History = slices.Clone(h.History)
+	c.Epochs = slices.Clone(h.Epochs)
 	if h.Resync != nil {
 		m := *h.Resync
 		c.Resync = &m
@@ -133,8 +133,8 @@ func (h *Hard) Lost(self record.ServerID, last record.Seq) health.Reason {
 	if h.Checkpoint > last {
 		return health.Fact(health.WhyImageHolds, h.Checkpoint, last)
 	}
-	if n := len(h.History); n > 0 && h.Following.Server == self && h.History[n-1].Epoch == h.Following && h.History[n-1].First.Seq > last {
-		return health.Fact(health.WhyBeginsBehind, h.Following, h.History[n-1].First.Seq, last)
+	if n := len(h.Epochs); n > 0 && h.Following.Server == self && h.Epochs[n-1].Epoch == h.Following && h.Epochs[n-1].First.Seq > last {
+		return health.Fact(health.WhyBeginsAfter, h.Following, h.Epochs[n-1].First.Seq, last)
 	}
 	return health.Reason{}
 }

@@ -32,16 +32,16 @@ const (
 
 // Table holds the attachments and the volume's size as of one number.
 type Table struct {
-	AsOf    record.Seq
-	Size    int64   // bytes
-	Entries []Entry // ascending by Identity
-	Back    *Back   `json:",omitempty"` // nil: no rollback is in progress
-	bytes   int     // size of Entries; 0: not counted yet
+	AsOf     record.Seq
+	Size     int64     // bytes
+	Entries  []Entry   // ascending by Identity
+	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
+	bytes    int       // size of Entries; 0: not counted yet
 }
 
-// Back describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
+// Rollback describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
 // It is immutable.
-type Back struct {
+type Rollback struct {
 	Name string     // the bookmark taken at the start of the rollback
 	To   record.Seq // the number whose state is being restored
 	// Mixed: an earlier rollback was unfinished, so the bookmark is inconsistent too.
@@ -49,7 +49,7 @@ type Back struct {
 }
 
 // Undo returns the bookmark that undoes the rollback, or "" if it is inconsistent.
-func (b *Back) Undo() string {
+func (b *Rollback) Undo() string {
 	if b.Mixed {
 		return ""
 	}
@@ -57,7 +57,7 @@ func (b *Back) Undo() string {
 }
 
 // End returns the Bookmark that ends the rollback. It removes an inconsistent bookmark.
-func (b *Back) End() Bookmark { return Bookmark{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
+func (b *Rollback) End() Bookmark { return Bookmark{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
 
 // Entry is one client identity's newest attachment.
 type Entry struct {
@@ -70,8 +70,8 @@ type Entry struct {
 	Route uint64 `json:"-"`
 }
 
-// Mark is the payload of a KindMark record.
-type Mark struct {
+// MarkPayload is the payload of a KindMark record.
+type MarkPayload struct {
 	Detach   bool   `json:"detach,omitempty"` // ends the record's attachment
 	Identity string `json:"identity,omitempty"`
 	Token    uint64 `json:"token,omitempty"`
@@ -91,10 +91,10 @@ type Bookmark struct {
 	Name   string        `json:"name"`
 	Keep   time.Duration `json:"keep,omitempty"` // 0: until it is removed
 	Remove bool          `json:"remove,omitempty"`
-	// Back starts a rollback to that number. The volume is inconsistent until a record with the same name
+	// RollbackTo starts a rollback to that number. The volume is inconsistent until a record with the same name
 	// sets Done or Remove.
-	Back record.Seq `json:"back,omitempty"`
-	Done bool       `json:"done,omitempty"`
+	RollbackTo record.Seq `json:"back,omitempty"`
+	Done       bool       `json:"done,omitempty"`
 }
 
 // BookmarkOf returns the bookmark in a record, or nil.
@@ -110,11 +110,11 @@ func BookmarkOf(r *record.Record) *Bookmark {
 }
 
 // Record encodes the mark as an unsealed record.
-func (m Mark) Record() *record.Record { return record.NewState(record.KindMark, encode(m)) }
+func (m MarkPayload) Record() *record.Record { return record.NewState(record.KindMark, encode(m)) }
 
 // ReadMark is the inverse of Mark.Record.
-func ReadMark(r *record.Record) (Mark, error) {
-	var m Mark
+func ReadMark(r *record.Record) (MarkPayload, error) {
+	var m MarkPayload
 	b, err := r.Payload(nil)
 	if err == nil {
 		err = json.Unmarshal(b, &m)
@@ -138,7 +138,7 @@ type Change struct {
 	size       int64 // of a resize, else 0
 	origin     record.ServerID
 	attachment uint64
-	mark       *Mark // nil if it does not parse; every server must then ignore it alike
+	mark       *MarkPayload // nil if it does not parse; every server must then ignore it alike
 }
 
 // ChangeOf returns a record's Change, or false if it does not affect the table.
@@ -250,11 +250,11 @@ func (t *Table) Apply(c *Change, shared bool) {
 // bookmark records the start or end of a rollback.
 func (t *Table) bookmark(b *Bookmark, at int64) {
 	switch {
-	case b.Back != 0:
+	case b.RollbackTo != 0:
 		t.endAll(uint64(max(0, at)))
-		t.Back = &Back{Name: b.Name, To: b.Back, Mixed: t.Back != nil}
-	case t.Back != nil && t.Back.Name == b.Name && (b.Done || b.Remove):
-		t.Back = nil
+		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil}
+	case t.Rollback != nil && t.Rollback.Name == b.Name && (b.Done || b.Remove):
+		t.Rollback = nil
 	}
 }
 

@@ -30,7 +30,7 @@ func TestTableIsBoundedAsJSON(t *testing.T) {
 			id := record.MustServerID("server-8")
 			const top = math.MaxUint64
 			for i := range uint64(entriesMax + 10) {
-				rec := Mark{Identity: fmt.Sprintf("%06d", i) + c.text, Token: top - i}.Record()
+				rec := MarkPayload{Identity: fmt.Sprintf("%06d", i) + c.text, Token: top - i}.Record()
 				rec.Volume, rec.Origin = record.VolumeID{1}, id
 				rec.Seal(record.Epoch{Counter: top, Server: id}, record.Pos{Seq: top - entriesMax - 20 + record.Seq(i)}, 0)
 				change, _ := ChangeOf(rec)
@@ -72,13 +72,13 @@ func TestRollbackEndsEachAttachmentForGood(t *testing.T) {
 		{Identity: "none", Gen: 3, Attached: true},
 	}}
 	change := func(seq record.Seq, b Bookmark) {
-		rec := Mark{Detach: true, Bookmark: &b}.Record()
+		rec := MarkPayload{Detach: true, Bookmark: &b}.Record()
 		rec.Volume = record.VolumeID{1}
 		rec.Seal(record.Epoch{Counter: 1, Server: record.MustServerID("a")}, record.Pos{Seq: seq - 1}, int64(now))
 		c, _ := ChangeOf(rec)
 		tab.Apply(&c, false)
 	}
-	change(10, Bookmark{Name: "before", Back: 5})
+	change(10, Bookmark{Name: "before", RollbackTo: 5})
 	for name, want := range map[string]uint64{"clock": now, "counts": 8, "none": 0} {
 		if got := tab.Token(name); got != want {
 			t.Errorf("token of %s: %d, want %d", name, got, want)
@@ -87,15 +87,15 @@ func TestRollbackEndsEachAttachmentForGood(t *testing.T) {
 	if h := tab.Holder(); h != nil {
 		t.Errorf("%s is attached", h.Identity)
 	}
-	if tab.Back == nil || *tab.Back != (Back{Name: "before", To: 5}) {
-		t.Errorf("the way back is %+v", tab.Back)
+	if tab.Rollback == nil || *tab.Rollback != (Rollback{Name: "before", To: 5}) {
+		t.Errorf("the way back is %+v", tab.Rollback)
 	}
-	change(11, Bookmark{Name: "again", Back: 10})
+	change(11, Bookmark{Name: "again", RollbackTo: 10})
 	change(12, Bookmark{Name: "before", Done: true})
-	if tab.Back == nil || *tab.Back != (Back{Name: "again", To: 10, Mixed: true}) {
-		t.Errorf("the second way back is %+v", tab.Back)
+	if tab.Rollback == nil || *tab.Rollback != (Rollback{Name: "again", To: 10, Mixed: true}) {
+		t.Errorf("the second way back is %+v", tab.Rollback)
 	}
-	if change(13, tab.Back.End()); tab.Back != nil {
-		t.Errorf("the way back goes on: %+v", tab.Back)
+	if change(13, tab.Rollback.End()); tab.Rollback != nil {
+		t.Errorf("the way back goes on: %+v", tab.Rollback)
 	}
 }

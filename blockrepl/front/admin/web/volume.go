@@ -15,7 +15,7 @@ type volumePage struct {
 	Volume      *row
 	Status      *client.VolumeStatus // of the authoritative server; nil if it did not answer
 	Space       *client.SpaceStatus  // the most that a copy uses, and the least that one has free
-	Members     []member
+	Members     []memberRow
 	Clients     []attached
 	Timeline    *timeline
 	Bookmarks   []client.Bookmark // without automatic ones, newest first
@@ -28,8 +28,8 @@ type volumePage struct {
 	Missing     []string
 }
 
-// member is a row of the table of members. Unknown parts are nil.
-type member struct {
+// memberRow is a row of the table of members. Unknown parts are nil.
+type memberRow struct {
 	Badge      badge
 	Status     *client.VolumeStatus // its own view
 	Peer       *client.PeerStatus   // the master's view
@@ -74,7 +74,7 @@ func (p *pages) showVolume(r *http.Request, now *view, name string) *frame {
 // addMember adds a member's row, its clients and its view of the archive.
 func (p *volumePage) addMember(b badge, d *detail) {
 	st := d.members[b.Server]
-	m := member{Badge: b, Status: st, Promotable: st != nil && !slices.Contains([]string{"master", "witness", "split"}, b.Class)}
+	m := memberRow{Badge: b, Status: st, Promotable: st != nil && !slices.Contains([]string{"master", "witness", "split"}, b.Class)}
 	if master := d.members[p.Volume.Master]; master != nil {
 		if master == st {
 			m.Waits = st.Waits

@@ -25,7 +25,7 @@ func preallocated(t *testing.T, dir string, size int64) *Image {
 
 func left(t *testing.T, im *Image) int64 {
 	t.Helper()
-	r, ok := im.Room()
+	r, ok := im.SpaceNeed()
 	if !ok {
 		t.Fatal("Room of an image that nobody uses: not known")
 	}
@@ -47,11 +47,11 @@ func TestRoomEqualsUnallocatedSpace(t *testing.T) {
 	if got := left(t, preallocated(t, t.TempDir(), size)); got != 0 {
 		t.Errorf("a preallocated file: %d bytes are left", got)
 	}
-	if got := RoomOf(filepath.Join(t.TempDir(), "none"), size); got.Left != size || got.Spare == 0 {
+	if got := SpaceNeedOf(filepath.Join(t.TempDir(), "none"), size); got.Left != size || got.Spare == 0 {
 		t.Errorf("no file: %+v", got)
 	}
 	dev := at(t, Options{Path: loop(t, size)})
-	if r, ok := dev.Room(); !ok || r.Left != 0 || r.Spare != 0 {
+	if r, ok := dev.SpaceNeed(); !ok || r.Left != 0 || r.Spare != 0 {
 		t.Errorf("a device: %+v, %t", r, ok)
 	}
 }
@@ -59,11 +59,11 @@ func TestRoomEqualsUnallocatedSpace(t *testing.T) {
 func TestRoomDoesNotWaitForTheApplier(t *testing.T) {
 	im := sparse(t, 1<<20)
 	im.locks.lock(1)
-	if r, ok := im.Room(); ok {
+	if r, ok := im.SpaceNeed(); ok {
 		t.Errorf("beside a change: %+v", r)
 	}
 	im.locks.unlock(1)
-	if _, ok := im.Room(); !ok {
+	if _, ok := im.SpaceNeed(); !ok {
 		t.Error("after it: not known")
 	}
 }

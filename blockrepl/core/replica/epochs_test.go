@@ -17,7 +17,7 @@ import (
 func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
-		n.cfg.History = 3
+		n.cfg.EpochsKept = 3
 	}
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -30,7 +30,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 		}
 	}
 	restart(10)
-	if n := len(a.r.hard.History); n < 3 || n >= 6 {
+	if n := len(a.r.hard.Epochs); n < 3 || n >= 6 {
 		t.Errorf("%d lines are kept, want 3 to 5", n)
 	}
 
@@ -40,7 +40,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 		t.Fatalf("forget: %+v", res)
 	}
 	restart(10)
-	if n := len(a.r.hard.History); n < 13 {
+	if n := len(a.r.hard.Epochs); n < 13 {
 		t.Errorf("%d lines are kept although a member was away for 10 masterships", n)
 	}
 
@@ -68,7 +68,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Continue)
 	for _, n := range c.nodes {
-		n.cfg.History = 1
+		n.cfg.EpochsKept = 1
 	}
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -87,7 +87,7 @@ func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 		c.start("a")
 		c.pass(time.Second)
 	}
-	if h := a.r.hard.History; !epochs.BeforeAll(h, old.State.Epoch) {
+	if h := a.r.hard.Epochs; !epochs.BeforeAll(h, old.State.Epoch) {
 		t.Fatalf("history %+v still knows epoch %v", h, old.State.Epoch)
 	}
 	c.kill("c")
@@ -108,7 +108,7 @@ func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 func TestOldCopyFromBeforeALossIsNotASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
-		n.cfg.History = 2
+		n.cfg.EpochsKept = 2
 	}
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -136,7 +136,7 @@ func TestOldCopyFromBeforeALossIsNotASplitBrain(t *testing.T) {
 		c.start("c")
 		c.pass(time.Second)
 	}
-	if h := third.r.hard.History; !epochs.BeforeAll(h, older.hard.State.Epoch) || h[0].First.Seq > older.hard.Checkpoint {
+	if h := third.r.hard.Epochs; !epochs.BeforeAll(h, older.hard.State.Epoch) || h[0].First.Seq > older.hard.Checkpoint {
 		t.Fatalf("history %+v; the copy is of epoch %v, number %d", h, older.hard.State.Epoch, older.hard.Checkpoint)
 	}
 	c.kill("b")
@@ -159,9 +159,9 @@ func TestFullHistoryIsARefusal(t *testing.T) {
 	c.pass(time.Second)
 	c.kill("a")
 	a := c.node("a")
-	first := a.hard.History[0]
-	for len(a.hard.History) < HistoryMax-historyReserve {
-		a.hard.History = append([]wire.EpochStart{first}, a.hard.History...)
+	first := a.hard.Epochs[0]
+	for len(a.hard.Epochs) < EpochsMax-epochsReserve {
+		a.hard.Epochs = append([]wire.EpochStart{first}, a.hard.Epochs...)
 	}
 	c.start("a")
 	c.pass(5 * time.Second)
@@ -175,8 +175,8 @@ func TestFullHistoryIsARefusal(t *testing.T) {
 	c.pass(time.Second)
 	a.want(health.Healthy)
 	c.kill("a")
-	for len(a.hard.History) < HistoryMax {
-		a.hard.History = append([]wire.EpochStart{first}, a.hard.History...)
+	for len(a.hard.Epochs) < EpochsMax {
+		a.hard.Epochs = append([]wire.EpochStart{first}, a.hard.Epochs...)
 	}
 	c.start("a")
 	c.pass(time.Second)

@@ -32,8 +32,8 @@ const (
 var stateNames = [states]string{"down", "blank", "lost", "redo", "following", "catch-up", "resync", "candidate",
 	"starting", "serving", "writing", "changing", "suspended", "failed"}
 
-// Marks counts faults by server state, to show a run's coverage and not only that it passed.
-type Marks struct {
+// Coverage counts faults by server state, to show a run's coverage and not only that it passed.
+type Coverage struct {
 	count  [faults][states]int
 	frames [faults]int // for faults too frequent to count by state
 	things [notables]int
@@ -88,9 +88,9 @@ var notableNames = [notables]string{"two lines", "accepted loss", "wrong old-mas
 	"configurations differed", "taken over by itself", "left out by a majority", "obeyed where cut off", "majority aided",
 	"left out for want of room", "handed over for want of room", "kept records given up", "records refused for want of room", "trim without a record", "taken back by command"}
 
-func (m *Marks) note(t notable) { m.things[t]++ }
+func (m *Coverage) note(t notable) { m.things[t]++ }
 
-func (m *Marks) hit(f fault, st state) { m.count[f][st]++ }
+func (m *Coverage) hit(f fault, st state) { m.count[f][st]++ }
 
 // must lists the combinations that any large run must cover: every machine fault in every server state, and
 // every other fault at least once.
@@ -138,7 +138,7 @@ var must = func() (list [faults][states]bool) {
 }()
 
 // missing returns the required combinations that did not occur.
-func (m *Marks) missing() []string {
+func (m *Coverage) missing() []string {
 	var out []string
 	for f := range faults {
 		if f.often() && m.frames[f] == 0 {
@@ -161,7 +161,7 @@ func (m *Marks) missing() []string {
 }
 
 // String formats the counts as a table.
-func (m *Marks) String() string {
+func (m *Coverage) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%-10s", "")
 	for _, st := range stateNames {

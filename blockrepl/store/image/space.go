@@ -9,8 +9,8 @@ import (
 // Comes from: stat and statfs of the image file. Does: computes how much more space the image may need. Goes
 // to: the space watch, which holds clients off before the disk is full.
 
-// Room is the space that an image may still need from its file system.
-type Room struct {
+// SpaceNeed is the space that an image may still need from its file system.
+type SpaceNeed struct {
 	// Left is the number of unallocated bytes; 0 for a device. It grows again when TRIM punches holes.
 	Left int64
 	// Spare is the extra space that overwriting allocated blocks may need, in bytes.
@@ -21,17 +21,17 @@ type Room struct {
 	Total int64
 }
 
-// Room returns the image's Room without blocking. It returns false during an apply or if the image has
+// SpaceNeed returns the image's Room without blocking. It returns false during an apply or if the image has
 // halted.
-func (im *Image) Room() (Room, bool) {
+func (im *Image) SpaceNeed() (SpaceNeed, bool) {
 	if !im.locks.tryRLock(1) {
-		return Room{}, false
+		return SpaceNeed{}, false
 	}
 	defer im.locks.runlock(1)
 	if im.halt.Load() != nil {
-		return Room{}, false
+		return SpaceNeed{}, false
 	}
-	r, err := im.disk.room()
+	r, err := im.disk.spaceNeed()
 	return r, err == nil
 }
 
@@ -40,34 +40,34 @@ func (im *Image) KeepBlocks(keep bool) { im.disk.keepBlocks(keep) }
 
 func (d *file) keepBlocks(keep bool) { d.keeps.Store(keep) }
 
-func (d *file) room() (Room, error) {
+func (d *file) spaceNeed() (SpaceNeed, error) {
 	if d.device {
-		return Room{}, nil // the pool below a thin device is not visible here
+		return SpaceNeed{}, nil // the pool below a thin device is not visible here
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(d.fd, &st); err != nil {
-		return Room{}, fmt.Errorf("stat: %w", err)
+		return SpaceNeed{}, fmt.Errorf("stat: %w", err)
 	}
 	var fs unix.Statfs_t
 	if err := unix.Fstatfs(d.fd, &fs); err != nil {
-		return Room{}, fmt.Errorf("statfs: %w", err)
+		return SpaceNeed{}, fmt.Errorf("statfs: %w", err)
 	}
-	return roomOf(d.size, &st, &fs), nil
+	return spaceNeedOf(d.size, &st, &fs), nil
 }
 
-// RoomOf is Room of a file that is not open, for a volume of size bytes. Where nothing
+// SpaceNeedOf is Room of a file that is not open, for a volume of size bytes. Where nothing
 // can be looked at all of it is left.
-func RoomOf(path string, size int64) Room {
+func SpaceNeedOf(path string, size int64) SpaceNeed {
 	var st unix.Stat_t
 	var fs unix.Statfs_t
 	if unix.Stat(path, &st) != nil || unix.Statfs(path, &fs) != nil {
-		return Room{Left: size, Spare: unknownSpare}
+		return SpaceNeed{Left: size, Spare: unknownSpare}
 	}
-	return roomOf(size, &st, &fs)
+	return spaceNeedOf(size, &st, &fs)
 }
 
-func roomOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) Room {
-	return Room{
+func spaceNeedOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) SpaceNeed {
+	return SpaceNeed{
 		// A file longer than its volume may have its blocks behind the volume's end.
 		Left:       max(0, max(size, st.Size)-st.Blocks*512),
 		Spare:      spareOf(int64(fs.Type)),

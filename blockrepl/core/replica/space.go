@@ -16,7 +16,7 @@ import (
 //
 //	shed         drops records kept for out-of-sync servers
 //	excludeFull  excludes a slave that stays full, or hands over if the master does
-//	hasRoom      makes changes wait
+//	hasSpace      makes changes wait
 //
 // Goes to: floor.go, exclude.go, write.go. A full slave drops incoming records and requests them again once
 // it has space.
@@ -25,9 +25,9 @@ import (
 // p has not reported its space.
 func (r *Replica) spare(p *peer) (int64, bool) {
 	if p == nil {
-		return r.free - r.kept.Above(r.durable), true
+		return r.freeBytes - r.keptBytes.Above(r.durable), true
 	}
-	return p.free - r.kept.Above(p.durable), p.free > 0
+	return p.freeBytes - r.keptBytes.Above(p.durable), p.freeBytes > 0
 }
 
 // short reports whether a server is known to have fewer than least spare bytes.
@@ -57,31 +57,31 @@ func (r *Replica) idOf(p *peer) record.ServerID {
 	return p.id
 }
 
-// hasRoom reports whether there is space to number rec. Trims and attach records take almost none and may
+// hasSpace reports whether there is space to number rec. Trims and attach records take almost none and may
 // bypass waiting writes, but only up to smallMost, since the disk may be completely full.
-func (r *Replica) hasRoom(rec *record.Record) bool {
-	if takesRoom(rec) {
-		return r.lackingRoom(int64(len(rec.Raw))).IsZero()
+func (r *Replica) hasSpace(rec *record.Record) bool {
+	if takesSpace(rec) {
+		return r.lackingSpace(int64(len(rec.Raw))).IsZero()
 	}
-	return r.last.Seq < r.commit+smallMost || r.lackingRoom(0).IsZero()
+	return r.last.Seq < r.commit+smallMost || r.lackingSpace(0).IsZero()
 }
 
-// takesRoom reports whether a record may allocate space in the image.
-func takesRoom(rec *record.Record) bool {
+// takesSpace reports whether a record may allocate space in the image.
+func takesSpace(rec *record.Record) bool {
 	return rec.Kind == record.KindWrite || rec.Kind == record.KindZero
 }
 
-// roomFor returns the spare space required for a change of n bytes, which is stored in both journal and
+// spaceFor returns the spare space required for a change of n bytes, which is stored in both journal and
 // image.
-func roomFor(n int64) int64 { return SpaceReserve + 2*n }
+func spaceFor(n int64) int64 { return SpaceReserve + 2*n }
 
-// lackingRoom returns the first in-sync server that may lack space for a change of n bytes, or zero.
-func (r *Replica) lackingRoom(n int64) record.ServerID {
-	if r.short(nil, roomFor(n)) {
+// lackingSpace returns the first in-sync server that may lack space for a change of n bytes, or zero.
+func (r *Replica) lackingSpace(n int64) record.ServerID {
+	if r.short(nil, spaceFor(n)) {
 		return r.cfg.Self
 	}
 	for _, p := range r.peers {
-		if p.joined && inSync(r.state(), p.id) && r.short(p, roomFor(n)) {
+		if p.joined && inSync(r.state(), p.id) && r.short(p, spaceFor(n)) {
 			return p.id
 		}
 	}
@@ -89,14 +89,14 @@ func (r *Replica) lackingRoom(n int64) record.ServerID {
 	return id
 }
 
-// rooms yields the reported image space of each in-sync server.
-func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
-	return func(yield func(record.ServerID, wire.Room) bool) {
-		if r.image.Bytes > 0 && !yield(r.cfg.Self, r.image) {
+// imageSpaces yields the reported image space of each in-sync server.
+func (r *Replica) imageSpaces() iter.Seq2[record.ServerID, wire.ImageSpace] {
+	return func(yield func(record.ServerID, wire.ImageSpace) bool) {
+		if r.imageSpace.Bytes > 0 && !yield(r.cfg.Self, r.imageSpace) {
 			return
 		}
 		for _, p := range r.peers {
-			if p.joined && p.image.Bytes > 0 && inSync(r.state(), p.id) && !yield(p.id, p.image) {
+			if p.joined && p.imageSpace.Bytes > 0 && inSync(r.state(), p.id) && !yield(p.id, p.imageSpace) {
 				return
 			}
 		}
@@ -108,7 +108,7 @@ func (r *Replica) rooms() iter.Seq2[record.ServerID, wire.Room] {
 // until the next measurement. If the measurement is current, one change of any size may proceed, and
 // SpaceReserve plus the server's own margin must absorb it.
 func (r *Replica) tightImage() (record.ServerID, record.Seq) {
-	for id, at := range r.rooms() {
+	for id, at := range r.imageSpaces() {
 		if n := r.bytesInFlight(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
 			return id, at.At
 		}
@@ -121,16 +121,16 @@ func (r *Replica) bytesInFlight(seq record.Seq) int64 {
 	if seq >= r.last.Seq {
 		return 0
 	}
-	return r.plain.Above(seq)
+	return r.plainBytes.Above(seq)
 }
 
 // onSpace records this server's free space. If it is low and records are kept only for crash recovery, it
 // requests a checkpoint so that they can be trimmed.
 func (r *Replica) onSpace(ev Space) {
-	r.free, r.image = ev.Free, ev.Image
+	r.freeBytes, r.imageSpace = ev.Free, ev.Image
 	r.announceDisk(ev.Disk)
 	r.trimPlain()
-	if r.free < roomLow && r.hard.Resync == nil && r.applied > r.hard.Checkpoint && r.kept.Above(r.hard.Checkpoint) > r.free/4 {
+	if r.freeBytes < spaceLow && r.hard.Resync == nil && r.applied > r.hard.Checkpoint && r.keptBytes.Above(r.hard.Checkpoint) > r.freeBytes/4 {
 		r.out.SyncImage = max(r.out.SyncImage, r.applied)
 	}
 }
@@ -138,7 +138,7 @@ func (r *Replica) onSpace(ev Space) {
 // dropsForSpace reports whether this slave drops rec for lack of space. It then drops all later records too, which
 // would pile up in memory.
 func (r *Replica) dropsForSpace(rec *record.Record) bool {
-	if !r.slave.full && takesRoom(rec) && r.short(nil, int64(len(rec.Raw))) {
+	if !r.slave.full && takesSpace(rec) && r.short(nil, int64(len(rec.Raw))) {
 		r.slave.full = true
 		r.slave.window.Clear()
 		r.count("records_refused", 1)
@@ -164,18 +164,18 @@ func (r *Replica) Stranded() bool {
 	if r.role() != wire.RoleSlave || !r.slave.joined || inSync(&r.hard.State, r.cfg.Self) {
 		return false
 	}
-	return r.slave.full || r.free < SpaceReserve || r.diskHangs() > 0
+	return r.slave.full || r.freeBytes < SpaceReserve || r.diskHangs() > 0
 }
 
 // paused reports whether the stream to p is paused because p is full and no write waits for it.
 func (r *Replica) paused(p *peer) bool {
-	return p.free > 0 && p.free < SpaceReserve && !r.waited(p.id)
+	return p.freeBytes > 0 && p.freeBytes < SpaceReserve && !r.waited(p.id)
 }
 
-// makeRoom tries on each tick of the master to unblock changes that wait for space.
-func (r *Replica) makeRoom() {
+// makeSpace tries on each tick of the master to unblock changes that wait for space.
+func (r *Replica) makeSpace() {
 	for _, p := range r.peers {
-		p.crowded = p.crowded && (!p.joined || r.short(p, roomAgain))
+		p.excludedFull = p.excludedFull && (!p.joined || r.short(p, spaceAgain))
 	}
 	r.shed()
 	if r.policy() == roster.Majority {
@@ -187,7 +187,7 @@ func (r *Replica) makeRoom() {
 // servers, then for those catching up. They will need a resync. Records for the other side of a split brain
 // stay, since the operator may choose ours.
 func (r *Replica) shed() {
-	least, full := int64(roomLow), record.ServerID{}
+	least, full := int64(spaceLow), record.ServerID{}
 	for p := range r.linkedInSync() {
 		if n, known := r.spare(p); known && n < least {
 			least, full = n, r.idOf(p)
@@ -205,14 +205,14 @@ func (r *Replica) shed() {
 	}
 	for _, p := range r.peers {
 		need := r.needs(p)
-		if p.shed || stays(p) || need >= kept || p.joined && least >= 2*SpaceReserve {
+		if p.recordsShed || stays(p) || need >= kept || p.joined && least >= 2*SpaceReserve {
 			continue
 		}
-		n := r.kept.Above(need) - r.kept.Above(kept)
+		n := r.keptBytes.Above(need) - r.keptBytes.Above(kept)
 		if n <= max(0, least/4) { // hardly worth a resync
 			continue
 		}
-		p.shed, r.master.pressed = true, true
+		p.recordsShed, r.master.trimNow = true, true
 		r.warn(NoteShed,
 			"server", p.id.String(), "bytes", n, "full", full.String())
 		if p.joined {
@@ -229,7 +229,7 @@ func (r *Replica) excludeFull() {
 	any := false
 	for p := range r.linkedInSync() {
 		any = any || !r.short(p, SpaceReserve)
-		if p != nil && !r.short(p, roomAgain) && p.state == health.Live && !p.resyncing && to == nil {
+		if p != nil && !r.short(p, spaceAgain) && p.state == health.Live && !p.resyncing && to == nil {
 			to = p
 		}
 	}
@@ -237,7 +237,7 @@ func (r *Replica) excludeFull() {
 		switch {
 		case !r.short(p, SpaceReserve):
 			*since = 0
-		case p != nil && p.yielded != 0 && r.now.Sub(p.yielded) <= r.cfg.PeerTimeout:
+		case p != nil && p.yieldedAt != 0 && r.now.Sub(p.yieldedAt) <= r.cfg.PeerTimeout:
 			return any
 		case *since == 0:
 			*since = r.now
@@ -245,28 +245,28 @@ func (r *Replica) excludeFull() {
 		return *since != 0 && r.now.Sub(*since) > r.cfg.PeerTimeout && any
 	}
 	for _, p := range r.peers {
-		if p.joined && inSync(r.state(), p.id) && full(p, &p.full) {
-			p.crowded = true
-			r.autoExclude(p, health.NoRoom(p.id, p.disk, 0))
+		if p.joined && inSync(r.state(), p.id) && full(p, &p.fullSince) {
+			p.excludedFull = true
+			r.autoExclude(p, health.NoSpace(p.id, p.disk, 0))
 		}
 	}
-	if full(nil, &r.master.full) && to != nil && r.master.serving && r.master.leaving == nil && r.master.lead.Settled() && r.now.Sub(r.master.offered) > hungParts*r.cfg.PeerTimeout {
-		r.master.offered = r.now
+	if full(nil, &r.master.fullSince) && to != nil && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > hungParts*r.cfg.PeerTimeout {
+		r.master.offeredAt = r.now
 		m, session := r.master, to.session
 		r.saveHard(func() { // proves that we can still store a promise; if not, excludeHung steps down
 			if r.master != m || to.session != session {
 				return
 			}
-			r.warn(NoteNoRoom, "server", to.id.String(), "reason", []health.Reason{health.NoRoom(r.cfg.Self, r.disk, 0)})
+			r.warn(NoteNoSpace, "server", to.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, 0)})
 			r.send(to, &wire.TakeOver{Epoch: r.epoch()})
 		})
 	}
 }
 
-// roomToRejoin returns the spare space that p needs to be readmitted.
-func (r *Replica) roomToRejoin(p *peer) int64 {
-	if p.crowded {
-		return roomAgain
+// spaceToRejoin returns the spare space that p needs to be readmitted.
+func (r *Replica) spaceToRejoin(p *peer) int64 {
+	if p.excludedFull {
+		return spaceAgain
 	}
 	return SpaceReserve
 }
@@ -274,7 +274,7 @@ func (r *Replica) roomToRejoin(p *peer) int64 {
 // largestPending returns the size of the largest queued change.
 func (r *Replica) largestPending() (n int64) {
 	for _, op := range r.pending {
-		if takesRoom(op.Rec) {
+		if takesSpace(op.Rec) {
 			n = max(n, int64(len(op.Rec.Raw)))
 		}
 	}

@@ -31,7 +31,7 @@ type Volume interface {
 type Image interface {
 	Device() bool
 	Size() int64
-	Room() (image.Room, bool)
+	SpaceNeed() (image.SpaceNeed, bool)
 	KeepBlocks(bool)
 }
 
@@ -45,8 +45,8 @@ const (
 	parts
 )
 
-// Room tracks the disk space of one volume.
-type Room struct {
+// Account tracks the disk space of one volume.
+type Account struct {
 	w      *Watch
 	volume Volume
 	image  Image  // nil if this server has none
@@ -57,7 +57,7 @@ type Room struct {
 	// Guarded by w.mu.
 	reported bool // the volume has received last
 	last     replica.Space
-	still    *image.Room // how much the image can still grow, as of the last refresh
+	still    *image.SpaceNeed // how much the image can still grow, as of the last refresh
 }
 
 // neverAsked differs from every applied number.
@@ -65,39 +65,39 @@ const neverAsked = record.Seq(math.MaxUint64)
 
 // Add registers a volume and returns its Room. img, which may be nil, is the image at path, or in the thin
 // pool that path names.
-func (w *Watch) Add(v Volume, img Image, path string) *Room {
-	r := &Room{w: w, volume: v, image: img, asked: neverAsked}
+func (w *Watch) Add(v Volume, img Image, path string) *Account {
+	r := &Account{w: w, volume: v, image: img, asked: neverAsked}
 	if img != nil {
 		r.dir = dirOf(path)
 	}
 	w.mu.Lock()
-	w.rooms = append(w.rooms, r)
+	w.accounts = append(w.accounts, r)
 	w.mu.Unlock()
 	return r
 }
 
 // Close unregisters the room. A check in progress may still call the volume.
-func (r *Room) Close() {
+func (r *Account) Close() {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
-	if i := slices.Index(r.w.rooms, r); i >= 0 {
-		r.w.rooms = slices.Delete(r.w.rooms, i, i+1)
+	if i := slices.Index(r.w.accounts, r); i >= 0 {
+		r.w.accounts = slices.Delete(r.w.accounts, i, i+1)
 	}
 }
 
 // Now checks and returns the available space.
-func (r *Room) Now() replica.Space {
+func (r *Account) Now() replica.Space {
 	r.refresh()
 	now, _ := r.w.freeOf(r, newCheckCache())
 	return now
 }
 
 // refresh updates how much the image can still grow. If the image cannot answer now, the old value stays.
-func (r *Room) refresh() {
+func (r *Account) refresh() {
 	if r.image == nil || r.image.Device() {
 		return
 	}
-	if room, ok := r.image.Room(); ok {
+	if room, ok := r.image.SpaceNeed(); ok {
 		r.w.mu.Lock()
 		r.still = &room
 		r.w.mu.Unlock()
@@ -105,11 +105,11 @@ func (r *Room) refresh() {
 }
 
 // Full reports whether a part waits for room.
-func (r *Room) Full(p Part) bool { return r.full[p].Load() }
+func (r *Account) Full(p Part) bool { return r.full[p].Load() }
 
 // Missing records that a write ran out of space, and notifies the state machine without waiting for the next
 // check.
-func (r *Room) Missing(p Part, err error) {
+func (r *Account) Missing(p Part, err error) {
 	if !r.full[p].Swap(true) {
 		r.volume.Full(p, err)
 	}
@@ -122,7 +122,7 @@ func (r *Room) Missing(p Part, err error) {
 }
 
 // Found records that a write succeeded.
-func (r *Room) Found(p Part) {
+func (r *Account) Found(p Part) {
 	if r.full[p].Load() && r.full[p].Swap(false) {
 		r.volume.Full(p, nil)
 	}
@@ -130,7 +130,7 @@ func (r *Room) Found(p Part) {
 
 // Await retries do until it no longer fails for lack of space, or ctx ends. A failed change may be partly
 // applied, and the image cannot be read until it is complete.
-func (r *Room) Await(ctx context.Context, do func() error) error {
+func (r *Account) Await(ctx context.Context, do func() error) error {
 	for {
 		err := do()
 		if !errors.Is(err, image.ErrNoSpace) {
