@@ -339,6 +339,10 @@ func (p *program) awaitLine(words string) {
 			}
 			received = append(received, line)
 		case err := <-p.done:
+			if len(p.out.lines) > 0 { // the program's last lines are still unread
+				p.done <- err
+				continue
+			}
 			p.t.Fatalf("the program ended with %v before it said %q, after %q", err, words, received)
 		}
 	}
