@@ -26,7 +26,7 @@ var journal = room{"journal", []mutation{
 		{"if !recordsOnly(b) {\n\t\tl.large", "if false {\n\t\tl.large"},
 	}},
 	{"write a payload file again before its records are gone for good", test("TestPayloadsOutliveACrashThatUndoesTheirTrim"), edits{
-		{"if err := b.Delete(fileKey(f.number), nil); err != nil {\n\t\t\treturn // the next start", "_ = f; if err := error(nil); err != nil {\n\t\t\treturn // the next start"},
+		{"range idle {\n\t\tif err := b.Delete(fileKey(f.number), nil); err != nil {", "range idle {\n\t\t_ = f; if err := error(nil); err != nil {"},
 	}},
 	{"take what a killed process wrote for durable", test("TestPayloadOfAKilledProcessIsSyncedBeforeOthersFollow"), edits{
 		{"func (f *payloadFile) syncFound() error {", "func (f *payloadFile) syncFound() error {\nreturn nil"},

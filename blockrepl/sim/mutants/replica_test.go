@@ -4,7 +4,7 @@ package mutants
 var replica = room{"blockrepl/core/replica", []mutation{
 	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{
-		{"durable := r.durable // fsynced here", "durable := r.last.Seq"},
+		{"sum, ok := r.sums.At(durable)", "durable = r.last.Seq; sum, ok := r.sums.At(durable)"},
 	}},
 	{"commit without one in-sync server", model(0), edits{
 		{"if s.ID == r.cfg.Self {\n\t\treturn r.durable", "if s.ID == r.cfg.Self || s.ID == r.peers[len(r.peers)-1].id {\n\t\treturn r.durable"},
@@ -156,7 +156,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 		{"slices.Contains(silent, p.id) {", "slices.Contains(silent[len(silent):], p.id) {"},
 	}},
 	{"resolve behind the master's back", test("replica.TestScripts/split"), edits{
-		{"case r.role() == wire.RoleSlave && r.slave.joined:\n\t\t// So", "case false:\n\t\t// So"},
+		{"return []health.Reason{health.Because(health.WhyPartOfSide, r.slave.master)}", "return nil"},
 	}},
 
 	// The in-sync set.
