@@ -45,7 +45,7 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: blockrepl}}}
       containers:
         - name: blockrepl
-          image: blockrepl:0.2.0-dev
+          image: blockrepl:0.3.0-dev
           args: [serve]
           env:
             - name: BLOCKREPL_ID

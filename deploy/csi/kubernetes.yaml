@@ -87,14 +87,14 @@ spec:
       imagePullSecrets: []
       initContainers:
         - name: modprobe
-          image: blockrepl-csi:0.2.0-dev
+          image: blockrepl-csi:0.3.0-dev
           command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
           securityContext: {privileged: true}
           volumeMounts:
             - {name: modules, mountPath: /lib/modules, readOnly: true}
       containers:
         - name: driver
-          image: blockrepl-csi:0.2.0-dev
+          image: blockrepl-csi:0.3.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
@@ -163,7 +163,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
       containers:
         - name: driver
-          image: blockrepl-csi:0.2.0-dev
+          image: blockrepl-csi:0.3.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --admin=127.0.0.1:10811

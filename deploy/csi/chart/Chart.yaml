@@ -2,6 +2,6 @@ apiVersion: v2
 name: blockrepl-csi
 description: CSI driver for replicated blockrepl volumes
 type: application
-version: 0.2.0-dev
-appVersion: 0.2.0-dev
+version: 0.3.0-dev
+appVersion: 0.3.0-dev
 kubeVersion: ">=1.34.0-0"

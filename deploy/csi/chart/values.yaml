@@ -1,5 +1,5 @@
 # Built from deploy/csi/Containerfile.
-image: blockrepl-csi:0.2.0-dev
+image: blockrepl-csi:0.3.0-dev
 imagePullSecrets: []
 
 # The blockrepl server or door on each node, as `blockrepl setup` configures it.
