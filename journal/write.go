@@ -59,7 +59,7 @@ type Batch struct {
 type Pending struct {
 	j     *Journal
 	b     *pebble.Batch
-	files []synced // hold payloads of this batch or earlier ones
+	files *[]synced // hold payloads of this batch or earlier ones; a pointer keeps the type comparable
 	// err is the outcome, once b is nil.
 	err error
 }
@@ -72,8 +72,10 @@ func (p *Pending) Wait() error {
 	}
 	b := p.b
 	p.b = nil
-	for _, s := range p.files { // while pebble syncs its WAL
-		s.file.sync(s.upto)
+	if p.files != nil {
+		for _, s := range *p.files { // while pebble syncs its WAL
+			s.file.sync(s.upto)
+		}
 	}
 	var err error
 	if !p.j.o.syncEach {
@@ -332,10 +334,13 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 // commit hands a batch to pebble, and adds the unsynced payload files to its Pending.
 func (l *Log) commit(pb *pebble.Batch) (*Pending, error) {
 	p, err := l.j.commit(pb, true)
-	if err == nil {
-		p.files = l.large.unsynced()
+	if err != nil {
+		return nil, err
 	}
-	return p, err
+	if files := l.large.unsynced(); len(files) > 0 {
+		p.files = new(files)
+	}
+	return p, nil
 }
 
 // newBatch makes a batch for so many bytes. Pebble rounds up to a power of two, and
