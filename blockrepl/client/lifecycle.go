@@ -122,18 +122,6 @@ type VolumeLine struct {
 	Members   []string    `json:"members"`
 }
 
-// KeptVolume is a removed volume that can be restored.
-type KeptVolume struct {
-	Name        string `json:"name"` // with a part of its uuid, as Restore takes it
-	UUID        string `json:"uuid"`
-	SizeBytes   int64  `json:"size_bytes"`
-	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
-	// Copy marks a former member's leftover copy of a volume that still exists. It cannot be restored.
-	Copy bool `json:"copy,omitempty"`
-	// Servers keep its data. Servers of older versions are missing.
-	Servers []string `json:"servers,omitempty"`
-}
-
 // Volumes lists the volumes.
 func (c *Client) Volumes(ctx context.Context) (VolumeList, error) {
 	return get[VolumeList](ctx, c, "/v1/volumes")

@@ -295,7 +295,7 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	}
 	for _, e := range d.server.Lifecycle().Removed() {
 		list.Removed = append(list.Removed, client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()),
-			Servers: []string{d.server.ID().String()}})
+			Keepers: client.KeptOn(d.server.ID().String())})
 	}
 	sortVolumes(&list)
 	return list
@@ -371,7 +371,7 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 	useNewestSizes(list.Volumes, theirs)
 	keepers := map[string][]string{}
 	for _, v := range list.Removed {
-		removed[v.UUID], keepers[v.UUID] = true, v.Servers
+		removed[v.UUID], keepers[v.UUID] = true, slices.Clone(v.Servers)
 	}
 	for _, l := range theirs {
 		for _, v := range l.Removed {
@@ -382,7 +382,7 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 		}
 	}
 	for i := range list.Removed {
-		list.Removed[i].Servers = keepers[list.Removed[i].UUID]
+		list.Removed[i].Keepers = client.KeptOn(keepers[list.Removed[i].UUID]...)
 		list.Removed[i].Copy = living[list.Removed[i].UUID]
 	}
 	sortVolumes(list)

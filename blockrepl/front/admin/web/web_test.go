@@ -310,7 +310,7 @@ func TestVolumeAndServerPagesShowEverythingAsText(t *testing.T) {
 			case "bookmarks":
 				return client.BookmarkList{Bookmarks: []client.Bookmark{{Time: began.Add(-4 * time.Hour), Automatic: true}, {Name: evil, Time: began.Add(-time.Hour)}}}
 			case "volumes":
-				return client.VolumeList{Removed: []client.KeptVolume{{Name: "old~u1", UUID: "u1", Servers: []string{"s10", "s2"}}, {Name: "other~u2"}}}
+				return client.VolumeList{Removed: []client.KeptVolume{{Name: "old~u1", UUID: "u1", Keepers: client.KeptOn("s10", "s2")}, {Name: "other~u2"}}}
 			}
 			<-r.Context().Done() // the event log hangs
 			return nil
