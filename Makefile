@@ -7,6 +7,7 @@ DATE    := $(shell git log -1 --format=%cs 2>/dev/null)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.date=$(DATE)
 
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
+APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.8.0
 PACKAGES    := nbdkit qemu-utils qemu-system-x86 perl libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs kmod gnutls-bin mount iproute2 iptables xz-utils chromium systemd
 FUZZTIME    ?= 20s
@@ -33,7 +34,7 @@ export PATH := $(CURDIR)/bin/s3:$(PATH):/usr/sbin:/sbin
 PREFIX      ?= /usr/local
 DESTDIR     ?=
 
-.PHONY: all install packages build run test ci campaign deps fmt vet lint cross race e2e kernel vm bench fuzz mutants schedules units alerts s3 uml clean
+.PHONY: all install packages build run test ci campaign deps fmt vet lint api cross race e2e kernel vm bench fuzz mutants schedules units alerts s3 uml clean
 
 all: build
 
@@ -65,7 +66,7 @@ test: deps $(if $(CI),s3 uml)
 
 ## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so the tests skip them
 ci: export CI := true
-ci: deps fmt vet lint cross build alerts s3 uml
+ci: deps fmt vet lint api cross build alerts s3 uml
 	.ci/schedules 30s 30s
 	$(MAKE) test TESTFLAGS='-skip ^TestSchedules $(TESTFLAGS)'
 
@@ -141,6 +142,11 @@ vet:
 lint:
 	go run $(STATICCHECK) ./...
 	go run -C deploy/csi $(STATICCHECK) .
+
+## api: programs written against the released commits still compile
+api:
+	GOBIN=$(CURDIR)/bin/apidiff go install $(APIDIFF)
+	.ci/api bin/apidiff/apidiff
 
 ## cross: static binaries for both architectures that are supported
 cross:
