@@ -27,7 +27,7 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *cluster, b *simBuc
 		f(t, c, b)
 		time.Sleep(time.Minute) // virtual time
 		for i, s := range c.servers {
-			if volumes, removed, marks := len(s.Volumes()), s.Lifecycle().Removed(), c.vol(i).Bookmarks(); volumes != 1 || len(removed)+len(marks) > 0 {
+			if volumes, removed, marks := len(s.Volumes()), s.Lifecycle().Removed(), c.vol(i).timeline.Bookmarks(); volumes != 1 || len(removed)+len(marks) > 0 {
 				t.Errorf("server %d is left with %d volumes, removed volumes %v, bookmarks %v", i, volumes, removed, marks)
 			}
 		}

@@ -127,7 +127,7 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 		c.volume.Keep, c.volume.Shared, c.volume.OnDegraded = 32<<20, true, roster.Majority
 		c.start(0, 1, 2)
 		c.connect(0, "db1").write(0, []byte("1"))
-		if err := c.vol(0).SetHistory(t.Context(), 20*time.Minute); err != nil {
+		if err := c.vol(0).timeline.SetHistory(t.Context(), 20*time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		c.bookmark(0, "a")
@@ -207,7 +207,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if u := clone("/fill", 1); u.Failure != nil || u.Partial != "" || u.Work != nil {
 			t.Fatalf("the first server cannot copy: %+v, %v", u, u.Failure)
 		}
-		if !bytes.Equal(c.connectTo(1, "test").read(0, len(want)), want) || c.servers[1].Volume("test").History() == nil {
+		if !bytes.Equal(c.connectTo(1, "test").read(0, len(want)), want) || c.servers[1].Volume("test").timeline.History() == nil {
 			t.Error("the clone has the wrong content or no history")
 		}
 		for server, want := range map[string]int{"b": http.StatusOK, "unknown": http.StatusConflict} {

@@ -111,7 +111,7 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 		master, slave, thaw := c.vol(0), c.vol(1), make(chan struct{})
 		slave.in.call(func() { <-thaw })
 		synctest.Wait()
-		go master.CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: 1})
+		go master.timeline.CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: 1})
 		synctest.Wait()
 		go func() {
 			synctest.Wait() // until Connect waits for the loop

@@ -167,7 +167,7 @@ func (v *Volume) runSweep() {
 			v.clients.detectClash()
 			v.flushLog()
 			v.emitStall()
-			v.tidyPast()
+			v.timeline.Sweep()
 			v.trimArchived()
 			v.lookArchived()
 		}

@@ -172,6 +172,10 @@ func (v healVolume) Leads() bool {
 	return e != nil && e.Server == v.s.opt.ID
 }
 
+func (v healVolume) AllBookmarks(ctx context.Context) (client.BookmarkList, string) {
+	return v.timeline.AllBookmarks(ctx)
+}
+
 // DataBytes returns the full size if the allocation is unknown.
 func (v healVolume) DataBytes() int64 {
 	if bytes, ok := v.allocated(); ok {

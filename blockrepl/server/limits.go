@@ -41,8 +41,6 @@ const (
 	// clashApart is how long after one connection's first write a new connection is attributed to a different
 	// client.
 	clashApart = time.Second
-	// bookmarksWait bounds how long the list of bookmarks waits for other servers.
-	bookmarksWait = 1500 * time.Millisecond
 	// sweepEvery is the interval of the sweep.
 	sweepEvery = time.Second
 	// commandTimeout bounds a command of the operator.

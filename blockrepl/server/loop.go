@@ -316,7 +316,7 @@ func (v *Volume) openLog(s *saved.Store) error {
 func (v *Volume) follow(s *saved.Store) {
 	if s.Hard != nil {
 		v.history.Store(&s.Hard.Epochs)
-		v.noteInSync(s.Hard.State.InSync)
+		v.timeline.NoteInSync(s.Hard.State.InSync)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
 		v.archiver.wanted.Store(0) // the numbers now refer to different records

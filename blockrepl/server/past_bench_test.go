@@ -116,12 +116,12 @@ func benchReadPast(b *testing.B, conn *Conn, backup bool) {
 		size, depth, reads = 256<<10, 4, pastBytes/(256<<10)
 	}
 	names := []string{"now", "bookmark", "moment"}
-	at := []string{"", conn.v.Bookmarks()[0].Name, fmt.Sprint(conn.v.commit.Load() - 1)}
+	at := []string{"", conn.v.timeline.Bookmarks()[0].Name, fmt.Sprint(conn.v.commit.Load() - 1)}
 	open := func(i int) (reader, func()) {
 		if i == 0 {
 			return conn, func() {}
 		}
-		l, err := conn.v.LookBack(b.Context(), at[i])
+		l, err := conn.v.timeline.LookBack(b.Context(), at[i])
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -9,8 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
+
+// bookmarksWait is how long a list waits for other servers.
+const bookmarksWait = 1500 * time.Millisecond
 
 // A bookmark that was just removed must not be found at a server that has yet to apply that: its name would be
 // refused to the next one.
@@ -26,7 +30,7 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 			want  time.Duration
 		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, bookmarksWait, bookmarksWait / 2}} {
 			synctest.Wait()
-			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", OwnOnly, Behind, uint64(v.applier.Applied())+q.ahead)
+			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", timeline.OwnOnly, timeline.After, uint64(v.applier.Applied())+q.ahead)
 			if q.ahead > 0 {
 				time.AfterFunc(q.write, func() { conn.begin(OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
 			}
@@ -55,7 +59,7 @@ func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		if got := c.vol(0).applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
-		if list, _ := c.vol(0).AllBookmarks(t.Context()); len(list.Silent) > 0 {
+		if list, _ := c.vol(0).timeline.AllBookmarks(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
 		if got := c.vol(1).applier.Applied(); got < answered {

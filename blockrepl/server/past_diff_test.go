@@ -25,7 +25,7 @@ func TestAnyServerReportsChangesBetweenBookmarks(t *testing.T) {
 		c.vol(2).past.Drop("a test wants it")
 		first, second := client.DifferentExtent{Offset: 8 << 10, Length: 4 << 10}, client.DifferentExtent{Offset: 32 << 10, Length: 4 << 10}
 		both := client.DifferentExtent{Offset: 8 << 10, Length: 8 << 10}
-		between := strconv.FormatUint(uint64(c.vol(0).Bookmarks()[0].Seq)+1, 10)
+		between := strconv.FormatUint(uint64(c.vol(0).timeline.Bookmarks()[0].Seq)+1, 10)
 		for i := range 3 {
 			for _, d := range []struct {
 				from, to string
@@ -39,12 +39,12 @@ func TestAnyServerReportsChangesBetweenBookmarks(t *testing.T) {
 				{"b", "", []client.DifferentExtent{both}},
 				{"a", "", []client.DifferentExtent{both, second}},
 			} {
-				got, err := c.vol(i).Diff(t.Context(), d.from, d.to, 0)
+				got, err := c.vol(i).timeline.Diff(t.Context(), d.from, d.to, 0)
 				if err != nil || !slices.Equal(got.Extents, d.want) || got.To.Name == "" != (d.to == "") {
 					t.Errorf("server %s, %q to %q: %+v, %v; want %v", c.addrs[i].ID, d.from, d.to, got, err, d.want)
 				}
 			}
-			if _, err := c.vol(i).Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no bookmark "c"`) {
+			if _, err := c.vol(i).timeline.Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no bookmark "c"`) {
 				t.Errorf("server %s, a bookmark that is not there: %v", c.addrs[i].ID, err)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
@@ -43,7 +44,7 @@ func TestHistoryShowsEachMomentOfItsTime(t *testing.T) {
 		}
 		c.awaitHealthy(0, 1, 2)
 		for i := range 3 {
-			h := c.vol(i).History()
+			h := c.vol(i).timeline.History()
 			if h == nil || h.WantedSeconds != 20*60 || time.Since(h.Since) < 20*time.Minute || time.Since(h.Since) > 32*time.Minute || !h.ExactSince.Equal(h.Since) {
 				t.Fatalf("server %s has history %+v at %v", c.addrs[i].ID, h, time.Now())
 			}
@@ -52,18 +53,18 @@ func TestHistoryShowsEachMomentOfItsTime(t *testing.T) {
 				c.wantMoment(i, fmt.Sprintf("-%ds", ago*60+59), s, "")
 			}
 		}
-		if err := c.vol(2).SetHistory(t.Context(), 0); err != nil {
+		if err := c.vol(2).timeline.SetHistory(t.Context(), 0); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 3 {
 			c.await(i, "without history", func(VolumeStatus) bool {
 				v := c.vol(i)
-				return len(v.Bookmarks()) == 0 && v.History() == nil && v.Journal().Last().Seq-v.Journal().First() < 20
+				return len(v.timeline.Bookmarks()) == 0 && v.timeline.History() == nil && v.Journal().Last().Seq-v.Journal().First() < 20
 			})
 		}
 		cl.write(0, held[:512])
 		time.Sleep(15 * time.Minute)
-		if n := len(c.vol(master).Bookmarks()); n != 0 {
+		if n := len(c.vol(master).timeline.Bookmarks()); n != 0 {
 			t.Errorf("%d bookmarks are taken though nobody wants history", n)
 		}
 	})
@@ -89,9 +90,9 @@ func TestHistoryResumesWhenThereIsRoomAgain(t *testing.T) {
 		c.start(0, 1)
 		cl := c.connect(0, "db1")
 		cl.write(0, []byte("old"))
-		exact := func(i int) bool { h := c.vol(i).History(); return h != nil && !h.ExactSince.IsZero() }
+		exact := func(i int) bool { h := c.vol(i).timeline.History(); return h != nil && !h.ExactSince.IsZero() }
 		c.await(1, "with history", func(VolumeStatus) bool { return exact(1) })
-		free.Store(pastReserves * reserve / 2)
+		free.Store(8 * reserve / 2)
 		c.await(1, "without room for history", func(VolumeStatus) bool { return !exact(1) })
 		time.Sleep(time.Minute)
 		if exact(1) {
@@ -103,7 +104,7 @@ func TestHistoryResumesWhenThereIsRoomAgain(t *testing.T) {
 		t.Logf("after %v", time.Since(began))
 		time.Sleep(5 * time.Minute)
 		for i := range 2 {
-			if n := len(c.vol(i).Bookmarks()); n > 2 {
+			if n := len(c.vol(i).timeline.Bookmarks()); n > 2 {
 				t.Errorf("server %d has %d bookmarks", i, n)
 			}
 		}
@@ -118,7 +119,7 @@ func TestRestartCountsHistoryForNoOtherServer(t *testing.T) {
 		r := seeded(t)
 		c.start(0, 1)
 		cl := c.connect(0, "db1")
-		c.await(0, "with history", func(VolumeStatus) bool { return len(c.vol(0).Bookmarks()) > 0 })
+		c.await(0, "with history", func(VolumeStatus) bool { return len(c.vol(0).timeline.Bookmarks()) > 0 })
 		early := noise(r, 64<<10)
 		cl.write(0, early)
 		seq := c.vol(0).commit.Load()
@@ -134,7 +135,7 @@ func TestRestartCountsHistoryForNoOtherServer(t *testing.T) {
 				t.Fatal(err)
 			}
 			all := start.Bytes
-			if err := hideHistory(log, &start); err != nil || all < 6<<20 || start.Bytes < 2<<20 || start.Bytes > 2<<20+128<<10 || uint64(start.First) < seq+50 {
+			if err := timeline.HideHistory(log, &start); err != nil || all < 6<<20 || start.Bytes < 2<<20 || start.Bytes > 2<<20+128<<10 || uint64(start.First) < seq+50 {
 				t.Errorf("of %d bytes of records %d are reported, from number %d on; %v", all, start.Bytes, start.First, err)
 			}
 		})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 )
 
 // state is a volume's content from a time on.
@@ -19,7 +20,7 @@ type state struct {
 // wantMoment compares the moment at as server i shows it.
 func (c *cluster) wantMoment(i int, at string, want *state, name string) {
 	c.t.Helper()
-	l, err := c.vol(i).LookBack(c.t.Context(), at)
+	l, err := c.vol(i).timeline.LookBack(c.t.Context(), at)
 	if err != nil {
 		c.t.Errorf("server %s at %s: %v", c.addrs[i].ID, at, err)
 		return
@@ -63,10 +64,10 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 		noon := state{time.Now(), c.vol(0).commit.Load(), bytes.Clone(held)}
 		time.Sleep(time.Millisecond)
 		states := []state{write()}
-		var looks []*LookBack
+		var looks []*timeline.LookBack
 		for i := range 3 {
 			c.await(i, "aware of the commit", func(VolumeStatus) bool { return c.vol(i).commit.Load() >= states[0].seq })
-			l, err := c.vol(i).LookBack(t.Context(), strconv.FormatUint(states[0].seq, 10))
+			l, err := c.vol(i).timeline.LookBack(t.Context(), strconv.FormatUint(states[0].seq, 10))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -27,14 +27,14 @@ func (c *cluster) wantPast(i int, name string, want []byte) past.Bookmark {
 	c.t.Helper()
 	var found past.Bookmark
 	c.await(i, "has bookmark "+name, func(VolumeStatus) bool {
-		for _, b := range c.vol(i).Bookmarks() {
+		for _, b := range c.vol(i).timeline.Bookmarks() {
 			if b.Name == name {
 				found = b
 			}
 		}
 		return found.Name != ""
 	})
-	v, err := c.vol(i).LookAt(c.t.Context(), found.Seq)
+	v, err := c.vol(i).timeline.LookAt(c.t.Context(), found.Seq)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestResyncedServerHasNoPastBeforeIt(t *testing.T) {
 		c.await(0, "trimmed", func(s VolumeStatus) bool { return s.FirstKept > 100 })
 		c.start(2)
 		c.awaitHealthy(0, 1, 2)
-		if list := c.vol(2).Bookmarks(); len(list) != 0 {
+		if list := c.vol(2).timeline.Bookmarks(); len(list) != 0 {
 			t.Errorf("the resynced server has bookmarks: %+v", list)
 		}
 		c.wantPast(0, "early", old)
@@ -132,7 +132,7 @@ func TestBookmarksGoWhenAnOlderVersionChangedTheImage(t *testing.T) {
 		c.stop(0, false)
 		c.unsealed(0)
 		c.start(0)
-		if list := c.vol(0).Bookmarks(); len(list) != 0 {
+		if list := c.vol(0).timeline.Bookmarks(); len(list) != 0 {
 			t.Errorf("there are bookmarks: %+v", list)
 		}
 	})

@@ -238,7 +238,7 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 		c.start(0, 1, 2)
 		c.whole("vol0", 0, 1, 2)
 		c.connect(0, "db").write(0, []byte("1"))
-		if err := c.vol(0).SetHistory(t.Context(), 24*time.Hour); err != nil {
+		if err := c.vol(0).timeline.SetHistory(t.Context(), 24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		c.kill(2)
@@ -248,7 +248,7 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 		c.replace(2)
 		c.whole("vol0", 0, 1, 2)
 		c.awaitOf(c.vol(2), "history", func(VolumeStatus) bool {
-			h := c.vol(2).History()
+			h := c.vol(2).timeline.History()
 			return h != nil && h.WantedSeconds == 24*60*60 && !h.ExactSince.IsZero()
 		})
 	})

@@ -174,7 +174,7 @@ func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 		}
 		c.awaitBack(1, 2)
 		c.wantVolume(now, 1, 2)
-		if list := c.vol(1).Bookmarks(); len(list) != 1 || list[0].Name != undo || list[0].Back != 0 {
+		if list := c.vol(1).timeline.Bookmarks(); len(list) != 1 || list[0].Name != undo || list[0].Back != 0 {
 			t.Errorf("bookmarks after that: %+v, want %s", list, undo)
 		}
 		c.start(0)
@@ -192,7 +192,7 @@ func TestRollbackToAMomentThatTheMasterCannotShow(t *testing.T) {
 		c.start(0, 1, 2)
 		cl := c.connect(0, "db1")
 		cl.write(0, noise(r, 1<<20))
-		if err := c.vol(0).SetHistory(t.Context(), time.Hour); err != nil {
+		if err := c.vol(0).timeline.SetHistory(t.Context(), time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		p := noise(r, 1<<20)
@@ -279,7 +279,7 @@ func TestRollbackOutlivesAnyServers(t *testing.T) {
 				if c.status(i).Master != c.addrs[i].ID.String() {
 					continue
 				}
-				for _, b := range c.vol(i).Bookmarks() {
+				for _, b := range c.vol(i).timeline.Bookmarks() {
 					if b.Name == "old" {
 						continue
 					}

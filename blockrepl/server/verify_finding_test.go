@@ -200,7 +200,7 @@ func TestContentOfAnotherImageIsPreferredToThatOfADifferingOne(t *testing.T) {
 		c.connect(0, "db1").write(0, []byte("1"))
 		c.bookmark(0, "monday")
 		for i := range 3 {
-			list, _ := c.vol(i).AllBookmarks(t.Context())
+			list, _ := c.vol(i).timeline.AllBookmarks(t.Context())
 			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -56,12 +57,7 @@ type Volume struct {
 	clients        clients
 	results        pending.Answers[replica.Result] // of commands
 	sizing         sizing
-	tidying        tidying
-	marking        tidying         // of automatic bookmarks
-	spaceSince     replica.Time    // since when a dropped history could restart, or 0; owned by the sweep
-	seenInSync     []roster.Server // servers seen in the in-sync set; owned by the loop
-	hasNewInSync   atomic.Bool     // one of them is new and unaware of the history
-	held           heldViews
+	timeline       *timeline.Timeline
 	identityChecks identityChecks
 	rollbackStall  atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 	scanning       atomic.Bool                   // the image is being scanned for content (volume_blank.go)
@@ -122,6 +118,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
+	v.timeline = v.newTimeline()
 	history := slices.Clone(saved.Hard.Epochs)
 	v.history.Store(&history)
 	if s.opt.Archive != nil && v.img != nil {

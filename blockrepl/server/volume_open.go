@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -78,7 +79,7 @@ func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	}
 	start, expect, err := datadir.LoadSaved(log)
 	if err == nil {
-		err = hideHistory(log, &start)
+		err = timeline.HideHistory(log, &start)
 	}
 	if err != nil {
 		return start, expect, err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -28,7 +29,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any bookmark may be needed to recover
 	}
-	list, old := v.AllBookmarks(ctx)
+	list, old := v.Timeline().AllBookmarks(ctx)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	switch {
 	case q.Remove && there < 0:
@@ -59,7 +60,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		out.Bookmark = list.Bookmarks[there]
 		return out, nil
 	}
-	list, _ = v.AllBookmarks(ctx)
+	list, _ = v.Timeline().AllBookmarks(ctx)
 	for _, b := range list.Bookmarks {
 		if b.Name == q.Name {
 			out.Bookmark = b
@@ -88,7 +89,7 @@ const keepMax = 100 * 365 * 24 * time.Hour
 
 // bookmarks serves the bookmark list. Peers request only this server's part.
 func (d *API) bookmarks(w http.ResponseWriter, r *http.Request) {
-	if !r.URL.Query().Has(server.OwnOnly) && d.seek(w, r, passed, nil) {
+	if !r.URL.Query().Has(timeline.OwnOnly) && d.seek(w, r, passed, nil) {
 		return
 	}
 	if v := d.find(w, r); v != nil {
@@ -100,22 +101,22 @@ func (d *API) bookmarks(w http.ResponseWriter, r *http.Request) {
 
 func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	var at client.Moment
-	if text := r.URL.Query().Get(server.AtMoment); text != "" {
+	if text := r.URL.Query().Get(timeline.AtMoment); text != "" {
 		var err error
 		if at, err = client.ParseMoment(text, time.Now()); err != nil {
 			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 		}
 	}
-	if r.URL.Query().Has(server.OwnOnly) {
-		if seq, err := strconv.ParseUint(r.URL.Query().Get(server.Behind), 10, 64); err == nil {
-			v.AwaitApplied(r.Context(), record.Seq(seq))
+	if r.URL.Query().Has(timeline.OwnOnly) {
+		if seq, err := strconv.ParseUint(r.URL.Query().Get(timeline.After), 10, 64); err == nil {
+			v.Timeline().AwaitApplied(r.Context(), record.Seq(seq))
 		}
-		list := v.OwnBookmarks()
-		list.Moment = v.OwnMoment(at)
+		list := v.Timeline().OwnBookmarks()
+		list.Moment = v.Timeline().OwnMoment(at)
 		answer(w, list)
 		return nil
 	}
-	list, _ := v.BookmarksAt(r.Context(), at)
+	list, _ := v.Timeline().BookmarksAt(r.Context(), at)
 	answer(w, list)
 	return nil
 }
@@ -130,7 +131,7 @@ func readPast(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 		return fmt.Errorf("%w: want seq, off, and len of at most %d bytes", server.ErrBadRequest, pastReadMax)
 	}
 	p := make([]byte, n)
-	if err := v.PastAt(r.Context(), seq, p, off); err != nil {
+	if err := v.Timeline().PastAt(r.Context(), seq, p, off); err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -144,7 +145,7 @@ func zeroes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	if err != nil || off > math.MaxInt64-n {
 		return fmt.Errorf("%w: want seq, off and len", server.ErrBadRequest)
 	}
-	if n, err = v.ZeroesAt(r.Context(), seq, off, off+n); err != nil {
+	if n, err = v.Timeline().ZeroesAt(r.Context(), seq, off, off+n); err != nil {
 		return err
 	}
 	answer(w, n)

@@ -136,7 +136,7 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 		out.Placement = placementOf(view.Config.Placement)
 	}
 	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {
-		if h := v.History(); h != nil {
+		if h := v.Timeline().History(); h != nil {
 			out.HistorySeconds = &h.WantedSeconds
 		}
 	}
@@ -145,10 +145,10 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 
 // setHistory sets the history's length. Enabling it requires that all servers support bookmarks.
 func setHistory(ctx context.Context, v *server.Volume, seconds int64) error {
-	if _, old := v.AllBookmarks(ctx); old != "" && seconds > 0 {
+	if _, old := v.Timeline().AllBookmarks(ctx); old != "" && seconds > 0 {
 		return fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
 	}
-	return v.SetHistory(ctx, time.Duration(min(seconds, math.MaxInt64/int64(time.Second)))*time.Second)
+	return v.Timeline().SetHistory(ctx, time.Duration(min(seconds, math.MaxInt64/int64(time.Second)))*time.Second)
 }
 
 // resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every

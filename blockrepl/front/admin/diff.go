@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
@@ -32,7 +33,7 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	if err != nil || q.Get("from") == "" {
 		return fmt.Errorf("%w: want from, a bookmark, and off, a number of bytes", server.ErrBadRequest)
 	}
-	report, err := v.Diff(r.Context(), q.Get("from"), q.Get("to"), off)
+	report, err := v.Timeline().Diff(r.Context(), q.Get("from"), q.Get("to"), off)
 	if err != nil {
 		return err
 	}
@@ -42,11 +43,11 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 
 // changes serves peers that have less history than this server.
 func changes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
-	var q server.ChangesQuery
+	var q timeline.ChangesQuery
 	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	a, err := v.ChangesFor(r.Context(), &q)
+	a, err := v.Timeline().ChangesFor(r.Context(), &q)
 	if err != nil {
 		return err
 	}

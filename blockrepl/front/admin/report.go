@@ -134,7 +134,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Link(p.Server)
 		st.Peers[i].LagSeconds = v.Lag(p, &view).Seconds()
 	}
-	st.History, st.LogicalVolume = v.History(), v.LogicalVolume()
+	st.History, st.LogicalVolume = v.Timeline().History(), v.LogicalVolume()
 	if log := v.Journal(); log != nil {
 		st.JournalBytes = log.Bytes()
 		st.FirstKept = uint64(log.First())

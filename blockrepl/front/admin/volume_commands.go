@@ -18,6 +18,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -240,7 +241,7 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 			*part.to = append(*part.to, id)
 		}
 	}
-	if err := server.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
+	if err := timeline.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
 		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	if len(o.Servers) == 0 && len(o.Witnesses)+len(o.Async) > 0 {

@@ -100,7 +100,7 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	list, old := v.AllBookmarks(ctx)
+	list, old := v.Timeline().AllBookmarks(ctx)
 	if old != "" {
 		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no bookmarks", v.Name(), old), Next: "upgrade it first"}
 	}
@@ -133,7 +133,7 @@ func (a *Attempt) freeze(ctx context.Context, v *server.Volume) (Outcome, error)
 		return Outcome{}, err
 	}
 	// Another command may have taken the name since the check, and take would replace its bookmark.
-	for _, b := range v.Bookmarks() {
+	for _, b := range v.Timeline().Bookmarks() {
 		if b.Name == a.Name {
 			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken bookmark %s", a.Name))
 		}
@@ -150,7 +150,7 @@ func (a *Attempt) take(ctx context.Context, v *server.Volume) (Outcome, error) {
 	if err != nil {
 		return Outcome{}, err
 	}
-	list, _ := v.AllBookmarks(ctx)
+	list, _ := v.Timeline().AllBookmarks(ctx)
 	if b := a.find(list); a.took(b) {
 		return Outcome{Bookmark: b, Frozen: res.Frozen}, nil
 	}
@@ -165,10 +165,10 @@ func (a *Attempt) undo(ctx context.Context, v *server.Volume) (Outcome, error) {
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if list, _ := v.AllBookmarks(ctx); !a.took(a.find(list)) {
+	if list, _ := v.Timeline().AllBookmarks(ctx); !a.took(a.find(list)) {
 		return Outcome{}, nil
 	}
-	return Outcome{}, v.CommitBookmark(ctx, writers.Bookmark{Name: a.Name, Remove: true})
+	return Outcome{}, v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: a.Name, Remove: true})
 }
 
 func (a *Attempt) end(ctx context.Context, v *server.Volume) (Outcome, error) {

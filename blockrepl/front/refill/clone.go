@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -80,7 +81,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *server.Volume, q *client
 	if q.DryRun {
 		defer func() { r.Partial = "" }() // a client would begin to copy into it
 	}
-	back, err := v.LookBack(ctx, q.At)
+	back, err := v.Timeline().LookBack(ctx, q.At)
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
 	}
@@ -174,12 +175,12 @@ func placeLike(o *server.VolumeOptions, view *replica.View, have []string) {
 // historyOf returns the length of the clone's history, which defaults to the source's.
 func historyOf(ctx context.Context, v *server.Volume, wanted *int64) (seconds int64, err error) {
 	if wanted != nil {
-		if err := server.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
+		if err := timeline.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
 			return 0, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 		}
 		return *wanted, nil
 	}
-	list, _ := v.AllBookmarks(ctx)
+	list, _ := v.Timeline().AllBookmarks(ctx)
 	for _, h := range list.History {
 		seconds = max(seconds, h.WantedSeconds)
 	}

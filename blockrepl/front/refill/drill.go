@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -141,7 +142,7 @@ func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, err
 
 // compare returns a drillFailure at the first byte in which the scratch volume differs from the bookmark.
 func (d *drill) compare(ctx context.Context, scratch *server.Volume) error {
-	old, err := d.v.LookBack(ctx, d.name)
+	old, err := d.v.Timeline().LookBack(ctx, d.name)
 	if err != nil {
 		return err
 	}
@@ -177,7 +178,7 @@ func (d *drill) compare(ctx context.Context, scratch *server.Volume) error {
 }
 
 // commonHole returns the length of the range at off that is unallocated on both sides.
-func commonHole(ctx context.Context, old *server.LookBack, conn *server.Conn, off, end int64) (int64, error) {
+func commonHole(ctx context.Context, old *timeline.LookBack, conn *server.Conn, off, end int64) (int64, error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if n == 0 || err != nil {
 		return 0, err
@@ -207,7 +208,7 @@ func (d *drill) cleanUp(ctx context.Context) error {
 			remove(e.Aside(e.Name))
 		}
 	}
-	if list, _ := d.v.AllBookmarks(ctx); slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == d.name }) {
+	if list, _ := d.v.Timeline().AllBookmarks(ctx); slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == d.name }) {
 		if _, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
 			errs = append(errs, fmt.Errorf("remove bookmark %s: %w", d.name, err))
 		}

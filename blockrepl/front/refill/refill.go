@@ -4,7 +4,7 @@
 // It connects to the volume as an ordinary client (writer.go), so its writes are numbered,
 // replicated and fenced like any others. The exception is a volume that has not been created
 // yet: init and restore write its image directly. Old content is read through
-// [server.LookBack], on whichever server has it.
+// [timeline.LookBack], on whichever server has it.
 //
 // The package stores no state. An interrupted clone, restore or init is finished by
 // repeating the command; an interrupted rollback is resumed by the next master.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
@@ -108,7 +109,7 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 		if err != nil {
 			return nil, "", fmt.Errorf("%w: an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", server.ErrBadRequest, q.To)
 		}
-		if now := time.Now(); m.Time.Sub(now) > server.ClockSkew {
+		if now := time.Now(); m.Time.Sub(now) > timeline.ClockSkew {
 			return nil, "", fmt.Errorf("%w: %s is in the future: it is %s now", server.ErrBadRequest, m.Time.Local().Format("2006-01-02 15:04:05 MST"), now.Local().Format("2006-01-02 15:04:05 MST"))
 		}
 		until, number = m.Before, record.Seq(m.Seq)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -50,12 +51,12 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	earlier := v.PendingRollback()
 	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
 		if r.Done = !q.DryRun; r.Done {
-			err = v.CommitBookmark(ctx, earlier.End())
+			err = v.Timeline().CommitBookmark(ctx, earlier.End())
 		}
 		r.To = client.Bookmark{Name: strconv.FormatUint(v.Committed(), 10), Seq: v.Committed(), Time: s.server.Wall().UTC(), SizeBytes: v.Size(), Servers: []string{}}
 		return r, err
 	}
-	back, err := v.LookBack(ctx, q.To)
+	back, err := v.Timeline().LookBack(ctx, q.To)
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
@@ -74,7 +75,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		r.Extents++
 		r.Bytes += x.Len()
 	}
-	all, _ := v.AllBookmarks(ctx)
+	all, _ := v.Timeline().AllBookmarks(ctx)
 	r.Short = shortOf(all.RoomBytes, view.Config.InSync, r.Bytes)
 	users, err := v.AwaitUsers(ctx, q.Force)
 	if err != nil {
@@ -93,7 +94,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		}
 	}
 	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq)}
-	if err := v.CommitBookmark(ctx, order); err != nil {
+	if err := v.Timeline().CommitBookmark(ctx, order); err != nil {
 		return r, err
 	}
 	if r.Undo = order.Name; earlier != nil {
@@ -101,7 +102,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 			r.Undo = ""
 		}
 		// Older versions would otherwise run both rollbacks in turn.
-		if err := v.CommitBookmark(ctx, earlier.End()); err != nil {
+		if err := v.Timeline().CommitBookmark(ctx, earlier.End()); err != nil {
 			return r, err
 		}
 	}
@@ -190,7 +191,7 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 	} else if err != nil {
 		return nil, err
 	}
-	if err := v.CommitBookmark(ctx, b.End()); err != nil {
+	if err := v.Timeline().CommitBookmark(ctx, b.End()); err != nil {
 		return nil, err
 	}
 	v.PostNote(&replica.Note{Text: "volume went back to a bookmark", Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
@@ -198,9 +199,9 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 }
 
 // openTarget opens the rollback's target state, locally if possible.
-func openTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (*server.LookBack, *server.RollbackStall, error) {
+func openTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (*timeline.LookBack, *server.RollbackStall, error) {
 	to := client.Moment{Seq: uint64(b.To)}
-	list, _ := v.BookmarksAt(ctx, to)
+	list, _ := v.Timeline().BookmarksAt(ctx, to)
 	stall := &server.RollbackStall{To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
 	for i := range list.Bookmarks {
 		if name := list.Bookmarks[i].Name; name == b.Undo() {
@@ -216,12 +217,12 @@ func openTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (*se
 	if i < 0 {
 		return nil, stall, fmt.Errorf("%w: no server that answers can show number %d", past.ErrGone, b.To)
 	}
-	l, err := v.OpenBookmark(ctx, list.Bookmarks[i])
+	l, err := v.Timeline().OpenBookmark(ctx, list.Bookmarks[i])
 	return l, nil, err // the sweep retries
 }
 
 // rollbackPass copies the old content over every extent that has changed since.
-func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Rollback, w *writer, old *server.LookBack) (sum copied, err error) {
+func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Rollback, w *writer, old *timeline.LookBack) (sum copied, err error) {
 	var total int64
 	for x, err := range old.Changed(ctx) {
 		if err != nil {

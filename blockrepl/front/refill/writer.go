@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -86,7 +87,7 @@ type copied struct {
 }
 
 // copyOld makes a prefix of [off, end) equal to the old content: one chunk, or one long run of zeroes.
-func (w *writer) copyOld(ctx context.Context, old *server.LookBack, off, end int64) (c copied, err error) {
+func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end int64) (c copied, err error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if err != nil {
 		return c, err

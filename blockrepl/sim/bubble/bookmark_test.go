@@ -56,8 +56,8 @@ func (s *schedule) readBookmarks() {
 	w.past = map[record.Seq][]byte{}
 	for _, m := range w.copies() {
 		v := m.process().srv.Volume(volumeName)
-		for _, b := range v.Bookmarks() {
-			got, err := readBookmark(v.LookAt(context.Background(), b.Seq))
+		for _, b := range v.Timeline().Bookmarks() {
+			got, err := readBookmark(v.Timeline().LookAt(context.Background(), b.Seq))
 			if errors.Is(err, past.ErrLost) {
 				continue
 			}

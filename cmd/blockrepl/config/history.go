@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -22,7 +22,7 @@ func ParseHistory(text string) (History, error) {
 	if err != nil {
 		return 0, fmt.Errorf(`history %q: use hours or days, such as 24h or 7d, or off`, text)
 	}
-	return History(d), server.CheckHistory(d)
+	return History(d), timeline.CheckHistory(d)
 }
 
 // UnmarshalText reads ParseHistory's form.

@@ -5,13 +5,14 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Comes from: an NBD client that makes an incremental copy. Does: exposes each bookmark as a QEMU
-// dirty-bitmap metadata context, which backup tools understand. Goes to: server.Changes.
+// dirty-bitmap metadata context, which backup tools understand. Goes to: timeline.Changes.
 
 // dirtyBitmap is the prefix of the context names. Their only flag marks a written range.
 const dirtyBitmap = "qemu:dirty-bitmap:"
@@ -34,7 +35,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 
 // dirtyBitmaps returns the names of a volume's contexts.
 func dirtyBitmaps(ctx context.Context, v *server.Volume) []string {
-	list, _ := v.AllBookmarks(ctx)
+	list, _ := v.Timeline().AllBookmarks(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
 		if !b.Automatic { // automatic bookmarks are numerous and short-lived
@@ -63,7 +64,7 @@ type dirty struct {
 	at     string // the bookmark that is exported; "": the present
 
 	mu    sync.Mutex // no I/O under it
-	since map[string]*server.Changes
+	since map[string]*timeline.Changes
 }
 
 func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
@@ -72,7 +73,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 	d.mu.Unlock()
 	if c == nil {
 		var err error
-		if c, err = d.volume.Changes(ctx, strings.TrimPrefix(name, dirtyBitmap), d.at); err != nil {
+		if c, err = d.volume.Timeline().Changes(ctx, strings.TrimPrefix(name, dirtyBitmap), d.at); err != nil {
 			return nil, clientError(err)
 		}
 	}
@@ -84,7 +85,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 		return nil, clientError(err)
 	}
 	if d.since == nil {
-		d.since = map[string]*server.Changes{}
+		d.since = map[string]*timeline.Changes{}
 	}
 	d.since[name] = c
 	end := off + n

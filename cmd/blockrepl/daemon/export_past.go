@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -15,11 +16,11 @@ import (
 )
 
 // Comes from: member.go, for a client that asked for VOLUME?at=…. Does: serves the volume's content
-// at that time, read-only. Goes to: server.LookBack.
+// at that time, read-only. Goes to: timeline.LookBack.
 
 // pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {
-	*server.LookBack
+	*timeline.LookBack
 	volume *server.Volume
 	dirty  dirty
 }
@@ -65,7 +66,7 @@ func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, doo
 	if err != nil {
 		return nil, door.Opened{}, err
 	}
-	back, err := v.LookBack(ctx, r.Export.At)
+	back, err := v.Timeline().LookBack(ctx, r.Export.At)
 	if err != nil {
 		return nil, door.Opened{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // this error's text is sent to the client
 	}
@@ -79,7 +80,7 @@ func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, doo
 
 // describePast returns the same information as openPast without opening the export.
 func (m *backend) describePast(ctx context.Context, at string, v *server.Volume) (nbd.Info, error) {
-	b, _, err := v.FindMoment(ctx, at)
+	b, _, err := v.Timeline().FindMoment(ctx, at)
 	if err != nil {
 		return nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err))
 	}

@@ -1,9 +1,8 @@
-package server
+package timeline
 
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,7 +23,7 @@ import (
 type Changes struct {
 	From client.Bookmark
 	To   client.Bookmark // unnamed for the present
-	v    *Volume
+	t    *Timeline
 	at   record.ServerID // the server to query
 	view *past.View      // the local view of From; opened on demand if nil
 }
@@ -33,9 +33,9 @@ const changesMax = 1 << 15
 
 // Changes compares two moments, in either order. Each is a bookmark name or a client.Moment; an empty to
 // means the present. Moments between bookmarks are rounded outwards, so no change is missed.
-func (v *Volume) Changes(ctx context.Context, from, to string) (*Changes, error) {
-	list, _ := v.AllBookmarks(ctx)
-	c := &Changes{v: v}
+func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, error) {
+	list, _ := t.AllBookmarks(ctx)
+	c := &Changes{t: t}
 	below, above, err := around(&list, from)
 	if err == nil && to != "" {
 		var low, high client.Bookmark
@@ -48,13 +48,13 @@ func (v *Volume) Changes(ctx context.Context, from, to string) (*Changes, error)
 		above = client.Bookmark{}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotFound, err)
+		return nil, fmt.Errorf("%w: %w", lifecycle.ErrNotFound, err)
 	}
 	c.From, c.To = below, above
 	servers := slices.DeleteFunc(slices.Clone(below.Servers), func(id string) bool { return above.Name != "" && !slices.Contains(above.Servers, id) })
-	switch own := v.s.opt.ID; {
+	switch own := t.o.Self; {
 	case len(servers) == 0:
-		return nil, fmt.Errorf("%w: no server has both %s and %s: one was resynced in between", ErrNotFound, c.From.Name, c.To.Name)
+		return nil, fmt.Errorf("%w: no server has both %s and %s: one was resynced in between", lifecycle.ErrNotFound, c.From.Name, c.To.Name)
 	case slices.Contains(servers, own.String()):
 		c.at = own
 	default:
@@ -79,21 +79,10 @@ func around(list *client.BookmarkList, at string) (below, above client.Bookmark,
 	return below, above, err
 }
 
-// Present waits, as a read does, until this server has every write that completed before.
-func (v *Volume) Present(ctx context.Context) (client.Bookmark, error) {
-	conn, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: "diff", ReadOnly: true})
-	if err != nil {
-		return client.Bookmark{}, err
-	}
-	defer conn.Close()
-	size, err := conn.SizeNow(ctx)
-	return client.Bookmark{Seq: uint64(v.applier.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
-}
-
 // Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset
 // for the following call, or 0 at the end. A comparison with the present covers every change applied locally.
 func (c *Changes) Extents(ctx context.Context, off int64, limit int) (list []record.Extent, next int64, err error) {
-	return c.until(ctx, uint64(c.v.applier.Applied()), off, limit)
+	return c.until(ctx, uint64(c.t.o.Applier.Applied()), off, limit)
 }
 
 // until is like Extents, but the present includes at least number reach.
@@ -102,15 +91,15 @@ func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int)
 	if c.To.Name == "" {
 		q.Until, q.Reach = 0, reach
 	}
-	if c.at == c.v.s.opt.ID {
-		return c.v.changesHere(ctx, &q, c.view)
+	if c.at == c.t.o.Self {
+		return c.t.changesHere(ctx, &q, c.view)
 	}
 	text, err := json.Marshal(q)
 	if err != nil {
 		return nil, 0, fmt.Errorf("encode question for changes: %w", err)
 	}
-	path := "/v1/volumes/" + url.PathEscape(c.v.Name()) + "/changes?q=" + url.QueryEscape(string(text))
-	status, text, err := c.v.s.Ask(ctx, c.at, http.MethodGet, path, nil)
+	path := "/v1/volumes/" + url.PathEscape(c.t.v.Name()) + "/changes?q=" + url.QueryEscape(string(text))
+	status, text, err := c.t.o.Ask(ctx, c.at, http.MethodGet, path, nil)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -139,29 +128,29 @@ type ChangesAnswer struct {
 }
 
 // ChangesFor answers another server.
-func (v *Volume) ChangesFor(ctx context.Context, q *ChangesQuery) (a ChangesAnswer, err error) {
+func (t *Timeline) ChangesFor(ctx context.Context, q *ChangesQuery) (a ChangesAnswer, err error) {
 	if q.Off < 0 || q.Limit < 1 || q.Limit > changesMax {
-		return a, fmt.Errorf("%w: %d changes from byte %d on", ErrBadRequest, q.Limit, q.Off)
+		return a, fmt.Errorf("%w: %d changes from byte %d on", lifecycle.ErrBadRequest, q.Limit, q.Off)
 	}
-	a.Extents, a.Next, err = v.changesHere(ctx, q, nil)
+	a.Extents, a.Next, err = t.changesHere(ctx, q, nil)
 	return a, err
 }
 
-func (v *Volume) changesHere(ctx context.Context, q *ChangesQuery, view *past.View) ([]record.Extent, int64, error) {
+func (t *Timeline) changesHere(ctx context.Context, q *ChangesQuery, view *past.View) ([]record.Extent, int64, error) {
 	var until *past.Bookmark
 	if q.Until != 0 {
-		own := v.Bookmarks()
+		own := t.Bookmarks()
 		i := slices.IndexFunc(own, func(b past.Bookmark) bool { return uint64(b.Seq) == q.Until })
 		if i < 0 {
 			return nil, 0, fmt.Errorf("%w: number %d", past.ErrGone, q.Until)
 		}
 		until = &own[i]
-	} else if err := v.applier.Reach(ctx, record.Seq(q.Reach)); err != nil {
+	} else if err := t.o.Applier.Reach(ctx, record.Seq(q.Reach)); err != nil {
 		return nil, 0, err
 	}
 	if view == nil {
 		var err error
-		if view, err = v.heldView(ctx, record.Seq(q.Since)); err != nil {
+		if view, err = t.heldView(ctx, record.Seq(q.Since)); err != nil {
 			return nil, 0, err
 		}
 	}
@@ -169,19 +158,17 @@ func (v *Volume) changesHere(ctx context.Context, q *ChangesQuery, view *past.Vi
 }
 
 // Diff returns one page of the differences between two moments, starting at off.
-func (v *Volume) Diff(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
+func (t *Timeline) Diff(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
 	if off < 0 {
-		return r, fmt.Errorf("%w: offset %d", ErrBadRequest, off)
+		return r, fmt.Errorf("%w: offset %d", lifecycle.ErrBadRequest, off)
 	}
-	c, err := v.Changes(ctx, from, to)
+	c, err := t.Changes(ctx, from, to)
 	if err != nil {
 		return r, err
 	}
-	r = client.DiffReport{Volume: v.Name(), From: c.From, To: c.To, Extents: []client.DifferentExtent{}}
+	r = client.DiffReport{Volume: t.v.Name(), From: c.From, To: c.To, Extents: []client.DifferentExtent{}}
 	if c.To.Name == "" {
-		if r.To, err = v.Present(ctx); errors.Is(err, ErrAborted) {
-			return r, fmt.Errorf("what %s holds now is not known: %w", v.Name(), err)
-		} else if err != nil {
+		if r.To, err = t.v.Present(ctx); err != nil {
 			return r, err
 		}
 	}

@@ -1,4 +1,4 @@
-package server
+package timeline
 
 import (
 	"context"
@@ -15,16 +15,16 @@ import (
 )
 
 // Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
-// a bookmark, or a bookmark plus retained records. Goes to: past_read.go.
+// a bookmark, or a bookmark plus retained records. Goes to: read.go.
 
 // OwnMoment returns the latest state between bookmarks, at or before m, that this server can read. It returns
 // nil if a bookmark is as close or m is zero.
-func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
-	log := v.Journal()
-	if m == (client.Moment{}) || log == nil || v.past == nil {
+func (t *Timeline) OwnMoment(m client.Moment) *client.Bookmark {
+	log := t.v.Journal()
+	if m == (client.Moment{}) || log == nil || t.o.Store == nil {
 		return nil
 	}
-	list := v.Bookmarks()
+	list := t.Bookmarks()
 	i := len(list) - 1
 	for i >= 0 && !m.Before(uint64(list[i].Seq), time.Unix(0, list[i].Time)) {
 		i--
@@ -32,7 +32,7 @@ func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
 	if i < 0 || log.First() > list[i].Seq+1 {
 		return nil
 	}
-	last := max(v.applier.Applied(), min(record.Seq(v.commit.Load()), log.Last().Seq)) // LookAt waits until it is applied
+	last := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
 	if m.Seq != 0 {
 		last = min(last, record.Seq(m.Seq))
 	}
@@ -40,7 +40,7 @@ func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
 	if err != nil || h.Seq == 0 {
 		return nil
 	}
-	size := v.img.Size()
+	size := t.o.Image.Size()
 	if i+1 < len(list) {
 		size = list[i+1].Size
 	}
@@ -56,7 +56,7 @@ func (v *Volume) OwnMoment(m client.Moment) *client.Bookmark {
 		}
 	}
 	return &client.Bookmark{Name: strconv.FormatUint(uint64(h.Seq), 10), Seq: uint64(h.Seq), Time: time.Unix(0, h.Time).UTC(),
-		SizeBytes: size, Servers: []string{v.s.opt.ID.String()}}
+		SizeBytes: size, Servers: []string{t.o.Self.String()}}
 }
 
 // newestBefore returns the last record in (above, last] at or before m, or a zero header. If the clock was
@@ -85,7 +85,7 @@ const ClockSkew = time.Minute
 
 // FindMoment resolves at to a bookmark by name, or else to the latest state up to that moment that any server
 // can read. below is the last bookmark up to then.
-func (v *Volume) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
+func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
 	var m client.Moment
 	if !client.ValidBookmark(at) {
 		now := time.Now()
@@ -97,7 +97,7 @@ func (v *Volume) FindMoment(ctx context.Context, at string) (found, below client
 		}
 		at = m.String()
 	}
-	list, _ := v.BookmarksAt(ctx, m)
+	list, _ := t.BookmarksAt(ctx, m)
 	if below, err = list.Find(at, time.Now()); err != nil {
 		return found, below, err
 	}
@@ -109,16 +109,16 @@ func (v *Volume) FindMoment(ctx context.Context, at string) (found, below client
 
 // LookAt opens the local state after record seq. That must be a bookmark, or follow one with all records in
 // between retained. After a restart it waits for the redo to reach seq.
-func (v *Volume) LookAt(ctx context.Context, seq record.Seq) (*past.View, error) {
-	if v.past == nil {
-		return nil, v.closed()
+func (t *Timeline) LookAt(ctx context.Context, seq record.Seq) (*past.View, error) {
+	if t.o.Store == nil {
+		return nil, t.v.Closed()
 	}
-	if err := v.applier.Reach(ctx, seq); err != nil {
+	if err := t.o.Applier.Reach(ctx, seq); err != nil {
 		return nil, err
 	}
-	for _, b := range slices.Backward(v.Bookmarks()) {
+	for _, b := range slices.Backward(t.Bookmarks()) {
 		if b.Seq <= seq {
-			return v.past.LookAt(b, seq)
+			return t.o.Store.LookAt(b, seq)
 		}
 	}
 	return nil, fmt.Errorf("%w: number %d", past.ErrGone, seq)

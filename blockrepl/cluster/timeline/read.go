@@ -1,4 +1,4 @@
-package server
+package timeline
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -28,11 +28,12 @@ import (
 // LookBack reads a volume as it was at a bookmark, or between two. It is safe for concurrent use.
 type LookBack struct {
 	client.Bookmark
-	s      *Server
-	v      *Volume         // nil if this server does not have the volume
-	volume string          // its name in that case
-	from   record.ServerID // the server that reads
-	view   *past.View      // nil if that is a peer, or if the view is borrowed from v.held
+	self    record.ServerID
+	askPeer AskFunc
+	t       *Timeline       // nil if this server does not have the volume
+	volume  string          // its name in that case
+	from    record.ServerID // the server that reads
+	view    *past.View      // nil if that is a peer, or if the view is borrowed from t.held
 	// zero is set if the last remote read returned only zeroes. Only then is it worth a round
 	// trip to ask how far they extend.
 	zero atomic.Bool
@@ -43,16 +44,16 @@ type LookBack struct {
 const openTriesMax = 3
 
 // LookBack opens the past state that FindMoment resolves at to.
-func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
+func (t *Timeline) LookBack(ctx context.Context, at string) (*LookBack, error) {
 	for try := 1; ; try++ {
-		found, below, err := v.FindMoment(ctx, at)
+		found, below, err := t.FindMoment(ctx, at)
 		if err != nil {
 			return nil, err
 		}
 		if try == openTriesMax {
 			found = below
 		}
-		l, err := v.OpenBookmark(ctx, found)
+		l, err := t.OpenBookmark(ctx, found)
 		if err == nil || found.Seq == below.Seq || ctx.Err() != nil {
 			return l, err
 		}
@@ -60,29 +61,35 @@ func (v *Volume) LookBack(ctx context.Context, at string) (*LookBack, error) {
 }
 
 // OpenBookmark opens b on the first of b.Servers that can read it, preferring this server.
-func (v *Volume) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, s: v.s, v: v}
+func (t *Timeline) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: t.o.Self, askPeer: t.o.Ask, t: t}
 	return l, l.open(ctx, func() (err error) {
-		l.view, err = v.LookAt(ctx, record.Seq(b.Seq))
+		l.view, err = t.LookAt(ctx, record.Seq(b.Seq))
 		return err
 	})
 }
 
-// BorrowBookmark is like OpenBookmark, but this server need not have the volume, and a local view
-// stays cached after Close. It suits a series of short requests.
-func (s *Server) BorrowBookmark(ctx context.Context, volume string, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, s: s, v: s.Volume(volume), volume: volume}
+// BorrowBookmark is like OpenBookmark, but a local view stays cached after Close. It suits a series of short
+// requests.
+func (t *Timeline) BorrowBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: t.o.Self, askPeer: t.o.Ask, t: t}
 	return l, l.open(ctx, func() error {
 		_, err := l.localView(ctx)
 		return err
 	})
 }
 
+// OpenRemote opens b from a peer, on a server that does not have the volume.
+func OpenRemote(ctx context.Context, self record.ServerID, ask AskFunc, volume string, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: self, askPeer: ask, volume: volume}
+	return l, l.open(ctx, nil)
+}
+
 // open sets l.from.
 func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
-	self := l.s.opt.ID
-	err := fmt.Errorf("%w: no server has number %d of %s", ErrBadRequest, l.Seq, l.volumeName())
-	if l.v != nil && slices.Contains(l.Servers, self.String()) {
+	self := l.self
+	err := fmt.Errorf("%w: no server has number %d of %s", lifecycle.ErrBadRequest, l.Seq, l.volumeName())
+	if l.t != nil && slices.Contains(l.Servers, self.String()) {
 		l.from, err = self, openLocal()
 	}
 	for _, name := range l.Servers {
@@ -99,8 +106,8 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 
 // volumeName follows a rename where it can.
 func (l *LookBack) volumeName() string {
-	if l.v != nil {
-		return l.v.Name()
+	if l.t != nil {
+		return l.t.v.Name()
 	}
 	return l.volume
 }
@@ -109,7 +116,7 @@ func (l *LookBack) localView(ctx context.Context) (*past.View, error) {
 	if l.view != nil {
 		return l.view, nil
 	}
-	return l.v.heldView(ctx, record.Seq(l.Seq))
+	return l.t.heldView(ctx, record.Seq(l.Seq))
 }
 
 // Server returns the server that reads the old content.
@@ -124,12 +131,12 @@ func (l *LookBack) Close() {
 
 // ReadAt reads the old content at off into p.
 func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
-	if l.from == l.s.opt.ID {
+	if l.from == l.self {
 		view, err := l.localView(ctx)
 		if err != nil {
 			return err
 		}
-		return readPast(ctx, view, p, off)
+		return l.t.readView(ctx, view, p, off)
 	}
 	for part := range slices.Chunk(p, pastReadMax) {
 		data, err := l.ask(ctx, "past", off, int64(len(part)))
@@ -147,7 +154,7 @@ func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 
 // Zeroes returns how many bytes at the start of [off, end) are known to be zero without reading them.
 func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err error) {
-	if l.from == l.s.opt.ID {
+	if l.from == l.self {
 		view, err := l.localView(ctx)
 		if err != nil {
 			return 0, err
@@ -167,8 +174,8 @@ func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err err
 // Changed yields, in ascending order, the extents written between l and the current commit number.
 // They may hold the same data again. Space added by a resize is left out. This server must have the volume.
 func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
-	c := Changes{v: l.v, at: l.from, From: l.Bookmark, view: l.view}
-	reach := l.v.commit.Load()
+	c := Changes{t: l.t, at: l.from, From: l.Bookmark, view: l.view}
+	reach := uint64(l.t.v.State().Committed)
 	return func(yield func(record.Extent, error) bool) {
 		for next, more := int64(0), true; more; more = next != 0 {
 			var list []record.Extent
@@ -189,7 +196,7 @@ func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] 
 // ask sends a query about a range to the peer.
 func (l *LookBack) ask(ctx context.Context, query string, off, n int64) ([]byte, error) {
 	path := fmt.Sprintf("/v1/volumes/%s/%s?seq=%d&off=%d&len=%d", url.PathEscape(l.volumeName()), query, l.Seq, off, n)
-	status, body, err := l.s.Ask(ctx, l.from, http.MethodGet, path, nil)
+	status, body, err := l.askPeer(ctx, l.from, http.MethodGet, path, nil)
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("server %v cannot read number %d of %s: %s", l.from, l.Seq, l.volumeName(), relay.Refusal(status, body).Text)
 	}
@@ -199,15 +206,15 @@ func (l *LookBack) ask(ctx context.Context, query string, off, n int64) ([]byte,
 // pastReadMax bounds one remote read, in bytes.
 const pastReadMax = 4 << 20
 
-// readPast reads from a view. While the image has no room for a change it waits, as other reads do.
-func readPast(ctx context.Context, view *past.View, p []byte, off int64) error {
+// readView reads from a view. While the image has no free space for a change it waits, as other reads do.
+func (t *Timeline) readView(ctx context.Context, view *past.View, p []byte, off int64) error {
 	for {
 		err := view.ReadAt(p, off)
 		if !errors.Is(err, image.ErrNoSpace) {
 			return err
 		}
-		if !clock.Sleep(ctx, stalePoll) {
-			return ErrAborted
+		if err := t.v.Pause(ctx); err != nil {
+			return err
 		}
 	}
 }
@@ -243,17 +250,17 @@ const (
 )
 
 // PastAt serves a peer's read of the state after record seq.
-func (v *Volume) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
-	view, err := v.heldView(ctx, seq)
+func (t *Timeline) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
+	view, err := t.heldView(ctx, seq)
 	if err != nil {
 		return err
 	}
-	return readPast(ctx, view, p, off)
+	return t.readView(ctx, view, p, off)
 }
 
 // ZeroesAt serves a peer's LookBack.Zeroes for the state after record seq.
-func (v *Volume) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
-	view, err := v.heldView(ctx, seq)
+func (t *Timeline) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
+	view, err := t.heldView(ctx, seq)
 	if err != nil {
 		return 0, err
 	}
@@ -268,22 +275,22 @@ func zeroesIn(view *past.View, off, end int64) (int64, error) {
 	return to - off, err
 }
 
-func (v *Volume) heldView(ctx context.Context, seq record.Seq) (*past.View, error) {
-	h := &v.held
+func (t *Timeline) heldView(ctx context.Context, seq record.Seq) (*past.View, error) {
+	h := &t.held
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if there := h.list[seq]; there != nil && there.Gone() {
 		there.Close()
 		delete(h.list, seq)
 	} else if there != nil {
-		there.used = v.s.opt.Clock()
+		there.used = t.o.Clock()
 		return there.View, nil
 	}
 	if len(h.list) >= heldMax {
 		return nil, fmt.Errorf("%d bookmarks are being read for other servers, try again later", heldMax)
 	}
 	h.mu.Unlock()
-	view, err := v.LookAt(ctx, seq)
+	view, err := t.LookAt(ctx, seq)
 	h.mu.Lock()
 	if err != nil {
 		return nil, err
@@ -295,7 +302,7 @@ func (v *Volume) heldView(ctx context.Context, seq record.Seq) (*past.View, erro
 		view.Close()
 		return there.View, nil
 	}
-	h.list[seq] = &heldView{view, v.s.opt.Clock()}
+	h.list[seq] = &heldView{view, t.o.Clock()}
 	return view, nil
 }
 

@@ -1,4 +1,4 @@
-package server
+package timeline
 
 import (
 	"cmp"
@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal"
 )
@@ -39,42 +41,42 @@ const (
 )
 
 // autoBookmark takes an automatic bookmark if one is due. It does not block the sweep.
-func (v *Volume) autoBookmark() {
-	if v.past == nil || v.size.Load() == 0 || v.img == nil {
+func (t *Timeline) autoBookmark() {
+	if t.o.Store == nil || t.v.State().Size == 0 || t.o.Image == nil {
 		return
 	}
-	now := v.s.opt.Clock()
-	wanted, ok := v.historyDue(v.past.History(), now)
-	if !ok || !v.marking.busy.CompareAndSwap(false, true) {
+	now := t.o.Clock()
+	wanted, ok := t.historyDue(t.o.Store.History(), now)
+	if !ok || !t.marking.busy.CompareAndSwap(false, true) {
 		return
 	}
-	v.marking.at = now
-	v.wg.Go(func() {
-		defer v.marking.busy.Store(false)
+	t.marking.at = now
+	t.v.Go(func() {
+		defer t.marking.busy.Store(false)
 		ctx, cancel := context.WithTimeout(context.Background(), historyRetry)
 		defer cancel()
-		if err := v.mark(ctx, wanted); err != nil && !errors.Is(err, ErrStopped) {
-			v.logr.Debug("no automatic bookmark; tried again", "err", err)
+		if err := t.mark(ctx, wanted); err != nil && !errors.Is(err, apply.ErrStopped) {
+			t.o.Logger.Debug("no automatic bookmark; tried again", "err", err)
 		}
 	})
 }
 
 // historyDue reports whether a bookmark is due, and how long to keep it.
-func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Duration, due bool) {
-	leads := v.lease.Load() != 0
-	if v.marking.at != 0 && now.Sub(v.marking.at) < historyRetry {
+func (t *Timeline) historyDue(h past.History, now replica.Time) (wanted time.Duration, due bool) {
+	leads := t.v.State().Leads
+	if t.marking.at != 0 && now.Sub(t.marking.at) < historyRetry {
 		return 0, false
 	}
 	if h.Wanted == 0 {
-		return v.opt.History, leads && v.opt.History > 0 // the first automatic bookmark turns the history on
+		return t.o.InitialHistory, leads && t.o.InitialHistory > 0 // the first automatic bookmark turns the history on
 	}
-	if v.PendingRollback() != nil || h.Wanted < 0 {
+	if t.v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false
 	}
-	if v.canRestartHistory(h, now) || leads && v.hasNewInSync.Swap(false) {
+	if t.canRestartHistory(h, now) || leads && t.hasNewInSync.Swap(false) {
 		return h.Wanted, true
 	}
-	written := v.applier.Applied() - min(h.Newest, v.applier.Applied())
+	written := t.o.Applier.Applied() - min(h.Newest, t.o.Applier.Applied())
 	if written == 0 {
 		return 0, false
 	}
@@ -88,48 +90,48 @@ func (v *Volume) historyDue(h past.History, now replica.Time) (wanted time.Durat
 	return h.Wanted, time.Since(h.Taken) >= every
 }
 
-// noteInSync detects servers that are new in the in-sync set. They learn from the next automatic bookmark
+// NoteInSync detects servers that are new in the in-sync set. They learn from the next automatic bookmark
 // that history is on.
-func (v *Volume) noteInSync(inSync []roster.Server) {
-	first := len(v.seenInSync) == 0
+func (t *Timeline) NoteInSync(inSync []roster.Server) {
+	first := len(t.seenInSync) == 0
 	for _, s := range inSync {
-		if slices.Contains(v.seenInSync, s) {
+		if slices.Contains(t.seenInSync, s) {
 			continue
 		}
-		v.hasNewInSync.Store(v.hasNewInSync.Load() || !first)
-		v.seenInSync = append(slices.DeleteFunc(v.seenInSync, func(o roster.Server) bool { return o.ID == s.ID }), s)
+		t.hasNewInSync.Store(t.hasNewInSync.Load() || !first)
+		t.seenInSync = append(slices.DeleteFunc(t.seenInSync, func(o roster.Server) bool { return o.ID == s.ID }), s)
 	}
 }
 
 // canRestartHistory reports whether this server dropped its history for lack of space and can now restart it. The master
 // may be unaware and has taken no bookmark since.
-func (v *Volume) canRestartHistory(h past.History, now replica.Time) bool {
-	free, reserve := v.s.journal.Space()
-	if h.Exact.Name != "" || v.mixedSeq.Load() != 0 || free < (pastReserves+1)*reserve {
-		v.spaceSince = 0
+func (t *Timeline) canRestartHistory(h past.History, now replica.Time) bool {
+	free, reserve := t.o.Disk.Space()
+	if h.Exact.Name != "" || t.v.State().Mixed != 0 || free < (reserves+1)*reserve {
+		t.spaceSince = 0
 		return false
 	}
-	v.spaceSince = cmp.Or(v.spaceSince, now)
-	return v.lease.Load() != 0 || now.Sub(v.spaceSince) >= historyRetry
+	t.spaceSince = cmp.Or(t.spaceSince, now)
+	return t.v.State().Leads || now.Sub(t.spaceSince) >= historyRetry
 }
 
-func (v *Volume) mark(ctx context.Context, keep time.Duration) error {
-	b := writers.Bookmark{Name: past.AutomaticName(v.s.opt.Wall()), Keep: keep}
+func (t *Timeline) mark(ctx context.Context, keep time.Duration) error {
+	b := writers.Bookmark{Name: past.AutomaticName(t.o.Wall()), Keep: keep}
 	if keep == 0 {
 		b = writers.Bookmark{Name: past.NoHistory, Remove: true}
 	}
-	return v.CommitBookmark(ctx, b)
+	return t.CommitBookmark(ctx, b)
 }
 
 // SetHistory sets how far back all servers of the volume keep every moment. Zero turns the history off.
-func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
+func (t *Timeline) SetHistory(ctx context.Context, keep time.Duration) error {
 	if err := CheckHistory(keep); err != nil {
-		return fmt.Errorf("%w: %w", ErrBadRequest, err)
+		return fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 	}
-	if err := v.CheckNoRollback(); err != nil {
+	if err := t.v.CheckNoRollback(); err != nil {
 		return err
 	}
-	return v.mark(ctx, keep)
+	return t.mark(ctx, keep)
 }
 
 // CheckHistory validates the length of a history.
@@ -141,11 +143,11 @@ func CheckHistory(keep time.Duration) error {
 }
 
 // History reports how far back the local history reaches, or nil if it is off.
-func (v *Volume) History() *client.HistoryStatus {
-	if v.past == nil {
+func (t *Timeline) History() *client.HistoryStatus {
+	if t.o.Store == nil {
 		return nil
 	}
-	h := v.past.History()
+	h := t.o.Store.History()
 	if h.Wanted <= 0 {
 		return nil
 	}
@@ -159,9 +161,9 @@ func (v *Volume) History() *client.HistoryStatus {
 	return st
 }
 
-// hideHistory hides all but the newest records from the state machine at startup. It would count a long history
+// HideHistory hides all but the newest records from the state machine at startup. It would count a long history
 // as kept for absent servers, and leave no budget for client writes.
-func hideHistory(log *journal.Log, start *saved.Start) error {
+func HideHistory(log *journal.Log, start *saved.Start) error {
 	most := 2 * start.Hard.State.Keep // a server that is catching up gets twice the budget
 	if most == 0 || start.Bytes <= most {
 		return nil

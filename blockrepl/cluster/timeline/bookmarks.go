@@ -1,4 +1,4 @@
-package server
+package timeline
 
 import (
 	"cmp"
@@ -17,70 +17,70 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: bookmark commands, and clients that open a past state. Does: collects the bookmarks from all
-// servers of a volume. Goes to: package admin and past_read.go.
+// servers of a volume. Goes to: package admin and read.go.
+
+// bookmarksWait bounds how long the list of bookmarks waits for other servers.
+const bookmarksWait = 1500 * time.Millisecond
 
 // OwnOnly is a parameter of GET /v1/volumes/{name}/bookmarks that limits the list to the queried server.
 const OwnOnly = "own"
 
-// Behind is a parameter that delays the answer until a number is applied, by at most half of bookmarksWait.
-const Behind = "behind"
+// After is a parameter that delays the answer until a number is applied, by at most half of bookmarksWait.
+const After = "behind"
 
 // AtMoment is a parameter that names a moment to look up.
 const AtMoment = "at"
 
 // AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
-func (v *Volume) AwaitApplied(ctx context.Context, seq record.Seq) {
-	if v.applier == nil {
-		return
-	}
+func (t *Timeline) AwaitApplied(ctx context.Context, seq record.Seq) {
 	ctx, cancel := context.WithTimeout(ctx, bookmarksWait/2)
 	defer cancel()
-	_ = v.applier.Reach(ctx, seq)
+	_ = t.o.Applier.Reach(ctx, seq)
+}
+
+// Bookmarks returns the bookmarks that this server can read, oldest first.
+func (t *Timeline) Bookmarks() []past.Bookmark {
+	if t.o.Store == nil {
+		return nil
+	}
+	return t.o.Store.Bookmarks()
 }
 
 // OwnBookmarks returns this server's part of the bookmark list.
-func (v *Volume) OwnBookmarks() client.BookmarkList {
-	list := client.BookmarkList{Volume: v.Name(), Bookmarks: []client.Bookmark{}}
-	for _, b := range v.Bookmarks() {
+func (t *Timeline) OwnBookmarks() client.BookmarkList {
+	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
+	for _, b := range t.Bookmarks() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
-			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Servers: []string{v.s.opt.ID.String()}})
+			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Servers: []string{t.o.Self.String()}})
 	}
-	if h := v.History(); h != nil {
-		list.History = map[string]client.HistoryStatus{v.s.opt.ID.String(): *h}
+	if h := t.History(); h != nil {
+		list.History = map[string]client.HistoryStatus{t.o.Self.String(): *h}
 	}
-	if v.past != nil {
-		list.RoomBytes = map[string]int64{v.s.opt.ID.String(): max(0, v.pastRoom())}
+	if t.o.Store != nil {
+		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, FreeSpace(t.o.Disk))}
 	}
-	if v.finding.Now() != nil {
-		list.Differing = []string{v.s.opt.ID.String()}
-	}
-	if names := v.clients.names(); len(names) > 0 {
-		list.Clients = map[string][]string{v.s.opt.ID.String(): names}
-	}
-	if names := v.clients.lately(time.Now()); len(names) > 0 {
-		list.Left = map[string][]string{v.s.opt.ID.String(): names}
-	}
-	list.UpSeconds = map[string]float64{v.s.opt.ID.String(): time.Since(v.began).Seconds()}
+	t.v.Describe(&list)
 	return list
 }
 
 // AllBookmarks queries all copies of the volume in parallel. old names a server whose version lacks
 // bookmarks, if one was found.
-func (v *Volume) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
-	return v.BookmarksAt(ctx, client.Moment{})
+func (t *Timeline) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
+	return t.BookmarksAt(ctx, client.Moment{})
 }
 
 // BookmarksAt is like AllBookmarks, and also finds the readable state closest to a moment.
-func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
-	all = v.OwnBookmarks()
-	all.Moment = v.OwnMoment(at)
-	view, err := v.ViewSoon(ctx)
+func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
+	all = t.OwnBookmarks()
+	all.Moment = t.OwnMoment(at)
+	view, err := t.v.ViewSoon(ctx)
 	if err != nil {
-		all.Silent = map[string]string{v.s.opt.ID.String(): err.Error()}
+		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
 		return all, ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookmarksWait)
@@ -90,11 +90,11 @@ func (v *Volume) BookmarksAt(ctx context.Context, at client.Moment) (all client.
 		mu    sync.Mutex // guards all and old
 	)
 	for _, m := range view.Config.Members {
-		if m.ID == v.s.opt.ID || m.Role == roster.Witness {
+		if m.ID == t.o.Self || m.Role == roster.Witness {
 			continue
 		}
 		asked.Go(func() {
-			list, err := v.bookmarksOf(ctx, m.ID, at)
+			list, err := t.bookmarksOf(ctx, m.ID, at)
 			mu.Lock()
 			defer mu.Unlock()
 			if errors.Is(err, errOlder) {
@@ -170,15 +170,14 @@ func merged[V any](all, own map[string]V) map[string]V {
 
 var errOlder = errors.New("it runs an older version, which knows no bookmarks")
 
-func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
-	path := "/v1/volumes/" + url.PathEscape(v.Name()) + "/bookmarks?" + OwnOnly
-	if v.applier != nil { // otherwise a lagging peer could list a removed bookmark and block the reuse of its name
-		path += fmt.Sprintf("&%s=%d", Behind, max(v.applier.Applied(), record.Seq(v.commit.Load())))
-	}
+func (t *Timeline) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
+	path := "/v1/volumes/" + url.PathEscape(t.v.Name()) + "/bookmarks?" + OwnOnly
+	// otherwise a lagging peer could list a removed bookmark and block the reuse of its name
+	path += fmt.Sprintf("&%s=%d", After, max(t.o.Applier.Applied(), t.v.State().Committed))
 	if at != (client.Moment{}) {
 		path += "&" + AtMoment + "=" + url.QueryEscape(at.String())
 	}
-	code, text, err := v.s.Ask(ctx, id, http.MethodGet, path, nil)
+	code, text, err := t.o.Ask(ctx, id, http.MethodGet, path, nil)
 	if err != nil {
 		return list, err
 	}
@@ -193,7 +192,7 @@ func (v *Volume) bookmarksOf(ctx context.Context, id record.ServerID, at client.
 }
 
 // CommitBookmark commits a record that takes or removes a bookmark, or starts or ends a rollback.
-func (v *Volume) CommitBookmark(ctx context.Context, b writers.Bookmark) error {
-	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b} })
+func (t *Timeline) CommitBookmark(ctx context.Context, b writers.Bookmark) error {
+	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b} })
 	return err
 }

@@ -1,0 +1,135 @@
+// Package timeline gives access to a volume's earlier states, on whichever of its servers has them. Package
+// past stores those states on one server.
+//
+//	bookmarks.go  collects the bookmarks of all servers
+//	moments.go    resolves a time or a number to a state that a server can read
+//	read.go       LookBack: reads such a state, here or from a peer
+//	diff.go       Changes: lists the extents that differ between two states
+//	history.go    takes the automatic bookmarks
+//
+// The package sees the running volume through Volume. It starts goroutines only from Sweep, through Volume.Go.
+package timeline
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is the running volume on this server.
+type Volume interface {
+	Name() string
+	// State returns the state machine's position without blocking.
+	State() State
+	// Journal returns the volume's records, or nil before the volume is created.
+	Journal() *journal.Log
+	ViewSoon(context.Context) (replica.View, error)
+	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
+	// Describe adds this server's clients, uptime and verify finding to a list.
+	Describe(*client.BookmarkList)
+	// Present waits, as a read does, until this server has every write that completed before.
+	Present(context.Context) (client.Bookmark, error)
+	// Pause waits briefly before a read is repeated. Its error ends the read.
+	Pause(context.Context) error
+	// Closed returns the reason why the volume has no image here.
+	Closed() error
+	// Go runs f in a goroutine that the volume waits for when it stops.
+	Go(f func())
+
+	PendingRollback() *writers.Rollback
+	CheckNoRollback() error
+	// DriveRollback makes one attempt at the pending rollback, if there is one.
+	DriveRollback()
+}
+
+// State is a volume's position on this server.
+type State struct {
+	Committed record.Seq
+	Mixed     record.Seq // Replica.Mixed
+	Size      int64      // in bytes
+	Leads     bool       // this server is the master and holds the lease
+}
+
+// AskFunc sends an admin request to a peer.
+type AskFunc func(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error)
+
+// Options configures a Timeline.
+type Options struct {
+	Self    record.ServerID
+	Ask     AskFunc
+	Store   *past.Past   // nil on a witness, or if the volume could not be opened
+	Image   *image.Image // not nil if Store is set
+	Applier *apply.Applier
+	Disk    *journal.Journal // holds the old contents
+	// InitialHistory is the length of the history until SetHistory changes it.
+	InitialHistory time.Duration
+	Clock          func() replica.Time
+	Wall           func() time.Time
+	Logger         *slog.Logger
+}
+
+// Timeline is the past of one volume, as seen from this server. It is safe for concurrent use, except for
+// Sweep and NoteInSync, which have one caller each.
+type Timeline struct {
+	v    Volume
+	o    Options
+	held heldViews
+
+	tidying      job
+	marking      job             // takes an automatic bookmark
+	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
+	seenInSync   []roster.Server // owned by NoteInSync
+	hasNewInSync atomic.Bool     // one of them is new and unaware of the history
+}
+
+// job tracks a goroutine that Sweep starts.
+type job struct {
+	busy atomic.Bool
+	at   replica.Time // of the last run; owned by Sweep
+}
+
+// New returns the timeline of v.
+func New(v Volume, o Options) *Timeline { return &Timeline{v: v, o: o} }
+
+// Sweep takes and ages bookmarks, closes idle views and drives a pending rollback. The volume calls it about
+// once a second. It never blocks on a disk.
+func (t *Timeline) Sweep() {
+	t.autoBookmark()
+	now := t.o.Clock()
+	t.held.release(now)
+	passed := now.Sub(t.tidying.at)
+	if t.o.Store == nil || t.o.Store.Idle() && t.v.PendingRollback() == nil || t.tidying.at == 0 {
+		t.tidying.at = now
+		return
+	}
+	if !t.tidying.busy.CompareAndSwap(false, true) {
+		return
+	}
+	t.tidying.at = now
+	t.v.Go(func() {
+		defer t.tidying.busy.Store(false)
+		t.o.Store.Tidy(passed)
+		t.v.DriveRollback()
+	})
+}
+
+// reserves is how many journal reserves old contents must leave free for client writes, for records kept
+// for absent servers, and often for the images.
+const reserves = 8
+
+// FreeSpace returns the bytes of a journal's disk that are still available to old contents. It may be negative.
+func FreeSpace(disk *journal.Journal) int64 {
+	free, reserve := disk.Space()
+	return free - reserves*reserve
+}

@@ -1,0 +1,153 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: the volume's startup. Does: connects the store of old contents to the journal and the disk, and
+// invalidates it if the image is distrusted. Goes to: packages past and timeline.
+
+// openPast loads the bookmarks of the previous run.
+func (v *Volume) openPast(start *saved.Start) error {
+	v.past = past.New(past.Options{
+		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr,
+		FreeSpace: func() int64 { return timeline.FreeSpace(v.s.journal) },
+		Trim:      func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
+		Mixed:     func() record.Seq { return record.Seq(v.mixedSeq.Load()) },
+		Scratch:   v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
+		Gone: func(b *past.Bookmark, why string) {
+			v.PostNote(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
+		},
+	})
+	if v.uuid.Load() == nil {
+		return nil
+	}
+	log, err := v.pastLog()
+	if err != nil {
+		return err
+	}
+	broken := cmp.Or(start.DistrustReason, start.ImageMismatch)
+	if sealed, err := datadir.Sealed(v.log.Load()); err != nil {
+		return err
+	} else if !sealed {
+		broken = cmp.Or(broken, "an older version of the program has changed the image since")
+	}
+	if start.Hard.Resync != nil {
+		broken = cmp.Or(broken, "the image is being copied from another server")
+	}
+	if err := v.past.Load(log, start.Last.Seq, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
+		return fmt.Errorf("take up bookmarks: %w", err)
+	}
+	return nil
+}
+
+// pastLog opens the log of old contents. It discards a log whose end is damaged.
+func (v *Volume) pastLog() (*journal.Log, error) {
+	id := datadir.PastID(*v.uuid.Load())
+	log, err := v.s.journal.Log(id)
+	if c := (*journal.CorruptError)(nil); !errors.As(err, &c) {
+		return log, err
+	}
+	v.logr.Warn("old contents are damaged in the journal: the volume's bookmarks are gone from this server", "err", err)
+	if err := v.s.journal.DropVolume(id); err != nil {
+		return nil, err
+	}
+	return v.s.journal.Log(id)
+}
+
+// scratch creates an unnamed file on the journal's disk. Not every file system supports that.
+func (v *Volume) scratch() (past.Scratch, error) {
+	dir := v.s.opt.recordsDir()
+	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("make a file without a name in %s: %w", dir, err)
+	}
+	return scratchFile{os.NewFile(uintptr(fd), dir)}, nil
+}
+
+type scratchFile struct{ *os.File }
+
+func (f scratchFile) Ahead(off, n int64) {
+	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_WILLNEED) // it is a hint
+}
+
+// Timeline returns the volume's bookmarks, history and old contents.
+func (v *Volume) Timeline() *timeline.Timeline { return v.timeline }
+
+// BorrowBookmark is Timeline.BorrowBookmark for a volume that this server need not have.
+func (s *Server) BorrowBookmark(ctx context.Context, volume string, b client.Bookmark) (*timeline.LookBack, error) {
+	if v := s.Volume(volume); v != nil {
+		return v.timeline.BorrowBookmark(ctx, b)
+	}
+	return timeline.OpenRemote(ctx, s.opt.ID, s.Ask, volume, b)
+}
+
+// newTimeline needs the applier.
+func (v *Volume) newTimeline() *timeline.Timeline {
+	o := &v.s.opt
+	return timeline.New(timelineAdapter{v}, timeline.Options{
+		Self: o.ID, Ask: v.s.Ask, Store: v.past, Image: v.img, Applier: v.applier, Disk: v.s.journal,
+		InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
+	})
+}
+
+// timelineAdapter implements timeline.Volume.
+type timelineAdapter struct{ *Volume }
+
+func (v timelineAdapter) Closed() error  { return v.closed() }
+func (v timelineAdapter) Go(f func())    { v.wg.Go(f) }
+func (v timelineAdapter) DriveRollback() { v.driveRollback() }
+
+func (v timelineAdapter) State() timeline.State {
+	return timeline.State{Committed: record.Seq(v.commit.Load()), Mixed: record.Seq(v.mixedSeq.Load()), Size: v.Size(), Leads: v.lease.Load() != 0}
+}
+
+func (v timelineAdapter) Pause(ctx context.Context) error {
+	if !clock.Sleep(ctx, stalePoll) {
+		return ErrAborted
+	}
+	return nil
+}
+
+func (v timelineAdapter) Describe(list *client.BookmarkList) {
+	self := v.s.opt.ID.String()
+	if v.finding.Now() != nil {
+		list.Differing = []string{self}
+	}
+	if names := v.clients.names(); len(names) > 0 {
+		list.Clients = map[string][]string{self: names}
+	}
+	if names := v.clients.lately(time.Now()); len(names) > 0 {
+		list.Left = map[string][]string{self: names}
+	}
+	list.UpSeconds = map[string]float64{self: time.Since(v.began).Seconds()}
+}
+
+func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
+	var size int64
+	conn, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: "diff", ReadOnly: true})
+	if err == nil {
+		defer conn.Close()
+		size, err = conn.SizeNow(ctx)
+	}
+	if errors.Is(err, ErrAborted) {
+		err = fmt.Errorf("what %s holds now is not known: %w", v.Name(), err)
+	}
+	return client.Bookmark{Seq: uint64(v.applier.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
+}
