@@ -19,7 +19,7 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	if err != nil {
 		return err
 	}
-	gen, err := c.Claim(ctx, Trail{})
+	gen, err := c.Attach(ctx, Trail{})
 	c.Leave()
 	if err = errors.Join(err, c.Close()); err != nil {
 		return err

@@ -26,12 +26,12 @@ var (
 type Trail struct {
 	Seen epochs.Point // the newest committed record that it knows of
 	Gen  record.Seq   // its last generation; 0 if it has not written
-	// AsOf is set for a Claim: the position just before it was sent. A claim that was delayed past another
+	// AsOf is set for Attach: the position just before the request was sent. One that was delayed past another
 	// attachment fails, since the door may have repeated it elsewhere.
 	AsOf record.Seq
-	// Lost lists the routes of later Claims whose answer was lost. An attachment with one of them is the door's own.
+	// Lost lists the routes of later requests whose answer was lost. An attachment with one of them is the door's own.
 	Lost []uint64 `json:",omitempty"`
-	// Unsure lists the servers of those Claims, since a member that has restarted may not know the route. It is
+	// Unsure lists the servers of those requests, since a member that has restarted may not know the route. It is
 	// set only for a client that cannot go elsewhere: any newer attachment of it there is then the door's own.
 	Unsure []record.ServerID
 }
@@ -47,7 +47,7 @@ func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, ro
 	case rolledBack > t.Seen.Seq:
 		return fmt.Errorf("%w: the volume was rolled back", ErrSuperseded)
 	case t.AsOf != 0 && rival.Gen > t.AsOf:
-		return fmt.Errorf("%w: client %q attached while the claim was under way", ErrAborted, rival.Identity)
+		return fmt.Errorf("%w: client %q attached while this request was under way", ErrAborted, rival.Identity)
 	case t.Gen != 0 && rival.Gen > t.Gen && !own:
 		return fmt.Errorf("%w: client %q has attached since, through server %s", ErrSuperseded, rival.Identity, rival.Server)
 	}
@@ -87,9 +87,9 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 	return rival.Gen + 1, verdict
 }
 
-// Claim checks the trail like Resume, attaches the client as its first write would, and returns the generation.
+// Attach checks the trail like Resume, attaches the client as its first write would, and returns the generation.
 // The master rejects the attachment if another came between the two steps. Other errors are those of Write.Done.
-func (c *Conn) Claim(ctx context.Context, t Trail) (record.Seq, error) {
+func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
 		return 0, err
 	}

@@ -22,13 +22,13 @@ func TestTrailDecidesWhetherAClientContinues(t *testing.T) {
 		rival                 writers.Entry
 		want                  error
 	}{
-		"nothing happened":      {19, 5, 3, writers.Entry{Identity: "vm", Gen: 5, Server: a}, nil},
-		"its own lost claim":    {19, 5, 0, writers.Entry{Identity: "vm", Gen: 25, Server: b}, nil},
-		"it has never written":  {19, 0, 0, writers.Entry{Identity: "vm", Gen: 25, Server: a}, nil},
-		"it went elsewhere":     {19, 5, 0, writers.Entry{Identity: "vm", Gen: 25, Server: a}, ErrSuperseded},
-		"another came and went": {19, 5, 0, writers.Entry{Identity: "db", Gen: 25, Server: b}, ErrSuperseded},
-		"rolled back":           {19, 0, 25, writers.Entry{}, ErrSuperseded},
-		"the other side":        {20, 5, 0, writers.Entry{Identity: "db", Gen: 25, Server: b}, ErrDiverged},
+		"nothing happened":            {19, 5, 3, writers.Entry{Identity: "vm", Gen: 5, Server: a}, nil},
+		"its own lost attach request": {19, 5, 0, writers.Entry{Identity: "vm", Gen: 25, Server: b}, nil},
+		"it has never written":        {19, 0, 0, writers.Entry{Identity: "vm", Gen: 25, Server: a}, nil},
+		"it went elsewhere":           {19, 5, 0, writers.Entry{Identity: "vm", Gen: 25, Server: a}, ErrSuperseded},
+		"another came and went":       {19, 5, 0, writers.Entry{Identity: "db", Gen: 25, Server: b}, ErrSuperseded},
+		"rolled back":                 {19, 0, 25, writers.Entry{}, ErrSuperseded},
+		"the other side":              {20, 5, 0, writers.Entry{Identity: "db", Gen: 25, Server: b}, ErrDiverged},
 	} {
 		trail := Trail{Seen: epochs.Point{Epoch: first, Seq: tt.seen}, Gen: tt.gen, Unsure: []record.ServerID{b}}
 		if got := trail.check("vm", j, tt.rival, tt.rolledBack); !errors.Is(got, tt.want) {
@@ -60,42 +60,42 @@ func TestAbortedWriteReturnsItsPayload(t *testing.T) {
 	})
 }
 
-// Bug: the master died between a claim and its answer. The door then took its own attachment for a rival, and
+// Bug: the master died between an attach request and its answer. The door then took its own attachment for a rival, and
 // disconnected a client on another host.
-func TestDoorRecognizesItsUnansweredClaim(t *testing.T) {
+func TestDoorRecognizesItsUnansweredAttach(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
-		claim := func(at int, route uint64, trail Trail) (record.Seq, error) {
-			return c.connectAs(at, ClientInfo{Identity: "vm", Route: route}).Claim(t.Context(), trail)
+		attach := func(at int, route uint64, trail Trail) (record.Seq, error) {
+			return c.connectAs(at, ClientInfo{Identity: "vm", Route: route}).Attach(t.Context(), trail)
 		}
-		gen, err := claim(1, 11, Trail{})
+		gen, err := attach(1, 11, Trail{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := claim(0, 13, Trail{Gen: gen}); err != nil { // its answer is lost
+		if _, err := attach(0, 13, Trail{Gen: gen}); err != nil { // its answer is lost
 			t.Fatal(err)
 		}
-		if _, err := claim(2, 15, Trail{Gen: gen, Lost: []uint64{13}}); err != nil { // so is this one
-			t.Fatalf("a claim after its own unanswered one: %v", err)
+		if _, err := attach(2, 15, Trail{Gen: gen, Lost: []uint64{13}}); err != nil { // so is this one
+			t.Fatalf("an attach request after its own unanswered one: %v", err)
 		}
 		c.connect(2, "vm").write(0, []byte("the client has left the door"))
-		if _, err := claim(1, 17, Trail{Gen: gen, Lost: []uint64{13, 15}}); !errors.Is(err, ErrSuperseded) {
-			t.Errorf("a claim after the client attached elsewhere: got %v, want ErrSuperseded", err)
+		if _, err := attach(1, 17, Trail{Gen: gen, Lost: []uint64{13, 15}}); !errors.Is(err, ErrSuperseded) {
+			t.Errorf("an attach request after the client attached elsewhere: got %v, want ErrSuperseded", err)
 		}
 	})
 }
 
-// The claim waited in a frozen member while the door repeated it at another.
-func TestDelayedClaimFails(t *testing.T) {
+// The attach request waited in a frozen member while the door repeated it at another.
+func TestDelayedAttachFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
 		frozen, next := c.connect(1, "vm"), c.connect(0, "vm")
-		trail := Trail{AsOf: c.vol(1).Position().Seq, Unsure: []record.ServerID{mustID("a")}} // an earlier claim was lost there
-		if _, err := next.Claim(t.Context(), trail); err != nil {
+		trail := Trail{AsOf: c.vol(1).Position().Seq, Unsure: []record.ServerID{mustID("a")}} // an earlier attach request was lost there
+		if _, err := next.Attach(t.Context(), trail); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := frozen.Claim(t.Context(), trail); !errors.Is(err, ErrAborted) {
+		if _, err := frozen.Attach(t.Context(), trail); !errors.Is(err, ErrAborted) {
 			t.Errorf("got %v, want ErrAborted", err)
 		}
 		next.write(0, []byte("still attached"))

@@ -36,7 +36,7 @@ type Disk struct {
 	calm              atomic.Pointer[moment] // the latest at which no write was waiting in this door
 
 	mu sync.Mutex // never held while blocking
-	// parked are the writes that wait for a claimed upstream, oldest first. Package nbd bounds them.
+	// parked are the writes that wait for an attached upstream, oldest first. Package nbd bounds them.
 	parked []*write
 	ended  bool // run has exited, so nothing may be parked
 }

@@ -5,7 +5,7 @@
 // resends the unanswered requests. The client sees a pause and never an error.
 //
 //	disk.go      the client's requests, and the writes that wait for an upstream
-//	failover.go  replaces the upstream, and claims the volume on the new one
+//	failover.go  replaces the upstream, and attaches on the new one
 //	group.go     the connections of one client, which move together
 //	search.go    chooses a member
 //	watch.go     leaves a member that stalls, or that is no longer the nearest
@@ -17,13 +17,13 @@
 // A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
 // elsewhere and is overwritten. Rules D1 to D4 keep the first copy from taking effect:
 //
-//   - D1. A door sends no write over an upstream before it has claimed a generation there. Every write is thus bound to a
+//   - D1. A door sends no write over an upstream before it has attached there. Every write is thus bound to a
 //     generation that any later attachment ends.
-//   - D2. Between the claim and the writes, the door asks the kernel whether its client is still connected. A client
-//     that moves on after that check attaches later than the claim.
-//   - D3. A claim names the door's previous generation, and fails if anyone has attached since. The door then closes
-//     the client's connection, even if it has not seen the client leave.
-//   - D4. A first claim has no previous generation. If it is late or fails, it names the position from before the
+//   - D2. Between attaching and the writes, the door asks the kernel whether its client is still connected. A client
+//     that moves on after that check attaches later than the door.
+//   - D3. An attach request names the door's previous generation, and fails if anyone has attached since. The door
+//     then closes the client's connection, even if it has not seen the client leave.
+//   - D4. A first request has no previous generation. If it is late or fails, it names the position from before the
 //     write arrived, because a client on another host may have left unseen. A prompt one names none: the standby
 //     path of a multipath device connects early, and writes after the other path has attached.
 //

@@ -57,9 +57,9 @@ type Upstream interface {
 	nbd.Grower
 	nbd.MetaReader
 	nbd.Leaver
-	// Claim obtains the generation for the upstream's writes; see server.Conn.Claim.
-	Claim(ctx context.Context, t server.Trail) (record.Seq, error)
-	// Position covers every claim and write that has completed on the upstream. It never blocks.
+	// Attach obtains the generation for the upstream's writes; see server.Conn.Attach.
+	Attach(ctx context.Context, t server.Trail) (record.Seq, error)
+	// Position covers every attach request and write that has completed on the upstream. It never blocks.
 	Position() epochs.Point
 	// Layout returns where the volume is now.
 	Layout(ctx context.Context) (Layout, error)

@@ -28,22 +28,22 @@ type world struct {
 	t    *testing.T
 	door *Door
 
-	mu      sync.Mutex
-	layout  Layout
-	frozen  map[record.ServerID]bool
-	refuse  map[record.ServerID]error // returned by Connect
-	located *Layout                   // the answer of Locate, if it differs from layout
-	removed bool
-	slow    bool // writes never complete, although reads would
-	onClaim func()
-	lose    int           // claims whose answers are lost
-	trail   server.Trail  // of the last claim
-	disk    chan struct{} // reads block until it is closed
-	stall   time.Duration // of the query that precedes a claim
-	freeze  atomic.Int64  // the pause, in ns, of the next call of Position
-	rivals  atomic.Uint64 // records of other attachments
-	resumed atomic.Bool   // the last Connect carried a trail
-	calls   []string
+	mu       sync.Mutex
+	layout   Layout
+	frozen   map[record.ServerID]bool
+	refuse   map[record.ServerID]error // returned by Connect
+	located  *Layout                   // the answer of Locate, if it differs from layout
+	removed  bool
+	slow     bool // writes never complete, although reads would
+	onAttach func()
+	lose     int           // attach requests whose answers are lost
+	trail    server.Trail  // of the last attach request
+	disk     chan struct{} // reads block until it is closed
+	stall    time.Duration // of the query that precedes an attach request
+	freeze   atomic.Int64  // the pause, in ns, of the next call of Position
+	rivals   atomic.Uint64 // records of other attachments
+	resumed  atomic.Bool   // the last Connect carried a trail
+	calls    []string
 }
 
 func inWorld(t *testing.T, self record.ServerID, f func(*testing.T, *world)) {
@@ -82,7 +82,7 @@ func (w *world) DialTunnel(_ context.Context, to record.ServerID) (net.Conn, err
 	return near, nil
 }
 
-// expect checks the members' claims and writes during the next d.
+// expect checks the members' attach requests and writes during the next d.
 func (w *world) expect(d time.Duration, want ...string) {
 	w.t.Helper()
 	time.Sleep(d)
@@ -116,15 +116,15 @@ func (m *fakeMember) Query(_ context.Context, r *Request, _ Question) (Answer, e
 	return Answer{Contexts: []string{r.Identity, r.TLSName}}, nil
 }
 
-func (m *fakeMember) Claim(_ context.Context, t server.Trail) (_ record.Seq, err error) {
+func (m *fakeMember) Attach(_ context.Context, t server.Trail) (_ record.Seq, err error) {
 	m.locked(func() {
 		if m.trail = t; m.lose > 0 {
 			m.lose, err = m.lose-1, nbd.ErrHang
 		}
 	})
-	m.locked(func() { m.calls = append(m.calls, m.id.String()+" claim") })
-	if m.onClaim != nil {
-		m.onClaim()
+	m.locked(func() { m.calls = append(m.calls, m.id.String()+" attach") })
+	if m.onAttach != nil {
+		m.onAttach()
 	}
 	return 1, err
 }
@@ -194,25 +194,25 @@ func TestDiskLeavesAFrozenMemberButNotASlowOne(t *testing.T) {
 		inWorld(t, self, func(t *testing.T, w *world) {
 			c := w.open(true)
 			w.write(c, "one")
-			w.expect(time.Second, "a claim", "a one")
+			w.expect(time.Second, "a attach", "a one")
 			w.locked(func() { w.slow = true })
 			w.write(c, "two")
 			w.expect(time.Minute)
 			w.locked(func() { w.slow, w.frozen[idA] = false, true })
-			w.expect(stallMax+time.Second, "b claim", "b two")
+			w.expect(stallMax+time.Second, "b attach", "b two")
 			w.locked(func() { w.frozen[idA] = false })
-			w.expect(time.Minute, "a claim")
+			w.expect(time.Minute, "a attach")
 		})
 	}
 }
 
-func TestWriteOfAClientThatLeftDuringTheClaimIsDropped(t *testing.T) {
+func TestWriteOfAClientThatLeftWhileTheDoorAttachedIsDropped(t *testing.T) {
 	for _, self := range []record.ServerID{idDoor, idA} {
 		inWorld(t, self, func(t *testing.T, w *world) {
 			c := w.open(true)
-			w.onClaim = func() { c.gone.Store(true) }
+			w.onAttach = func() { c.gone.Store(true) }
 			w.write(c, "stale")
-			w.expect(time.Minute, "a claim")
+			w.expect(time.Minute, "a attach")
 		})
 	}
 }
@@ -235,12 +235,12 @@ func TestAbandonedWriteEndsTheGenerationOfAllConnections(t *testing.T) {
 }
 
 func TestOnlyAPatientClientOutlastsAnOutage(t *testing.T) {
-	for patient, want := range map[bool][]string{true: {"c claim", "c data"}, false: nil} {
+	for patient, want := range map[bool][]string{true: {"c attach", "c data"}, false: nil} {
 		inWorld(t, idDoor, func(t *testing.T, w *world) {
 			c := w.open(patient)
 			w.locked(func() { w.frozen[idA], w.frozen[idB] = true, true })
 			w.write(c, "data")
-			w.expect(5*time.Minute, "a claim")
+			w.expect(5*time.Minute, "a attach")
 			w.locked(func() { w.layout = Layout{Copies: []record.ServerID{record.MustServerID("c")}} })
 			w.expect(time.Minute, want...)
 			if c.Gone() == patient {
@@ -278,7 +278,7 @@ func TestClientIsDisconnectedOnlyIfTheVolumeIsGoneOrRejectsIt(t *testing.T) {
 			}
 			if !tt.want {
 				w.locked(func() { w.located = &Layout{Copies: []record.ServerID{record.MustServerID("c")}, Current: true} })
-				w.expect(3*time.Second, "c claim", "c data")
+				w.expect(3*time.Second, "c attach", "c data")
 			}
 		})
 	}
@@ -320,7 +320,7 @@ func TestMalformedRequestClosesTheTunnel(t *testing.T) {
 	})
 }
 
-func TestLostClaimExcusesNoAttachmentOfARemoteClient(t *testing.T) {
+func TestLostAttachRequestExcusesNoAttachmentOfARemoteClient(t *testing.T) {
 	for _, patient := range []bool{true, false} {
 		inWorld(t, idDoor, func(t *testing.T, w *world) {
 			w.lose = 1
@@ -328,19 +328,19 @@ func TestLostClaimExcusesNoAttachmentOfARemoteClient(t *testing.T) {
 			time.Sleep(time.Second)
 			w.locked(func() {
 				if strict := w.trail.Gen == 7 && len(w.trail.Unsure) == 0; strict == patient || len(w.trail.Lost) != 1 {
-					t.Errorf("patient %v: the second claim has the trail %+v", patient, w.trail)
+					t.Errorf("patient %v: the second attach request has the trail %+v", patient, w.trail)
 				}
 			})
 		})
 	}
 }
 
-// Bug: the client gave up, attached elsewhere and wrote; then the door's claim displaced it.
+// Bug: the client gave up, attached elsewhere and wrote; then the door's attach request displaced it.
 func TestStalledFirstWriteCannotOvertakeARemoteClient(t *testing.T) {
 	for _, tt := range []struct {
 		stall   time.Duration
 		patient bool
-		want    record.Seq // the generation that the claim names
+		want    record.Seq // the generation that the attach request names
 	}{
 		{0, false, 0},
 		{stallMin + time.Millisecond, false, 8},
@@ -355,16 +355,16 @@ func TestStalledFirstWriteCannotOvertakeARemoteClient(t *testing.T) {
 			w.write(c, "first")
 			time.Sleep(tt.stall / 2)
 			w.rivals.Add(1)
-			w.expect(time.Minute, "a claim", "a first")
+			w.expect(time.Minute, "a attach", "a first")
 			if w.trail.Gen != tt.want {
-				t.Errorf("%+v: the claim names generation %d", tt, w.trail.Gen)
+				t.Errorf("%+v: the attach request names generation %d", tt, w.trail.Gen)
 			}
 		})
 	}
 }
 
-// Bug: a freeze just after the check for a stall let the claim name a position that included the rival.
-func TestFreezeBeforeAFirstClaimCountsAsAStall(t *testing.T) {
+// Bug: a freeze just after the check for a stall let the attach request name a position that included the rival.
+func TestFreezeBeforeAFirstAttachCountsAsAStall(t *testing.T) {
 	inWorld(t, idA, func(t *testing.T, w *world) {
 		c := w.open(false)
 		time.Sleep(time.Second + time.Millisecond)
@@ -372,9 +372,9 @@ func TestFreezeBeforeAFirstClaimCountsAsAStall(t *testing.T) {
 		w.write(c, "first")
 		time.Sleep(time.Second)
 		w.rivals.Add(1)
-		w.expect(time.Minute, "a claim", "a first")
+		w.expect(time.Minute, "a attach", "a first")
 		if w.trail.Gen != 7 {
-			t.Errorf("the claim is %+v, want generation 7", w.trail)
+			t.Errorf("the attach request is %+v, want generation 7", w.trail)
 		}
 	})
 }
@@ -433,8 +433,8 @@ func TestStateOfVersion1Opens(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer d.Close()
-		if w.expect(time.Second, "a claim"); w.trail.Gen != 5 {
-			t.Errorf("the claim names generation %d, want 5", w.trail.Gen)
+		if w.expect(time.Second, "a attach"); w.trail.Gen != 5 {
+			t.Errorf("the attach request names generation %d, want 5", w.trail.Gen)
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: a Disk that has no upstream. Does: finds a member, claims the volume there, and resends the parked
+// Comes from: a Disk that has no upstream. Does: finds a member, attaches there, and resends the parked
 // writes. Goes to: search.go and group.go.
 
 // upstream is an Upstream in use. It is also the Client that its member sees.
@@ -32,7 +32,7 @@ type upstream struct {
 
 	ctx      context.Context // ends with the disk or the route
 	cancel   context.CancelCauseFunc
-	writable atomic.Bool   // claimed, and all parked writes are sent
+	writable atomic.Bool   // attached, and all parked writes are sent
 	replaced chan struct{} // closed once Disk.upstream is its successor
 	calls    sync.RWMutex  // held shared by blocking calls, and exclusively by close
 }
@@ -232,7 +232,7 @@ func (d *Disk) run() {
 	}
 }
 
-// keepHolding claims the volume on a new upstream if the client has written, even though it is idle now.
+// keepHolding attaches on a new upstream if the client has written, even though it is idle now.
 func (d *Disk) keepHolding() {
 	if trail, _ := d.group.snapshot(); trail.Gen != 0 && !d.request.Export.ReadOnly {
 		signal(d.wake)
@@ -251,7 +251,7 @@ func (d *Disk) serve(l *upstream) error {
 		}
 		var err error
 		if !l.writable.Load() {
-			err = d.group.claim(l)
+			err = d.group.attach(l)
 		}
 		switch {
 		case errors.Is(err, syscall.EPERM): // another client holds the volume, and this one has never written

@@ -47,7 +47,7 @@ const (
 	opExtents
 	opMeta
 	opSize
-	opClaim
+	opAttach
 	opLayout
 	opLeave
 )

@@ -18,7 +18,7 @@ import (
 type group struct {
 	key   groupKey
 	disks []*Disk       // guarded by Door.mu
-	turn  chan struct{} // held during a search or a claim
+	turn  chan struct{} // held during a search, and while attaching
 
 	mu     sync.Mutex // never held while blocking
 	route  *route     // nil before the first upstream
@@ -127,13 +127,13 @@ func (g *group) setLayout(l Layout) {
 	}
 }
 
-// claim obtains a generation on l (rules D1 and D3).
-func (g *group) claim(l *upstream) error {
+// attach obtains a generation on l (rules D1 and D3).
+func (g *group) attach(l *upstream) error {
 	if err := g.acquire(l.ctx); err != nil {
 		return err
 	}
 	defer g.release()
-	if err := l.route.ctx.Err(); err != nil { // a sibling may have claimed elsewhere already
+	if err := l.route.ctx.Err(); err != nil { // a sibling may have attached elsewhere already
 		return err
 	}
 	if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
@@ -146,7 +146,7 @@ func (g *group) claim(l *upstream) error {
 	}
 	trail, _ := g.snapshot()
 	trail.AsOf = asOf
-	gen, err := l.Claim(l.ctx, trail)
+	gen, err := l.Attach(l.ctx, trail)
 	if err == nil {
 		g.advance(l.Position())
 	} else if endsUpstream(err) {

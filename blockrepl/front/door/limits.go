@@ -3,7 +3,7 @@ package door
 import "time"
 
 const (
-	// lostMax bounds the unanswered claims that a group remembers. If an older one took effect, a client on
+	// lostMax bounds the unanswered attach requests that a group remembers. If an older one took effect, a client on
 	// another host is disconnected.
 	lostMax = 32
 

@@ -206,8 +206,8 @@ func (r *remote) SizeNow(ctx context.Context) (int64, error) {
 	return ask[int64](ctx, r, header{op: opSize}, nil)
 }
 
-func (r *remote) Claim(ctx context.Context, t server.Trail) (record.Seq, error) {
-	return ask[record.Seq](ctx, r, header{op: opClaim}, &arguments{Trail: t})
+func (r *remote) Attach(ctx context.Context, t server.Trail) (record.Seq, error) {
+	return ask[record.Seq](ctx, r, header{op: opAttach}, &arguments{Trail: t})
 }
 
 func (r *remote) Layout(ctx context.Context) (Layout, error) {

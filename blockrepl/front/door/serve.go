@@ -133,8 +133,8 @@ func (t *inbound) answer(h header, args *arguments) (any, error) {
 		return upstream.ReadMeta(t.ctx, args.Context, h.off, h.n, max(1, args.Limit))
 	case opSize:
 		return upstream.SizeNow(t.ctx)
-	case opClaim:
-		return upstream.Claim(t.ctx, args.Trail)
+	case opAttach:
+		return upstream.Attach(t.ctx, args.Trail)
 	case opLayout:
 		return upstream.Layout(t.ctx)
 	case opLeave:

@@ -137,9 +137,9 @@ func (d *disk) Leave() { d.conn.Leave() }
 // Close implements nbd.Disk.
 func (d *disk) Close() error { return d.conn.Close() }
 
-// Claim implements door.Link.
-func (d *disk) Claim(ctx context.Context, t server.Trail) (record.Seq, error) {
-	gen, err := d.conn.Claim(ctx, t)
+// Attach implements door.Link.
+func (d *disk) Attach(ctx context.Context, t server.Trail) (record.Seq, error) {
+	gen, err := d.conn.Attach(ctx, t)
 	return gen, clientError(err)
 }
 

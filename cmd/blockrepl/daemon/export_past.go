@@ -51,7 +51,7 @@ func (d *pastDisk) SizeNow(context.Context) (int64, error) { return d.SizeBytes,
 func (d *pastDisk) Submit(_ context.Context, r *nbd.Write) { r.Done(errPastReadOnly) }
 func (d *pastDisk) Leave()                                 {}
 
-func (d *pastDisk) Claim(context.Context, server.Trail) (record.Seq, error) {
+func (d *pastDisk) Attach(context.Context, server.Trail) (record.Seq, error) {
 	return 0, errPastReadOnly
 }
 
