@@ -162,14 +162,14 @@ func (p *plugin) format(ctx context.Context, draft string, sizeBytes int64) erro
 	return copyImage(disk.WithContext(ctx), image)
 }
 
-// makeExt4 makes a file system that holds the file with a free claim.
+// makeExt4 makes a file system that holds the file for the owner sector.
 func makeExt4(ctx context.Context, image *os.File) error {
 	root, err := os.MkdirTemp("", "blockrepl-docker-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(root)
-	if err := os.WriteFile(filepath.Join(root, claimFile), encodeClaim("", ""), 0o400); err != nil {
+	if err := os.WriteFile(filepath.Join(root, ownerFile), encodeOwner("", ""), 0o400); err != nil {
 		return err
 	}
 	// "-T default" gives a small volume the layout of a large one, since it may grow.
@@ -179,9 +179,9 @@ func makeExt4(ctx context.Context, image *os.File) error {
 	return runTool(mkfs)
 }
 
-// copyImage copies a new file system without its holes, and adds the pointer to the claim.
+// copyImage copies a new file system without its holes, and adds the pointer to the owner sector.
 func copyImage(to io.WriterAt, image *os.File) error {
-	buffer, claimAt := make([]byte, copyBytes), int64(0)
+	buffer, ownerAt := make([]byte, copyBytes), int64(0)
 	for off := int64(0); ; {
 		start, err := image.Seek(off, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {
@@ -197,17 +197,17 @@ func copyImage(to io.WriterAt, image *os.File) error {
 		if _, err := image.ReadAt(data, start); err != nil {
 			return err
 		}
-		if i := bytes.Index(data, []byte(claimHeading)); i >= 0 {
-			claimAt = start + int64(i)
+		if i := bytes.Index(data, []byte(ownerHeading)); i >= 0 {
+			ownerAt = start + int64(i)
 		}
 		if _, err := to.WriteAt(data, start); err != nil {
 			return err
 		}
 	}
-	if claimAt == 0 || claimAt%blockBytes != 0 {
-		return fmt.Errorf("mkfs.ext4 gave the file %s no block of its own; see /etc/mke2fs.conf", claimFile)
+	if ownerAt == 0 || ownerAt%blockBytes != 0 {
+		return fmt.Errorf("mkfs.ext4 gave the file %s no block of its own; see /etc/mke2fs.conf", ownerFile)
 	}
-	_, err := to.WriteAt(encodePointer(claimAt), pointerAt)
+	_, err := to.WriteAt(encodePointer(ownerAt), pointerAt)
 	return err
 }
 

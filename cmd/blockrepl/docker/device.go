@@ -85,7 +85,7 @@ func (p *plugin) attachFree(ctx context.Context, s *slot, name string, rec *reco
 		if err == nil {
 			return false, fmt.Errorf("attach %s: %w", device, context.Cause(ctx))
 		}
-		// Another program may have taken the device, or another host may be finding out that the volume is claimed.
+		// Another program may have taken the device, or another host may be finding out that the volume has an owner.
 		return errors.Is(err, unix.EBUSY) || term.AsFailure(err).Code == term.ExitRefused, err
 	})
 }

@@ -4,7 +4,7 @@
 //
 //	plugin.go  the socket, and the requests that need no kernel
 //	create.go  options, and the new file system
-//	claim.go   the record, in the volume, of the host that has it mounted
+//	owner.go   the sector, in the volume, that names the host that has it mounted
 //	mount.go   mounts and their users; the sweep that repairs both
 //	device.go  the kernel's device and the mount point
 //	state.go   the files that survive a restart of the plugin
@@ -14,8 +14,8 @@
 // No data is formatted away. Only Create formats, and only a volume that it has just made under a temporary name.
 //
 // One host mounts at a time. The servers' own rule of one writer is not enough for that: it ends with the writer's
-// connection, while a mounted file system keeps its cache. So a host writes a claim into the volume before it
-// attaches the device, and erases it after the kernel has given the device up. [Release] removes the claim of a dead
+// connection, while a mounted file system keeps its cache. So a host names itself the owner in the volume before it
+// attaches the device, and erases that after the kernel has given the device up. [Release] takes a volume from a dead
 // host, and bars that host's mount from writing ever again.
 //
 // I/O does not pass through the plugin. While the plugin is stopped, mounts work until their server restarts, and

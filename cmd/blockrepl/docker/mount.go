@@ -11,7 +11,7 @@ import (
 	"github.com/docker/go-plugins-helpers/volume"
 )
 
-// A mount goes up in this order, and down in the reverse: record, claim, device, file system. Every step can be
+// A mount goes up in this order, and down in the reverse: record, owner, device, file system. Every step can be
 // repeated, and the kernel is asked for the last two, so the sweep can finish whatever a crash has interrupted.
 
 // sweepEvery is the interval at which the plugin reconnects devices, grows file systems and retries releases.
@@ -26,7 +26,7 @@ func (p *plugin) Mount(r *volume.MountRequest) (*volume.MountResponse, error) {
 		if err != nil {
 			return err
 		}
-		if rec, err = p.claim(ctx, s, r.Name, rec); err == nil {
+		if rec, err = p.own(ctx, s, r.Name, rec); err == nil {
 			err = p.mount(ctx, s, r.Name, rec)
 		}
 		if err == nil {
@@ -47,10 +47,10 @@ func (p *plugin) Mount(r *volume.MountRequest) (*volume.MountResponse, error) {
 	return &volume.MountResponse{Mountpoint: p.state.dataDir(r.Name)}, nil
 }
 
-// claim makes sure that this host holds the claim. It returns the volume's record, if any, even after an error.
-func (p *plugin) claim(ctx context.Context, s *slot, name string, rec *record) (*record, error) {
+// own makes sure that this host owns the volume. It returns the volume's record, if any, even after an error.
+func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*record, error) {
 	if rec != nil && attach.DeviceOf(Prefix+name, rec.Client) != "" {
-		by, err := target{p.NBD, name, rec.UUID}.claimant(ctx)
+		by, err := target{p.NBD, name, rec.UUID}.owner(ctx)
 		if rec.Lost || err == nil && by != rec.Client {
 			err = errLost
 		}
@@ -68,7 +68,7 @@ func (p *plugin) claim(ctx context.Context, s *slot, name string, rec *record) (
 	if err := p.state.save(name, rec); err != nil {
 		return nil, err
 	}
-	if rec.Client, err = (target{p.NBD, name, v.UUID}).claim(ctx, p.host); err != nil {
+	if rec.Client, err = (target{p.NBD, name, v.UUID}).take(ctx, p.host); err != nil {
 		return rec, err
 	}
 	return rec, p.state.save(name, rec)
@@ -120,7 +120,7 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 		}
 	}
 	s.stopKeeper()
-	if err := (target{p.NBD, name, rec.UUID}).unclaim(ctx, p.host); err != nil {
+	if err := (target{p.NBD, name, rec.UUID}).free(ctx, p.host); err != nil {
 		return err
 	}
 	return p.state.forget(name)
@@ -189,7 +189,7 @@ func (p *plugin) sweep(s *slot, name string) error {
 // adopt starts a keeper for a device that has none, unless its mount has lost the volume.
 func (p *plugin) adopt(ctx context.Context, s *slot, name, device string, rec *record) error {
 	if s.keeper == nil || !s.keeper.lost() {
-		by, err := target{p.NBD, name, rec.UUID}.claimant(ctx)
+		by, err := target{p.NBD, name, rec.UUID}.owner(ctx)
 		if err != nil {
 			return err
 		}

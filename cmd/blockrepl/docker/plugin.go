@@ -262,8 +262,8 @@ func (p *plugin) Remove(r *volume.RemoveRequest) error {
 		} else if err != nil {
 			return err
 		}
-		if by, err := (target{p.NBD, r.Name, v.UUID}).claimant(ctx); by != "" {
-			return &claimedError{r.Name, by}
+		if by, err := (target{p.NBD, r.Name, v.UUID}).owner(ctx); by != "" {
+			return &ownedError{r.Name, by}
 		} else if err != nil && !errors.Is(err, errForeign) {
 			return err
 		}

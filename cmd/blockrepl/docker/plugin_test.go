@@ -190,7 +190,7 @@ func TestVolumeThatADeadServerMayHaveIsNotCreatedAgain(t *testing.T) {
 	wantError(t, create(p, "data", "size=16MiB", "copies=1"), "start or retire these: b, c")
 }
 
-func TestVolumeWithOtherContentIsNeitherFormattedNorClaimed(t *testing.T) {
+func TestVolumeWithOtherContentIsNeitherFormattedNorTaken(t *testing.T) {
 	o := startServer(t)
 	p := newHost(t, o)
 	_, err := o.Admin.Create(t.Context(), "docker.data", client.CreateRequest{SizeBytes: sizeMin})
@@ -210,13 +210,13 @@ func TestRebootedHostReleasesItsVolumes(t *testing.T) {
 	o := startServer(t)
 	p := newHost(t, o)
 	v := newTarget(t, p, "data")
-	rec, err := p.claim(t.Context(), new(slot), "data", nil)
+	rec, err := p.own(t.Context(), new(slot), "data", nil)
 	must(t, err)
 	rec.Users["db"] = 1
 	must(t, p.state.save("data", rec))
 	must(t, p.sweep(new(slot), "data"))
-	if by, err := v.claimant(t.Context()); by != "" || err != nil {
-		t.Errorf("got the claim of %q, %v, want none", by, err)
+	if by, err := v.owner(t.Context()); by != "" || err != nil {
+		t.Errorf("got the owner %q, %v, want none", by, err)
 	}
 }
 

@@ -23,11 +23,11 @@ const (
 	recordVersion = 1
 )
 
-// record is this host's use of a volume. Invariant: it exists for as long as the host may hold the claim.
+// record is this host's use of a volume. Invariant: it exists for as long as the host may own the volume.
 type record struct {
 	Version int    `json:"version"`
 	UUID    string `json:"uuid"`
-	Client  string `json:"client"` // the name under which the device is attached; "" before the claim
+	Client  string `json:"client"` // the name under which the device is attached; "" until the host owns the volume
 	// Users counts the mounts for each of Docker's IDs. `docker cp` repeats the ID of a running container.
 	Users map[string]int `json:"users"`
 	// Lost is set when the volume was taken from this mount, or rolled back below it. The device must then never be

@@ -84,7 +84,7 @@ func (r *rig) mountDockerVolumes() {
 	one.mount("db") // docker cp
 	one.write("first")
 
-	// With the plugin and its server down, the servers know of no writer. Only the claim protects the mount.
+	// With the plugin and its server down, the servers know of no writer. Only the owner sector protects the mount.
 	one.end("KILL")
 	one.server.kill()
 	one.server.start()
@@ -100,14 +100,14 @@ func (r *rig) mountDockerVolumes() {
 	one.ask("Unmount", "db", done)
 	one.ask("Unmount", "unknown", done)
 	one.holds("third")
-	// A mount in another namespace keeps the claim, although Docker's last user has left.
+	// A mount in another namespace keeps the volume owned, although Docker's last user has left.
 	r.m.run("mkdir /fs/container && mount --bind %s/data /fs/container", one.mountPoint())
 	one.ask("Unmount", "db", "mounted on /fs/container")
 	two.ask("Mount", "db", refused)
 	r.m.run("umount /fs/container")
 	one.await("the sweep releases the volume", "[ ! -e "+one.mountPoint()+" ]")
 
-	// The volume is now as if the first host had died. The replay of its journal must not bring its claim back.
+	// The volume is now as if the first host had died. The replay of its journal must not make it the owner again.
 	wantExit(r.t, two.server.command("rollback", "docker.data", "--to", "crash", "--yes", "--force"), 0)
 	two.ask("Mount", "db", refused)
 	wantExit(r.t, two.server.command("docker", "release", "data", "--nbd", two.server.nbd), 0, "is taken from docker@host1/")

@@ -13,15 +13,15 @@ import (
 	"github.com/docker/go-plugins-helpers/volume"
 )
 
-func TestOneOfRacingHostsGetsTheClaim(t *testing.T) {
+func TestOneOfRacingHostsBecomesTheOwner(t *testing.T) {
 	v := newTarget(t, newHost(t, startServer(t)), "data")
 	for round := range 5 {
 		var winners atomic.Int32
 		var wg sync.WaitGroup
 		for i := range 6 {
 			wg.Go(func() {
-				_, err := v.claim(t.Context(), fmt.Sprint("host", i))
-				if _, refused := errors.AsType[*claimedError](err); err == nil {
+				_, err := v.take(t.Context(), fmt.Sprint("host", i))
+				if _, refused := errors.AsType[*ownedError](err); err == nil {
 					winners.Add(1)
 				} else if !refused {
 					t.Error(err)
@@ -29,19 +29,19 @@ func TestOneOfRacingHostsGetsTheClaim(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		by, err := v.claimant(t.Context())
+		by, err := v.owner(t.Context())
 		if winners.Load() != 1 || err != nil {
 			t.Fatalf("round %d: got %d winners, %v, want one", round, winners.Load(), err)
 		}
-		must(t, v.unclaim(t.Context(), by))
+		must(t, v.free(t.Context(), by))
 	}
 }
 
-// A rival may claim the volume and leave between a host's first look and its first write.
-func TestClaimIsCheckedAgainAfterTheFirstWrite(t *testing.T) {
+// A rival may take the volume and leave between a host's first look and its first write.
+func TestOwnerIsCheckedAgainAfterTheFirstWrite(t *testing.T) {
 	v := newTarget(t, newHost(t, startServer(t)), "data")
 	rival := sync.OnceFunc(func() {
-		_, err := v.claim(t.Context(), "rival")
+		_, err := v.take(t.Context(), "rival")
 		must(t, err)
 	})
 	err := v.swap(t.Context(), "slow", 1, "slow", func(by string) bool { rival(); return by == "" })
@@ -52,9 +52,9 @@ func TestReleasedMountNeverWritesAgain(t *testing.T) {
 	o := startServer(t)
 	dead, next := newHost(t, o), newHost(t, o)
 	v, ctx := newTarget(t, dead, "data"), t.Context()
-	name, err := v.claim(ctx, dead.host)
+	name, err := v.take(ctx, dead.host)
 	must(t, err)
-	must(t, v.unclaim(ctx, next.host)) // not its own
+	must(t, v.free(ctx, next.host)) // not its own
 	wantError(t, next.Remove(&volume.RemoveRequest{Name: "data"}), "mounted by "+name)
 	mount, err := (&client.Opener{Client: name}).Open(ctx, v.volume(), o.NBD) // idle, so it does not hold the volume
 	must(t, err)
@@ -71,11 +71,11 @@ func TestReleasedMountNeverWritesAgain(t *testing.T) {
 	if _, err := (&client.Opener{Client: name}).Open(ctx, v.volume(), o.NBD); err == nil {
 		t.Error("the released mount has reconnected")
 	}
-	if again, err := v.claim(ctx, dead.host); again != name+"+2" || err != nil {
+	if again, err := v.take(ctx, dead.host); again != name+"+2" || err != nil {
 		t.Errorf("after its reboot the host got %q, %v, want a new name", again, err)
 	}
-	must(t, v.unclaim(ctx, dead.host))
-	_, err = v.claim(ctx, next.host)
+	must(t, v.free(ctx, dead.host))
+	_, err = v.take(ctx, next.host)
 	must(t, err)
 }
 
@@ -87,7 +87,7 @@ func TestVersion1IsReadable(t *testing.T) {
 	if r, err := st.load("data"); err != nil || st.id != "abc234" || r.UUID != uuid || r.Client != name || r.Users["db"] != 2 {
 		t.Errorf("got id %s and %+v, %v", st.id, r, err)
 	}
-	const claimAt = 1 << 20
+	const ownerAt = 1 << 20
 	golden := func(file string, got []byte) []byte {
 		want, err := os.ReadFile("testdata/v1/" + file)
 		must(t, err)
@@ -96,11 +96,11 @@ func TestVersion1IsReadable(t *testing.T) {
 		}
 		return want
 	}
-	if at, err := decodePointer(golden("pointer", encodePointer(claimAt)), sizeMin); at != claimAt || err != nil {
-		t.Errorf("got %d, %v, want %d", at, err, claimAt)
+	if at, err := decodePointer(golden("pointer", encodePointer(ownerAt)), sizeMin); at != ownerAt || err != nil {
+		t.Errorf("got %d, %v, want %d", at, err, ownerAt)
 	}
 	for id, want := range map[string]string{uuid: name, "that of a clone": ""} {
-		if by, err := decodeClaim(golden("claim", encodeClaim(uuid, name)), id); by != want || err != nil {
+		if by, err := decodeOwner(golden("claim", encodeOwner(uuid, name)), id); by != want || err != nil {
 			t.Errorf("%s: got %q, %v, want %q", id, by, err, want)
 		}
 	}
@@ -112,9 +112,9 @@ func TestForeignSectorsAreRefused(t *testing.T) {
 			t.Errorf("pointer %.30q: got %v", sector, err)
 		}
 	}
-	for _, text := range []string{"", "a user's data", claimHeading + "uuid\n"} {
-		if _, err := decodeClaim(encodeSector(text), "uuid"); !errors.Is(err, errForeign) {
-			t.Errorf("claim %q: got %v", text, err)
+	for _, text := range []string{"", "a user's data", ownerHeading + "uuid\n"} {
+		if _, err := decodeOwner(encodeSector(text), "uuid"); !errors.Is(err, errForeign) {
+			t.Errorf("sector %q: got %v", text, err)
 		}
 	}
 }

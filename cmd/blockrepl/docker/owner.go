@@ -16,23 +16,23 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// The claim is the one sector of a file in the file system's root, which containers do not see. It is read and
+// The owner sector is the only sector of a file in the file system's root, which containers do not see. It is read and
 // written past the file system. ext4 leaves the volume's second sector to boot loaders, so that points to it. Both
 // are text, padded with zeroes:
 //
-//	the pointer                            the claim
+//	the pointer                            the owner sector
 //	blockrepl-docker 1\n   the version     blockrepl-docker claim\n   absent if the file was deleted
 //	OFFSET\n               in bytes        UUID\n                     of the volume, so that it is void in a clone
 //	                                       CLIENT\n                   the mount's name
 //
-// A free volume's claim ends after its first line. The claim itself cannot be in the second sector, which shares a
-// block with the superblock: a replay of the journal would bring an old claim back.
+// A free volume's sector ends after its first line. The owner cannot be in the second sector, which shares a
+// block with the superblock: a replay of the journal would bring a former owner back.
 const (
 	sectorBytes  = 512
 	pointerAt    = sectorBytes
 	pointerText  = "blockrepl-docker 1\n%d\n"
-	claimHeading = "blockrepl-docker claim\n"
-	claimFile    = "blockrepl-claim"
+	ownerHeading = "blockrepl-docker claim\n"
+	ownerFile    = "blockrepl-claim"
 )
 
 const (
@@ -45,14 +45,14 @@ const (
 
 var (
 	errNoVolume = errors.New("no running server has the volume")
-	errForeign  = errors.New("it was not created by this version of the plugin, or its file " + claimFile + " was changed; copy its data to a new volume")
+	errForeign  = errors.New("it was not created by this version of the plugin, or its file " + ownerFile + " was changed; copy its data to a new volume")
 	errHeld     = errors.New("another client is writing to it; see: blockrepl status")
 )
 
-// claimedError reports the claim of another mount.
-type claimedError struct{ name, by string }
+// ownedError reports that another mount owns the volume.
+type ownedError struct{ name, by string }
 
-func (e *claimedError) Error() string {
+func (e *ownedError) Error() string {
 	return fmt.Sprintf("it is mounted by %s; stop its containers there, or if that host is dead, type: blockrepl docker release %s", e.by, e.name)
 }
 
@@ -62,28 +62,28 @@ func encodeSector(text string) []byte {
 	return sector
 }
 
-func encodePointer(claimAt int64) []byte { return encodeSector(fmt.Sprintf(pointerText, claimAt)) }
+func encodePointer(ownerAt int64) []byte { return encodeSector(fmt.Sprintf(pointerText, ownerAt)) }
 
-// decodePointer returns the offset of the claim in a volume of sizeBytes.
-func decodePointer(sector []byte, sizeBytes int64) (claimAt int64, err error) {
-	_, err = fmt.Sscanf(string(sector), pointerText, &claimAt)
-	if err != nil || claimAt <= pointerAt || claimAt > sizeBytes-sectorBytes || claimAt%sectorBytes != 0 {
+// decodePointer returns the offset of the owner sector in a volume of sizeBytes.
+func decodePointer(sector []byte, sizeBytes int64) (ownerAt int64, err error) {
+	_, err = fmt.Sscanf(string(sector), pointerText, &ownerAt)
+	if err != nil || ownerAt <= pointerAt || ownerAt > sizeBytes-sectorBytes || ownerAt%sectorBytes != 0 {
 		return 0, errForeign
 	}
-	return claimAt, nil
+	return ownerAt, nil
 }
 
-// encodeClaim returns the sector for a claim, or a free one if by is "".
-func encodeClaim(uuid, by string) []byte {
+// encodeOwner returns the sector that names an owner, or a free one if by is "".
+func encodeOwner(uuid, by string) []byte {
 	if by == "" {
-		return encodeSector(claimHeading)
+		return encodeSector(ownerHeading)
 	}
-	return encodeSector(claimHeading + uuid + "\n" + by + "\n")
+	return encodeSector(ownerHeading + uuid + "\n" + by + "\n")
 }
 
-// decodeClaim returns the client that has claimed the volume, or "".
-func decodeClaim(sector []byte, uuid string) (by string, err error) {
-	text, ok := strings.CutPrefix(string(bytes.TrimRight(sector, "\x00")), claimHeading)
+// decodeOwner returns the client that owns the volume, or "".
+func decodeOwner(sector []byte, uuid string) (by string, err error) {
+	text, ok := strings.CutPrefix(string(bytes.TrimRight(sector, "\x00")), ownerHeading)
 	lines := strings.Split(text, "\n")
 	switch {
 	case !ok || text != "" && (len(lines) != 3 || !client.ValidClient(lines[1])):
@@ -113,17 +113,17 @@ type target struct {
 
 func (t target) volume() string { return Prefix + t.name }
 
-// claimant returns the client that has claimed the volume, or "".
-func (t target) claimant(ctx context.Context) (by string, err error) {
+// owner returns the client that owns the volume, or "".
+func (t target) owner(ctx context.Context) (by string, err error) {
 	err = t.connect(ctx, client.ExportName{Client: "docker", ReadOnly: true}, func(c *nbdclient.Conn) (err error) {
-		_, by, err = t.readClaim(c)
+		_, by, err = t.readOwner(c)
 		return err
 	})
 	return by, err
 }
 
-// claim claims the volume for a host, and returns the client name under which the host may attach it.
-func (t target) claim(ctx context.Context, host string) (string, error) {
+// take makes a host the owner, and returns the client name under which the host may attach it.
+func (t target) take(ctx context.Context, host string) (string, error) {
 	for n := 1; n <= namesMax; n++ {
 		name := clientName(host, n)
 		err := t.swap(ctx, name, client.NextToken(0, time.Now()), name, func(by string) bool { return by == "" || belongsTo(by, host) })
@@ -134,9 +134,9 @@ func (t target) claim(ctx context.Context, host string) (string, error) {
 	return "", fmt.Errorf("it was taken from this host %d times; clone it", namesMax)
 }
 
-// unclaim erases the host's claim, if there is one.
-func (t target) unclaim(ctx context.Context, host string) error {
-	by, err := t.claimant(ctx)
+// free gives the volume up if the host owns it.
+func (t target) free(ctx context.Context, host string) error {
+	by, err := t.owner(ctx)
 	if errors.Is(err, errNoVolume) || errors.Is(err, errForeign) || err == nil && !belongsTo(by, host) {
 		return nil
 	} else if err != nil {
@@ -145,35 +145,35 @@ func (t target) unclaim(ctx context.Context, host string) error {
 	return t.swap(ctx, by, client.NextToken(0, time.Now()), "", func(now string) bool { return now == by })
 }
 
-// fence erases a client's claim, and bars its name from writing.
+// fence takes the volume from a client, and bars its name from writing.
 func (t target) fence(ctx context.Context, name string) error {
 	return t.swap(ctx, name, fenceToken, "", func(by string) bool { return by == name })
 }
 
-// swap replaces the claim if it is replaceable, and otherwise returns a claimedError. It raises the token if
+// swap replaces the owner if it is replaceable, and otherwise returns a ownedError. It raises the token if
 // necessary, but never to fenceToken.
-func (t target) swap(ctx context.Context, as string, token uint64, claim string, replaceable func(by string) bool) error {
-	check := func(c *nbdclient.Conn) (claimAt int64, err error) {
-		claimAt, by, err := t.readClaim(c)
+func (t target) swap(ctx context.Context, as string, token uint64, next string, replaceable func(by string) bool) error {
+	check := func(c *nbdclient.Conn) (ownerAt int64, err error) {
+		ownerAt, by, err := t.readOwner(c)
 		if err == nil && !replaceable(by) {
-			err = &claimedError{t.name, by}
+			err = &ownedError{t.name, by}
 		}
-		return claimAt, err
+		return ownerAt, err
 	}
 	// The first write makes this connection the volume's only writer, and changes nothing. Any later writer ends the
 	// connection, which is never resumed. So the second check and the second write are one atomic step.
 	use := func(c *nbdclient.Conn) error {
-		claimAt, err := check(c)
+		ownerAt, err := check(c)
 		if err != nil {
 			return err
 		}
-		if err := transfer(c, nbdclient.Write, pointerAt, encodePointer(claimAt)); err != nil {
+		if err := transfer(c, nbdclient.Write, pointerAt, encodePointer(ownerAt)); err != nil {
 			return err
 		}
 		if _, err := check(c); err != nil {
 			return err
 		}
-		return transfer(c, nbdclient.Write, claimAt, encodeClaim(t.uuid, claim))
+		return transfer(c, nbdclient.Write, ownerAt, encodeOwner(t.uuid, next))
 	}
 	// The servers learn a moment later that the previous writer has left.
 	return retryBriefly(ctx, func() (again bool, err error) {
@@ -186,19 +186,19 @@ func (t target) swap(ctx context.Context, as string, token uint64, claim string,
 	})
 }
 
-func (t target) readClaim(c *nbdclient.Conn) (claimAt int64, by string, err error) {
+func (t target) readOwner(c *nbdclient.Conn) (ownerAt int64, by string, err error) {
 	sector := make([]byte, sectorBytes)
 	if err := transfer(c, nbdclient.Read, pointerAt, sector); err != nil {
 		return 0, "", err
 	}
-	if claimAt, err = decodePointer(sector, c.Export.Size); err != nil {
+	if ownerAt, err = decodePointer(sector, c.Export.Size); err != nil {
 		return 0, "", err
 	}
-	if err := transfer(c, nbdclient.Read, claimAt, sector); err != nil {
+	if err := transfer(c, nbdclient.Read, ownerAt, sector); err != nil {
 		return 0, "", err
 	}
-	by, err = decodeClaim(sector, t.uuid)
-	return claimAt, by, err
+	by, err = decodeOwner(sector, t.uuid)
+	return ownerAt, by, err
 }
 
 // connect opens the volume on one connection, which ends with use or ctx.
@@ -257,7 +257,7 @@ func Release(ctx context.Context, admin *client.Client, addr client.Addr, name s
 		return "", err
 	}
 	t := target{addr, name, v.UUID}
-	if by, err = t.claimant(ctx); err != nil || by == "" {
+	if by, err = t.owner(ctx); err != nil || by == "" {
 		return "", err
 	}
 	if !force {
