@@ -95,18 +95,18 @@ func (b *ballast) allocate() error {
 	if err != nil {
 		return err
 	}
-	if err = allocate(f, b.want); err == nil {
+	if err = allocate(f, 0, b.want); err == nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
 }
 
-// allocate extends an empty file to n allocated bytes.
-func allocate(f vfs.File, n int64) error {
+// allocate extends a file from one size to another, with allocated blocks.
+func allocate(f vfs.File, from, to int64) error {
 	if fd := f.Fd(); fd != vfs.InvalidFd {
-		return unix.Fallocate(int(fd), 0, 0, n)
+		return unix.Fallocate(int(fd), 0, from, to-from)
 	}
-	_, err := f.Write(make([]byte, n)) // in memory
+	_, err := f.WriteAt(make([]byte, to-from), from) // in memory
 	return err
 }
 

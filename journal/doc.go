@@ -66,8 +66,8 @@
 //
 //	payload.000007 │ record 812 ··│ record 813 ·····│ record 815 ··│ free │
 //
-// A file has the fixed size of a memtable and holds records of one segment. Once none of them is needed, it
-// is reused from the start. Its 'p' entry, little-endian:
+// A file grows up to the size of a memtable and holds records of one segment. Once none of them is needed, it
+// is reused from the start, or removed if no log is busy. Its 'p' entry, little-endian:
 //
 //	 0  [16]  volume
 //	16  u32   segment

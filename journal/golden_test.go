@@ -68,7 +68,7 @@ func TestPayloadFilesAreLaidOutAsEver(t *testing.T) {
 	write("three: there are zeroes up to the end of its last block, with its header before it")
 	got := dump(t, j)
 	b, err := mem.UnsafeGetFileDataBuffer("journal/payload.000001")
-	if err != nil || len(b) != 64<<10 {
+	if err != nil || len(b) != 3*payloadBlock { // two records, and one block ahead
 		t.Fatalf("%d bytes, %v", len(b), err)
 	}
 	for i := 0; i < len(b); i += payloadBlock {

@@ -172,10 +172,16 @@ func (w *janitor) add(s ...span) {
 
 func (w *janitor) run(ctx context.Context, j *Journal) {
 	defer close(w.done)
+	shrink := time.NewTimer(shrinkEvery) // not a ticker: after a delay, two close ticks would find a busy log quiet
+	defer shrink.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-shrink.C:
+			j.shrinkPayloads(false)
+			shrink.Reset(shrinkEvery)
+			continue
 		case <-w.signal:
 		}
 		needed := w.press(j)
@@ -197,9 +203,7 @@ func (w *janitor) press(j *Journal) bool {
 	w.pressed = time.Now()
 	j.files.drop()
 	j.payloads.drop()
-	for _, l := range j.openLogs() {
-		l.giveRest()
-	}
+	j.shrinkPayloads(true)
 	// With two memtables or more a flush is under way, and one more would wait for it.
 	if n, m := j.files.logged.Load(), int64(j.o.MemTableBytes); n >= m/2 && n < 2*m {
 		if _, err := j.db.AsyncFlush(); err != nil {

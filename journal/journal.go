@@ -302,8 +302,14 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 		return fmt.Errorf("drop volume %s: %w", v, err)
 	}
 	j.mu.Lock()
+	l := j.logs[v]
 	delete(j.logs, v)
 	j.mu.Unlock()
+	if l != nil { // the janitor may still hold it, and must neither free its files nor write its state again
+		l.write.Lock()
+		l.large = largeRecords{}
+		l.write.Unlock()
+	}
 	b := j.db.NewBatch()
 	for _, prefix := range []byte{keyState, keyMeta, keyQuarantine, keyRecord} {
 		lo := volumeKey(prefix, v)

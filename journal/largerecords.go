@@ -6,7 +6,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,6 +23,8 @@ type largeRecords struct {
 	files   []*payloadFile // in the order in which they were begun
 	filling *payloadFile   // the one that is written to; nil: the next record begins one
 	open    []*payloadFile // files whose entries in the database may be stale
+	recent  int64          // bytes written since the janitor's last visit
+	streak  int64          // bytes written since the log was last quiet, at most a full file's
 }
 
 // synced is a file and how far a Pending needs it.
@@ -57,15 +58,18 @@ func (s *step) putLarge(b *Batch) error {
 	return nil
 }
 
-// fileFor returns a file with room for n bytes. A new file gets the entry e.
+// fileFor returns a file with n allocated bytes at its end, or nil. A new file gets the entry e.
 func (g *largeRecords) fileFor(p *payloads, e fileEntry, n int64) *payloadFile {
-	if f := g.filling; f != nil && f.segment == e.segment && int64(f.blocks)*payloadBlock+n <= p.size {
-		return f
-	}
-	f := p.begin(e)
-	if f != nil {
+	f := g.filling
+	if f == nil || f.segment != e.segment || f.used()+n > p.size {
+		if f = p.begin(e, min(p.size, n+g.streak), g.streak >= p.busyBytes()); f == nil {
+			return nil
+		}
 		g.filling, g.files, g.open = f, append(g.files, f), append(g.open, f)
+	} else if end := f.used() + n; end > f.size.Load() && !f.grow(min(p.size, end+g.streak)) {
+		return nil
 	}
+	g.streak, g.recent = min(p.size, g.streak+n), g.recent+n
 	return f
 }
 
@@ -119,8 +123,8 @@ func (g *largeRecords) forget(gone []*payloadFile) {
 }
 
 // leaveFiles releases the payload files that hold no live record according to the database. The current file
-// stays, because on a quiet volume each record may be trimmed before the next arrives. The caller holds
-// write.
+// stays until shrinkFiles finishes it, because each record may be trimmed before the next arrives. The caller
+// holds write.
 func (l *Log) leaveFiles() {
 	if len(l.large.files) == 0 || l.bad != nil {
 		return
@@ -197,33 +201,6 @@ func (f *payloadFile) syncFound() error {
 	}
 	f.synced.Store(f.written.Load())
 	return err
-}
-
-// giveRest frees the unused space after the last record of each file.
-func (l *Log) giveRest() {
-	if !l.write.TryLock() {
-		return // try later: the writer may be waiting for this space
-	}
-	defer l.write.Unlock()
-	for _, f := range l.large.files {
-		end := int64(f.blocks) * payloadBlock
-		if f.size.Load() <= end {
-			continue
-		}
-		file, err := l.j.payloads.fs.OpenReadWrite(f.all.path(f.number), vfs.WriteCategoryUnspecified)
-		if err != nil {
-			return
-		}
-		if fd := file.Fd(); fd != vfs.InvalidFd {
-			_ = unix.Ftruncate(int(fd), end) // it only saves room
-		}
-		_ = file.Close()
-		f.size.Store(end)
-		if f == l.large.filling {
-			l.large.filling = nil
-		}
-	}
-	l.leaveFiles()
 }
 
 // persistFiles syncs the payloads, and notes that all of them are whole.

@@ -112,6 +112,11 @@ const (
 	payloadSpares = 3
 	payloadRetry  = 10 * time.Second
 
+	// shrinkEvery is the interval at which unused space in payload files is freed. A log is busy, and keeps
+	// that space, if it fills 1/busyDivisor of a file in that time.
+	shrinkEvery = 5 * time.Second
+	busyDivisor = 16
+
 	// fullRetry is how long a flush waits that found no room, before it tries again.
 	fullRetry = 100 * time.Millisecond
 

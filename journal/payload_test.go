@@ -183,7 +183,7 @@ func TestPayloadsOutliveACrashThatUndoesTheirTrim(t *testing.T) {
 		if len(j.payloads.spare) == 0 {
 			t.Fatal("no file is to be written again")
 		}
-		f := j.payloads.begin(fileEntry{volume: vol1, segment: 1, first: 251})
+		f := j.payloads.begin(fileEntry{volume: vol1, segment: 1, first: 251}, 8<<10, true)
 		if _, err := f.write(chain(vol1, l.Last(), 1, 5000)[0], false); err != nil {
 			t.Fatal(err)
 		}
@@ -358,8 +358,8 @@ func TestPayloadFilesGoWhenRoomIsShort(t *testing.T) {
 		}
 		recs := chain(vol1, record.Pos{}, 3, 256<<10)
 		mustWrite(t, l, Batch{Records: recs[:2]})
-		if got := size(); got != 8<<20 {
-			t.Errorf("the file has %d bytes, want %d", got, 8<<20)
+		if got := size(); got != 3*(256<<10+payloadBlock) {
+			t.Errorf("the file has %d bytes, want those of two records, and of one ahead", got)
 		}
 		free.Store(100 << 20) // below cleanBelow
 		time.Sleep(2 * cleanEvery)

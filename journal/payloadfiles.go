@@ -16,7 +16,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -26,7 +25,8 @@ import (
 //	made or a spare ─► filled by one log ─► full ─► nothing in it counts ─► idle ─► spare, or removed
 //	                   (fileEntry says whose)       (Log.leaveFiles)        (recycle)
 //
-// A file is fully allocated at creation and never changes its number. The deletion that made it idle must be
+// A file grows as it is filled (payloadspace.go) and never changes its number.
+// The deletion that made it idle must be
 // durable before it is reused, because trimmed records that a power cut brings back must be intact. A file
 // that has lent a payload (lend.go) is never reused.
 
@@ -35,10 +35,11 @@ type payloads struct {
 	fs    vfs.FS // a failure here is the journal's
 	plain vfs.FS // files are made here: one that cannot be made does no harm
 	dir   string
-	size  int64       // of a file, bytes
+	size  int64       // of a full file, bytes
 	least int64       // stored bytes of the smallest large record
 	lends int64       // bytes of the smallest payload that is lent
 	tight func() bool // room is short: make no files and keep no spares
+	spent func(int64) // reports allocated bytes to the space check
 	log   *slog.Logger
 
 	format atomic.Int32 // the version that the database names; 0 if it is new or the name is damaged
@@ -78,7 +79,7 @@ type payloadFile struct {
 func (p *payloads) init(j *Journal) {
 	p.fs, p.plain, p.dir, p.log = j.fs, j.o.FS, j.o.Dir, j.o.Logger
 	p.size = int64(j.o.MemTableBytes)
-	p.files, p.tight = map[uint32]*payloadFile{}, j.space.short.Load
+	p.files, p.tight, p.spent = map[uint32]*payloadFile{}, j.space.short.Load, j.space.spent
 	switch n := j.o.LargeBytes; {
 	case n == 0:
 		p.least, p.lends = largeBytes, LendBytes
@@ -93,7 +94,7 @@ func (p *payloads) path(number uint32) string {
 	return p.fs.PathJoin(p.dir, fmt.Sprintf("%s%06d", payloadPrefix, number))
 }
 
-// findPayloads loads the file entries and removes orphaned files.
+// findPayloads loads the file entries and frees orphaned files and unused tails.
 func (j *Journal) findPayloads() error {
 	p := &j.payloads
 	var damage error
@@ -133,6 +134,9 @@ func (j *Journal) findPayloads() error {
 			if i, err := j.fs.Stat(p.path(f.number)); err == nil {
 				f.size.Store(i.Size())
 			}
+			if !j.readOnly && !p.hidden {
+				f.cutTail() // here, because the janitor sees only the logs that are opened
+			}
 		} else if !j.readOnly && !p.hidden {
 			if err := j.fs.Remove(p.path(uint32(n))); err != nil {
 				return fmt.Errorf("remove a payload file: %w", err)
@@ -157,19 +161,19 @@ func (p *payloads) of(v record.VolumeID) (out []*payloadFile) {
 	return out
 }
 
-// begin returns a file to write to. If it returns nil, the payload goes through pebble.
-func (p *payloads) begin(e fileEntry) *payloadFile {
+// begin returns a file of at least size bytes to write to; with reuse, a spare if there is one. If it returns
+// nil, the payload goes through pebble.
+func (p *payloads) begin(e fileEntry, size int64, reuse bool) *payloadFile {
 	p.mu.Lock()
 	var n uint32
-	made := len(p.spare) > 0
-	if made {
-		n, p.spare = p.spare[0], p.spare[1:]
-	} else if !p.tight() && !time.Now().Before(p.retry) {
+	if reuse = reuse && len(p.spare) > 0; reuse {
+		n, p.spare, size = p.spare[0], p.spare[1:], p.size
+	} else if p.mayAllocateLocked() {
 		p.last++
 		n = p.last
 	}
 	p.mu.Unlock()
-	if n == 0 || !made && !p.make(n) {
+	if n == 0 || !reuse && !p.create(n, size) {
 		return nil
 	}
 	file, err := p.fs.OpenReadWrite(p.path(n), vfs.WriteCategoryUnspecified)
@@ -177,44 +181,11 @@ func (p *payloads) begin(e fileEntry) *payloadFile {
 		return nil // and the journal has failed
 	}
 	f := &payloadFile{all: p, number: n, fileEntry: e, file: file, own: true}
-	f.size.Store(p.size)
+	f.size.Store(size)
 	p.mu.Lock()
 	p.files[n] = f
 	p.mu.Unlock()
 	return f
-}
-
-// make makes a file, durable with its name.
-func (p *payloads) make(n uint32) bool {
-	f, err := p.plain.Create(p.path(n), vfs.WriteCategoryUnspecified)
-	if err == nil {
-		if err = allocatePayloads(f, p.size); errors.Is(err, unix.EOPNOTSUPP) {
-			err = nil // it grows as it is written
-		}
-		err = errors.Join(err, f.Sync(), f.Close())
-	}
-	if err == nil {
-		err = syncDir(p.plain, p.dir)
-	}
-	if err == nil {
-		return true
-	}
-	p.log.Warn("no payload file can be made; large writes cost more without", "dir", p.dir, "err", err)
-	_ = p.plain.Remove(p.path(n)) // else the next start does
-	p.mu.Lock()
-	p.retry = time.Now().Add(payloadRetry)
-	p.mu.Unlock()
-	return false
-}
-
-// allocatePayloads allocates a new payload file, except on btrfs. That would make it one extent, and frees an
-// extent only as a whole: a single payload that an image still shares would pin the space of the file.
-func allocatePayloads(f vfs.File, n int64) error {
-	var on unix.Statfs_t
-	if fd := f.Fd(); fd != vfs.InvalidFd && unix.Fstatfs(int(fd), &on) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {
-		return unix.Ftruncate(int(fd), n)
-	}
-	return allocate(f, n)
 }
 
 // leave marks files without live records as idle; recycle frees them.
@@ -284,7 +255,10 @@ func (p *payloads) bytes() (sum int64) {
 	for _, f := range p.files {
 		sum += f.size.Load()
 	}
-	return sum + int64(len(p.idle)+len(p.spare))*p.size
+	for _, f := range p.idle {
+		sum += f.size.Load()
+	}
+	return sum + int64(len(p.spare))*p.size
 }
 
 // inFile returns the bytes of a record that go to a payload file, and their length in whole blocks.
@@ -299,7 +273,7 @@ func inFile(r *record.Record, bare bool) (b []byte, padded int64) {
 func (f *payloadFile) write(r *record.Record, bare bool) (spot, error) {
 	at := spot{f.number, f.blocks, bare}
 	b, n := inFile(r, bare)
-	off := int64(f.blocks) * payloadBlock
+	off := f.used()
 	whole := len(b) / payloadBlock * payloadBlock
 	_, err := f.file.WriteAt(b[:whole], off)
 	if err == nil && whole < len(b) {

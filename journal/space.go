@@ -113,6 +113,13 @@ func (s *space) take(n need) error {
 	return nil
 }
 
+// spent records an allocation that take has not seen. A large one makes the next write check the disk again.
+func (s *space) spent(n int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.written += n
+}
+
 // look returns the free bytes, or 0 on error.
 func (s *space) look() int64 {
 	s.mu.Lock()

@@ -1,0 +1,164 @@
+package journal
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+)
+
+// The disk space of payload files follows the load, because a server may have a thousand volumes.
+//
+// A file is allocated before it is written, so that a full disk diverts the record to pebble instead of
+// failing the journal. It is allocated ahead by as much as its log has written since it was last quiet. Only a
+// busy log gets a spare: an fdatasync of overwritten blocks needs no commit of the file system's journal.
+//
+// Every shrinkEvery, the janitor frees the space that quiet logs do not need, and the spares if no log is busy.
+
+// busyBytes is how much a log must write to payload files per shrinkEvery to count as busy.
+func (p *payloads) busyBytes() int64 { return p.size / busyDivisor }
+
+// mayAllocateLocked reports whether files may be created or extended now.
+func (p *payloads) mayAllocateLocked() bool { return !p.tight() && !time.Now().Before(p.retry) }
+
+// create creates a file of size bytes, and makes its name durable.
+func (p *payloads) create(number uint32, size int64) bool {
+	f, err := p.plain.Create(p.path(number), vfs.WriteCategoryUnspecified)
+	if err == nil {
+		err = errors.Join(p.allocate(f, 0, size), f.Sync(), f.Close())
+	}
+	if err == nil {
+		err = syncDir(p.plain, p.dir)
+	}
+	if err != nil {
+		_ = p.plain.Remove(p.path(number)) // the next start retries
+		p.backOff(err)
+	}
+	return err == nil
+}
+
+// grow extends a file to size bytes. The sync of the next payload makes the new size durable.
+func (f *payloadFile) grow(size int64) bool {
+	p, old := f.all, f.size.Load()
+	p.mu.Lock()
+	may := p.mayAllocateLocked()
+	p.mu.Unlock()
+	if !may {
+		return false
+	}
+	file, err := p.plain.OpenReadWrite(p.path(f.number), vfs.WriteCategoryUnspecified)
+	if err == nil {
+		if err = p.allocate(file, old, size); err != nil {
+			_ = truncate(file, old) // a failed fallocate may keep what it got
+		}
+		err = errors.Join(err, file.Close())
+	}
+	if err != nil {
+		p.backOff(err)
+		return false
+	}
+	f.size.Store(size)
+	return true
+}
+
+// allocate extends a file from one size to another. On btrfs it leaves a hole: btrfs frees an extent only as a
+// whole, so a single payload that an image still shares would pin all of the allocated range.
+func (p *payloads) allocate(f vfs.File, from, to int64) error {
+	defer p.spent(to - from)
+	var on unix.Statfs_t
+	if fd := f.Fd(); fd != vfs.InvalidFd && unix.Fstatfs(int(fd), &on) == nil && uint32(on.Type) == unix.BTRFS_SUPER_MAGIC {
+		return truncate(f, to)
+	}
+	if err := allocate(f, from, to); !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	return nil // the file grows as it is written
+}
+
+// backOff suspends allocations after one has failed.
+func (p *payloads) backOff(err error) {
+	p.log.Warn("no space for payload files can be allocated; large writes cost more until it can", "dir", p.dir, "err", err)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.retry = time.Now().Add(payloadRetry)
+}
+
+// truncate sets a file's size. It does nothing to a file in memory, for which vfs has no such call.
+func truncate(f vfs.File, size int64) error {
+	if fd := f.Fd(); fd != vfs.InvalidFd {
+		return unix.Ftruncate(int(fd), size)
+	}
+	return nil
+}
+
+// used returns the end of the file's last record, in bytes.
+func (f *payloadFile) used() int64 { return int64(f.blocks) * payloadBlock }
+
+// cutTail frees the space after the file's last record. A failure costs only that space.
+func (f *payloadFile) cutTail() {
+	if f.size.Load() <= f.used() {
+		return
+	}
+	file, err := f.all.plain.OpenReadWrite(f.all.path(f.number), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return
+	}
+	if truncate(file, f.used()) == nil {
+		f.size.Store(f.used())
+	}
+	_ = file.Close() // nothing was written
+}
+
+// shrinkPayloads frees the space that the payload files do not need. With short, it treats all logs as quiet.
+func (j *Journal) shrinkPayloads(short bool) {
+	if j.Err() != nil {
+		return
+	}
+	busy := false
+	for _, l := range j.openLogs() {
+		busy = l.shrinkFiles(short) || busy
+	}
+	j.recycle()
+	if !busy {
+		j.payloads.drop()
+	}
+}
+
+// shrinkFiles frees unused space in the log's payload files, unless the log is busy, which it reports.
+func (l *Log) shrinkFiles(short bool) (busy bool) {
+	if !l.write.TryLock() {
+		return true // the writer may be waiting for disk space, so the janitor must not wait for the writer
+	}
+	defer l.write.Unlock()
+	g, least := &l.large, l.j.payloads.busyBytes()
+	recent := g.recent
+	if g.recent = 0; recent >= least && !short {
+		return true
+	}
+	g.streak = 0
+	if len(g.files) == 0 {
+		return false
+	}
+	kept := l.state.ranges(l.state.begin.Seq+1, l.last.Seq)
+	if f := g.filling; f != nil {
+		// Only a finished file can be freed. But a new one costs two fsyncs, and a file per write would
+		// clutter the directory of a log that keeps its records.
+		unneeded := recent == 0 && !f.within(kept)
+		mostlyTrimmed := f.used() >= least && (!f.within(kept) || f.used() > 2*int64(l.offset-l.state.beginOffset))
+		if short || unneeded || mostlyTrimmed {
+			g.filling = nil
+		}
+	}
+	for _, f := range g.files {
+		f.cutTail()
+	}
+	// Trim defers small deletions, and a file stays until its records are deleted.
+	trimmed := func(f *payloadFile) bool { return f != g.filling && !f.aside && !f.within(kept) }
+	if l.bad == nil && l.deleted < l.state.begin.Seq && slices.ContainsFunc(g.files, trimmed) && l.j.space.canFree() {
+		_ = l.deleteTrimmed() // a failure is the journal's
+	}
+	l.leaveFiles()
+	return false
+}
