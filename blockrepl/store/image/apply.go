@@ -138,6 +138,9 @@ func (im *Image) applyGroup(group []Change) error {
 	im.locks.lock(s)
 	defer im.locks.unlock(s)
 	r, err := im.writeAll(runs)
+	if d := im.osFile(); d != nil {
+		d.holes.record(group, d.size, err == nil)
+	}
 	switch { // within the stripes, so that no read comes between
 	case err == nil:
 		return nil

@@ -23,6 +23,8 @@ type file struct {
 	step   int   // the most bytes that one call writes
 	memory bool  // the file is on tmpfs
 
+	holes *holeMap // nil unless the file is on ZFS
+
 	keeps atomic.Bool // zero takes no block from the file
 
 	// Features that the kernel has rejected are not tried again.
@@ -149,9 +151,22 @@ func (d *file) write(p []byte, off int64) error {
 	return nil
 }
 
-// segment asks by SEEK_DATA and SEEK_HOLE. A device, and a file system that knows
-// no holes, is data.
 func (d *file) segment(off, end int64) (int64, bool, error) {
+	if d.holes == nil {
+		return d.seek(off, end)
+	}
+	to, hole := d.holes.segment(off, end)
+	return to, hole, nil
+}
+
+// onZFS reports whether the file needs a holeMap.
+func (d *file) onZFS() bool {
+	var fs unix.Statfs_t
+	return unix.Fstatfs(d.fd, &fs) == nil && fs.Type == zfsMagic
+}
+
+// seek is segment by SEEK_DATA and SEEK_HOLE. A device, or a file on a file system without holes, is all data.
+func (d *file) seek(off, end int64) (int64, bool, error) {
 	if d.device || d.noSeek.Load() {
 		return end, false, nil
 	}

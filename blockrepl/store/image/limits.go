@@ -1,5 +1,7 @@
 package image
 
+import "time"
+
 // Bounds of this package.
 const (
 	// stripes is the number of locks, stripeShift the bytes of one (1 MiB): a
@@ -71,6 +73,12 @@ const (
 
 	// unknownSpare is Room.Spare where writes may take any amount, in bytes.
 	unknownSpare = 1 << 60
+
+	// holeChunk is the resolution of a holeMap, in bytes. The map takes 128 KiB of memory per TiB.
+	holeChunk = 1 << 20
+
+	// holeMapPatience bounds the time that Open spends on a holeMap. The unmapped rest counts as data.
+	holeMapPatience = 2 * time.Second
 
 	// sector is the alignment of sizes, in bytes.
 	sector = 512

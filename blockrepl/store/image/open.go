@@ -44,6 +44,8 @@ type Options struct {
 	CloneFrom string
 	// OnCloneRefused, when set, is called once if the file system turns out to refuse clones after all.
 	OnCloneRefused func(error)
+
+	asOnZFS bool // for tests
 }
 
 // Open opens an image for this process alone. ErrInUse names the current user; ErrSize where it is too small;
@@ -216,7 +218,11 @@ func (im *Image) useNew(f *os.File, o *Options) error {
 	if err := o.durable(f, syncDir); err != nil {
 		return err
 	}
-	im.use(&file{f: f, fd: int(f.Fd()), size: o.Size, block: 1})
+	d := &file{f: f, fd: int(f.Fd()), size: o.Size, block: 1}
+	if o.asOnZFS || d.onZFS() {
+		d.holes = &holeMap{}
+	}
+	im.use(d)
 	im.created, im.blank = true, true
 	return nil
 }
@@ -266,6 +272,9 @@ func (im *Image) openRegular(o *Options) (err error) {
 		if err := d.truncate(d.size); err != nil {
 			return fmt.Errorf("make it %d bytes long: %w", d.size, err)
 		}
+	}
+	if o.asOnZFS || d.onZFS() {
+		d.holes = loadHoleMap(d, holeMapPatience)
 	}
 	to, hole, err := d.segment(0, d.size)
 	if err != nil {

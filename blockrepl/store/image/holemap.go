@@ -1,0 +1,110 @@
+package image
+
+import (
+	"math/bits"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// zfsMagic is the type that statfs reports for OpenZFS.
+const zfsMagic = 0x2fc12fc1
+
+// holeMap tracks a file's holes in memory, where asking the file system would stall clients.
+//
+// OpenZFS finds holes only in blocks that are on disk. So by default (zfs_dmu_offset_next_sync), SEEK_DATA and
+// SEEK_HOLE on a modified file lock all of it against writers until the pool has synced its transaction group;
+// see zfs_holey_common and dmu_offset_next. An fsync does not avoid that, since it commits only the intent log.
+//
+// The file system is therefore asked only at Open, before there are writers. The map errs on one side only: a
+// chunk that it calls a hole reads as zeroes, and a chunk with data may be mostly holes.
+type holeMap struct {
+	mu   sync.RWMutex // stripes do not suffice, because a word spans all of them
+	data []uint64     // a bit for each holeChunk that may hold data; all chunks beyond it are holes
+}
+
+// loadHoleMap maps the holes of d. After an error, or after patience, it counts the rest as data.
+func loadHoleMap(d *file, patience time.Duration) *holeMap {
+	m := &holeMap{}
+	var deadline time.Time
+	for off := int64(0); off < d.size; {
+		to, hole, err := d.seek(off, d.size)
+		if off == 0 { // only the first seek can wait for the pool
+			deadline = time.Now().Add(patience)
+		}
+		if err != nil || !time.Now().Before(deadline) {
+			to, hole = d.size, false
+		}
+		if !hole {
+			m.set(off/holeChunk, chunksIn(to), true)
+			to = chunksIn(to) * holeChunk
+		}
+		off = to
+	}
+	return m
+}
+
+// chunksIn returns the number of chunks that n bytes need.
+func chunksIn(n int64) int64 { return (n + holeChunk - 1) / holeChunk }
+
+// record notes a group of changes to a volume of size bytes. If the group has not completed, any part of it
+// may have reached the file, so only its writes count. A nil map does nothing.
+func (m *holeMap) record(group []Change, size int64, completed bool) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i := range group {
+		c := &group[i]
+		switch end := c.Off + c.Len; {
+		case c.Kind == record.KindWrite:
+			m.set(c.Off/holeChunk, chunksIn(end), true)
+		case c.Kind != record.KindTrim || !completed:
+		case end == size:
+			m.set(chunksIn(c.Off), chunksIn(end), false)
+		default:
+			m.set(chunksIn(c.Off), end/holeChunk, false)
+		}
+	}
+}
+
+// set marks the chunks [lo, hi) as data or as holes.
+func (m *holeMap) set(lo, hi int64, data bool) {
+	if missing := (hi+63)/64 - int64(len(m.data)); !data {
+		hi = min(hi, int64(len(m.data))*64)
+	} else if missing > 0 {
+		m.data = append(m.data, make([]uint64, missing)...)
+	}
+	for lo < hi {
+		n := min(hi-lo, 64-lo%64)
+		if mask := ^uint64(0) >> (64 - n) << (lo % 64); data {
+			m.data[lo/64] |= mask
+		} else {
+			m.data[lo/64] &^= mask
+		}
+		lo += n
+	}
+}
+
+// segment is disk.segment.
+func (m *holeMap) segment(off, end int64) (to int64, hole bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	chunk, known := off/holeChunk, int64(len(m.data))*64
+	hole = chunk >= known || m.data[chunk/64]>>(chunk%64)&1 == 0
+	for ; chunk < min(known, chunksIn(end)); chunk += 64 - chunk%64 {
+		other := m.data[chunk/64]
+		if !hole {
+			other = ^other
+		}
+		if other >>= chunk % 64; other != 0 {
+			return min(end, (chunk+int64(bits.TrailingZeros64(other)))*holeChunk), hole
+		}
+	}
+	if hole {
+		return end, true
+	}
+	return min(end, known*holeChunk), false
+}
