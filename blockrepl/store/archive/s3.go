@@ -24,6 +24,8 @@ type bucket struct {
 	name, prefix string // prefix ends with a slash, or is empty
 	endpoint     string
 	region       string
+
+	ifNoneMatch, ifMatch condition
 }
 
 // amazon is the default endpoint.
@@ -96,38 +98,48 @@ func (s *bucket) String() string {
 // versioning.
 func (s *bucket) MayKeepVersions() bool { return true }
 
-func (s *bucket) Put(ctx context.Context, name string, b []byte, once bool) error {
-	o := minio.PutObjectOptions{}
+func (s *bucket) Put(ctx context.Context, name string, b []byte, once bool) (err error) {
 	if once {
-		o.SetMatchETagExcept("*")
+		_, err = s.Swap(ctx, name, b, "")
+	} else {
+		_, err = s.put(ctx, name, b, minio.PutObjectOptions{})
 	}
-	_, err := s.put(ctx, name, b, o, once)
 	return err
 }
 
 func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (string, error) {
-	o := minio.PutObjectOptions{}
+	o, c := minio.PutObjectOptions{}, &s.ifMatch
 	if tag == "" {
 		o.SetMatchETagExcept("*")
+		c = &s.ifNoneMatch
 	} else {
 		o.SetMatchETag(tag)
 	}
-	return s.put(ctx, name, b, o, true)
+	if !c.try(time.Now()) {
+		return s.put(ctx, name, b, minio.PutObjectOptions{})
+	}
+	stored, err := s.put(ctx, name, b, o)
+	resp, _ := errors.AsType[minio.ErrorResponse](err)
+	implemented := true
+	switch {
+	case resp.StatusCode == http.StatusPreconditionFailed, resp.StatusCode == http.StatusConflict, errors.Is(err, ErrMissing):
+		c.learn(true, time.Now())
+		return "", ErrExists
+	case resp.StatusCode == http.StatusNotImplemented:
+		implemented = false
+		stored, err = s.put(ctx, name, b, minio.PutObjectOptions{})
+	}
+	if err == nil { // otherwise the header may not be what the store rejected
+		c.learn(implemented, time.Now())
+	}
+	return stored, err
 }
 
-func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions, condition bool) (tag string, err error) {
+func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
 	ctx, moved, done := guard(ctx)
 	defer done()
 	o.ContentType, o.DisableMultipart, o.SendContentMd5, o.Progress = "application/octet-stream", true, true, uploadProgress(moved)
 	info, err := s.client.PutObject(ctx, s.name, s.prefix+name, bytes.NewReader(b), int64(len(b)), o)
-	if err != nil && condition {
-		switch resp := minio.ToErrorResponse(err); {
-		case resp.StatusCode == http.StatusPreconditionFailed, resp.StatusCode == http.StatusConflict, resp.Code == minio.NoSuchKey:
-			return "", ErrExists
-		case resp.StatusCode == http.StatusNotImplemented: // no conditional writes
-			return s.put(ctx, name, b, minio.PutObjectOptions{}, false)
-		}
-	}
 	return info.ETag, s.failed(ctx, "store", name, err)
 }
 

@@ -1,0 +1,41 @@
+package archive
+
+import (
+	"sync"
+	"time"
+)
+
+// conditionRetry is how long a condition is left out after the store has rejected it. The rejection expires,
+// because the store may be upgraded, or a proxy may have answered in its place.
+const conditionRetry = time.Hour
+
+// condition remembers whether a store implements one header of conditional writes. A store rejects the header
+// only after the upload has begun, so trying it each time would send every object twice.
+type condition struct {
+	mu      sync.Mutex
+	retryAt time.Time // zero unless the store has rejected it
+}
+
+// try reports whether the next write should carry the header. After a rejection, one write per conditionRetry
+// does.
+func (c *condition) try(now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.retryAt.IsZero() {
+		return true
+	}
+	if now.Before(c.retryAt) {
+		return false
+	}
+	c.retryAt = now.Add(conditionRetry)
+	return true
+}
+
+// learn records the store's answer to the header.
+func (c *condition) learn(implemented bool, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.retryAt = (time.Time{}); !implemented {
+		c.retryAt = now.Add(conditionRetry)
+	}
+}

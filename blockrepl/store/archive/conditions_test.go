@@ -1,0 +1,54 @@
+package archive
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestRejectedConditionIsNotSentAgain(t *testing.T) {
+	for _, rejected := range []string{"If-None-Match", "If-Match"} {
+		var uploads, conditional atomic.Int32
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			uploads.Add(1)
+			if r.Header.Get(rejected) != "" {
+				w.WriteHeader(http.StatusNotImplemented)
+			} else if r.Header.Get("If-None-Match")+r.Header.Get("If-Match") != "" {
+				conditional.Add(1)
+			}
+		}))
+		defer server.Close()
+		t.Setenv("AWS_ACCESS_KEY_ID", "id")
+		t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+		s := open(t, "s3://backups?endpoint="+server.URL)
+		for i := range 5 {
+			if err := s.Put(t.Context(), fmt.Sprint(i), []byte{1}, true); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := s.Swap(t.Context(), "head", []byte{1}, "tag"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if uploads.Load() != 11 || conditional.Load() != 5 {
+			t.Errorf("without %s: %d uploads for 10 objects, %d with the other condition; want 11 and 5", rejected, uploads.Load(), conditional.Load())
+		}
+	}
+}
+
+func TestRejectedConditionIsRetriedByOneWrite(t *testing.T) {
+	var c condition
+	now := time.Now()
+	c.learn(false, now)
+	later := now.Add(conditionRetry)
+	if got := [3]bool{c.try(now), c.try(later), c.try(later)}; got != [3]bool{false, true, false} {
+		t.Errorf("tried at once, and twice after the pause: %v", got)
+	}
+	if c.learn(true, later); !c.try(later) || !c.try(later) {
+		t.Error("a condition that works again is left out")
+	}
+}
