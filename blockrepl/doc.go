@@ -8,7 +8,7 @@
 //	link/     traffic between servers: peer, relay, resync
 //	report/   words for the operator: explain, overview, events, hook
 //	store/    a server's disks: image, lvm, past, datadir, space, apply, archive
-//	base/     small tools: clock, loglimit, pending, units
+//	base/     small tools: atomicfile, clock, loglimit, pending, units
 //	core/     decisions, without I/O: replica, roster, wire, placement
 //	client/   the library for other programs
 //

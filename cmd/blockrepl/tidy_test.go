@@ -45,14 +45,14 @@ var layers = map[string][]string{
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":                 {},                                    // only the map of the floors
 	"blockrepl/server":          {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
-	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire"},
+	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
 	"blockrepl/store/space":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/store/apply":     {"journal", "journal/record", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
 	"blockrepl/store/past":      {"journal", "journal/record", "blockrepl/store/image"},
 	"blockrepl/base/loglimit":   {"blockrepl/core/replica"},
 	"blockrepl/cluster/balance": {"blockrepl/client", "blockrepl/base/clock"},
 	"blockrepl/report/hook":     {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
-	"blockrepl/report/events":   {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire"},
+	"blockrepl/report/events":   {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
 	"blockrepl/link/peer":       {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
 	"blockrepl/front/door":      {"nbd", "journal/record", "blockrepl/server", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/refill":    {"journal/record", "blockrepl/"},
@@ -67,6 +67,7 @@ var layers = map[string][]string{
 
 	"blockrepl/core/replica/":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
 	"blockrepl/core/placement":    {},
+	"blockrepl/base/atomicfile":   {},
 	"blockrepl/store/lvm":         {"blockrepl/store/image"},
 	"blockrepl/cluster/heal":      {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
 	"blockrepl/cluster/lifecycle": {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/lvm", "blockrepl/core/roster"},
@@ -78,7 +79,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term"},
-	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term"},
+	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
 	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
 	"cmd/blockrepl/term":   {"blockrepl/base/units"},
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
@@ -169,7 +170,7 @@ func (c *Catalog) Put(e Entry) error {
 	if err != nil {
 		return fmt.Errorf("encode volume %s: %w", e.Name, err)
 	}
-	return writeFile(c.files, c.path(e.UUID), append(b, '\n'))
+	return atomicfile.Write(c.files, c.path(e.UUID), append(b, '\n'))
 }
 
 // Drop durably deletes a volume's entry. A missing entry is not an error.
@@ -191,7 +192,7 @@ func (c *Catalog) Drop(id record.VolumeID) error {
 func (c *Catalog) Tidy() {
 	names, _ := c.files.List(c.dir) // Load reports the error
 	for _, name := range names {
-		if strings.HasSuffix(name, entrySuffix+tempSuffix) {
+		if strings.HasSuffix(name, entrySuffix+atomicfile.TempSuffix) {
 			_ = c.files.Remove(filepath.Join(c.dir, name)) // a leftover is harmless
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -73,7 +74,7 @@ func TestPartialEntryIsRemovedAfterACrash(t *testing.T) {
 	if err := c.Put(entry("vol1", 1)); err != nil {
 		t.Fatal(err)
 	}
-	f, err := files.Create(c.path(record.VolumeID{2}) + tempSuffix)
+	f, err := files.Create(c.path(record.VolumeID{2}) + atomicfile.TempSuffix)
 	if err == nil {
 		err = f.Close()
 	}
@@ -109,7 +110,7 @@ func TestDamagedFileOfAVolumeHarmsNoOther(t *testing.T) {
 		"a later version":   strings.Replace(string(whole), `"version": 1`, `"version": 2`, 1),
 		"more than allowed": strings.Repeat(" ", smallFileMax+1) + string(whole),
 	} {
-		if err := writeFile(files, path, []byte(text)); err != nil {
+		if err := atomicfile.Write(files, path, []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 		got, damaged := names(t, c)
@@ -117,7 +118,7 @@ func TestDamagedFileOfAVolumeHarmsNoOther(t *testing.T) {
 			t.Errorf("%s: there are %v, damaged %v", what, got, damaged)
 		}
 	}
-	if err := writeFile(files, path, []byte(strings.Replace(string(whole), "vol1", "vol2", 1))); err != nil {
+	if err := atomicfile.Write(files, path, []byte(strings.Replace(string(whole), "vol1", "vol2", 1))); err != nil {
 		t.Fatal(err)
 	}
 	if _, damaged := names(t, c); !errors.Is(damaged[record.VolumeID{2}], ErrEntry) {

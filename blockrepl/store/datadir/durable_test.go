@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -62,7 +63,7 @@ func TestSmallFileOutlivesAPowerCutOnceItIsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"new", "in its place"} {
-		if err := writeFile(files, "/data/identity", []byte(text)); err != nil {
+		if err := atomicfile.Write(files, "/data/identity", []byte(text)); err != nil {
 			t.Fatal(err)
 		}
 		if b, err := readFile(afterCut(mem), "/data/identity"); err != nil || string(b) != text {
@@ -147,7 +148,7 @@ func TestFlippedBitInTheIdentityIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	bad := strings.Replace(string(b), "1111", "1121", 1)
-	if err := writeFile(o.Files, path, []byte(bad)); err != nil || bad == string(b) {
+	if err := atomicfile.Write(o.Files, path, []byte(bad)); err != nil || bad == string(b) {
 		t.Fatalf("%s: %v", b, err)
 	}
 	if id, err := loadIdentity(&o); !errors.Is(err, ErrIdentity) {

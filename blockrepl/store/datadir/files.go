@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // ErrInUse means that another process has the data directory open.
@@ -44,7 +46,7 @@ type Files interface {
 }
 
 // OSFiles implements Files on the host's file system.
-type OSFiles struct{}
+type OSFiles struct{ atomicfile.Host }
 
 // MkdirAll syncs each parent that got a new entry, from the top.
 func (f OSFiles) MkdirAll(dir string) error {
@@ -85,10 +87,6 @@ func (OSFiles) Create(path string) (File, error) {
 
 func (OSFiles) Open(path string) (File, error) { return os.OpenFile(path, os.O_RDWR, 0) }
 
-func (OSFiles) Rename(from, to string) error { return os.Rename(from, to) }
-
-func (OSFiles) Remove(path string) error { return os.Remove(path) }
-
 func (OSFiles) List(dir string) ([]string, error) {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -96,15 +94,6 @@ func (OSFiles) List(dir string) ([]string, error) {
 	}
 	defer d.Close()
 	return d.Readdirnames(-1)
-}
-
-func (OSFiles) SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
 }
 
 func (OSFiles) Free(path string) (int64, error) {
@@ -134,33 +123,4 @@ func readFile(files Files, path string) ([]byte, error) {
 		return nil, fmt.Errorf("read %s: larger than %d bytes", path, smallFileMax)
 	}
 	return b.Bytes(), nil
-}
-
-// tempSuffix marks files that are being written.
-const tempSuffix = ".new"
-
-// writeFile atomically creates or replaces a small file: a crash leaves the old or the new content.
-func writeFile(files Files, path string, b []byte) error {
-	temp := path + tempSuffix
-	f, err := files.Create(temp)
-	if err != nil {
-		return fmt.Errorf("create %s: %w", temp, err)
-	}
-	_, err = f.WriteAt(b, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err == nil {
-		err = files.Rename(temp, path)
-	}
-	if err == nil {
-		err = files.SyncDir(filepath.Dir(path))
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	return nil
 }

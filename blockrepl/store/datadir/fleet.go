@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // fleetFile is DATA/fleet: whether this server is draining, and the last known state of its peers. It is
@@ -25,5 +27,5 @@ func LoadFleet(data string, files Files, v any) error {
 
 // KeepFleet replaces the file, durably.
 func KeepFleet(data string, files Files, v any) error {
-	return writeFile(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
+	return atomicfile.Write(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
 }

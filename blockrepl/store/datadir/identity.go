@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
 )
@@ -95,7 +96,7 @@ func newIdentity(o *Options) (Identity, error) {
 	if err != nil {
 		return Identity{}, fmt.Errorf("encode identity: %w", err)
 	}
-	if err := writeFile(o.Files, identityPath(o.Dir), append(b, '\n')); err != nil {
+	if err := atomicfile.Write(o.Files, identityPath(o.Dir), append(b, '\n')); err != nil {
 		return Identity{}, fmt.Errorf("make identity: %w", err)
 	}
 	return id, nil

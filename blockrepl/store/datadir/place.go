@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
 )
@@ -132,7 +133,7 @@ func checkVacant(files Files, dir string) error {
 	}
 	for _, name := range names {
 		switch name {
-		case "lost+found", filepath.Base(LockFile(dir)), ownerName, ownerName + tempSuffix:
+		case "lost+found", filepath.Base(LockFile(dir)), ownerName, ownerName + atomicfile.TempSuffix:
 		case recordsName:
 			if inside, err := files.List(filepath.Join(dir, name)); err != nil || len(inside) > 0 {
 				return misplaced("journal directory %s holds another journal: mount the data directory that belongs to it, name another directory, or empty it if that data directory is lost", dir)
@@ -219,7 +220,7 @@ func barDefault(files Files, data string) error {
 	if f, err := files.Open(JournalDir(data)); err == nil {
 		return f.Close()
 	}
-	return writeFile(files, JournalDir(data), []byte("This server's journal has a directory of its own: see journal.place.\n"))
+	return atomicfile.Write(files, JournalDir(data), []byte("This server's journal has a directory of its own: see journal.place.\n"))
 }
 
 // readPlace returns nil if there is no such file.
@@ -249,7 +250,7 @@ func (p *placeFile) write(files Files, path string) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", path, err)
 	}
-	return writeFile(files, path, append(b, '\n'))
+	return atomicfile.Write(files, path, append(b, '\n'))
 }
 
 func (p *placeFile) sum() string {

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -40,7 +41,7 @@ func startWithJournal(t *testing.T, files Files, data, key string) {
 	t.Helper()
 	err := errors.Join(start(files, data, key), files.MkdirAll(RecordsDir(data, key)))
 	for _, name := range journalFiles {
-		err = errors.Join(err, writeFile(files, filepath.Join(RecordsDir(data, key), name), []byte(name)))
+		err = errors.Join(err, atomicfile.Write(files, filepath.Join(RecordsDir(data, key), name), []byte(name)))
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
 )
@@ -78,5 +79,5 @@ func KeepJoined(data string, files Files, list []Joined) error {
 	if err != nil {
 		return fmt.Errorf("encode list of servers: %w", err)
 	}
-	return writeFile(files, JoinedFile(data), append(b, '\n'))
+	return atomicfile.Write(files, JoinedFile(data), append(b, '\n'))
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -78,7 +79,7 @@ func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
 	})
 }
 
-// saveLocked atomically rewrites the file.
+// saveLocked atomically and durably rewrites the file.
 func (i *invitations) saveLocked() error {
 	if i.path == "" {
 		return nil
@@ -88,17 +89,8 @@ func (i *invitations) saveLocked() error {
 		kept = append(kept, storedInvitation{v.InviteRequest, v.ends, v.used})
 	}
 	text, err := json.Marshal(kept)
-	if err != nil {
-		return fmt.Errorf("keep invitations: %w", err)
-	}
-	temp := i.path + ".new"
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return fmt.Errorf("keep invitations: %w", err)
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(temp, i.path)
+	if err == nil {
+		err = atomicfile.Write(atomicfile.Host{}, i.path, text)
 	}
 	if err != nil {
 		return fmt.Errorf("keep invitations: %w", err)

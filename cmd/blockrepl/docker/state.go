@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // The state directory:
@@ -69,7 +71,7 @@ func readID(path string) (string, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		text = []byte(strings.ToLower(rand.Text()[:idLength]) + "\n")
-		err = writeDurably(path, text)
+		err = atomicfile.Write(atomicfile.Host{}, path, text)
 	}
 	id := strings.TrimSpace(string(text))
 	if err == nil && (len(id) != idLength || checkName(id) != nil) {
@@ -123,7 +125,7 @@ func (s *state) save(name string, r *record) error {
 	if err != nil {
 		return err
 	}
-	return writeDurably(s.file(name), text)
+	return atomicfile.Write(atomicfile.Host{}, s.file(name), text)
 }
 
 // forget removes a volume's record and its empty mount point.
@@ -132,24 +134,4 @@ func (s *state) forget(name string) error {
 		return err
 	}
 	return os.Remove(s.file(name))
-}
-
-// writeDurably replaces a file, so that a power cut leaves the old content or the new.
-func writeDurably(path string, text []byte) error {
-	f, err := os.OpenFile(path+"~", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
