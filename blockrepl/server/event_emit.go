@@ -10,10 +10,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -134,7 +134,7 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 		}
 		f = &fullDisk{Disk: d, found: map[*Volume]bool{}}
 		s.full.by[at] = f
-		emit(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no room: %s are free, and writes need %s", d.Path, events.Size(d.Free), events.Size(d.Need)),
+		emit(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no room: %s are free, and writes need %s", d.Path, units.BytesInText(d.Free), units.BytesInText(d.Need)),
 			map[string]string{"free_bytes": strconv.FormatInt(d.Free, 10), "need_bytes": strconv.FormatInt(d.Need, 10)})
 	}
 	f.Free, f.Need = d.Free, d.Need

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -78,7 +79,7 @@ func printDrill(w io.Writer, r *client.DrillReport) {
 	}
 	fmt.Fprintf(w, "%s passed: the restore of number %d, %s, matches byte for byte\n", r.Volume, r.Number, r.Time.Local().Format(momentFormat))
 	fmt.Fprintf(w, "a real restore takes about %s: %s written to %s\n",
-		term.HumanDuration(time.Duration(r.RestoreSeconds*float64(time.Second))), term.HumanBytes(r.WrittenBytes), strings.Join(r.Servers, " "))
+		term.HumanDuration(time.Duration(r.RestoreSeconds*float64(time.Second))), units.Bytes(r.WrittenBytes), strings.Join(r.Servers, " "))
 }
 
 func drillExit(r *client.DrillReport) error {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -61,12 +62,12 @@ func printArchives(w io.Writer, list *client.ArchiveList) {
 		switch {
 		case len(v.Spans) > 0:
 		case len(v.Missing) > 0:
-			t.Row(v.Volume, term.HumanBytes(v.SizeBytes), "not whole")
+			t.Row(v.Volume, units.Bytes(v.SizeBytes), "not whole")
 		default:
-			t.Row(v.Volume, term.HumanBytes(v.SizeBytes), "no base yet: nothing can be restored")
+			t.Row(v.Volume, units.Bytes(v.SizeBytes), "no base yet: nothing can be restored")
 		}
 		for _, s := range v.Spans {
-			t.Row(v.Volume, term.HumanBytes(v.SizeBytes), at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), "in "+v.UUID[:min(8, len(v.UUID))])
+			t.Row(v.Volume, units.Bytes(v.SizeBytes), at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), "in "+v.UUID[:min(8, len(v.UUID))])
 		}
 		for _, m := range v.Missing {
 			t.Line("  ! missing: " + m)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -54,7 +55,7 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 	} else {
 		read := ""
 		if r.ReadBytes > 0 {
-			read = fmt.Sprintf("; %s were read", term.HumanBytes(r.ReadBytes))
+			read = fmt.Sprintf("; %s were read", units.Bytes(r.ReadBytes))
 		}
 		fmt.Fprintf(c.App.Writer, "%s: %s, %s, %s%s\n", r.Volume, term.Count(uint64(r.Bases), "base"), term.Count(uint64(r.Chunks), "chunk"), term.Count(uint64(r.Records), "object")+" of records", read)
 		for _, d := range r.Damage {

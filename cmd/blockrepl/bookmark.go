@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -177,7 +178,7 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 		if b.LeftSeconds > 0 {
 			kept = "for " + term.Retention(b.LeftSeconds)
 		}
-		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), term.HumanBytes(b.SizeBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
+		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
 	}
 	t.Flush()
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -52,7 +53,7 @@ func printDiff(w io.Writer, r *client.DiffReport) {
 		fmt.Fprintf(w, "%s was not written %s\n", r.Volume, span)
 		return
 	}
-	fmt.Fprintf(w, "%s of %s changed %s, in %s:\n", term.HumanBytes(r.Bytes), r.Volume, span, term.Count(uint64(len(r.Extents)), "range"))
+	fmt.Fprintf(w, "%s of %s changed %s, in %s:\n", units.Bytes(r.Bytes), r.Volume, span, term.Count(uint64(len(r.Extents)), "range"))
 	fmt.Fprintf(w, "%16s %16s\n", "offset", "length")
 	for _, x := range r.Extents {
 		fmt.Fprintf(w, "%16d %16d\n", x.Offset, x.Length)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -62,7 +63,7 @@ func initVolume(c *cli.Context) error {
 			fmt.Fprintf(w, "%s was empty, and now holds %s\n", r.Volume, q.From)
 			return
 		}
-		fmt.Fprintf(w, "%s was created with %s; the other servers copy it when they are there\n", r.Volume, term.HumanBytes(r.SizeBytes))
+		fmt.Fprintf(w, "%s was created with %s; the other servers copy it when they are there\n", r.Volume, units.Bytes(r.SizeBytes))
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -363,7 +364,7 @@ func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {
 	if r.Damaged > 0 {
 		verdict = fmt.Sprintf("%d DAMAGED", r.Damaged)
 	}
-	kept := fmt.Sprintf("records %d to %d, %d whole, %s", r.First, r.Last, r.Records, term.HumanBytes(r.Bytes))
+	kept := fmt.Sprintf("records %d to %d, %d whole, %s", r.First, r.Last, r.Records, units.Bytes(r.Bytes))
 	switch {
 	case r.First == 0 && r.Damaged > 0: // a readable log starts at 1 or later
 		kept = "records are not known"

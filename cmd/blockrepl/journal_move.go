@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal"
@@ -68,7 +69,7 @@ func journalMove(c *cli.Context) error {
 	if r.Journal != "" {
 		next = fmt.Sprintf("set journal = %q in the configuration; under systemd add RequiresMountsFor= and ReadWritePaths= for it with `systemctl edit blockrepl`", to)
 	}
-	_, err = fmt.Fprintf(c.App.Writer, "the journal is in %s; %s were copied\nnext: %s\n", to, term.HumanBytes(r.Bytes), next)
+	_, err = fmt.Fprintf(c.App.Writer, "the journal is in %s; %s were copied\nnext: %s\n", to, units.Bytes(r.Bytes), next)
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -91,7 +92,7 @@ func journalRemove(c *cli.Context) error {
 }
 
 func (r *removeReport) print(w io.Writer) error {
-	what := fmt.Sprintf("records %d to %d, %s", r.First, r.Last, term.HumanBytes(r.Bytes))
+	what := fmt.Sprintf("records %d to %d, %s", r.First, r.Last, units.Bytes(r.Bytes))
 	switch {
 	case r.Damage != "":
 		what = "damaged records"

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -48,7 +49,7 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 	if len(r.Moves) == 0 {
 		fmt.Fprintln(w, "nothing to move")
 	} else {
-		fmt.Fprintf(w, "%s, %s to copy\n", term.Count(uint64(len(r.Moves)), "move"), term.HumanBytes(bytes))
+		fmt.Fprintf(w, "%s, %s to copy\n", term.Count(uint64(len(r.Moves)), "move"), units.Bytes(bytes))
 	}
 	return blockedError(r.Moves)
 }
@@ -57,7 +58,7 @@ func moveText(m *client.CopyMove) string {
 	if m.State == client.MoveBlocked || m.To == "" {
 		return fmt.Sprintf("%s: still on %s: %s", m.Volume, m.From, m.Reason)
 	}
-	return fmt.Sprintf("%s: %s -> %s, %s", m.Volume, m.From, m.To, term.HumanBytes(m.DataBytes))
+	return fmt.Sprintf("%s: %s -> %s, %s", m.Volume, m.From, m.To, units.Bytes(m.DataBytes))
 }
 
 func blockedError(moves []client.CopyMove) error {
@@ -132,7 +133,7 @@ func (p *moveProgress) show(moves []client.CopyMove) {
 	} else if work < p.most {
 		bound, left = "about", max(left, time.Duration(float64(time.Since(p.began))*float64(work)/float64(p.most-work)))
 	}
-	text := fmt.Sprintf("%s to go (%s), %d moving", term.Count(uint64(len(moves)), "volume"), term.HumanBytes(bytes), running)
+	text := fmt.Sprintf("%s to go (%s), %d moving", term.Count(uint64(len(moves)), "volume"), units.Bytes(bytes), running)
 	if left >= time.Second {
 		text += fmt.Sprintf(", %s %s left", bound, term.HumanDuration(left.Round(time.Second)))
 	}

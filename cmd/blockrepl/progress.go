@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -60,7 +61,7 @@ func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume st
 }
 
 func workText(s *client.WorkStatus) string {
-	text := fmt.Sprintf("%s: %s of %s", s.What, term.HumanBytes(s.DoneBytes), term.HumanBytes(s.TotalBytes))
+	text := fmt.Sprintf("%s: %s of %s", s.What, units.Bytes(s.DoneBytes), units.Bytes(s.TotalBytes))
 	if s.Waits != "" {
 		return text + ", waits for the archive" // the log says why
 	}

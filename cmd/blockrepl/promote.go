@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -153,7 +154,7 @@ func missingText(r *client.PromoteReport) string {
 	if r.MissingFirst != 0 {
 		known := fmt.Sprintf("%s, %d to %d", term.Count(r.MissingLast-r.MissingFirst+1, "record"), r.MissingFirst, r.MissingLast)
 		if r.MissingBytes > 0 {
-			known = "about " + term.HumanBytes(r.MissingBytes) + " in " + known
+			known = "about " + units.Bytes(r.MissingBytes) + " in " + known
 		}
 		parts = append(parts, known)
 	}

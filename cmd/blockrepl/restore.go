@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -95,7 +96,7 @@ func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
 	if r.Done {
 		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, use)
 	} else {
-		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, term.HumanBytes(r.ReadBytes), r.From)
+		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
 	if r.Lost {
 		fmt.Fprintln(w, "newer records are in the archive, but behind a gap, and no base makes them useful")
@@ -142,7 +143,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q client.Fr
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.App.ErrWriter, "%s was created with %s on %s\n", volume, term.HumanBytes(r.SizeBytes), strings.Join(r.Servers, " "))
+	fmt.Fprintf(c.App.ErrWriter, "%s was created with %s on %s\n", volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
 	_, err = findVolume(c, a, volume)
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -102,12 +103,12 @@ func wouldChange(r *client.RollbackReport) string {
 		name = "number " + name
 	}
 	text := fmt.Sprintf("%s would go back to %s of %s: %s in %s changed since, by %s", r.Volume, name,
-		r.To.Time.Local().Format(time.DateTime), term.HumanBytes(r.Bytes), term.Count(uint64(r.Extents), "range"), term.Count(r.Records, "record"))
+		r.To.Time.Local().Format(time.DateTime), units.Bytes(r.Bytes), term.Count(uint64(r.Extents), "range"), term.Count(r.Records, "record"))
 	if len(r.Attached) > 0 {
 		text += "; attached: " + strings.Join(r.Attached, ", ")
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.Short)) {
-		text += fmt.Sprintf("; server %s has room for %s of what would be kept, to undo it", id, term.HumanBytes(r.Short[id]))
+		text += fmt.Sprintf("; server %s has room for %s of what would be kept, to undo it", id, units.Bytes(r.Short[id]))
 	}
 	return text
 }

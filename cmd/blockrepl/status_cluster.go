@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -182,7 +183,7 @@ func freeText(v *client.ServerStatus) string {
 	if v.FreeBytes == 0 && v.UpSeconds == 0 { // an older version
 		return "-"
 	}
-	return term.HumanBytes(v.FreeBytes)
+	return units.Bytes(v.FreeBytes)
 }
 
 // volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
@@ -254,8 +255,8 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 // extras describes running resyncs and quarantines.
 func extras(v *client.ClusterVolume) (texts []string) {
 	for _, r := range v.Resyncs {
-		texts = append(texts, fmt.Sprintf("%s: resync of %s from %s: %s of %s compared, %s left", v.Name, r.Server, r.Source, term.HumanBytes(r.DoneBytes),
-			term.HumanBytes(r.TotalBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))))
+		texts = append(texts, fmt.Sprintf("%s: resync of %s from %s: %s of %s compared, %s left", v.Name, r.Server, r.Source, units.Bytes(r.DoneBytes),
+			units.Bytes(r.TotalBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))))
 	}
 	for _, q := range v.Quarantines {
 		texts = append(texts, fmt.Sprintf("%s: quarantine %s on %s: records %d to %d of epoch %s are set aside", v.Name, q.ID, q.Server, q.First, q.Last, q.Epoch))
@@ -277,7 +278,7 @@ func (p *page) row(v *client.ClusterVolume) []string {
 		slowest = w.Server + " " + milliText(w.MedianMilli)
 	}
 	if p.rates == nil {
-		return []string{v.Name, string(v.State), term.HumanBytes(v.SizeBytes), master, inSync, clientsText(v), slowest}
+		return []string{v.Name, string(v.State), units.Bytes(v.SizeBytes), master, inSync, clientsText(v), slowest}
 	}
 	writes, reads, bytes := p.rateTexts(v.Name)
 	return []string{v.Name, string(v.State), master, inSync, writes, reads, bytes, slowest}
@@ -290,7 +291,7 @@ func (p *page) rateTexts(volume string) (writes, reads, bytes string) {
 		return "-", "-", "-"
 	}
 	whole := func(n float64) string { return strconv.FormatFloat(n, 'f', 0, 64) }
-	return whole(r.Writes), whole(r.Reads), term.HumanBytes(int64(r.ReadBytes + r.WrittenBytes))
+	return whole(r.Writes), whole(r.Reads), units.Bytes(int64(r.ReadBytes + r.WrittenBytes))
 }
 
 func milliText(ms float64) string {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -55,8 +56,8 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	line("! ", v.Reason, volumeColour(v.State))
 	line("  ", votesText(&v.Votes), "")
 	if r := v.Resync; r != nil {
-		line("  ", fmt.Sprintf("resync from %s: %s of %s compared, %s copied, %s left", r.Source, term.HumanBytes(r.DoneBytes),
-			term.HumanBytes(r.TotalBytes), term.HumanBytes(r.SentBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))), "")
+		line("  ", fmt.Sprintf("resync from %s: %s of %s compared, %s copied, %s left", r.Source, units.Bytes(r.DoneBytes),
+			units.Bytes(r.TotalBytes), units.Bytes(r.SentBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))), "")
 	}
 	if v.Work != nil {
 		line("  ", workText(v.Work), "")
@@ -88,7 +89,7 @@ func sizeText(v *client.VolumeStatus, self string) string {
 	if roleOf(v, self) == client.RoleWitness {
 		return "no data"
 	}
-	return term.HumanBytes(v.SizeBytes)
+	return units.Bytes(v.SizeBytes)
 }
 
 func positionText(v *client.VolumeStatus) string {
@@ -146,7 +147,7 @@ func lagText(v *client.VolumeStatus, p *client.PeerStatus) string {
 	case p.Durable == 0: // the peer has not yet reported to this master
 		return "behind at most " + term.Count(p.LagRecords, "record")
 	}
-	text := fmt.Sprintf("behind %s, %s", term.Count(p.LagRecords, "record"), term.HumanBytes(p.LagBytes))
+	text := fmt.Sprintf("behind %s, %s", term.Count(p.LagRecords, "record"), units.Bytes(p.LagBytes))
 	if p.LagSeconds > 0 {
 		text += ", " + term.HumanDuration(time.Duration(p.LagSeconds*float64(time.Second)))
 	}

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -222,7 +223,7 @@ func (c *changes) volume(old, now *client.ClusterVolume) {
 		c.add(now.Name, fmt.Sprintf("in sync %s, was %s", term.OrNone(b), term.OrNone(a)))
 	}
 	if old.SizeBytes != now.SizeBytes {
-		c.add(now.Name, fmt.Sprintf("%s, was %s", term.HumanBytes(now.SizeBytes), term.HumanBytes(old.SizeBytes)))
+		c.add(now.Name, fmt.Sprintf("%s, was %s", units.Bytes(now.SizeBytes), units.Bytes(old.SizeBytes)))
 	}
 }
 

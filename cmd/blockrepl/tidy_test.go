@@ -78,7 +78,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
-	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term"},
+	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
 	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
 	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
 	"cmd/blockrepl/term":   {"blockrepl/base/units"},

@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -58,7 +59,7 @@ func verify(c *cli.Context) error {
 		if r.Repaired {
 			outcome = "differed and were copied"
 		}
-		fmt.Fprintf(w, "%s: %s compared with server %s, %s %s\n", volume, term.HumanBytes(r.ComparedBytes), r.Source, term.HumanBytes(r.DifferentBytes), outcome)
+		fmt.Fprintf(w, "%s: %s compared with server %s, %s %s\n", volume, units.Bytes(r.ComparedBytes), r.Source, units.Bytes(r.DifferentBytes), outcome)
 		for _, x := range r.Different {
 			fmt.Fprintf(w, "  %d bytes at %d\n", x.Length, x.Offset)
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -104,10 +105,10 @@ func volumeCreate(c *cli.Context) error {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")
 		}
 		if q.DryRun {
-			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, term.HumanBytes(int64(v.Size)), on)
+			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, units.Bytes(int64(v.Size)), on)
 			return
 		}
-		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, term.HumanBytes(int64(v.Size)), on, toUse(c, r.Volume, r.Servers...))
+		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, units.Bytes(int64(v.Size)), on, toUse(c, r.Volume, r.Servers...))
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -100,7 +101,7 @@ func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 		if v := &list[i]; fold && v.State == client.StateHealthy {
 			folded++
 		} else {
-			t.Row(v.Name, term.HumanBytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v))
+			t.Row(v.Name, units.Bytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v))
 		}
 	}
 	t.Flush()
@@ -113,10 +114,10 @@ func printRemoved(w io.Writer, list []client.KeptVolume) {
 	t := term.NewTable(w)
 	for _, v := range list {
 		if v.Copy {
-			t.Row(v.Name, term.HumanBytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds))
+			t.Row(v.Name, units.Bytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds))
 			continue
 		}
-		t.Row(v.Name, term.HumanBytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds))
+		t.Row(v.Name, units.Bytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds))
 	}
 	t.Flush()
 }

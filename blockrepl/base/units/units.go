@@ -74,15 +74,20 @@ func Exact(s int64) string {
 	return strconv.FormatInt(s, 10) + "B"
 }
 
-// Bytes rounds n for display: "1.5 MiB".
-func Bytes(n int64) string {
-	for i, name := range []string{"TiB", "GiB", "MiB", "KiB"} {
-		if unit := int64(1) << (40 - 10*i); n >= unit {
-			text := strconv.FormatFloat(float64(n)/float64(unit), 'f', 1, 64)
-			return strings.TrimSuffix(text, ".0") + " " + name
+// Bytes rounds n for display: "512 B", "1.5 MiB".
+func Bytes(n int64) string { return rounded(n, "B", math.RoundToEven) }
+
+// BytesInText is Bytes as events word it: "512 bytes", and halves are rounded up.
+func BytesInText(n int64) string { return rounded(n, "bytes", math.Round) }
+
+// rounded formats n in the largest binary unit that it fills, with at most one decimal.
+func rounded(n int64, smallest string, round func(float64) float64) string {
+	for _, u := range sizeUnits[:4] {
+		if n >= u.bytes {
+			return strconv.FormatFloat(round(float64(n)/float64(u.bytes)*10)/10, 'f', -1, 64) + " " + u.name
 		}
 	}
-	return strconv.FormatInt(n, 10) + " B"
+	return strconv.FormatInt(n, 10) + " " + smallest
 }
 
 // ParseDays parses a duration of at least a second, such as "12h" or "7d". It returns 0 for "".

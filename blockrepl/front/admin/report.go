@@ -10,12 +10,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -81,7 +81,7 @@ func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
 	}
 	here, whys := volumes[0].Local(), make([]string, len(full))
 	for i, f := range full {
-		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, events.Size(f.Free), events.Size(f.Need))
+		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
 	}
 	return strings.Join(whys, "; "), spaceAdviceAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 }

@@ -3,11 +3,11 @@ package events
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -118,7 +118,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 		}
 		if old.Options != st.Options {
 			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)
-			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, Size(st.Keep)),
+			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, units.BytesInText(st.Keep)),
 				"on_degraded", policy, "keep_bytes", keep)
 		}
 	}
@@ -135,7 +135,7 @@ func (s *Story) Sized(size int64) (e client.StateChange, ok bool) {
 		return e, false
 	}
 	n := strconv.FormatInt(size, 10)
-	return client.StateChange{Kind: client.EventResized, Text: "the volume has " + Size(size) + " now", Fact: s.fact("size", n),
+	return client.StateChange{Kind: client.EventResized, Text: "the volume has " + units.BytesInText(size) + " now", Fact: s.fact("size", n),
 		Heard: s.reported.Master() != s.self, Args: map[string]string{"size_bytes": n}}, true
 }
 
@@ -215,16 +215,6 @@ func orderOf(r *roster.Roster) string {
 
 func (s *Story) fact(topic, value string) string {
 	return s.reported.UUID.String() + " " + topic + "=" + value
-}
-
-// Size formats a number of bytes for display.
-func Size(n int64) string {
-	units := []string{"bytes", "KiB", "MiB", "GiB", "TiB"}
-	size, unit := float64(n), 0
-	for ; size >= 1024 && unit < len(units)-1; unit++ {
-		size /= 1024
-	}
-	return strconv.FormatFloat(math.Round(size*10)/10, 'f', -1, 64) + " " + units[unit]
 }
 
 func placementText(p roster.Placement) string {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
@@ -152,7 +153,7 @@ func (a *attachment) start(ctx context.Context) error {
 			case len(a.sockets) > 1:
 				where += fmt.Sprintf(" over %d connections", len(a.sockets))
 			}
-			a.logf("%s is %s%s, %s, client %s", a.device.path, a.source(), where, term.HumanBytes(a.deviceSize(conn)), a.Client)
+			a.logf("%s is %s%s, %s, client %s", a.device.path, a.source(), where, units.Bytes(a.deviceSize(conn)), a.Client)
 			return nil
 		}
 		if !errors.Is(err, unix.EBUSY) || !a.Wait && (a.device.attached() || time.Since(began) > busyWait) {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -93,16 +93,16 @@ func (a *attachment) grow(offer sizeOffer) {
 	had := a.device.size()
 	switch {
 	case offer.older != "":
-		a.logWait(a.Volume + " has " + term.HumanBytes(offer.size) + " now, but " + string(offer.older) +
+		a.logWait(a.Volume + " has " + units.Bytes(offer.size) + " now, but " + string(offer.older) +
 			" is of an older version, which serves that on new connections only: the device grows when that server has been upgraded")
 		return
 	case offer.size <= had, a.sockets.hungUp(), !a.device.progressing():
 		return
 	}
 	if err := a.kernel.resize(a.device.index, a.backend(), offer.size); err != nil {
-		a.logWait("the kernel does not let the device grow to " + term.HumanBytes(offer.size) + ", which " + a.Volume + " has now: " + err.Error())
+		a.logWait("the kernel does not let the device grow to " + units.Bytes(offer.size) + ", which " + a.Volume + " has now: " + err.Error())
 		return
 	}
 	a.size = offer.size
-	a.logf("%s has %s now (%s before): grow its file system (resize2fs, xfs_growfs)", a.device.path, term.HumanBytes(offer.size), term.HumanBytes(had))
+	a.logf("%s has %s now (%s before): grow its file system (resize2fs, xfs_growfs)", a.device.path, units.Bytes(offer.size), units.Bytes(had))
 }

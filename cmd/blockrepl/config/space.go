@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -53,7 +53,7 @@ func (c *Config) SpaceWarnings() []string {
 	var lines []string
 	for _, r := range usages {
 		if text := r.shortfall(); text != "" {
-			lines = append(lines, fmt.Sprintf("the file system of %s has %s free, but needs %s", r.path, term.HumanBytes(r.free), text))
+			lines = append(lines, fmt.Sprintf("the file system of %s has %s free, but needs %s", r.path, units.Bytes(r.free), text))
 		}
 	}
 	return lines
@@ -64,11 +64,11 @@ func (r *fsUsage) shortfall() string {
 	full := r.Full() + r.Left
 	switch {
 	case r.free < r.Now():
-		return term.HumanBytes(r.Now()) + " for clients to write. Until then writes wait: make room there"
+		return units.Bytes(r.Now()) + " for clients to write. Until then writes wait: make room there"
 	case r.free < full:
-		return term.HumanBytes(full) + " when its volumes are full. Then writes wait: make it larger, or put images elsewhere"
+		return units.Bytes(full) + " when its volumes are full. Then writes wait: make it larger, or put images elsewhere"
 	case r.free < full+r.keep:
-		return term.HumanBytes(full+r.keep) + " to keep all the records that `keep` allows for servers that are away. Without them such a server is resynced when it is back: make it larger, or lower `keep`"
+		return units.Bytes(full+r.keep) + " to keep all the records that `keep` allows for servers that are away. Without them such a server is resynced when it is back: make it larger, or lower `keep`"
 	}
 	return ""
 }

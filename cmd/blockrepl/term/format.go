@@ -10,9 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
-// HumanBytes rounds n for display: "1.5 MiB".
-func HumanBytes(n int64) string { return units.Bytes(n) }
-
 // Count formats n with a noun: "1 record", "2 records".
 func Count(n uint64, what string) string {
 	if n == 1 {
