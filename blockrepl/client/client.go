@@ -33,12 +33,18 @@ type Client struct {
 	remote bool
 	// Server, if set, is the id of the server to which requests are forwarded.
 	Server string
+	// UUID, if set, selects the volume of each request that names one. Such a request follows a rename, and never
+	// reaches another volume that has taken the name. Servers of 0.2.0 go by the name.
+	UUID string
 	// Passed, if set, is called when a command was forwarded to another server and run there.
 	Passed func(server string)
 }
 
 // ServerHeader is the response header that names the server which handled a forwarded request.
 const ServerHeader = "Blockrepl-Server"
+
+// UUIDParameter is the query parameter that carries Client.UUID on the routes below /v1/volumes/{name}/.
+const UUIDParameter = "uuid"
 
 // New returns a Client for the server at addr. It neither connects nor validates the address; see
 // [Addr.Check].
@@ -118,6 +124,10 @@ func (e *NoAnswerError) Unwrap() error { return e.Err }
 
 // open sends a request and returns the body of a successful response.
 func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (io.ReadCloser, error) {
+	if c.UUID != "" && strings.HasPrefix(path, "/v1/volumes/") {
+		base, query, _ := strings.Cut(path, "?")
+		path = base + "?" + strings.TrimPrefix(query+"&"+UUIDParameter+"="+url.QueryEscape(c.UUID), "&")
+	}
 	if rest, ok := strings.CutPrefix(path, "/v1/"); ok && c.Server != "" {
 		path = "/v1/servers/" + url.PathEscape(c.Server) + "/" + rest
 	}

@@ -2,14 +2,13 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -52,13 +51,9 @@ func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) 
 
 // eventsOf asks another server.
 func (s *Server) eventsOf(ctx context.Context, id record.ServerID, q *client.EventQuery) client.ServerEvents {
-	var there client.EventLog
-	status, answer, err := s.Ask(ctx, id, http.MethodGet, "/v1/events/log?here&"+q.Values().Encode(), nil)
-	if err == nil && status != http.StatusOK {
+	there, err := relay.Get[client.EventLog](ctx, s.Relay, id, "/v1/events/log?here&"+q.Values().Encode())
+	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
 		err = fmt.Errorf("server %s keeps no events: upgrade it", id)
-	}
-	if err == nil {
-		err = json.Unmarshal(answer, &there)
 	}
 	if err == nil && len(there.Servers) != 1 {
 		err = errors.New("the answer is not what this version expects")

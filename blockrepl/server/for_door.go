@@ -2,12 +2,11 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"net"
-	"net/http"
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -63,9 +62,7 @@ func (s *Server) ClusterExports(ctx context.Context) []string {
 	var all sync.WaitGroup
 	for i, id := range peers {
 		all.Go(func() {
-			if status, body, err := s.Ask(ctx, id, http.MethodGet, ExportsPath, nil); err == nil && status == http.StatusOK {
-				_ = json.Unmarshal(body, &lists[i]) // a malformed answer counts as none
-			}
+			lists[i], _ = relay.Get[[]string](ctx, s.Relay, id, ExportsPath) // a failure counts as none
 		})
 	}
 	all.Wait()

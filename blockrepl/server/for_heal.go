@@ -2,10 +2,8 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"time"
@@ -107,19 +105,12 @@ func (h healHost) Links() map[record.ServerID]heal.LinkState {
 	return links
 }
 
-func (h healHost) Post(ctx context.Context, to record.ServerID, path string, request, reply any) error {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return fmt.Errorf("encode request: %w", err)
-	}
-	status, answer, err := h.s.Ask(ctx, to, http.MethodPost, path, body)
-	if err != nil {
-		return err
-	}
-	if status != http.StatusOK {
-		return relay.Refusal(status, answer)
-	}
-	return json.Unmarshal(answer, reply)
+func (h healHost) Ask(ctx context.Context, to record.ServerID, q heal.Request) (heal.Reply, error) {
+	return relay.Post[heal.Reply](ctx, h.s.Relay, to, heal.Path, q)
+}
+
+func (h healHost) Promote(ctx context.Context, to record.ServerID, name string, id record.VolumeID) (client.PromoteReport, error) {
+	return relay.Post[client.PromoteReport](ctx, h.s.Relay, to, relay.VolumePath(name, id, "promote"), client.PromoteRequest{})
 }
 
 func (h healHost) Volumes() (list []heal.Volume) {

@@ -2,10 +2,8 @@ package server
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"path/filepath"
 	"slices"
 
@@ -16,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -74,10 +73,19 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 // RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can
 // use the old name until they detach. old lists the names that still work.
 func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []string, err error) {
+	return s.renameTo(to, func() error { return s.lifecycle.Rename(ctx, name, to) })
+}
+
+// RenameVolumeByID is like RenameVolume, whatever the volume is called.
+func (s *Server) RenameVolumeByID(ctx context.Context, id record.VolumeID, to string) (old []string, err error) {
+	return s.renameTo(to, func() error { return s.lifecycle.RenameByID(ctx, id, to) })
+}
+
+func (s *Server) renameTo(to string, rename func() error) (old []string, err error) {
 	if !client.ValidName(to) {
 		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, ErrName)
 	}
-	if err := s.lifecycle.Rename(ctx, name, to); err != nil {
+	if err := rename(); err != nil {
 		return nil, err
 	}
 	if v := s.Volume(to); v != nil {
@@ -136,26 +144,13 @@ func (s *Server) byID(id record.VolumeID) *Volume {
 }
 
 // Ask relays one step of a command to a peer.
-func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (a lifecycle.Answer, err error) {
-	body, err := json.Marshal(q)
-	if err != nil {
-		return a, fmt.Errorf("encode part: %w", err)
+func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (lifecycle.Answer, error) {
+	path := relay.VolumePath(q.Entry.Name, record.VolumeID{}, "part") // the body has the uuid
+	a, err := relay.Post[lifecycle.Answer](ctx, h.s.Relay, to, path, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && !lifecycle.Names(e.Text, to) {
+		e.Text = fmt.Sprintf("server %s: %s", to, e.Text)
 	}
-	status, answer, err := h.s.Ask(ctx, to, http.MethodPost, "/v1/volumes/"+url.PathEscape(q.Entry.Name)+"/part", body)
-	if err != nil {
-		return a, err
-	}
-	if status/100 != 2 {
-		e := new(client.CommandError)
-		if json.Unmarshal(answer, e) != nil || e.Text == "" {
-			return a, fmt.Errorf("server %s answers with status %d; if it runs an older version, upgrade it", to, status)
-		}
-		if !lifecycle.Names(e.Text, to) {
-			e.Text = fmt.Sprintf("server %s: %s", to, e.Text)
-		}
-		return a, e
-	}
-	return a, json.Unmarshal(answer, &a)
+	return a, err
 }
 
 func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {

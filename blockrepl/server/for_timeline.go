@@ -91,18 +91,18 @@ func (f scratchFile) Ahead(off, n int64) {
 func (v *Volume) Timeline() *timeline.Timeline { return v.timeline }
 
 // BorrowBookmark is Timeline.BorrowBookmark for a volume that this server need not have.
-func (s *Server) BorrowBookmark(ctx context.Context, volume string, b client.Bookmark) (*timeline.LookBack, error) {
-	if v := s.Volume(volume); v != nil {
+func (s *Server) BorrowBookmark(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*timeline.LookBack, error) {
+	if v := s.VolumeByID(id); v != nil {
 		return v.timeline.BorrowBookmark(ctx, b)
 	}
-	return timeline.OpenRemote(ctx, s.opt.ID, s.Ask, volume, b)
+	return timeline.OpenRemote(ctx, s.opt.ID, s.Relay, volume, id, b)
 }
 
 // newTimeline needs the applier.
 func (v *Volume) newTimeline() *timeline.Timeline {
 	o := &v.s.opt
 	return timeline.New(timelineAdapter{v}, timeline.Options{
-		Self: o.ID, Ask: v.s.Ask, Store: v.past, Image: v.img, Applier: v.applier, Disk: v.s.journal,
+		Self: o.ID, Relay: v.s.Relay, Store: v.past, Image: v.img, Applier: v.applier, Disk: v.s.journal,
 		InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
 	})
 }

@@ -3,9 +3,8 @@ package server
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -323,13 +323,9 @@ func (s *Server) gossipNow(ctx context.Context) {
 func (s *Server) sendJoined(ctx context.Context, to record.ServerID, list []datadir.Joined) error {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	body, err := json.Marshal(list)
-	if err != nil {
-		return fmt.Errorf("encode list of servers: %w", err)
-	}
-	status, answer, err := s.Ask(ctx, to, http.MethodPost, JoinedPath, body)
-	if err == nil && status/100 != 2 && status != http.StatusNotFound { // an older version, which gets the list after its restart
-		err = fmt.Errorf("server %s does not take the list of servers: %d %s", to, status, answer)
+	_, err := relay.Post[struct{}](ctx, s.Relay, to, JoinedPath, list)
+	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
+		return nil // it gets the list after its upgrade
 	}
 	return err
 }

@@ -29,7 +29,13 @@ func (emptyHost) Load() (placement.Load, string) { return placement.Load{FreeByt
 
 func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
 
-func (emptyHost) Post(context.Context, record.ServerID, string, any, any) error { return os.ErrClosed }
+func (emptyHost) Ask(context.Context, record.ServerID, Request) (Reply, error) {
+	return Reply{}, os.ErrClosed
+}
+
+func (emptyHost) Promote(context.Context, record.ServerID, string, record.VolumeID) (client.PromoteReport, error) {
+	return client.PromoteReport{}, os.ErrClosed
+}
 
 func healerIn(dir string, now *time.Duration) *Healer {
 	return New(Options{ID: id("a"), Host: emptyHost{}, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,

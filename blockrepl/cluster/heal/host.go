@@ -51,8 +51,10 @@ func (s Settings) Check() error {
 type Host interface {
 	// Links returns an entry for every other server of the cluster. It does not block.
 	Links() map[record.ServerID]LinkState
-	// Post sends an admin request to a server and decodes the answer.
-	Post(ctx context.Context, to record.ServerID, path string, request, reply any) error
+	// Ask sends a request to the Healer of another server.
+	Ask(ctx context.Context, to record.ServerID, q Request) (Reply, error)
+	// Promote asks another server to become the master of the volume with that id.
+	Promote(ctx context.Context, to record.ServerID, name string, id record.VolumeID) (client.PromoteReport, error)
 	Volumes() []Volume
 	// Unserved names the volumes that are on disk but not running.
 	Unserved() []string

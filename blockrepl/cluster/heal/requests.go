@@ -119,8 +119,7 @@ func (h *Healer) ask(ctx context.Context, to record.ServerID, q Request) (r Repl
 	if q.From = h.ID; to == h.ID {
 		return h.Serve(ctx, q)
 	}
-	err = h.Host.Post(ctx, to, Path, q, &r)
-	return r, err
+	return h.Host.Ask(ctx, to, q)
 }
 
 // askAll sends a request to several servers in parallel. silent lists those that failed.

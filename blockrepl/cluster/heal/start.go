@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -236,8 +235,7 @@ func (h *Healer) cancel(ctx context.Context, l *led) error {
 // handOver promotes a random successor, so that a server's masterships spread.
 func (h *Healer) handOver(ctx context.Context, l *led) error {
 	to := l.decision.Successors[h.rng().IntN(len(l.decision.Successors))]
-	var report client.PromoteReport
-	err := h.Host.Post(ctx, to, "/v1/volumes/"+url.PathEscape(l.Name())+"/promote", client.PromoteRequest{}, &report)
+	report, err := h.Host.Promote(ctx, to, l.Name(), l.ID())
 	if err == nil && !report.Allowed {
 		err = errors.New(report.Reason)
 	}

@@ -44,6 +44,20 @@ func (l *Volumes) remove(ctx context.Context, name string, force, copy bool) (ke
 	if v == nil {
 		return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 	}
+	return l.removeRunning(ctx, v, force, copy)
+}
+
+// RemoveByID is like Remove or, if copy is set, RemoveCopy, whatever the volume is called.
+func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, force, copy bool) (kept bool, err error) {
+	v, err := l.withID(id)
+	if err != nil {
+		return false, err
+	}
+	return l.removeRunning(ctx, v, force, copy)
+}
+
+func (l *Volumes) removeRunning(ctx context.Context, v Volume, force, copy bool) (kept bool, err error) {
+	name := v.Name()
 	life, err := v.Life(ctx)
 	if err != nil {
 		return false, err

@@ -22,6 +22,26 @@ func (l *Volumes) Rename(ctx context.Context, name, to string) error {
 	if v == nil {
 		return fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 	}
+	return l.rename(ctx, v, to)
+}
+
+// RenameByID is like Rename, whatever the volume is called.
+func (l *Volumes) RenameByID(ctx context.Context, id record.VolumeID, to string) error {
+	v, err := l.withID(id)
+	if err != nil {
+		return err
+	}
+	return l.rename(ctx, v, to)
+}
+
+func (l *Volumes) withID(id record.VolumeID) (Volume, error) {
+	if v := l.Server.ByID(id); v != nil {
+		return v, nil
+	}
+	return nil, fmt.Errorf("%w: server %s no longer has the volume with uuid %s", ErrNotFound, l.ID, id)
+}
+
+func (l *Volumes) rename(ctx context.Context, v Volume, to string) error {
 	if v.Name() == to {
 		return fmt.Errorf("%w: %s has that name already", ErrBadRequest, to)
 	}

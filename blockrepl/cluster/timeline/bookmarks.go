@@ -3,11 +3,9 @@ package timeline
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"sync"
@@ -17,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -97,7 +96,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 			list, err := t.bookmarksOf(ctx, m.ID, at)
 			mu.Lock()
 			defer mu.Unlock()
-			if errors.Is(err, errOlder) {
+			if _, ok := errors.AsType[*relay.UnsupportedError](err); ok {
 				old = m.ID.String()
 			}
 			if err != nil {
@@ -168,27 +167,13 @@ func merged[V any](all, own map[string]V) map[string]V {
 	return all
 }
 
-var errOlder = errors.New("it runs an older version, which knows no bookmarks")
-
-func (t *Timeline) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (list client.BookmarkList, err error) {
-	path := "/v1/volumes/" + url.PathEscape(t.v.Name()) + "/bookmarks?" + OwnOnly
-	// otherwise a lagging peer could list a removed bookmark and block the reuse of its name
-	path += fmt.Sprintf("&%s=%d", After, max(t.o.Applier.Applied(), t.v.State().Committed))
+func (t *Timeline) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (client.BookmarkList, error) {
+	// Without After, a lagging peer could list a removed bookmark and block the reuse of its name.
+	query := fmt.Sprintf("bookmarks?%s&%s=%d", OwnOnly, After, max(t.o.Applier.Applied(), t.v.State().Committed))
 	if at != (client.Moment{}) {
-		path += "&" + AtMoment + "=" + url.QueryEscape(at.String())
+		query += "&" + AtMoment + "=" + url.QueryEscape(at.String())
 	}
-	code, text, err := t.o.Ask(ctx, id, http.MethodGet, path, nil)
-	if err != nil {
-		return list, err
-	}
-	if code == http.StatusOK {
-		return list, json.Unmarshal(text, &list)
-	}
-	refusal := client.CommandError{}
-	if json.Unmarshal(text, &refusal) != nil || refusal.Text == "" { // the peer lacks this endpoint
-		return list, errOlder
-	}
-	return list, &refusal
+	return relay.Get[client.BookmarkList](ctx, t.o.Relay, id, relay.VolumePath(t.v.Name(), t.v.UUID(), query))
 }
 
 // CommitBookmark commits a record that takes or removes a bookmark, or starts or ends a rollback.

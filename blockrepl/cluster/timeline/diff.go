@@ -4,13 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -98,18 +98,12 @@ func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int)
 	if err != nil {
 		return nil, 0, fmt.Errorf("encode question for changes: %w", err)
 	}
-	path := "/v1/volumes/" + url.PathEscape(c.t.v.Name()) + "/changes?q=" + url.QueryEscape(string(text))
-	status, text, err := c.t.o.Ask(ctx, c.at, http.MethodGet, path, nil)
+	path := relay.VolumePath(c.t.v.Name(), c.t.v.UUID(), "changes?q="+url.QueryEscape(string(text)))
+	a, err := relay.Get[ChangesAnswer](ctx, c.t.o.Relay, c.at, path)
 	if err != nil {
-		return nil, 0, err
+		return nil, 0, fmt.Errorf("ask server %v what changed since %s: %w", c.at, c.From.Name, err)
 	}
-	var a ChangesAnswer
-	if refusal := (client.CommandError{}); status != http.StatusOK {
-		_ = json.Unmarshal(text, &refusal) // any other body leaves the text empty
-		return nil, 0, fmt.Errorf("server %v does not say what changed since %s: answer %d: %s", c.at, c.From.Name, status, refusal.Text)
-	}
-	err = json.Unmarshal(text, &a)
-	return a.Extents, a.Next, err
+	return a.Extents, a.Next, nil
 }
 
 // ChangesQuery requests changed extents from a peer.

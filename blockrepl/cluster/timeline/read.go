@@ -2,12 +2,9 @@ package timeline
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
-	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,12 +25,13 @@ import (
 // LookBack reads a volume as it was at a bookmark, or between two. It is safe for concurrent use.
 type LookBack struct {
 	client.Bookmark
-	self    record.ServerID
-	askPeer AskFunc
-	t       *Timeline       // nil if this server does not have the volume
-	volume  string          // its name in that case
-	from    record.ServerID // the server that reads
-	view    *past.View      // nil if that is a peer, or if the view is borrowed from t.held
+	self   record.ServerID
+	peers  *relay.Relay
+	id     record.VolumeID
+	t      *Timeline       // nil if this server does not have the volume
+	volume string          // its name in that case
+	from   record.ServerID // the server that reads
+	view   *past.View      // nil if that is a peer, or if the view is borrowed from t.held
 	// zero is set if the last remote read returned only zeroes. Only then is it worth a round
 	// trip to ask how far they extend.
 	zero atomic.Bool
@@ -62,7 +60,7 @@ func (t *Timeline) LookBack(ctx context.Context, at string) (*LookBack, error) {
 
 // OpenBookmark opens b on the first of b.Servers that can read it, preferring this server.
 func (t *Timeline) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, self: t.o.Self, askPeer: t.o.Ask, t: t}
+	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() (err error) {
 		l.view, err = t.LookAt(ctx, record.Seq(b.Seq))
 		return err
@@ -72,7 +70,7 @@ func (t *Timeline) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBa
 // BorrowBookmark is like OpenBookmark, but a local view stays cached after Close. It suits a series of short
 // requests.
 func (t *Timeline) BorrowBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, self: t.o.Self, askPeer: t.o.Ask, t: t}
+	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() error {
 		_, err := l.localView(ctx)
 		return err
@@ -80,8 +78,8 @@ func (t *Timeline) BorrowBookmark(ctx context.Context, b client.Bookmark) (*Look
 }
 
 // OpenRemote opens b from a peer, on a server that does not have the volume.
-func OpenRemote(ctx context.Context, self record.ServerID, ask AskFunc, volume string, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, self: self, askPeer: ask, volume: volume}
+func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, volume string, id record.VolumeID, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: self, peers: peers, id: id, volume: volume}
 	return l, l.open(ctx, nil)
 }
 
@@ -98,7 +96,7 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 		}
 		if id, bad := record.ParseServerID(name); bad == nil && id != self {
 			l.from = id
-			_, err = l.ask(ctx, "past", 0, 1) // makes the peer open its view
+			_, err = askRange[relay.Bytes](ctx, l, "past", 0, 1) // makes the peer open its view
 		}
 	}
 	return err
@@ -139,7 +137,7 @@ func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 		return l.t.readView(ctx, view, p, off)
 	}
 	for part := range slices.Chunk(p, pastReadMax) {
-		data, err := l.ask(ctx, "past", off, int64(len(part)))
+		data, err := askRange[relay.Bytes](ctx, l, "past", off, int64(len(part)))
 		if err != nil {
 			return err
 		}
@@ -164,10 +162,7 @@ func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err err
 	if !l.zero.Load() {
 		return 0, nil
 	}
-	text, err := l.ask(ctx, "zeroes", off, end-off)
-	if err == nil {
-		err = json.Unmarshal(text, &n)
-	}
+	n, err = askRange[int64](ctx, l, "zeroes", off, end-off)
 	return min(n, end-off), err
 }
 
@@ -193,14 +188,14 @@ func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] 
 	}
 }
 
-// ask sends a query about a range to the peer.
-func (l *LookBack) ask(ctx context.Context, query string, off, n int64) ([]byte, error) {
-	path := fmt.Sprintf("/v1/volumes/%s/%s?seq=%d&off=%d&len=%d", url.PathEscape(l.volumeName()), query, l.Seq, off, n)
-	status, body, err := l.askPeer(ctx, l.from, http.MethodGet, path, nil)
-	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("server %v cannot read number %d of %s: %s", l.from, l.Seq, l.volumeName(), relay.Refusal(status, body).Text)
+// askRange sends a query about a range to the peer that reads for l.
+func askRange[Answer any](ctx context.Context, l *LookBack, query string, off, n int64) (Answer, error) {
+	path := relay.VolumePath(l.volumeName(), l.id, fmt.Sprintf("%s?seq=%d&off=%d&len=%d", query, l.Seq, off, n))
+	a, err := relay.Get[Answer](ctx, l.peers, l.from, path)
+	if e, refused := errors.AsType[*client.CommandError](err); refused {
+		err = fmt.Errorf("server %v cannot read number %d of %s: %s", l.from, l.Seq, l.volumeName(), e.Text)
 	}
-	return body, err
+	return a, err
 }
 
 // pastReadMax bounds one remote read, in bytes.

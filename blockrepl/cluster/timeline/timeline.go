@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -30,6 +31,7 @@ import (
 // Volume is the running volume on this server.
 type Volume interface {
 	Name() string
+	UUID() record.VolumeID
 	// State returns the state machine's position without blocking.
 	State() State
 	// Journal returns the volume's records, or nil before the volume is created.
@@ -61,13 +63,10 @@ type State struct {
 	Leads     bool       // this server is the master and holds the lease
 }
 
-// AskFunc sends an admin request to a peer.
-type AskFunc func(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error)
-
 // Options configures a Timeline.
 type Options struct {
 	Self    record.ServerID
-	Ask     AskFunc
+	Relay   *relay.Relay
 	Store   *past.Past   // nil on a witness, or if the volume could not be opened
 	Image   *image.Image // not nil if Store is set
 	Applier *apply.Applier

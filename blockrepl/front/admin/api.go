@@ -16,11 +16,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
-	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
@@ -111,7 +108,13 @@ func New(s *server.Server, o Options) *API {
 }
 
 // ServeHTTP implements http.Handler.
-func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) { d.mux.ServeHTTP(w, r) }
+func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if err := checkUUID(r); err != nil {
+		refuse(w, err)
+		return
+	}
+	d.mux.ServeHTTP(w, r)
+}
 
 // anywhere lists the commands that any server accepts, even without the volume. The others act on the server
 // that receives them.
@@ -139,12 +142,12 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 		}
 		if to := elsewhere(r, err); !to.IsZero() {
 			log.Info("command passed on", "command", what, "server", to.String())
-			d.pass(w, r, to, r.URL.Path+"?"+passed+"="+d.server.ID().String(), body, err.Error()+"; ")
+			d.pass(w, r, to, d.forwardedPath(target{v.Name(), v.UUID()}, what), body, err.Error()+"; ")
 			return
 		}
 		if err != nil {
 			log.Warn("command refused", "command", what, "err", err)
-			d.refuse(r.Context(), w, v, err)
+			d.refuseWithAdvice(r.Context(), w, v, err)
 			return
 		}
 		if p, ok := any(report).(client.PromoteReport); ok && !p.Allowed {
@@ -164,28 +167,29 @@ func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *se
 			return
 		}
 		if err := do(w, r, v); err != nil {
-			d.refuse(r.Context(), w, v, err)
+			d.refuseWithAdvice(r.Context(), w, v, err)
 		}
 	})
 }
 
 func (d *API) find(w http.ResponseWriter, r *http.Request) *server.Volume {
-	name := r.PathValue("name")
-	v := d.server.Volume(name)
-	if v != nil {
+	t := targetOf(r)
+	v, err := d.mustBeLocal(t)
+	if err == nil {
 		return v
 	}
 	var names []string
 	for _, v := range d.server.Volumes() {
 		names = append(names, v.Name())
 	}
-	e := client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("server %s has no volume %q", d.server.ID(), name), Next: "its volumes are: " + strings.Join(names, ", ")}
+	status, e := classify(err)
+	e.Next = "its volumes are: " + strings.Join(names, ", ")
 	if q := r.URL.Query(); !q.Has(passed) && !q.Has(sought) {
-		if has, ok := d.server.Lifecycle().Holder(r.Context(), name, false); ok {
+		if has, ok := d.holder(r.Context(), t, false); ok {
 			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
 		}
 	}
-	answerError(w, http.StatusNotFound, e)
+	answerError(w, status, e)
 	return nil
 }
 
@@ -208,43 +212,4 @@ func answerError(w http.ResponseWriter, status int, e client.CommandError) {
 	w.Header().Set("Content-Type", mediaType)
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(e) // as above
-}
-
-// said returns an error's text without the prefix that the error code already conveys.
-func said(err error) string {
-	text := err.Error()
-	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
-		text = strings.TrimPrefix(text, kind.Error()+": ")
-	}
-	return text
-}
-
-// refuse sends an error response with the matching code, and advice based on the volume's state.
-func (d *API) refuse(ctx context.Context, w http.ResponseWriter, v *server.Volume, err error) {
-	e := client.CommandError{Text: said(err), Code: client.CodeRefused}
-	status := http.StatusConflict
-	switch {
-	case errors.Is(err, server.ErrBadRequest):
-		e.Code, status = client.CodeBadRequest, http.StatusBadRequest
-	case errors.Is(err, server.ErrNotFound):
-		e.Code, status = client.CodeNotFound, http.StatusNotFound
-	case errors.Is(err, replica.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
-		e.Code, status = client.CodeTimeout, http.StatusGatewayTimeout
-	case errors.Is(err, server.ErrStopped), errors.Is(err, replica.ErrFailed):
-		status = http.StatusServiceUnavailable
-	}
-	// The volume's advice does not help with an invalid request. Nor does it if a flag is needed: it would
-	// suggest the same command without the flag.
-	if errors.Is(err, replica.ErrNeedsFlag) {
-		e.Needs = "--force"
-	} else if e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
-		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
-		if view, err := v.ViewSoon(ctx); err == nil && view.State != health.Healthy {
-			_, e.Next = explain.View(&view, d.server.Passes)
-			if view.State == health.SplitBrain && e.Code == client.CodeRefused {
-				e.Code = client.CodeSplitBrain
-			}
-		}
-	}
-	answerError(w, status, e)
 }

@@ -21,8 +21,8 @@ func (d *API) archiveCommands() {
 		return d.refill.FromArchive(ctx, v, q)
 	})
 	command(d, "drill", d.refill.Drill)
-	cluster(d, "plan-restore", func(ctx context.Context, name string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return d.refill.PlanRestore(ctx, name, &q)
+	cluster(d, "plan-restore", func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+		return d.refill.PlanRestore(ctx, t.name, &q)
 	}, nil)
 	look := func(path string, do func(context.Context, archive.Store, archive.Key, *http.Request) (any, error)) {
 		d.mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
@@ -33,7 +33,7 @@ func (d *API) archiveCommands() {
 				found, err = do(r.Context(), store, key, r)
 			}
 			if err != nil {
-				refuseArchive(w, err)
+				refuse(w, &archiveError{err})
 				return
 			}
 			answer(w, found)
@@ -43,16 +43,10 @@ func (d *API) archiveCommands() {
 	look("/v1/archive/verify", d.verifyArchive)
 }
 
-func refuseArchive(w http.ResponseWriter, err error) {
-	e, status := client.CommandError{Text: said(err), Code: client.CodeRefused}, http.StatusBadGateway
-	switch {
-	case errors.Is(err, server.ErrBadRequest), errors.Is(err, archive.ErrKey), errors.Is(err, archive.ErrSeveral):
-		e.Code, status = client.CodeBadRequest, http.StatusBadRequest
-	case errors.Is(err, archive.ErrMissing):
-		e.Code, status = client.CodeNotFound, http.StatusNotFound
-	}
-	answerError(w, status, e)
-}
+// archiveError is a failure to read the archive, as opposed to a refusal of this server.
+type archiveError struct{ error }
+
+func (e *archiveError) Unwrap() error { return e.error }
 
 func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}

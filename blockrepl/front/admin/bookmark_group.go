@@ -25,7 +25,7 @@ func (d *API) groupCommands() {
 		log := d.opt.Logger.With("command", "bookmark", "volumes", strings.Join(q.Volumes, " "))
 		if err != nil {
 			log.Warn("command refused", "err", err)
-			refuseVolume(w, err)
+			refuse(w, err)
 			return
 		}
 		if !q.DryRun {
@@ -44,7 +44,7 @@ func (d *API) groupCommands() {
 			outcomes, err = groups.Step(r.Context(), &q)
 		}
 		if err != nil {
-			refuseVolume(w, err)
+			refuse(w, err)
 			return
 		}
 		answer(w, outcomes)

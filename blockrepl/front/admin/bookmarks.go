@@ -94,7 +94,7 @@ func (d *API) bookmarks(w http.ResponseWriter, r *http.Request) {
 	}
 	if v := d.find(w, r); v != nil {
 		if err := d.listBookmarks(w, r, v); err != nil {
-			d.refuse(r.Context(), w, v, err)
+			d.refuseWithAdvice(r.Context(), w, v, err)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func (d *API) diff(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := diffHere(w, r, v); err != nil {
-		d.refuse(r.Context(), w, v, err)
+		d.refuseWithAdvice(r.Context(), w, v, err)
 	}
 }
 

@@ -29,7 +29,7 @@ func (d *API) fleetCommands() {
 	d.mux.HandleFunc("POST "+heal.Path, func(w http.ResponseWriter, r *http.Request) {
 		var q heal.Request // unknown fields are allowed, for peers of later versions
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, healerBodyMax)).Decode(&q); err != nil {
-			refuseVolume(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
+			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 			return
 		}
 		reply, err := d.server.Healer().Serve(r.Context(), q)
@@ -71,7 +71,7 @@ func fleetCommand[Request, Report any](d *API, what string, do func(*heal.Healer
 
 func answerOrRefuse(w http.ResponseWriter, report any, err error) {
 	if err != nil {
-		refuseVolume(w, err)
+		refuse(w, err)
 		return
 	}
 	answer(w, report)

@@ -33,11 +33,11 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 
 // seek forwards a request for a volume that only a peer has, and reports whether it did.
 func (d *API) seek(w http.ResponseWriter, r *http.Request, mark string, body []byte) bool {
-	name, q := r.PathValue("name"), r.URL.Query()
-	if d.server.Volume(name) != nil || q.Has(passed) || q.Has(sought) {
+	t, q := targetOf(r), r.URL.Query()
+	if d.isLocal(t) || q.Has(passed) || q.Has(sought) {
 		return false
 	}
-	to, ok := d.server.Lifecycle().Holder(r.Context(), name, false)
+	to, ok := d.holder(r.Context(), t, false)
 	if ok {
 		q.Set(mark, d.server.ID().String())
 		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")

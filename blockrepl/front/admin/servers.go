@@ -28,7 +28,7 @@ func (d *API) serverCommands() {
 			err = d.server.MergeJoined(list)
 		}
 		if err != nil {
-			refuseVolume(w, err)
+			refuse(w, err)
 			return
 		}
 		answer(w, struct{}{})
@@ -41,7 +41,7 @@ func (d *API) serverCommands() {
 		}
 		if err != nil {
 			d.opt.Logger.Warn("command refused", "command", "retire", "peer", q.Server, "err", err)
-			refuseVolume(w, err)
+			refuse(w, err)
 			return
 		}
 		answer(w, client.RetireReport{Server: q.Server})

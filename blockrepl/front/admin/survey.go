@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -102,22 +101,15 @@ func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, 
 
 // reportOf fetches a peer's report or, through the peer, that of the server in path. It falls back to the
 // status endpoint for older versions.
-func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (r overview.Report, err error) {
-	code, text, err := d.server.Ask(ctx, to, http.MethodGet, path+"report", nil)
-	if err != nil {
-		return r, err
-	}
-	if code == http.StatusNotFound {
+func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (overview.Report, error) {
+	r, err := relay.Get[overview.Report](ctx, d.server.Relay, to, path+"report")
+	if isType[*relay.UnsupportedError](err) {
 		var st client.Status
-		if code, text, err = d.server.Ask(ctx, to, http.MethodGet, path+"status", nil); err == nil && code == http.StatusOK {
-			err = json.Unmarshal(text, &st)
-		}
+		st, err = relay.Get[client.Status](ctx, d.server.Relay, to, path+"status")
 		r = overview.Of(&st)
-	} else if code == http.StatusOK {
-		err = json.Unmarshal(text, &r)
 	}
-	if err == nil && (code != http.StatusOK || r.Server.Server == "") {
-		err = fmt.Errorf("server %s answers %d", to, code)
+	if err == nil && r.Server.Server == "" {
+		err = fmt.Errorf("server %s sent an empty report", to)
 	}
 	return r, err
 }
@@ -147,9 +139,8 @@ func (d *API) detail(ctx context.Context, own *client.Status, v *client.ClusterV
 	if err != nil {
 		return nil
 	}
-	code, text, err := d.server.Ask(ctx, id, http.MethodGet, "/v1/status?volume="+url.QueryEscape(v.Name), nil)
-	var st client.Status
-	if err != nil || code != http.StatusOK || json.Unmarshal(text, &st) != nil {
+	st, err := relay.Get[client.Status](ctx, d.server.Relay, id, "/v1/status?volume="+url.QueryEscape(v.Name))
+	if err != nil {
 		return nil
 	}
 	return st.Volume(v.Name)

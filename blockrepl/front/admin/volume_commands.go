@@ -4,13 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -38,12 +36,11 @@ func (d *API) volumeCommands() {
 		answer(w, list)
 	})
 	cluster(d, "create", d.create, nil)
-	isHere := func(name string) bool { return d.server.Volume(name) != nil }
-	cluster(d, "remove", d.remove, func(name string) bool {
-		return isHere(name) || strings.Contains(name, "~") && d.server.Lifecycle().Keeps(name)
+	cluster(d, "remove", d.remove, func(t target) bool {
+		return d.isLocal(t) || strings.Contains(t.name, "~") && d.server.Lifecycle().Keeps(t.name)
 	})
-	cluster(d, "rename", d.rename, isHere)
-	createPartial := clusterHandler(d, "clone", d.createPartial, isHere)
+	cluster(d, "rename", d.rename, d.isLocal)
+	createPartial := clusterHandler(d, "clone", d.createPartial, d.isLocal)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
 		// An older server may relay "wait". A relayed answer is buffered and could show no progress, so that
 		// server's client requests the steps itself.
@@ -61,64 +58,48 @@ func (d *API) volumeCommands() {
 		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
 		d.named(w, r)
 	})
-	cluster(d, "fill", d.copyPart, isHere)
-	cluster(d, "restore", d.restore, func(name string) bool { return d.server.Lifecycle().Restores(context.Background(), name) })
-	cluster(d, "part", func(ctx context.Context, name string, q lifecycle.Request) (lifecycle.Answer, error) {
-		return d.server.Lifecycle().Part(ctx, name, &q)
+	cluster(d, "fill", d.copyPart, d.isLocal)
+	cluster(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(context.Background(), t.name) })
+	cluster(d, "part", func(ctx context.Context, t target, q lifecycle.Request) (lifecycle.Answer, error) {
+		return d.server.Lifecycle().Part(ctx, t.name, &q)
 	}, nil)
 }
 
 // cluster serves POST /v1/volumes/{name}/{what} for a command that involves several servers. If has reports
 // false, the request is forwarded to a server with the volume. With a nil has, any server can run it.
-func cluster[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) {
+func cluster[Request, Report any](d *API, what string, do func(context.Context, target, Request) (Report, error), has func(target) bool) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, clusterHandler(d, what, do, has))
 }
 
-func clusterHandler[Request, Report any](d *API, what string, do func(context.Context, string, Request) (Report, error), has func(name string) bool) http.HandlerFunc {
+func clusterHandler[Request, Report any](d *API, what string, do func(context.Context, target, Request) (Report, error), has func(target) bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		name := r.PathValue("name")
+		t := targetOf(r)
 		var q Request
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 		if err == nil {
 			err = readBody(bytes.NewReader(body), &q)
 		}
-		if err == nil && has != nil && !has(name) && !r.URL.Query().Has(passed) {
-			if to, ok := d.server.Lifecycle().Holder(r.Context(), name, what == "restore" || strings.Contains(name, "~")); ok {
-				d.pass(w, r, to, r.URL.Path+"?"+passed+"="+d.server.ID().String(), body, "")
+		if err == nil && has != nil && !has(t) && !r.URL.Query().Has(passed) {
+			if to, ok := d.holder(r.Context(), t, what == "restore" || strings.Contains(t.name, "~")); ok {
+				d.pass(w, r, to, d.forwardedPath(t, what), body, "")
 				return
 			}
 		}
 		var report Report
 		if err == nil {
-			report, err = do(r.Context(), name, q)
+			report, err = do(r.Context(), t, q)
 		}
 		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", "volume "+what, "volume", name, "err", err)
-			refuseVolume(w, err)
+			d.opt.Logger.Warn("command refused", "command", "volume "+what, "volume", t.name, "err", err)
+			refuse(w, err)
 			return
 		}
 		answer(w, report)
 	}
 }
 
-// refuseVolume sends an error without advice from a volume's state.
-func refuseVolume(w http.ResponseWriter, err error) {
-	e, status := client.CommandError{Text: said(err), Code: client.CodeRefused}, http.StatusConflict
-	if there, ok := errors.AsType[*client.CommandError](err); ok && there.Code != "" { // another server's
-		e.Code = there.Code
-	}
-	switch {
-	case errors.Is(err, server.ErrBadRequest):
-		e.Code, status = client.CodeBadRequest, http.StatusBadRequest
-	case errors.Is(err, server.ErrNotFound):
-		e.Code, status = client.CodeNotFound, http.StatusNotFound
-	case errors.Is(err, context.DeadlineExceeded):
-		e.Code, status = client.CodeTimeout, http.StatusGatewayTimeout
-	}
-	answerError(w, status, e)
-}
-
-func (d *API) create(ctx context.Context, name string, q client.CreateRequest) (out client.CreateReport, err error) {
+func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
+	name := t.name
 	o, err := volumeOptions(name, &q)
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
@@ -133,7 +114,7 @@ func (d *API) create(ctx context.Context, name string, q client.CreateRequest) (
 		return out, err
 	}
 	if q.HistorySeconds != 0 && !q.DryRun {
-		if err := d.beginHistory(ctx, name, o.Servers[0], q.HistorySeconds); err != nil {
+		if err := d.startHistory(ctx, &o, q.HistorySeconds); err != nil {
 			return out, fmt.Errorf("volume %s is created, but keeps no history: %w; try again: blockrepl set %s history=%v", name, err, name, time.Duration(q.HistorySeconds)*time.Second)
 		}
 	}
@@ -148,7 +129,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	var q client.CloneRequest
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 	if err = cmp.Or(err, readBody(bytes.NewReader(body), &q)); err != nil {
-		refuseVolume(w, err)
+		refuse(w, err)
 		return
 	}
 	report, err := d.refill.Clone(r.Context(), r.PathValue("server"), r.PathValue("name"), q, func(report client.CloneReport, work client.WorkStatus) {
@@ -157,72 +138,42 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	})
 	last := client.CloneUpdate{CloneReport: report}
 	if failed, ok := errors.AsType[*client.CloneError](err); ok {
-		last.Copied, last.Failure = failed.Copied, stepError(failed.Err)
+		_, e := classify(failed.Err)
+		last.Copied, last.Failure = failed.Copied, &e
 	} else if err != nil {
-		e := stepError(err)
-		answerError(w, cmp.Or(statusOfCode[e.Code], http.StatusConflict), *e)
+		refuse(w, err)
 		return
 	}
 	answer(w, last)
 }
 
-var statusOfCode = map[string]int{
-	client.CodeBadRequest: http.StatusBadRequest, client.CodeNotFound: http.StatusNotFound, client.CodeTimeout: http.StatusGatewayTimeout,
-}
-
-// stepError converts the error of a clone's step for the client.
-func stepError(err error) *client.CommandError {
-	if e, ok := errors.AsType[*client.CommandError](err); ok {
-		return e
-	}
-	if _, ok := errors.AsType[*relay.NoReplyError](err); ok {
-		return &client.CommandError{Text: err.Error(), Code: client.CodeTimeout}
-	}
-	return &client.CommandError{Text: err.Error(), Code: client.CodeRefused}
-}
-
-func (d *API) createPartial(ctx context.Context, name string, q client.CloneRequest) (out client.CloneReport, err error) {
-	v, err := d.volumeHere(name)
+func (d *API) createPartial(ctx context.Context, t target, q client.CloneRequest) (out client.CloneReport, err error) {
+	v, err := d.mustBeLocal(t)
 	if err != nil {
 		return out, err
 	}
-	o, err := volumeOptions(name, &client.CreateRequest{Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async})
+	o, err := volumeOptions(t.name, &client.CreateRequest{Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async})
 	if err != nil {
 		return out, err
 	}
 	return d.refill.CreatePartial(ctx, v, &q, o)
 }
 
-func (d *API) copyPart(ctx context.Context, name string, q client.FillRequest) (out client.FillReport, err error) {
-	v, err := d.volumeHere(name)
+func (d *API) copyPart(ctx context.Context, t target, q client.FillRequest) (out client.FillReport, err error) {
+	v, err := d.mustBeLocal(t)
 	if err != nil {
 		return out, err
 	}
 	return d.refill.CopyPart(ctx, v, &q)
 }
 
-func (d *API) volumeHere(name string) (*server.Volume, error) {
-	v := d.server.Volume(name)
-	if v == nil {
-		return nil, fmt.Errorf("%w: server %s has no volume %q", server.ErrNotFound, d.server.ID(), name)
-	}
-	return v, nil
-}
-
-// beginHistory turns on a new volume's history, through server if this one has no copy.
-func (d *API) beginHistory(ctx context.Context, name string, server record.ServerID, seconds int64) error {
-	if v := d.server.Volume(name); v != nil && v.Exported() {
+// startHistory turns on a new volume's history, through its first server if this one has no copy.
+func (d *API) startHistory(ctx context.Context, o *server.VolumeOptions, seconds int64) error {
+	if v := d.server.VolumeByID(o.UUID); v != nil && v.Exported() {
 		return setHistory(ctx, v, seconds)
 	}
-	body, err := json.Marshal(client.SetRequest{HistorySeconds: &seconds})
-	if err != nil {
-		return err
-	}
-	status, text, err := d.server.Ask(ctx, server, http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/set", body)
-	if refusal := (client.CommandError{}); err == nil && status != http.StatusOK {
-		_ = json.Unmarshal(text, &refusal) // any other body leaves the text empty
-		err = fmt.Errorf("server %v refuses: %s", server, refusal.Text)
-	}
+	path := relay.VolumePath(o.Name, o.UUID, "set")
+	_, err := relay.Post[client.SetReport](ctx, d.server.Relay, o.Servers[0], path, client.SetRequest{HistorySeconds: &seconds})
 	return err
 }
 
@@ -255,29 +206,38 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 	return o, nil
 }
 
-func (d *API) remove(ctx context.Context, name string, q client.RemoveRequest) (out client.RemoveReport, err error) {
-	remove := d.server.Lifecycle().Remove
-	if q.Copy {
-		remove = d.server.Lifecycle().RemoveCopy
+func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out client.RemoveReport, err error) {
+	var kept bool
+	switch {
+	case !t.id.IsZero():
+		kept, err = d.server.Lifecycle().RemoveByID(ctx, t.id, q.Force, q.Copy)
+	case q.Copy:
+		kept, err = d.server.Lifecycle().RemoveCopy(ctx, t.name, q.Force)
+	default:
+		kept, err = d.server.Lifecycle().Remove(ctx, t.name, q.Force)
 	}
-	kept, err := remove(ctx, name, q.Force)
 	if err != nil {
 		return out, err
 	}
-	out.Volume = name
+	out.Volume = t.name
 	if kept {
 		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
 	}
 	return out, nil
 }
 
-func (d *API) rename(ctx context.Context, name string, q client.RenameRequest) (out client.RenameReport, err error) {
-	also, err := d.server.RenameVolume(ctx, name, q.To)
+func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
+	var also []string
+	if t.id.IsZero() {
+		also, err = d.server.RenameVolume(ctx, t.name, q.To)
+	} else {
+		also, err = d.server.RenameVolumeByID(ctx, t.id, q.To)
+	}
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
 }
 
-func (d *API) restore(ctx context.Context, name string, _ client.RestoreRequest) (out client.RestoreReport, err error) {
-	plain, err := d.server.Lifecycle().Restore(ctx, name)
+func (d *API) restore(ctx context.Context, t target, _ client.RestoreRequest) (out client.RestoreReport, err error) {
+	plain, err := d.server.Lifecycle().Restore(ctx, t.name)
 	return client.RestoreReport{Volume: plain}, err
 }
 
@@ -346,9 +306,7 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 	var all sync.WaitGroup
 	for i, id := range linked {
 		all.Go(func() {
-			if status, text, err := d.server.Ask(ctx, id, http.MethodGet, "/v1/volumes?here", nil); err == nil && status == http.StatusOK {
-				_ = json.Unmarshal(text, &theirs[i]) // an incomplete list is better than none
-			}
+			theirs[i], _ = relay.Get[client.VolumeList](ctx, d.server.Relay, id, "/v1/volumes?here") // an incomplete list is better than none
 		})
 	}
 	all.Wait()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +14,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the bookmark command with several volumes. Does: runs attempts until one succeeds, and undoes the
@@ -137,8 +138,8 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 	}
 	var failures []string
 	for _, name := range q.Volumes {
-		var one client.BookmarkReport
-		err := s.server.Post(ctx, s.server.ID(), "/v1/volumes/"+url.PathEscape(name)+"/bookmark", client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun}, &one)
+		path := relay.VolumePath(name, record.VolumeID{}, "bookmark")
+		one, err := relay.PostLong[client.BookmarkReport](ctx, s.server.Relay, s.server.ID(), path, client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun})
 		if e, ok := errors.AsType[*client.CommandError](err); err == nil {
 			report.Bookmarks = append(report.Bookmarks, one)
 		} else if !ok || e.Code != client.CodeNotFound {

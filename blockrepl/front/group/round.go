@@ -3,10 +3,8 @@ package group
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"sync"
 	"time"
 
@@ -117,24 +115,18 @@ func (s *Service) locate(ctx context.Context, name string) (record.ServerID, err
 
 // ask sends a step to one server, and returns an outcome for each of q.Here.
 func (r *round) ask(ctx context.Context, to record.ServerID, q *Step) []Outcome {
-	var outcomes []Outcome
-	body, _ := json.Marshal(q) // strings and numbers only
-	status, answer, err := r.s.server.Ask(ctx, to, http.MethodPost, StepPath, body)
-	switch {
-	case err != nil || status == http.StatusNotFound:
-	case status != http.StatusOK:
-		err = relay.Refusal(status, answer)
-	case json.Unmarshal(answer, &outcomes) != nil || !q.answeredBy(outcomes):
-		err = fmt.Errorf("server %s sent an invalid answer", to)
-	default:
+	outcomes, err := relay.Post[[]Outcome](ctx, r.s.server.Relay, to, StepPath, q)
+	if err == nil && q.answeredBy(outcomes) {
 		return outcomes
+	} else if err == nil {
+		err = fmt.Errorf("server %s sent an invalid answer", to)
 	}
 	outcomes = make([]Outcome, len(q.Here))
 	for i, name := range q.Here {
 		f := transient(name, err)
 		if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 			f = &failure{Text: fmt.Sprintf("volume %s: %s", name, e.Why), Next: e.Next, Transient: !e.Linked}
-		} else if err == nil {
+		} else if _, old := errors.AsType[*relay.UnsupportedError](err); old {
 			f = &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which cannot take bookmarks of several volumes at once", name, to), Next: "upgrade it first"}
 		}
 		outcomes[i].Failure = f

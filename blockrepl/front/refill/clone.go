@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -47,7 +48,7 @@ func (s *Service) Clone(ctx context.Context, creator, source string, q client.Cl
 		path += "/servers/" + url.PathEscape(creator)
 	}
 	path += "/volumes/" + url.PathEscape(source) + "/clone" // served by CreatePartial
-	if err := s.server.Post(ctx, s.server.ID(), path, q, &r); err != nil || q.DryRun {
+	if r, err = relay.PostLong[client.CloneReport](ctx, s.server.Relay, s.server.ID(), path, q); err != nil || q.DryRun {
 		return r, err
 	}
 	if err = s.copyAll(ctx, &r, func(w client.WorkStatus) { progress(r, w) }); err == nil {
@@ -56,19 +57,19 @@ func (s *Service) Clone(ctx context.Context, creator, source string, q client.Cl
 	if err != nil {
 		return r, &client.CloneError{Partial: r.Partial, Err: err}
 	}
-	if err := s.post(ctx, self, r.Partial, "rename", client.RenameRequest{To: r.Volume}, new(client.RenameReport)); err != nil {
+	if _, err := post[client.RenameReport](ctx, s, self, r.Partial, "rename", client.RenameRequest{To: r.Volume}); err != nil {
 		return r, &client.CloneError{Partial: r.Partial, Copied: true, Err: err}
 	}
 	r.Partial = ""
 	return r, nil
 }
 
-func (s *Service) post(ctx context.Context, server, volume, command string, request, report any) error {
+func post[Report any](ctx context.Context, s *Service, server, volume, command string, request any) (none Report, err error) {
 	id, err := record.ParseServerID(server)
 	if err != nil {
-		return err
+		return none, err
 	}
-	return s.server.Post(ctx, id, "/v1/volumes/"+url.PathEscape(volume)+"/"+command, request, report)
+	return relay.PostLong[Report](ctx, s.server.Relay, id, relay.VolumePath(volume, record.VolumeID{}, command), request)
 }
 
 // CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier attempt. o
@@ -197,8 +198,7 @@ func (s *Service) copyAll(ctx context.Context, r *client.CloneReport, progress f
 	}
 	q := client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: r.Bookmark.Servers}
 	for i, failures := 0, 0; q.Offset < total; {
-		var part client.FillReport
-		err := s.post(ctx, r.Servers[i], r.Partial, "fill", q, &part) // served by CopyPart
+		part, err := post[client.FillReport](ctx, s, r.Servers[i], r.Partial, "fill", q) // served by CopyPart
 		if err == nil && (part.Next <= q.Offset || part.Next > total) {
 			err = fmt.Errorf("server %s copied from byte %d to %d of %d", r.Servers[i], q.Offset, part.Next, total)
 		}
@@ -222,7 +222,11 @@ func (s *Service) CopyPart(ctx context.Context, v *server.Volume, q *client.Fill
 	if _, err := v.ImageSize(); err != nil {
 		return r, err
 	}
-	old, err := s.server.BorrowBookmark(ctx, q.Source, client.Bookmark{Seq: q.Seq, Servers: q.Servers})
+	source, err := s.server.Lifecycle().Locate(ctx, q.Source, record.VolumeID{})
+	if err != nil {
+		return r, err
+	}
+	old, err := s.server.BorrowBookmark(ctx, source.Name, source.ID, client.Bookmark{Seq: q.Seq, Servers: q.Servers})
 	if err != nil {
 		return r, err
 	}
@@ -270,7 +274,7 @@ func (s *Service) startHistory(ctx context.Context, r *client.CloneReport) (err 
 		return nil
 	}
 	for _, server := range r.Servers {
-		if err = s.post(ctx, server, r.Partial, "set", client.SetRequest{HistorySeconds: &r.HistorySeconds}, new(client.SetReport)); err == nil {
+		if _, err = post[client.SetReport](ctx, s, server, r.Partial, "set", client.SetRequest{HistorySeconds: &r.HistorySeconds}); err == nil {
 			return nil
 		}
 	}

@@ -111,8 +111,7 @@ func (d *drill) run(ctx context.Context) error {
 
 // bookmark sends an admin request, because the master may change during the drill.
 func (d *drill) bookmark(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
-	var r client.BookmarkReport
-	err := d.post(ctx, d.server.ID().String(), d.v.Name(), "bookmark", q, &r)
+	r, err := post[client.BookmarkReport](ctx, d.Service, d.server.ID().String(), d.v.Name(), "bookmark", q)
 	return r.Bookmark, err
 }
 
@@ -196,7 +195,7 @@ func (d *drill) cleanUp(ctx context.Context) error {
 	defer cancel()
 	var errs []error
 	remove := func(name string) {
-		if err := d.post(ctx, d.server.ID().String(), name, "remove", client.RemoveRequest{Force: true}, new(client.RemoveReport)); err != nil {
+		if _, err := post[client.RemoveReport](ctx, d.Service, d.server.ID().String(), name, "remove", client.RemoveRequest{Force: true}); err != nil {
 			errs = append(errs, fmt.Errorf("remove volume %s: %w", name, err))
 		}
 	}

@@ -66,12 +66,8 @@ func (r *Relay) AskLong(ctx context.Context, to record.ServerID, method, path st
 		a := r.serve(ctx, &wire.Ask{Method: method, Path: path, Body: body})
 		return int(a.Status), a.Body, nil
 	}
-	first := "?"
-	if strings.Contains(path, first) {
-		first = "&"
-	}
 	name := fmt.Sprintf("%v-%x-%x", r.cfg.Self, r.cfg.Wall().UnixNano(), r.long.started.Add(1))
-	status, answer, err = r.Ask(ctx, to, method, path+first+longKey+name, body)
+	status, answer, err = r.Ask(ctx, to, method, withParameter(path, longKey+name), body)
 	begun, lastReply := false, r.cfg.Clock()
 	for ctx.Err() == nil {
 		switch {
@@ -102,6 +98,14 @@ func (r *Relay) cancelLong(to record.ServerID, name string) {
 	if l, err := r.linkTo(to); err == nil {
 		l.Send(0, &wire.Ask{Method: http.MethodDelete, Path: longPath + name})
 	}
+}
+
+// withParameter appends key=value to the query of a path.
+func withParameter(path, parameter string) string {
+	if strings.Contains(path, "?") {
+		return path + "&" + parameter
+	}
+	return path + "?" + parameter
 }
 
 // splitName removes a long call's name from a path. name is "" for an ordinary request.

@@ -2,8 +2,8 @@
 // that the operator can send any command to any server. A relayed request reaches
 // the same HTTP handler as one sent to the peer's admin address.
 //
-// A request is sent at most once. After a [NoReplyError] its outcome is unknown.
-// Only private links carry requests. The package knows nothing about volumes.
+// Callers use [Get], [Post] and [PostLong]. A request is sent at most once. After a
+// [NoReplyError] its outcome is unknown. Only private links carry requests.
 package relay
 
 import (
@@ -63,8 +63,8 @@ type Relay struct {
 // New returns a Relay that rejects inbound requests until SetHandler is called.
 func New(cfg Config) *Relay { return &Relay{cfg: cfg, busy: make(chan struct{}, inboundMax)} }
 
-// Ask sends a request to the admin handler of a server, possibly this one, and returns its answer. An error
-// means that no answer arrived.
+// Ask sends a request to the admin handler of a server, possibly this one, and returns its answer undecoded.
+// An error means that no answer arrived.
 func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -92,32 +92,6 @@ func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string
 	case <-ctx.Done():
 		return 0, nil, &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
 	}
-}
-
-// Post sends a command as a long call and decodes the answer into report. If the server rejects
-// the command, the error is a *client.CommandError.
-func (r *Relay) Post(ctx context.Context, to record.ServerID, path string, request, report any) error {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return fmt.Errorf("encode request: %w", err)
-	}
-	status, answer, err := r.AskLong(ctx, to, http.MethodPost, path, body)
-	if err != nil {
-		return err
-	}
-	if status != http.StatusOK {
-		return Refusal(status, answer)
-	}
-	return json.Unmarshal(answer, report)
-}
-
-// Refusal decodes the body of an unsuccessful answer.
-func Refusal(status int, body []byte) *client.CommandError {
-	e := new(client.CommandError)
-	if json.Unmarshal(body, e) != nil || e.Text == "" {
-		e.Text = fmt.Sprintf("the answer has status %d; if that server runs an older version, upgrade it", status)
-	}
-	return e
 }
 
 // NoReplyError means that a request was sent but not answered. It may have been executed.

@@ -2,16 +2,13 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"log/slog"
-	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -45,20 +42,5 @@ func (b balanceCluster) Promote(ctx context.Context, server, volume string, q cl
 	if err != nil {
 		return r, err
 	}
-	body, err := json.Marshal(q)
-	if err != nil {
-		return r, fmt.Errorf("encode request: %w", err)
-	}
-	status, answer, err := b.Ask(ctx, id, http.MethodPost, "/v1/volumes/"+url.PathEscape(volume)+"/promote", body)
-	if err != nil {
-		return r, err
-	}
-	if status != http.StatusOK {
-		e := new(client.CommandError)
-		if json.Unmarshal(answer, e) != nil || e.Text == "" {
-			return r, fmt.Errorf("server %s answers %d", server, status)
-		}
-		return r, e
-	}
-	return r, json.Unmarshal(answer, &r)
+	return relay.Post[client.PromoteReport](ctx, b.Relay, id, relay.VolumePath(volume, record.VolumeID{}, "promote"), q)
 }

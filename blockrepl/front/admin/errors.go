@@ -1,0 +1,94 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: any handler that fails. Does: maps the error to a code and an HTTP status. Goes to: the caller, as
+// a client.CommandError.
+
+// errorCodes classifies errors. The first match wins, and an error without one is a refusal.
+var errorCodes = []struct {
+	matches func(error) bool
+	code    string
+	status  int
+}{
+	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
+	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
+	{isType[*relay.NoReplyError], client.CodeTimeout, http.StatusGatewayTimeout},
+	{is(replica.ErrTimeout), client.CodeTimeout, http.StatusGatewayTimeout},
+	{is(context.DeadlineExceeded), client.CodeTimeout, http.StatusGatewayTimeout},
+	{is(server.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
+	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
+	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
+	{is(archive.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
+	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
+	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
+}
+
+func is(target error) func(error) bool { return func(err error) bool { return errors.Is(err, target) } }
+
+func isType[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
+
+// classify returns the answer for an error. Another server's refusal keeps its code.
+func classify(err error) (status int, e client.CommandError) {
+	e.Text = err.Error()
+	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
+		e.Text = strings.TrimPrefix(e.Text, kind.Error()+": ") // the code conveys it
+	}
+	if errors.Is(err, replica.ErrNeedsFlag) {
+		e.Needs = "--force"
+	}
+	for _, row := range errorCodes {
+		if row.matches(err) {
+			e.Code = row.code
+			return row.status, e
+		}
+	}
+	e.Code = client.CodeRefused
+	if theirs, ok := errors.AsType[*client.CommandError](err); ok && theirs.Code != "" {
+		e.Code = theirs.Code
+	}
+	for _, row := range errorCodes {
+		if row.code == e.Code && e.Code != client.CodeRefused {
+			return row.status, e
+		}
+	}
+	return http.StatusConflict, e
+}
+
+// refuse sends the answer for an error.
+func refuse(w http.ResponseWriter, err error) {
+	status, e := classify(err)
+	answerError(w, status, e)
+}
+
+// refuseWithAdvice is like refuse, and adds the advice for the volume's state where that may be the cause.
+func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *server.Volume, err error) {
+	status, e := classify(err)
+	// If a flag is needed, the advice would suggest the same command without the flag.
+	if e.Needs == "" && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
+		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
+		if view, err := v.ViewSoon(ctx); err == nil && view.State != health.Healthy {
+			_, e.Next = explain.View(&view, d.server.Passes)
+			if view.State == health.SplitBrain && e.Code == client.CodeRefused {
+				e.Code = client.CodeSplitBrain
+			}
+		}
+	}
+	answerError(w, status, e)
+}
