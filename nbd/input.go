@@ -16,6 +16,9 @@ import (
 // handshake.go, then transmit.go; both use the same input, so nothing is lost between the phases.
 //
 // Only the connection's own goroutine uses it; the counters are for the reaper.
+//
+// Rejected: sleeping until several requests have come (SO_RCVLOWAT), which starves clients with fewer in flight;
+// and socket calls that bypass Go's scheduler, whose 3 % of CPU do not pay for unsafe code.
 type input struct {
 	conn net.Conn
 	buf  []byte

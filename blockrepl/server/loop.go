@@ -21,6 +21,9 @@ import (
 // Goes to: the journal writer, the links, the applier and the clients.
 
 // runLoop serializes all events of the volume.
+//
+// Rejected: running a round in whichever goroutine has the input. It gains up to 14 % at depth 1, but a hung
+// volume would block a link that others share.
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

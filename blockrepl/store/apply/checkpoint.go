@@ -14,6 +14,10 @@ import (
 //
 // No acknowledgement waits for it: it bounds the redo after a crash and lets
 // records be trimmed.
+//
+// Rejected: writing the image back in small steps, so that its fsync finds less to do. The journal's fsyncs then
+// meet the image's blocks all the time: the median write got slower, and p99 no better. O_DIRECT for the image
+// cost a third of the rate, with the same p99.
 
 // The image is fsynced when either limit is reached. They bound the redo after a crash, and allow records to
 // be trimmed while the journal's memtable is only half full. With 64 MiB, more records were flushed to

@@ -14,6 +14,9 @@ import (
 // Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records
 // within a byte budget, or twice that for records not yet applied. Goes to: the applier and the senders,
 // which then rarely read the journal.
+//
+// Rejected: reusing the buffers of applied records. It gains 2 to 5 % for large writes, too little for the risk of
+// sending or applying a buffer that is in use again.
 
 // Budget is the memory that the rings of all volumes share.
 type Budget struct {

@@ -18,6 +18,9 @@ import (
 //
 // A batch that finds the disk full waits in memory, as do all later ones, and is retried every round. It is
 // not acknowledged, so writes block as they do for a missing server. Any other error is final.
+//
+// Rejected: holding writes back while a batch is fsynced, or limiting the batches in flight. The batches got no
+// larger.
 
 const (
 	// storesMax bounds the journal batches under way. Beyond it the volume's loop

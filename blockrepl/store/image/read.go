@@ -6,6 +6,9 @@ import "github.com/blockrepl/blockrepl/journal/record"
 // does:       takes the stripes of the extent, reads
 // goes to:    the reply
 
+// Rejected: replies straight from a mapping of the image. They are 10 to 30 % faster, but the image would lend its
+// memory under its locks, and a page may turn out unreadable when half the reply is sent.
+
 // ReadAt fills p from off. It waits for a group of changes that is being applied
 // to the same stripes, and for the disk.
 func (im *Image) ReadAt(p []byte, off int64) error {
