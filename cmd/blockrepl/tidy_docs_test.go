@@ -126,14 +126,14 @@ func (n *names) checkPlaces(t *testing.T, line string) {
 	}
 }
 
-// Every file, test and function that ARCHITECTURE.md names must exist.
+// Every file, test and function that ARCHITECTURE.md or the list of tests names must exist.
 func TestTidyArchitectureReferencesExist(t *testing.T) {
 	n := sourceNames(t)
 	for _, key := range append(config.Keys(nil), "suspend", "continue", "majority") {
 		n.declared[key] = true // words of the configuration are no names of the source's
 	}
 	found := 0
-	for _, line := range strings.Split(readDoc(t, "ARCHITECTURE.md"), "\n") {
+	for _, line := range strings.Split(readDoc(t, "ARCHITECTURE.md")+readDoc(t, "blockrepl/sim/README.md"), "\n") {
 		n.checkPlaces(t, line)
 		for _, m := range quoted.FindAllStringSubmatch(line, -1) {
 			word := m[1]

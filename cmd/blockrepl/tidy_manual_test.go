@@ -45,7 +45,7 @@ func anchors(text string) []string {
 
 func TestTidyLinksOfPagesLeadSomewhere(t *testing.T) {
 	found := 0
-	for _, doc := range append(manual(t), "ARCHITECTURE.md", "CHANGES.md") {
+	for _, doc := range append(manual(t), "ARCHITECTURE.md", "CHANGES.md", "blockrepl/sim/README.md") {
 		for _, m := range link.FindAllStringSubmatch(readDoc(t, doc), -1) {
 			if strings.Contains(m[1], "://") {
 				continue
