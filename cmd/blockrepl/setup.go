@@ -54,7 +54,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the volume, such as 100GiB; it can grow later"},
 			&cli.StringFlag{Name: "volume", Value: "vol0", Usage: "the volume's `NAME`"},
 			&cli.StringFlag{Name: "cluster", Value: "main", Usage: "the cluster's `NAME`"},
-			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`; --from defaults to the first host's"},
 			&cli.StringSliceFlag{Name: "door", Usage: "add a server without volumes at `ADDRESS`, for the clients of that host"},
 			&cli.BoolFlag{Name: "open-nbd", Usage: "accept NBD clients from other hosts, on every server that is not a door"},
 			&cli.StringFlag{Name: "from", Usage: "take the `FILE` that the first host made for this one"},
@@ -88,7 +88,11 @@ func setup(c *cli.Context) error {
 		if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 			return err
 		}
-		return setupFrom(c.App.Writer, from)
+		dir := ""
+		if c.IsSet("dir") {
+			dir = c.String("dir")
+		}
+		return setupFrom(c.App.Writer, from, dir)
 	}
 	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: underSystemd()}
 	addresses := c.Args().Slice()

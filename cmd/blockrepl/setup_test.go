@@ -70,6 +70,34 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 	}
 }
 
+func TestSetupFromInstallsBelowDir(t *testing.T) {
+	first := filepath.Join(t.TempDir(), "etc")
+	p := planOf(first+"/", "192.0.2.1", "192.0.2.2")
+	if err := p.write(&bytes.Buffer{}); err != nil {
+		t.Fatal(err)
+	}
+	here := t.TempDir()
+	t.Chdir(here)
+	for _, want := range []int{term.ExitOK, term.ExitUsage} { // the second would overwrite
+		if code, out, errs := runHere(t, "setup", "--from", p.bundle(p.Hosts[1]), "--dir", "new/etc"); code != want {
+			t.Fatalf("exit %d, want %d: %s%s", code, want, out, errs)
+		}
+	}
+	if err := os.RemoveAll(first); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir("/")
+	cfg := config.Default()
+	if err := cfg.ReadFile(filepath.Join(here, "new/etc/blockrepl.toml")); err != nil {
+		t.Fatal(err)
+	}
+	cfg.Complete()
+	cfg.Data = t.TempDir()
+	if problems, _ := cfg.CheckHost(); len(problems) > 0 || cfg.ID != "b" {
+		t.Errorf("server %s: %v", cfg.ID, problems)
+	}
+}
+
 func TestSetupOverwritesNothing(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"blockrepl.toml", "pki", "certs"} {

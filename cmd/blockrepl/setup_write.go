@@ -245,7 +245,7 @@ func install(dir, config string, keys []byte) error {
 		return err
 	}
 	pki := filepath.Join(dir, "pki")
-	if err := makeReadable(pki); err != nil {
+	if err := errors.Join(makeReadable(dir), makeReadable(pki)); err != nil {
 		return err
 	}
 	for name, block := range blocks {
@@ -295,8 +295,9 @@ func serverIDs() (uid, gid int, err error) {
 	return uid, gid, err
 }
 
-// setupFrom installs a bundle that setup wrote on the first host.
-func setupFrom(w io.Writer, path string) error {
+// setupFrom installs a bundle that setup wrote on the first host. If dir is "", it uses the same directory as
+// that host.
+func setupFrom(w io.Writer, path, dir string) error {
 	piped := path == "-"
 	if piped {
 		path = "/dev/stdin"
@@ -309,24 +310,46 @@ func setupFrom(w io.Writer, path string) error {
 	if at < 0 {
 		return term.Usagef("setup: %s is not a file that `blockrepl setup` made for another host: it has no keys", path)
 	}
-	cfg, err := checkedConfig(text[:at])
+	text, keys := text[:at], text[at:]
+	cfg, err := checkedConfig(text)
 	if err != nil {
 		return err
 	}
-	pki := filepath.Dir(cfg.PeerTLS.Cert)
-	dir := filepath.Dir(pki)
+	moved := dir != ""
+	if !moved {
+		dir = filepath.Dir(filepath.Dir(cfg.PeerTLS.Cert))
+	} else if text, err = withKeysIn(dir, text, cfg); err != nil {
+		return err
+	}
+	pki := filepath.Join(dir, "pki")
 	configFile := filepath.Join(dir, "blockrepl.toml")
 	for _, path := range []string{configFile, pki} {
 		if err := absent(path); err != nil {
 			return err
 		}
 	}
-	if err := install(dir, text[:at], []byte(text[at:])); err != nil {
+	if err := install(dir, text, []byte(keys)); err != nil {
 		return err
 	}
 	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
-	if !piped { // otherwise the first host already printed the command
+	if !piped || moved { // otherwise the first host already printed the command
 		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(configFile))
 	}
 	return nil
+}
+
+// withKeysIn rewrites the text of cfg so that it names the keys that install writes below dir.
+func withKeysIn(dir, text string, cfg *config.Config) (string, error) {
+	pki, err := filepath.Abs(filepath.Join(dir, "pki"))
+	if err != nil {
+		return "", fmt.Errorf("setup: --dir: %w", err)
+	}
+	old := strings.TrimSuffix(cfg.PeerTLS.Cert, filepath.Base(cfg.PeerTLS.Cert)) // as it is spelled, unlike filepath.Dir
+	for _, name := range setupFiles {
+		text = strings.ReplaceAll(text, `"`+old+name+`"`, strconv.Quote(filepath.Join(pki, name)))
+	}
+	if cfg, err = checkedConfig(text); err == nil && filepath.Dir(cfg.PeerTLS.Cert) != pki {
+		err = term.Usagef("setup: the file's [peer_tls] was edited, so --dir cannot change its paths; omit --dir")
+	}
+	return text, err
 }
