@@ -18,12 +18,12 @@ const (
 	rowsUnfolded = 20
 	// rowsOfAProblem is how many volumes stand for a folded group with the same problem.
 	rowsOfAProblem = 3
-	// smallCluster is the largest cluster whose servers are all printed. Its output is folded only on a
+	// smallCluster is the largest cluster whose servers are all printed. Its status is folded only on a
 	// terminal, because existing scripts read it.
 	smallCluster = replica.MembersMax
 )
 
-const filterHelp = `On a terminal, and in a cluster of more than seven servers, long lists are folded. --all
+const filterHelp = `On a terminal, long lists are folded. So is the status of more than seven servers. --all
 prints every line. --on, --state and --name select volumes, also for --json.`
 
 func filterFlags() []cli.Flag {
@@ -60,9 +60,12 @@ func (s selection) checkServer(servers []client.ServerStatus) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the cluster has no server %q", id), Next: "blockrepl server list"}
 }
 
-// foldsVolumes reports whether a table of volumes is folded. width is 0 unless it goes to a terminal.
+// mayFold reports whether a table of volumes is long enough to fold, and the options allow it.
+func (s selection) mayFold(volumes int) bool { return !s.all && !s.filters() && volumes > rowsUnfolded }
+
+// foldsVolumes reports whether status folds its table of volumes. width is 0 unless it goes to a terminal.
 func (s selection) foldsVolumes(volumes, servers, width int) bool {
-	return !s.all && !s.filters() && volumes > rowsUnfolded && (width > 0 || servers > smallCluster)
+	return s.mayFold(volumes) && (width > 0 || servers > smallCluster)
 }
 
 // noVolumes is printed in place of an empty table.

@@ -50,7 +50,7 @@ func TestLargeClustersAreFoldedAndFiltered(t *testing.T) {
 		{large, "status --on s500", term.ExitError, 0, []string{`no server "s500"`}},
 		{large, "status --state ill", term.ExitUsage, 0, []string{"want one of unhealthy"}},
 		{large, "status --name [", term.ExitUsage, 0, []string{"--name"}},
-		{large, "volume list", term.ExitOK, 30, []string{"170 healthy volumes"}},
+		{large, "volume list", term.ExitOK, 200, nil}, // into a pipe
 		{large, "volume list --all", term.ExitOK, 200, nil},
 		{large, "volume list --on c --state unhealthy --name *0", term.ExitOK, 3, nil},
 		{large, "server list", term.ExitOK, 0, []string{"c no answer - - - 30 0 0", "s9 drained zone=north"}},

@@ -69,8 +69,9 @@ func volumeList(c *cli.Context) error {
 	if len(list.Volumes) == 0 {
 		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: blockrepl volume create NAME SIZE"))
 	}
-	printVolumes(w, list.Volumes, sel.foldsVolumes(len(list.Volumes), len(cluster.Servers), term.Width(w)))
-	if sel.foldsVolumes(len(list.Removed), len(cluster.Servers), term.Width(w)) {
+	terminal := term.IsTerminal(w) // a script that looks for a volume needs every line
+	printVolumes(w, list.Volumes, terminal && sel.mayFold(len(list.Volumes)))
+	if terminal && sel.mayFold(len(list.Removed)) {
 		fmt.Fprintf(w, "%d removed volumes and former copies; --all lists them\n", len(list.Removed))
 	} else {
 		printRemoved(w, list.Removed)

@@ -27,3 +27,11 @@ func TestVolumeListShowsProblemsFirst(t *testing.T) {
 		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 }
+
+func TestVolumeListFoldsHealthyVolumesForATerminal(t *testing.T) {
+	var out strings.Builder
+	printVolumes(&out, []client.VolumeLine{{Name: "v1", State: client.StateHealthy}, {Name: "v2", State: client.StateDegraded}}, true)
+	if got := out.String(); strings.Contains(got, "v1") || !strings.HasPrefix(got, "v2") || !strings.Contains(got, "1 healthy volume;") {
+		t.Errorf("got %q, want v2 and a count", got)
+	}
+}
