@@ -157,7 +157,9 @@ func newAdmin(c *cli.Context) (*client.Client, error) {
 		return nil, err
 	}
 	a.Server = c.String("server")
-	a.Passed = func(server string) { fmt.Fprintf(c.App.ErrWriter, "blockrepl: server %s carried it out\n", server) }
+	a.Passed = func(server string) {
+		fmt.Fprintf(term.Remarks(c.App.ErrWriter), "blockrepl: server %s carried it out\n", server)
+	}
 	return a, nil
 }
 

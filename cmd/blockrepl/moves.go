@@ -75,10 +75,10 @@ func blockedError(moves []client.CopyMove) error {
 		Next: cmp.Or(next, "remove the obstacle, then repeat the command")}
 }
 
-// followMoves shows progress on stderr until the selected moves are done or all are blocked. from is as in
+// followMoves shows progress on a terminal until the selected moves are done or all are blocked. from is as in
 // client.Client.CopyMoves. It returns the moves that are left.
 func followMoves(c *cli.Context, a *client.Client, from string, selected func(*client.CopyMove) bool) (r client.MoveReport, err error) {
-	p := moveProgress{w: c.App.ErrWriter, began: time.Now()}
+	p := moveProgress{w: term.Remarks(c.App.ErrWriter), began: time.Now()}
 	defer p.erase()
 	for stuck := 0; stuck < stuckPolls; {
 		select { // the masters need a moment to act on an order
@@ -100,17 +100,16 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	}
 	p.erase()
 	for i := range r.Moves {
-		fmt.Fprintln(p.w, moveText(&r.Moves[i]))
+		fmt.Fprintln(c.App.ErrWriter, moveText(&r.Moves[i]))
 	}
 	return r, cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " ")))
 }
 
-// moveProgress rewrites one line on a terminal. Elsewhere it prints a line whenever the number of moves changes.
+// moveProgress rewrites one line on a terminal.
 type moveProgress struct {
 	w     io.Writer
 	began time.Time
 	most  int64 // the largest amount of work seen
-	count int
 }
 
 // moveOverhead is the fixed cost of a move, expressed in bytes of copying.
@@ -137,19 +136,10 @@ func (p *moveProgress) show(moves []client.CopyMove) {
 	if left >= time.Second {
 		text += fmt.Sprintf(", %s %s left", bound, term.HumanDuration(left.Round(time.Second)))
 	}
-	if term.IsTerminal(p.w) {
-		fmt.Fprint(p.w, eraseLine+text)
-	} else if len(moves) != p.count {
-		fmt.Fprintln(p.w, text)
-	}
-	p.count = len(moves)
+	fmt.Fprint(p.w, eraseLine+text)
 }
 
-func (p *moveProgress) erase() {
-	if term.IsTerminal(p.w) {
-		fmt.Fprint(p.w, eraseLine)
-	}
-}
+func (p *moveProgress) erase() { fmt.Fprint(p.w, eraseLine) }
 
 // conclude prints the report with --json, and otherwise text if the command succeeded. It returns err.
 func conclude(c *cli.Context, report any, text string, err error) error {

@@ -126,7 +126,7 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	own := s.Volume(volume) // 0 bytes: it is a witness
 	if in := list.Volumes[i].InSync; a.Server == "" && len(in) > 0 && (own == nil || own.SizeBytes == 0) {
 		a.Server = in[0]
-		fmt.Fprintf(c.App.ErrWriter, "server %s has no copy of %s: server %s reads the archive\n", s.Server, volume, a.Server)
+		fmt.Fprintf(term.Remarks(c.App.ErrWriter), "server %s has no copy of %s: server %s reads the archive\n", s.Server, volume, a.Server)
 	}
 	return true, nil
 }
@@ -143,7 +143,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q client.Fr
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.App.ErrWriter, "%s was created with %s on %s\n", volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
+	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
 	_, err = findVolume(c, a, volume)
 	return err
 }

@@ -178,7 +178,7 @@ func TestWitnessBecomesACopy(t *testing.T) {
 	w.start()
 	c.awaitVolume(m, soon, "the witness answers", func(v *client.VolumeStatus) bool { return v.Votes.Answer == 3 })
 	// Bugs: the first waited for its time-out, and the witness went on to name a size that was no longer so.
-	wantExit(t, w.command("resize", volumeName, "32MiB"), 0, "server "+m.id+" carried it out")
+	wantExit(t, w.command("resize", volumeName, "32MiB"), 0, volumeName+" has 32MiB")
 	if v, err := w.volume(); err != nil || v.SizeBytes != 0 {
 		t.Errorf("the witness says that the volume has %d bytes, %v", v.SizeBytes, err)
 	}

@@ -107,6 +107,15 @@ func IsTerminal(w io.Writer) bool {
 	return ok && xterm.IsTerminal(int(f.Fd()))
 }
 
+// Remarks returns w if it is a terminal, and otherwise a writer that discards. It is for notes and progress on
+// standard error, which cron would mail and scripts take for a sign of failure.
+func Remarks(w io.Writer) io.Writer {
+	if IsTerminal(w) {
+		return w
+	}
+	return io.Discard
+}
+
 // UseColour reports whether w is a colour terminal and NO_COLOR (no-color.org) is unset.
 func UseColour(w io.Writer) bool {
 	return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(w)
