@@ -9,14 +9,15 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.dat
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 S3SERVER    := github.com/versity/versitygw/cmd/versitygw@v1.8.0
-PACKAGES    := nbdkit qemu-utils qemu-system-x86 perl libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs kmod gnutls-bin mount iproute2 iptables xz-utils chromium systemd
+# Debian's packages for `make test`, and for all other tests.
+CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 e2fsprogs xfsprogs gnutls-bin mount systemd
+PACKAGES    := $(CLIENTS) qemu-system-x86 perl kmod iproute2 iptables xz-utils chromium
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
 BUBBLETIME  ?= 1m
 CHAOSTIME   ?= 2m
 KERNEL      ?= new
 TESTFLAGS   ?=
-SHORT       ?= $(if $(CI),,-short)
 TESTPACKAGES ?= 2
 # One test binary may take this long; all together stay below 15 minutes on two cores.
 TESTTIME    ?= 24m
@@ -34,7 +35,7 @@ export PATH := $(CURDIR)/bin/s3:$(PATH):/usr/sbin:/sbin
 PREFIX      ?= /usr/local
 DESTDIR     ?=
 
-.PHONY: all install packages build run test ci campaign deps fmt vet lint api cross race e2e kernel vm bench fuzz mutants schedules units alerts s3 uml clean
+.PHONY: all install packages build run test test-all ci campaign deps fmt vet lint api cross race e2e kernel vm bench fuzz mutants schedules units alerts s3 uml clean
 
 all: build
 
@@ -57,18 +58,26 @@ chart:
 run: build
 	bin/blockrepl dev
 
-## test: all tests. Those that lack root or a client are skipped and listed at the end; with CI=true they fail.
-## Random and repeated tests play fewer rounds than in `make ci`, unless you add SHORT=
-test: deps $(if $(CI),s3 uml)
-	@BLOCKREPL_KERNEL=$(KERNEL) .ci/test -p $(TESTPACKAGES) -timeout $(TESTTIME) $(SHORT) $(TESTFLAGS); status=$$?; \
-	[ -z '$(SHORT)' ] || echo 'Random and repeated tests played fewer rounds. To play all: make test SHORT='; \
+## test: the quick tests: every package with few random rounds, and a failover with real processes.
+## Tests that lack root or a client are skipped and listed at the end; with CI=true they fail
+test: $(if $(CI),s3)
+	@.ci/deps install $(CLIENTS)
+	@.ci/test quick -short -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
+	echo 'These were the quick tests. All rounds, kernels and plugins: make test-all'; \
+	.ci/deps list $(CLIENTS) && exit $$status
+
+## test-all: all tests with all their rounds, also those with real kernels, browsers and plugins
+test-all: deps $(if $(CI),s3 uml)
+	@BLOCKREPL_KERNEL=$(KERNEL) .ci/test all -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
 	.ci/deps list $(PACKAGES) && exit $$status
 
-## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so the tests skip them
+## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so test-all skips them
 ci: export CI := true
 ci: deps fmt vet lint api cross build alerts s3 uml
+	.ci/try
+	$(MAKE) test
 	.ci/schedules 30s 30s
-	$(MAKE) test TESTFLAGS='-skip ^TestSchedules $(TESTFLAGS)'
+	$(MAKE) test-all TESTFLAGS='-skip ^TestSchedules $(TESTFLAGS)'
 
 ## campaign: searches for rare faults for an hour or more. Run it before a release, and after a change to
 ## elections, durability or the wire. For a longer run: make campaign SIMTIME=20m BUBBLETIME=20m
