@@ -10,6 +10,8 @@ type PromoteRequest struct {
 	DryRun        bool `json:"dry_run"`
 	OldMasterDead bool `json:"old_master_dead"` // the operator asserts it
 	AcceptLoss    bool `json:"accept_loss"`
+	// AcceptDamage promotes a server whose image a verify has found to differ.
+	AcceptDamage bool `json:"accept_damage,omitempty"`
 }
 
 // PromoteReport is the response to a PromoteRequest or a ResolveRequest. --dry-run prints it.
@@ -218,21 +220,35 @@ func (c *Client) Init(ctx context.Context, volume string, q InitRequest) (InitRe
 	return command[InitReport](ctx, c, volume, "init", q)
 }
 
-// VerifyRequest is the body of POST /v1/volumes/{name}/verify: compares this
-// server's image with the master's at a fixed number.
+// VerifyRequest is the body of POST /v1/volumes/{name}/verify. A slave compares its image with the master's, and
+// the master with a slave's; the other copies vote on each difference. A server without a copy has every slave
+// verify itself.
 type VerifyRequest struct {
+	// Repair corrects the blocks in which the server is outvoted. The slave of a volume with only two copies
+	// takes the master's.
 	Repair bool `json:"repair"`
+	// From names the copy to compare with. With Repair its bytes win, whatever the other copies hold.
+	From string `json:"from,omitempty"`
 }
 
 // VerifyReport is the answer to a VerifyRequest.
 type VerifyReport struct {
 	Volume         string `json:"volume"`
-	Source         string `json:"source"` // the master
+	Server         string `json:"server,omitempty"` // whose image was verified
+	Source         string `json:"source"`           // whose image it was compared with
 	ComparedBytes  int64  `json:"compared_bytes"`
 	DifferentBytes int64  `json:"different_bytes"`
-	Repaired       bool   `json:"repaired"` // the differing blocks were copied from the master
+	Repaired       bool   `json:"repaired"` // all differing blocks were corrected
 	// Different lists the first 64 differing extents in ascending order, at a granularity of 64 KiB.
-	Different []DifferentExtent `json:"different"`
+	Different     []DifferentExtent `json:"different"`
+	RepairedBytes int64             `json:"repaired_bytes,omitempty"`
+	// Left describes the differences that remain, or is nil. Reason and Next explain it.
+	Left   *VerifyFinding `json:"left,omitempty"`
+	Reason string         `json:"reason,omitempty"`
+	Next   string         `json:"next,omitempty"`
+	// Others holds the reports of the remaining slaves if a server without a copy was asked. The outer report is
+	// then the worst.
+	Others []VerifyReport `json:"others,omitempty"`
 }
 
 // DifferentExtent is a range of bytes of the volume.
@@ -241,7 +257,7 @@ type DifferentExtent struct {
 	Length int64 `json:"length"`
 }
 
-// Verify compares the server's image with the master's. It reads the whole image.
+// Verify compares the server's image with another copy. It reads the whole image.
 func (c *Client) Verify(ctx context.Context, volume string, q VerifyRequest) (VerifyReport, error) {
 	return command[VerifyReport](ctx, c, volume, "verify", q)
 }

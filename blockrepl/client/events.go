@@ -63,7 +63,7 @@ const (
 	EventSplitOver  EventKind = "split-over"  // a side was chosen
 	EventSetAside   EventKind = "set-aside"   // records that the master lacks went into a quarantine
 	EventDistrusted EventKind = "distrusted"  // the server lost records that it had acknowledged
-	EventDiffers    EventKind = "differs"     // verify found that the image differs from the master's (bytes, first, repaired)
+	EventDiffers    EventKind = "differs"     // verify found that the image differs from another copy (bytes, first, repaired)
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet: the volume takes no part on the server (what, err)
 	EventRecovered  EventKind = "recovered"   // the image opened on a retry
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)

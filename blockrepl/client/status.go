@@ -183,13 +183,28 @@ type WorkStatus struct {
 	Waits       string  `json:"waits,omitempty"` // why it is stalled, such as an unresponsive archive
 }
 
-// VerifyFinding describes the differences that a verify found in this server's image.
+// VerifyFinding describes the differences that a verify found between this server's image and that of Source.
 type VerifyFinding struct {
-	Source         string            `json:"source"` // the master then
+	Source         string            `json:"source"` // normally the master then
 	Number         uint64            `json:"number"` // of the last record applied when it ended
 	Time           time.Time         `json:"time"`
 	DifferentBytes int64             `json:"different_bytes"`
 	Different      []DifferentExtent `json:"different"` // as in VerifyReport
+
+	// The vote of the copies. A block with damage in several places may count more than once. All are zero if no
+	// vote was taken.
+	DamagedBytes       int64 `json:"damaged_bytes,omitempty"`        // this server is outvoted
+	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted
+	UndecidedBytes     int64 `json:"undecided_bytes,omitempty"`      // there is no majority
+	// Voters lists the copies that existed when the difference was found. A later one may have been copied from
+	// the damaged side, so it has no vote while the finding stands. Absent lists those that did not vote.
+	Voters []string `json:"voters,omitempty"`
+	Absent []string `json:"absent,omitempty"`
+}
+
+// Suspect reports whether the server's own image may be the damaged one. It is false for a nil finding.
+func (f *VerifyFinding) Suspect() bool {
+	return f != nil && (f.DamagedBytes > 0 || f.UndecidedBytes > 0 || f.SourceDamagedBytes == 0)
 }
 
 // QuarantineStatus is a diverged tail that was set aside.

@@ -199,7 +199,7 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	rank, ok := archiveRank(&view, a.v.finding.Now() != nil)
+	rank, ok := archiveRank(&view, a.v.finding.Suspect())
 	ok = ok && !a.v.isScratch()
 	a.keeps.Store(ok)
 	a.keep.Store(view.Config.Keep)

@@ -144,7 +144,7 @@ func clusterOn(t *testing.T, n int, change func(*Options), newDisk func() *vfs.M
 	mem := new(peertest.Net)
 	c := &cluster{t: t, servers: make([]*Server, n), volume: VolumeOptions{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 	var disks []*vfs.MemFS
-	for _, id := range []string{"a", "b", "c"}[:n] {
+	for _, id := range []string{"a", "b", "c", "d"}[:n] {
 		c.addrs = append(c.addrs, ServerAddr{ID: mustID(id), Addr: id})
 		c.volume.Servers = append(c.volume.Servers, mustID(id))
 		disks = append(disks, newDisk())

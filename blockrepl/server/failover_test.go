@@ -262,7 +262,7 @@ func (c *cluster) verify(i int, repair bool) client.VerifyReport {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
-	rep, err := c.vol(i).Verify(ctx, repair)
+	rep, err := c.vol(i).Verify(ctx, client.VerifyRequest{Repair: repair})
 	if err != nil {
 		c.t.Fatalf("verify: %v", err)
 	}

@@ -53,11 +53,13 @@ func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
 	r.v.logLimited(level, text, args...)
 }
 
-// The master's side of a resync or verification.
+// The answering side of a resync or verification.
 
-func (r resyncAdapter) Leads(epoch record.Epoch) bool {
-	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.epoch.Load() == epoch && r.v.consistent.Load()
+func (r resyncAdapter) Serves(epoch record.Epoch) bool {
+	return r.v.img != nil && *r.v.epoch.Load() == epoch && r.v.consistent.Load()
 }
+
+func (r resyncAdapter) Leads(epoch record.Epoch) bool { return epoch.Server == r.v.s.opt.ID }
 
 func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
 	return r.v.applier.Reach(ctx, record.Seq(r.v.commit.Load()))
@@ -123,7 +125,7 @@ func (v *Volume) working() *client.WorkStatus {
 	return &client.WorkStatus{What: p.What, DoneBytes: p.Done, TotalBytes: p.Total, LeftSeconds: p.Left.Seconds(), Waits: p.Waits}
 }
 
-// The side of the slave whose image is compared.
+// The side of the server whose image is compared.
 
 func (r resyncAdapter) Epoch() record.Epoch { return *r.v.epoch.Load() }
 

@@ -127,7 +127,7 @@ func (v timelineAdapter) Pause(ctx context.Context) error {
 
 func (v timelineAdapter) Describe(list *client.BookmarkList) {
 	self := v.s.opt.ID.String()
-	if v.finding.Now() != nil {
+	if v.finding.Suspect() {
 		list.Differing = []string{self}
 	}
 	if names := v.clients.names(); len(names) > 0 {

@@ -19,6 +19,8 @@ const (
 	// readsMax bounds a volume's waiting and running reads. Beyond it ReadAt blocks for at most the I/O
 	// timeout.
 	readsMax = 4096
+	// findingsWait bounds a request to a peer about the result of a verify.
+	findingsWait = 5 * time.Second
 	// stalePoll is the interval at which a stale=ok read checks whether the image is consistent again.
 	stalePoll = 50 * time.Millisecond
 	// holeCheckMax is how long an image write may have been running before zeroAt skips its check. The

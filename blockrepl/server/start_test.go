@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/cockroachdb/pebble/v2"
 )
 
@@ -47,7 +48,7 @@ func (c *cluster) wantFailed(reason string) {
 	if _, err := v.Connect(c.t.Context(), ClientInfo{Identity: "db2", StaleOK: true}); !errors.Is(err, ErrAborted) {
 		c.t.Errorf("vol1 lets a client in: %v", err)
 	}
-	if _, err := v.Verify(c.t.Context(), false); err == nil {
+	if _, err := v.Verify(c.t.Context(), client.VerifyRequest{}); err == nil {
 		c.t.Error("vol1 verifies")
 	}
 	master := c.servers[0].Volume("vol1")

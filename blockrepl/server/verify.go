@@ -3,60 +3,138 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: POST …/verify on a slave. Does: compares its image with the master's, using package resync.
-// Goes to: the VerifyReport and the status (verify_finding.go).
+// Comes from: POST …/verify on a copy. Does: chooses the source and the voters, and compares the image using
+// package resync. Goes to: the VerifyReport and the status (verify_finding.go).
 
-// Verify compares the whole image with the master's.
-func (v *Volume) Verify(ctx context.Context, repair bool) (client.VerifyReport, error) {
+// Verify compares the whole image with that of another copy.
+func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.VerifyReport, error) {
 	view, err := v.ViewSoon(ctx)
-	if err != nil {
-		return client.VerifyReport{}, err
-	}
-	master := view.Config.Master()
 	switch {
+	case err != nil:
+		return client.VerifyReport{}, err
 	case v.img == nil:
 		return client.VerifyReport{}, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
-	case master == v.s.opt.ID:
-		return client.VerifyReport{}, fmt.Errorf("%w: this server is the master; ask the server whose image shall be compared with it", replica.ErrRefused)
-	case view.Role != wire.RoleSlave || view.Resync != nil || view.Committed == 0:
+	case !view.Serving && (view.Role != wire.RoleSlave || view.Resync != nil || view.Committed == 0 || view.Config.Master() == view.Self):
 		why, _ := explain.View(&view, nil)
 		return client.VerifyReport{}, fmt.Errorf("%w: this server does not follow a master now: %s", replica.ErrRefused, why)
 	}
-	l := v.s.links.To(master)
-	if l == nil {
-		return client.VerifyReport{}, fmt.Errorf("%w: no link to the master %s", replica.ErrRefused, master)
-	}
 	end := v.finding.Begin()
-	found, err := v.compare(ctx, &resync.Verification{Master: l, Epoch: view.Epoch, Repair: repair, Holes: l.Version() >= wire.HolesSince})
-	report := client.VerifyReport{Volume: v.Name(), Source: master.String(), ComparedBytes: found.Compared,
-		DifferentBytes: found.Bytes, Repaired: found.Repaired, Different: []client.DifferentExtent{}}
-	for _, x := range found.Extents {
-		report.Different = append(report.Different, client.DifferentExtent{Offset: x.Lo, Length: x.Hi - x.Lo})
+	standing, _ := v.Findings(ctx, &view.Config.Roster) // the vote does not depend on a peer's admin API
+	r := &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Self: view.Self, Answers: &v.extents, Epoch: view.Epoch,
+		Voters: votersOf(&view.Config.Roster, standing), LinkTo: v.linkTo, Repair: q.Repair, Log: v.logr}
+	if err := v.chooseSource(ctx, r, &view, q.From); err != nil {
+		return client.VerifyReport{}, err
 	}
-	end(v.findingOf(&report), err)
+	source := r.Source.Peer()
+	// Two copies cannot vote, so --repair on the slave is the operator's choice of the master's side.
+	pair := !view.Serving && !slices.ContainsFunc(r.Voters, func(id record.ServerID) bool { return id != view.Self && id != source })
+	r.Trust = q.From != "" || pair && (standing[source] == nil || standing[source].DamagedBytes == 0)
+
+	found, err := v.compare(ctx, r)
+	left := v.findingOf(r, &found)
+	report := client.VerifyReport{Volume: v.Name(), Server: view.Self.String(), Source: source.String(), ComparedBytes: found.Compared,
+		DifferentBytes: found.Bytes, Different: extentsOf(&found.Blocks), RepairedBytes: found.Repaired, Repaired: found.Repaired > 0 && left == nil, Left: left}
+	if found.SourceDamaged.Bytes > 0 || err == nil && left == nil && standing[source] != nil {
+		// If the source cannot store its damage, the finding stays here and names it.
+		if v.sendVerdict(ctx, source, left, &found.SourceDamaged) == nil && !left.Suspect() {
+			left = nil
+		}
+	}
+	end(left, err)
 	if found.Bytes > 0 {
-		n := &replica.Note{Text: "image differs from the master's", Warn: true, Args: []any{
-			"master", master.String(), "bytes", found.Bytes, "first", found.Extents[0].Lo, "repaired", found.Repaired}}
-		v.in.call(func() { v.note(n) }) // dropped if the volume is stopping
+		v.noteDifference(source, found.Bytes, found.Extents[0].Lo, report.Repaired)
 	}
 	if err != nil {
-		return report, fmt.Errorf("verify volume %q against server %s: %w", v.Name(), master, err)
+		return report, fmt.Errorf("verify volume %q against server %s: %w", v.Name(), source, err)
 	}
 	return report, nil
 }
 
+// copiesOf returns the members that hold data.
+func copiesOf(r *roster.Roster) (ids []record.ServerID) {
+	for _, m := range r.Members {
+		if m.Role != roster.Witness {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// votersOf returns the copies whose bytes count in a vote. One that is being made, or was made after a standing
+// finding, only repeats the bytes of its master.
+func votersOf(r *roster.Roster, standing map[record.ServerID]*client.VerifyFinding) []record.ServerID {
+	return slices.DeleteFunc(copiesOf(r), func(id record.ServerID) bool {
+		for _, x := range standing {
+			if len(x.Voters) > 0 && !slices.Contains(x.Voters, id.String()) {
+				return true
+			}
+		}
+		return id == r.Move.To
+	})
+}
+
+// linkTo returns the link to a peer, or nil.
+func (v *Volume) linkTo(id record.ServerID) resync.Transport {
+	if l := v.s.links.To(id); l != nil {
+		return l
+	}
+	return nil
+}
+
+// chooseSource sets the copy that r compares with: the one named by from, else the master. The master itself
+// takes an in-sync slave, first the one that it is known to differ from.
+func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view *replica.View, from string) error {
+	master := view.Config.Master()
+	choice := []record.ServerID{master}
+	switch {
+	case from != "":
+		choice = slices.DeleteFunc(copiesOf(&view.Config.Roster), func(id record.ServerID) bool { return id.String() != from || id == view.Self })
+		if len(choice) == 0 {
+			return fmt.Errorf("%w: --from %s: name another server that has a copy of volume %s", ErrBadRequest, from, v.Name())
+		}
+	case view.Serving:
+		choice = slices.DeleteFunc(roster.IDs(view.Config.InSync), func(id record.ServerID) bool { return id == master })
+		if len(choice) == 0 {
+			return fmt.Errorf("%w: no other copy is in sync, so there is nothing to compare with", replica.ErrRefused)
+		}
+		if x := v.finding.Now(); x != nil {
+			i := max(0, slices.Index(idNames(choice), x.Source))
+			choice[0], choice[i] = choice[i], choice[0]
+		}
+	}
+	for _, id := range choice {
+		if l := v.s.links.To(id); l != nil && (id == master || r.Probe(ctx, l)) {
+			r.Source, r.Holes = l, l.Version() >= wire.HolesSince
+			return nil
+		}
+	}
+	if choice[0] == master {
+		return fmt.Errorf("%w: no link to the master %s", replica.ErrRefused, master)
+	}
+	return fmt.Errorf("%w: no answer from %s to compare with; verify that server against the master instead", replica.ErrRefused, roster.Names(choice))
+}
+
 // compare runs a verification and shows its progress.
 func (v *Volume) compare(ctx context.Context, r *resync.Verification) (resync.Difference, error) {
-	w := v.works.Begin("verify", v.img.Size())
-	defer w.End()
-	r.Volume, r.Image, r.Tag, r.Answers, r.Work, r.Log = resyncAdapter{v}, v.img, v.tag, &v.extents, w, v.logr
+	r.Work = v.works.Begin("verify", v.img.Size())
+	defer r.Work.End()
 	return r.Run(ctx)
+}
+
+// noteDifference logs that the image differs from a peer's. The key "master" is part of the released event.
+func (v *Volume) noteDifference(peer record.ServerID, bytes, first int64, repaired bool) {
+	n := &replica.Note{Text: "image differs from another copy", Warn: true, Args: []any{
+		"master", peer.String(), "bytes", bytes, "first", first, "repaired", repaired}}
+	v.in.call(func() { v.note(n) }) // dropped if the volume is stopping
 }

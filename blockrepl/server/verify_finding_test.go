@@ -71,7 +71,7 @@ func (c *cluster) wantNoFinding(i int) {
 // A slave whose image verify had found to differ called itself healthy.
 func TestVerifyFindingsAreReportedUntilRepaired(t *testing.T) {
 	c := rotten(t)
-	const next = "blockrepl verify vol0 --repair"
+	const next = "if those of b are damaged, blockrepl verify vol0 --repair --from a"
 	c.wantFinding(1, next)
 	c.awaitHealthy(0)
 	c.kill(1)
@@ -88,18 +88,24 @@ func TestVerifyFindingsAreReportedUntilRepaired(t *testing.T) {
 }
 
 // Promote called a slave with a rotten image one with which nothing is lost.
-func TestPromoteWarnsOfVerifyFindings(t *testing.T) {
+func TestPromoteRefusesASuspectImageWithoutAFlag(t *testing.T) {
 	c := rotten(t)
-	const want = "in the image of this server verify found 1 differing extents at number"
 	for _, dry := range []bool{true, false} {
-		rep, err := c.promote(1, replica.Promote{DryRun: dry})
-		if err != nil || !rep.Allowed || !strings.HasPrefix(rep.Warning, want) {
-			t.Errorf("dry run %v: %+v, %v; want the warning %q", dry, rep, err, want)
+		rep, _ := c.promote(1, replica.Promote{DryRun: dry})
+		if rep.Allowed || rep.Needs != "--accept-damage" || !strings.Contains(rep.Reason, "verify found 1 differing extents") || c.status(1).Role != "slave" {
+			t.Errorf("dry run %v: %+v; want a refusal", dry, rep)
 		}
 	}
 	if rep, err := c.promote(0, replica.Promote{DryRun: true}); err != nil || rep.Warning != "" {
 		t.Errorf("the other one: %+v, %v", rep, err)
 	}
+	const want = "in the image of this server verify found 1 differing extents at number"
+	rep, err := command[client.PromoteReport](t.Context(), c.vol(1), "promote", `{"accept_damage":true}`)
+	if err != nil || !rep.Allowed || !strings.HasPrefix(rep.Warning, want) {
+		t.Errorf("with the flag: %+v, %v; want the warning %q", rep, err, want)
+	}
+	c.await(1, "master", func(s VolumeStatus) bool { return s.Role == "master" })
+	c.wantFinding(1, "--repair --from a")
 }
 
 // The image may have become equal in another way, as by a write over the bad block.
@@ -128,16 +134,6 @@ func TestResyncClearsVerifyFindings(t *testing.T) {
 	c.awaitHealthy(0, 1)
 	c.wantNoFinding(1)
 	c.equalImages(0, 1)
-}
-
-// On a master nothing can be repaired: another one must be it first.
-func TestMasterReportsFindingsFromItsTimeAsASlave(t *testing.T) {
-	c := rotten(t)
-	if _, err := c.promote(1, replica.Promote{}); err != nil {
-		t.Fatal(err)
-	}
-	c.await(1, "master", func(s VolumeStatus) bool { return s.Role == "master" })
-	c.wantFinding(1, "on another server in sync: blockrepl promote vol0; then here: blockrepl verify vol0 --repair")
 }
 
 // Bug: a flipped bit in the finding of verify, which is for status only, kept the server

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
@@ -41,7 +42,7 @@ func TestVerifyCallsNothingRepairedThatIsNotOnDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		on.Store(true)
-		rep, err := c.vol(1).Verify(t.Context(), true)
+		rep, err := c.vol(1).Verify(t.Context(), client.VerifyRequest{Repair: true})
 		if err == nil || rep.Repaired {
 			t.Errorf("verify with a failing fsync: %+v, %v", rep, err)
 		}
@@ -84,7 +85,8 @@ func TestVerifyRepairsNothingAcrossAnAcceptedLoss(t *testing.T) {
 			c.connect(1, "client").write(1<<20, []byte("new"))
 			return &wire.ExtentData{ID: q.ID, Offset: q.Offset, Length: q.Length, Applied: lost, Chunks: []wire.Chunk{{Offset: 0, Length: resync.Block, Zero: true}}}
 		}}
-		found, err := v.compare(t.Context(), &resync.Verification{Master: l, Epoch: *v.epoch.Load(), Repair: true})
+		found, err := v.compare(t.Context(), &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Answers: &v.extents, Log: v.logr,
+			Source: l, Trust: true, Epoch: *v.epoch.Load(), Repair: true})
 		if !errors.Is(err, replica.ErrRefused) || found.Bytes != 0 {
 			t.Errorf("verify across an accepted loss: %+v, %v", found, err)
 		}

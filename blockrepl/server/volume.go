@@ -164,7 +164,7 @@ func (v *Volume) start() {
 	if v.archiver != nil {
 		v.wg.Go(v.archiver.run)
 	}
-	if v.finding.Now() != nil {
+	if v.finding.Suspect() {
 		v.in.post(replica.Compared{Differs: true})
 	}
 	go func() {

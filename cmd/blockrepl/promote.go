@@ -16,7 +16,7 @@ func promoteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "promote",
 		Usage:     "make a server the master of a volume",
-		UsageText: "blockrepl promote VOLUME [--admin ADDR] [--dry-run] [--old-master-dead] [--accept-loss]",
+		UsageText: "blockrepl promote VOLUME [--admin ADDR] [--dry-run] [--old-master-dead] [--accept-loss] [--accept-damage]",
 		Description: `Asks the server at --admin to become the master of VOLUME. Look first with --dry-run: it
 changes nothing, and prints the servers that answer, the last number that each holds, and
 the writes that could be missing.
@@ -31,6 +31,9 @@ see:
                        on_degraded = majority. Check both.
    --accept-loss       go on although completed writes may be missing here. The report
                        says of how many seconds, and how much is known of.
+
+A server on which "blockrepl verify" has found a difference is refused, because clients and
+new copies would get its bytes. Repair it first, or add --accept-damage.
 
 If the server is the master already, nothing changes. The command succeeds if clients are
 served, and otherwise says what writes wait for.
@@ -53,6 +56,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
 			&cli.BoolFlag{Name: "old-master-dead", Usage: "assert that the old master is off, and that no other server has taken over"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "go on although completed writes may be missing"},
+			&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference in this server's image"},
 		),
 		Action: promote,
 	}
@@ -71,6 +75,7 @@ func promote(c *cli.Context) error {
 		DryRun:        c.Bool("dry-run"),
 		OldMasterDead: c.Bool("old-master-dead"),
 		AcceptLoss:    c.Bool("accept-loss"),
+		AcceptDamage:  c.Bool("accept-damage"),
 	}
 	var r client.PromoteReport
 	err = command(c, a.Promote, volume, request, &r, func(w io.Writer) {
@@ -97,7 +102,15 @@ func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	if r.Needs == "--old-master-dead" {
 		next = "if the old master is off, or answers and leads no more, and no other server has taken over (else two masters go on, and you lose the writes of one): "
 	}
+	if r.Needs == "--accept-damage" {
+		next = "only if status shows no other server in sync that answers: "
+	}
 	next += "blockrepl promote " + r.Volume + " " + r.Needs
+	for _, flag := range []string{"old-master-dead", "accept-loss", "accept-damage"} {
+		if c.Bool(flag) && (flag == "accept-damage" || r.Needs == "--accept-damage") {
+			next += " --" + flag
+		}
+	}
 	for _, flag := range []string{"admin", "host", "certificates", "server"} {
 		if c.IsSet(flag) {
 			next += " --" + flag + " " + c.String(flag)

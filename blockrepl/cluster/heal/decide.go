@@ -18,6 +18,7 @@ type Facts struct {
 	Members map[record.ServerID]MemberCondition // a missing entry is a member in good order
 	Least   time.Duration                       // the minimum of every grace period
 	Pinned  string                              // why its copies must not move automatically, or ""
+	Suspect bool                                // a verify has cast doubt on the master's image
 	Level   record.ServerID                     // the member that the operator asked to move, or zero
 }
 
@@ -217,6 +218,8 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Action = Continue // only the removal is left
 	case to.Trouble != "" && (target.Votes || to.Order != 0 || to.For >= f.targetGrace()):
 		d.Why = f.trouble(move.To)
+	case f.Suspect && move.Cause != roster.Heal:
+		d.Why = "verify found a difference on " + f.Roster.Master().String() + ", from which the new copy is made"
 	case to.Draining:
 		d.Why = move.To.String() + " is being drained"
 	case move.Cause == roster.Heal && from.Trouble == "" && !from.Draining && (target.Role == roster.Witness || f.Roster.HasInSync(move.From)):

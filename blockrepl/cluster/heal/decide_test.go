@@ -45,6 +45,8 @@ func factsOf(t *testing.T, text string) *Facts {
 			f.Level = s
 		case "off":
 			r.HealAfter = 0
+		case "suspect":
+			f.Suspect = true
 		case "pinned":
 			f.Pinned = "pinned"
 		default:
@@ -58,6 +60,8 @@ func factsOf(t *testing.T, text string) *Facts {
 func TestDecide(t *testing.T) {
 	for _, c := range [][2]string{
 		{"c behind", "rest"},
+		{"c draining, c drain d, v suspect", "cancel: verify found a difference on a, from which the new copy is made"},
+		{"c away 2h, c heal d, v suspect", "continue"},
 		{"c away 59m", "wait 1m0s"},
 		{"c away 1h", "heal c, rank 2"},
 		{"b witness, c away 1h", "heal c, rank 3"},

@@ -239,7 +239,7 @@ func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *led, f *Fa
 // factsLocked combines a volume's view with the directory.
 func (h *Healer) factsLocked(now time.Duration, l *led) *Facts {
 	f := &Facts{
-		Name: l.Name(), Roster: l.view.Config.Roster, Least: leastTimeouts * h.PeerTimeout, Pinned: l.pinned, Level: h.leveling[l.ID()].From,
+		Name: l.Name(), Roster: l.view.Config.Roster, Least: leastTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.view.Suspect, Level: h.leveling[l.ID()].From,
 		Members: map[record.ServerID]MemberCondition{h.ID: {Draining: h.stored.Draining}},
 	}
 	for i := range l.view.Peers {

@@ -90,6 +90,8 @@ type Volume interface {
 	// Pinned returns why copies must not move automatically, or "".
 	Pinned() string
 	AllBookmarks(context.Context) (all client.BookmarkList, oldServer string)
+	// Findings returns the differences that verify has found on the reachable copies of a roster.
+	Findings(context.Context, *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error)
 
 	Invite(context.Context, record.ServerID, roster.Role) error
 	Move(context.Context, replica.Move) error

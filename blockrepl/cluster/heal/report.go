@@ -137,10 +137,10 @@ func (o *observed) fixed(ctx context.Context) map[string]string {
 		f.Members[o.view.Peers[i].Server] = MemberCondition{Trouble: troubleOf(&o.view.Peers[i])}
 	}
 	bookmarks, _ := o.AllBookmarks(ctx)
-	fixed := map[string]string{}
+	fixed, unsettled := map[string]string{}, o.unsettled(ctx)
 	for _, m := range f.Roster.Members {
 		why, _ := f.obstacle(m)
-		if why = cmp.Or(why, o.soleBookmark(&bookmarks, m.ID)); why != "" {
+		if why = cmp.Or(why, unsettled, o.soleBookmark(&bookmarks, m.ID)); why != "" {
 			fixed[m.ID.String()] = why
 		}
 	}

@@ -108,6 +108,13 @@ func (h *Healer) goLocked(ctx context.Context, l *led, task func(context.Context
 // start chooses the new member and starts the move.
 func (h *Healer) start(ctx context.Context, l *led) error {
 	move := l.decision.Move
+	if move.Cause != roster.Heal {
+		if why := l.unsettled(ctx); why != "" {
+			return errors.New(why)
+		}
+	} else if h.yieldIfSuspect(ctx, l) {
+		return nil
+	}
 	if l.keepsBookmarks() {
 		bookmarks, _ := l.AllBookmarks(ctx)
 		switch why := l.soleBookmark(&bookmarks, move.From); {
@@ -232,15 +239,25 @@ func (h *Healer) cancel(ctx context.Context, l *led) error {
 	return nil
 }
 
-// handOver promotes a random successor, so that a server's masterships spread.
 func (h *Healer) handOver(ctx context.Context, l *led) error {
-	to := l.decision.Successors[h.rng().IntN(len(l.decision.Successors))]
-	report, err := h.Host.Promote(ctx, to, l.Name(), l.ID())
-	if err == nil && !report.Allowed {
-		err = errors.New(report.Reason)
+	return h.handOverTo(ctx, l, l.decision.Successors)
+}
+
+// handOverTo promotes one of the servers. It begins at a random one, so that a server's masterships spread, and
+// skips those that refuse, as one with a suspect image does.
+func (h *Healer) handOverTo(ctx context.Context, l *led, servers []record.ServerID) error {
+	var refusal error
+	first := h.rng().IntN(len(servers))
+	for i := range servers {
+		to := servers[(first+i)%len(servers)]
+		report, err := h.Host.Promote(ctx, to, l.Name(), l.ID())
+		if err != nil {
+			return fmt.Errorf("hand over to %s: %w", to, err)
+		}
+		if report.Allowed {
+			return nil
+		}
+		refusal = fmt.Errorf("hand over to %s: %s", to, report.Reason)
 	}
-	if err != nil {
-		return fmt.Errorf("hand over to %s: %w", to, err)
-	}
-	return nil
+	return refusal
 }

@@ -279,5 +279,5 @@ func (ev InitStart) take(r *Replica)      { r.initStart(ev) }
 func (ev Init) take(r *Replica)           { r.initialize(ev) }
 func (InitEnd) take(r *Replica)           { r.initEnd() }
 func (Blank) take(r *Replica)             { r.foundBlank() }
-func (ev Stop) take(r *Replica)           { r.stop(ev) }
+func (ev Stop) take(r *Replica)           { r.onStop(ev) }
 func (ev Compared) take(r *Replica)       { r.imageDiffers = ev.Differs }

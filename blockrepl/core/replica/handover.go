@@ -58,8 +58,13 @@ func (r *Replica) handOver() {
 	r.send(p, &wire.HandoverReady{Epoch: r.epoch(), OK: true, Last: r.last, State: r.hard.State})
 }
 
-// onHandoverReady continues the promotion.
+// onHandoverReady continues the promotion. On the master it is a slave's refusal to take over.
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
+	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && !m.OK {
+		p.declinedAt = r.now
+		r.passOver(p)
+		return
+	}
 	if !r.survey.open || !r.survey.handoverAsked || m.Epoch != r.survey.epoch {
 		return
 	}
@@ -88,8 +93,8 @@ func (r *Replica) notHandedOver() {
 	r.endSurvey(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
 }
 
-// onTakeOver handles a stopping peer. From the master the message acts as a Promote command. From a slave it
-// is a request to be excluded.
+// onTakeOver handles a stopping peer. From the master the message acts as a Promote command, which a
+// server with a suspect image declines. From a slave it is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
 		p.probation.Stops = true
@@ -99,10 +104,30 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {
 		return
 	}
+	if r.imageDiffers {
+		r.send(p, &wire.HandoverReady{Epoch: m.Epoch})
+		return
+	}
 	if p.disk.Short() {
 		p.yieldedAt = r.now
 	}
 	r.promote(Promote{})
+}
+
+// onStop begins a graceful stop. A slave that declined earlier may have been repaired since.
+func (r *Replica) onStop(ev Stop) {
+	for _, p := range r.peers {
+		p.declinedAt = 0
+	}
+	r.stop(ev)
+}
+
+// passOver chooses another successor if a stop was waiting for p.
+func (r *Replica) passOver(p *peer) {
+	if id := r.stopID; id != 0 && r.successor == p.id {
+		r.stopID = 0
+		r.stop(Stop{ID: id, Handover: true})
+	}
 }
 
 // stop prepares a graceful stop. With Handover a master asks a live in-sync slave to take over, and finishes
@@ -114,7 +139,7 @@ func (r *Replica) stop(ev Stop) {
 			r.cancelHandover() // otherwise onHandover would refuse the next successor
 		}
 		for _, p := range r.peers {
-			if p.joined && p.state == health.Live && inSync(r.state(), p.id) {
+			if p.joined && p.state == health.Live && inSync(r.state(), p.id) && p.declinedAt == 0 {
 				r.stopID, r.successor, r.master.heir = ev.ID, p.id, p.id
 				r.send(p, &wire.TakeOver{Epoch: r.epoch()})
 				return

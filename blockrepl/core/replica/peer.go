@@ -81,7 +81,9 @@ type linkState struct {
 	disk          wire.Disk // as last announced, for status
 	// yieldedAt is when it asked this server to take over while its disk was full; 0: it did not.
 	yieldedAt Time
-	tableSent record.Seq // in a split brain: AsOf of the last writer table sent to it
+	// declinedAt is when it last refused to take over from this master; 0: it did not.
+	declinedAt Time
+	tableSent  record.Seq // in a split brain: AsOf of the last writer table sent to it
 
 	joined       bool // it answered Join in this epoch
 	joining      bool // Join is sent or being prepared
@@ -227,11 +229,7 @@ func (r *Replica) unlink(p *peer, reason health.Reason) {
 	if r.role() == wire.RoleSlave && r.slave.master == p.id {
 		r.leaveMaster()
 	}
-	if r.stopID != 0 && r.successor == p.id {
-		id := r.stopID // the chosen successor is gone: try another
-		r.stopID = 0
-		r.stop(Stop{ID: id, Handover: true})
-	}
+	r.passOver(p)
 }
 
 // greeting describes this server's state. It hides a candidacy that is not durable yet, because a newer epoch

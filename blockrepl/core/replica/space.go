@@ -229,7 +229,7 @@ func (r *Replica) excludeFull() {
 	any := false
 	for p := range r.linkedInSync() {
 		any = any || !r.short(p, SpaceReserve)
-		if p != nil && !r.short(p, spaceAgain) && p.state == health.Live && !p.resyncing && to == nil {
+		if p != nil && !r.short(p, spaceAgain) && p.state == health.Live && !p.resyncing && (to == nil || p.declinedAt < to.declinedAt) {
 			to = p
 		}
 	}

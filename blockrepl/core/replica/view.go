@@ -42,6 +42,8 @@ type View struct {
 	Slow  pace.Slow
 	Waits pace.Waits
 
+	Suspect bool // a verify has cast doubt on the local image
+
 	Hangs bool // no fsync of the journal has ended for longer than peer_timeout
 
 	Resync   *saved.Resync
@@ -163,7 +165,7 @@ func (r *Replica) View(now Time) View {
 		v.Peers = append(v.Peers, w)
 	}
 	v.State, v.Reasons, v.Next = f.Condition()
-	v.Hangs = f.DiskHangs > 0
+	v.Hangs, v.Suspect = f.DiskHangs > 0, r.imageDiffers
 	return v
 }
 

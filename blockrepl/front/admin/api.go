@@ -73,6 +73,7 @@ func New(s *server.Server, o Options) *API {
 	command(d, "bookmark", d.bookmark)
 	command(d, "rollback", d.refill.RollBack)
 	command(d, "verify", d.verify)
+	command(d, "verdict", verdict)
 	command(d, "init", d.init)
 	command(d, "drop", d.drop)
 	command(d, "fence", d.fence)
@@ -125,6 +126,9 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, sought, body) {
+			return
+		}
+		if err == nil && what == "verify" && d.verifyElsewhere(w, r, body) {
 			return
 		}
 		v := d.find(w, r)

@@ -23,13 +23,18 @@ import (
 
 // promote returns a refusal in the report rather than as an error, to include the findings.
 func (d *API) promote(ctx context.Context, v *server.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+	barred := v.Local().Verify.Suspect() && !q.AcceptDamage
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Promote{ID: id, DryRun: q.DryRun, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
+		return replica.Promote{ID: id, DryRun: q.DryRun || barred, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
 	})
 	if err != nil && (res.Report == nil || res.Report.Allowed) {
 		return client.PromoteReport{}, err
 	}
-	return d.promoteReport(v, &res), nil
+	report := d.promoteReport(v, &res)
+	if barred && report.Allowed && !report.Already {
+		d.barPromotion(ctx, v, &report)
+	}
+	return report, nil
 }
 
 func (d *API) forget(ctx context.Context, v *server.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
@@ -200,10 +205,6 @@ func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (w
 			replica.ErrRefused, doubts, size)
 	}
 	return doubts, nil
-}
-
-func (d *API) verify(ctx context.Context, v *server.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
-	return v.Verify(ctx, q.Repair)
 }
 
 func (d *API) init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {

@@ -10,8 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -69,7 +67,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, s
 	t.unseen(here, view.Reasons)
 	t.hang(here)
 	t.unreadable(&here.Unreadable)
-	t.finding(here.Verify, view.Role)
+	t.finding(here.Verify)
 	if here.Clash != "" {
 		t.add(say.Text("{at}%s", here.Clash), "")
 	}
@@ -213,39 +211,4 @@ func (t *diagnosis) unreadable(u *server.Unreadable) {
 		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
 	}
 	t.add(fmt.Sprintf("the resync of %s cannot pass: %s", u.Stuck, u.Why), "")
-}
-
-// finding reports the differences that verify found in this server's image.
-func (t *diagnosis) finding(x *client.VerifyFinding, role wire.Role) {
-	t.Verify = x
-	if x == nil || t.State != client.StateHealthy && t.State != client.StateDegraded {
-		return
-	}
-	next := t.say.Text("{on}check the files on a client; if they are whole: blockrepl verify %s --repair", t.Name)
-	if role == wire.RoleMaster {
-		next = t.say.Text("check the files on a client; if they are damaged, on another server in sync: blockrepl promote %s; then here: blockrepl verify %s --repair", t.Name, t.Name)
-	}
-	t.State = client.StateDegraded
-	t.add(t.say.Text("{at}%s", found(x)), next)
-}
-
-func found(x *client.VerifyFinding) string {
-	many := ""
-	if len(x.Different) >= resync.ExtentsMax {
-		many = "at least "
-	}
-	return fmt.Sprintf("verify found %s%d differing extents at number %d, %d bytes unlike server %s's, the first at %d",
-		many, len(x.Different), x.Number, x.DifferentBytes, x.Source, x.Different[0].Offset)
-}
-
-// warnOf appends a verify finding to the warning of a promotion or its dry run, because this image would
-// become the reference for the others.
-func warnOf(x *client.VerifyFinding, warning string) string {
-	if x == nil {
-		return warning
-	}
-	if warning != "" {
-		warning += "; "
-	}
-	return warning + "in the image of this server " + found(x)
 }

@@ -15,8 +15,12 @@ import (
 
 // Source is an Answerer's view of its volume.
 type Source interface {
-	// Leads reports whether this server is the master of the epoch and its image is consistent.
+	// Serves reports whether this server leads or follows the epoch and its image is consistent.
+	Serves(record.Epoch) bool
+	// Leads reports whether this server is the master of the epoch.
 	Leads(record.Epoch) bool
+	Hold() ImageVersion // keeps the image as it is until Release, which must come soon
+	Release()
 	// AwaitCommitted waits until the image holds all that is committed now.
 	AwaitCommitted(context.Context) error
 	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
@@ -29,11 +33,12 @@ type Source interface {
 // Answerer serves the hash queries of peers that resync or verify against this image. It handles one at a
 // time, in a goroutine that the first query starts.
 //
-// Comes from: a peer's HashQuery, at the master. Does: compares the hashes with
+// Comes from: a peer's HashQuery. Does: compares the hashes with
 // its own image and reads the blocks that differ. Goes to: the peer, as ExtentData.
 //
-// The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer
-// than the response's Applied, which is sampled after the last read.
+// A master's image keeps changing meanwhile. Each byte of its response is at least as new as the query, and no
+// newer than the response's Applied, which is sampled after the last read. A slave cannot promise the former, so
+// it pauses its applier and answers from the image at exactly Applied.
 type Answerer struct {
 	v      Source
 	img    *image.Image
@@ -109,7 +114,7 @@ func (a *Answerer) run() {
 }
 
 func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
-	if !a.v.Leads(m.Epoch) {
+	if !a.v.Serves(m.Epoch) {
 		return nil // the peer retries
 	}
 	holes := m.Block == 0 && len(m.Hashes) == 0
@@ -117,18 +122,19 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		l.Close("hash query of an unknown shape")
 		return nil
 	}
-	// The peer has applied only records that are committed here, so after this wait the image is at least as
-	// new as the query.
+	// The peer has applied only records that are committed here, so after this wait a master's image is at
+	// least as new as the query.
 	if err := a.v.AwaitCommitted(a.ctx); err != nil {
 		return err
 	}
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
 	if holes {
 		a.listHoles(m, out)
+		out.Applied = a.v.Applying()
 		a.send(l, out, 0)
 		return nil
 	}
-	read, err := a.compare(m, out)
+	read, err := a.compareAt(m, out)
 	if errors.Is(err, image.ErrNoSpace) {
 		return nil // the peer retries, and succeeds once the image is whole
 	}
@@ -141,10 +147,21 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 	return nil
 }
 
-// send completes and sends an answer for which read bytes were read.
-func (a *Answerer) send(l Transport, out *wire.ExtentData, read int64) {
+// compareAt is compare, and also sets out.Applied.
+func (a *Answerer) compareAt(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
+	if !a.v.Leads(m.Epoch) {
+		out.Applied = a.v.Hold().Seq
+		defer a.v.Release()
+		return a.compare(m, out)
+	}
+	read, err = a.compare(m, out)
 	out.Applied = a.v.Applying()
-	if !a.v.Leads(out.Epoch) {
+	return read, err
+}
+
+// send sends an answer for which read bytes were read.
+func (a *Answerer) send(l Transport, out *wire.ExtentData, read int64) {
+	if !a.v.Serves(out.Epoch) {
 		return // the loop publishes this before touching the image, so the data may be from another history
 	}
 	if a.pause(read) == nil {

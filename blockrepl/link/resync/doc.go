@@ -1,8 +1,8 @@
 // Package resync repairs one server's copy of a volume from its peers.
 //
 //	Copier        replaces the image by the master's, window by window, when it is ordered
-//	Verification  compares the image with the master's while clients write, and repairs it if asked
-//	Answerer      the master's side of both
+//	Verification  compares the image with another while clients write, and repairs it by the copies' vote
+//	Answerer      the other side of both
 //	Mender        fetches damaged journal records from any server
 //
 // Images are compared by block hashes, so only differing blocks are transferred. Holes that both images

@@ -133,9 +133,12 @@ type source struct {
 
 var masters = record.Epoch{Counter: 5, Server: record.MustServerID("a")}
 
-func (s *source) Leads(e record.Epoch) bool { return e == masters && !s.over.Load() }
-func (s *source) Applying() record.Seq      { return 42 }
-func (s *source) Busy() bool                { return s.busy != nil && s.busy() }
+func (s *source) Leads(record.Epoch) bool    { return true }
+func (s *source) Serves(e record.Epoch) bool { return e == masters && !s.over.Load() }
+func (s *source) Hold() ImageVersion         { panic("a master does not pause its applier") }
+func (s *source) Release()                   {}
+func (s *source) Applying() record.Seq       { return 42 }
+func (s *source) Busy() bool                 { return s.busy != nil && s.busy() }
 
 func (s *source) AwaitCommitted(context.Context) error {
 	if s.committed != nil {

@@ -10,12 +10,11 @@ import (
 // Findings remembers the differences that a Verification found in the image, until a later one finds it equal or
 // repairs it, or a Copier has compared the whole image.
 //
-// Comes from: the end of a verify or a resync. Goes to: the status, and the journal, so that a differing
-// image does not appear healthy after a restart.
+// Comes from: the end of a verify, here or on a peer, or of a resync. Goes to: the status, and the journal, so
+// that a differing image does not appear healthy after a restart.
 //
-// Hashes cannot show which of two images is right. So a server with a finding stays in service, and is merely
-// chosen last when another can do the job. A client write may also remove the difference, but only the next
-// verify detects that.
+// A server with a finding stays in service, because most of its image is intact, but no planned handover picks
+// it. A client write may also remove the difference, but only the next verify detects that.
 type Findings struct {
 	// Keep starts storing a finding, or deleting it if nil, and returns a function that waits until that is
 	// durable. The last call wins.
@@ -24,7 +23,7 @@ type Findings struct {
 	now atomic.Pointer[client.VerifyFinding] // nil: nothing
 
 	mu sync.Mutex // held while changing now and calling Keep
-	// copies counts completed resyncs. A resync invalidates any verify that began before it ended.
+	// copies counts completed resyncs and the verdicts of peers. Each invalidates any verify that began before.
 	copies int
 	lost   bool // see Restore
 }
@@ -38,6 +37,27 @@ func (f *Findings) Restore(kept *client.VerifyFinding, lost bool) {
 
 // Now returns the current finding, or nil.
 func (f *Findings) Now() *client.VerifyFinding { return f.now.Load() }
+
+// Suspect reports whether the current finding casts doubt on the local image.
+func (f *Findings) Suspect() bool { return f.Now().Suspect() }
+
+// Outvoted stores the damage that a peer's verify found in the local image.
+func (f *Findings) Outvoted(x *client.VerifyFinding) {
+	f.mu.Lock()
+	f.copies++
+	f.changeLocked(f.now.Load(), x, false)
+}
+
+// Agrees clears an undecided difference with a peer, whose own verify has found both images equal.
+func (f *Findings) Agrees(peer string) {
+	f.mu.Lock()
+	old := f.now.Load()
+	if old == nil || old.Source != peer || old.DamagedBytes > 0 {
+		f.mu.Unlock()
+		return
+	}
+	f.changeLocked(old, nil, false)
+}
 
 // Begin must be called before a Verification, and the returned function after it with the remaining
 // differences (nil if none, or repaired). A verify that failed has not seen the whole image, so an earlier

@@ -52,6 +52,15 @@ const (
 	// verifyPoll is how often it checks meanwhile for a new epoch.
 	verifyAsks = 6
 	verifyPoll = time.Second
+	// voteBytes is the unit of a vote. It is a sector, so that damage on two copies rarely meets in one.
+	voteBytes = 512
+	// voteWait bounds the wait for a slave's answer; after that the verification continues without its vote.
+	voteWait = 10 * time.Second
+	// A slave's answer is outdated if it lacks a write to the block, or more than lagMax records: they are read
+	// while the applier is paused. The slave is asked again after lagPause, and a voter up to votePolls times.
+	lagMax    = 4096
+	lagPause  = 20 * time.Millisecond
+	votePolls = 10
 
 	// repairTries bounds the rounds of asking all peers for a damaged record, repairPause apart; after that
 	// the volume fails on this server. fetchTimeout bounds one peer's response.

@@ -1,12 +1,14 @@
 package resync
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"time"
+	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -33,59 +35,97 @@ type ImageVersion struct {
 	Resets int
 }
 
-// Verification compares a slave's image with the master's, block by block, while clients write. It runs once.
+// Verification compares the local image with that of another copy, the source, block by block while clients
+// write. It runs once.
 //
-// Comes from: the operator's verify. Does: finds out which blocks differ; with Repair, the master's bytes
-// replace them. Goes to: Difference.
+// Comes from: the operator's verify. Does: finds the blocks that differ, and has the copies vote on each
+// (vote.go); with Repair, corrects those in which the local image is outvoted. Goes to: Difference.
 //
-// Neither side pauses, so a mismatch may be a write that only one has applied yet. The log settles that. The
-// master answers from an image that includes everything committed when the query arrived, hence everything
-// applied here when it was sent (asked), and nothing above Applied. This server waits until it has reached
-// Applied too, pauses its applier (at holds) and rereads the block. If no record between asked and holds
-// touches the block, both images should have been equal there throughout, so the difference is real.
-// Otherwise the block is queried again. The argument needs one unbroken history, so the verify fails if a
-// resync drops the journal, or if a new epoch begins, which may discard data that the master's image held.
+// No server pauses, so a mismatch may be a write that only one has applied yet. The log settles that. A master
+// answers from an image that includes everything committed when the query arrived, hence everything applied
+// here when it was sent (asked), and nothing above Applied. A slave answers from its image at exactly Applied,
+// which may be below asked. This server waits until it has reached Applied too, pauses its applier (at holds)
+// and rereads the block. If no record between the lower of those numbers and holds touches the block, the
+// images should have been equal there throughout, so the difference is real. Otherwise the block is queried
+// again. The argument needs one unbroken history, so the verify fails if a resync drops the journal, or if a new
+// epoch begins, which may discard data that the master's image held.
 type Verification struct {
 	Volume  Compared
 	Image   *image.Image
 	Tag     uint64
-	Master  Transport
+	Self    record.ServerID
+	Source  Transport
 	Answers *Answers
-	Epoch   record.Epoch // of that master
-	Repair  bool
-	Holes   bool  // the master answers hole queries
-	Work    *Work // receives the progress
-	Log     *slog.Logger
+	Epoch   record.Epoch // that this server and the source lead or follow
+	// Voters lists the copies whose bytes count, normally Self and the source among them. LinkTo returns the link
+	// to any other, or nil.
+	Voters []record.ServerID
+	LinkTo func(record.ServerID) Transport
+	Repair bool
+	Trust  bool  // a repair takes the source's bytes without a vote
+	Holes  bool  // the source answers hole queries
+	Work   *Work // receives the progress
+	Log    *slog.Logger
 
-	found Difference
+	voters []*side // other than Self and the source
+	found  Difference
 }
 
-// Difference is the result of a Verification.
+// Blocks is a set of differing blocks.
+type Blocks struct {
+	Bytes   int64           // in whole Blocks
+	Extents []record.Extent // where, ascending; the first ExtentsMax
+}
+
+// add notes a block; blocks come in ascending order.
+func (b *Blocks) add(x record.Extent) {
+	b.Bytes += x.Len()
+	switch last := len(b.Extents) - 1; {
+	case last >= 0 && b.Extents[last].Hi == x.Lo:
+		b.Extents[last].Hi = x.Hi
+	case len(b.Extents) < ExtentsMax:
+		b.Extents = append(b.Extents, x)
+	}
+}
+
+// Difference is the result of a Verification. A block with damage in several places may count more than once.
 type Difference struct {
-	Compared int64           // bytes
-	Bytes    int64           // that differ, in whole Blocks
-	Extents  []record.Extent // where, ascending; the first ExtentsMax
-	Repaired bool            // the blocks were durably replaced
+	Compared      int64  // bytes
+	Blocks               // that differed
+	Repaired      int64  // bytes that were corrected durably
+	Left          Blocks // that still differ, for one of these reasons:
+	Damaged       int64  // bytes in which the local image is outvoted
+	SourceDamaged Blocks // the source is outvoted
+	Undecided     int64  // bytes without a majority
+	// Absent lists the voters that did not vote on an undecided block.
+	Absent []record.ServerID
 }
 
 // Run compares the whole image. On error it also returns the differences found so far.
 func (r *Verification) Run(ctx context.Context) (Difference, error) {
-	size := r.Image.Size()
+	for _, id := range r.Voters {
+		if id != r.Self && id != r.Source.Peer() && !r.trusts() {
+			r.voters = append(r.voters, &side{id: id, link: r.LinkTo(id)})
+		}
+	}
 	r.Image.DropCache()
-	for r.found.Compared < size {
-		if err := r.next(ctx, size); err != nil {
-			return r.found, fmt.Errorf("at offset %d: %w", r.found.Compared, err)
+	var err error
+	for size := r.Image.Size(); r.found.Compared < size && err == nil; {
+		if err = r.next(ctx, size); err != nil {
+			err = fmt.Errorf("at offset %d: %w", r.found.Compared, err)
 		}
 	}
-	if r.Repair && r.found.Bytes > 0 {
+	if n := r.found.Repaired; n > 0 {
 		// Report a repair only once it would survive a power cut.
-		if err := r.Volume.Sync(); err != nil {
-			return r.found, fmt.Errorf("make %d repaired bytes durable: %w", r.found.Bytes, err)
+		if failed := r.Volume.Sync(); failed != nil {
+			r.found.Repaired = 0
+			err = cmp.Or(err, fmt.Errorf("make %d repaired bytes durable: %w", n, failed))
 		}
-		r.found.Repaired = true
 	}
-	return r.found, nil
+	return r.found, err
 }
+
+func (r *Verification) trusts() bool { return r.Repair && r.Trust }
 
 // next makes a plan from Compared on, and carries it out.
 func (r *Verification) next(ctx context.Context, size int64) error {
@@ -116,27 +156,27 @@ func (r *Verification) plan(ctx context.Context, off, end int64) (plan, error) {
 		return plan{Extent: record.Extent{Lo: off, Hi: end}}, nil
 	}
 	q := holeQuery(r.Epoch, 0, off, end)
-	m, err := r.exchange(ctx, q)
+	m, err := r.exchange(ctx, r.Source, q, forSource)
 	if err != nil {
 		return plan{}, err
 	}
 	p, err := planOf(q, m)
 	if err != nil {
-		return p, fmt.Errorf("the master answered wrongly: %w", err)
+		return p, fmt.Errorf("server %s answered wrongly: %w", r.Source.Peer(), err)
 	}
 	return p.shared(r.Image)
 }
 
 // window compares one window, and rechecks each mismatching block.
 func (r *Verification) window(ctx context.Context, off, n int64) error {
-	asked, m, err := r.ask(ctx, off, n)
-	if err != nil {
+	source := side{id: r.Source.Peer(), link: r.Source}
+	if err := r.ask(ctx, &source, off, n, forSource); err != nil {
 		return err
 	}
-	for i := range m.Chunks {
-		k := &m.Chunks[i]
+	for i := range source.m.Chunks {
+		k := &source.m.Chunks[i]
 		for at := k.Offset; at < k.Offset+k.Length; at += Block {
-			if err := r.block(ctx, asked, m, at, min(Block, off+n-at)); err != nil {
+			if err := r.block(ctx, source, record.Extent{Lo: at, Hi: min(at+Block, off+n)}, k.Offset+k.Length); err != nil {
 				return err
 			}
 		}
@@ -144,88 +184,166 @@ func (r *Verification) window(ctx context.Context, off, n int64) error {
 	return nil
 }
 
-// block decides whether a block differs. m is an answer that covers it.
-func (r *Verification) block(ctx context.Context, asked ImageVersion, m *wire.ExtentData, off, n int64) error {
-	for range verifyTries {
-		if err := r.Volume.Reach(ctx, m.Applied); err != nil {
+// block settles the block x, which the source's answer covers. The mismatch runs on to end, so the voters are
+// asked for all of that at once.
+func (r *Verification) block(ctx context.Context, source side, x record.Extent, end int64) error {
+	for polls, try := 0, 0; try < verifyTries; try++ {
+		if source.m == nil {
+			if err := r.ask(ctx, &source, x.Lo, x.Len(), forSource); err != nil {
+				return err
+			}
+		}
+		upto := source.m.Applied
+		for _, v := range r.voters {
+			if v.covers(x.Lo) {
+				upto = max(upto, v.m.Applied)
+			}
+		}
+		if err := r.Volume.Reach(ctx, upto); err != nil {
 			return err
 		}
-		decided, err := r.decide(asked, m, off, n)
+		decided, err := r.decide(&source, x, polls >= votePolls)
 		if err != nil || decided {
 			return err
 		}
-		if asked, m, err = r.ask(ctx, off, n); err != nil {
+		if source.m != nil { // the difference is real, and votes are missing
+			if polls++; polls > 1 {
+				clock.Sleep(ctx, lagPause)
+			}
+			r.poll(ctx, x.Lo, max(end, x.Hi))
+		} else if source.id != r.Epoch.Server {
+			clock.Sleep(ctx, lagPause)
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 	}
-	return fmt.Errorf("block at %d changes all the time: %w", off, replica.ErrTimeout)
+	return fmt.Errorf("block at %d changes all the time: %w", x.Lo, replica.ErrTimeout)
 }
 
-// decide compares the block while the applier is paused. It returns false if the block was written meanwhile
-// and must be queried again.
-func (r *Verification) decide(asked ImageVersion, m *wire.ExtentData, off, n int64) (bool, error) {
+// poll asks for the missing votes on [lo, hi). A voter that does not answer is not asked again, since each
+// attempt would cost voteWait.
+func (r *Verification) poll(ctx context.Context, lo, hi int64) {
+	for _, v := range r.voters {
+		if v.link == nil || v.covers(lo) {
+			continue
+		}
+		if err := r.ask(ctx, v, lo, hi-lo, forVoter); err != nil {
+			r.Log.Warn("verify continues without the vote of a copy", "server", v.id.String(), "err", err)
+			v.link = nil
+		}
+	}
+}
+
+// decide compares the block while the applier is paused. It returns false if the source must be asked again or,
+// unless final is set, a voter.
+func (r *Verification) decide(source *side, x record.Extent, final bool) (bool, error) {
 	holds := r.Volume.Hold()
 	defer r.Volume.Release()
-	if holds.Resets != asked.Resets {
+	if holds.Resets != source.asked.Resets {
 		return false, fmt.Errorf("%w: this server is being resynced; verify it afterwards", replica.ErrRefused)
 	}
 	if err := r.outdated(); err != nil {
 		return false, err
 	}
-	touched, err := r.touched(asked.Seq+1, holds.Seq, record.Extent{Lo: off, Hi: off + n})
-	if err != nil || touched {
+	ours := make([]byte, x.Len())
+	if err := r.Image.ReadAt(ours, x.Lo); err != nil {
 		return false, err
 	}
-	theirs, err := bytesOf(m, off, n)
-	if err != nil {
-		return false, err
+	theirs, err := r.content(source, holds, x, ours)
+	if theirs == nil || bytes.Equal(ours, theirs) {
+		return theirs != nil, err
 	}
-	if theirs == nil {
-		return true, nil // the master found it equal
+	if r.trusts() {
+		return true, r.settle(x, verdict{better: theirs}, nil)
 	}
-	ours := make([]byte, n)
-	if err := r.Image.ReadAt(ours, off); err != nil {
-		return false, err
+	var votes [][]byte
+	var absent []record.ServerID
+	if slices.Contains(r.Voters, r.Self) {
+		votes = append(votes, ours)
 	}
-	if string(ours) == string(theirs) {
-		return true, nil
+	if slices.Contains(r.Voters, source.id) {
+		votes = append(votes, theirs)
 	}
-	r.differs(off, n)
-	if !r.Repair {
-		return true, nil
+	for _, v := range r.voters {
+		switch vote, err := r.content(v, holds, x, ours); {
+		case err != nil:
+			return false, err
+		case vote != nil:
+			votes = append(votes, vote)
+		case v.link != nil && !final:
+			return false, nil
+		default:
+			absent = append(absent, v.id)
+		}
 	}
-	return true, r.Volume.Overwrite(image.Change{Kind: record.KindWrite, Off: off, Len: n, Data: theirs})
+	return true, r.settle(x, judge(ours, theirs, votes, len(absent)), absent)
 }
 
-// differs notes a block; blocks come in ascending order.
-func (r *Verification) differs(off, n int64) {
-	r.found.Bytes += n
-	x := r.found.Extents
-	switch last := len(x) - 1; {
-	case last >= 0 && x[last].Hi == off:
-		x[last].Hi += n
-	case len(x) < ExtentsMax:
-		r.found.Extents = append(x, record.Extent{Lo: off, Hi: off + n})
+// content returns the bytes that s has in block x. It returns nil, and drops the answer of s, if that answer
+// cannot be compared with the local image at holds.
+func (r *Verification) content(s *side, holds ImageVersion, x record.Extent, ours []byte) ([]byte, error) {
+	if !s.covers(x.Lo) {
+		return nil, nil
 	}
+	since := s.asked.Seq
+	if s.id != r.Epoch.Server {
+		since = min(since, s.m.Applied)
+	}
+	if s.asked.Resets != holds.Resets || s.asked.Seq-since > lagMax || r.touched(since+1, holds.Seq, x) {
+		s.m = nil
+		return nil, nil
+	}
+	theirs, err := bytesOf(s.m, x.Lo, x.Len())
+	if theirs == nil && err == nil {
+		return ours, nil // the peer found it equal
+	}
+	return theirs, err
+}
+
+// settle counts a differing block, and repairs it if asked. The applier is paused.
+func (r *Verification) settle(x record.Extent, v verdict, absent []record.ServerID) error {
+	d := &r.found
+	d.add(x)
+	var err error
+	if v.better != nil && r.Repair {
+		if err = r.Volume.Overwrite(image.Change{Kind: record.KindWrite, Off: x.Lo, Len: x.Len(), Data: v.better}); err == nil {
+			d.Repaired, v.better = d.Repaired+x.Len(), nil
+		}
+	}
+	if v.better != nil {
+		d.Damaged += x.Len()
+	}
+	if v.sourceDamaged {
+		d.SourceDamaged.add(x)
+	}
+	if v.undecided {
+		d.Undecided += x.Len()
+		d.Absent = slices.Compact(slices.SortedFunc(slices.Values(append(d.Absent, absent...)), record.ServerID.Compare))
+	}
+	if v.better != nil || v.sourceDamaged || v.undecided {
+		d.Left.add(x)
+	}
+	return err
 }
 
 // touched reports whether any record in first..last changes x. It assumes so for records that are no longer
 // kept.
-func (r *Verification) touched(first, last record.Seq, x record.Extent) (bool, error) {
+func (r *Verification) touched(first, last record.Seq, x record.Extent) bool {
 	for first <= last {
 		recs, err := r.Volume.Records(first, last)
 		if err != nil {
 			r.Log.Debug("verify: records not kept", "seq", first, "err", err)
-			return true, nil
+			return true
 		}
 		for _, rec := range recs {
 			if rec.Kind == record.KindResize || rec.Kind.ChangesImage() && rec.Extent().Overlaps(x) {
-				return true, nil
+				return true
 			}
 		}
 		first = recs[len(recs)-1].Seq + 1
 	}
-	return false, nil
+	return false
 }
 
 // bytesOf returns a block's data from a response, or nil if the block did not differ.
@@ -245,74 +363,4 @@ func bytesOf(m *wire.ExtentData, off, n int64) ([]byte, error) {
 		return ch.Data[off-k.Offset:][:n], nil
 	}
 	return nil, nil
-}
-
-// ask sends a range's hashes to the master and waits for the response. It also returns the local image's
-// Place from before the hashing.
-func (r *Verification) ask(ctx context.Context, off, n int64) (ImageVersion, *wire.ExtentData, error) {
-	asked := r.Volume.ImageVersion()
-	hashes, err := r.Image.HashBlocks(nil, off, n, Block)
-	if err != nil {
-		return asked, nil, err
-	}
-	m, err := r.exchange(ctx, &wire.HashQuery{Epoch: r.Epoch, Offset: off, Block: Block, Length: n, Hashes: hashes})
-	if err != nil {
-		return asked, nil, err
-	}
-	if m.Offset != off || m.Length != n {
-		return asked, nil, fmt.Errorf("the master answered for %d bytes at %d, asked were %d at %d", m.Length, m.Offset, n, off)
-	}
-	for i := range m.Chunks {
-		if err := within(&m.Chunks[i], off, n); err != nil {
-			return asked, nil, fmt.Errorf("the master answered wrongly: %w", err)
-		}
-	}
-	return asked, m, nil
-}
-
-// exchange gives q an ID, and sends it until the master answers.
-func (r *Verification) exchange(ctx context.Context, q *wire.HashQuery) (*wire.ExtentData, error) {
-	id, answer := r.Answers.Ask()
-	defer r.Answers.Drop(id)
-	q.ID = id
-	for range verifyAsks { // an overloaded master drops queries
-		r.Master.Send(r.Tag, q)
-		if m, err := r.await(ctx, answer); m != nil || err != nil {
-			return m, err
-		}
-	}
-	return nil, fmt.Errorf("%w: the master gave no answer for %v; its status and log may say why", replica.ErrTimeout, verifyAsks*askAgain)
-}
-
-// outdated returns an error once the epoch has changed.
-func (r *Verification) outdated() error {
-	if now := r.Volume.Epoch(); now != r.Epoch {
-		return fmt.Errorf("%w: epoch %v has ended, %v is followed now; verify against its master", replica.ErrRefused, r.Epoch, now)
-	}
-	return nil
-}
-
-// await waits for a response, and returns nil after askAgain. It polls the epoch, because a deposed master
-// stops answering while its link stays up.
-func (r *Verification) await(ctx context.Context, answer <-chan *wire.ExtentData) (*wire.ExtentData, error) {
-	again := time.NewTimer(askAgain)
-	defer again.Stop()
-	look := time.NewTicker(verifyPoll)
-	defer look.Stop()
-	for {
-		if err := r.outdated(); err != nil {
-			return nil, err
-		}
-		select {
-		case m := <-answer:
-			return m, nil
-		case <-look.C:
-		case <-again.C:
-			return nil, nil
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-r.Master.Done():
-			return nil, errors.New("the link to the master was closed; try again")
-		}
-	}
 }

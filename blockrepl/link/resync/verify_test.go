@@ -71,9 +71,9 @@ func (s *slave) Overwrite(c image.Change) error {
 func (s *slave) verify(t *testing.T, repair bool, answer func(*wire.HashQuery) *wire.ExtentData) (Difference, error) {
 	t.Helper()
 	var answers Answers
-	r := &Verification{Volume: s, Image: s.img, Tag: 1, Answers: &answers, Epoch: masters, Repair: repair,
+	r := &Verification{Volume: s, Image: s.img, Tag: 1, Answers: &answers, Epoch: masters, Repair: repair, Trust: true,
 		Holes: s.holes, Work: (&Works{Clock: now}).Begin("verify", s.img.Size()), Log: slog.New(slog.DiscardHandler)}
-	r.Master = newLink("a", func(msg wire.Message) {
+	r.Source = newLink("a", func(msg wire.Message) {
 		if m := answer(msg.(*wire.HashQuery)); m != nil {
 			answers.Deliver(m.ID, m)
 		}
@@ -111,11 +111,11 @@ func TestVerifyReportsAndRepairsDifferences(t *testing.T) {
 	s, a := newSlave(theirs), newAnswerer(t, &source{}, ours)
 	for _, repair := range []bool{false, true} {
 		d, err := s.verify(t, repair, by(t, a))
-		if err != nil || d.Compared != size || d.Bytes != 3*Block+512 || !slices.Equal(d.Extents, want) || d.Repaired != repair {
+		if err != nil || d.Compared != size || d.Bytes != 3*Block+512 || !slices.Equal(d.Extents, want) || (d.Repaired == d.Bytes) != repair {
 			t.Errorf("repair %v: found %+v, %v", repair, d, err)
 		}
 	}
-	if d, err := s.verify(t, true, by(t, a)); err != nil || d.Bytes != 0 || d.Repaired || s.synced != 1 {
+	if d, err := s.verify(t, true, by(t, a)); err != nil || d.Bytes != 0 || d.Repaired != 0 || s.synced != 1 {
 		t.Errorf("after the repair: found %+v, %v; synced %d times", d, err, s.synced)
 	}
 	if !bytes.Equal(content(t, theirs), data) {

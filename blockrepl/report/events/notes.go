@@ -43,7 +43,7 @@ var notes = map[string]noted{
 	replica.NoteOursSetAside: {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},
 	replica.NoteDistrusted:   {client.EventDistrusted, "this server lost records that it had acknowledged: {reason}"},
 
-	"image differs from the master's": {client.EventDiffers, "verify: {bytes} bytes of the image here differ from that of {master}"},
+	"image differs from another copy": {client.EventDiffers, "verify: {bytes} bytes of the image here differ from that of {master}"},
 	replica.NoteFailed:                {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
 	replica.NoteNoImage:               {client.EventFailed, "the {what} cannot be opened yet: {err}"},
 

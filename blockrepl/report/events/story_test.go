@@ -103,7 +103,7 @@ func TestOwnRosterIsReportedOnlyOnceInForce(t *testing.T) {
 
 func TestNotesAreFilledIn(t *testing.T) {
 	s := NewStory(id("b"), state("1.b/4 abc/abc"))
-	e, ok := s.Noted(&replica.Note{Text: "image differs from the master's", Warn: true, Args: []any{"master", "a", "bytes", 4096, "first", 0, "repaired", false}})
+	e, ok := s.Noted(&replica.Note{Text: "image differs from another copy", Warn: true, Args: []any{"master", "a", "bytes", 4096, "first", 0, "repaired", false}})
 	if want := "verify: 4096 bytes of the image here differ from that of a"; !ok || e.Text != want || e.Kind != client.EventDiffers || !e.Warn || e.Args["first"] != "0" {
 		t.Errorf("got %+v, %v", e, ok)
 	}
