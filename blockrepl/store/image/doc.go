@@ -26,7 +26,8 @@
 //
 // A regular file (sparse: holes are punched and found), a block device (opened
 // exclusively; zeroed by the kernel's zero-out or by writing, never by discard
-// alone), a [Thin] device, or any [File], which is how tests and the simulator cut its power.
+// alone), a [Thin] device (discarded, then read back), or any [File], which is how tests and the simulator cut
+// its power.
 //
 // # Clones
 //

@@ -316,10 +316,14 @@ func (im *Image) openDevice(o *Options) (err error) {
 	if have < d.size || d.size == 0 {
 		return tooSmall("device", have, d.size)
 	}
-	if im.use(d); o.Thin != nil {
-		return im.useThin(d, o)
+	if im.use(d); o.Thin == nil {
+		return nil
 	}
-	return nil
+	direct, err := os.OpenFile(o.Path, os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return err
+	}
+	return im.useThin(d, &file{f: direct, fd: int(direct.Fd())}, o)
 }
 
 func (im *Image) use(d *file) {

@@ -4,11 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"unsafe"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: Options.Thin. Does: makes a thinly provisioned device behave like a sparse file. Goes to: the
@@ -19,8 +17,8 @@ import (
 // that it touches, and gets ENOSPC like a write to a file. The next sync releases them, because from then on
 // the pool counts them itself. Overwrites reserve too: the kernel does not reveal which chunks are allocated.
 
-// Thin is a device in a thin pool. Unallocated and discarded chunks must read as zeroes, and so must the
-// unwritten part of a new chunk. Its methods must be safe for concurrent use.
+// Thin is a device in a thin pool. Unallocated chunks must read as zeroes, and so must the unwritten part of a
+// new chunk. Its methods must be safe for concurrent use.
 type Thin interface {
 	// Chunk returns the pool's unit of allocation, in bytes.
 	Chunk() int64
@@ -28,8 +26,8 @@ type Thin interface {
 	Reserve(n int64) (ok, crowded bool)
 	// Release returns claimed bytes whose writes have reached the device.
 	Release(n int64)
-	// Writable reports whether the pool accepts changes at this moment.
-	Writable() bool
+	// Allocation measures the device: the bytes that it has in the pool, and the end of its last chunk there.
+	Allocation() (bytes, end int64, err error)
 	// Space measures the device and its pool.
 	Space() (ThinSpace, error)
 	// Grow makes the device at least size bytes long.
@@ -49,9 +47,14 @@ const settleLeast = 4 << 20
 // thin is a device of a thin pool as a disk.
 type thin struct {
 	*file
+	direct  *file // the same device, read with O_DIRECT
 	pool    Thin
 	chunk   int64
 	discard func(off, n int64) error
+
+	// Invariant: a chunk that is not in used reads as zeroes on the device itself. The image's writer owns it.
+	used    chunkSet
+	dataEnd atomic.Int64 // of the last chunk that was ever in used, in bytes
 
 	mu      sync.Mutex // guards touched and claimed; held over a write, so that no sync releases its claim early
 	touched map[int64]struct{}
@@ -63,15 +66,26 @@ type thin struct {
 	failed  error
 }
 
-// useThin wraps the device that openDevice has opened.
-func (im *Image) useThin(d *file, o *Options) error {
-	t := &thin{file: d, pool: o.Thin, chunk: o.Thin.Chunk(), discard: d.blkDiscard, touched: map[int64]struct{}{}}
+// useThin wraps the device that openDevice has opened. It takes over direct, even after an error.
+func (im *Image) useThin(d, direct *file, o *Options) error {
+	t := &thin{file: d, direct: direct, pool: o.Thin, chunk: o.Thin.Chunk(), discard: d.blkDiscard, touched: map[int64]struct{}{}}
 	if err := t.sync(); err != nil { // so that the pool has counted everything
-		return err
+		return errors.Join(err, direct.close())
 	}
-	s, err := o.Thin.Space()
-	im.disk, im.blank, im.created = t, s.Allocated == 0, o.ThinIsNew
-	return err
+	allocated, end, err := o.Thin.Allocation()
+	if err != nil {
+		return errors.Join(err, direct.close())
+	}
+	t.noteData(0, end)
+	im.disk, im.blank, im.created = t, allocated == 0, o.ThinIsNew
+	return nil
+}
+
+// noteData records that an extent may hold data.
+func (t *thin) noteData(off, end int64) {
+	last := (end + t.chunk - 1) / t.chunk
+	t.used.add(off/t.chunk, last)
+	t.dataEnd.Store(max(t.dataEnd.Load(), last*t.chunk))
 }
 
 func (t *thin) writev(bufs [][]byte, off int64) error {
@@ -84,6 +98,7 @@ func (t *thin) writev(bufs [][]byte, off int64) error {
 		ok, crowded := t.claim(off, end)
 		var err error
 		if ok {
+			t.noteData(off, end)
 			err = t.file.writev(bufs, off)
 		}
 		claimed := t.claimed
@@ -143,71 +158,6 @@ func (t *thin) sync() error {
 	return t.failed
 }
 
-// zero discards whole chunks, since the kernel's zero-out would allocate them.
-func (t *thin) zero(off, n int64, _ bool) error {
-	lo, hi := (off+t.chunk-1)/t.chunk*t.chunk, (off+n)/t.chunk*t.chunk
-	if lo >= hi {
-		return t.clear(off, off+n)
-	}
-	for at, step := lo, max(zeroStep/t.chunk, 1)*t.chunk; at < hi; at += step {
-		if err := t.free(at, min(at+step, hi)); err != nil {
-			return err
-		}
-	}
-	if err := t.clear(off, lo); err != nil {
-		return err
-	}
-	return t.clear(hi, off+n)
-}
-
-// free discards whole chunks. A later write allocates them again, and so needs a new claim.
-//
-// A read-only pool reports success for a discard and keeps the data. It may enter or leave that mode during the
-// discard, so it is asked before and after.
-func (t *thin) free(off, end int64) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for i := off / t.chunk; i < end/t.chunk && len(t.touched) > 0; i++ {
-		delete(t.touched, i)
-	}
-	if t.pool.Writable() {
-		if err := t.discard(off, end-off); err != nil {
-			return fmt.Errorf("discard: %w", err)
-		}
-		if t.pool.Writable() {
-			return nil
-		}
-	}
-	return fmt.Errorf("its thin pool is read-only, as when its metadata is full: %w", unix.ENOSPC)
-}
-
-// clear writes zeroes over the parts of an extent that are not zero yet, and so allocates no new chunk.
-func (t *thin) clear(off, end int64) error {
-	buf := make([]byte, min(end-off, writeMax))
-	for off < end {
-		p := buf[:min(end-off, writeMax-off%writeMax)] // chunks are multiples of writeMax
-		if err := t.readAt(p, off); err != nil {
-			return err
-		}
-		if !record.IsZero(p) {
-			if err := t.writev([][]byte{zeroes[:len(p)]}, off); err != nil {
-				return err
-			}
-		}
-		off += int64(len(p))
-	}
-	return nil
-}
-
-func (d *file) blkDiscard(off, n int64) error {
-	extent := [2]uint64{uint64(off), uint64(n)}
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(d.fd), unix.BLKDISCARD, uintptr(unsafe.Pointer(&extent))); errno != 0 {
-		return errno
-	}
-	// Older kernels allow a readahead to cache the old content while the discard runs.
-	return unix.Fadvise(d.fd, off, n, unix.FADV_DONTNEED)
-}
-
 // prepare grows the device. A failure counts as lack of space, so that the volume waits and retries: the
 // resize has its number, and would fail every server that has the same problem.
 func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err error) {
@@ -220,8 +170,20 @@ func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err e
 	return true, t.zero(t.size, size-t.size, true)
 }
 
-// segment knows no holes: the kernel does not reveal them.
-func (t *thin) segment(_, end int64) (int64, bool, error) { return end, false, nil }
+// segment knows one hole, behind the last chunk: the kernel reveals no others. It asks the pool as well, so that
+// a comparison of copies sees what another program has written there.
+func (t *thin) segment(off, end int64) (int64, bool, error) {
+	if data := t.dataEnd.Load(); off < data {
+		return min(data, end), false, nil
+	}
+	switch _, data, err := t.pool.Allocation(); {
+	case err != nil:
+		return end, false, nil // reading it is always right
+	case off < data:
+		return min(data, end), false, nil
+	}
+	return end, true, nil
+}
 
 func (t *thin) holds(size int64) (missing int64, err error) {
 	u, err := t.usage()
@@ -241,7 +203,7 @@ func (t *thin) spaceNeed() (SpaceNeed, error) {
 // close releases the claims. The last close of a device writes its cache back.
 func (t *thin) close() error {
 	defer t.pool.Release(t.claimed)
-	return t.file.close()
+	return errors.Join(t.direct.close(), t.file.close())
 }
 
 // osFile returns the file or device below an image, or nil for a File.

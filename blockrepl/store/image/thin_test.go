@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -12,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-const testChunk = 128 << 10
+const testChunk = 192 << 10
 
 // filePool is a thin pool with one sparse file as its device. Like a real one, it learns of allocations only
 // at a sync.
@@ -38,7 +40,7 @@ func (p *filePool) allocated() (n int64) {
 func (p *filePool) Chunk() int64 { return testChunk }
 
 func (p *filePool) Reserve(n int64) (ok, crowded bool) {
-	if ok = p.counted+p.claimed+n <= p.total; ok {
+	if ok = !p.readOnly && p.counted+p.claimed+n <= p.total; ok {
 		p.claimed += n
 	}
 	return ok, false
@@ -46,7 +48,15 @@ func (p *filePool) Reserve(n int64) (ok, crowded bool) {
 
 func (p *filePool) Release(n int64) { p.claimed, p.counted = p.claimed-n, p.allocated() }
 
-func (p *filePool) Writable() bool { return !p.readOnly }
+func (p *filePool) Allocation() (bytes, end int64, err error) {
+	for {
+		off, err := unix.Seek(p.d.fd, end, unix.SEEK_DATA)
+		if err != nil {
+			return p.allocated(), end, nil
+		}
+		end = (off/testChunk + 1) * testChunk
+	}
+}
 
 func (p *filePool) Space() (ThinSpace, error) {
 	return ThinSpace{Allocated: p.counted, Free: p.total - p.counted, Total: p.total}, nil
@@ -70,8 +80,21 @@ func openThin(t *testing.T, size, total int64) (*Image, *filePool) {
 	if !p.d.punches {
 		t.Skip("the temporary directory has no holes")
 	}
-	if err := im.useThin(p.d, &Options{Thin: p}); err != nil || !im.Blank() {
-		t.Fatalf("blank %v, %v", im.Blank(), err)
+	if p.reopen(t, im); !im.Blank() {
+		t.Fatal("a new image is not blank")
+	}
+	return im, p
+}
+
+// reopen makes the image forget what it knew, as a restart does.
+func (p *filePool) reopen(t *testing.T, im *Image) {
+	t.Helper()
+	direct, err := os.Open(im.Path())
+	if err = errors.Join(err, im.Sync()); err != nil {
+		t.Fatal(err)
+	}
+	if err := im.useThin(p.d, &file{f: direct, fd: int(direct.Fd())}, &Options{Thin: p}); err != nil {
+		t.Fatal(err)
 	}
 	im.disk.(*thin).discard = func(off, n int64) error {
 		if off%testChunk != 0 || n%testChunk != 0 {
@@ -82,7 +105,6 @@ func openThin(t *testing.T, size, total int64) (*Image, *filePool) {
 		}
 		return p.d.fallocate(unix.FALLOC_FL_PUNCH_HOLE, off, n)
 	}
-	return im, p
 }
 
 // Random changes never allocate more than the pool has. One that does not fit succeeds once the pool has grown.
@@ -136,7 +158,78 @@ func TestThinImageWaitsIfItCannotGrow(t *testing.T) {
 	}
 }
 
-func TestThinImageWaitsIfItsPoolIgnoresADiscard(t *testing.T) {
+// Bug: Linux split a discard inside a chunk, the pool ignored both halves, and the old data stayed.
+func TestThinImageReadsZeroesWhateverADiscardDoes(t *testing.T) {
+	const size = 32 * testChunk
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	rng := rand.New(rand.NewPCG(seed, 0))
+	im, p := openThin(t, size, 4*size)
+	want, got := make([]byte, size), make([]byte, size)
+	for i := range 150 {
+		if i%25 == 24 {
+			p.reopen(t, im)
+		}
+		im.disk.(*thin).discard = func(off, n int64) (err error) {
+			if rng.IntN(8) == 0 {
+				return unix.EOPNOTSUPP
+			}
+			for at := off; at < off+n && err == nil; at += testChunk {
+				if rng.IntN(3) > 0 {
+					err = p.d.fallocate(unix.FALLOC_FL_PUNCH_HOLE, at, testChunk)
+				}
+			}
+			return err
+		}
+		c := Change{Kind: []record.Kind{record.KindWrite, record.KindZero, record.KindTrim}[rng.IntN(3)], Len: sector * (1 + rng.Int64N(size/2/sector))}
+		c.Off = sector * rng.Int64N((size-c.Len)/sector)
+		clear(want[c.Off : c.Off+c.Len])
+		if c.Kind == record.KindWrite {
+			c.Data = bytes.Repeat([]byte{byte(1 + i)}, int(c.Len))
+			copy(want[c.Off:], c.Data)
+		}
+		if err := errors.Join(im.Apply([]Change{c}), im.ReadAt(got, 0)); err != nil || !bytes.Equal(got, want) {
+			t.Fatalf("change %d, %s of %s: equal %v, %v", i, c.Kind, c.extent(), bytes.Equal(got, want), err)
+		}
+	}
+}
+
+// mkfs and fstrim trim terabytes, which must not all be read.
+func TestThinImageReadsBackOnlyWhatMayHoldData(t *testing.T) {
+	im, _ := openThin(t, 8*testChunk, 8*testChunk)
+	trim := Change{Kind: record.KindTrim, Len: 8 * testChunk}
+	write := Change{Kind: record.KindWrite, Off: testChunk, Len: sector, Data: bytes.Repeat([]byte{1}, sector)}
+	if err := errors.Join(im.Apply([]Change{write}), im.Apply([]Change{trim})); err != nil {
+		t.Fatal(err)
+	}
+	im.disk.(*thin).direct.fd = -1
+	if err := im.Apply([]Change{trim}); err != nil {
+		t.Errorf("chunks that are known to be empty were read: %v", err)
+	}
+}
+
+func TestThinImageHasAHoleBehindItsLastChunk(t *testing.T) {
+	im, p := openThin(t, 8*testChunk, 8*testChunk)
+	check := func(chunks int64) {
+		t.Helper()
+		list, err := im.Extents(0, im.Size(), 8)
+		if i := slices.IndexFunc(list, func(s Segment) bool { return s.Hole }); err != nil || i != len(list)-1 || list[i].Lo != chunks*testChunk {
+			t.Errorf("extents %v, %v; want a hole from chunk %d on", list, err, chunks)
+		}
+	}
+	check(0)
+	data := bytes.Repeat([]byte{1}, sector)
+	if err := im.Apply([]Change{{Kind: record.KindWrite, Off: testChunk, Len: sector, Data: data}}); err != nil {
+		t.Fatal(err)
+	}
+	check(2)
+	if err := p.d.write(data, 5*testChunk); err != nil { // by another program
+		t.Fatal(err)
+	}
+	check(6)
+}
+
+func TestThinImageWaitsWhileItsPoolIsReadOnly(t *testing.T) {
 	for _, during := range []bool{false, true} {
 		im, p := openThin(t, testChunk, 8*testChunk)
 		data := bytes.Repeat([]byte{1}, testChunk)

@@ -142,7 +142,7 @@ func unsupported(err error) bool {
 }
 
 // FastZero reports whether zeroes of any length take a moment here: the file
-// system can punch holes, or a Thin discards. Another device's zero-out may be as slow as writing.
+// system can punch holes, or a Thin discards and at worst reads. Another device's zero-out may be as slow as writing.
 func (im *Image) FastZero() bool {
 	d, ok := im.disk.(*file)
 	_, discards := im.disk.(*thin)

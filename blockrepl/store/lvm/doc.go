@@ -20,5 +20,5 @@
 //	mapper.go   asks the device mapper, which is fast enough for the space watch
 //	check.go    finds problems without changing anything
 //
-// Writes, zeroes and growth are in image/thin.go. The package has no goroutines.
+// Writes, zeroes and growth are in image/thin.go and thin_zero.go. The package has no goroutines.
 package lvm

@@ -53,7 +53,6 @@ func askMapper(device string, table bool) (target, error) {
 type poolSpace struct {
 	free, total, chunk int64
 	device             uint64
-	writable           bool // also without free chunks
 }
 
 // measurePool asks the device mapper. LVM puts a layer above a pool once it has thin volumes.
@@ -96,11 +95,11 @@ func parsePool(status, table target) (poolSpace, error) {
 	if _, err := fmt.Sscanf(status.params, "%s %d/%d %d/%d %s %s", &skip, &metaUsed, &meta, &used, &chunks, &skip, &mode); err != nil {
 		return poolSpace{}, fmt.Errorf("unexpected status: %s", status.params)
 	}
-	s.total, s.writable = chunks*s.chunk, mode != "ro"
+	s.total = chunks * s.chunk
 	unfit := func(word string) bool {
 		return word == "needs_check" || word == "skip_block_zeroing" || word == "ignore_discard"
 	}
-	if s.writable && !slices.ContainsFunc(strings.Fields(status.params+" "+table.params), unfit) {
+	if mode != "ro" && !slices.ContainsFunc(strings.Fields(status.params+" "+table.params), unfit) {
 		mappable := (meta - metaUsed - min(meta/16, metaSpareMost)) * mappingsPerBlock
 		s.free = max(0, min(chunks-used, mappable)) * s.chunk
 	}
@@ -109,13 +108,23 @@ func parsePool(status, table target) (poolSpace, error) {
 
 // Allocated returns the bytes that an active thin volume has in its pool. It runs no program.
 func (s *Store) Allocated(lv Name) (int64, error) {
+	bytes, _, err := s.allocation(lv)
+	return bytes, err
+}
+
+// allocation also returns the end of the volume's last chunk, in bytes.
+func (s *Store) allocation(lv Name) (bytes, end int64, err error) {
 	status, err := s.mapper(lv.mapped(), false)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	var sectors int64
-	if _, err := fmt.Sscan(status.params, &sectors); err != nil || status.kind != "thin" {
-		return 0, fmt.Errorf("logical volume %s has the status %s %s", lv, status.kind, status.params)
+	var sectors, last int64
+	n, _ := fmt.Sscan(status.params, &sectors, &last) // an empty volume has "-" as its last sector
+	switch {
+	case status.kind == "thin" && n == 2:
+		return sectors * sectorBytes, (last + 1) * sectorBytes, nil
+	case status.kind == "thin" && n == 1 && sectors == 0:
+		return 0, 0, nil
 	}
-	return sectors * sectorBytes, nil
+	return 0, 0, fmt.Errorf("logical volume %s has the status %s %s", lv, status.kind, status.params)
 }

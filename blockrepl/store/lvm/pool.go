@@ -106,11 +106,7 @@ func (d *device) Release(n int64) {
 	p.claimed, p.measured = p.claimed-n, time.Time{}
 }
 
-// Writable returns false if the pool cannot be measured.
-func (d *device) Writable() bool {
-	space, err := d.pool.measure(0)
-	return err == nil && space.writable
-}
+func (d *device) Allocation() (bytes, end int64, err error) { return d.s.allocation(d.name) }
 
 func (d *device) Space() (image.ThinSpace, error) {
 	space, err := d.pool.measure(measureKept)

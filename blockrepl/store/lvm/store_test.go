@@ -274,9 +274,6 @@ func TestParsePool(t *testing.T) {
 		if (err != nil) != (c.free < 0) || err == nil && got.free != c.free*(64<<10) {
 			t.Errorf("%+v: %+v, %v", c, got, err)
 		}
-		if want := c.free >= 0 && c.status != "Fail" && !strings.Contains(c.status, " ro "); got.writable != want {
-			t.Errorf("%+v: writable %v", c, got.writable)
-		}
 	}
 }
 
@@ -289,5 +286,15 @@ func TestParse(t *testing.T) {
 	for _, setting := range []string{"vg0/thin", "lvm:", "lvm:vg0", "lvm:vg0/a/b", "lvm:--help/thin", "lvm:../thin", "lvm:vg0/th in", "file:/srv"} {
 		_, err := Parse(setting)
 		wantError(t, err, "want file: or lvm:GROUP/POOL")
+	}
+}
+
+func TestAllocationOfAThinVolume(t *testing.T) {
+	for status, want := range map[string][2]int64{"0 -": {0, 0}, "384 767": {192 << 10, 384 << 10}, "384 -": {-1}, "Fail": {-1}, "-": {-1}} {
+		s := &Store{mapper: func(string, bool) (target, error) { return target{kind: "thin", params: status}, nil }}
+		bytes, end, err := s.allocation(Name{"vg0", "db"})
+		if (err != nil) != (want[0] < 0) || err == nil && [2]int64{bytes, end} != want {
+			t.Errorf("status %q: %d bytes up to %d, %v; want %v", status, bytes, end, err, want)
+		}
 	}
 }

@@ -84,6 +84,15 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			blockrepl volume remove --yes big
 			says 'leaves it alone' discard big
 			says blockrepl-big- lvm lvs; says foreign lvm lvs`},
+		// Linux splits a discard inside such a chunk, and the pool ignores both halves.
+		{"ZeroesInChunksOfAnOddSize", `crash a; lvm lvcreate --type thin-pool --zero y --chunksize 192k --size 120M --name odd vg-0
+			sed -i s,vg-0/thin,vg-0/odd, /fs/a.toml; start a
+			blockrepl volume create odd 16MiB --servers a
+			io odd -c 'write -P 7 0 16M' -c 'read -P 7 0 16M'; await uses odd 16
+			for at in 1 5 9 13; do io odd -c "write -z ${at}M 2M" -c "read -P 0 ${at}M 2M" -c "read -P 7 $((at + 2))M 1M"; done
+			await uses odd 9
+			io odd -c 'discard 192k 16192k'
+			crash a; start a; healthy odd; io odd -c 'read -P 7 0 192k' -c 'read -P 0 192k 16192k'; await uses odd 0`},
 	} {
 		if out, err := m.try(". " + functions + "\n" + step.script); err != nil {
 			log, _ := m.try("tail -n 30 /fs/a.log")
