@@ -40,7 +40,7 @@ func runLVM(args ...string) ([]byte, error) {
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()
-	switch text := strings.Join(strings.Fields(complaints.String()), " "); {
+	switch text := strings.Join(strings.Fields(complaints.String()+" "+loggedErrors(out)), " "); {
 	case err == nil:
 		return out, nil
 	case errors.Is(err, exec.ErrNotFound):
@@ -50,6 +50,26 @@ func runLVM(args ...string) ([]byte, error) {
 	default:
 		return nil, fmt.Errorf("lvm %s: %w: %s", args[0], err, text[max(0, len(text)-messageMax):])
 	}
+}
+
+// loggedErrors returns the errors and warnings in a JSON report. From version 2.03.26 on, lvm prints them there
+// instead of on standard error.
+func loggedErrors(out []byte) (text string) {
+	var report struct {
+		Log []struct {
+			Type    string `json:"log_type"`
+			Message string `json:"log_message"`
+		}
+	}
+	if json.Unmarshal(out, &report) != nil && bytes.HasPrefix(bytes.TrimSpace(out), []byte("{")) {
+		return string(out) // lvm does not escape every character, and may have ended halfway
+	}
+	for _, line := range report.Log {
+		if line.Type != "status" && line.Type != "print" {
+			text += line.Message + " "
+		}
+	}
+	return text
 }
 
 // volume is a line of lvs.
