@@ -7,9 +7,10 @@ remove | 0) ;;
 *) exit 0 ;;
 esac
 
-# Nobody would bring a device another server any more.
+# Nothing would reconnect a device any more. Its mark begins with "blockrepl:", with "blockrepl*" if it
+# has several connections, or with "blockrepl-csi:".
 for backend in /sys/block/nbd*/backend; do
-	grep -qs '^blockrepl:' "$backend" || continue
+	grep -qs '^blockrepl[:*-]' "$backend" || continue
 	device=${backend%/backend} device=${device##*/}
 	if grep -q "^/dev/$device[ p]" /proc/mounts || [ -n "$(ls "/sys/block/$device/holders")" ]; then
 		echo "blockrepl: not removed: /dev/$device is in use; umount it first" >&2

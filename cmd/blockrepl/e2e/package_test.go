@@ -261,6 +261,20 @@ start*) echo "$2" >>/running ;;
 esac
 `
 
+func TestPackageStaysWhileOneOfItsDevicesIsMounted(t *testing.T) {
+	r := newPackageRoot(t)
+	r.write("prerm.sh", readIfThere("../../../deploy/packages/prerm.sh"), 0o755)
+	r.mkdir("sys/block/nbd1/holders")
+	r.write("proc/mounts", "/dev/nbd1 /srv ext4 rw 0 0\n", 0o644)
+	for mark, ours := range map[string]bool{"blockrepl:vol0:db1": true, "blockrepl*4:vol0:db1": true, "blockrepl-csi:1:{}": true, "rbd/image": false} {
+		r.write("sys/block/nbd1/backend", mark+"\n", 0o644)
+		out, err := exec.CommandContext(t.Context(), "chroot", r.dir, "/prerm.sh", "remove").CombinedOutput()
+		if (err != nil) != ours || strings.Contains(string(out), "/dev/nbd1 is in use") != ours {
+			t.Errorf("mark %s: %v, %q; want a refusal: %v", mark, err, out, ours)
+		}
+	}
+}
+
 func TestReinstalledPackageRestartsItsUnits(t *testing.T) {
 	r := newPackageRoot(t)
 	r.write("usr/bin/systemctl", systemctlMock, 0o755)
