@@ -73,7 +73,7 @@ type device struct {
 func (ds *devices) adopt() {
 	for path, text := range attach.Marks() {
 		if m, ok := parseMark(text); ok && m.Node == ds.node {
-			ds.keep(m, path)
+			ds.keep(m, ds.local(m, path))
 		}
 	}
 }
@@ -107,7 +107,7 @@ func (d *device) usable() bool {
 func (ds *devices) attach(ctx context.Context, e client.ExportName) (*device, error) {
 	m := deviceMark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly}
 	l := ds.local(m, "")
-	began := time.Now()
+	patient, began := l.Locate, time.Now()
 	l.Locate = func(ctx context.Context) (string, error) { return ds.locate(ctx, m.ID, began) }
 	next := deviceFirst
 	err := l.Connect(ctx, func() (string, error) { return freeDevice(&next) })
@@ -119,7 +119,8 @@ func (ds *devices) attach(ctx context.Context, e client.ExportName) (*device, er
 	case err != nil:
 		return nil, status.Error(codes.Unavailable, withAdvice(err))
 	}
-	return ds.keep(m, l.Device), nil
+	l.Locate = patient
+	return ds.keep(m, l), nil
 }
 
 // freeDevice returns the first candidate from number *next on, and advances next. It skips a device that is still
@@ -140,7 +141,8 @@ func freeDevice(next *int) (string, error) {
 }
 
 // keep starts the goroutine that reconnects a device until it is detached or lost.
-func (ds *devices) keep(m deviceMark, path string) *device {
+func (ds *devices) keep(m deviceMark, l *attach.Local) *device {
+	path := l.Device
 	ctx, stop := context.WithCancel(ds.ctx)
 	d := &device{deviceMark: m, path: path, stop: stop, done: make(chan struct{})}
 	ds.mu.Lock()
@@ -149,7 +151,7 @@ func (ds *devices) keep(m deviceMark, path string) *device {
 	ds.wg.Go(func() {
 		defer close(d.done)
 		for {
-			err := ds.local(m, path).Keep(ctx)
+			err := l.Keep(ctx)
 			if err == nil || ctx.Err() != nil {
 				return
 			}
@@ -182,9 +184,9 @@ func (ds *devices) detach(d *device) error {
 	return nil
 }
 
-func (ds *devices) local(m deviceMark, path string) attach.Local {
+func (ds *devices) local(m deviceMark, path string) *attach.Local {
 	var missing, last time.Time // the first and the latest of the searches in a row that found no volume
-	return attach.Local{Device: path, Mark: m.String(), Server: ds.nbd, Log: ds.log,
+	return &attach.Local{Device: path, Mark: m.String(), Server: ds.nbd, Log: ds.log,
 		Export: client.ExportName{Volume: m.Volume, ID: m.ID, Client: m.Client, Token: m.Token, ReadOnly: m.ReadOnly},
 		Locate: func(ctx context.Context) (string, error) {
 			name, err := ds.locate(ctx, m.ID, time.Time{})

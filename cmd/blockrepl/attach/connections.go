@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -24,9 +23,6 @@ import (
 // request and resends the request on a sibling, where no newer token protects it. The export option queues= makes
 // the server refuse such a write (daemon/export_queues.go). A server without that option gets one connection.
 
-// stayWait is the time in which a server must greet to keep a client whose connection has ended.
-const stayWait = 300 * time.Millisecond
-
 // sockets are the connections with one token.
 type sockets []*os.File
 
@@ -35,6 +31,8 @@ func (s sockets) hungUp() bool { return slices.ContainsFunc(s, hungUp) }
 // shutdown ends the connections, and the kernel reports a dead link for each.
 func (s sockets) shutdown() {
 	for _, f := range s {
+		// Without lingering, the last close frees the large send buffer even if the server never reads it.
+		_ = unix.SetsockoptLinger(int(f.Fd()), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 		_ = unix.Shutdown(int(f.Fd()), unix.SHUT_RDWR) // it may already be closed
 	}
 }
@@ -140,13 +138,10 @@ func (a *attachment) onDeadLink(ctx context.Context) (err error) {
 // stayIfSlow makes the current server the next to try if the kernel's timer may have ended the connection and the
 // server is alive. leaveSilent decides whether it is more than slow.
 func (a *attachment) stayIfSlow(ctx context.Context) {
-	if a.sockets == nil || a.leaving || time.Since(a.connected) < a.config().timeout {
+	if a.leaving || time.Since(a.connected) < a.config().timeout {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, stayWait)
-	defer cancel()
-	i := slices.Index(a.servers(), a.server)
-	if i >= 0 && greetNBD(ctx, a.server, func(net.Conn, *nbdclient.Handshake) error { return nil }) == nil {
+	if i := slices.Index(a.servers(), a.server); i >= 0 && greets(ctx, a.server) {
 		a.next = i
 	}
 }
@@ -156,5 +151,5 @@ func (a *attachment) timeout() time.Duration {
 	if !a.several() {
 		return cmp.Or(a.Timeout, DefaultTimeout)
 	}
-	return (cmp.Or(a.Timeout, DefaultTimeoutSeveral) + time.Second - 1).Truncate(time.Second)
+	return wholeSeconds(cmp.Or(a.Timeout, DefaultTimeoutSeveral))
 }

@@ -140,7 +140,8 @@ func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
 		return nil, err
 	}
 	err = unix.SetNonblock(fd, false)
-	if _, tcp := c.(*net.TCPConn); tcp {
+	_, tcp := c.(*net.TCPConn)
+	if growSendBuffer(fd, tcp); tcp {
 		err = errors.Join(err, tuneTCP(fd, silence))
 	}
 	if err != nil {

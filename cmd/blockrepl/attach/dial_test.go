@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+	"golang.org/x/sys/unix"
 )
 
 func TestAttachNegotiatesWithAServer(t *testing.T) {
@@ -109,6 +111,37 @@ func TestKernelSocketIsNotPolled(t *testing.T) {
 		defer socket.Close()
 		if polled(t, socket.Fd()) {
 			t.Errorf("%s: the poller watches the kernel's socket", network)
+		}
+	}
+}
+
+// Bug: a signal interrupted a send that waited for room, and the kernel failed its request at the next failover.
+func TestSendToAHungServerNeverWaits(t *testing.T) {
+	for network, addr := range map[string]string{"tcp": "127.0.0.1:0", "unix": filepath.Join(t.TempDir(), "s")} {
+		ln, err := net.Listen(network, addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer ln.Close()
+		c, err := net.Dial(network, ln.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		socket, err := kernelSocket(c, time.Second)
+		if err = errors.Join(err, c.Close()); err != nil {
+			t.Fatal(err)
+		}
+		defer socket.Close()
+		request, warning := make([]byte, requestKiB<<10), sockets{socket}.smallBuffer()
+		sent := 0
+		for ; sent < 128; sent++ {
+			if n, _ := unix.SendmsgN(int(socket.Fd()), request, nil, nil, unix.MSG_DONTWAIT); n < len(request) {
+				break
+			}
+		}
+		mayForce := unix.SetsockoptInt(int(socket.Fd()), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 4096) == nil
+		if mayForce && (sent < 128 || warning != "") || sent < 128 && warning == "" {
+			t.Errorf("%s: %d requests of 128 were sent, with the warning %q; CAP_NET_ADMIN: %v", network, sent, warning, mayForce)
 		}
 	}
 }

@@ -6,7 +6,9 @@
 // so a write that is stuck in an old server cannot overwrite a newer one. Neither Run nor [Detach] detaches
 // a device that is in use.
 //
-//	attach.go, run.go    options and the main loop
+//	attach.go, run.go    options; the start and the end of Run
+//	keep.go, offer.go    the main loop, which replaces dead connections
+//	sendbuffer.go        why a send must never wait
 //	servers.go, dial.go  choosing a server and negotiating with it
 //	connections.go       several connections to one server
 //	token.go             connection tokens

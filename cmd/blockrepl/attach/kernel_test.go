@@ -174,6 +174,9 @@ func (k *fakeKernel) serve(m genetlink.Message, _ netlink.Message) ([]genetlink.
 		}
 		k.take(r.sockets)
 		return nil, io.EOF // acknowledged
+	case nbdDisconnect:
+		k.disconnect()
+		return nil, io.EOF
 	}
 	return nil, genltest.Error(int(unix.EOPNOTSUPP))
 }

@@ -241,7 +241,11 @@ func (a *attachment) runLayered(ctx context.Context) error {
 func (a *attachment) leave() error {
 	for {
 		err := a.detach()
-		if err == nil || !a.Writable {
+		if err == nil {
+			return nil
+		}
+		if !a.Writable {
+			a.leaveAttached()
 			return err
 		}
 		names, _ := a.device.users()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -15,7 +16,7 @@ import (
 )
 
 // Comes from: a program that manages many devices and may restart, such as the CSI driver. Does: connects a
-// device to the server on this host, and reconnects it after that server's restarts. Goes to: netlink.go.
+// device to the server on this host, and reconnects it after that server's restarts. Goes to: keep.go.
 //
 // Unlike Run, it never raises its token, so the device cannot take a volume back after client.Fence. One token
 // is enough because all connections lead to one server, which drops the requests of a closed connection.
@@ -28,7 +29,8 @@ const (
 	localRetry  = time.Second    // the longest pause between attempts to reconnect
 )
 
-// Local is a device whose connection leads to the server on this host. Its only state is in the kernel.
+// Local is a device whose connection leads to the server on this host. A restarted program needs only
+// its mark. It is not safe for concurrent use.
 type Local struct {
 	Device string // "/dev/nbd0"
 	Mark   string // stored with the device; see Marks
@@ -38,6 +40,8 @@ type Local struct {
 	// that wraps client.ErrNoVolume if the volume is gone for good.
 	Locate func(context.Context) (string, error)
 	Log    *slog.Logger
+
+	fresh *attachment // from Connect, for Keep
 }
 
 // Marks returns the marks of the attached devices by path.
@@ -56,73 +60,104 @@ func Marks() map[string]string {
 
 // Connect attaches a device. It first waits for a server that offers the volume, until ctx ends, and then calls
 // choose for the path of a free device; it sets Device to that. choose is called again if another program is
-// faster. The error is a client.OldTokenError if the token has been fenced.
+// faster. The error is a client.OldTokenError if the token has been fenced. Call Keep next.
 func (l *Local) Connect(ctx context.Context, choose func() (string, error)) error {
 	k, err := openNBDKernel()
 	if err != nil {
 		return err
 	}
 	defer k.close()
+	return l.connect(ctx, k, func() (d nbdDevice, err error) {
+		if l.Device, err = choose(); err != nil {
+			return d, err
+		}
+		return parseDevice(l.Device)
+	})
+}
+
+func (l *Local) connect(ctx context.Context, k *nbdKernel, choose func() (nbdDevice, error)) error {
 	conn, err := l.dial(ctx)
 	if err != nil {
 		return err
 	}
-	defer conn.sockets.close()
 	for {
-		if l.Device, err = choose(); err != nil {
-			return err
-		}
-		d, err := parseDevice(l.Device)
-		if err != nil {
-			return err
-		}
-		switch err := k.connect(l.config(d), conn); {
-		case err == nil:
-			if err := d.setResend(localResend, func() error { return nil }); err != nil {
-				l.Log.Warn("requests will wait up to 30s after a reconnect", "device", l.Device, "err", err)
+		d, err := choose()
+		if err == nil {
+			a := l.attachment(d, k)
+			if err = a.connect(conn); err == nil {
+				l.fresh = a
+				return nil
+			} else if errors.Is(err, unix.EBUSY) {
+				continue
 			}
-			return nil
-		case !errors.Is(err, unix.EBUSY):
-			return fmt.Errorf("attach %s: %w", l.Device, err)
+			err = fmt.Errorf("attach %s: %w", d.path, err)
 		}
+		conn.sockets.close()
+		return err
 	}
 }
 
 // Keep reconnects the device whenever its connection dies, until ctx ends or the device is detached. If the token
 // was fenced or the volume is gone, it disconnects the device even under a mount, so that requests fail instead
 // of waiting, and returns ErrLost.
-func (l Local) Keep(ctx context.Context) error {
+func (l *Local) Keep(ctx context.Context) error {
 	d, k, err := l.open()
 	if err != nil {
 		return err
 	}
 	defer k.close()
+	return l.keep(ctx, d, k)
+}
+
+func (l *Local) keep(ctx context.Context, d nbdDevice, k *nbdKernel) error {
+	a := cmp.Or(l.fresh, l.attachment(d, k))
+	a.kernel, l.fresh = k, nil
+	defer a.closeSockets()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	dead, err := k.deadLinks(ctx, d.index)
+	dead, err := k.deadLinks(ctx, d.index) // watch also finds a connection that died before this
+	if err == nil {
+		err = a.checkOwned()
+	}
+	if err == nil && a.sockets == nil {
+		err = l.adopt(ctx, a)
+	}
+	if err == nil {
+		err = a.watch(ctx, dead, nil)
+	}
+	switch {
+	case final(err):
+		return errors.Join(fmt.Errorf("%w: %w", ErrLost, err), l.cut(d, k))
+	case errors.Is(err, errDetached):
+		return nil
+	}
+	return err
+}
+
+func (l *Local) adopt(ctx context.Context, a *attachment) error {
+	conn, err := l.dial(ctx)
 	if err != nil {
 		return err
 	}
-	// The connection may have died before the subscription. The kernel drops a socket that it does not need.
-	for k.has(d.index, l.Mark) {
-		conn, err := l.dial(ctx)
-		if final(err) {
-			return errors.Join(fmt.Errorf("%w: %w", ErrLost, err), l.cut(d, k))
-		} else if err != nil {
-			return err
-		}
-		_, err = k.reconfigure(l.config(d), conn.sockets[0])
+	if err := a.adopt(conn); err != nil {
 		conn.sockets.close()
-		if err != nil && k.has(d.index, l.Mark) {
-			return fmt.Errorf("reconnect %s: %w", l.Device, err)
-		}
-		l.Log.Info("device connected", "device", l.Device, "volume", l.Export.Volume)
-		if _, ok := <-dead; !ok {
-			return cmp.Or(ctx.Err(), errors.New("the kernel's messages ended"))
-		}
-		l.Log.Warn("device lost its connection", "device", l.Device, "volume", l.Export.Volume)
+		return cmp.Or(a.checkOwned(), fmt.Errorf("reconnect %s: %w", l.Device, err))
 	}
+	l.Log.Info("device adopted", "device", l.Device, "volume", l.Export.Volume)
 	return nil
+}
+
+func (l *Local) attachment(d nbdDevice, k *nbdKernel) *attachment {
+	return &attachment{device: d, kernel: k, local: l, foreignMark: &l.Mark,
+		Options: Options{Volume: l.Export.Volume, Timeout: localResend, GiveUp: localGiveUp, Out: logLines{l}}}
+}
+
+// logLines logs the lines that Run would print.
+type logLines struct{ *Local }
+
+func (l logLines) Write(line []byte) (int, error) {
+	l.Log.Info("device changed", "volume", l.Export.Volume, "state", strings.TrimSpace(string(line)))
+	return len(line), nil
 }
 
 // ErrLost means that a device can never be reconnected.
@@ -160,10 +195,6 @@ func (l *Local) open() (nbdDevice, *nbdKernel, error) {
 	}
 	k, err := openNBDKernel()
 	return d, k, err
-}
-
-func (l *Local) config(d nbdDevice) deviceConfig {
-	return deviceConfig{index: d.index, backend: l.Mark, deadTimeout: localGiveUp}
 }
 
 // cut disconnects the device if it still has our mark. The kernel does not check the mark for this command.

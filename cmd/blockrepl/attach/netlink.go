@@ -174,6 +174,11 @@ func (k *nbdKernel) resize(index int, backend string, size int64) error {
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrSize, uint64(size)) })
 }
 
+// setTimes changes the timeouts of requests that start from now on.
+func (k *nbdKernel) setTimes(c deviceConfig) error {
+	return k.change(c.index, c.backend, func(e *netlink.AttributeEncoder) { encodeTimes(e, c) })
+}
+
 // clearTimeout stops the kernel from closing connections to slow servers. It also resets the queue's timeout.
 func (k *nbdKernel) clearTimeout(index int, backend string) error {
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrTimeout, 0) })

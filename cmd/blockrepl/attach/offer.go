@@ -8,8 +8,8 @@ import "time"
 // standbyFor is how long a standby connection is offered. It bounds the delay that a restarted process survives.
 const standbyFor = 30 * time.Second
 
-// standby is a connection that the kernel did not take while it had one from an earlier process. This process cannot
-// see whether that one is dead. The zero value is none.
+// standby is a connection that the kernel was not seen to take while it had one from an earlier process. This process
+// cannot see whether that one is dead. The zero value is none.
 type standby struct {
 	conn  *nbdConn
 	until time.Time
@@ -21,6 +21,9 @@ func (s *standby) close() {
 	}
 	*s = standby{}
 }
+
+// blind reports whether the kernel hides which sockets it takes; see reconfigure.
+func (a *attachment) blind() bool { return a.config().timeout == 0 }
 
 // offer passes sockets to the kernel until it has no dead one left to replace, and returns the rest.
 func (a *attachment) offer(list sockets) (rest sockets, err error) {
@@ -40,7 +43,7 @@ func (a *attachment) offerAgain() {
 	case a.standby.conn != nil:
 		a.offerStandby()
 	case a.sockets.hungUp():
-	case a.resendOnly:
+	case a.blind():
 		_, _ = a.offer(a.sockets)
 	default:
 		a.spare, _ = a.offer(a.spare)
@@ -50,7 +53,7 @@ func (a *attachment) offerAgain() {
 // offerStandby offers the standby, even an ended one, because the kernel then announces a dead link again.
 func (a *attachment) offerStandby() {
 	conn := a.standby.conn
-	if rest, _ := a.offer(conn.sockets); len(rest) < len(conn.sockets) {
+	if rest, _ := a.offer(conn.sockets); len(rest) < len(conn.sockets) && !a.blind() {
 		a.standby = standby{}
 		a.keep(conn, rest, true)
 		a.logf("%s continues at %s", a.device.path, conn.server)

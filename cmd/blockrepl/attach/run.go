@@ -27,7 +27,7 @@ const (
 	waitLogEvery = time.Minute // rate limit for logging changed wait reasons
 )
 
-// attachment is one device kept attached.
+// attachment is one device kept attached, by Run or by a Local.
 //
 // Invariant: token increases with every connection, even across restarts. It follows the clock, or the
 // servers' newest token if the clock went backwards.
@@ -36,7 +36,8 @@ type attachment struct {
 
 	device      nbdDevice
 	export      string  // the export name that the server resolved At to
-	foreignMark *string // the device's mark if another program attached it, else nil
+	foreignMark *string // the device's mark if Run did not choose it, else nil
+	local       *Local  // if set, it makes the connections, all with one token
 	kernel      *nbdKernel
 	token       uint64
 	goodToken   uint64 // of the last connection that a server accepted
@@ -53,12 +54,13 @@ type attachment struct {
 
 	standby standby
 	lookout client.Lookout
-	// resendOnly means that the kernel's timer never closes the connection (silence.go). Invariant: it
-	// implies sockets != nil.
+	// resendOnly means that this process has set the kernel's timer to resend soon, and never to close the
+	// connection (silence.go). Invariant: it implies sockets != nil.
 	resendOnly      bool
 	resendOnlyRetry time.Time // when to retry switchToResendOnly
 	hungUpChecks    int       // consecutive checks that found the socket closed without a kernel event
 	size            int64     // minimum size of the volume, in bytes
+	warned          bool      // of a small send buffer
 	waitReason      string
 	waitLogged      time.Time // when waitReason was logged
 }
@@ -74,7 +76,7 @@ func (a *attachment) run(ctx context.Context) error {
 		return err
 	}
 	defer a.known.Close()
-	defer a.standby.close()
+	defer a.closeSockets()
 	if err := a.start(ctx); err != nil {
 		if ctx.Err() == nil {
 			return err
@@ -88,52 +90,15 @@ func (a *attachment) run(ctx context.Context) error {
 	} else { // mounts ordered after the unit wait for this; an error only means that systemd is not listening
 		_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
 	}
-	larger := a.followSize(ctx)
-	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
-	defer a.lookout.Close()
-	silent := time.NewTicker(silencePoll)
-	defer silent.Stop()
-	look := time.NewTicker(checkEvery)
-	defer look.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return a.leave()
-		case _, ok := <-dead:
-			if ctx.Err() != nil {
-				continue // let the ctx.Done case exit
-			}
-			if !ok {
-				return errors.New("attach: the kernel's messages ended")
-			}
-			err = a.onDeadLink(ctx)
-		case offer := <-larger:
-			a.grow(offer)
-		case <-a.lookout.Answered():
-			a.leaveSilent(time.Now())
-		case now := <-silent.C:
-			a.leaveSilent(now)
-			if now.Sub(a.connected) < checkEvery && a.checkOwned() == nil {
-				a.offerAgain()
-			}
-		case now := <-look.C:
-			if err = a.checkOwned(); err == nil && a.endedQuietly() {
-				err = a.reconnect(ctx)
-			}
-			if err == nil {
-				a.offerAgain()
-			}
-			a.switchToResendOnly(now)
-		}
-		if errors.Is(err, errDetached) {
-			return a.exitDetached()
-		}
-		if errors.Is(err, errReplaced) {
-			return a.exitReplaced(err)
-		}
-		if err != nil && ctx.Err() == nil {
-			return err
-		}
+	switch err := a.watch(ctx, dead, a.followSize(ctx)); {
+	case errors.Is(err, errDetached):
+		return a.exitDetached()
+	case errors.Is(err, errReplaced):
+		return a.exitReplaced(err)
+	case ctx.Err() != nil:
+		return a.leave()
+	default:
+		return err
 	}
 }
 
@@ -185,52 +150,16 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	var rest sockets
 	if again {
-		a.resendOnly = false
-		rest, err = a.offer(conn.sockets)
+		err = a.adopt(conn)
 	} else {
-		a.Connections = len(conn.sockets)
-		a.resendOnly = !a.several() && a.device.setResend(a.timeout(), func() error { return nil }) == nil
-		if err = a.kernel.connect(a.config(), conn); err == nil {
-			a.device.widenRequests()
-		}
+		err = a.connect(conn)
 	}
-	a.keep(conn, rest, err == nil && len(rest) < len(conn.sockets))
 	if err != nil {
-		a.standby.close()
+		conn.sockets.close()
 		return nil, a.kernelFailure(err)
 	}
 	return conn, nil
-}
-
-// keep records conn as current if the kernel adopted it. Otherwise conn is closed, or becomes the standby.
-func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
-	a.known.Follow(new(client.Opener), a.Volume, conn.server)
-	a.standby.close()
-	switch {
-	case !taken && a.sockets == nil:
-		a.standby = standby{conn, time.Now().Add(standbyFor)}
-		return
-	case !taken:
-		conn.sockets.close()
-		return
-	}
-	a.sockets.close()
-	a.sockets, a.spare, a.server = conn.sockets, spare, conn.server
-	a.connected, a.leaving, a.hungUpChecks = time.Now(), false, 0
-}
-
-// endedQuietly reports whether a connection has been closed for a full check interval without a kernel
-// event. That happens when another program, such as busybox, disconnects by ioctl and leaves the device
-// configured.
-func (a *attachment) endedQuietly() bool {
-	if !a.sockets.hungUp() {
-		a.hungUpChecks = 0
-		return false
-	}
-	a.hungUpChecks++
-	return a.hungUpChecks > 1
 }
 
 // deviceSize returns the size from sysfs, or the negotiated size until sysfs is updated.
@@ -239,57 +168,6 @@ func (a *attachment) deviceSize(conn *nbdConn) int64 {
 		return size
 	}
 	return conn.info.Size
-}
-
-func (a *attachment) reconnect(ctx context.Context) error {
-	if err := a.checkOwned(); err != nil {
-		return err
-	}
-	began := time.Now()
-	a.logf("connection%s died", to(a.server))
-	cut := a.several() && a.sockets != nil
-	if cut {
-		a.sockets.shutdown()
-		a.stayIfSlow(ctx)
-	}
-	conn, err := a.dialAny(ctx, false)
-	if err != nil {
-		return err
-	}
-	rest := conn.sockets
-	if !a.resendOnly || a.sockets.hungUp() {
-		rest, err = a.offer(rest) // offerAgain repeats this if it came too early
-	}
-	taken := err == nil && (cut || len(rest) < len(conn.sockets)) // after a cut, the kernel will ask for the rest
-	a.keep(conn, rest, taken)
-	switch {
-	case errors.Is(err, unix.EINVAL) && a.checkOwned() != nil:
-		return errDetached
-	case err != nil:
-		return a.kernelFailure(err)
-	case !taken:
-		a.logf("%s keeps its connection, which works", a.device.path)
-		return nil
-	}
-	a.logf("%s continues at %s after %s", a.device.path, conn.server, term.HumanDuration(time.Since(began)))
-	return nil
-}
-
-func to(server client.Addr) string {
-	if server == "" {
-		return ""
-	}
-	return " to " + string(server)
-}
-
-// checkOwned returns errDetached unless the device is attached with our mark. It must be polled, because the
-// kernel sends no event when another program detaches the device.
-func (a *attachment) checkOwned() error {
-	mark, marked := a.device.backend()
-	if !a.device.attached() || marked && mark != a.backend() || !a.kernel.has(a.device.index, a.backend()) {
-		return errDetached
-	}
-	return nil
 }
 
 // exitDetached returns the result of run after another program detached the device. The detach is assumed to
@@ -364,17 +242,6 @@ func (a *attachment) source() string {
 		return a.Volume
 	}
 	return a.Volume + "?at=" + a.At
-}
-
-func (a *attachment) config() deviceConfig {
-	c := deviceConfig{index: a.device.index, backend: a.backend(), deadTimeout: a.GiveUp}
-	switch {
-	case a.several():
-		c.timeout = a.timeout()
-	case !a.resendOnly:
-		c.timeout = max(a.timeout(), cutAfter)
-	}
-	return c
 }
 
 func (a *attachment) kernelFailure(err error) error {

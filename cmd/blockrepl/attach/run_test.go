@@ -3,6 +3,7 @@ package attach
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -196,6 +197,41 @@ func TestKernelSendsAgainSoonAndLeavesNoSlowServer(t *testing.T) {
 	if err := k.write(0); err != nil {
 		t.Error(err)
 	}
+}
+
+// Bug: the first failover after a restart waited 10 s for the kernel's timer, and 5 s more for a hung server.
+func TestFirstFailoverAfterARestartIsQuick(t *testing.T) {
+	a, b := startServer(t), startServer(t)
+	k := newFakeKernel(t)
+	start := func(says string, servers ...client.Addr) *program {
+		p := k.attachAs(func(at *attachment) { at.Timeout = 0 }, false, servers...)
+		p.awaitLine(says)
+		return p
+	}
+	wantTimeout := func(when string, want ...time.Duration) {
+		t.Helper()
+		k.others(func() {
+			if !slices.Contains(want, k.timeout) {
+				t.Errorf("%s the kernel ends a connection after %v, want one of %v", when, k.timeout, want)
+			}
+		})
+	}
+	p := start("is vol0 at", b.addr)
+	k.others(func() { k.openers = 1 })
+	for range 2 {
+		p.stop()
+		p.wait()
+		wantTimeout("without the program", 0)
+		p = start("over the connection that it had", a.addr, b.addr)
+		wantTimeout("after a restart", time.Second)
+	}
+	if err := b.server.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	defer b.server.Process.Signal(syscall.SIGCONT)
+	k.die()
+	p.awaitLine("continues at " + string(a.addr))
+	wantTimeout("after the failover", cutAfter, 0) // or no request to a slow server would ever complete
 }
 
 func TestAttachNoticesThatAnotherProgramDetachedTheDevice(t *testing.T) {

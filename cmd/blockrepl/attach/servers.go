@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -14,6 +16,23 @@ import (
 
 // servers returns the addresses from the command line, followed by those learned since.
 func (a *attachment) servers() []client.Addr { return a.known.With(a.Servers) }
+
+// greetWait is the time in which a server must greet to be tried first.
+const greetWait = 300 * time.Millisecond
+
+func greets(ctx context.Context, server client.Addr) bool {
+	ctx, cancel := context.WithTimeout(ctx, greetWait)
+	defer cancel()
+	return greetNBD(ctx, server, func(net.Conn, *nbdclient.Handshake) error { return nil }) == nil
+}
+
+// preferResponsive makes the first server that greets the next to try. The server of an earlier process's connection
+// is unknown, and may be hung.
+func (a *attachment) preferResponsive(ctx context.Context) {
+	if i := slices.IndexFunc(a.servers(), func(server client.Addr) bool { return greets(ctx, server) }); i >= 0 {
+		a.next = i
+	}
+}
 
 // dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume.
 // With once it fails after the first round, so that an interactive user sees the reasons.

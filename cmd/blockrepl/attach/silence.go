@@ -17,15 +17,34 @@ import (
 //	NBD_ATTR_TIMEOUT 0     sends again if the connection was replaced since, else logs a line and waits
 //
 // The second, resend-only mode allows a short timeout, but this process must then abandon hung servers
-// itself. A device with several connections is always in the first mode (connections.go).
+// itself. It cannot abandon the connection of an earlier process, so an adopted device is in the first mode until
+// that connection ends. A device with several connections always is (connections.go), and a Local never.
 
 const (
 	silencePoll = 250 * time.Millisecond
-	// cutAfter is the minimum timeout in the first mode, and so the time that a slow server has for a
-	// request.
+	// cutAfter is the minimum timeout of this process's own connection in the first mode, and so the time that a
+	// slow server has for a request.
 	cutAfter        = 10 * time.Second
 	resendOnlyEvery = 10 * time.Second // interval between attempts to switch to resend-only mode
 )
+
+// config returns the device's settings, which select the mode.
+func (a *attachment) config() deviceConfig {
+	c := deviceConfig{index: a.device.index, backend: a.backend(), deadTimeout: a.GiveUp}
+	switch {
+	case a.several():
+		c.timeout = a.timeout()
+	case a.resendOnly, a.local != nil:
+	case a.sockets == nil: // a failover takes this long, and a slow server costs just one reconnect
+		c.timeout = wholeSeconds(a.timeout())
+	default:
+		c.timeout = max(wholeSeconds(a.timeout()), cutAfter)
+	}
+	return c
+}
+
+// wholeSeconds rounds up to the unit of the driver's timeouts.
+func wholeSeconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
 
 // setResend sets the period of the request timer. Some kernels block here until in-flight requests complete.
 // before may reset the period, so it runs ahead of the write, and only once sysfs has proved writable.
@@ -40,26 +59,40 @@ func (d nbdDevice) setResend(after time.Duration, before func() error) error {
 	return errors.Join(err, f.Close())
 }
 
-// switchToResendOnly puts an adopted device into resend-only mode once this process owns its connection. It
-// does so only while requests are completing.
+// switchToResendOnly puts an adopted device into resend-only mode once this process owns its connection.
 func (a *attachment) switchToResendOnly(now time.Time) {
 	if a.resendOnly || a.sockets == nil || a.several() || now.Before(a.resendOnlyRetry) {
 		return
 	}
 	a.resendOnlyRetry = now.Add(resendOnlyEvery)
+	a.resendOnly = a.stopCutting()
+}
+
+// stopCutting selects resend-only mode and reports success. It does so only while requests are completing.
+func (a *attachment) stopCutting() bool {
 	if !a.device.progressing() {
+		return false
+	}
+	a.device.widenRequests() // the earlier process may not have
+	return a.device.setResend(a.timeout(), func() error { return a.kernel.clearTimeout(a.device.index, a.backend()) }) == nil
+}
+
+// leaveAttached prepares a device for the time without this process, in which nothing replaces a connection that the
+// kernel's timer has closed.
+func (a *attachment) leaveAttached() {
+	if a.resendOnly || a.several() || a.checkOwned() != nil || a.stopCutting() {
 		return
 	}
-	a.resendOnly = a.device.setResend(a.timeout(), func() error {
-		return a.kernel.clearTimeout(a.device.index, a.backend())
-	}) == nil
+	c := a.config()
+	c.timeout = max(c.timeout, cutAfter)
+	_ = a.kernel.setTimes(c) // the caller already reports that the device is left alone
 }
 
 // leaveSilent shuts the connection down if its server is unresponsive and another one serves the volume. The
 // kernel reports a dead link, which triggers reconnect.
 func (a *attachment) leaveSilent(now time.Time) {
-	if a.sockets == nil {
-		return // an earlier process made the connection; the kernel's timeout closes it
+	if a.sockets == nil || a.local != nil {
+		return // the kernel's timeout closes an earlier process's connection, and a Local has no other server
 	}
 	done, open := a.device.requests()
 	if a.lookout.Token = a.token; a.At != "" || a.ReadOnly {

@@ -1,0 +1,190 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"golang.org/x/sys/unix"
+)
+
+// Run and Local share this file. connect or adopt gives the kernel a first connection, and watch replaces each one
+// that dies.
+
+// connect attaches a free device. After an error the caller still owns conn.
+func (a *attachment) connect(conn *nbdConn) error {
+	a.Connections = len(conn.sockets)
+	a.resendOnly = !a.several() && a.device.setResend(a.timeout(), func() error { return nil }) == nil
+	if err := a.kernel.connect(a.config(), conn); err != nil {
+		a.resendOnly = false
+		return err
+	}
+	a.device.widenRequests()
+	a.keep(conn, nil, true)
+	a.switchToResendOnly(time.Now()) // the kernel may have created the device just now
+	return nil
+}
+
+// adopt takes over a device from an earlier process, whose connection may or may not work. After an error the
+// caller still owns conn.
+func (a *attachment) adopt(conn *nbdConn) error {
+	rest, err := a.offer(conn.sockets)
+	if err == nil {
+		a.keep(conn, rest, len(rest) < len(conn.sockets) && !a.blind())
+	}
+	return err
+}
+
+// watch keeps the device connected until ctx ends or that fails. It returns errDetached if the device is gone.
+// larger may be nil.
+func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-chan sizeOffer) (err error) {
+	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
+	defer a.lookout.Close()
+	silent := time.NewTicker(silencePoll)
+	defer silent.Stop()
+	look := time.NewTicker(checkEvery)
+	defer look.Stop()
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case _, ok := <-dead:
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			if !ok {
+				return errors.New("attach: the kernel's messages ended")
+			}
+			err = a.onDeadLink(ctx)
+		case offer := <-larger:
+			a.grow(offer)
+		case <-a.lookout.Answered():
+			a.leaveSilent(time.Now())
+		case now := <-silent.C:
+			a.leaveSilent(now)
+			if now.Sub(a.connected) < checkEvery && a.checkOwned() == nil {
+				a.offerAgain()
+			}
+		case now := <-look.C:
+			if err = a.checkOwned(); err == nil && a.endedQuietly() {
+				err = a.reconnect(ctx)
+			}
+			if err == nil {
+				a.offerAgain()
+				a.switchToResendOnly(now)
+			}
+		}
+	}
+	return err
+}
+
+func (a *attachment) reconnect(ctx context.Context) error {
+	if err := a.checkOwned(); err != nil {
+		return err
+	}
+	began := time.Now()
+	a.logf("connection%s died", to(a.server))
+	cut := a.several() && a.sockets != nil
+	if cut {
+		a.sockets.shutdown()
+	}
+	conn, err := a.redial(ctx)
+	if err != nil {
+		return err
+	}
+	rest := conn.sockets
+	if !a.blind() || a.sockets == nil || a.sockets.hungUp() {
+		rest, err = a.offer(rest) // offerAgain repeats this if it came too early
+	}
+	taken := err == nil && (cut || len(rest) < len(conn.sockets)) // after a cut, the kernel will ask for the rest
+	a.keep(conn, rest, taken)
+	switch {
+	case errors.Is(err, unix.EINVAL) && a.checkOwned() != nil:
+		return errDetached
+	case err != nil:
+		return a.kernelFailure(err)
+	case !taken:
+		a.logf("%s keeps its connection, which works", a.device.path)
+		return nil
+	}
+	a.logf("%s continues at %s after %s", a.device.path, conn.server, term.HumanDuration(time.Since(began)))
+	return nil
+}
+
+// redial waits for a new connection.
+func (a *attachment) redial(ctx context.Context) (*nbdConn, error) {
+	if a.local != nil {
+		return a.local.dial(ctx)
+	}
+	if a.sockets == nil {
+		a.preferResponsive(ctx)
+	} else if a.several() {
+		a.stayIfSlow(ctx)
+	}
+	return a.dialAny(ctx, false)
+}
+
+func to(server client.Addr) string {
+	if server == "" {
+		return ""
+	}
+	return " to " + string(server)
+}
+
+// checkOwned returns errDetached unless the device is attached with our mark. It must be polled, because the
+// kernel sends no event when another program detaches the device.
+func (a *attachment) checkOwned() error {
+	mark, marked := a.device.backend()
+	if !a.device.attached() || marked && mark != a.backend() || !a.kernel.has(a.device.index, a.backend()) {
+		return errDetached
+	}
+	return nil
+}
+
+// keep records conn as current if the kernel adopted it. Otherwise conn is closed, or becomes the standby.
+func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
+	if a.local == nil {
+		a.known.Follow(new(client.Opener), a.Volume, conn.server)
+	}
+	a.standby.close()
+	switch {
+	case !taken && a.sockets == nil:
+		a.standby = standby{conn, time.Now().Add(standbyFor)}
+		return
+	case !taken:
+		conn.sockets.close()
+		return
+	}
+	before := a.config()
+	a.sockets.close()
+	a.sockets, a.spare, a.server = conn.sockets, spare, conn.server
+	a.connected, a.leaving, a.hungUpChecks = time.Now(), false, 0
+	if c := a.config(); c != before {
+		_ = a.kernel.setTimes(c) // the next check finds the cause of an error
+	}
+	if warning := conn.sockets.smallBuffer(); warning != "" && !a.warned {
+		a.warned = true
+		a.logf("%s: %s", a.device.path, warning)
+	}
+}
+
+// closeSockets releases this process's descriptors. The device keeps its connections.
+func (a *attachment) closeSockets() {
+	a.standby.close()
+	a.sockets.close()
+	a.sockets, a.spare, a.resendOnly = nil, nil, false
+}
+
+// endedQuietly reports whether a connection has been closed for a full check interval without a kernel
+// event. That happens when another program, such as busybox, disconnects by ioctl and leaves the device
+// configured.
+func (a *attachment) endedQuietly() bool {
+	if !a.sockets.hungUp() {
+		a.hungUpChecks = 0
+		return false
+	}
+	a.hungUpChecks++
+	return a.hungUpChecks > 1
+}

@@ -1,0 +1,34 @@
+package attach
+
+import (
+	"math"
+
+	"golang.org/x/sys/unix"
+)
+
+// The driver sends a request in the context of the program that makes it. If the send waits for room and a signal
+// interrupts it, newer kernels leave the rest to a worker, which fails the request with EIO when the connection ends,
+// instead of resending it. So a send must never wait.
+
+// sendBufferBytes is the most that the kernel accepts. It is a limit and no allocation: the socket holds at most a copy
+// of the requests in flight, 128 for each connection.
+const sendBufferBytes = math.MaxInt32 / 2
+
+// growSendBuffer lifts the limits of a socket's send buffer. smallBuffer reports a failure.
+func growSendBuffer(fd int, tcp bool) {
+	// Without CAP_NET_ADMIN, net.core.wmem_max is the limit. TCP's automatic sizing usually exceeds that.
+	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, sendBufferBytes) != nil && !tcp {
+		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, sendBufferBytes)
+	}
+	if tcp { // net.ipv4.tcp_notsent_lowat would make sends wait too
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, math.MaxInt32)
+	}
+}
+
+// smallBuffer returns a warning if a send may have to wait, and otherwise "".
+func (s sockets) smallBuffer() string {
+	if n, err := unix.GetsockoptInt(int(s[0].Fd()), unix.SOL_SOCKET, unix.SO_SNDBUF); err != nil || n >= sendBufferBytes {
+		return ""
+	}
+	return "its send buffer is small, so a program that receives signals may get an I/O error at a failover; grant this process CAP_NET_ADMIN"
+}
