@@ -66,27 +66,36 @@ func parseOptions(options map[string]string) (q client.CreateRequest, err error)
 	return q, nil
 }
 
-// Create implements volume.Driver. It succeeds if the volume exists, so that every host can run the same command.
-func (p *plugin) Create(r *volume.CreateRequest) error {
-	return p.locked("create", r.Name, func(ctx context.Context, _ *slot) error {
+// Create succeeds if the volume exists, so that every host can run the same command.
+func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
+	return p.request(ctx, "create", r.Name, changeWait, func(ctx context.Context) error {
 		q, err := parseOptions(r.Options)
 		if err != nil {
 			return err
 		}
-		v, err := lookUp(ctx, p.Admin, r.Name)
-		switch {
-		case err == nil && q.SizeBytes > v.SizeBytes:
-			return fmt.Errorf("it exists with %s; to enlarge it: blockrepl resize %s %s", units.Exact(v.SizeBytes), v.Name, units.Exact(q.SizeBytes))
-		case !errors.Is(err, errNoVolume):
-			return err
-		case q.SizeBytes == 0:
-			return fmt.Errorf("a new volume needs a size: docker volume create -d blockrepl -o size=10GiB %s", r.Name)
-		}
-		if err := p.checkNotHidden(ctx, cmp.Or(q.Copies, copiesDefault)); err != nil {
-			return err
-		}
-		return p.create(ctx, r.Name, q)
+		return p.inTurn(ctx, r.Name, func(*slot) error { return p.createMissing(ctx, r.Name, q) })
 	})
+}
+
+func (p *plugin) createMissing(ctx context.Context, name string, q client.CreateRequest) error {
+	v, err := p.find(ctx, name)
+	switch {
+	case err == nil && q.SizeBytes > v.SizeBytes:
+		return fmt.Errorf("it exists with %s; to enlarge it: blockrepl resize %s %s", units.Exact(v.SizeBytes), v.Name, units.Exact(q.SizeBytes))
+	case !errors.Is(err, errNoVolume):
+		return err
+	case q.SizeBytes == 0:
+		return fmt.Errorf("a new volume needs a size: docker volume create -d blockrepl -o size=10GiB %s", name)
+	}
+	if err := p.checkNotHidden(ctx, cmp.Or(q.Copies, copiesDefault)); err != nil {
+		return err
+	}
+	if err := p.create(ctx, name, q); err != nil {
+		return err
+	}
+	p.seen.change(func(uuids map[string]string) { uuids[name] = "" })
+	_, _ = p.learn(ctx) // or the next survey finds the uuid
+	return nil
 }
 
 // checkNotHidden returns an error if all copies of a volume could be on servers that do not answer. Containers would

@@ -19,27 +19,27 @@ const sweepEvery = 2 * time.Second
 
 var errLost = errors.New("it was released or rolled back while this host had it mounted; restart this host")
 
-// Mount implements volume.Driver.
-func (p *plugin) Mount(r *volume.MountRequest) (*volume.MountResponse, error) {
-	err := p.locked("mount", r.Name, func(ctx context.Context, s *slot) error {
-		rec, err := p.state.load(r.Name)
-		if err != nil {
-			return err
+// Mount waits for servers that are away, until the caller hangs up or mountWait has passed.
+func (p *plugin) Mount(ctx context.Context, r *volume.MountRequest) (*volume.MountResponse, error) {
+	err := p.request(ctx, "mount", r.Name, mountWait, func(ctx context.Context) error {
+		var away error // the last such error, which says more than a timeout
+		for {
+			err := p.inTurn(ctx, r.Name, func(s *slot) error { return p.addUser(ctx, s, r.Name, r.ID) })
+			switch {
+			case err != nil && away != nil && ctx.Err() != nil:
+				return away
+			case !isAway(err):
+				return err
+			case away == nil:
+				p.Log.Info("mount waits", "volume", Prefix+r.Name, "err", err)
+			}
+			select {
+			case <-ctx.Done():
+				return err
+			case <-time.After(mountPause):
+				away = err
+			}
 		}
-		if rec, err = p.own(ctx, s, r.Name, rec); err == nil {
-			err = p.mount(ctx, s, r.Name, rec)
-		}
-		if err == nil {
-			err = ctx.Err() // Docker may have given up, and would never unmount
-		}
-		if err == nil {
-			rec.Users[r.ID]++
-			return p.state.save(r.Name, rec)
-		}
-		if rec != nil && len(rec.Users) == 0 {
-			_ = p.release(ctx, s, r.Name, rec) // the sweep tries again, and logs a failure
-		}
-		return err
 	})
 	if err != nil {
 		return nil, err
@@ -47,7 +47,32 @@ func (p *plugin) Mount(r *volume.MountRequest) (*volume.MountResponse, error) {
 	return &volume.MountResponse{Mountpoint: p.state.dataDir(r.Name)}, nil
 }
 
-// own makes sure that this host owns the volume. It returns the volume's record, if any, even after an error.
+// addUser makes one attempt to mount a volume for Docker's id.
+func (p *plugin) addUser(ctx context.Context, s *slot, name, id string) error {
+	rec, err := p.state.load(name)
+	if err != nil {
+		return err
+	}
+	if rec, err = p.own(ctx, s, name, rec); err == nil {
+		if err = p.mount(ctx, s, name, rec); err != nil {
+			if _, lost := (target{p.NBD, name, rec.UUID}).owner(ctx); isAway(lost) { // the server has just left
+				err = lost
+			}
+		}
+	}
+	if err == nil {
+		err = ctx.Err() // Docker may have given up, and would never unmount
+	}
+	if err == nil {
+		return p.state.update(name, func(rec *record) { rec.Users[id]++ })
+	}
+	if !isAway(err) {
+		_ = p.releaseUnused(ctx, s, name) // the sweep tries again, and logs a failure
+	}
+	return err
+}
+
+// own makes sure that this host owns the volume.
 func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*record, error) {
 	if rec != nil && attach.DeviceOf(Prefix+name, rec.Client) != "" {
 		by, err := target{p.NBD, name, rec.UUID}.owner(ctx)
@@ -60,7 +85,7 @@ func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*r
 		return rec, fmt.Errorf("its device was detached while in use; stop its containers, and type: umount %s", p.state.mountPoint(name))
 	}
 	s.stopKeeper()
-	v, err := lookUp(ctx, p.Admin, name)
+	v, err := p.reach(ctx, name)
 	if err != nil {
 		return rec, err
 	}
@@ -92,21 +117,56 @@ func (p *plugin) mount(ctx context.Context, s *slot, name string, rec *record) e
 	return os.MkdirAll(p.state.dataDir(name), 0o755)
 }
 
-// Unmount implements volume.Driver. It ignores an ID that it does not know.
-func (p *plugin) Unmount(r *volume.UnmountRequest) error {
-	return p.locked("unmount", r.Name, func(ctx context.Context, s *slot) error {
-		rec, err := p.state.load(r.Name)
-		if err != nil || rec == nil {
-			return err
+// Unmount succeeds once the user is off the record, because Podman never mounts a volume again after an error. It
+// does not wait for the turn, which a request to a dead server may hold. It ignores an ID that it does not know.
+func (p *plugin) Unmount(ctx context.Context, r *volume.UnmountRequest) error {
+	return p.request(ctx, "unmount", r.Name, releaseWait, func(ctx context.Context) error {
+		var unused *record
+		err := p.state.update(r.Name, func(rec *record) {
+			if rec.Users[r.ID]--; rec.Users[r.ID] <= 0 {
+				delete(rec.Users, r.ID)
+			}
+			if len(rec.Users) == 0 {
+				unused = rec
+			}
+		})
+		if err == nil && unused != nil {
+			p.awaitRelease(ctx, target{p.NBD, r.Name, unused.UUID})
 		}
-		if rec.Users[r.ID]--; rec.Users[r.ID] <= 0 {
-			delete(rec.Users, r.ID)
-		}
-		if err := p.state.save(r.Name, rec); err != nil || len(rec.Users) > 0 {
-			return err
-		}
-		return p.release(ctx, s, r.Name, rec)
+		return err
 	})
+}
+
+// awaitRelease starts to release a volume, and waits while that can succeed, so that another host can mount it
+// right after Unmount. The sweep finishes what is left.
+func (p *plugin) awaitRelease(ctx context.Context, t target) {
+	done := make(chan struct{})
+	p.tasks.Go(func() {
+		defer close(done)
+		ctx, cancel := context.WithTimeout(p.ctx, changeWait)
+		defer cancel()
+		_ = p.inTurn(ctx, t.name, func(s *slot) error { return p.note(s, t.name, p.releaseUnused(ctx, s, t.name)) })
+	})
+	for answers := true; answers; {
+		select {
+		case <-done:
+			return
+		case <-time.After(probeWait):
+		}
+		probe, cancel := context.WithTimeout(ctx, probeWait)
+		_, err := t.owner(probe)
+		answers = err == nil
+		cancel()
+	}
+}
+
+// releaseUnused releases a volume whose record has no users.
+func (p *plugin) releaseUnused(ctx context.Context, s *slot, name string) error {
+	rec, err := p.state.load(name)
+	if err != nil || rec == nil || len(rec.Users) > 0 {
+		return err
+	}
+	return p.release(ctx, s, name, rec)
 }
 
 // release undoes a mount. It stops at a device that is in use, as by a mount in a container's namespace.
@@ -120,7 +180,13 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 		}
 	}
 	s.stopKeeper()
-	if err := (target{p.NBD, name, rec.UUID}).free(ctx, p.host); err != nil {
+	err := target{p.NBD, name, rec.UUID}.free(ctx, p.host)
+	if isAway(err) { // the record must outlast an outage, or the volume would keep its owner for good
+		if list, listErr := p.learn(ctx); listErr == nil && errors.Is(p.whyMissing(ctx, list, name, rec.UUID), errNoVolume) {
+			err = nil
+		}
+	}
+	if err != nil {
 		return err
 	}
 	return p.state.forget(name)
@@ -200,5 +266,5 @@ func (p *plugin) adopt(ctx context.Context, s *slot, name, device string, rec *r
 		}
 	}
 	rec.Lost = true
-	return p.state.save(name, rec)
+	return p.state.update(name, func(rec *record) { rec.Lost = true })
 }

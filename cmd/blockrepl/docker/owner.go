@@ -44,9 +44,8 @@ const (
 )
 
 var (
-	errNoVolume = errors.New("no running server has the volume")
-	errForeign  = errors.New("it was not created by this version of the plugin, or its file " + ownerFile + " was changed; copy its data to a new volume")
-	errHeld     = errors.New("another client is writing to it; see: blockrepl status")
+	errForeign = errors.New("it was not created by the plugin, or its file " + ownerFile + " was changed; copy its data to a new volume")
+	errHeld    = errors.New("another client is writing to it; see: blockrepl status")
 )
 
 // ownedError reports that another mount owns the volume.
@@ -137,7 +136,7 @@ func (t target) take(ctx context.Context, host string) (string, error) {
 // free gives the volume up if the host owns it.
 func (t target) free(ctx context.Context, host string) error {
 	by, err := t.owner(ctx)
-	if errors.Is(err, errNoVolume) || errors.Is(err, errForeign) || err == nil && !belongsTo(by, host) {
+	if errors.Is(err, errForeign) || err == nil && !belongsTo(by, host) {
 		return nil
 	} else if err != nil {
 		return err
@@ -205,7 +204,7 @@ func (t target) readOwner(c *nbdclient.Conn) (ownerAt int64, by string, err erro
 func (t target) connect(ctx context.Context, export client.ExportName, use func(*nbdclient.Conn) error) error {
 	raw, err := new(net.Dialer).DialContext(ctx, t.addr.Network(), t.addr.Target())
 	if err != nil {
-		return fmt.Errorf("%w; is the server running? see: systemctl status blockrepl", err)
+		return serverAway(err)
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
@@ -215,20 +214,28 @@ func (t target) connect(ctx context.Context, export client.ExportName, use func(
 	if err == nil {
 		c, err = h.Go(export.String())
 	}
-	if err == nil {
+	if err != nil {
+		err = noAnswer(t.name, err)
+	} else {
 		err = use(c)
 		_ = c.Disconnect() // without it the server waits for the client's return, which is harmless
 	}
 	no, refused := errors.AsType[*nbdclient.Refusal](err)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return fmt.Errorf("the volume does not answer; see: blockrepl status %s: %w", t.volume(), ctx.Err())
+		return noAnswer(t.name, ctx.Err())
 	case refused && no.Kind == nbdclient.UnknownExport:
-		return errNoVolume
+		return noCopy(t.name)
 	case refused && client.ReadOldToken(no.Text) != nil:
 		return client.ReadOldToken(no.Text)
+	case refused && no.Kind == nbdclient.TLSRequired:
+		return no
 	}
 	return err
+}
+
+func noAnswer(name string, err error) error {
+	return awayError{fmt.Errorf("the volume does not answer; see: blockrepl status %s: %w", Prefix+name, err)}
 }
 
 // transfer sends one read or write, and waits for the reply.
@@ -237,12 +244,12 @@ func transfer(c *nbdclient.Conn, cmd nbdclient.Cmd, off int64, data []byte) erro
 		return errHeld
 	}
 	if err := errors.Join(c.Send(&nbdclient.Request{Cmd: cmd, Off: off, Len: int64(len(data)), Data: data}), c.Flush()); err != nil {
-		return err
+		return serverAway(err)
 	}
 	r, err := c.Recv()
 	switch {
 	case err != nil:
-		return err
+		return serverAway(err)
 	case errors.Is(r.Err, syscall.EPERM):
 		return errHeld
 	}

@@ -55,7 +55,7 @@ func TestReleasedMountNeverWritesAgain(t *testing.T) {
 	name, err := v.take(ctx, dead.host)
 	must(t, err)
 	must(t, v.free(ctx, next.host)) // not its own
-	wantError(t, next.Remove(&volume.RemoveRequest{Name: "data"}), "mounted by "+name)
+	wantError(t, next.Remove(t.Context(), &volume.RemoveRequest{Name: "data"}), "mounted by "+name)
 	mount, err := (&client.Opener{Client: name}).Open(ctx, v.volume(), o.NBD) // idle, so it does not hold the volume
 	must(t, err)
 	defer mount.Close()

@@ -6,16 +6,14 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
-	"github.com/docker/go-plugins-helpers/volume"
 )
 
 // Prefix starts the name of every volume that the plugin shows.
@@ -26,9 +24,21 @@ const (
 	// nameMax keeps the name of a draft within the 64 characters of a volume's name.
 	nameMax = 64 - len("docker-.") - idLength
 	// Docker waits two minutes for a create or a mount, and one for the rest. The plugin gives up earlier, so that
-	// the user sees the reason.
+	// the user sees the reason. A mount uses nearly all of its time: after a power cut Docker starts each container
+	// only once, and the other servers may still be booting.
+	mountWait  = 110 * time.Second
+	mountPause = 500 * time.Millisecond
 	changeWait = 50 * time.Second
 	queryWait  = 20 * time.Second
+	// recallWait bounds a query that the plugin can answer from memory. Podman waits five seconds by default.
+	recallWait = 3 * time.Second
+	// An unmount waits for the volume's release for releaseWait, but only for twice probeWait if the volume does not
+	// answer.
+	releaseWait = 40 * time.Second
+	probeWait   = 2 * time.Second
+	// surveyEvery is the interval at which the plugin lists the volumes. It asks about surveyWidth missing ones at once.
+	surveyEvery = time.Minute
+	surveyWidth = 8
 	// briefWait and briefPause bound the retries while the servers still count a client that has just left.
 	briefWait  = 3 * time.Second
 	briefPause = 50 * time.Millisecond
@@ -43,11 +53,12 @@ type Options struct {
 	Log      *slog.Logger
 }
 
-// plugin implements volume.Driver.
+// plugin serves Docker's requests, each in an exported method.
 type plugin struct {
 	Options
 	ctx   context.Context // ends with Serve
 	state *state
+	seen  *seen
 	host  string // this host's client name, unique even if its host name is not
 	tasks sync.WaitGroup
 
@@ -74,6 +85,10 @@ func Serve(ctx context.Context, o Options) error {
 		return err
 	}
 	defer st.close()
+	known, err := openSeen(st, o.Log)
+	if err != nil {
+		return err
+	}
 	hostname, err := os.Hostname()
 	if err != nil {
 		return err
@@ -83,14 +98,15 @@ func Serve(ctx context.Context, o Options) error {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
-	p := &plugin{Options: o, ctx: ctx, state: st, host: "docker@" + hostname + "/" + st.id, slots: map[string]*slot{}}
+	p := &plugin{Options: o, ctx: ctx, state: st, seen: known, host: "docker@" + hostname + "/" + st.id, slots: map[string]*slot{}}
 	defer p.tasks.Wait()
 	defer stop()
 	context.AfterFunc(ctx, func() { ln.Close() })
 	p.tasks.Go(p.runSweeps)
+	p.tasks.Go(p.runSurveys)
 	o.Log.Info("serving", "socket", o.Socket, "client", p.host, "nbd", o.NBD)
 	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady) // an error only means that systemd is not listening
-	if err := volume.NewHandler(p).Serve(ln); ctx.Err() == nil {
+	if err := (&http.Server{Handler: p.routes(), ReadHeaderTimeout: queryWait}).Serve(ln); ctx.Err() == nil {
 		return err
 	}
 	return nil
@@ -125,13 +141,14 @@ func checkName(name string) error {
 	return nil
 }
 
-// locked runs a request of Docker in the volume's turn, and logs its failure.
-func (p *plugin) locked(verb, name string, change func(context.Context, *slot) error) error {
-	ctx, cancel := context.WithTimeout(p.ctx, changeWait)
+// request runs a request of Docker for at most wait, and logs its failure.
+func (p *plugin) request(ctx context.Context, verb, name string, wait time.Duration, run func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+	defer context.AfterFunc(p.ctx, cancel)()
 	err := checkName(name)
 	if err == nil {
-		err = p.inTurn(ctx, name, func(s *slot) error { return change(ctx, s) })
+		err = run(ctx)
 	}
 	if err != nil {
 		p.Log.Warn("request failed", "request", verb, "name", name, "err", err)
@@ -179,102 +196,4 @@ func retryBriefly(ctx context.Context, try func() (again bool, err error)) error
 		case <-time.After(briefPause):
 		}
 	}
-}
-
-// volumes returns the cluster's volumes, with advice if the server does not answer.
-func volumes(ctx context.Context, admin *client.Client) ([]client.VolumeLine, error) {
-	list, err := admin.Volumes(ctx)
-	if _, silent := errors.AsType[*client.NoAnswerError](err); silent {
-		err = fmt.Errorf("%w; is the server running? see: systemctl status blockrepl", err)
-	}
-	return list.Volumes, err
-}
-
-// lookUp returns the volume behind a Docker volume, or errNoVolume.
-func lookUp(ctx context.Context, admin *client.Client, name string) (client.VolumeLine, error) {
-	list, err := volumes(ctx, admin)
-	if err != nil {
-		return client.VolumeLine{}, err
-	}
-	for _, v := range list {
-		if v.Name == Prefix+name {
-			return v, nil
-		}
-	}
-	return client.VolumeLine{}, errNoVolume
-}
-
-// Capabilities implements volume.Driver.
-func (*plugin) Capabilities() *volume.CapabilitiesResponse {
-	return &volume.CapabilitiesResponse{Capabilities: volume.Capability{Scope: "global"}}
-}
-
-// List implements volume.Driver.
-func (p *plugin) List() (*volume.ListResponse, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, queryWait)
-	defer cancel()
-	list, err := volumes(ctx, p.Admin)
-	if err != nil {
-		return nil, fmt.Errorf("blockrepl: list volumes: %w", err)
-	}
-	r := &volume.ListResponse{Volumes: []*volume.Volume{}}
-	for _, v := range list {
-		if name, ok := strings.CutPrefix(v.Name, Prefix); ok && checkName(name) == nil && !strings.HasSuffix(name, client.PartialSuffix) {
-			r.Volumes = append(r.Volumes, &volume.Volume{Name: name, Mountpoint: p.path(name)})
-		}
-	}
-	return r, nil
-}
-
-// Get implements volume.Driver.
-func (p *plugin) Get(r *volume.GetRequest) (*volume.GetResponse, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, queryWait)
-	defer cancel()
-	found := &volume.Volume{Name: r.Name, Mountpoint: p.path(r.Name)}
-	v, err := lookUp(ctx, p.Admin, r.Name)
-	if err == nil {
-		found.Status = map[string]any{"volume": v.Name, "size": units.Exact(v.SizeBytes), "state": v.State, "in_sync": v.InSync}
-	} else if found.Mountpoint == "" { // Docker must find a mounted volume even while the server restarts
-		return nil, fmt.Errorf("blockrepl: look up %q: %w", r.Name, err)
-	}
-	return &volume.GetResponse{Volume: found}, nil
-}
-
-// Path implements volume.Driver.
-func (p *plugin) Path(r *volume.PathRequest) (*volume.PathResponse, error) {
-	return &volume.PathResponse{Mountpoint: p.path(r.Name)}, nil
-}
-
-// path returns the directory that containers see, or "" if the volume is not mounted here.
-func (p *plugin) path(name string) string {
-	if checkName(name) != nil || !isMounted(p.state.mountPoint(name)) {
-		return ""
-	}
-	return p.state.dataDir(name)
-}
-
-// Remove implements volume.Driver. The volume can be restored for seven days.
-func (p *plugin) Remove(r *volume.RemoveRequest) error {
-	return p.locked("remove", r.Name, func(ctx context.Context, _ *slot) error {
-		v, err := lookUp(ctx, p.Admin, r.Name)
-		if errors.Is(err, errNoVolume) {
-			return nil // another host has removed it
-		} else if err != nil {
-			return err
-		}
-		if by, err := (target{p.NBD, r.Name, v.UUID}).owner(ctx); by != "" {
-			return &ownedError{r.Name, by}
-		} else if err != nil && !errors.Is(err, errForeign) {
-			return err
-		}
-		err = retryBriefly(ctx, func() (again bool, err error) {
-			_, err = p.Admin.Remove(ctx, v.Name, client.RemoveRequest{})
-			no, ok := errors.AsType[*client.CommandError](err)
-			return ok && no.Code == client.CodeRefused, err
-		})
-		if err == nil {
-			p.Log.Info("volume removed", "volume", v.Name)
-		}
-		return err
-	})
 }

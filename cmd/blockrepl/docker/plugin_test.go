@@ -26,44 +26,73 @@ import (
 // more end its configuration.
 func startServer(t *testing.T, more ...string) Options {
 	t.Helper()
+	s := newServer(t, "a", "127.0.0.1:0", more...)
+	s.start()
+	return s.Options
+}
+
+// testServer is a server that can be stopped and started again.
+type testServer struct {
+	Options
+	t    *testing.T
+	file string
+	stop func()
+}
+
+func newServer(t *testing.T, id, peers string, more ...string) *testServer {
+	t.Helper()
 	if _, err := exec.LookPath("mkfs.ext4"); err != nil && os.Getenv("CI") == "" {
 		t.Skip("needs mkfs.ext4")
 	}
-	dir := t.TempDir()
+	dir, err := os.MkdirTemp("", "docker") // the path of t.TempDir may be too long for a socket
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
 	admin, nbd := "unix:"+filepath.Join(dir, "admin"), "unix:"+filepath.Join(dir, "nbd")
-	file := filepath.Join(dir, "a.toml")
-	text := fmt.Sprintf("cluster = \"test\"\nid = \"a\"\ndata = %q\nnbd = [%q]\nadmin = %q\npeers = \"127.0.0.1:0\"\nlog_level = \"warn\"\n",
-		filepath.Join(dir, "data"), nbd, admin)
-	if err := os.WriteFile(file, []byte(text+strings.Join(more, "\n")), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file := filepath.Join(dir, id+".toml")
+	text := fmt.Sprintf("cluster = \"test\"\nid = %q\ndata = %q\nnbd = [%q]\nadmin = %q\npeers = %q\nlog_level = \"warn\"\n",
+		id, filepath.Join(dir, "data"), nbd, admin, peers)
+	must(t, os.WriteFile(file, []byte(text+strings.Join(more, "\n")), 0o600))
+	return &testServer{t: t, file: file,
+		Options: Options{Admin: client.New(client.Addr(admin)), NBD: client.Addr(nbd), Log: slog.New(slog.NewTextHandler(t.Output(), nil))}}
+}
+
+func (s *testServer) start() {
+	t := s.t
 	notify, next := cmdtest.NotifySocket(t)
 	t.Setenv("NOTIFY_SOCKET", notify)
 	app := &cli.App{Flags: config.Flags(), Action: func(c *cli.Context) error {
 		return daemon.Run(c.Context, daemon.Options{Load: func() (*config.Config, error) { return config.Load(c) }, Log: t.Output()})
 	}}
+	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := app.RunContext(t.Context(), []string{"serve", "--config", file}); err != nil {
+		if err := app.RunContext(ctx, []string{"serve", "--config", s.file}); err != nil {
 			t.Error(err)
 		}
 	})
-	t.Cleanup(wg.Wait)
+	s.stop = func() { cancel(); wg.Wait() }
+	t.Cleanup(s.stop)
 	for !strings.Contains(next(), "READY=1") {
 	}
 	t.Setenv("NOTIFY_SOCKET", "")
-	return Options{Admin: client.New(client.Addr(admin)), NBD: client.Addr(nbd), Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
 }
 
 // newHost returns a plugin without a socket or a sweep. All have the same host name.
 func newHost(t *testing.T, o Options) *plugin {
 	t.Helper()
-	st, err := openState(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	return hostIn(t, o, t.TempDir())
+}
+
+func hostIn(t *testing.T, o Options, dir string) *plugin {
+	t.Helper()
+	st, err := openState(dir)
+	must(t, err)
 	t.Cleanup(st.close)
-	return &plugin{Options: o, ctx: t.Context(), state: st, host: "docker@host/" + st.id, slots: map[string]*slot{}}
+	known, err := openSeen(st, o.Log)
+	must(t, err)
+	p := &plugin{Options: o, ctx: t.Context(), state: st, seen: known, host: "docker@host/" + st.id, slots: map[string]*slot{}}
+	t.Cleanup(p.tasks.Wait)
+	return p
 }
 
 func create(p *plugin, name string, options ...string) error {
@@ -72,7 +101,7 @@ func create(p *plugin, name string, options ...string) error {
 		key, value, _ := strings.Cut(o, "=")
 		r.Options[key] = value
 	}
-	return p.Create(r)
+	return p.Create(p.ctx, r)
 }
 
 // newTarget creates a volume.
@@ -139,13 +168,13 @@ func TestHostsThatCreateAtOnceGetOneSoundVolume(t *testing.T) {
 	if string(content(t, o, "docker.data")) != string(before) {
 		t.Error("a repeated create changed the volume")
 	}
-	if list, err := hosts[2].List(); err != nil || len(list.Volumes) != 1 || list.Volumes[0].Name != "data" {
+	if list, err := hosts[2].List(t.Context(), nil); err != nil || len(list.Volumes) != 1 || list.Volumes[0].Name != "data" {
 		t.Errorf("got %+v, %v, want the volume data", list, err)
 	}
 	for _, p := range hosts {
-		must(t, p.Remove(&volume.RemoveRequest{Name: "data"}))
+		must(t, p.Remove(t.Context(), &volume.RemoveRequest{Name: "data"}))
 	}
-	_, err = hosts[0].Get(&volume.GetRequest{Name: "data"})
+	_, err = hosts[0].Get(t.Context(), &volume.GetRequest{Name: "data"})
 	wantError(t, err, "no running server has the volume")
 	must(t, create(hosts[0], "data", "size=16MiB"))
 }
@@ -167,7 +196,7 @@ func TestBadRequestsLeaveNothingBehind(t *testing.T) {
 	for _, name := range []string{"", "../data", strings.Repeat("x", nameMax+1)} {
 		wantError(t, create(p, name, "size=16MiB"), "want a name")
 	}
-	_, err := p.Mount(&volume.MountRequest{Name: "data"})
+	_, err := p.Mount(t.Context(), &volume.MountRequest{Name: "data"})
 	wantError(t, err, "no running server has the volume")
 	t.Setenv("PATH", "")
 	wantError(t, create(p, strings.Repeat("x", nameMax), "size=16MiB"), "install e2fsprogs")
@@ -196,7 +225,7 @@ func TestVolumeWithOtherContentIsNeitherFormattedNorTaken(t *testing.T) {
 	_, err := o.Admin.Create(t.Context(), "docker.data", client.CreateRequest{SizeBytes: sizeMin})
 	must(t, err)
 	must(t, create(p, "data", "size=16MiB"))
-	_, err = p.Mount(&volume.MountRequest{Name: "data"})
+	_, err = p.Mount(t.Context(), &volume.MountRequest{Name: "data"})
 	wantError(t, err, "was not created by")
 	if strings.Trim(string(content(t, o, "docker.data")), "\x00") != "" {
 		t.Error("the volume was written to")
@@ -222,7 +251,8 @@ func TestRebootedHostReleasesItsVolumes(t *testing.T) {
 
 func TestSecondPluginIsRefused(t *testing.T) {
 	dir := t.TempDir()
-	o := Options{Socket: filepath.Join(dir, "sock"), StateDir: dir, Log: slog.New(slog.DiscardHandler)}
+	o := withoutServer(t)
+	o.Socket, o.StateDir = filepath.Join(dir, "sock"), dir
 	notify, next := cmdtest.NotifySocket(t)
 	t.Setenv("NOTIFY_SOCKET", notify)
 	ctx, stop := context.WithCancel(t.Context())

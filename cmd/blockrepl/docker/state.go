@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -18,6 +19,7 @@ import (
 // The state directory:
 //
 //	id                  distinguishes hosts with the same name
+//	seen.json           the volumes that this host has seen
 //	volumes/NAME.json   a record
 //	mounts/NAME         the mount point
 const (
@@ -42,6 +44,8 @@ type state struct {
 	dir  string
 	id   string
 	lock *os.File
+	// writing is held while a record changes. Unmount removes users outside the volume's turn.
+	writing sync.Mutex
 }
 
 func openState(dir string) (*state, error) {
@@ -119,7 +123,26 @@ func (s *state) load(name string) (*record, error) {
 	return r, nil
 }
 
+// save replaces a volume's record, users included.
 func (s *state) save(name string, r *record) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.saveLocked(name, r)
+}
+
+// update edits a volume's record, if there is one.
+func (s *state) update(name string, edit func(*record)) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	r, err := s.load(name)
+	if err != nil || r == nil {
+		return err
+	}
+	edit(r)
+	return s.saveLocked(name, r)
+}
+
+func (s *state) saveLocked(name string, r *record) error {
 	r.Version = recordVersion
 	text, err := json.Marshal(r)
 	if err != nil {
@@ -130,6 +153,8 @@ func (s *state) save(name string, r *record) error {
 
 // forget removes a volume's record and its empty mount point.
 func (s *state) forget(name string) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
 	if err := os.Remove(s.mountPoint(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -102,7 +102,7 @@ func (r *rig) mountDockerVolumes() {
 	one.holds("third")
 	// A mount in another namespace keeps the volume owned, although Docker's last user has left.
 	r.m.run("mkdir /fs/container && mount --bind %s/data /fs/container", one.mountPoint())
-	one.ask("Unmount", "db", "mounted on /fs/container")
+	one.ask("Unmount", "db", done)
 	two.ask("Mount", "db", refused)
 	r.m.run("umount /fs/container")
 	one.await("the sweep releases the volume", "[ ! -e "+one.mountPoint()+" ]")

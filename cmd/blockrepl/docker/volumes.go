@@ -1,0 +1,255 @@
+package docker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/docker/go-plugins-helpers/volume"
+	"golang.org/x/sync/errgroup"
+)
+
+// Docker takes any error of Get for "no such volume". It then deletes its own record, and gives the next container
+// an empty local volume of that name. So a volume that this host has seen exists until the cluster says that it is
+// gone.
+
+var errNoVolume = errors.New("no running server has the volume")
+
+// awayError marks a failure that can end when a server returns.
+type awayError struct{ error }
+
+func (e awayError) Unwrap() error { return e.error }
+
+func isAway(err error) bool {
+	_, away := errors.AsType[awayError](err)
+	return away
+}
+
+// serverAway describes a failure to reach this host's server.
+func serverAway(err error) error {
+	return awayError{fmt.Errorf("%w; is the server running? see: systemctl status blockrepl", err)}
+}
+
+// volumes returns the volumes of the servers that answer.
+func volumes(ctx context.Context, admin *client.Client) ([]client.VolumeLine, error) {
+	list, err := admin.Volumes(ctx)
+	if _, answered := errors.AsType[*client.CommandError](err); err != nil && !answered {
+		err = serverAway(err)
+	}
+	return list.Volumes, err
+}
+
+// named returns the volume behind a Docker volume, or errNoVolume.
+func named(list []client.VolumeLine, name string) (client.VolumeLine, error) {
+	if i := slices.IndexFunc(list, func(v client.VolumeLine) bool { return v.Name == Prefix+name }); i >= 0 {
+		return list[i], nil
+	}
+	return client.VolumeLine{}, errNoVolume
+}
+
+// lookUp asks the servers that answer for a volume. Its errNoVolume does not prove that the volume is gone.
+func lookUp(ctx context.Context, admin *client.Client, name string) (client.VolumeLine, error) {
+	list, err := volumes(ctx, admin)
+	if err != nil {
+		return client.VolumeLine{}, err
+	}
+	return named(list, name)
+}
+
+// learn returns the volumes of the servers that answer, and remembers the plugin's.
+func (p *plugin) learn(ctx context.Context) ([]client.VolumeLine, error) {
+	list, err := volumes(ctx, p.Admin)
+	p.seen.change(func(uuids map[string]string) {
+		for _, v := range slices.Backward(list) { // of two namesakes the first wins, as in named
+			name, ok := strings.CutPrefix(v.Name, Prefix)
+			if !ok || checkName(name) != nil || strings.HasSuffix(name, client.PartialSuffix) {
+				continue
+			}
+			if uuids[name] == "" || v.State != client.StateFailed { // a failed copy may not know its uuid
+				uuids[name] = v.UUID
+			}
+		}
+	})
+	return list, err
+}
+
+// find is lookUp, but returns an awayError for a volume that this host has seen and that may still exist.
+func (p *plugin) find(ctx context.Context, name string) (client.VolumeLine, error) {
+	list, err := p.learn(ctx)
+	if err != nil {
+		return client.VolumeLine{}, err
+	}
+	v, err := named(list, name)
+	if uuid, ok := p.seen.uuid(name); ok && err != nil {
+		err = p.whyMissing(ctx, list, name, uuid)
+	}
+	return v, err
+}
+
+// reach is find for a request that acts on the volume. It returns errNoVolume only if the volume is gone.
+func (p *plugin) reach(ctx context.Context, name string) (client.VolumeLine, error) {
+	_, known := p.seen.uuid(name)
+	v, err := p.find(ctx, name)
+	switch {
+	case !known && errors.Is(err, errNoVolume):
+		err = p.whyMissing(ctx, nil, name, "")
+	case err == nil && v.UUID == "":
+		err = noCopy(name)
+	}
+	return v, err
+}
+
+func noCopy(name string) error {
+	return awayError{fmt.Errorf("no copy of it can be reached; see: blockrepl status %s", Prefix+name)}
+}
+
+// whyMissing explains why a volume cannot be found under its name. If it was removed or renamed, whyMissing forgets
+// it and returns errNoVolume. Otherwise it returns an awayError.
+func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name, uuid string) error {
+	if !renamed(list, name, uuid) {
+		switch at, err := p.Admin.Presence(ctx, Prefix+name, uuid); {
+		case err == nil && at.Gone:
+		case err == nil && len(at.Silent) > 0:
+			return awayError{fmt.Errorf("it may be on servers that do not answer; start or retire these: %s", strings.Join(at.Silent, ", "))}
+		default:
+			return noCopy(name)
+		}
+	}
+	p.seen.forget(name, uuid)
+	return errNoVolume
+}
+
+// renamed reports whether a volume has another name. A server that does not serve it may have missed a rename.
+func renamed(list []client.VolumeLine, name, uuid string) bool {
+	return slices.ContainsFunc(list, func(v client.VolumeLine) bool {
+		return v.UUID == uuid && v.Name != Prefix+name && (v.State == client.StateHealthy || v.State == client.StateDegraded)
+	})
+}
+
+// survey brings the set of seen volumes up to date, as far as the cluster answers.
+func (p *plugin) survey(ctx context.Context) error {
+	list, err := p.learn(ctx)
+	if err != nil {
+		return err
+	}
+	var all errgroup.Group
+	all.SetLimit(surveyWidth)
+	for name, uuid := range p.seen.all() {
+		if _, err := named(list, name); err != nil {
+			all.Go(func() error { return p.whyMissing(ctx, list, name, uuid) })
+		}
+	}
+	_ = all.Wait() // every missing volume has an error
+	return nil
+}
+
+// runSurveys learns of the volumes that other hosts create and remove, even if Docker never asks.
+func (p *plugin) runSurveys() {
+	for {
+		pause := surveyEvery
+		ctx, cancel := context.WithTimeout(p.ctx, queryWait)
+		if p.survey(ctx) != nil {
+			pause = sweepEvery
+		}
+		cancel()
+		select {
+		case <-p.ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+	}
+}
+
+// List returns the volumes that this host has seen. It fails only if there are none and the server does not answer.
+func (p *plugin) List(ctx context.Context, _ *struct{}) (*volume.ListResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience(len(p.seen.all()) > 0))
+	defer cancel()
+	err := p.survey(ctx)
+	r := &volume.ListResponse{Volumes: []*volume.Volume{}}
+	for _, name := range slices.Sorted(maps.Keys(p.seen.all())) {
+		r.Volumes = append(r.Volumes, &volume.Volume{Name: name, Mountpoint: p.path(name)})
+	}
+	if err != nil && len(r.Volumes) == 0 {
+		return nil, fmt.Errorf("blockrepl: list volumes: %w", err)
+	}
+	return r, nil
+}
+
+// Get describes a volume. It succeeds for one that is mounted here, or that this host has seen and is not gone.
+func (p *plugin) Get(ctx context.Context, r *volume.GetRequest) (*volume.GetResponse, error) {
+	_, known := p.seen.uuid(r.Name)
+	ctx, cancel := context.WithTimeout(ctx, patience(known))
+	defer cancel()
+	found := &volume.Volume{Name: r.Name, Mountpoint: p.path(r.Name)}
+	v, err := p.find(ctx, r.Name)
+	switch _, known = p.seen.uuid(r.Name); {
+	case err == nil:
+		found.Status = map[string]any{"volume": v.Name, "size": units.Exact(v.SizeBytes), "state": v.State, "in_sync": v.InSync}
+	case known || found.Mountpoint != "":
+		found.Status = map[string]any{"volume": Prefix + r.Name, "state": "unreachable", "reason": err.Error()}
+	default:
+		return nil, fmt.Errorf("blockrepl: look up %q: %w", r.Name, err)
+	}
+	return &volume.GetResponse{Volume: found}, nil
+}
+
+// patience returns how long a query waits for the server.
+func patience(remembered bool) time.Duration {
+	if remembered {
+		return recallWait
+	}
+	return queryWait
+}
+
+// Path needs no server.
+func (p *plugin) Path(_ context.Context, r *volume.PathRequest) (*volume.PathResponse, error) {
+	return &volume.PathResponse{Mountpoint: p.path(r.Name)}, nil
+}
+
+// path returns the directory that containers see, or "" if the volume is not mounted here.
+func (p *plugin) path(name string) string {
+	if checkName(name) != nil || !isMounted(p.state.mountPoint(name)) {
+		return ""
+	}
+	return p.state.dataDir(name)
+}
+
+// Remove succeeds only if the volume is gone afterwards. It can be restored for seven days.
+func (p *plugin) Remove(ctx context.Context, r *volume.RemoveRequest) error {
+	return p.request(ctx, "remove", r.Name, changeWait, func(ctx context.Context) error {
+		return p.inTurn(ctx, r.Name, func(s *slot) error { return p.remove(ctx, s, r.Name) })
+	})
+}
+
+func (p *plugin) remove(ctx context.Context, s *slot, name string) error {
+	v, err := p.reach(ctx, name)
+	if errors.Is(err, errNoVolume) {
+		return nil // another host has removed it
+	} else if err != nil {
+		return err
+	}
+	if err := p.releaseUnused(ctx, s, name); err != nil { // an Unmount may have left that to the sweep
+		return err
+	}
+	if by, err := (target{p.NBD, name, v.UUID}).owner(ctx); by != "" {
+		return &ownedError{name, by}
+	} else if err != nil && !errors.Is(err, errForeign) {
+		return err
+	}
+	err = retryBriefly(ctx, func() (again bool, err error) {
+		_, err = p.Admin.Remove(ctx, v.Name, client.RemoveRequest{})
+		no, ok := errors.AsType[*client.CommandError](err)
+		return ok && no.Code == client.CodeRefused, err
+	})
+	if err == nil {
+		p.seen.forget(name, v.UUID)
+		p.Log.Info("volume removed", "volume", v.Name)
+	}
+	return err
+}
