@@ -4,7 +4,7 @@
 //	sim/      simulators that try to break the promises
 //	front/    requests that drive a server: admin, door, refill, group
 //	server/   Server, Volume, Conn and the loop that runs the state machine
-//	cluster/  volumes across servers: lifecycle, heal, balance, timeline
+//	cluster/  volumes across servers: lifecycle, heal, balance, timeline, archiver
 //	link/     traffic between servers: peer, relay, resync
 //	report/   words for the operator: explain, overview, events, hook
 //	store/    a server's disks: image, lvm, past, datadir, space, apply, archive

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -17,7 +18,7 @@ import (
 func withArchivedVolume(t *testing.T, f func(t *testing.T, c *cluster, b *simBucket)) {
 	b := &simBucket{r: seeded(t), objects: map[string]simObject{}, logf: func(string, ...any) {}}
 	with := func(o *Options) {
-		o.Archive, o.Rand, o.PeerTimeout = &ArchiveOptions{Store: simStore{b, int(o.ID[0] - 'a')}}, rand.Uint64, 10*time.Second
+		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: simStore{b, int(o.ID[0] - 'a')}}, rand.Uint64, 10*time.Second
 	}
 	inBubble(t, 2, with, func(t *testing.T, c *cluster) {
 		c.start(0, 1)
@@ -143,10 +144,10 @@ func TestStatusReportsAnUnrestorableArchive(t *testing.T) {
 		}
 		b.setFaults(storeFaults{noChunks: true}, 0, 1)
 		b.lose("chunks/", func(all []string) []string { return all })
-		time.Sleep(archiveAudit + 10*time.Minute) // virtual time
+		time.Sleep(time.Hour + 10*time.Minute) // virtual time
 		check(true)
 		b.setFaults(storeFaults{}, 0, 1)
-		time.Sleep(2 * baseRetry)
+		time.Sleep(10 * time.Minute)
 		check(false)
 	})
 }

@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 var (
@@ -55,7 +55,7 @@ type archiveHistory struct {
 	r      *rand.Rand
 	disks  []*vfs.MemFS
 	bucket *simBucket
-	opt    ArchiveOptions
+	opt    archiver.Options
 	uuid   record.VolumeID
 
 	writes  []modelWrite // ascending
@@ -83,7 +83,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 	h := &archiveHistory{r: r}
 	h.bucket = &simBucket{versioned: r.IntN(3) > 0, unconditional: r.IntN(4) == 0, logf: h.logf,
 		r: rand.New(rand.NewPCG(seed, 1)), objects: map[string]simObject{}}
-	h.opt = ArchiveOptions{Bases: oneOf(r, 2*time.Minute, 5*time.Minute, DefaultArchiveBases), audit: historyAudit,
+	h.opt = archiver.Options{Bases: oneOf(r, 2*time.Minute, 5*time.Minute, archiver.DefaultBases), Audit: historyAudit,
 		Key: oneOf(r, nil, noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
 	h.cluster, h.disks = memCluster(t, 3, func(o *Options) {
 		opt := h.opt
@@ -200,7 +200,7 @@ func (h *archiveHistory) awaitArchived() {
 func (h *archiveHistory) settle(f storeFaults) {
 	h.logf("faults of all servers: %+v", f)
 	h.bucket.setFaults(f, 0, 1, 2)
-	time.Sleep(simDelayMax + historyAudit + archiveSlowList + time.Minute)
+	time.Sleep(simDelayMax + historyAudit + time.Minute + time.Minute)
 	_, h.noticed = h.bucket.snapshot()
 	h.check()
 }

@@ -5,12 +5,15 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 )
 
 // Every server reports lag immediately and for as long as it lasts, however the store fails.
 func TestArchiveNeverClaimsMissingRecords(t *testing.T) {
 	store := newRemoteStore(t)
-	with := func(o *Options) { o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Hour} }
+	with := func(o *Options) {
+		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}
+	}
 	inBubble(t, 2, with, func(t *testing.T, c *cluster) {
 		c.volume.Size = 8 << 20
 		store.away.Store(true)

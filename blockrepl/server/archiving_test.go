@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -102,7 +103,7 @@ func (c *cluster) scribble(i int, r *rand.Rand, held []byte) {
 func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 	store := newRemoteStore(t)
 	with := func(o *Options) {
-		o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Minute}
+		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Minute}
 	}
 	held := make([]byte, 8<<20)
 	var before []byte
@@ -180,7 +181,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 // A failed first base is retried soon, because nothing is restorable without it.
 func TestFirstBaseComesSoonAfterTheArchiveIsBack(t *testing.T) {
 	store := newRemoteStore(t)
-	inBubble(t, 1, func(o *Options) { o.Archive = &ArchiveOptions{Store: store} }, func(t *testing.T, c *cluster) {
+	inBubble(t, 1, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		store.full.Store(true)
 		c.start(0)
 		c.connect(0, "db1").write(0, []byte("1"))
@@ -202,7 +203,7 @@ func TestLongStoreOutageLeavesAGap(t *testing.T) {
 	store := newRemoteStore(t)
 	held := make([]byte, 4<<20)
 	with := func(o *Options) {
-		o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Hour}
+		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}
 		o.RingBytes = 256 << 10 // the ring also serves records
 	}
 	inBubble(t, 1, with, func(t *testing.T, c *cluster) {
@@ -241,7 +242,7 @@ func TestArchiveUsesTheCurrentVolumeName(t *testing.T) {
 	store := newRemoteStore(t)
 	for _, second := range []bool{false, true} { // two clusters, one after the other
 		with := func(o *Options) {
-			o.Archive, o.Rand = &ArchiveOptions{Store: store}, rand.Uint64
+			o.Archive, o.Rand = &archiver.Options{Store: store}, rand.Uint64
 		}
 		inBubble(t, 1, with, func(t *testing.T, c *cluster) {
 			c.start(0)
@@ -256,7 +257,7 @@ func TestArchiveUsesTheCurrentVolumeName(t *testing.T) {
 			if _, err := c.servers[0].RenameVolume(t.Context(), "vol0", "db"); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(2 * DefaultArchiveEvery) // virtual time
+			time.Sleep(2 * archiver.DefaultEvery) // virtual time
 			a := archive.Archive{Store: store, Volume: c.servers[0].Volume("db").UUID()}
 			if h, err := a.Head(t.Context()); err != nil || h.Name != "db" {
 				t.Errorf("the archive calls it %+v, %v", h, err)
@@ -268,7 +269,7 @@ func TestArchiveUsesTheCurrentVolumeName(t *testing.T) {
 // Restored data is archived once, in the first base, and not also as records.
 func TestVolumeIsArchivedWhenItIsFilled(t *testing.T) {
 	store := newRemoteStore(t)
-	inBubble(t, 1, func(o *Options) { o.Archive = &ArchiveOptions{Store: store} }, func(t *testing.T, c *cluster) {
+	inBubble(t, 1, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.start(0)
 		c.vol(0).loading.Store(true)
 		c.connect(0, "db1").write(0, []byte("1"))

@@ -168,8 +168,7 @@ func (v *Volume) runSweep() {
 			v.flushLog()
 			v.emitStall()
 			v.timeline.Sweep()
-			v.trimArchived()
-			v.lookArchived()
+			v.sweepArchiver()
 		}
 	}
 }

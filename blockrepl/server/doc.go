@@ -33,7 +33,6 @@
 //	config_*.go  volumes defined by [[volume]] tables
 //	volume*.go   opening, reopening and stopping a volume
 //	conn*.go     client connections and reads
-//	archiv*.go   sending a volume to the archive
 //	status*.go, event_*.go, log*.go   reporting to the operator
 //	for_X.go     the adapter between a volume and package X
 //

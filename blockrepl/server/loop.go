@@ -322,7 +322,7 @@ func (v *Volume) follow(s *saved.Store) {
 		v.timeline.NoteInSync(s.Hard.State.InSync)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
-		v.archiver.wanted.Store(0) // the numbers now refer to different records
+		v.archiver.CancelTrim()
 	}
 	if s.Cut != nil {
 		v.ring.Cut(s.Cut.Seq)
@@ -355,7 +355,9 @@ func (v *Volume) retry() {
 
 // trim discards records through upto, except those that the archive or a past state still needs.
 func (v *Volume) trim(upto record.Seq) {
-	upto = v.unarchived(upto)
+	if v.archiver != nil {
+		upto = v.archiver.LimitTrim(upto)
+	}
 	if v.past != nil {
 		upto = v.past.Trim(upto)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -63,7 +64,7 @@ type Options struct {
 	// Tunnel, if not nil, serves the connections that peers open with Server.DialTunnel.
 	Tunnel peer.TunnelFunc
 
-	Archive *ArchiveOptions // nil disables archiving
+	Archive *archiver.Options // nil disables archiving
 	Fleet   heal.Settings
 
 	Logger  *slog.Logger
@@ -140,11 +141,6 @@ func (o *Options) setDefaults() {
 	}
 	if o.RingBytes == 0 {
 		o.RingBytes = ringBytes
-	}
-	if o.Archive != nil {
-		a := *o.Archive
-		a.Every, a.Bases = cmp.Or(a.Every, DefaultArchiveEvery), cmp.Or(a.Bases, DefaultArchiveBases)
-		o.Archive = &a
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

@@ -7,12 +7,15 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 )
 
 // The volume grew behind the newest base: the size that a restore needs is named before anything is read.
 func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 	store := newRemoteStore(t)
-	with := func(o *Options) { o.Archive = &ArchiveOptions{Store: store, Every: 2 * time.Second, Bases: time.Hour} }
+	with := func(o *Options) {
+		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}
+	}
 	inBubble(t, 1, with, func(t *testing.T, c *cluster) {
 		c.volume.Size = 4 << 20
 		c.start(0)

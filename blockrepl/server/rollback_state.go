@@ -67,15 +67,8 @@ func (v *Volume) driveRollback() {
 		v.rollbackStall.Store(nil)
 		return
 	}
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := v.untilStop()
 	defer cancel()
-	v.wg.Go(func() {
-		select {
-		case <-v.stopping:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
 	stall, err := (*run)(ctx, v, b)
 	v.rollbackStall.Store(stall)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -56,9 +57,9 @@ type Server struct {
 	membership clusterState // the cluster's servers
 	began      replica.Time // of Start
 	// resyncSlots limits concurrent resyncs.
-	resyncSlots resync.Turns
-	archiving   archiving
-	rollback    atomic.Pointer[RollbackFunc] // nil until OnRollback
+	resyncSlots  resync.Turns
+	archiveSlots *archiver.Slots
+	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 
 	background  sync.WaitGroup // marks, the space watcher and image reopening
 	quit        context.CancelFunc
@@ -82,7 +83,7 @@ func NewServer(o Options) (*Server, error) {
 	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
-	s.archiving = archiving{make(chan struct{}, archivesAtOnce), make(chan struct{}, 1)}
+	s.archiveSlots = archiver.NewSlots()
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
 	return s, nil
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
@@ -188,7 +189,7 @@ func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
 // A verify has found that b's image differs: c goes before it, wherever one server is enough.
 func TestContentOfAnotherImageIsPreferredToThatOfADifferingOne(t *testing.T) {
 	store := newRemoteStore(t)
-	inBubble(t, 3, func(o *Options) { o.Archive = &ArchiveOptions{Store: store} }, func(t *testing.T, c *cluster) {
+	inBubble(t, 3, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.volume.OnDegraded = roster.Majority
 		c.start(0, 1, 2)
 		c.awaitHealthy(0, 1, 2)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -62,8 +63,8 @@ type Volume struct {
 	rollbackStall  atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 	scanning       atomic.Bool                   // the image is being scanned for content (volume_blank.go)
 
-	archiver     *archiver    // nil: there is no archive
-	writtenBytes atomic.Int64 // bytes of clients' changes since the start
+	archiver     *archiver.Archiver // nil: there is no archive
+	writtenBytes atomic.Int64       // bytes of clients' changes since the start
 
 	wg       sync.WaitGroup // all goroutines but the loop
 	stopping chan struct{}  // closed by stop
@@ -121,9 +122,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.timeline = v.newTimeline()
 	history := slices.Clone(saved.Hard.Epochs)
 	v.history.Store(&history)
-	if s.opt.Archive != nil && v.img != nil {
-		v.archiver = newArchiver(v)
-	}
+	v.archiver = v.newArchiver()
 	v.addRoom()
 	now := v.room.Now()
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
@@ -162,7 +161,11 @@ func (v *Volume) start() {
 		v.wg.Go(v.scanBlank)
 	}
 	if v.archiver != nil {
-		v.wg.Go(v.archiver.run)
+		v.wg.Go(func() {
+			ctx, cancel := v.untilStop()
+			defer cancel()
+			v.archiver.Run(ctx)
+		})
 	}
 	if v.finding.Suspect() {
 		v.in.post(replica.Compared{Differs: true})
@@ -171,6 +174,19 @@ func (v *Volume) start() {
 		defer close(v.loopDone)
 		v.runLoop()
 	}()
+}
+
+// untilStop returns a context that ends when the volume stops. The caller must be a goroutine of v.wg.
+func (v *Volume) untilStop() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	v.wg.Go(func() {
+		select {
+		case <-v.stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
 }
 
 // fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -23,7 +23,7 @@ type Archive struct {
 }
 
 func defaultArchive() Archive {
-	return Archive{Every: term.Duration(server.DefaultArchiveEvery), Bases: term.Duration(server.DefaultArchiveBases), KeepBases: 2}
+	return Archive{Every: term.Duration(archiver.DefaultEvery), Bases: term.Duration(archiver.DefaultBases), KeepBases: 2}
 }
 
 func (c *Config) checkArchive(p *problems) {
@@ -86,7 +86,7 @@ func (a *Archive) Probe(ctx context.Context) (note string, err error) {
 }
 
 // Options opens the store and reads the key. It returns nil if no archive is configured.
-func (a *Archive) Options() (*server.ArchiveOptions, error) {
+func (a *Archive) Options() (*archiver.Options, error) {
 	if a.URL == "" {
 		return nil, nil
 	}
@@ -98,6 +98,6 @@ func (a *Archive) Options() (*server.ArchiveOptions, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &server.ArchiveOptions{Store: store, Key: key, Every: time.Duration(a.Every), Bases: time.Duration(a.Bases),
+	return &archiver.Options{Store: store, Key: key, Every: time.Duration(a.Every), Bases: time.Duration(a.Bases),
 		Keep: archive.Keep{Age: time.Duration(a.Keep), Count: a.KeepBases}}, nil
 }

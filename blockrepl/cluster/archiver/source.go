@@ -1,10 +1,11 @@
-package server
+package archiver
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
@@ -17,40 +18,39 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// archived adapts a Volume to archive.Journal.
-type archived struct{ v *Volume }
+// Comes from: the volume's journal and image. Does: presents them as the sources of an upload, and holds back
+// the journal's trimming meanwhile. Goes to: package archive.
 
-func (a archived) Committed() record.Seq { return record.Seq(a.v.commit.Load()) }
+// records implements archive.Journal.
+type records struct{ *Archiver }
 
-func (a archived) TimedPos(seq record.Seq) (archive.TimedPos, error) {
-	pos, err := a.v.position(seq)
+func (a records) Committed() record.Seq { return a.v.State().Committed }
+
+func (a records) TimedPos(seq record.Seq) (archive.TimedPos, error) {
+	pos, err := a.v.Journal().Position(seq)
 	if err != nil {
 		return archive.TimedPos{}, err
 	}
-	at := a.v.s.opt.Wall().UnixNano()
-	if recs, err := a.v.records(nil, seq, seq, 1, 0); err == nil { // otherwise it was just trimmed
+	at := a.host.Wall().UnixNano()
+	if recs, err := a.v.Records(seq, seq, 1, 0); err == nil { // otherwise it was just trimmed
 		at = recs[0].Time
 	}
 	return archive.TimedPos{Pos: pos, Time: at}, nil
 }
 
-// archiveRecordsMax bounds the records of one object.
-const archiveRecordsMax = 1 << 16
+// recordsMax bounds the records of one object.
+const recordsMax = 1 << 16
 
-func (a archived) Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
-	return a.v.records(nil, from, to, archiveRecordsMax, bytesMax)
+func (a records) Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
+	return a.v.Records(from, to, recordsMax, bytesMax)
 }
 
 // Borrow fetches records from peers. An epoch never reuses a number, so epoch and number suffice to check
 // that a record is in the volume's history.
-func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
+func (a records) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
 	view, err := a.v.ViewSoon(ctx)
 	if err != nil {
 		return nil, err
-	}
-	links := map[record.ServerID]resync.Transport{}
-	for _, l := range resyncAdapter(a).Links() {
-		links[l.Peer()] = l
 	}
 	history := archive.Head{Epochs: a.Epochs()}
 	lacked := archive.ErrTrimmed
@@ -58,11 +58,7 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 		if m.ID == view.Self || m.Role == roster.Witness {
 			continue
 		}
-		err := fmt.Errorf("server %s is away", m.ID)
-		var recs []*record.Record
-		if l := links[m.ID]; l != nil {
-			recs, err = a.v.repairer.Borrow(ctx, l, from, to, bytesMax)
-		}
+		recs, err := a.v.Borrow(ctx, m.ID, from, to, bytesMax)
 		if n := slices.IndexFunc(recs, func(r *record.Record) bool { return !history.InHistory(r) }); n >= 0 {
 			recs, err = recs[:n], resync.ErrNotKept
 		}
@@ -76,19 +72,19 @@ func (a archived) Borrow(ctx context.Context, from, to record.Seq, bytesMax int6
 	return nil, lacked
 }
 
-func (a archived) Epochs() (list []archive.Epoch) {
+func (a records) Epochs() (list []archive.Epoch) {
 	for _, e := range a.history() {
 		list = append(list, archive.Epoch{Epoch: e.Epoch, First: e.First.Seq, Sum: e.First.Sum})
 	}
 	return list
 }
 
-func (a archived) history() []wire.EpochStart {
-	return epochs.Reached(*a.v.history.Load(), a.v.log.Load().Last().Seq)
+func (a records) history() []wire.EpochStart {
+	return epochs.Reached(a.v.Epochs(), a.v.Journal().Last().Seq)
 }
 
-func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record.Seq, diverged bool) {
-	ours := epochs.Journal{Epochs: a.history(), Last: a.v.log.Load().Last().Seq}
+func (a records) Common(theirs []archive.Epoch, last record.Seq) (common record.Seq, diverged bool) {
+	ours := epochs.Journal{Epochs: a.history(), Last: a.v.Journal().Last().Seq}
 	other := epochs.Journal{Last: last}
 	for _, e := range theirs {
 		if e.First <= last {
@@ -103,27 +99,29 @@ func (a archived) Common(theirs []archive.Epoch, last record.Seq) (common record
 }
 
 const (
-	// archiveBusy limits a base's reads while clients write, in bytes per second.
-	archiveBusy = 32 << 20
-	// archivePiece bounds one read, which blocks client I/O to the same range.
-	archivePiece = 512 << 10
+	// busyRate limits a base's reads while clients write, in bytes per second.
+	busyRate = 32 << 20
+	// pieceBytes bounds one read, which blocks client I/O to the same range.
+	pieceBytes = 512 << 10
+	// spacePoll is the interval at which a read is repeated while the image has no free space.
+	spacePoll = 50 * time.Millisecond
 )
 
 // baseSource adapts the live image to archive.Source. Only records may change the image during the copy.
 type baseSource struct {
-	v     *Volume
-	mixed uint64 // Volume.mixed at the start
-	limit *rate.Limiter
+	*Archiver
+	imageGen uint64 // State.ImageGen at the start
+	limit    *rate.Limiter
 }
 
-func newBaseSource(v *Volume) *baseSource {
-	return &baseSource{v, v.mixed.Load(), rate.NewLimiter(archiveBusy, archive.ChunkBytes)}
+func newBaseSource(a *Archiver) *baseSource {
+	return &baseSource{a, a.v.State().ImageGen, rate.NewLimiter(busyRate, archive.ChunkBytes)}
 }
 
-func (c *baseSource) Size() int64 { return c.v.img.Size() }
+func (c *baseSource) Size() int64 { return c.host.Image.Size() }
 
 func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
-	if c.v.busy() {
+	if c.v.Busy() {
 		if err := c.limit.WaitN(ctx, len(p)); err != nil {
 			return false, err
 		}
@@ -132,19 +130,19 @@ func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, 
 		if zero, err = c.read(p, off); !errors.Is(err, image.ErrNoSpace) {
 			return zero, err
 		}
-		if !clock.Sleep(ctx, stalePoll) { // until the image has room for a change
+		if !clock.Sleep(ctx, spacePoll) { // until the image has free space for a change
 			return false, ctx.Err()
 		}
 	}
 }
 
 func (c *baseSource) read(p []byte, off int64) (zero bool, err error) {
-	if hole, err := c.v.img.IsHole(off, int64(len(p))); hole || err != nil {
+	if hole, err := c.host.Image.IsHole(off, int64(len(p))); hole || err != nil {
 		return hole, err
 	}
 	for len(p) > 0 {
-		n := min(len(p), archivePiece)
-		if err := c.v.img.ReadAt(p[:n], off); err != nil {
+		n := min(len(p), pieceBytes)
+		if err := c.host.Image.ReadAt(p[:n], off); err != nil {
 			return false, err
 		}
 		p, off = p[n:], off+int64(n)
@@ -158,17 +156,19 @@ func (c *baseSource) upto() (record.Seq, error) {
 	if !c.whole() {
 		return 0, fmt.Errorf("the image of volume %s was changed by a resync or a repair meanwhile", c.v.Name())
 	}
-	return c.v.applier.Applying(), nil
+	return c.host.Applier.Applying(), nil
 }
 
-func (c *baseSource) whole() bool { return c.v.consistent.Load() && c.v.mixed.Load() == c.mixed }
+func (c *baseSource) whole() bool {
+	now := c.v.State()
+	return now.Consistent && now.ImageGen == c.imageGen
+}
 
-// unarchived lowers the trim point upto so that unarchived records stay in the journal. It runs on the
+// LimitTrim lowers the trim point upto so that unarchived records stay in the journal. It runs on the
 // volume's loop. Writes never wait for the archive, so records stay only within the volume's keep limit and
-// while the disk has room.
-func (v *Volume) unarchived(upto record.Seq) record.Seq {
-	a := v.archiver
-	if a == nil || !a.keeps.Load() {
+// while the disk has free space.
+func (a *Archiver) LimitTrim(upto record.Seq) record.Seq {
+	if !a.keeps.Load() {
 		return upto
 	}
 	end, _ := a.up.End()
@@ -180,10 +180,10 @@ func (v *Volume) unarchived(upto record.Seq) record.Seq {
 	if end.Seq >= upto {
 		return upto
 	}
-	if free, reserve := v.s.journal.Space(); free < archiveReserves*reserve {
+	if free, reserve := a.host.Disk.Space(); free < reserves*reserve {
 		return upto
 	}
-	log, keep := v.log.Load(), a.keep.Load()
+	log, keep := a.v.Journal(), a.keep.Load()
 	if log.Bytes() <= keep {
 		return end.Seq
 	}
@@ -194,18 +194,13 @@ func (v *Volume) unarchived(upto record.Seq) record.Seq {
 	return min(upto, max(point, end.Seq))
 }
 
-// archiveReserves is the free space, in journal reserves, below which no records are kept for the archive.
-const archiveReserves = 3
+// reserves is the free space, in journal reserves, below which no records are kept for the archive.
+const reserves = 3
 
-// trimArchived retries a trim that unarchived deferred. The sweep calls it, because the archiver may be
-// blocked on the store.
-func (v *Volume) trimArchived() {
-	if v.archiver == nil || v.archiver.wanted.Load() == 0 {
-		return
-	}
-	v.in.call(func() {
-		if upto := v.archiver.wanted.Load(); upto != 0 {
-			v.trim(record.Seq(upto))
-		}
-	})
-}
+// DeferredTrim returns the trim point that LimitTrim has not granted yet, or 0. The volume retries it
+// periodically, because the archiver may be blocked on the store.
+func (a *Archiver) DeferredTrim() record.Seq { return record.Seq(a.wanted.Load()) }
+
+// CancelTrim forgets the deferred trim point. The volume calls it when its journal is cut or reset, since the
+// numbers then refer to different records.
+func (a *Archiver) CancelTrim() { a.wanted.Store(0) }

@@ -1,4 +1,4 @@
-package server
+package archiver
 
 import (
 	"context"
@@ -16,9 +16,9 @@ type baseWork struct {
 	notBefore time.Time        // end of the backoff
 	made      archive.BaseName // by this server
 	madeAt    time.Time
-	mixed     uint64 // Volume.mixed at this server's last base
-	known     bool   // mixed is valid
-	began     uint64 // Volume.mixed at the start of the base in progress
+	imageGen  uint64 // State.ImageGen at this server's last base
+	known     bool   // imageGen is valid
+	began     uint64 // State.ImageGen at the start of the base in progress
 	copy      *archive.Copy
 	copied    chan error         // capacity 1; nil after the result is received
 	cancel    context.CancelFunc // stops the copy
@@ -27,7 +27,7 @@ type baseWork struct {
 }
 
 // baseDue reports whether the newest records have no usable base, or only an old one.
-func (a *archiver) baseDue(now time.Time) bool {
+func (a *Archiver) baseDue(now time.Time) bool {
 	if now.Before(a.base.notBefore) {
 		return false
 	}
@@ -40,7 +40,7 @@ func (a *archiver) baseDue(now time.Time) bool {
 }
 
 // makeBase starts a base that is due, or publishes one whose copy has finished.
-func (a *archiver) makeBase(ctx context.Context, now time.Time) error {
+func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	b := &a.base
 	if b.copy == nil {
 		if !a.baseDue(now) {
@@ -72,16 +72,16 @@ func (a *archiver) makeBase(ctx context.Context, now time.Time) error {
 	if base == nil {
 		return a.endBase(now, err)
 	}
-	b.mixed, b.known, b.made, b.madeAt = b.began, true, base.BaseName, now
-	a.v.logr.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
+	b.imageGen, b.known, b.made, b.madeAt = b.began, true, base.BaseName, now
+	a.host.Logger.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
 	_ = a.endBase(now, nil)
 	a.audited = auditState{}
 	return errors.Join(err, a.audit(ctx, now))
 }
 
-func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
+func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	select {
-	case a.v.s.archiving.bases <- struct{}{}:
+	case a.host.Slots.bases <- struct{}{}:
 	default:
 		return nil // another volume's base is in progress
 	}
@@ -91,7 +91,7 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 	a.status.BaseElsewhere = errors.Is(err, archive.ErrLocked)
 	a.mu.Unlock()
 	if err != nil {
-		<-a.v.s.archiving.bases
+		<-a.host.Slots.bases
 		if errors.Is(err, archive.ErrLocked) {
 			b.notBefore = now.Add(baseRetry)
 			return nil
@@ -103,29 +103,29 @@ func (a *archiver) beginBase(ctx context.Context, now time.Time) error {
 	done := make(chan error, 1)
 	b.copy, b.copied, b.cancel = c, done, cancel
 	a.copying()
-	src := newBaseSource(a.v)
-	steady := b.known && b.mixed == src.mixed
+	src := newBaseSource(a)
+	steady := b.known && b.imageGen == src.imageGen
 	if !c.Resumes() {
-		b.began = src.mixed
+		b.began = src.imageGen
 	}
-	a.v.wg.Go(func() { // ends with run
-		defer func() { <-a.v.s.archiving.bases }()
+	a.copier.Go(func() { // ends with run
+		defer func() { <-a.host.Slots.bases }()
 		done <- a.copyImage(run, c, src, steady)
 	})
 	return nil
 }
 
-func (a *archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {
-	if err := a.v.applier.Reach(ctx, c.From()); err != nil {
+func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {
+	if err := a.host.Applier.Reach(ctx, c.From()); err != nil {
 		return err
 	}
-	work := a.v.works.Begin("archive", src.Size())
+	work := a.v.BeginWork("archive", src.Size())
 	defer work.End()
 	return c.Run(ctx, src, steady, work.Reach, src.upto)
 }
 
 // endBase cleans up after an attempt, and schedules a retry if it failed.
-func (a *archiver) endBase(now time.Time, err error) error {
+func (a *Archiver) endBase(now time.Time, err error) error {
 	a.base.cancel()
 	a.base.copy, a.base.copied, a.base.failed = nil, nil, err
 	a.copied(err)
@@ -138,13 +138,13 @@ func (a *archiver) endBase(now time.Time, err error) error {
 }
 
 // retryBase schedules a retry with backoff. It starts short, because nothing is restorable without a base.
-func (a *archiver) retryBase(now time.Time) {
+func (a *Archiver) retryBase(now time.Time) {
 	a.base.tries++
 	a.base.notBefore = now.Add(min(baseRetry, a.o.Every<<min(a.base.tries, 6)))
 }
 
 // copying marks a base as in progress.
-func (a *archiver) copying() {
+func (a *Archiver) copying() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.copies = true
@@ -152,7 +152,7 @@ func (a *archiver) copying() {
 
 // copied marks the base as ended. It publishes err in the same step, so that the status never looks healthy
 // in between.
-func (a *archiver) copied(err error) {
+func (a *Archiver) copied(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.copies, a.waits = false, ""
@@ -162,7 +162,7 @@ func (a *archiver) copied(err error) {
 }
 
 // waitsFor records the store error that the base is retrying, or clears it.
-func (a *archiver) waitsFor(err error) {
+func (a *Archiver) waitsFor(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.waits = ""
@@ -173,13 +173,13 @@ func (a *archiver) waitsFor(err error) {
 
 // dropBase abandons the base in progress. A stopping server must not wait for the store, so the lock is left
 // to expire unless it can be released at once.
-func (a *archiver) dropBase(ctx context.Context) {
+func (a *Archiver) dropBase(ctx context.Context) {
 	if b := &a.base; b.copy != nil {
 		b.cancel()
 		if b.copied != nil {
 			<-b.copied
 		}
-		ctx, cancel := context.WithTimeout(ctx, archiveTick)
+		ctx, cancel := context.WithTimeout(ctx, tickEvery)
 		defer cancel()
 		_ = b.copy.Cancel(ctx)
 		_ = a.endBase(time.Time{}, archive.ErrLocked)

@@ -1,11 +1,10 @@
-package server
+package archiver
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -16,18 +15,17 @@ import (
 // Comes from: status requests and the sweep. Does: computes the archive's lag on demand, because the archiver
 // may be blocked on a hung store. Goes to: the status.
 
-// Archived returns this server's view of the volume's archive, or nil if the server neither sends nor stands
+// Status returns this server's view of the volume's archive, or nil if the server neither sends nor stands
 // by.
-func (v *Volume) Archived() *client.ArchiveStatus {
-	a := v.archiver
-	if a == nil || !a.keeps.Load() || v.isScratch() {
+func (a *Archiver) Status() *client.ArchiveStatus {
+	if !a.keeps.Load() || a.v.IsScratch() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), archiveTick)
+	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
 	used := a.isUsed(ctx)
-	late, last := a.lag(time.Now()), archived{v}.Committed()
-	if log := v.log.Load(); log != nil {
+	late, last := a.lag(time.Now()), records{a}.Committed()
+	if log := a.v.Journal(); log != nil {
 		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
 	}
 	line, seen := a.up.Line()
@@ -53,15 +51,15 @@ func (v *Volume) Archived() *client.ArchiveStatus {
 	return &st
 }
 
-// lookArchived starts the lag timers even if no status is requested.
-func (v *Volume) lookArchived() {
-	if v.archiver != nil && v.archiver.keeps.Load() {
-		v.archiver.lag(time.Now())
+// UpdateLag starts the lag timers even if no status is requested.
+func (a *Archiver) UpdateLag() {
+	if a.keeps.Load() {
+		a.lag(time.Now())
 	}
 }
 
 // lag updates the timers and returns how long the archive has lacked records.
-func (a *archiver) lag(now time.Time) time.Duration {
+func (a *Archiver) lag(now time.Time) time.Duration {
 	if !a.used.Load() {
 		return 0
 	}
@@ -74,11 +72,11 @@ func (a *archiver) lag(now time.Time) time.Duration {
 	case a.baseless.IsZero():
 		a.baseless = now
 	}
-	return a.late.update(line.To.Seq, archived{a.v}.Committed(), now)
+	return a.late.update(line.To.Seq, records{a}.Committed(), now)
 }
 
 // baselessFor returns how long the newest records have had no usable base.
-func (a *archiver) baselessFor(now time.Time) time.Duration {
+func (a *Archiver) baselessFor(now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.baseless.IsZero() {
@@ -88,52 +86,48 @@ func (a *archiver) baselessFor(now time.Time) time.Duration {
 }
 
 // resetLag resets the timers of a server that is out of sync.
-func (a *archiver) resetLag() {
+func (a *Archiver) resetLag() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.late, a.baseless = archiveLate{}, time.Time{}
+	a.late, a.baseless = lagTimer{}, time.Time{}
 }
 
-// archiveLate measures how long committed records have been waiting for the archive.
-type archiveLate struct {
+// lagTimer measures how long committed records have been waiting for the archive.
+type lagTimer struct {
 	seq   record.Seq // committed at since and not yet archived; 0 if there is no lag
 	since time.Time
 }
 
-func (l *archiveLate) update(end, commit record.Seq, now time.Time) time.Duration {
+func (l *lagTimer) update(end, commit record.Seq, now time.Time) time.Duration {
 	if end >= commit {
-		*l = archiveLate{}
+		*l = lagTimer{}
 		return 0
 	}
 	if l.seq <= end {
-		*l = archiveLate{commit, now}
+		*l = lagTimer{commit, now}
 	}
 	return max(0, now.Sub(l.since))
 }
 
-// archiveWait, plus three intervals, bounds AwaitArchived. It leaves time for a standby to step in.
-const archiveWait = 5 * time.Minute
+// awaitMax, plus three intervals, bounds Await. It leaves time for a standby to step in.
+const awaitMax = 5 * time.Minute
 
-// AwaitArchived waits until the records up to number can be restored from the archive.
-func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
+// ErrIdle means that this server neither sends the volume to the archive nor stands by.
+var ErrIdle = errors.New("the server does not archive the volume")
+
+// Await waits until the records up to number can be restored from the archive.
+func (a *Archiver) Await(ctx context.Context, number uint64) error {
 	for began := time.Now(); ; {
-		st, waited := v.Archived(), time.Since(began).Round(time.Second)
+		st, waited := a.Status(), time.Since(began).Round(time.Second)
 		switch {
 		case st == nil:
-			return fmt.Errorf("server %s does not archive %s", v.s.opt.ID, v.Name())
+			return ErrIdle
 		case st.Has(number):
 			return nil
-		case waited >= archiveWait+3*v.archiver.o.Every:
+		case waited >= awaitMax+3*a.o.Every:
 			return fmt.Errorf("the current state is still not restorable after %v: %s", waited, cmp.Or(st.Failure, "the archive lacks records or a base"))
-		case !clock.Sleep(ctx, archiveTick):
+		case !clock.Sleep(ctx, tickEvery):
 			return ctx.Err()
 		}
 	}
-}
-
-// isScratch reports whether v is the scratch volume of a drill, which must not be archived itself.
-func (v *Volume) isScratch() bool {
-	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
-	var id record.VolumeID
-	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.s.all(), func(source *Volume) bool { return source.UUID() == id })
 }

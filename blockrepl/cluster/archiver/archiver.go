@@ -1,9 +1,8 @@
-package server
+package archiver
 
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,56 +15,51 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a ticker. Does: sends committed records and periodic bases from one in-sync server. Goes to:
-// package archive.
-//
-// The servers do not negotiate the sender. The in-sync slave with the lowest ID goes first and the master
-// last. The others watch the archive and step in if it falls behind. Two concurrent senders merely store some
-// records twice.
-
-// ArchiveOptions configures the backup outside the cluster. Zero durations select the defaults.
-type ArchiveOptions struct {
+// Options configures the backup outside the cluster. Zero durations select the defaults.
+type Options struct {
 	Store archive.Store
 	Key   archive.Key   // nil disables encryption
 	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early
 	Bases time.Duration // interval between bases
 	Keep  archive.Keep
-
-	audit time.Duration // replaces archiveAudit in tests
+	Audit time.Duration // interval between checks that the newest state is restorable
 }
 
-// Defaults of ArchiveOptions.
+// Defaults of Options.
 const (
-	DefaultArchiveEvery = 10 * time.Second
-	DefaultArchiveBases = 24 * time.Hour
+	DefaultEvery = 10 * time.Second
+	DefaultBases = 24 * time.Hour
 )
 
 const (
-	// archiveTick is how often the archiver checks whether a round is due.
-	archiveTick = time.Second
-	// archiveRetry bounds the backoff after a failed round.
-	archiveRetry = time.Minute
-	// archivePatience, plus two intervals, is how long a standby waits for each server ranked before it.
-	archivePatience = 10 * time.Second
-	// archivesAtOnce bounds the volumes that send or audit concurrently, and with them the memory used.
-	archivesAtOnce = 2
-	// archiveSlowList is how long a new object may be missing from listings.
-	archiveSlowList = time.Minute
-	// archiveAudit is how often each server checks that the newest state is restorable.
-	archiveAudit = time.Hour
+	// tickEvery is how often the archiver checks whether a round is due.
+	tickEvery = time.Second
+	// roundRetry bounds the backoff after a failed round.
+	roundRetry = time.Minute
+	// standbyWait, plus two intervals, is how long a standby waits for each server ranked before it.
+	standbyWait = 10 * time.Second
+	// sendersMax bounds the volumes that send or audit concurrently, and with them the memory used.
+	sendersMax = 2
+	// listingLag is how long a new object may be missing from listings.
+	listingLag = time.Minute
+	// defaultAudit is how often each server checks that the newest state is restorable.
+	defaultAudit = time.Hour
 	// baseRetry bounds the backoff after a failed base. It is also the wait while another server holds the
 	// lock.
 	baseRetry = 5 * time.Minute
 )
 
-// archiving holds the semaphores that a server's volumes share.
-type archiving struct {
+// Slots holds the semaphores that a server's volumes share.
+type Slots struct {
 	sends chan struct{} // held while sending or auditing
 	bases chan struct{} // held while copying a base
 }
 
+// NewSlots returns the semaphores for one server.
+func NewSlots() *Slots { return &Slots{make(chan struct{}, sendersMax), make(chan struct{}, 1)} }
+
 // acquire waits for a turn to send or audit.
-func (s *archiving) acquire(ctx context.Context) (release func(), err error) {
+func (s *Slots) acquire(ctx context.Context) (release func(), err error) {
 	select {
 	case s.sends <- struct{}{}:
 		return func() { <-s.sends }, nil
@@ -74,11 +68,12 @@ func (s *archiving) acquire(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// archiver archives one volume. Its goroutine owns all fields that are neither atomic nor guarded by mu.
-type archiver struct {
-	v  *Volume
-	o  *ArchiveOptions
-	up archive.Uploader
+// Archiver archives one volume. Its goroutine owns all fields that are neither atomic nor guarded by mu.
+type Archiver struct {
+	v    Volume
+	host Host
+	o    Options
+	up   archive.Uploader
 
 	keeps  atomic.Bool   // this server retains records for the archive
 	keep   atomic.Int64  // limit on the retained bytes
@@ -86,45 +81,40 @@ type archiver struct {
 	used   atomic.Bool   // the volume has been written to
 
 	next     time.Time // of the next round
-	recorded int64     // Volume.writtenBytes at the last round
+	recorded int64     // State.WrittenBytes at the last round
 	failures int       // consecutive failed rounds
 	audited  auditState
 	base     baseWork
+	copier   sync.WaitGroup // the goroutine that copies a base
 
 	mu       sync.Mutex // guards the fields below
 	status   client.ArchiveStatus
 	usable   *archive.BaseName // the last base that passed an audit; nil if objects were lost since
-	late     archiveLate
+	late     lagTimer
 	baseless time.Time // since when the newest records have had no usable base; zero if they have one
 	copies   bool      // a base is in progress
 	waits    string    // the store error that the base is retrying, if any
 }
 
-func newArchiver(v *Volume) *archiver {
-	a := &archiver{v: v, o: v.s.opt.Archive}
-	a.up = archive.Uploader{Journal: archived{v}, About: a.about}
+// New returns the archiver of v, which must have an image.
+func New(v Volume, host Host, o Options) *Archiver {
+	o.Every, o.Bases, o.Audit = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases), cmp.Or(o.Audit, defaultAudit)
+	a := &Archiver{v: v, host: host, o: o}
+	a.up = archive.Uploader{Journal: records{a}, About: a.about}
 	a.keeps.Store(true) // until the first round decides
-	a.keep.Store(v.opt.Keep)
+	a.keep.Store(host.KeepBytes)
 	return a
 }
 
-func (a *archiver) about() archive.Head {
-	o := &a.v.s.opt
-	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.Size(), Server: o.ID.String(), Written: o.Wall().UTC()}
+func (a *Archiver) about() archive.Head {
+	o := &a.host
+	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
 }
 
-// run ends when the volume stops.
-func (a *archiver) run() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	a.v.wg.Go(func() {
-		select {
-		case <-a.v.stopping:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	ticker := time.NewTicker(archiveTick)
+// Run archives the volume until ctx ends.
+func (a *Archiver) Run(ctx context.Context) {
+	defer a.copier.Wait()
+	ticker := time.NewTicker(tickEvery)
 	defer ticker.Stop()
 	for {
 		select {
@@ -138,11 +128,12 @@ func (a *archiver) run() {
 }
 
 // tick runs a round if one is due.
-func (a *archiver) tick(ctx context.Context, now time.Time) {
-	if a.v.uuid.Load() == nil || a.v.commit.Load() == 0 {
+func (a *Archiver) tick(ctx context.Context, now time.Time) {
+	state := a.v.State()
+	if !state.Created || state.Committed == 0 {
 		return
 	}
-	waits := a.v.writtenBytes.Load() - a.recorded
+	waits := state.WrittenBytes - a.recorded
 	if now.Before(a.next) && (a.failures > 0 || waits < archive.PartBytes) {
 		return
 	}
@@ -156,15 +147,15 @@ func (a *archiver) tick(ctx context.Context, now time.Time) {
 		a.failures = 0
 	} else {
 		a.failures++
-		a.next = now.Add(min(archiveRetry, a.o.Every<<min(a.failures, 6)))
-		a.v.logLimited(slog.LevelWarn, "the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
+		a.next = now.Add(min(roundRetry, a.o.Every<<min(a.failures, 6)))
+		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
 	a.publish(err)
 }
 
-// archiveRank returns this server's place in the order of senders, or false if it must not send. A slave
+// senderRank returns this server's place in the order of senders, or false if it must not send. A slave
 // whose image differs from the master's ranks after the other slaves, and the master ranks last.
-func archiveRank(view *replica.View, differs bool) (rank int, ok bool) {
+func senderRank(view *replica.View, differs bool) (rank int, ok bool) {
 	switch view.State {
 	case health.Healthy, health.Degraded, health.Suspended:
 	default:
@@ -194,27 +185,27 @@ func archiveRank(view *replica.View, differs bool) (rank int, ok bool) {
 }
 
 // round reads the archive's state and, if it is this server's turn, sends records and advances the base.
-func (a *archiver) round(ctx context.Context, now time.Time) error {
+func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	view, err := a.v.ViewSoon(ctx)
 	if err != nil {
 		return err
 	}
-	rank, ok := archiveRank(&view, a.v.finding.Suspect())
-	ok = ok && !a.v.isScratch()
+	rank, ok := senderRank(&view, a.v.Suspect())
+	ok = ok && !a.v.IsScratch()
 	a.keeps.Store(ok)
 	a.keep.Store(view.Config.Keep)
-	if !ok || !a.v.consistent.Load() {
+	if !ok || !a.v.State().Consistent {
 		a.resetLag()
 		a.dropBase(ctx)
 		a.setSending(false)
 		return nil
 	}
-	if a.v.loading.Load() || !a.isUsed(ctx) { // wait for an init or a restore to finish
+	if a.v.State().Loading || !a.isUsed(ctx) { // wait for an init or a restore to finish
 		a.setSending(false)
 		return nil
 	}
 	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: view.Config.UUID}
-	commit := archived{a.v}.Committed()
+	commit := records{a}.Committed()
 	end, seen := a.up.End()
 	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {
 		return nil
@@ -222,7 +213,7 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 	if err := a.up.Refresh(ctx); err != nil {
 		return err
 	}
-	sends := a.lag(now) >= time.Duration(rank)*(archivePatience+2*a.o.Every) || a.base.copy != nil
+	sends := a.lag(now) >= time.Duration(rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
 	a.setSending(sends)
 	// A standby also steps in if the servers before it send records but fail to make a base.
 	if !sends && (a.baselessFor(now) < time.Duration(rank)*baseRetry || !a.baseDue(now)) {
@@ -236,10 +227,10 @@ func (a *archiver) round(ctx context.Context, now time.Time) error {
 
 // isUsed reports whether the volume holds any data. A cluster rebuilt after a disaster creates an empty
 // volume, whose archive could be mistaken for the lost volume's.
-func (a *archiver) isUsed(ctx context.Context) bool {
+func (a *Archiver) isUsed(ctx context.Context) bool {
 	if !a.used.Load() {
-		writers, err := askLoop(ctx, a.v, a.v.rep.Writers)
-		hole, _ := a.v.img.IsHole(0, a.v.img.Size()) // the I/O path reports a failing image
+		writers, err := a.v.Writers(ctx)
+		hole, _ := a.host.Image.IsHole(0, a.host.Image.Size()) // the I/O path reports a failing image
 		if err == nil && (len(writers) > 0 || !hole) {
 			a.used.Store(true)
 		}
@@ -248,8 +239,8 @@ func (a *archiver) isUsed(ctx context.Context) bool {
 }
 
 // send uploads all committed records.
-func (a *archiver) send(ctx context.Context, now time.Time) error {
-	release, err := a.v.s.archiving.acquire(ctx)
+func (a *Archiver) send(ctx context.Context, now time.Time) error {
+	release, err := a.host.Slots.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -267,14 +258,14 @@ func (a *archiver) send(ctx context.Context, now time.Time) error {
 	return err
 }
 
-func (a *archiver) setSending(sends bool) {
+func (a *Archiver) setSending(sends bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.status.Sends = sends
 }
 
 // publish records a round's result for the status.
-func (a *archiver) publish(err error) {
+func (a *Archiver) publish(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.status.Failure = ""

@@ -1,9 +1,7 @@
-package server
+package archiver
 
 import (
-	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -28,13 +26,13 @@ type suspectBase struct {
 	confirmed bool
 }
 
-func (a *archiver) auditDue(now time.Time) bool {
+func (a *Archiver) auditDue(now time.Time) bool {
 	_, ok := a.usableBase()
-	return !ok || a.audited.suspect != nil || now.Sub(a.audited.time) >= min(cmp.Or(a.o.audit, archiveAudit), a.o.Bases)
+	return !ok || a.audited.suspect != nil || now.Sub(a.audited.time) >= min(a.o.Audit, a.o.Bases)
 }
 
 // audit lists the bases and checks the newest one, if that is due.
-func (a *archiver) audit(ctx context.Context, now time.Time) error {
+func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	if !a.auditDue(now) {
 		return nil
 	}
@@ -42,7 +40,7 @@ func (a *archiver) audit(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if now.Sub(a.base.madeAt) < archiveSlowList && !slices.Contains(bases, a.base.made) {
+	if now.Sub(a.base.madeAt) < listingLag && !slices.Contains(bases, a.base.made) {
 		bases = append(bases, a.base.made)
 	}
 	var usable *archive.BaseName
@@ -68,7 +66,7 @@ func (a *archiver) audit(ctx context.Context, now time.Time) error {
 }
 
 // auditBase checks the newest base, and returns the base to rely on from now on, or nil.
-func (a *archiver) auditBase(ctx context.Context, name archive.BaseName, now time.Time) (*archive.BaseName, error) {
+func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now time.Time) (*archive.BaseName, error) {
 	end, _ := a.up.End()
 	suspect := a.audited.suspect
 	again := suspect != nil && suspect.name == name
@@ -78,7 +76,7 @@ func (a *archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 	if again {
 		end = suspect.end
 	}
-	release, err := a.v.s.archiving.acquire(ctx)
+	release, err := a.host.Slots.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -91,18 +89,18 @@ func (a *archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 		a.audited.suspect = nil
 		return &name, nil
 	}
-	a.audited.suspect = &suspectBase{name, end, now.Add(min(archiveSlowList, a.o.Bases/4)), again}
+	a.audited.suspect = &suspectBase{name, end, now.Add(min(listingLag, a.o.Bases/4)), again}
 	if !again {
 		return a.usable, nil
 	}
 	if !suspect.confirmed {
-		a.v.logLimited(slog.LevelWarn, "the archive has lost objects and needs a new base", "archive", a.o.Store.String(), "err", damage)
+		a.v.Warn("the archive has lost objects and needs a new base", "archive", a.o.Store.String(), "err", damage)
 	}
 	return nil, nil
 }
 
 // usableBase returns the audited base from which the archive's newest records can be restored.
-func (a *archiver) usableBase() (archive.BaseName, bool) {
+func (a *Archiver) usableBase() (archive.BaseName, bool) {
 	line, _ := a.up.Line()
 	if !a.coversLocked(line) { // this goroutine is the only writer
 		return archive.BaseName{}, false
@@ -111,6 +109,6 @@ func (a *archiver) usableBase() (archive.BaseName, bool) {
 }
 
 // coversLocked reports whether the audited base lies on line. A gap starts a new line, which needs its own base.
-func (a *archiver) coversLocked(line archive.Line) bool {
+func (a *Archiver) coversLocked(line archive.Line) bool {
 	return a.usable != nil && line.Contains(*a.usable)
 }

@@ -1,0 +1,84 @@
+// Package archiver sends a running volume to the archive: its committed records and periodic bases. Package
+// archive has the format and the stores.
+//
+// One in-sync server sends, and the servers do not negotiate which. The in-sync slave with the lowest ID goes
+// first and the master last. The others watch the archive and step in if it falls behind. Two concurrent
+// senders merely store some records twice.
+//
+//	archiver.go  the rounds, and the order of senders
+//	base.go      copies the image when a base is due
+//	audit.go     checks that the newest state is restorable
+//	source.go    reads the journal and the image, and holds back trimming
+//	status.go    measures the lag
+//
+// The package sees the running volume through Volume. Writes never wait for it.
+package archiver
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is the running volume on this server.
+type Volume interface {
+	Name() string
+	// State returns the volume's position without blocking.
+	State() State
+	ViewSoon(context.Context) (replica.View, error)
+	// Writers returns the identities that have written to the volume.
+	Writers(context.Context) ([]string, error)
+	// Busy reports whether clients have written lately.
+	Busy() bool
+	// Suspect reports whether verify found that the local image may be damaged.
+	Suspect() bool
+	// IsScratch reports whether this is the scratch volume of a drill, which must not be archived.
+	IsScratch() bool
+
+	// Journal returns the volume's log. It is not nil once State.Created is set.
+	Journal() *journal.Log
+	Epochs() []wire.EpochStart
+	// Records returns a non-empty prefix of from..to.
+	Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error)
+	// Borrow fetches a prefix of from..to from a peer. It returns resync.ErrNotKept if the peer has trimmed it.
+	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
+
+	// Warn logs a rate-limited warning.
+	Warn(text string, args ...any)
+	// PostNote queues a note for the log and the events.
+	PostNote(*replica.Note)
+	// BeginWork shows the progress of an operation in the volume's status.
+	BeginWork(what string, total int64) *resync.Work
+}
+
+// State is a volume's position on this server.
+type State struct {
+	Created      bool   // the volume has a uuid
+	Loading      bool   // an init or a restore is running, so the content is incomplete
+	Consistent   bool   // the image is the state after some record
+	ImageGen     uint64 // grows whenever anything but a record changes the image
+	Committed    record.Seq
+	Size         int64 // in bytes
+	WrittenBytes int64 // by clients, since the volume was opened
+}
+
+// Host holds the parts of the server that an Archiver uses.
+type Host struct {
+	Cluster   string
+	Self      record.ServerID
+	Slots     *Slots
+	Disk      *journal.Journal
+	Image     *image.Image
+	Applier   *apply.Applier
+	KeepBytes int64 // limits the retained records until the first round reads the roster
+	Wall      func() time.Time
+	Logger    *slog.Logger
+}

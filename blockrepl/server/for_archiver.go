@@ -1,0 +1,93 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Archived returns this server's view of the volume's archive, or nil if the server neither sends nor stands
+// by.
+func (v *Volume) Archived() *client.ArchiveStatus {
+	if v.archiver == nil {
+		return nil
+	}
+	return v.archiver.Status()
+}
+
+// AwaitArchived waits until the records up to number can be restored from the archive.
+func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
+	if v.archiver != nil {
+		if err := v.archiver.Await(ctx, number); !errors.Is(err, archiver.ErrIdle) {
+			return err
+		}
+	}
+	return fmt.Errorf("server %s does not archive %s", v.s.opt.ID, v.Name())
+}
+
+// newArchiver returns nil if the server has no archive or the volume no image. It needs the applier.
+func (v *Volume) newArchiver() *archiver.Archiver {
+	o := &v.s.opt
+	if o.Archive == nil || v.img == nil {
+		return nil
+	}
+	return archiver.New(archiverAdapter{v}, archiver.Host{
+		Cluster: o.Cluster, Self: o.ID, Slots: v.s.archiveSlots, Disk: v.s.journal, Image: v.img, Applier: v.applier,
+		KeepBytes: v.opt.Keep, Wall: o.Wall, Logger: v.logr,
+	}, *o.Archive)
+}
+
+// sweepArchiver retries a deferred trim and updates the lag. The archiver's own goroutine may be blocked on
+// the store.
+func (v *Volume) sweepArchiver() {
+	if v.archiver == nil {
+		return
+	}
+	if v.archiver.DeferredTrim() != 0 {
+		v.in.call(func() {
+			if upto := v.archiver.DeferredTrim(); upto != 0 { // the journal may have been cut meanwhile
+				v.trim(upto)
+			}
+		})
+	}
+	v.archiver.UpdateLag()
+}
+
+// archiverAdapter implements archiver.Volume.
+type archiverAdapter struct{ *Volume }
+
+func (v archiverAdapter) Busy() bool                { return v.busy() }
+func (v archiverAdapter) Suspect() bool             { return v.finding.Suspect() }
+func (v archiverAdapter) Epochs() []wire.EpochStart { return *v.history.Load() }
+
+func (v archiverAdapter) State() archiver.State {
+	return archiver.State{
+		Created: v.uuid.Load() != nil, Loading: v.loading.Load(), Consistent: v.consistent.Load(), ImageGen: v.mixed.Load(),
+		Committed: record.Seq(v.commit.Load()), Size: v.Size(), WrittenBytes: v.writtenBytes.Load(),
+	}
+}
+
+func (v archiverAdapter) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	return v.records(nil, from, to, recordsMax, bytesMax)
+}
+
+func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
+	l := v.s.links.To(peer)
+	if l == nil {
+		return nil, fmt.Errorf("server %s is away", peer)
+	}
+	return v.repairer.Borrow(ctx, l, from, to, bytesMax)
+}
+
+func (v archiverAdapter) IsScratch() bool {
+	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
+	var id record.VolumeID
+	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.s.all(), func(source *Volume) bool { return source.UUID() == id })
+}
