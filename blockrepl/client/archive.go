@@ -141,6 +141,8 @@ type FromArchiveReport struct {
 	Time      time.Time `json:"time"`       // of record Number
 	SizeBytes int64     `json:"size_bytes"` // of the volume then, at least
 	ReadBytes int64     `json:"read_bytes"` // upper bound of the download
+	// SourceUUID identifies the archived volume. Servers of 0.2.0 omit it.
+	SourceUUID string `json:"source_uuid,omitempty"`
 	// Lost is set if the archive has newer records after a gap, but no base to restore them from.
 	Lost bool `json:"lost,omitempty"`
 	Done bool `json:"done"`

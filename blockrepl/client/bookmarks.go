@@ -184,6 +184,7 @@ type RollbackRequest struct {
 // RollbackReport is the response to a RollbackRequest.
 type RollbackReport struct {
 	Volume string   `json:"volume"`
+	UUID   string   `json:"uuid,omitempty"` // of the volume; servers of 0.2.0 omit it
 	To     Bookmark `json:"to"`
 	// Upper bounds on the changes since To: a rewritten extent may hold the same data.
 	Extents int    `json:"extents"`

@@ -34,6 +34,9 @@ type CloneReport struct {
 	Volume   string   `json:"volume"`
 	Source   string   `json:"source"`
 	Bookmark Bookmark `json:"bookmark"`
+	// UUID and SourceUUID identify the two volumes. Servers of 0.2.0 omit them.
+	UUID       string `json:"uuid,omitempty"`
+	SourceUUID string `json:"source_uuid,omitempty"`
 	// Partial is the volume's temporary name, or "" once the clone is complete.
 	Partial string `json:"partial,omitempty"`
 	// Servers are those with a copy.
@@ -49,6 +52,8 @@ type FillRequest struct {
 	// Servers can read the source at that number.
 	Servers []string `json:"servers"`
 	Offset  int64    `json:"offset"`
+	// Job is set by the server that runs the clone. It names the reservation, which then identifies the source.
+	Job string `json:"job,omitempty"`
 }
 
 // FillReport answers a FillRequest. All bytes below Next have been copied.
@@ -86,7 +91,8 @@ type CloneUpdate struct {
 
 // Clone creates a volume with the content of a bookmark, and returns when it is ready for use. Until
 // then its name is To plus PartialSuffix. progress, if not nil, is called every few seconds.
-// Canceling ctx stops the copy.
+// Canceling ctx stops the copy. Clone is refused while another one to that name runs, or if the partial volume
+// holds other content.
 func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progress func(WorkStatus)) (r CloneReport, err error) {
 	request, err := json.Marshal(q)
 	if err != nil {
@@ -104,10 +110,14 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 			return r, err
 		}
 		switch r = u.CloneReport; {
+		case u.Failure != nil && r.Partial == "": // another volume has that name now
+			return r, u.Failure
 		case u.Failure != nil:
 			return r, &CloneError{r.Partial, u.Copied, u.Failure}
 		case u.Work == nil && r.Partial != "":
-			return c.cloneInSteps(ctx, r, progress)
+			partial := *c
+			partial.UUID = r.UUID
+			return partial.cloneInSteps(ctx, r, progress)
 		case u.Work == nil:
 			return r, nil
 		case progress != nil:

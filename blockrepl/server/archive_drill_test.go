@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// withArchivedVolume runs f on two servers whose volume is archived, and then checks that no drill left a trace.
-func withArchivedVolume(t *testing.T, f func(t *testing.T, c *cluster, b *simBucket)) {
+// withArchive runs f on two servers whose volume is archived.
+func withArchive(t *testing.T, f func(t *testing.T, c *cluster, b *simBucket)) {
 	b := &simBucket{r: seeded(t), objects: map[string]simObject{}, logf: func(string, ...any) {}}
 	with := func(o *Options) {
 		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: simStore{b, int(o.ID[0] - 'a')}}, rand.Uint64, 10*time.Second
@@ -25,6 +25,13 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *cluster, b *simBuc
 		c.connect(0, "db").write(4096, []byte("data"))
 		time.Sleep(time.Minute) // virtual time, which is cheaper than polling
 		c.awaitArchive(0)
+		f(t, c, b)
+	})
+}
+
+// withArchivedVolume is like withArchive, and then checks that no drill left a trace.
+func withArchivedVolume(t *testing.T, f func(t *testing.T, c *cluster, b *simBucket)) {
+	withArchive(t, func(t *testing.T, c *cluster, b *simBucket) {
 		f(t, c, b)
 		time.Sleep(time.Minute) // virtual time
 		for i, s := range c.servers {

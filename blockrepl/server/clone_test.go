@@ -13,12 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// cloneTo fills the partial clone of a bookmark by way of server i, from the beginning.
+// cloneTo fills the partial clone of a bookmark by way of server i, from the beginning. Like a server of 0.2.0, it
+// reserves nothing.
 func (c *cluster) cloneTo(i int, at, to string) (client.CloneReport, error) {
-	r, err := NewRefill(c.servers[i]).CreatePartial(c.t.Context(), c.vol(i), &client.CloneRequest{At: at, To: to}, VolumeOptions{})
+	r, err := NewRefill(c.servers[i]).CreatePartial(c.t.Context(), c.vol(i), client.CloneRequest{At: at, To: to})
 	if err != nil {
 		return r, err
 	}
@@ -27,7 +27,7 @@ func (c *cluster) cloneTo(i int, at, to string) (client.CloneReport, error) {
 		servers = servers[:1]
 	}
 	for off := int64(0); off < r.Bookmark.SizeBytes; {
-		part, err := NewRefill(c.servers[i]).CopyPart(c.t.Context(), c.servers[i].Volume(r.Partial), &client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: servers, Offset: off})
+		part, err := NewRefill(c.servers[i]).Fill(c.t.Context(), c.servers[i].Volume(r.Partial), client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: servers, Offset: off})
 		if err != nil {
 			return r, err
 		}
@@ -133,7 +133,7 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 		c.bookmark(0, "a")
 		off := int64(0)
 		for name, wanted := range map[string]*int64{"same": nil, "none": &off} {
-			r, err := NewRefill(c.servers[0]).CreatePartial(t.Context(), c.vol(0), &client.CloneRequest{At: "a", To: name, HistorySeconds: wanted}, VolumeOptions{Servers: []record.ServerID{mustID("b"), mustID("c")}})
+			r, err := NewRefill(c.servers[0]).CreatePartial(t.Context(), c.vol(0), client.CloneRequest{At: "a", To: name, HistorySeconds: wanted, Servers: []string{"b", "c"}})
 			if err != nil || r.HistorySeconds != 20*60 && wanted == nil || r.HistorySeconds != 0 && wanted != nil {
 				t.Fatalf("%s: %+v, %v", name, r, err)
 			}
@@ -195,11 +195,11 @@ func TestCloneIsOneCommand(t *testing.T) {
 			}
 			return last
 		}
-		if u := clone("/rename", 0); u.Failure == nil || !u.Copied {
-			t.Errorf("the rename fails: %+v", u)
-		}
 		if u := clone("/fill", 1, 2); u.Failure == nil || u.Copied || u.Partial != "test.partial" || c.servers[1].Volume("test") != nil {
 			t.Errorf("no server can copy: %+v", u)
+		}
+		if u := clone("/rename", 0); u.Failure == nil || !u.Copied {
+			t.Errorf("the rename fails: %+v", u)
 		}
 		if _, err := c.servers[1].Lifecycle().Remove(t.Context(), "test.partial", true); err != nil {
 			t.Fatal(err)

@@ -97,9 +97,7 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 	if err != nil {
 		return 0, err
 	}
-	done := make(chan error, 1)
-	c.enqueue(&op{Op: replica.Op{Conn: c.id, Fence: fence}, conn: c, at: c.v.s.opt.Clock(), done: func(err error) { done <- err }})
-	if err := <-done; err != nil { // bounded by the connection's context and the io timeout
+	if err := c.attach(fence); err != nil {
 		return 0, err
 	}
 	gen, err := askLoop(ctx, c.v, func() record.Seq { return c.v.rep.Generation(c.id) })
@@ -107,6 +105,13 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 		err = ErrAborted
 	}
 	return gen, err
+}
+
+// attach attaches the client as its first write would, unless a rival has generation fence or a later one.
+func (c *Conn) attach(fence record.Seq) error {
+	done := make(chan error, 1)
+	c.enqueue(&op{Op: replica.Op{Conn: c.id, Fence: fence}, conn: c, at: c.v.s.opt.Clock(), done: func(err error) { done <- err }})
+	return <-done // bounded by the connection's context and the io timeout
 }
 
 // Payload returns the data of a write that ended with ErrAborted, so that it can be submitted elsewhere. It is

@@ -30,6 +30,26 @@ var ErrExists = lifecycle.ErrExists
 // Lifecycle returns the manager that creates, renames and removes volumes.
 func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
 
+// SetServers parses the servers that a request names for a new volume.
+func (v *VolumeOptions) SetServers(servers, witnesses, async []string) error {
+	if len(servers) == 0 && len(witnesses)+len(async) > 0 {
+		return fmt.Errorf("%w: beside a witness or an asynchronous copy, name the servers of the volume", ErrBadRequest)
+	}
+	for _, part := range []struct {
+		to   *[]record.ServerID
+		from []string
+	}{{&v.Servers, servers}, {&v.Witnesses, witnesses}, {&v.Async, async}} {
+		for _, text := range part.from {
+			id, err := record.ParseServerID(text)
+			if err != nil {
+				return fmt.Errorf("%w: %w", ErrBadRequest, err)
+			}
+			*part.to = append(*part.to, id)
+		}
+	}
+	return nil
+}
+
 // CreateVolume creates a volume on all its servers and returns when clients can use it. It chooses the
 // servers and the policy if o omits them. force skips the free-space check. After an error the volume is
 // removed again; unreachable servers clean up later.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -20,7 +21,7 @@ import (
 
 // The identities under which a server writes to its own volumes.
 const (
-	InitIdentity     = "blockrepl init" // also of clone and restore
+	InitIdentity     = "blockrepl init" // also of clone and restore, whose records begin with it
 	RollbackIdentity = "rollback"
 )
 
@@ -28,8 +29,33 @@ const (
 // volume over from its holder, and is the only one admitted during a rollback.
 func (v *Volume) ConnectSelf(ctx context.Context, identity string) (*Conn, error) {
 	rollback := identity == RollbackIdentity
-	return v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: identity, Takeover: rollback, rollback: rollback})
+	return v.connectSelf(ctx, ClientInfo{Identity: identity, Takeover: rollback, rollback: rollback})
 }
+
+func (v *Volume) connectSelf(ctx context.Context, info ClientInfo) (*Conn, error) {
+	info.Addr = ownAddr
+	c, err := v.Connect(ctx, info)
+	if err == nil {
+		c.Leave() // it never reconnects, so it must not keep an old name of the volume alive
+	}
+	return c, err
+}
+
+// AttachSelf opens a connection and takes the volume over at once. It returns ErrAborted if a rival has attached
+// with generation fence or a later one; see writers.Mark.
+func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, fence record.Seq) (*Conn, error) {
+	c, err := v.connectSelf(ctx, ClientInfo{Identity: identity, Token: token, Takeover: true})
+	if err != nil {
+		return nil, err
+	}
+	if err := c.attach(fence); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// isRefill reports whether an identity is that of an init, a clone or a restore.
+func isRefill(identity string) bool { return strings.HasPrefix(identity, InitIdentity) }
 
 // releasePoll is the interval at which AwaitRelease checks the holder.
 const releasePoll = 10 * time.Millisecond
@@ -40,7 +66,7 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, v.s.opt.PeerTimeout)
 	defer cancel()
 	for {
-		if view, err := v.View(ctx); err != nil || view.Holder != InitIdentity || !clock.Sleep(ctx, releasePoll) {
+		if view, err := v.View(ctx); err != nil || !isRefill(view.Holder) || !clock.Sleep(ctx, releasePoll) {
 			return
 		}
 	}
@@ -55,9 +81,25 @@ func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
 	return zero, err
 }
 
-// Writers returns the identities that have written to the volume.
-func (v *Volume) Writers(ctx context.Context) ([]string, error) {
-	return askLoop(ctx, v, v.rep.Writers)
+// Writers returns the identities that have attached to the volume, each with its newest generation.
+func (v *Volume) Writers(ctx context.Context) (map[string]record.Seq, error) {
+	return askLoop(ctx, v, func() map[string]record.Seq {
+		table := map[string]record.Seq{}
+		for _, identity := range v.rep.Writers() {
+			table[identity] = v.rep.LastAttached(identity)
+		}
+		return table
+	})
+}
+
+// CurrentWriters is like Writers, but first waits as a new connection does, until this server has caught up.
+func (v *Volume) CurrentWriters(ctx context.Context) (map[string]record.Seq, error) {
+	c, err := v.connectSelf(ctx, ClientInfo{Identity: InitIdentity, ReadOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return v.Writers(ctx)
 }
 
 // ImageSize returns the size of the local image in bytes, or the reason why none is open.

@@ -21,8 +21,8 @@ type API interface {
 
 // Refill is a refill.Service, which these tests cannot import either.
 type Refill interface {
-	CreatePartial(context.Context, *Volume, *client.CloneRequest, VolumeOptions) (client.CloneReport, error)
-	CopyPart(context.Context, *Volume, *client.FillRequest) (client.FillReport, error)
+	CreatePartial(context.Context, *Volume, client.CloneRequest) (client.CloneReport, error)
+	Fill(context.Context, *Volume, client.FillRequest) (client.FillReport, error)
 	FromArchive(context.Context, *Volume, client.FromArchiveRequest) (client.FromArchiveReport, error)
 	RollBack(context.Context, *Volume, client.RollbackRequest) (client.RollbackReport, error)
 }

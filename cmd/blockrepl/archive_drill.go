@@ -53,6 +53,7 @@ func archiveDrill(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	a.UUID = v.UUID
 	a.Passed = nil // its notice would land in the progress line
 	master := *a
 	master.Server = v.Master

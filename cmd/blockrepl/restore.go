@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
 )
 
@@ -24,9 +26,9 @@ func restoreCommand() *cli.Command {
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --to.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
 
-It is refused once a client has written to the volume: an archive replaces nothing. To go back
-on a volume in use, see "blockrepl rollback"; to look at an old state, restore it under another
-name.
+It is refused once a client has written to the volume, or another restore or a clone has filled
+it: an archive replaces nothing. To go back on a volume in use, see "blockrepl rollback"; to look
+at an old state, restore it under another name.
 
 The beginning of the volume is written last: after an interruption it does not look whole. Run
 the command again then.
@@ -74,7 +76,7 @@ func restore(c *cli.Context) error {
 		return command(c, a.PlanRestore, volume, q, &r, func(w io.Writer) { printRestore(w, &r, toUse(c, r.Volume)) })
 	}
 	if !there {
-		if err := createRestored(c, a, volume, q); err != nil {
+		if err := createRestored(c, a, volume, &q); err != nil {
 			return err
 		}
 	}
@@ -106,8 +108,8 @@ func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
 // findWait bounds the search for a volume.
 const findWait = 30 * time.Second
 
-// findVolume reports whether the cluster has the volume. If the server has no copy, it redirects a to
-// one that does.
+// findVolume reports whether the cluster has the volume, and binds a to its uuid unless a is bound already. If the
+// server has no copy, it redirects a to one that does.
 func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	ctx, cancel := context.WithTimeout(c.Context, findWait)
 	defer cancel()
@@ -119,11 +121,16 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
+	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool {
+		return v.UUID == a.UUID && a.UUID != "" || v.Name == volume && a.UUID == ""
+	})
 	if i < 0 {
 		return false, nil
 	}
-	own := s.Volume(volume) // 0 bytes: it is a witness
+	if id := list.Volumes[i].UUID; id != (record.VolumeID{}).String() { // a table's volume gets its uuid when it is created
+		a.UUID = id
+	}
+	own := s.Volume(list.Volumes[i].Name) // 0 bytes: it is a witness
 	if in := list.Volumes[i].InSync; a.Server == "" && len(in) > 0 && (own == nil || own.SizeBytes == 0) {
 		a.Server = in[0]
 		fmt.Fprintf(term.Remarks(c.App.ErrWriter), "server %s has no copy of %s: server %s reads the archive\n", s.Server, volume, a.Server)
@@ -131,11 +138,12 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	return true, nil
 }
 
-// createRestored creates a volume of the archived size, provided that the archive has the requested state.
-func createRestored(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest) error {
+// createRestored creates a volume of the archived size, provided that the archive has the requested state. It
+// binds a to the new volume, and q to the archived one.
+func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest) error {
 	ctx, stop := term.Interruptible(c.Context)
 	defer stop()
-	plan, err := a.PlanRestore(ctx, volume, q)
+	plan, err := a.PlanRestore(ctx, volume, *q)
 	if err != nil {
 		return err
 	}
@@ -143,6 +151,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q client.Fr
 	if err != nil {
 		return err
 	}
+	a.UUID, q.Volume = r.UUID, cmp.Or(plan.SourceUUID, q.Volume)
 	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
 	_, err = findVolume(c, a, volume)
 	return err

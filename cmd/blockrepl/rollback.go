@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -72,11 +73,11 @@ func rollback(c *cli.Context) error {
 		return command(c, a.Rollback, volume, q, &r, func(w io.Writer) { fmt.Fprintln(w, wouldChange(&r)) })
 	}
 	if !c.Bool("yes") {
-		if r, err = a.Rollback(c.Context, volume, q); err != nil {
-			return err
+		ask := func(r *client.RollbackReport) error {
+			fmt.Fprintln(c.App.ErrWriter, wouldChange(r))
+			return confirm(c, volume, "rollback", "nothing was changed")
 		}
-		fmt.Fprintln(c.App.ErrWriter, wouldChange(&r))
-		if err := confirm(c, volume, "rollback", "nothing was changed"); err != nil {
+		if err := confirmRollback(c.Context, a, volume, &q, ask); err != nil {
 			return err
 		}
 	}
@@ -95,6 +96,27 @@ func rollback(c *cli.Context) error {
 		}
 		fmt.Fprintln(w, text)
 	})
+}
+
+// confirmRollback shows the plan of the dry run q, and binds a and q to its volume and its moment. While the
+// operator reads, the names of both may pass on, and a time such as -15m moves.
+func confirmRollback(ctx context.Context, a *client.Client, volume string, q *client.RollbackRequest, ask func(*client.RollbackReport) error) error {
+	shown, err := a.Rollback(ctx, volume, *q)
+	if err != nil {
+		return err
+	}
+	if err := ask(&shown); err != nil {
+		return err
+	}
+	if a.UUID = shown.UUID; len(shown.To.Servers) == 0 {
+		return nil // it gives up a stalled rollback, and reads no old content
+	}
+	q.To = shown.To.Name
+	now, err := a.Rollback(ctx, volume, *q)
+	if err == nil && now.To.Seq != shown.To.Seq {
+		err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("rollback: %s no longer means the moment that was shown; nothing was changed", q.To), Next: "type the command again"}
+	}
+	return err
 }
 
 func wouldChange(r *client.RollbackReport) string {

@@ -25,7 +25,8 @@ ends. It is on the servers of VOLUME, unless you name others, and has its settin
 shared, and a history of the same length, which begins now.
 
 While it is copied it is called NAME.partial. If that is interrupted, the same command goes
-on; to give it up, type "blockrepl volume remove NAME.partial".
+on; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of anything
+else to NAME is refused.
 
 EXAMPLES:
    blockrepl bookmark vol0 monday && blockrepl volume clone vol0@monday test

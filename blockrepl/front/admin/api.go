@@ -92,6 +92,7 @@ func New(s *server.Server, o Options) *API {
 	d.mux.Handle("POST /{$}", page)
 	d.mux.Handle("GET "+web.Path, page)
 	d.volumeCommands()
+	d.cloneCommands()
 	d.groupCommands()
 	d.serverCommands()
 	d.fleetCommands()

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -23,8 +22,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume create, clone, list, rename, remove and restore, which any server accepts. Does: parses
-// the request, or forwards it to a server that has the volume. Goes to: packages lifecycle and refill.
+// Comes from: volume create, list, rename, remove and restore, which any server accepts. Does: parses
+// the request, or forwards it to a server that has the volume. Goes to: package lifecycle.
 
 // volumeCommands registers the handlers.
 func (d *API) volumeCommands() {
@@ -40,25 +39,6 @@ func (d *API) volumeCommands() {
 		return d.isLocal(t) || strings.Contains(t.name, "~") && d.server.Lifecycle().Keeps(t.name)
 	})
 	cluster(d, "rename", d.rename, d.isLocal)
-	createPartial := clusterHandler(d, "clone", d.createPartial, d.isLocal)
-	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		// An older server may relay "wait". A relayed answer is buffered and could show no progress, so that
-		// server's client requests the steps itself.
-		if q := r.URL.Query(); q.Has("wait") && !q.Has(passed) {
-			d.clone(w, r)
-		} else {
-			createPartial(w, r)
-		}
-	})
-	d.mux.HandleFunc("POST /v1/servers/{server}/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Has("wait") { // the clone runs here, and only its first step is relayed
-			d.clone(w, r)
-			return
-		}
-		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
-		d.named(w, r)
-	})
-	cluster(d, "fill", d.copyPart, d.isLocal)
 	cluster(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(context.Background(), t.name) })
 	cluster(d, "part", func(ctx context.Context, t target, q lifecycle.Request) (lifecycle.Answer, error) {
 		return d.server.Lifecycle().Part(ctx, t.name, &q)
@@ -124,49 +104,6 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	}, nil
 }
 
-// clone runs a whole clone and streams its progress, one client.CloneUpdate per line.
-func (d *API) clone(w http.ResponseWriter, r *http.Request) {
-	var q client.CloneRequest
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
-	if err = cmp.Or(err, readBody(bytes.NewReader(body), &q)); err != nil {
-		refuse(w, err)
-		return
-	}
-	report, err := d.refill.Clone(r.Context(), r.PathValue("server"), r.PathValue("name"), q, func(report client.CloneReport, work client.WorkStatus) {
-		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
-		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
-	})
-	last := client.CloneUpdate{CloneReport: report}
-	if failed, ok := errors.AsType[*client.CloneError](err); ok {
-		_, e := classify(failed.Err)
-		last.Copied, last.Failure = failed.Copied, &e
-	} else if err != nil {
-		refuse(w, err)
-		return
-	}
-	answer(w, last)
-}
-
-func (d *API) createPartial(ctx context.Context, t target, q client.CloneRequest) (out client.CloneReport, err error) {
-	v, err := d.mustBeLocal(t)
-	if err != nil {
-		return out, err
-	}
-	o, err := volumeOptions(t.name, &client.CreateRequest{Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async})
-	if err != nil {
-		return out, err
-	}
-	return d.refill.CreatePartial(ctx, v, &q, o)
-}
-
-func (d *API) copyPart(ctx context.Context, t target, q client.FillRequest) (out client.FillReport, err error) {
-	v, err := d.mustBeLocal(t)
-	if err != nil {
-		return out, err
-	}
-	return d.refill.CopyPart(ctx, v, &q)
-}
-
 // startHistory turns on a new volume's history, through its first server if this one has no copy.
 func (d *API) startHistory(ctx context.Context, o *server.VolumeOptions, seconds int64) error {
 	if v := d.server.VolumeByID(o.UUID); v != nil && v.Exported() {
@@ -180,23 +117,11 @@ func (d *API) startHistory(ctx context.Context, o *server.VolumeOptions, seconds
 // volumeOptions validates a request and converts it to options.
 func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions, err error) {
 	o = server.VolumeOptions{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
-	for _, part := range []struct {
-		to   *[]record.ServerID
-		from []string
-	}{{&o.Servers, q.Servers}, {&o.Witnesses, q.Witnesses}, {&o.Async, q.Async}} {
-		for _, text := range part.from {
-			id, err := parseServer(text)
-			if err != nil {
-				return o, err
-			}
-			*part.to = append(*part.to, id)
-		}
+	if err := o.SetServers(q.Servers, q.Witnesses, q.Async); err != nil {
+		return o, err
 	}
 	if err := timeline.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
 		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	if len(o.Servers) == 0 && len(o.Witnesses)+len(o.Async) > 0 {
-		return o, fmt.Errorf("%w: beside a witness or an asynchronous copy, name the servers of the volume", server.ErrBadRequest)
 	}
 	if q.OnDegraded != "" {
 		if o.OnDegraded, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {

@@ -21,6 +21,8 @@
 // while that freeze lasts. So all bookmarks of an attempt show the instant between the two steps, even if
 // some are missing. Writes wait for two round trips at most, and never for a disk.
 //
+// Names are resolved once. All later steps and attempts go by the volumes' ids.
+//
 // The bookmarks of an attempt share one time, to the nanosecond, which identifies them. They are ordinary
 // records, so slaves of any version with bookmarks take them.
 //

@@ -42,6 +42,8 @@ type Attempt struct {
 	Name        string   `json:"name"`
 	KeepSeconds int64    `json:"keep_seconds,omitempty"`
 	Volumes     []string `json:"volumes"`
+	// IDs holds the volumes that the names meant when the command began. It is empty from a server of 0.2.0.
+	IDs map[string]record.VolumeID `json:"ids,omitempty"`
 }
 
 // took reports whether b belongs to the attempt.
@@ -65,10 +67,11 @@ func CheckVolumes(volumes []string) error {
 
 // Take takes the bookmarks of a valid request, or none. It cleans up even after ctx has ended.
 func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+	ids := map[string]record.VolumeID{} // the first attempt fills it
 	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
 		// The random part separates commands that read the same time.
 		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
-		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes}), q.DryRun)
+		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids}), q.DryRun)
 		f, failed := errors.AsType[*failure](err)
 		if !failed {
 			return report, err
@@ -131,14 +134,15 @@ func (r *round) report(outcomes []Outcome) client.GroupBookmarkReport {
 // Remove removes a bookmark from those volumes of a valid request that have it.
 func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	report := client.GroupBookmarkReport{Name: q.Name}
+	ids := map[string]record.VolumeID{}
 	for _, name := range q.Volumes { // a mistyped volume must not look like one without the bookmark
-		if _, err := s.locate(ctx, name); err != nil {
+		if _, err := s.locate(ctx, name, ids); err != nil {
 			return report, err
 		}
 	}
 	var failures []string
 	for _, name := range q.Volumes {
-		path := relay.VolumePath(name, record.VolumeID{}, "bookmark")
+		path := relay.VolumePath(name, ids[name], "bookmark")
 		one, err := relay.PostLong[client.BookmarkReport](ctx, s.server.Relay, s.server.ID(), path, client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun})
 		if e, ok := errors.AsType[*client.CommandError](err); err == nil {
 			report.Bookmarks = append(report.Bookmarks, one)

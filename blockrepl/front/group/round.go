@@ -96,7 +96,7 @@ func (r *round) run(ctx context.Context, do string, wait time.Duration, volumes 
 // findMasters updates r.masters, and notes a failure for each volume that it cannot find.
 func (r *round) findMasters(ctx context.Context, volumes []string, outcomes []Outcome) {
 	for i, name := range volumes {
-		master, err := r.s.locate(ctx, name)
+		master, err := r.s.locate(ctx, name, r.IDs)
 		switch {
 		case errors.Is(err, server.ErrNotFound):
 			outcomes[i].Failure = &failure{Text: fmt.Sprintf("no server that answers has a volume %q", name), Next: "see `blockrepl volume list`", Code: client.CodeNotFound}
@@ -107,15 +107,24 @@ func (r *round) findMasters(ctx context.Context, volumes []string, outcomes []Ou
 	}
 }
 
-// locate returns a volume's master or, if that is unknown, a server that has the volume.
-func (s *Service) locate(ctx context.Context, name string) (record.ServerID, error) {
-	at, err := s.server.Lifecycle().Locate(ctx, name, record.VolumeID{})
+// locate returns a volume's master or, if that is unknown, a server that has the volume. It goes by the id in ids,
+// and adds the id if it is missing.
+func (s *Service) locate(ctx context.Context, name string, ids map[string]record.VolumeID) (record.ServerID, error) {
+	at, err := s.server.Lifecycle().Locate(ctx, name, ids[name])
+	if !at.ID.IsZero() {
+		ids[name] = at.ID
+	}
 	return cmp.Or(at.Master, at.Source), err
 }
 
 // ask sends a step to one server, and returns an outcome for each of q.Here.
 func (r *round) ask(ctx context.Context, to record.ServerID, q *Step) []Outcome {
 	outcomes, err := relay.Post[[]Outcome](ctx, r.s.server.Relay, to, StepPath, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && len(q.IDs) > 0 {
+		byName := *q // a server of 0.2.0 rejects unknown fields
+		byName.IDs = nil
+		outcomes, err = relay.Post[[]Outcome](ctx, r.s.server.Relay, to, StepPath, &byName)
+	}
 	if err == nil && q.answeredBy(outcomes) {
 		return outcomes
 	} else if err == nil {

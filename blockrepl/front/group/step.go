@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: round.go, on this server or a peer. Does: carries out one step for the volumes that this server
@@ -75,7 +76,7 @@ func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
 	for i, name := range q.Here {
 		all.Go(func() {
 			var err error
-			if v := s.server.Volume(name); v != nil {
+			if v := s.volume(name, q.IDs[name]); v != nil {
 				outcomes[i], err = do(&q.Attempt, ctx, v)
 			} else {
 				err = fmt.Errorf("server %s no longer has it", s.server.ID())
@@ -91,6 +92,14 @@ func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
 	}
 	all.Wait()
 	return outcomes, nil
+}
+
+// volume returns the local volume with that id or, if id is zero, that name.
+func (s *Service) volume(name string, id record.VolumeID) *server.Volume {
+	if id.IsZero() {
+		return s.server.Volume(name)
+	}
+	return s.server.VolumeByID(id)
 }
 
 func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) {

@@ -3,12 +3,14 @@ package group
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the step freeze. Does: waits for the step end and, if the coordinator stays silent, undoes an
@@ -25,7 +27,9 @@ func (s *Service) watch(a Attempt) error {
 	if s.watches[a.Time] != nil || len(s.watches) >= watchesMax {
 		return fmt.Errorf("%w: server %s takes part in %d unfinished group bookmarks", replica.ErrRefused, s.server.ID(), len(s.watches))
 	}
-	ended := make(chan struct{})
+	ended, ids := make(chan struct{}), map[string]record.VolumeID{}
+	maps.Copy(ids, a.IDs) // the watcher adds to it
+	a.IDs = ids
 	if !s.server.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
 		return server.ErrStopped
 	}

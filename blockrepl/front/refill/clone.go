@@ -5,278 +5,236 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/url"
-	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume clone command. Does: creates NAME.partial, copies the bookmark into it,
-// turns its history on, and renames it to NAME. Goes to: the servers of the new volume.
+// Comes from: the volume clone command. Does: creates NAME.partial, reserves it, copies the bookmark into it,
+// turns its history on, and renames it to NAME. Goes to: clone_steps.go, on the servers of both volumes.
 //
-// The name is the only record of an unfinished clone. After any interruption the same command
-// resumes it, and removing the volume abandons it.
+// Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
+// partial volume abandons it.
 
-const (
-	// partTime is how long one CopyPart works. It sets the interval of progress reports and the
-	// work repeated after a failure.
-	partTime = 2 * time.Second
-	// retryDelay is the pause before the next server takes over the copy.
-	retryDelay = time.Second
-)
+// retryDelay is the pause before the next server takes over the copy.
+const retryDelay = time.Second
 
-// Clone runs a whole clone, and stops when ctx ends. It calls progress once the partial volume exists
-// and after each part; from the first call on, errors are of type *client.CloneError.
-//
-// Each step is an admin request, because it may have to run on another server, even one of an
-// older version. This server need not have either volume. If creator is not "", that server creates the
-// partial volume.
-func (s *Service) Clone(ctx context.Context, creator, source string, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (r client.CloneReport, err error) {
-	self, path := s.server.ID().String(), "/v1"
-	if creator != "" {
-		path += "/servers/" + url.PathEscape(creator)
-	}
-	path += "/volumes/" + url.PathEscape(source) + "/clone" // served by CreatePartial
-	if r, err = relay.PostLong[client.CloneReport](ctx, s.server.Relay, s.server.ID(), path, q); err != nil || q.DryRun {
-		return r, err
-	}
-	if err = s.copyAll(ctx, &r, func(w client.WorkStatus) { progress(r, w) }); err == nil {
-		err = s.startHistory(ctx, &r)
-	}
-	if err != nil {
-		return r, &client.CloneError{Partial: r.Partial, Err: err}
-	}
-	if _, err := post[client.RenameReport](ctx, s, self, r.Partial, "rename", client.RenameRequest{To: r.Volume}); err != nil {
-		return r, &client.CloneError{Partial: r.Partial, Copied: true, Err: err}
-	}
-	r.Partial = ""
-	return r, nil
+// Step is a step of a clone. Package admin serves Run at POST /v1/volumes/{name}/{Route}, because the step has
+// to run on a server that has the volume.
+type Step[Request, Report any] struct {
+	Route string
+	Run   func(*Service, context.Context, *server.Volume, Request) (Report, error)
 }
 
-func post[Report any](ctx context.Context, s *Service, server, volume, command string, request any) (none Report, err error) {
-	id, err := record.ParseServerID(server)
+// The steps, in order. The first is about the source, the others about the partial volume.
+var (
+	CreatePartialStep = Step[client.CloneRequest, client.CloneReport]{"clone", (*Service).CreatePartial}
+	ReserveStep       = Step[ReserveRequest, ReserveReport]{"reserve", (*Service).Reserve}
+	FillStep          = Step[client.FillRequest, client.FillReport]{"fill", (*Service).Fill}
+)
+
+// call runs the step for the partial volume of c at a server.
+func (s Step[Request, Report]) call(ctx context.Context, c *clone, server string, q Request) (Report, error) {
+	return postPartial[Report](ctx, c, server, s.Route, q)
+}
+
+func postPartial[Report any](ctx context.Context, c *clone, server, route string, request any) (none Report, err error) {
+	to, err := record.ParseServerID(server)
 	if err != nil {
 		return none, err
 	}
-	return relay.PostLong[Report](ctx, s.server.Relay, id, relay.VolumePath(volume, record.VolumeID{}, command), request)
+	return relay.PostLong[Report](ctx, c.s.server.Relay, to, relay.VolumePath(c.Partial, c.partialID, route), request)
 }
 
-// CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier attempt. o
-// holds the requested servers, if any.
-func (s *Service) CreatePartial(ctx context.Context, v *server.Volume, q *client.CloneRequest, o server.VolumeOptions) (r client.CloneReport, err error) {
-	r = client.CloneReport{Volume: q.To, Source: v.Name(), Partial: q.To + client.PartialSuffix}
-	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
-		return r, fmt.Errorf("%w: name %q: %w; while it is copied, it is called %q", server.ErrBadRequest, q.To, server.ErrName, r.Partial)
-	}
-	if q.DryRun {
-		defer func() { r.Partial = "" }() // a client would begin to copy into it
-	}
-	back, err := v.Timeline().LookBack(ctx, q.At)
-	if err != nil {
-		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
-	}
-	r.Bookmark = back.Bookmark
-	back.Close()
-	if r.HistorySeconds, err = historyOf(ctx, v, q.HistorySeconds); err != nil {
-		return r, err
-	}
-	if err := s.server.Lifecycle().Free(q.To, record.VolumeID{}); err != nil {
-		return r, err
-	}
-	if at, there := s.server.Lifecycle().Holder(ctx, q.To, false); there {
-		return r, fmt.Errorf("%w: server %v has %s", server.ErrExists, at, q.To)
-	}
-	if p := s.server.Volume(r.Partial); p != nil && p.Size() != r.Bookmark.SizeBytes {
-		return r, fmt.Errorf("%w: an earlier try has left %s with %d bytes, and %d are needed; remove it first: blockrepl volume remove %s",
-			server.ErrExists, r.Partial, p.Size(), r.Bookmark.SizeBytes, r.Partial)
-	} else if p != nil {
-		view, err := p.ViewSoon(ctx)
-		r.Servers = copiesOf(&view)
-		return r, err
-	}
-	if at, there := s.server.Lifecycle().Holder(ctx, r.Partial, false); there {
-		r.Servers = []string{at.String()}
-		return r, nil
-	}
-	view, err := v.ViewSoon(ctx)
-	if err != nil {
-		return r, err
-	}
-	if len(o.Servers) == 0 {
-		view.Config.Roster = view.Config.Appoint(view.Config.Move.To, 0) // a move adds a member only for a while
-		o.Placement = view.Config.Placement
-		placeLike(&o, &view, r.Bookmark.Servers)
-	}
-	o.Keep, o.Shared = view.Config.Keep, view.Config.Shared
-	if o.OnDegraded = view.Config.OnDegraded; o.OnDegraded == roster.Majority {
-		o.OnDegraded = 0 // the default, which is majority if there are enough servers
-	}
-	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
-	o.Image = filepath.Base(datadir.ImageFile("", q.To)) // the rename does not move the file
-	create := s.server.CreateVolume
-	if q.DryRun {
-		create = s.server.PlanVolume
-	}
-	o, err = create(ctx, o, q.Force)
-	for _, id := range slices.Concat(o.Servers, o.Async) {
-		r.Servers = append(r.Servers, id.String())
-	}
-	return r, err
+// CloneSource names the volume to clone.
+type CloneSource struct {
+	Name   string
+	ID     record.VolumeID // zero: go by the name
+	Server string          // creates the partial volume; "": any
 }
 
-// copiesOf returns the servers that have a copy of a volume, master first.
-func copiesOf(view *replica.View) (names []string) {
-	for _, m := range view.Config.Members {
-		switch {
-		case m.ID == view.Config.Master():
-			names = slices.Insert(names, 0, m.ID.String())
-		case m.Role != roster.Witness:
-			names = append(names, m.ID.String())
+// clone is one run of Clone.
+type clone struct {
+	client.CloneReport
+	s                   *Service
+	sourceID, partialID record.VolumeID
+	members             []record.ServerID // of the partial volume
+	job                 string            // its id; "" if the servers cannot record one
+}
+
+// Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
+// once the partial volume is reserved and after each part; from the first call on, errors are of type
+// *client.CloneError.
+func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
+	c := &clone{s: s}
+	if err := c.createPartial(ctx, from, q); err != nil || q.DryRun {
+		return c.CloneReport, err
+	}
+	job, end := s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
+	defer end()
+	copied, err := c.reserve(ctx, job)
+	if err != nil {
+		return c.CloneReport, err
+	}
+	progress(c.CloneReport, client.WorkStatus{What: "clone", TotalBytes: c.Bookmark.SizeBytes})
+	if !copied {
+		err = c.fill(ctx, func(w client.WorkStatus) { progress(c.CloneReport, w) })
+	}
+	if err == nil {
+		err = c.startHistory(ctx)
+	}
+	if copied = err == nil; copied {
+		err = c.rename(ctx)
+	}
+	if err != nil {
+		c.forgetLostName(ctx)
+		return c.CloneReport, &client.CloneError{Partial: c.Partial, Copied: copied, Err: err}
+	}
+	c.Partial = ""
+	return c.CloneReport, nil
+}
+
+// createPartial runs the first step, and learns the ids of both volumes.
+func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.CloneRequest) (err error) {
+	self := c.s.server
+	path := relay.VolumePath(from.Name, from.ID, CreatePartialStep.Route)
+	if from.Server != "" {
+		path = "/v1/servers/" + url.PathEscape(from.Server) + strings.TrimPrefix(path, "/v1")
+	}
+	if c.CloneReport, err = relay.PostLong[client.CloneReport](ctx, self.Relay, self.ID(), path, q); err != nil || q.DryRun {
+		return err
+	}
+	source, err := c.s.locate(ctx, c.Source, c.SourceUUID)
+	if err != nil {
+		return err
+	}
+	partial, err := c.s.locate(ctx, c.Partial, c.UUID)
+	c.sourceID, c.partialID, c.members = source.ID, partial.ID, partial.Members
+	return err
+}
+
+// reserve makes job the owner of the partial volume, at the first server that can. If only servers of 0.2.0 have
+// copies, the clone proceeds without a reservation.
+func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
+	servers := slices.Clone(c.Servers)
+	for _, id := range c.members {
+		if !slices.Contains(servers, id.String()) {
+			servers = append(servers, id.String())
 		}
 	}
-	return names
-}
-
-// placeLike places a clone on the servers of its source. The first server leads and copies, so it should have
-// the old content and preferably not be the source's busy master.
-func placeLike(o *server.VolumeOptions, view *replica.View, have []string) {
-	for _, m := range view.Config.Members {
-		switch m.Role {
-		case roster.Witness:
-			o.Witnesses = append(o.Witnesses, m.ID)
-		case roster.Async:
-			o.Async = append(o.Async, m.ID)
+	q := ReserveRequest{Job: job, Name: c.Partial, SizeBytes: c.Bookmark.SizeBytes}
+	var old bool
+	var failure, absence error
+	for _, server := range servers {
+		r, err := ReserveStep.call(ctx, c, server, q)
+		refusal, refused := errors.AsType[*client.CommandError](err)
+		_, unsupported := errors.AsType[*relay.UnsupportedError](err)
+		switch {
+		case err == nil:
+			if c.job = job.ID; len(r.Servers) > len(c.Servers) {
+				c.Servers = r.Servers
+			}
+			return r.Copied, nil
+		case unsupported:
+			old = true
+		case refused && refusal.Code != client.CodeNotFound:
+			failure = cmp.Or(failure, err)
 		default:
-			o.Servers = append(o.Servers, m.ID)
+			absence = cmp.Or(absence, err)
 		}
 	}
-	after := func(id record.ServerID) int {
-		switch {
-		case !slices.Contains(have, id.String()):
-			return 2
-		case id == view.Config.Master():
-			return 1
-		}
-		return 0
+	if failure == nil && old {
+		return false, nil
 	}
-	slices.SortStableFunc(o.Servers, func(a, b record.ServerID) int { return cmp.Compare(after(a), after(b)) })
+	return false, cmp.Or(failure, absence, fmt.Errorf("no server has a copy of %s yet", c.Partial))
 }
 
-// historyOf returns the length of the clone's history, which defaults to the source's.
-func historyOf(ctx context.Context, v *server.Volume, wanted *int64) (seconds int64, err error) {
-	if wanted != nil {
-		if err := timeline.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
-			return 0, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-		return *wanted, nil
-	}
-	list, _ := v.Timeline().AllBookmarks(ctx)
-	for _, h := range list.History {
-		seconds = max(seconds, h.WantedSeconds)
-	}
-	return seconds, nil
-}
-
-// copyAll requests one part after another. When a server fails, the next one continues; the copy
-// fails when all have failed in a row.
-func (s *Service) copyAll(ctx context.Context, r *client.CloneReport, progress func(client.WorkStatus)) error {
-	began, total := time.Now(), r.Bookmark.SizeBytes
-	progress(client.WorkStatus{What: "clone", TotalBytes: total})
-	if len(r.Servers) == 0 {
-		return errors.New("no server has a copy of it yet")
-	}
-	q := client.FillRequest{Source: r.Source, Seq: r.Bookmark.Seq, Servers: r.Bookmark.Servers}
+// fill requests one part after another. When a server fails, the next one continues; the copy fails when all
+// have failed in a row.
+func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) error {
+	began, total := time.Now(), c.Bookmark.SizeBytes
+	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
 	for i, failures := 0, 0; q.Offset < total; {
-		part, err := post[client.FillReport](ctx, s, r.Servers[i], r.Partial, "fill", q) // served by CopyPart
-		if err == nil && (part.Next <= q.Offset || part.Next > total) {
-			err = fmt.Errorf("server %s copied from byte %d to %d of %d", r.Servers[i], q.Offset, part.Next, total)
-		}
-		if err != nil {
-			if failures++; failures > len(r.Servers) || !clock.Sleep(ctx, retryDelay) {
+		if c.job == "" { // the server goes by names
+			if err := c.checkNames(ctx); err != nil {
 				return err
 			}
-			i = (i + 1) % len(r.Servers)
+		}
+		part, err := FillStep.call(ctx, c, c.Servers[i], q)
+		if err == nil && (part.Next <= q.Offset || part.Next > total) {
+			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
+		}
+		if err != nil {
+			if failures++; failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
+				return err
+			}
+			i = (i + 1) % len(c.Servers)
 			continue
 		}
 		failures, q.Offset = 0, part.Next
 		left := time.Since(began).Seconds() / float64(q.Offset) * float64(total-q.Offset)
 		progress(client.WorkStatus{What: "clone", DoneBytes: q.Offset, TotalBytes: total, LeftSeconds: left})
 	}
+	if c.job == "" {
+		return c.checkNames(ctx)
+	}
 	return nil
 }
 
-// CopyPart copies the source's old content into the partial volume v for partTime, starting at
-// q.Offset. Blocks that an earlier attempt copied are not written again.
-func (s *Service) CopyPart(ctx context.Context, v *server.Volume, q *client.FillRequest) (r client.FillReport, err error) {
-	if _, err := v.ImageSize(); err != nil {
-		return r, err
+// checkNames returns an error if the name of either volume has passed to another one.
+func (c *clone) checkNames(ctx context.Context) error {
+	if c.s.namePassed(ctx, c.Source, c.sourceID) || c.s.namePassed(ctx, c.Partial, c.partialID) {
+		return fmt.Errorf("the name %s or %s passed to another volume during the copy", c.Source, c.Partial)
 	}
-	source, err := s.server.Lifecycle().Locate(ctx, q.Source, record.VolumeID{})
-	if err != nil {
-		return r, err
+	return nil
+}
+
+// forgetLostName clears Partial if another volume has that name, so that nobody is advised to remove that one.
+func (c *clone) forgetLostName(ctx context.Context) {
+	if c.s.namePassed(ctx, c.Partial, c.partialID) {
+		c.Partial = ""
 	}
-	old, err := s.server.BorrowBookmark(ctx, source.Name, source.ID, client.Bookmark{Seq: q.Seq, Servers: q.Servers})
-	if err != nil {
-		return r, err
-	}
-	defer old.Close()
-	conn, err := v.ConnectSelf(ctx, server.InitIdentity)
-	if err != nil {
-		return r, err
-	}
-	defer conn.Close()
-	size := conn.Size()
-	if q.Offset < 0 || q.Offset >= size {
-		return r, fmt.Errorf("%w: offset %d of %d bytes", server.ErrBadRequest, q.Offset, size)
-	}
-	if err := checkUnused(ctx, v); err != nil {
-		return r, err
-	}
-	w, slow, next := &writer{conn: conn}, s.throttle(v), q.Offset
-	for start := time.Now(); err == nil && next < size && time.Since(start) < partTime; {
-		var c copied
-		began := time.Now()
-		if c, err = w.copyOld(ctx, old, next, size); err == nil && !c.hole {
-			err = slow.wait(ctx, c.bytes)
-		}
-		if next += c.bytes; err == nil && slow.busy() {
-			err = w.flush()
-			slow.rest(ctx, began)
-		}
-	}
-	if err = cmp.Or(err, w.flush()); err == nil {
-		err = checkUnused(ctx, v)
-	}
-	if err != nil {
-		return r, err
-	}
-	conn.Leave()
-	if err = conn.Close(); next == size {
-		v.AwaitRelease(ctx)
-	}
-	return client.FillReport{Next: next}, err
 }
 
 // startHistory runs after the copy, because the history would otherwise keep every copied byte.
-func (s *Service) startHistory(ctx context.Context, r *client.CloneReport) (err error) {
-	if r.HistorySeconds == 0 {
+func (c *clone) startHistory(ctx context.Context) (err error) {
+	if c.HistorySeconds == 0 {
 		return nil
 	}
-	for _, server := range r.Servers {
-		if _, err = post[client.SetReport](ctx, s, server, r.Partial, "set", client.SetRequest{HistorySeconds: &r.HistorySeconds}); err == nil {
+	for _, server := range c.Servers {
+		if _, err = postPartial[client.SetReport](ctx, c, server, "set", client.SetRequest{HistorySeconds: &c.HistorySeconds}); err == nil {
 			return nil
 		}
 	}
 	return fmt.Errorf("start its history: %w", err)
+}
+
+func (c *clone) rename(ctx context.Context) error {
+	_, err := postPartial[client.RenameReport](ctx, c, c.s.server.ID().String(), "rename", client.RenameRequest{To: c.Volume})
+	return err
+}
+
+// locate finds a volume by uuid or, if that is "", by name.
+func (s *Service) locate(ctx context.Context, name, uuid string) (lifecycle.Location, error) {
+	var id record.VolumeID
+	if uuid != "" {
+		if err := id.UnmarshalText([]byte(uuid)); err != nil {
+			return lifecycle.Location{}, err
+		}
+	}
+	return s.server.Lifecycle().Locate(ctx, name, id)
+}
+
+// namePassed reports whether a volume other than id has the name.
+func (s *Service) namePassed(ctx context.Context, name string, id record.VolumeID) bool {
+	at, err := s.locate(ctx, name, "")
+	return err == nil && at.ID != id
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -39,6 +40,7 @@ type drill struct {
 	v       *server.Volume
 	name    string            // of both the bookmark and the scratch volume
 	servers []record.ServerID // of the scratch volume, this one first
+	scratch record.VolumeID   // zero until it is created
 	force   bool
 	report  client.DrillReport
 }
@@ -64,11 +66,16 @@ func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillReq
 			d.servers = append(d.servers, m.ID)
 		}
 	}
-	if _, running := s.drills.LoadOrStore(d.name, nil); running {
+	_, running := s.running.LoadOrStore(d.name, ctx)
+	if !running {
+		defer s.running.Delete(d.name)
+	}
+	// A former master may still be running one.
+	runsThere := func(id record.ServerID) bool { return id != view.Self && s.runsAt(ctx, id, d.name) }
+	if running || slices.ContainsFunc(view.Config.MemberIDs(), runsThere) {
 		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
 	}
-	defer s.drills.Delete(d.name)
-	if err := d.cleanUp(ctx); err != nil {
+	if err := d.removeLeftovers(ctx); err != nil {
 		return r, fmt.Errorf("clean up after an earlier drill: %w", err)
 	}
 
@@ -78,7 +85,7 @@ func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillReq
 		d.report.Failure, err = failure.Error(), nil
 		v.Warn("restore drill failed", "err", failure)
 	}
-	if left := d.cleanUp(ctx); left != nil {
+	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
 		d.report.CleanupError = left.Error()
 		v.Warn("restore drill could not clean up; the next one retries", "err", left)
 	}
@@ -102,7 +109,7 @@ func (d *drill) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := d.compare(ctx, scratch); err != nil {
+	if err := d.compare(ctx, scratch, mark); err != nil {
 		return err
 	}
 	d.report.Passed = true
@@ -111,7 +118,7 @@ func (d *drill) run(ctx context.Context) error {
 
 // bookmark sends an admin request, because the master may change during the drill.
 func (d *drill) bookmark(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
-	r, err := post[client.BookmarkReport](ctx, d.Service, d.server.ID().String(), d.v.Name(), "bookmark", q)
+	r, err := relay.PostLong[client.BookmarkReport](ctx, d.server.Relay, d.server.ID(), relay.VolumePath(d.v.Name(), d.v.UUID(), "bookmark"), q)
 	return r.Bookmark, err
 }
 
@@ -124,10 +131,11 @@ func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, err
 		return nil, drillFailure{err}
 	}
 	o := server.VolumeOptions{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
-	if _, err := d.server.CreateVolume(ctx, o, d.force); err != nil {
+	if o, err = d.server.CreateVolume(ctx, o, d.force); err != nil {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)
 	}
-	scratch := d.server.Volume(d.name)
+	d.scratch = o.UUID
+	scratch := d.server.VolumeByID(d.scratch)
 	if scratch == nil {
 		return nil, fmt.Errorf("scratch volume %s was removed", d.name)
 	}
@@ -140,8 +148,8 @@ func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, err
 }
 
 // compare returns a drillFailure at the first byte in which the scratch volume differs from the bookmark.
-func (d *drill) compare(ctx context.Context, scratch *server.Volume) error {
-	old, err := d.v.Timeline().LookBack(ctx, d.name)
+func (d *drill) compare(ctx context.Context, scratch *server.Volume, mark client.Bookmark) error {
+	old, err := d.v.Timeline().OpenBookmark(ctx, mark)
 	if err != nil {
 		return err
 	}
@@ -189,25 +197,40 @@ func commonHole(ctx context.Context, old *timeline.LookBack, conn *server.Conn, 
 	return min(n, list[0].Hi-off), nil
 }
 
-// cleanUp deletes the scratch volume and the bookmark if they exist, even after ctx has ended.
-func (d *drill) cleanUp(ctx context.Context) error {
+// removeLeftovers deletes the scratch volume and the bookmark of a drill whose server crashed.
+func (d *drill) removeLeftovers(ctx context.Context) error {
+	at, _ := d.locate(ctx, d.name, "") // the id stays zero if there is none
+	if v := d.server.Volume(d.name); v != nil {
+		if table, err := v.Writers(ctx); err == nil && writerTable(table).client() != "" {
+			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", writerTable(table).checkUnused(d.name), d.name)
+		}
+	}
+	return d.cleanUp(ctx, at.ID, 0)
+}
+
+// cleanUp deletes a scratch volume and the bookmark if they exist, even after ctx has ended. Unless number is 0,
+// the bookmark must have that number.
+func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uint64) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drillCleanupTimeout)
 	defer cancel()
 	var errs []error
-	remove := func(name string) {
-		if _, err := post[client.RemoveReport](ctx, d.Service, d.server.ID().String(), name, "remove", client.RemoveRequest{Force: true}); err != nil {
+	remove := func(name string, id record.VolumeID) {
+		path := relay.VolumePath(name, id, "remove")
+		_, err := relay.PostLong[client.RemoveReport](ctx, d.server.Relay, d.server.ID(), path, client.RemoveRequest{Force: true})
+		if e, refused := errors.AsType[*client.CommandError](err); err != nil && !(refused && e.Code == client.CodeNotFound) {
 			errs = append(errs, fmt.Errorf("remove volume %s: %w", name, err))
 		}
 	}
-	if _, elsewhere := d.server.Lifecycle().Holder(ctx, d.name, false); elsewhere || d.server.Volume(d.name) != nil {
-		remove(d.name)
+	if !scratch.IsZero() {
+		remove(d.name, scratch)
 	}
 	for _, e := range d.server.Lifecycle().Removed() {
-		if e.Name == d.name { // a removed volume would otherwise occupy its space for a week
-			remove(e.Aside(e.Name))
+		if e.UUID == scratch || number == 0 && e.Name == d.name { // a removed volume would otherwise occupy its space for a week
+			remove(e.Aside(e.Name), record.VolumeID{})
 		}
 	}
-	if list, _ := d.v.Timeline().AllBookmarks(ctx); slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == d.name }) {
+	isOurs := func(b client.Bookmark) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
+	if list, _ := d.v.Timeline().AllBookmarks(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
 		if _, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
 			errs = append(errs, fmt.Errorf("remove bookmark %s: %w", d.name, err))
 		}

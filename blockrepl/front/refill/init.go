@@ -26,7 +26,7 @@ const initStep = 4 << 20
 
 // Init sets the initial content of a volume.
 func Init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {
-	return v.Init(ctx, q.Content, loader{v, func() (*content, error) {
+	return v.Init(ctx, q.Content, loader{v: v, open: func() (*content, error) {
 		src, size, err := openSource(v, q.From)
 		if err != nil {
 			return nil, err
@@ -56,6 +56,8 @@ func (c *content) end() {
 type loader struct {
 	v    *server.Volume
 	open func() (*content, error)
+	// reserve, if set, makes a restore the owner of an existing volume, and returns the id of its job.
+	reserve func(context.Context) (string, error)
 }
 
 func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
@@ -76,15 +78,12 @@ func (l loader) LoadVolume(ctx context.Context) error {
 		return err
 	}
 	defer c.end()
-	conn, err := l.v.ConnectSelf(ctx, server.InitIdentity)
+	conn, job, err := l.attach(ctx)
 	if err != nil {
-		return fmt.Errorf("init from %s: %w", c.from, err)
-	}
-	defer conn.Close()
-	if err := checkOverwrite(ctx, l.v, conn); err != nil {
 		return err
 	}
-	// The trim takes hold of the volume and discards the content of an earlier attempt.
+	defer conn.Close()
+	// The trim discards the content of an earlier attempt.
 	w := &writer{conn: conn}
 	if err := cmp.Or(w.submit(ctx, server.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
 		return fmt.Errorf("init from %s: %w", c.from, err)
@@ -105,34 +104,66 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = conn.Close()
+	if err = conn.Close(); err == nil && job != "" {
+		return complete(ctx, l.v, job)
+	}
 	l.v.AwaitRelease(ctx)
 	return err
 }
 
-// checkOverwrite rejects a volume that has data to lose. An earlier init does not count: it may have been
-// interrupted or used the wrong file.
-func checkOverwrite(ctx context.Context, v *server.Volume, conn *server.Conn) error {
-	writers, err := v.Writers(ctx)
+// attach takes the volume over, unless it has data to lose. job is "" for an init.
+func (l loader) attach(ctx context.Context) (conn *server.Conn, job string, err error) {
+	table, err := checkOverwrite(ctx, l.v)
 	if err != nil {
-		return err
+		return nil, "", err
 	}
-	refuse := func(what string) error {
-		return fmt.Errorf("%w: the volume exists, and %s; give the file a volume of its own", replica.ErrRefused, what)
-	}
-	for _, name := range writers {
-		if name != server.InitIdentity {
-			return refuse(fmt.Sprintf("client %q has written to it", name))
+	owner := table.owner()
+	if l.reserve == nil {
+		if owner != nil {
+			return nil, "", refuseOverwrite("a " + owner.Kind + " has written to it")
 		}
+		conn, err = l.v.AttachSelf(ctx, server.InitIdentity, 0, table.fence())
+		return conn, "", err
 	}
-	if len(writers) > 0 {
-		return nil // only init has written
+	if job, err = l.reserve(ctx); err != nil {
+		return nil, "", err
+	}
+	if table, err = l.v.Writers(ctx); err != nil {
+		return nil, "", err
+	}
+	if owner, err = ownedBy(l.v, table, job); err != nil {
+		return nil, "", err
+	}
+	conn, err = l.v.AttachSelf(ctx, server.InitIdentity, uint64(owner.gen), table.fence())
+	return conn, job, err
+}
+
+// checkOverwrite rejects a volume with a client's data, and returns its writers otherwise. An earlier init does not
+// count: it may have been interrupted or used the wrong file.
+func checkOverwrite(ctx context.Context, v *server.Volume) (table writerTable, err error) {
+	conn, err := v.ConnectSelf(ctx, server.InitIdentity)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if table, err = v.Writers(ctx); err != nil {
+		return nil, err
+	}
+	if name := table.client(); name != "" {
+		return nil, refuseOverwrite(fmt.Sprintf("client %q has written to it", name))
+	}
+	if len(table) > 0 {
+		return table, nil
 	}
 	empty, err := conn.IsZero(ctx)
 	if err == nil && !empty {
-		return refuse("it was created with content")
+		err = refuseOverwrite("it was created with content")
 	}
-	return err
+	return table, err
+}
+
+func refuseOverwrite(why string) error {
+	return fmt.Errorf("%w: the volume exists, and %s; give the file a volume of its own", replica.ErrRefused, why)
 }
 
 // openSource opens the file or device to copy, and returns its size in bytes.

@@ -6,8 +6,9 @@
 // yet: init and restore write its image directly. Old content is read through
 // [timeline.LookBack], on whichever server has it.
 //
-// The package stores no state. An interrupted clone, restore or init is finished by
-// repeating the command; an interrupted rollback is resumed by the next master.
+// A volume records which clone or restore fills it (job.go, reserve.go), so that two commands never
+// mix their content. An interrupted clone, restore or init is finished by repeating the command; an
+// interrupted rollback is resumed by the next master.
 package refill
 
 import (
@@ -25,7 +26,7 @@ import (
 type Service struct {
 	server  *server.Server
 	limiter *rate.Limiter // shared by all clones and restores
-	drills  sync.Map      // names of the running drills
+	running sync.Map      // id of a job, or name of a drill → its context.Context
 }
 
 // New returns the Service of a server, and registers it to carry out the server's rollbacks.

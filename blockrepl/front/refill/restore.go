@@ -31,7 +31,7 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 }
 
 func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client.FromArchiveReport {
-	return client.FromArchiveReport{From: at, Number: uint64(plan.End.Seq), Time: time.Unix(0, plan.End.Time).UTC(),
+	return client.FromArchiveReport{From: at, SourceUUID: plan.Head.Volume.String(), Number: uint64(plan.End.Seq), Time: time.Unix(0, plan.End.Time).UTC(),
 		SizeBytes: plan.Base.Size, ReadBytes: int64(plan.Steps()) * archive.ChunkBytes, Lost: q.To == "" && plan.Line < len(plan.Head.Lines)-1}
 }
 
@@ -43,10 +43,12 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	began, slow := time.Now(), s.throttle(v)
-	if err := checkUnused(ctx, v); errors.Is(err, replica.ErrRefused) {
-		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or go back on it: blockrepl rollback %s", err, cmp.Or(q.Volume, v.Name()), v.Name())
-	} else if err != nil {
+	table, err := v.Writers(ctx)
+	if err != nil {
 		return r, err
+	}
+	if err := writerTable(table).checkUnused(v.Name()); err != nil {
+		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or go back on it: blockrepl rollback %s", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	plan, at, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
 	if err != nil {
@@ -57,8 +59,14 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown after the base
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
 	}
-	if q.DryRun {
-		return r, nil
+	job, endJob := s.startJob(ctx, kindRestore, plan.Head.Volume, r.Number, q.To)
+	defer endJob()
+	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
+		return r, err
+	}
+	reserve := func(ctx context.Context) (string, error) {
+		_, err := s.reserve(ctx, v, job)
+		return job.ID, err
 	}
 	var end archive.TimedPos
 	from := &content{from: at, copy: func(ctx context.Context, put func(image.Change) error) error {
@@ -85,7 +93,7 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 		r.WrittenBytes = to.wrote
 		return err
 	}}
-	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return from, nil }}); err != nil {
+	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return from, nil }, reserve}); err != nil {
 		return r, err
 	}
 	r.Number, r.Time, r.Done = uint64(end.Seq), time.Unix(0, end.Time).UTC(), true

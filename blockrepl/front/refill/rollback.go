@@ -44,7 +44,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	if _, err := v.ImageSize(); err != nil || !view.Serving {
 		return refuse("volume %s has no master that serves it", v.Name())
 	}
-	r.Volume = v.Name()
+	r.Volume, r.UUID = v.Name(), v.UUID().String()
 	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > v.Committed() {
 		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, v.Committed())
 	}

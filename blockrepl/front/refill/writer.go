@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -129,15 +127,4 @@ func nextRun(want, have []byte) (kind server.OpKind, n int64) {
 		kind, n = op, int64(hi)
 	}
 	return kind, n
-}
-
-// checkUnused rejects a volume that a real client has written to.
-func checkUnused(ctx context.Context, v *server.Volume) error {
-	names, err := v.Writers(ctx)
-	for _, name := range names {
-		if name != server.InitIdentity {
-			return fmt.Errorf("%w: client %q has written to volume %s", replica.ErrRefused, name, v.Name())
-		}
-	}
-	return err
 }

@@ -112,6 +112,13 @@ func (in *input) at(server string) *client.Client {
 	return in.api.at(in.flag("server", server))
 }
 
+// bound returns a client for the form's volume, even if its name passes to another one before the operator confirms.
+func (in *input) bound() *client.Client {
+	c := in.at("")
+	c.UUID = in.Volume.UUID
+	return c
+}
+
 // command returns the command line.
 func (in *input) command(name string, args ...string) string {
 	in.flag("admin", in.admin)
@@ -161,7 +168,7 @@ func planGrow(ctx context.Context, in *input, p *plan) error {
 func planBookmark(ctx context.Context, in *input, p *plan) error {
 	q := client.BookmarkRequest{Name: in.newName(), KeepSeconds: in.seconds("keep")}
 	p.Command = in.command("bookmark", in.Volume.Name, q.Name)
-	_, err := dryRun(ctx, in, p, in.at("").Bookmark, in.Volume.Name, &q, &q.DryRun)
+	_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
 	return err
 }
 
@@ -170,18 +177,18 @@ func planClone(ctx context.Context, in *input, p *plan) error {
 	if in.err != nil {
 		return in.err
 	}
-	r, err := in.at("").Clone(ctx, in.Volume.Name, q, nil)
+	r, err := in.bound().Clone(ctx, in.Volume.Name, q, nil)
 	q.At, q.DryRun = r.Bookmark.Name, false // the previewed state, however late the operator confirms
 	p.Report, p.Command, p.Result = r, in.command("volume clone", in.Volume.Name+"@"+q.At, q.To), link("volume", q.To)
 	p.run = func(ctx context.Context, progress progressFunc) (any, error) {
-		return in.at("").Clone(ctx, in.Volume.Name, q, progress)
+		return in.bound().Clone(ctx, in.Volume.Name, q, progress)
 	}
 	return err
 }
 
 func planRollback(ctx context.Context, in *input, p *plan) error {
 	q := client.RollbackRequest{To: in.moment(), Force: in.checked("force")}
-	r, err := dryRun(ctx, in, p, in.at("").Rollback, in.Volume.Name, &q, &q.DryRun)
+	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
 	q.To = in.flag("to", r.To.Name)                    // as for a clone
 	p.Command = in.command("rollback", in.Volume.Name) // without --yes, so that it asks for the name too
 	p.Danger = "This discards everything written since then. The current state is kept as a bookmark while the disks have room."
