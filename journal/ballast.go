@@ -16,10 +16,10 @@ import (
 // ballastName is a file in the journal's directory that only reserves disk space.
 const ballastName = "BALLAST"
 
-// ballast is a file that is deleted if another writer fills the disk despite the reserve. The freed space
-// keeps pebble alive, which cannot survive a failed log or manifest write, and allows a server to start,
-// which flushes its logs to tables. The janitor recreates it when there is room. A crash may leave all, part
-// or none of it; each is valid.
+// ballast is a file that is deleted if another writer fills the disk despite the reserve. The freed space keeps
+// pebble alive, which cannot survive a failed log or manifest write, and allows a server to start, which flushes
+// its logs to tables. The janitor recreates it once there is enough free space. A crash may leave all, part or
+// none of it; each is valid.
 type ballast struct {
 	fs   vfs.FS // below the layer that releases the ballast
 	dir  string
@@ -43,7 +43,7 @@ func (b *ballast) find() {
 // bytes returns the ballast's size.
 func (b *ballast) bytes() int64 { return b.size.Load() }
 
-// lacks reports whether the ballast should be created or resized once there is room.
+// lacks reports whether the ballast should be created or resized once there is enough free space.
 func (b *ballast) lacks() bool { return b.want > 0 && b.bytes() != b.want && !b.useless.Load() }
 
 // give removes the ballast and reports whether there was one.
@@ -62,7 +62,7 @@ func (b *ballast) give() bool {
 	return true
 }
 
-// removeLocked syncs the directory, too: some file systems give blocks back only then.
+// removeLocked also syncs the directory, because some file systems free the blocks only then.
 func (b *ballast) removeLocked() error {
 	if err := b.fs.Remove(b.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

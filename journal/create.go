@@ -15,8 +15,7 @@ import (
 // acknowledged a write.
 const creatingName = "CREATING"
 
-// makeDir creates a directory and makes it durable, with those above it that it
-// had to create.
+// makeDir durably creates a directory and any missing parents.
 func makeDir(f vfs.FS, dir string) error {
 	var parents []string
 	for d := dir; ; d = f.PathDir(d) {
@@ -49,8 +48,8 @@ func syncDir(f vfs.FS, dir string) error {
 	return nil
 }
 
-// beginCreation prepares an empty directory, or one whose creation was cut short,
-// for a new database. The directory is locked.
+// beginCreation prepares an empty directory, or one whose creation was interrupted, for a new database. The
+// caller holds the directory's lock.
 func (j *Journal) beginCreation() error {
 	names, err := j.fs.List(j.o.Dir)
 	if err != nil {
@@ -104,7 +103,7 @@ func (j *Journal) endCreation() error {
 	if !j.creating {
 		return nil
 	}
-	// Pebble's files must be durable before the marker goes.
+	// Pebble's files must be durable before the marker is removed.
 	if err := syncDir(j.fs, j.o.Dir); err != nil {
 		return err
 	}

@@ -1,5 +1,5 @@
-// Package journal keeps the records of all volumes of one server, durable and in
-// order, in one pebble database, with the bytes of large ones in files beside it.
+// Package journal keeps the records of all volumes of one server, durable and in order, in one pebble database,
+// and the payloads of large records in files beside it.
 //
 // # Promise
 //
@@ -11,10 +11,10 @@
 //
 // # What it does not promise
 //
-// It never guesses. A flipped bit near the end of a database that was not closed looks like the torn tail of
-// a crash, and pebble drops the rest. The journal cannot detect that; the caller must remember the last
+// The journal never guesses. A flipped bit near the end of a database that was not closed looks like the torn
+// tail of a crash, and pebble drops the rest. The journal cannot detect that; the caller must remember the last
 // number elsewhere (peers, a mark in another file) and compare it with Log.Last. A full disk is refused with
-// ErrNoSpace before pebble meets it, unless another writer fills it after the ballast is gone.
+// ErrNoSpace before pebble runs into it, unless another writer fills it after the ballast is gone.
 //
 // # Shapes
 //
@@ -26,7 +26,7 @@
 //
 // # Keys and values
 //
-// All integers in keys are big-endian, so that order of bytes is order of numbers.
+// All integers in keys are big-endian, so that keys sort numerically.
 //
 //	'f'                                  "blockrepl journal 1", 2 or 3: see Payload files
 //	'l' volume[16]                       the log's state, below
@@ -38,10 +38,9 @@
 // The offset is the total of record bytes written to this log, including this record. Subtracting two offsets
 // yields the size of a range without an index.
 //
-// A log's numbers are cut into segments, so that a tail of any size can be set
-// aside by a few bytes in one synced batch. A cut opens a new segment behind the
-// last kept number; the cut records stay under the old segment's keys, where they
-// are named by a quarantine or deleted:
+// A log's numbers are divided into segments, so that a tail of any size can be set aside by writing a few bytes
+// in one synced batch. A cut opens a new segment after the last kept number. The cut records stay under the old
+// segment's keys, and are either listed in a quarantine or deleted:
 //
 //	segment 1   1 … 40│41 … 57   quarantine "3.a": segment 1, 41 … 57
 //	segment 2         └41 … 60
@@ -60,9 +59,9 @@
 //
 // # Payload files
 //
-// A record whose stored payload has 128 KiB or more lies verbatim in a payload file, from a
-// new block of 4 KiB on. Under its key there are the offset, its header, u32 the file's number,
-// and u32 the block, little-endian. Through pebble its bytes would be copied four times.
+// A record whose stored payload has 128 KiB or more is stored verbatim in a payload file, starting at a 4 KiB
+// boundary. The value of its key holds the offset, the header, the file's number (u32) and the block (u32),
+// little-endian. Pebble would copy the payload four times.
 //
 //	payload.000007 │ record 812 ··│ record 813 ·····│ record 815 ··│ free │
 //
@@ -80,25 +79,22 @@
 // The file and the WAL are synced concurrently, so a crash may leave a header without its payload. Above the
 // synced number, the log then ends before that record; below it, the record counts as damaged.
 //
-// A payload that an image may clone (Batch.Lend, Log.Lend) is stored bare: without its header, so that it
+// A payload that an image may reflink (Batch.Lend, Log.Lend) is stored bare: without its header, so that it
 // fills whole blocks. Bit 31 of its block number is set. A file that has lent a payload is removed, not reused.
 //
-// The first large record makes the format "blockrepl journal 2", and the first bare one "blockrepl journal
-// 3". Programs that do not know the name refuse it. Close makes it 1 again when there are no payload files
-// any more.
+// The first large record makes the format "blockrepl journal 2", and the first bare one "blockrepl journal 3".
+// Programs that do not know the name refuse it. Close makes it 1 again if no payload files are left.
 //
 // # Trim
 //
-// Trim moves the begin mark at once; keys are deleted by DeleteRange about every
-// MiB while they are still in the memtable, so that the flush drops them and they
-// reach the disk once, in the WAL. Records flushed earlier are freed by Excise,
-// after the mark is durable. Records below the mark are ignored; those that a
-// power cut brings back are removed when the log is opened. Flushed tables end at
-// the border of a volume and of the small keys, so that a freed range frees files.
-// Records are never compacted: a kept record is written twice (WAL and table), and one
-// that is trimmed while still in the memtable only once.
+// Trim moves the begin mark at once; keys are deleted by DeleteRange about every MiB while they are still in the
+// memtable, so that the flush drops them and they reach the disk once, in the WAL. Records flushed earlier are
+// freed by Excise, after the mark is durable. Records below the mark are ignored; those that a power cut brings
+// back are removed when the log is opened. A flushed table holds either one volume's records or only small keys,
+// so that freeing a range deletes whole files. Records are never compacted: a kept record is written twice (WAL
+// and table), and one that is trimmed while still in the memtable only once.
 //
-// # Room
+// # Free space
 //
 // Besides pebble's files, the journal's directory holds:
 //
@@ -106,19 +102,19 @@
 //	old.N.log     logs that are written again (logfiles.go); removed by each start
 //	payload.N     payload files (payloadfiles.go), up to three of them to be written again
 //
-// When space gets short, the journal first frees the old logs and the unused parts of payload files, and
-// sends large records through pebble. Next it frees trimmed data in tables and logs. It rejects writes at the
-// reserve (SizesOf). If pebble runs out of space anyway, the ballast is deleted and the write retried once.
-// The ballast is recreated when there is room.
+// When space gets short, the journal first frees the old logs and the unused parts of payload files, and sends
+// large records through pebble. Next it frees trimmed data in tables and logs. It rejects writes at the reserve
+// (SizesOf). If pebble runs out of space anyway, the ballast is deleted and the write retried once. The ballast
+// is recreated once there is enough free space.
 //
 // # Failure
 //
-// At the first call that fails (a write, a sync, a new file) the files are frozen
-// as a crash would leave them, and everything later is refused with ErrFailed; see
-// failStop. Reads go on. Only a new Open makes the journal work again.
+// The first failed call (a write, a sync, the creation of a file) freezes the files as a crash would leave them,
+// and all later changes get ErrFailed; see failStop. Reads continue. Only a new Open makes the journal writable
+// again.
 //
 // # Goroutines
 //
-// Open starts one goroutine, the janitor, which frees and compacts; Close ends it
-// and pebble's. Methods run in the caller's goroutine.
+// Open starts one goroutine, the janitor, which frees space and compacts. Close ends it and pebble's goroutines.
+// Methods run in the caller's goroutine.
 package journal

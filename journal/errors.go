@@ -58,7 +58,7 @@ func (e *CorruptError) Unwrap() error { return e.Err }
 // GapError reports that a Batch does not follow the log's end.
 type GapError struct {
 	Volume record.VolumeID
-	Last   record.Pos // the log's end, or the record before in the batch
+	Last   record.Pos // the log's end, or the previous record of the batch
 	Got    record.Pos // the rejected record's number and prev
 }
 
@@ -66,8 +66,8 @@ func (e *GapError) Error() string {
 	return fmt.Sprintf("journal of volume %s: record %d with prev %016x does not follow %s", e.Volume, e.Got.Seq, e.Got.Sum, e.Last)
 }
 
-// FatalError is the panic of a journal whose database cannot go on, when
-// Options.Fatal is unset or returns. The process must not survive it.
+// FatalError is the panic value if the database cannot continue and Options.Fatal is unset or returns. The
+// process must not survive it.
 type FatalError struct{ Reason string }
 
 func (e *FatalError) Error() string { return "journal: pebble cannot go on: " + e.Reason }

@@ -87,12 +87,10 @@ func (f *failStop) change(op, name string, fn func() error) error {
 
 // Create is part of vfs.FS.
 //
-// Pebble's markers are empty files whose names say which manifest or format counts.
-// Pebble creates the manifest, then its marker, removes the old marker, and syncs
-// the directory once: a power cut in between, on a file system that does not keep
-// the order of names, leaves a marker of a manifest that is not there, or no marker
-// at all, which is a new and empty database. So the directory is synced before a
-// marker appears and before pebble goes on.
+// Pebble's markers are empty files whose names select the current manifest or format. Pebble creates the
+// manifest, then its marker, removes the old marker, and syncs the directory once. If the file system reorders
+// directory changes, a power cut in between leaves a marker for a missing manifest, or no marker at all, which
+// means a new and empty database. Create therefore syncs the directory before and after it creates a marker.
 func (f *failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	return f.create("create", name, func() (vfs.File, error) {
 		if !strings.HasPrefix(f.FS.PathBase(name), "marker.") {
@@ -168,7 +166,7 @@ func (f *failStop) Remove(name string) error {
 	if f.dead.Load() {
 		return nil
 	}
-	// A file that cannot be removed takes space and does no harm.
+	// A file that cannot be removed only wastes space.
 	return f.FS.Remove(name)
 }
 
@@ -254,7 +252,7 @@ func (f *failStopFile) Close() error {
 	return f.fs.check("close", f.name, err)
 }
 
-// inMemory is a file that was made after the failure. It shows no descriptor.
+// inMemory is a file that was made after the failure. It has no file descriptor.
 type inMemory struct{ vfs.File }
 
 // Fd is part of vfs.File.

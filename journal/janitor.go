@@ -12,10 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Comes from: deletions of records, and each flush of pebble.
-// Does: frees the space of deleted records that lie in tables, and keeps the
-// number of tables small. Pebble's own compactions are switched off: they would
-// copy records, which are never rewritten and soon trimmed.
+// Comes from: deletions of records, and each flush of pebble. Does: frees the space of deleted records in
+// tables, and keeps the number of tables small. Pebble's own compactions are switched off: they would copy
+// records, which are never rewritten and soon trimmed.
 
 // waste is a deleted run of record keys.
 type waste struct {
@@ -32,7 +31,7 @@ type garbage struct {
 	fresh uint64 // bytes added since the janitor was woken
 }
 
-// dropped notes deleted spans of n bytes together.
+// dropped records deleted spans that total n bytes.
 func (l *Log) dropped(drop []span, n uint64, tomb bool) {
 	w := &l.j.janitor
 	g := &l.garbage
@@ -124,7 +123,7 @@ func (j *Journal) onDisk(list []span) (sum uint64) {
 
 // janitor frees the space of deleted records. Its goroutine, run, lasts from start to stop.
 type janitor struct {
-	flushes atomic.Uint64 // of pebble since the journal was opened
+	flushes atomic.Uint64 // pebble's flushes since Open
 	signal  chan struct{} // capacity 1: a pending wake-up is enough
 	cancel  context.CancelFunc
 	done    chan struct{}
@@ -132,8 +131,8 @@ type janitor struct {
 	mu    sync.Mutex
 	spans []span // to be excised, in addition to the logs' garbage
 
-	compacted uint64    // flushes at the last compaction; run's own
-	pressed   time.Time // when room was last made because it was short; run's own
+	compacted uint64    // flushes at the last compaction; owned by run
+	pressed   time.Time // when space was last freed because it was short; owned by run
 }
 
 func (w *janitor) init() { w.signal = make(chan struct{}, 1) }

@@ -145,8 +145,8 @@ func (j *Journal) openDB() error {
 	return nil
 }
 
-// openPebble turns pebble's panics about a disk that fails at the wrong moment
-// into errors: nothing was promised yet.
+// openPebble turns pebble's panics about a failing disk into errors. That is safe, because nothing has been
+// acknowledged yet.
 func (j *Journal) openPebble() (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -170,8 +170,8 @@ func (j *Journal) openPebble() (err error) {
 func (j *Journal) checkFormat() error {
 	got, closer, err := j.db.Get([]byte{keyFormat})
 	if pebble.IsCorruptionError(err) {
-		// It is written once, so it stands among old values in the oldest table; states
-		// and records have versions of their own.
+		// The name is written once, so it sits among old values in the oldest table. Continue without it: states
+		// and records carry their own versions.
 		j.o.Logger.Error("the name of the journal's format is damaged; replace the disk and resync this server", "dir", j.o.Dir, "err", err)
 		return nil
 	}
@@ -204,8 +204,8 @@ func (j *Journal) checkFormat() error {
 	return nil
 }
 
-// events connects pebble's events: the janitor works after flushes, and damage and
-// trouble are logged, never fatal by themselves.
+// events returns the listener for pebble's events. A flush wakes the janitor. Damage and errors are logged, and
+// are never fatal by themselves.
 func (j *Journal) events() *pebble.EventListener {
 	return &pebble.EventListener{
 		FlushEnd: func(pebble.FlushInfo) { j.janitor.flushed() },
@@ -295,8 +295,7 @@ func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 	return out
 }
 
-// DropVolume removes everything of a volume, durable when it returns. A Log of it
-// must not be used any more.
+// DropVolume durably removes all data of a volume. Its Log must not be used afterwards.
 func (j *Journal) DropVolume(v record.VolumeID) error {
 	if err := j.writable(); err != nil {
 		return fmt.Errorf("drop volume %s: %w", v, err)
@@ -332,7 +331,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	}
 	j.payloads.leave(files)
 	j.recycle()
-	// At once and not by the janitor: the volume may come again under the same keys.
+	// Do not leave this to the janitor: the volume may be recreated under the same keys.
 	lo := volumeKey(keyRecord, v)
 	if err := j.free(context.Background(), span{lo, after(lo)}); err != nil {
 		j.o.Logger.Warn("records of a dropped volume could not be freed", "volume", v, "err", err)
@@ -356,8 +355,7 @@ func (j *Journal) DiskBytes() int64 {
 	return int64(j.db.Metrics().DiskSpaceUsage()) + j.payloads.bytes()
 }
 
-// Err is nil while the journal works, and wraps ErrFailed from the first failed
-// write or sync on.
+// Err returns nil while the journal works. After the first failed write or sync, it wraps ErrFailed.
 func (j *Journal) Err() error {
 	if e := j.failure.Load(); e != nil {
 		return *e

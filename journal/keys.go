@@ -63,7 +63,7 @@ func parseRecordKey(k []byte) (segment uint32, seq record.Seq, ok bool) {
 	return binary.BigEndian.Uint32(k[volumeKeyLen:]), record.Seq(binary.BigEndian.Uint64(k[volumeKeyLen+4:])), true
 }
 
-// after is the smallest key above all that begin with prefix.
+// after returns the smallest key above all keys with the prefix.
 func after(prefix []byte) []byte {
 	end := append([]byte(nil), prefix...)
 	for i := len(end) - 1; i >= 0; i-- {
@@ -91,7 +91,7 @@ type keyRange struct {
 
 // bounds returns the keys of the range, end excluded.
 func (r keyRange) bounds(v record.VolumeID) (lo, hi []byte) {
-	// Last+1 and not the next key there is: runs that follow each other must join.
+	// End at Last+1, not at the next possible key, so that consecutive ranges can be merged.
 	return recordKey(v, r.Segment, r.First), recordKey(v, r.Segment, r.Last+1)
 }
 
@@ -172,7 +172,7 @@ func (s *state) decode(b []byte) error {
 	return nil
 }
 
-// segmentOf is the id of the segment that holds seq > begin.Seq.
+// segmentOf returns the id of the segment that holds seq > begin.Seq.
 func (s *state) segmentOf(seq record.Seq) uint32 {
 	i := len(s.segments) - 1
 	for i > 0 && s.segments[i].First > seq {
@@ -196,7 +196,7 @@ func (s *state) ranges(first, last record.Seq) []keyRange {
 	return out
 }
 
-// cut ends the log behind seq and opens a new segment there.
+// cut ends the log after seq and opens a new segment there.
 func (s *state) cut(seq record.Seq) {
 	n := 0
 	for n < len(s.segments) && s.segments[n].First <= seq {

@@ -20,14 +20,14 @@ import (
 
 // largeRecords tracks a log's payload files. Guarded by Log.write.
 type largeRecords struct {
-	files   []*payloadFile // in the order in which they were begun
-	filling *payloadFile   // the one that is written to; nil: the next record begins one
+	files   []*payloadFile // oldest first
+	filling *payloadFile   // the current file; if nil, the next record starts a new one
 	open    []*payloadFile // files whose entries in the database may be stale
 	recent  int64          // bytes written since the janitor's last visit
 	streak  int64          // bytes written since the log was last quiet, at most a full file's
 }
 
-// synced is a file and how far a Pending needs it.
+// synced is a file that a Pending must sync, up to a number.
 type synced struct {
 	file *payloadFile
 	upto uint64
@@ -116,7 +116,7 @@ func (g *largeRecords) settle() {
 	})
 }
 
-// forget takes files out.
+// forget removes files from the log's lists.
 func (g *largeRecords) forget(gone []*payloadFile) {
 	in := func(f *payloadFile) bool { return slices.Contains(gone, f) }
 	g.files, g.open = slices.DeleteFunc(g.files, in), slices.DeleteFunc(g.open, in)
@@ -203,7 +203,7 @@ func (f *payloadFile) syncFound() error {
 	return err
 }
 
-// persistFiles syncs the payloads, and notes that all of them are whole.
+// persistFiles syncs the payloads, and records in the database that they are synced.
 func (l *Log) persistFiles() error {
 	l.write.Lock()
 	defer l.write.Unlock()

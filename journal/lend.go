@@ -7,11 +7,11 @@ import (
 )
 
 // Comes from: the applier, with a durable record. Does: finds its bare payload and keeps that from being
-// overwritten. Goes to: the image, which clones the blocks, so that they reach the disk only once.
+// overwritten. Goes to: the image, which reflinks the blocks, so that they reach the disk only once.
 //
-// A clone takes the blocks unread, so only payloads that this process wrote and synced are lent. Those of an
-// earlier process may be intact in the page cache alone: a failed writeback leaves its pages clean, and the
-// next fsync succeeds.
+// A reflink shares the blocks without reading them, so only payloads that this process wrote and synced are
+// lent. Those of an earlier process may be intact in the page cache alone: a failed writeback leaves its pages
+// clean, and the next fsync succeeds.
 
 // Loan is a record's payload in an open payload file. Its bytes stay as they are until Close, even if the
 // record is trimmed or cut.

@@ -6,7 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bounds. Exported ones bind callers: beyond them a call is refused.
+// Limits for callers. A call that exceeds one is refused.
 const (
 	// MetaKeyMax and MetaValueMax bound a MetaOp, in bytes.
 	MetaKeyMax   = 256
@@ -15,18 +15,17 @@ const (
 	// QuarantineNameMax bounds the name of a quarantine, in bytes.
 	QuarantineNameMax = 64
 
-	// BatchBytes is the size up to which a Batch is atomic even when it has a cut
-	// or reset and meta at once, in bytes: a quarter of pebble's memtable, beyond
-	// which pebble batches waste the rest of the memtable before them.
+	// BatchBytes is the largest Batch that is always atomic, even with both a cut or reset and meta, in bytes.
+	// It is a quarter of pebble's memtable: a larger pebble batch wastes the rest of the current memtable.
 	BatchBytes = memTableSize / 4
 
-	// LendBytes is the smallest payload that Log.Lend lends, in bytes. A lent payload's file is not reused,
-	// and an fsync of new blocks also commits the file system's log; smaller writes lose more by that than the
-	// clone saves. It also bounds the extents that clones leave in an image.
+	// LendBytes is the smallest payload that Log.Lend lends, in bytes. A lent payload's file is not reused, and
+	// an fsync of new blocks also commits the file system's log; smaller writes lose more by that than the
+	// reflink saves. It also bounds the extents that reflinks leave in an image.
 	LendBytes = 1 << 20
 
-	// segmentsMax bounds the segments of a log and the ranges of a quarantine.
-	// Each cut adds one, until trimmed; a cut beyond is refused.
+	// segmentsMax bounds the segments of a log and the ranges of a quarantine. Each cut adds one until it is
+	// trimmed. A cut that would exceed the limit is refused.
 	segmentsMax = 4096
 )
 
@@ -38,15 +37,15 @@ const (
 	// stall: memory is bounded by memTables × memTableSize.
 	memTables = 3
 
-	// cacheBytes is how much of its tables pebble keeps in memory, in bytes: enough for the indexes that a reader of
-	// old records meets again. Pebble takes memtables off its cache, mostly two, so they are added: without them it
-	// would keep nothing.
+	// cacheBytes is how much of its tables pebble keeps in memory, in bytes: enough for the index blocks that a
+	// reader of old records revisits. Pebble charges its memtables, usually two, to the cache, so their size is
+	// added; otherwise it would cache nothing.
 	cacheBytes = 8 << 20
 
 	// largestRecord is the size that a pebble batch must at least hold.
 	largestRecord = record.HeaderSize + record.MaxPayload
 
-	// batchKeptBytes is the largest batch whose memory is used again, in bytes.
+	// batchKeptBytes is the largest batch whose memory is reused, in bytes.
 	batchKeptBytes = 4 << 20
 
 	// trimBytes is how much is trimmed between two DeleteRange, in bytes.
@@ -57,12 +56,11 @@ const (
 	// active volume.
 	leftoversMax = 64
 
-	// compactEvery is how many flushes lie between two compactions of the small
-	// keys, whose tables lie above each other. Each costs one early flush.
+	// compactEvery is the number of flushes between two compactions of the small keys, whose tables overlap.
+	// Each costs one early flush.
 	compactEvery = 32
 
-	// tailRecords and tailBytes bound the check of a log's end when it is
-	// opened; Verify looks at everything.
+	// tailRecords and tailBytes bound the check of a log's end when it is opened; Verify checks all records.
 	tailRecords = 1024
 	tailBytes   = 16 << 20
 
@@ -102,13 +100,13 @@ const (
 	spaceEvery      = 100 * time.Millisecond
 	spaceEveryBytes = 4 << 20
 
-	// largeBytes is the stored payload from which on a record is large, in bytes. Measured:
-	// half of it still saves a quarter of the CPU, but a lone writer of 64 KiB waits twice as
-	// long, for two files to be synced instead of one.
+	// largeBytes is the smallest stored payload that goes to a payload file, in bytes. Measured: at half this
+	// size a file still saves a quarter of the CPU, but a lone writer of 64 KiB waits twice as long, because two
+	// files must be synced instead of one.
 	largeBytes = 128 << 10
 
-	// payloadSpares is how many payload files are kept to be written again, and payloadRetry
-	// how long none is made after one could not be.
+	// payloadSpares is how many payload files are kept for reuse. payloadRetry is how long allocations pause
+	// after one has failed.
 	payloadSpares = 3
 	payloadRetry  = 10 * time.Second
 
@@ -117,10 +115,9 @@ const (
 	shrinkEvery = 5 * time.Second
 	busyDivisor = 16
 
-	// fullRetry is how long a flush waits that found no room, before it tries again.
+	// fullRetry is how long a flush waits after ENOSPC before it retries.
 	fullRetry = 100 * time.Millisecond
 
-	// logEvery is the shortest time between two error lines of pebble in our log;
-	// the ones between are counted.
+	// logEvery is the shortest time between two logged errors of pebble. Those in between are only counted.
 	logEvery = time.Second
 )

@@ -10,9 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Log is the records of one volume: a run of numbers First..Last without a hole,
-// chained by header sums. Write, Trim, Replace and DropQuarantine exclude each
-// other; everything else may run at any time from any goroutine.
+// Log holds the records of one volume: the consecutive numbers First..Last, chained by header sums. Write, Trim,
+// Replace and DropQuarantine exclude each other; everything else may run at any time from any goroutine.
 type Log struct {
 	j *Journal
 	v record.VolumeID
@@ -27,8 +26,8 @@ type Log struct {
 	deletedAt     uint64 // pebble's flush count at the last deletion by a trim
 	exists        bool   // state is in the database
 	dirty         bool   // state has changes that no batch carries yet
-	known         bool   // the state in the database was whole
-	hidden        bool   // the end is in a damaged block: there may be more behind it
+	known         bool   // the state in the database was intact
+	hidden        bool   // the end is in a damaged block: more records may follow
 	unclaimed     []span // of a broken log: all keys that no quarantine holds
 	garbage       garbage
 	large         largeRecords
@@ -82,7 +81,7 @@ func (l *Log) Damage() []*CorruptError {
 	return append([]*CorruptError(nil), l.damage...)
 }
 
-// broken is the *CorruptError of a log whose end is not known, else nil.
+// broken returns a *CorruptError if the log's end is unknown, and otherwise nil.
 func (l *Log) broken() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

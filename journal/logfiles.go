@@ -11,21 +11,21 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// logFiles manages pebble's WAL files, which would otherwise use more of a small disk than all records.
-// Pebble preallocates 70 MiB for each and keeps four old ones for reuse, because syncing overwritten blocks
-// needs no file system journal commit. Here a log is allocated only slightly ahead of its end, or zero-filled
-// if it is synced often, and old logs are kept only while there is room.
+// logFiles manages pebble's WAL files, which would otherwise use more of a small disk than all records. Pebble
+// preallocates 70 MiB for each and keeps four old ones for reuse, because syncing overwritten blocks needs no
+// file system journal commit. Here a log is allocated only slightly ahead of its end, or zero-filled if it is
+// synced often, and old logs are kept only while there is enough free space.
 type logFiles struct {
 	vfs.FS
 	dir   string
-	tight func() bool // room is short: keep no old ones
+	tight func() bool // space is short: keep no old logs
 	ahead int64       // Options.logAhead
 
 	logged atomic.Int64 // bytes in the logs that pebble still needs
 
 	mu   sync.Mutex
 	live map[string]*logFile // made since the start, by name
-	old  []string            // to be written again
+	old  []string            // kept for reuse
 }
 
 // oldPrefix begins the name of an old log.
@@ -89,7 +89,7 @@ func (l *logFiles) takeOld() string {
 	return old
 }
 
-// Remove is part of vfs.FS. It keeps a log that pebble needs no more while there is room.
+// Remove is part of vfs.FS. It keeps an obsolete log for reuse, unless space is short.
 func (l *logFiles) Remove(name string) error {
 	if !isLog(name) {
 		return l.FS.Remove(name)
@@ -126,7 +126,7 @@ func (l *logFiles) drop() {
 		_ = l.FS.Remove(name)
 	}
 	l.old = nil
-	_ = syncDir(l.FS, l.dir) // some file systems give the blocks back only then
+	_ = syncDir(l.FS, l.dir) // some file systems free the blocks only then
 }
 
 // logFile is one log. One goroutine of pebble writes it, from its beginning.
@@ -135,7 +135,7 @@ type logFile struct {
 	all       *logFiles
 	size      atomic.Int64
 	allocated int64
-	syncs     atomic.Int32 // since room was last made ahead
+	syncs     atomic.Int32 // since the last makeAhead
 }
 
 // Write is part of vfs.File.
@@ -149,12 +149,12 @@ func (f *logFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// makeAhead makes room behind end. Failures do no harm: it only saves time.
+// makeAhead allocates space after end. It is an optimization, so it ignores errors.
 //
 // Each sync of allocated but unwritten blocks commits the file system's journal. Writing zeroes ahead pays
 // that cost once. Pebble reads them as the end of the log, like the remains in a recycled log.
 func (f *logFile) makeAhead(end int64) {
-	f.allocated = max(f.allocated, f.size.Load()) // written while room was short
+	f.allocated = max(f.allocated, f.size.Load()) // written while space was short
 	to := end + cmp.Or(f.all.ahead, logAhead)
 	if f.syncs.Swap(0) < logSyncs && f.allocated > 0 {
 		_ = f.File.Preallocate(f.allocated, to-f.allocated)
@@ -189,5 +189,5 @@ func newCleaner[T any](func(pebble.ArchiveCleaner, vfs.FS, T, string) error) cle
 // Clean is part of pebble.Cleaner.
 func (cleaner[T]) Clean(fs vfs.FS, _ T, path string) error { return fs.Remove(path) }
 
-// String names it in pebble's options file, as one that pebble knows.
+// String returns the name for pebble's options file, which must be one that pebble knows.
 func (cleaner[T]) String() string { return "delete" }

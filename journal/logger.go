@@ -45,8 +45,7 @@ func (l *logger) Errorf(format string, args ...any) {
 	l.log.Error("pebble", "err", fmt.Sprintf(format, args...), "suppressed", n)
 }
 
-// Fatalf is part of pebble.Logger. It never returns: a returning one once turned a
-// failed sync into success.
+// Fatalf is part of pebble.Logger. It must not return, or pebble would report a failed sync as a success.
 func (l *logger) Fatalf(format string, args ...any) {
 	l.die(fmt.Sprintf(format, args...))
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 )
 
-// Pebble's manifest is a list of edits to the set of tables. It lies in blocks of manifestBlock bytes, each
-// of whole chunks:
+// Pebble's manifest is a list of edits to the set of tables. It consists of blocks of manifestBlock bytes, each
+// of which holds whole chunks:
 //
-//	0  u32  sum     CRC-32C of all behind length, rotated and moved by manifestSum
+//	0  u32  sum     CRC-32C of all after length, rotated and offset by manifestSum
 //	4  u16  length  of the payload
 //	6  u8   kind    1: an edit; 2, 3, 4: its first, a middle, its last part
 const (

@@ -23,7 +23,7 @@ type Options struct {
 	// counts as unlimited if that fails.
 	FreeBytes func() (int64, error)
 
-	// Fatal is called when pebble cannot go on (it calls Fatalf or panics). It must not return; usually it
+	// Fatal is called when pebble cannot continue (it calls Fatalf or panics). It must not return; usually it
 	// logs and exits. When it is nil or returns, the journal panics with *FatalError.
 	Fatal func(error)
 
@@ -36,25 +36,23 @@ type Options struct {
 	// value but 0 also replaces LendBytes.
 	LargeBytes int64
 
-	// syncEach makes each Write wait for its own sync in pebble, the plain way
-	// that benchmarks compare with.
+	// syncEach makes each Write wait for its own sync in pebble. It is the baseline for benchmarks.
 	syncEach bool
 
-	// logAhead is how far logs are filled ahead, in bytes, on files in memory, too; 0: as limits.go has it,
-	// on real files. For tests.
+	// logAhead overrides the constant of that name, in bytes, and extends it to files in memory. It is for
+	// tests.
 	logAhead int64
 }
 
-// pebbleOptions are the options whose default does not suit a log of large values
-// that are written once, rarely read and trimmed soon. Pebble's defaults cost 5 to
-// 11 times the CPU of a plain file.
+// pebbleOptions overrides the defaults that do not suit a log of large values that are written once, rarely read
+// and trimmed soon. Pebble's defaults cost 5 to 11 times the CPU of a plain file.
 func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
 	o := &pebble.Options{
 		FS:       j.fs,
 		ReadOnly: readOnly,
 		Logger:   j.logger,
-		// FormatNewest of pebble v2.1.7, by name: a new pebble must not change
-		// the files of a server by itself.
+		// This is FormatNewest of pebble v2.1.7. It is pinned, so that upgrading pebble does not migrate a
+		// server's files.
 		FormatMajorVersion: pebble.FormatValueSeparation,
 
 		MemTableSize:                j.o.MemTableBytes,
@@ -62,9 +60,8 @@ func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
 		WALBytesPerSync:             1 << 20, // spread the writeback of large bursts
 		BytesPerSync:                1 << 20,
 
-		// Tables of records do not overlap and are freed by Excise; tables of
-		// small keys are compacted by the janitor. Pebble on its own would copy
-		// the records of a server that is away again and again.
+		// Tables of records do not overlap and are freed by Excise; tables of small keys are compacted by the
+		// janitor. Automatic compactions would repeatedly copy the records kept for an absent server.
 		DisableAutomaticCompactions: true,
 		L0CompactionThreshold:       1 << 19,
 		L0CompactionFileThreshold:   1 << 20,
@@ -80,8 +77,8 @@ func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
 	}
 	o.TargetFileSizes[0] = 128 << 20
 	for i := range o.Levels {
-		// Small blocks: damage to one hides few records, and pebble looks for the
-		// flipped bit of a bad block in a time that grows with its square.
+		// Keep blocks small. Damage to one then hides few records, and pebble's search for the flipped bit of a
+		// bad block takes quadratic time.
 		o.Levels[i].BlockSize = 8 << 10
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionNone })
@@ -90,9 +87,9 @@ func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
 	return o
 }
 
-// tableEnd returns where a table that begins at start must end: at the border between the small keys and the
-// records, and of each volume's records. A table of one volume's records only is freed when they are trimmed;
-// a small key of another region in it would pin the file.
+// tableEnd returns where a table that begins at start must end: after the small keys, and after each volume's
+// records. A table with only one volume's records is freed when they are trimmed; any other key in it would pin
+// the file.
 func tableEnd(start []byte) (pebble.SpanPolicy, []byte, error) {
 	if len(start) == 0 || start[0] < keyRecord {
 		return pebble.SpanPolicy{}, []byte{keyRecord}, nil

@@ -13,11 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A large record is written verbatim into a payload file (payloadfiles.go), and pebble
-// keeps its header with the place. Data that goes through pebble is copied four times (batch,
-// memtable, WAL, table), which costs three times the CPU from 128 KiB on.
+// A large record is written verbatim into a payload file (payloadfiles.go), and pebble keeps its header and
+// location. Data that goes through pebble is copied four times (batch, memtable, WAL, table), which costs three
+// times the CPU at 128 KiB and above.
 const (
-	placeLen = 8 // behind the header, in the value of a large record
+	placeLen = 8 // after the header, in the value of a large record
 	// payloadBlock is the unit of payload positions, in bytes. It is a page, so that overwriting a reused
 	// file needs no read.
 	payloadBlock  = 4096
@@ -37,7 +37,7 @@ func torn(err error) bool { return errors.Is(err, errPayload) && !errors.Is(err,
 // spot is the place of a payload.
 type spot struct {
 	file, block uint32
-	bare        bool // the file holds the payload without the header, so that it can be cloned (lend.go)
+	bare        bool // the file holds the payload without the header, so that it can be reflinked (lend.go)
 }
 
 // format returns the first version of the journal that has such places.
@@ -51,7 +51,7 @@ func (at spot) format() int32 {
 	return 0
 }
 
-// putLarge makes the value of a large record, behind its offset.
+// putLarge encodes the part of a large record's value that follows the offset.
 func (at spot) putLarge(b []byte, r *record.Record) {
 	copy(b, r.Raw[:record.HeaderSize])
 	binary.LittleEndian.PutUint32(b[record.HeaderSize:], at.file)
@@ -75,8 +75,8 @@ func spotOf(value []byte) (at spot, h record.Header, large bool) {
 	return spot{binary.LittleEndian.Uint32(p), block &^ bareBit, block&bareBit != 0}, h, true
 }
 
-// payloadReader reads payloads. It keeps the last one's file open: the next one's is mostly
-// the same.
+// payloadReader reads payloads. It keeps the last file open, because the next payload is usually in the same
+// one.
 type payloadReader struct {
 	p      *payloads
 	number uint32
@@ -102,8 +102,8 @@ func (r *payloadReader) close() {
 	}
 }
 
-// read returns a large record's bytes, which are to be decoded. Its header has been verified, so that its
-// length is in bounds.
+// read returns a large record's bytes, undecoded. The caller has verified the header, so the length is in
+// bounds.
 func (r *payloadReader) read(at spot, header []byte, stored uint32) ([]byte, error) {
 	p := r.p
 	if err := r.open(at.file); err != nil {

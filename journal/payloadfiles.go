@@ -32,13 +32,13 @@ import (
 
 // payloads are the payload files of a journal.
 type payloads struct {
-	fs    vfs.FS // a failure here is the journal's
-	plain vfs.FS // files are made here: one that cannot be made does no harm
+	fs    vfs.FS // an error here fails the journal
+	plain vfs.FS // for allocating space, which may fail without harm
 	dir   string
 	size  int64       // of a full file, bytes
 	least int64       // stored bytes of the smallest large record
 	lends int64       // bytes of the smallest payload that is lent
-	tight func() bool // room is short: make no files and keep no spares
+	tight func() bool // space is short: allocate nothing and keep no spares
 	spent func(int64) // reports allocated bytes to the space check
 	log   *slog.Logger
 
@@ -67,7 +67,7 @@ type payloadFile struct {
 	size atomic.Int64 // bytes on disk
 
 	own    bool // this process began it
-	shared bool // an image may have some of its blocks; guarded by all.mu
+	shared bool // an image may share some of its blocks; guarded by all.mu
 
 	written atomic.Uint64 // number of the last record written
 	synced  atomic.Uint64 // all up to this number are on disk. Invariant: synced <= written
@@ -102,7 +102,7 @@ func (j *Journal) findPayloads() error {
 		f := &payloadFile{all: p, shared: p.format.Load() == 3}
 		if err := f.decode(b); err != nil || len(k) != len(fileKey(0)) {
 			damage = errors.Join(record.ErrCorrupt, err)
-			return nil // others may be whole
+			return nil // other entries may be intact
 		}
 		f.number = binary.BigEndian.Uint32(k[1:])
 		f.saved = f.fileEntry
@@ -233,7 +233,7 @@ func (p *payloads) free(f *payloadFile) {
 	}
 	p.mu.Unlock()
 	if !keep {
-		_ = p.fs.Remove(p.path(f.number)) // else the next start does
+		_ = p.fs.Remove(p.path(f.number)) // the next start retries
 	}
 }
 
@@ -244,7 +244,7 @@ func (p *payloads) drop() {
 	p.spare = nil
 	p.mu.Unlock()
 	for _, n := range spare {
-		_ = p.plain.Remove(p.path(n)) // else the next start does
+		_ = p.plain.Remove(p.path(n)) // the next start retries
 	}
 }
 
@@ -287,7 +287,7 @@ func (f *payloadFile) write(r *record.Record, bare bool) (spot, error) {
 	return at, err
 }
 
-// sync makes all up to a number durable. A failure is the journal's.
+// sync makes the payloads up to a number durable. An error fails the journal.
 func (f *payloadFile) sync(upto uint64) {
 	if f.synced.Load() >= upto {
 		return
@@ -314,7 +314,7 @@ func (f *payloadFile) close() {
 		return
 	}
 	f.syncLocked(f.written.Load())
-	_ = f.file.Close() // a failure is the journal's
+	_ = f.file.Close() // an error fails the journal
 	f.file = nil
 }
 
@@ -325,8 +325,8 @@ func (f *payloadFile) entry() fileEntry {
 	return e
 }
 
-// endPayloads leaves a journal without payload files as one of the first format, which older
-// versions open.
+// endPayloads resets the format to version 1 if no payload files are left, so that older programs can open the
+// journal.
 func (j *Journal) endPayloads() error {
 	p := &j.payloads
 	p.drop()

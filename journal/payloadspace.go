@@ -157,7 +157,7 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 	// Trim defers small deletions, and a file stays until its records are deleted.
 	trimmed := func(f *payloadFile) bool { return f != g.filling && !f.aside && !f.within(kept) }
 	if l.bad == nil && l.deleted < l.state.begin.Seq && slices.ContainsFunc(g.files, trimmed) && l.j.space.canFree() {
-		_ = l.deleteTrimmed() // a failure is the journal's
+		_ = l.deleteTrimmed() // an error fails the journal
 	}
 	l.leaveFiles()
 	return false

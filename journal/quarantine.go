@@ -139,7 +139,7 @@ func (l *Log) ReadQuarantine(name string, fn func(*record.Record) error) error {
 	return nil
 }
 
-// DropQuarantine removes a quarantine for ever, durable when it returns.
+// DropQuarantine deletes a quarantine and its records. The deletion is durable when it returns.
 func (l *Log) DropQuarantine(name string) error {
 	l.write.Lock()
 	defer l.write.Unlock()

@@ -90,7 +90,7 @@ func (l *Log) within(seq record.Seq) error {
 // file.
 func gone(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, errPayload) }
 
-// orTrimmed turns a hole into ErrTrimmed when the record was trimmed meanwhile.
+// orTrimmed replaces the error for a missing record with ErrTrimmed if a concurrent trim explains it.
 func (l *Log) orTrimmed(seq record.Seq, err error) error {
 	if gone(err) {
 		if e := l.within(seq); e != nil {
@@ -100,7 +100,7 @@ func (l *Log) orTrimmed(seq record.Seq, err error) error {
 	return err
 }
 
-// orCut turns a hole in a segment into ErrNotYet when seq was cut off it meanwhile.
+// orCut replaces the error for a missing record with ErrNotYet if a concurrent cut removed seq from the segment.
 func (l *Log) orCut(segment uint32, seq record.Seq, err error) error {
 	l.mu.RLock()
 	now := l.state.segmentOf(seq)
@@ -145,8 +145,8 @@ func readError(v record.VolumeID, seq record.Seq, err error) error {
 	return fmt.Errorf("read record %d of volume %s: %w", seq, v, err)
 }
 
-// decodeValue copies and verifies the value of a record's key, with its payload wherever
-// that is.
+// decodeValue copies and verifies the value of a record's key, and reads its payload from a payload file if
+// necessary.
 func decodeValue(v record.VolumeID, seq record.Seq, value []byte, from *payloadReader) (*record.Record, uint64, error) {
 	if len(value) < offsetLen+record.HeaderSize || len(value) > offsetLen+largestRecord {
 		return nil, 0, &CorruptError{v, seq, fmt.Errorf("%w: value of %d bytes", record.ErrCorrupt, len(value))}
@@ -183,15 +183,15 @@ func decodeRecord(value []byte, from *payloadReader) (*record.Record, error) {
 	return r, nil
 }
 
-// location is where a record stands, without its payload.
+// location is a record's position in the log, as its header gives it.
 type location struct {
 	pos    record.Pos
 	prev   uint64 // header sum of the record before
-	offset uint64 // behind the record
+	offset uint64 // after the record
 	size   uint64
 }
 
-// place reads a record's header. A damaged payload does not hinder.
+// place reads a record's header. It works even if the payload is damaged.
 func (l *Log) place(seq record.Seq) (location, error) {
 	h, offset, size, err := l.header(seq)
 	return location{h.Pos(), h.Prev, offset, size}, err
@@ -284,7 +284,7 @@ func (c *cursor) run(r keyRange) error {
 	if !errors.As(err, &corrupt) {
 		return err
 	}
-	// Behind r.Last the damage is another range's.
+	// Damage after r.Last belongs to another range.
 	for c.next <= r.Last && c.left > 0 {
 		rec, _, err := c.l.j.getRecord(c.l.v, r.Segment, c.next)
 		if err == nil {

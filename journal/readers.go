@@ -11,7 +11,7 @@ type readers struct {
 	empty  sync.Cond // inside is 0; its L is set by the first close
 }
 
-// enter is ErrClosed once close was called; else leave must follow.
+// enter returns ErrClosed after close. Otherwise the caller must call leave.
 func (r *readers) enter() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,11 +11,11 @@ import (
 
 // rebuilt is a log reconstructed from its records after its state was damaged.
 type rebuilt struct {
-	state  state // without segments where no record is whole
+	state  state // omits segments without an intact record
 	last   record.Pos
 	offset uint64     // of last
 	aside  []keyRange // records that do not chain to it
-	end    record.Seq // the highest number of that, as far as is known
+	end    record.Seq // the highest known number among them
 }
 
 // rebuild reconstructs the log from the unquarantined keys. It starts at the last intact record of the
@@ -67,7 +67,7 @@ func (b *rebuilt) leave(r keyRange) {
 	}
 }
 
-// holds reports whether the run has the record at pos, whole.
+// holds reports whether the run has an intact record at pos.
 func (l *Log) holds(r keyRange, pos record.Pos) (bool, error) {
 	if pos.Seq < r.First || pos.Seq > r.Last {
 		return false, nil

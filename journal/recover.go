@@ -15,13 +15,13 @@ import (
 //  1. the state: begin mark and segments
 //  2. the last key of the last segment that has one: the log's end
 //  3. of the payloads that were not synced when the journal was last written, the first that
-//     is not whole ends the log before it; any other incomplete one is damage
-//  4. the end itself must be whole; else the end is not known, *CorruptError
+//     is incomplete ends the log before it; any other incomplete one is damage
+//  4. the last record must be intact; otherwise the end is unknown: *CorruptError
 //  5. the first record must be there and follow the begin mark
-//  6. the last tailRecords must be whole and chained; damage is listed
+//  6. the last tailRecords must be intact and chained; damage is listed
 //  7. records outside of begin..end and of the quarantines are garbage: trimmed and
 //     not freed, or brought back by a power cut. The janitor gets those below the
-//     end; those above are deleted at once: new records will lie there
+//     end; those above are deleted at once, because new records will reuse their keys
 func (l *Log) open() error {
 	l.state = newState()
 	l.large.files = l.j.payloads.of(l.v)
@@ -66,8 +66,8 @@ func (l *Log) readState() error {
 	return nil
 }
 
-// findEnd looks for the last key from the last segment down. Only an empty segment
-// passes the question on to the one before, whose end then is known exactly.
+// findEnd looks for the last key in the last segment. If that segment is empty, the log ends exactly where the
+// segment begins.
 func (l *Log) findEnd() error {
 	l.deleted, l.deletedOffset = l.state.begin.Seq, l.state.beginOffset
 	l.last, l.offset = l.state.begin, l.state.beginOffset
@@ -104,7 +104,7 @@ func (l *Log) findEnd() error {
 	return nil
 }
 
-// lastKey is the highest number with a key in a segment, 0 for none.
+// lastKey returns the highest number with a key in a segment, 0 for none.
 func (l *Log) lastKey(id uint32) (record.Seq, error) {
 	it, err := l.j.db.NewIter(&pebble.IterOptions{
 		LowerBound: recordKey(l.v, id, 0),
@@ -227,7 +227,7 @@ func (l *Log) sweep(openErr error) error {
 	}
 	l.state.highest = max(l.state.highest, highest)
 	if openErr != nil {
-		// A damaged block may hide the last of them; a state that is whole has it.
+		// A damaged block may hide the highest segment, but an intact state records it.
 		if _, top, ok, err := l.topSegment(); err != nil && (!l.known || !pebble.IsCorruptionError(err)) {
 			return err
 		} else if ok && err == nil {
@@ -250,7 +250,7 @@ func (l *Log) sweep(openErr error) error {
 	return l.clear(span{end, after(volumeKey(keyRecord, l.v))})
 }
 
-// end is the key behind the log's last record.
+// end returns the key after the log's last record.
 func (l *Log) end() []byte {
 	return recordKey(l.v, l.state.segments[len(l.state.segments)-1].ID, l.last.Seq+1)
 }
@@ -279,7 +279,7 @@ func (l *Log) clear(s span) error {
 	return err
 }
 
-// topSegment is the highest segment id among the volume's record keys.
+// topSegment returns the highest segment id among the volume's record keys.
 func (l *Log) topSegment() (seq record.Seq, id uint32, ok bool, err error) {
 	lo := volumeKey(keyRecord, l.v)
 	it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: after(lo)})

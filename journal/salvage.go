@@ -79,7 +79,7 @@ func (l *Log) remains() (b rebuilt, err error) {
 	return b, nil
 }
 
-// lastWhole is the highest whole record below the damaged end bad, or Begin.
+// lastWhole returns the last intact record before the damaged record bad, or Begin.
 func (l *Log) lastWhole(bad record.Seq) (record.Pos, uint64, error) {
 	for seq := bad - 1; seq > l.state.begin.Seq; seq-- {
 		r, offset, err := l.get(seq)

@@ -4,16 +4,15 @@ package journal
 type Sizes struct {
 	// MemTable is Options.MemTableBytes.
 	MemTable int64
-	// Reserve is Options.ReserveBytes: so much stays free, and as much again lies in the
-	// ballast.
+	// Reserve is Options.ReserveBytes: this much stays free, and the ballast has the same size.
 	Reserve int64
 }
 
 // SizesOf returns the sizes for a file system of total bytes, which is 0 if unknown.
 //
-// Pebble does not survive a full disk, and can free its logs only by flushing them to tables, which needs
-// room for all memtables. So their size determines the reserve, and a small disk gets small ones. Above 4 GiB
-// larger memtables gain nothing; below, more short-lived records reach a table.
+// Pebble does not survive a full disk, and can free its logs only by flushing them to tables, which needs space
+// for all memtables. So their size determines the reserve, and a small disk gets small ones. Above 4 GiB larger
+// memtables gain nothing; below, more short-lived records reach a table.
 //
 //	file system   memtable   reserve   ballast
 //	    512 MiB      8 MiB    32 MiB    32 MiB

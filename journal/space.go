@@ -12,9 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// space watches the free space of the journal's file system. Pebble does not
-// survive a full disk: a write then blocks for ever, or the process dies at the
-// next change of the WAL. So a write is refused before.
+// space watches the free space of the journal's file system. Pebble does not survive a full disk: a write blocks
+// forever, or the process dies at the next WAL rotation. Writes are therefore refused before the disk is full.
 type space struct {
 	reserve int64
 	ask     func() (int64, error)
@@ -27,8 +26,8 @@ type space struct {
 	known   int64     // free bytes at the last look
 	at      time.Time // of the last look
 	written int64     // since then
-	disk    bool      // pebble met a full disk since then
-	worked  time.Time // when the janitor was last woken for room
+	disk    bool      // pebble has hit ENOSPC since then
+	worked  time.Time // when the janitor was last woken to free space
 }
 
 func (s *space) init(o *Options) {
@@ -86,7 +85,7 @@ type need struct {
 	state  bool // changes no image: may use all of it, and the ballast
 }
 
-// take admits or rejects a write. Every write must leave room to flush the logs to tables, or they could
+// take admits or rejects a write. Every write must leave enough space to flush the logs to tables, or they could
 // never be freed.
 func (s *space) take(n need) error {
 	s.mu.Lock()
@@ -133,10 +132,10 @@ func (s *space) look() int64 {
 
 func (s *space) free() int64 { return max(0, s.look()-s.reserve) }
 
-// canFree reports whether there is room to write a deletion.
+// canFree reports whether there is enough space to write a deletion.
 func (s *space) canFree() bool { return s.reserve == 0 || s.look()+s.ballast.bytes() >= freeingBytes }
 
-// full notes that pebble met a full disk.
+// full records that pebble has hit ENOSPC.
 func (s *space) full() {
 	s.mu.Lock()
 	s.disk = true
@@ -148,7 +147,7 @@ func (s *space) hasSpaceForBallast() bool {
 	return s.ballast.lacks() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
 }
 
-// diskFull is called before a write of pebble's that found no room is tried once more.
+// diskFull is called before a write that failed with ENOSPC is retried.
 func (j *Journal) diskFull() {
 	j.files.drop()
 	j.payloads.drop()
@@ -164,12 +163,12 @@ func (j *Journal) lacksSpace(err error) error {
 		return err
 	}
 	need := int64(2 * slackBytes)
-	names, _ := j.o.FS.List(j.o.Dir) // an empty list: the least that is needed
+	names, _ := j.o.FS.List(j.o.Dir) // on error, report the minimum
 	for _, n := range names {
 		if i, err := j.o.FS.Stat(j.o.FS.PathJoin(j.o.Dir, n)); err == nil && isLog(n) {
 			need += i.Size()
 		}
 	}
-	free, _ := j.space.ask() // 0: it is full, after all
+	free, _ := j.space.ask() // on error 0, which fits a full disk
 	return fmt.Errorf("%w: its file system has %d MiB free, and the start needs up to %d MiB; make room there, and start the server again, as systemd does by itself", ErrNoSpace, free>>20, need>>20+1)
 }

@@ -17,7 +17,7 @@ type tableFile struct {
 	buf []byte
 }
 
-// Write is part of vfs.File. Where it fails nothing of p was taken, and it may be tried again.
+// Write is part of vfs.File. After an error it has consumed nothing of p, and may be retried.
 func (f *tableFile) Write(p []byte) (int, error) {
 	if len(f.buf)+len(p) > tableWrite {
 		if err := f.flush(); err != nil {

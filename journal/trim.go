@@ -92,8 +92,8 @@ func (l *Log) BytesThrough(seq record.Seq) (int64, error) {
 	return max(0, int64(offset)-int64(l.state.beginOffset)), err
 }
 
-// TrimPoint is the highest number that may be trimmed so that at least keep bytes
-// stay; First()-1 when nothing may.
+// TrimPoint returns the highest number that can be trimmed while at least keep bytes remain, or First()-1 if
+// there is none.
 func (l *Log) TrimPoint(keep int64) (record.Seq, error) {
 	l.mu.RLock()
 	lo, hi, end, all := l.state.begin.Seq, l.last.Seq, l.offset, int64(l.offset-l.state.beginOffset)
@@ -101,7 +101,7 @@ func (l *Log) TrimPoint(keep int64) (record.Seq, error) {
 	if all <= keep {
 		return lo, nil
 	}
-	// The offset grows with the number: the highest one with end-offset >= keep.
+	// Offsets grow with numbers, so bisect for the highest number with end-offset >= keep.
 	for lo < hi {
 		mid := lo + (hi-lo+1)/2
 		_, offset, err := l.positionOrNext(mid)

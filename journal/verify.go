@@ -12,14 +12,14 @@ import (
 // Report is the result of Verify.
 type Report struct {
 	First, Last record.Seq // the log's, when Verify began; Last < First: empty
-	Records     int64      // whole records
+	Records     int64      // intact records
 	Bytes       int64      // of them
 	Damaged     int64      // records that are damaged, missing or not chained
 	Damage      []*CorruptError
-	Quarantined int64 // whole records in quarantines
+	Quarantined int64 // intact records in quarantines
 }
 
-// Err is nil when nothing was damaged, else the first damage with the count.
+// Err returns the first damage and the number of damaged records, or nil if there are none.
 func (r *Report) Err() error {
 	if r.Damaged == 0 {
 		return nil
@@ -34,10 +34,9 @@ func (r *Report) note(c *CorruptError) {
 	}
 }
 
-// Verify reads every record of the log and of its quarantines and checks sums,
-// numbers and the chain; writes may go on. progress, if not nil, is called now and
-// then with the last number checked. The error is about reading; damage is in the
-// Report.
+// Verify reads every record of the log and of its quarantines and checks sums, numbers and the chain; writes may
+// continue meanwhile. progress, if not nil, is called periodically with the last number checked. An error means
+// that reading failed; damage is listed in the Report.
 func (l *Log) Verify(ctx context.Context, progress func(record.Seq)) (Report, error) {
 	if err := l.j.usable(); err != nil {
 		return Report{}, err
@@ -105,9 +104,8 @@ func (l *Log) verifyQuarantines(ctx context.Context, rep *Report) error {
 	return nil
 }
 
-// Replace puts a record that was fetched from a peer in the place of a damaged one,
-// durable when it returns. ErrProof unless it is exactly the record that the chain
-// expects: its header sum is the next record's prev, or the log's last sum.
+// Replace durably replaces a damaged record with one from a peer. It returns ErrProof unless that is exactly the
+// record that the chain expects: its header sum must equal the next record's prev, or the log's last sum.
 func (l *Log) Replace(rec *record.Record) error {
 	l.write.Lock()
 	defer l.write.Unlock()

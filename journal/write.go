@@ -30,28 +30,27 @@ type Cut struct {
 	Time       int64      // wall clock, ns since 1970; informational
 }
 
-// Batch is one step of a log, atomic: after a crash all of it is there or nothing.
+// Batch is one step of a log, atomic: after a crash, either all of it is present or none.
 //
 // There are two exceptions. A Batch above BatchBytes is split, so a crash may leave its Cut or Reset and a
 // prefix of its Records; Meta survives only with all of them. And a Batch with only Records, some of them
 // large, may be reduced to a prefix.
 type Batch struct {
-	// Cut and Reset happen first, Cut before Reset: a tail that is set aside
-	// outlives the records that Reset drops. A log whose end is damaged has no
-	// tail to set aside; there Cut beside a Reset does nothing.
+	// Cut and Reset happen first, Cut before Reset: a tail that is set aside outlives the records that Reset
+	// drops. If the log's end is damaged, it has no tail to set aside, and a Cut that accompanies a Reset does
+	// nothing.
 	Cut *Cut
-	// Reset drops all records, not the quarantines and meta; the log then begins
-	// behind the position (a resync has brought the image there).
+	// Reset drops all records, but keeps quarantines and meta. The log then begins after this position, to which
+	// a resync has brought the image.
 	Reset *record.Pos
 	// Records are sealed and follow each other and the log's end.
 	Records []*record.Record
 	// Meta changes keys in the same step.
 	Meta []MetaOp
-	// Urgent may use half of the reserve of free space, and all of it when no record
-	// changes the image: changes of state, and records that this server is bound to keep.
-	// Client writes at the master leave it false.
+	// Urgent may use half of the reserve of free space, and all of it when no record changes the image: changes
+	// of state, and records that this server is required to keep. Client writes at the master leave it false.
 	Urgent bool
-	// Lend stores the payloads that are worth cloning so that Log.Lend can lend them.
+	// Lend stores the payloads that are worth a reflink so that Log.Lend can lend them.
 	Lend bool
 }
 
@@ -92,10 +91,9 @@ func (p *Pending) Wait() error {
 	return p.err
 }
 
-// Write applies a batch and returns without waiting for the disk. When it returns
-// an error nothing of the batch was done: a *GapError when the records do not
-// follow, ErrNoSpace when free space is short, ErrFailed when the journal failed
-// before.
+// Write applies a batch and returns without waiting for the disk. After an error, no part of the batch is
+// applied. It returns a *GapError if the records do not follow the log's end, ErrNoSpace if free space is short,
+// and ErrFailed if the journal has already failed.
 func (l *Log) Write(b Batch) (*Pending, error) {
 	l.write.Lock()
 	defer l.write.Unlock()
@@ -192,11 +190,11 @@ type step struct {
 	dropBytes     uint64
 	quarantine    *quarantineInfo
 	dirty         bool
-	spots         []spot // of the records, where any is large; file 0: it is not
+	spots         []spot // one per record if any is large; file 0 marks a small one
 	format        int32  // the version that the spots need
 }
 
-// begin works out Cut and Reset.
+// begin applies Cut and Reset to the step.
 func (s *step) begin(b *Batch) error {
 	s.dirty = s.l.dirty
 	if b.Cut != nil && s.l.bad == nil {
@@ -274,8 +272,8 @@ func (s *step) check(recs []*record.Record) (int64, error) {
 	return size, nil
 }
 
-// commit builds pebble's batches and hands them over in order. Only the last one
-// is waited for: pebble's WAL is in order.
+// commit builds pebble's batches and hands them over in order. Waiting for the last one suffices, because
+// pebble's WAL keeps their order.
 func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	l := s.l
 	pb := l.j.newBatch(int(min(size, BatchBytes)) + len(b.Records)*64 + 1024)
@@ -343,9 +341,9 @@ func (l *Log) commit(pb *pebble.Batch) (*Pending, error) {
 	return p, nil
 }
 
-// newBatch makes a batch for so many bytes. Pebble rounds up to a power of two, and
-// allocates a second time when it is not given one; larger batches than it keeps by
-// default are worth to be kept, for large writes come in rows.
+// newBatch returns a batch with capacity for size bytes. It rounds up to a power of two, or pebble would do so
+// with a second allocation. It retains larger batches than pebble's default, because large writes come in
+// bursts.
 func (j *Journal) newBatch(size int) *pebble.Batch {
 	return j.db.NewBatchWithSize(1<<bits.Len(uint(size-1)), pebble.WithMaxRetainedSizeBytes(batchKeptBytes))
 }
@@ -369,7 +367,7 @@ func (s *step) putHead(pb *pebble.Batch) error {
 	return nil
 }
 
-// put puts a record, or the header and place of a large one.
+// put adds a record to pb, or only the header and location of a large one.
 func (s *step) put(pb *pebble.Batch, r *record.Record, at spot) error {
 	s.offset += uint64(len(r.Raw))
 	size := len(r.Raw)
@@ -399,9 +397,8 @@ func (j *Journal) writable() error {
 	return j.Err()
 }
 
-// commit hands a batch to pebble, in order, and waits only when pebble does. With
-// sync the Pending's Wait is the way to learn the outcome; without it a later
-// batch's is.
+// commit hands a batch to pebble, in order, and blocks only if pebble does. With sync, the Pending's Wait
+// reports the outcome; without it, a later batch's Wait does.
 func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
 	made := &Pending{j: j, b: pb} // not under the lock, where all volumes would wait for the garbage collector
 	j.apply.Lock()

@@ -9,8 +9,8 @@ import (
 	"unsafe"
 )
 
-// A payload that does not compress becomes part of a record without a copy when
-// its buffer has room for the header in front:
+// A payload that does not compress becomes part of a record without a copy when its buffer has space for the
+// header in front:
 //
 //	┌────────────┬──────────────┬───────┬───────────┐
 //	│ header 128 │ payload n    │ spare │ guard 16  │   one array of a class
@@ -18,8 +18,8 @@ import (
 //	             └ Alloc's slice: length n, capacity up to the array's end
 //
 // The guard distinguishes such a slice from any other: it holds a number drawn at the start of the process,
-// mixed with the payload's address. A slice that was cut at its front or given a smaller capacity no longer
-// shows it, and is copied.
+// mixed with the payload's address. A slice that was cut at its front or given a smaller capacity no longer ends
+// in the guard, and is copied.
 const (
 	guardSize  = 16
 	classBase  = HeaderSize + guardSize + classSpare
@@ -32,7 +32,7 @@ var guardKey = [2]uint64{rand.Uint64() | 1, rand.Uint64() | 1}
 // Classes are classMin·2^(i/2), with 3/4 steps between: 512, 768, 1024, 1536 …
 const classes = 2*17 + 1
 
-var pools [classes]sync.Pool // of *byte, the first of the array: no allocation to put it back
+var pools [classes]sync.Pool // hold a pointer to the array's first byte, so that Put does not allocate
 
 func classSize(i int) int {
 	s := classMin << (i / 2)
@@ -77,7 +77,7 @@ func Alloc(n int) []byte {
 func Uncleared(n int) []byte {
 	var b strings.Builder
 	b.Grow(n)
-	b.WriteByte(0) // before it there is no address
+	b.WriteByte(0) // an empty builder has no address
 	return unsafe.Slice(unsafe.StringData(b.String()), n)
 }
 
@@ -114,8 +114,8 @@ func (r *Record) Free() {
 	r.Raw = nil
 }
 
-// withHeadroom returns the array of a slice of Alloc, from the header's room to the end of the payload, capacity
-// to the array's end.
+// withHeadroom extends a slice from Alloc backwards over the header's space. Its capacity reaches to the array's
+// end.
 func withHeadroom(p []byte) ([]byte, bool) {
 	c := cap(p)
 	if c < classMin+classSpare+guardSize {

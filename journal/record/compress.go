@@ -9,8 +9,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// IsZero reports whether every byte of p is zero. The usual payload is decided
-// by its first bytes, a zero one by a compare of p with itself shifted by one.
+// IsZero reports whether every byte of p is zero. The first bytes decide most payloads. The others are compared
+// with themselves, shifted by one byte.
 func IsZero(p []byte) bool {
 	if len(p) >= 8 && binary.LittleEndian.Uint64(p) != 0 {
 		return false
@@ -41,8 +41,8 @@ func pack(data []byte, least saving) (Codec, []byte) {
 		Free(scratch)
 		return CodecNone, data
 	}
-	// The scratch buffer is as large as the data; records are kept for a while
-	// in rings and queues, so that a copy of the few bytes is the cheaper way.
+	// The scratch buffer is as large as the data, and records stay in rings and queues for a while. Copying the
+	// few compressed bytes is cheaper than keeping it.
 	stored := Alloc(len(out))
 	copy(stored, out)
 	Free(scratch)
@@ -61,9 +61,9 @@ const (
 	dense          // incompressible
 )
 
-// guess looks at samples of data: whether compressing all of it is worth a try.
-// Incompressible data costs s2 about as much as a copy, and with zeroes in between much
-// more: on large writes more than everything else that we do with them.
+// guess samples data to estimate whether compressing it is worthwhile. Incompressible data costs s2 about as
+// much as a copy. With zeroes in between it costs much more: for large writes, more than all other work
+// together.
 func guess(data []byte, least saving) outlook {
 	if len(data) < 64 {
 		return dense
@@ -72,7 +72,7 @@ func guess(data []byte, least saving) outlook {
 		return good
 	}
 	const piece = sampleSize / samples
-	step := (len(data) - piece) / (samples - 1) / cell * cell // as packSparse has the cells
+	step := (len(data) - piece) / (samples - 1) / cell * cell // aligned with packSparse's cells
 	sum, rest := 0, 0
 	for i := range samples {
 		p := data[i*step:][:piece]
@@ -95,8 +95,8 @@ func guess(data []byte, least saving) outlook {
 	return good
 }
 
-// Unpack appends the length bytes that stored holds to dst. It checks before it
-// allocates that stored claims exactly length bytes; ErrCorrupt otherwise.
+// Unpack decompresses stored and appends the result to dst. Before it allocates, it returns ErrCorrupt unless
+// stored declares exactly length bytes.
 func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 	if err := checkPacked(c, stored, int64(length)); err != nil {
 		return dst, err
@@ -112,8 +112,8 @@ func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 		}
 		return dst[:n+length], nil
 	default: // CodecZstd, by checkPacked
-		// A decoder for each call: nothing writes zstd yet, and a kept one has
-		// channels that a testing/synctest bubble must not share.
+		// Create a decoder for each call. Nothing writes zstd yet, and a cached decoder has channels that
+		// testing/synctest bubbles must not share.
 		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1),
 			zstd.WithDecoderMaxMemory(MaxPayload), zstd.WithDecodeAllCapLimit(true))
 		if err != nil {
@@ -162,7 +162,7 @@ func checkPacked(c Codec, stored []byte, length int64) error {
 	return nil
 }
 
-// grow makes room for n more bytes behind dst.
+// grow extends dst's capacity by at least n bytes.
 func grow(dst []byte, n int) []byte {
 	if cap(dst)-len(dst) >= n {
 		return dst

@@ -68,8 +68,8 @@ func decode(b []byte, validate func(*Header) error) (*Record, []byte, error) {
 	return r, b[n:], nil
 }
 
-// DecodeHeader decodes and verifies the header at the start of b without a look
-// at the payload, of which b may hold none.
+// DecodeHeader decodes and verifies the header at the start of b and ignores the payload, which b need not
+// contain.
 func DecodeHeader(b []byte) (Header, error) {
 	var h Header
 	if err := h.decode(b); err != nil {
@@ -99,8 +99,8 @@ func (r *Record) CheckPayload() error {
 // StoredPayload is the payload as stored, compressed or not.
 func (r *Record) StoredPayload() []byte { return r.Raw[HeaderSize:] }
 
-// AppendPayload appends the uncompressed payload to dst. Kinds without payload
-// append nothing: a zero is not written out.
+// AppendPayload appends the uncompressed payload to dst. Kinds without payload append nothing: a KindZero is not
+// expanded.
 func (r *Record) AppendPayload(dst []byte) ([]byte, error) {
 	if r.Stored == 0 {
 		return dst, nil
@@ -112,8 +112,8 @@ func (r *Record) AppendPayload(dst []byte) ([]byte, error) {
 	return out, nil
 }
 
-// Payload returns the uncompressed payload: a part of Raw where it is stored so, else decompressed into buf,
-// or into a new buffer where buf is too small. The caller must not write to it.
+// Payload returns the uncompressed payload. If it is stored uncompressed, that is a part of Raw. Otherwise it is
+// decompressed into buf, or into a new buffer if buf is too small. The caller must not write to it.
 func (r *Record) Payload(buf []byte) ([]byte, error) {
 	if r.Codec == CodecNone {
 		p := r.StoredPayload()

@@ -14,20 +14,19 @@ import (
 //	                         (sets Volume, Origin, Attachment, Operation)
 //	volume's goroutine       Seal         number, epoch, prev, time; header sum of 120 bytes
 //
-// In between it is a draft: Raw has room for the header, which is not yet valid. SealDraft makes the header
-// of a draft valid for the way to the master, which calls Seal on the result of DecodeDraft.
+// In between it is a draft: Raw has space for the header, which is not yet valid. SealDraft makes the header of
+// a draft valid for transfer to the master, which calls Seal on the result of DecodeDraft.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// NewWrite makes the draft of a write of data at offset, 1 <= len(data) <=
-// MaxPayload. It takes data over: the caller must not use it again, whether it
-// came from Alloc (then it is not copied if it does not compress) or not. Data
-// of zeroes only becomes a KindZero.
+// NewWrite makes the draft of a write of data at offset, 1 <= len(data) <= MaxPayload. It takes ownership of
+// data, which the caller must not use again. Incompressible data from Alloc is not copied. All-zero data becomes
+// a KindZero.
 func NewWrite(offset int64, data []byte) *Record { return newWrite(offset, data, minSaving) }
 
-// NewClonedWrite is NewWrite for a payload that is written only once if it stays uncompressed. It compresses
-// only if that saves at least a quarter.
-func NewClonedWrite(offset int64, data []byte) *Record { return newWrite(offset, data, clonedSaving) }
+// NewClonedWrite is NewWrite for a payload that the image can reflink, and so write only once, if it stays
+// uncompressed. It compresses only if that saves at least a quarter.
+func NewClonedWrite(offset int64, data []byte) *Record { return newWrite(offset, data, reflinkSaving) }
 
 func newWrite(offset int64, data []byte, least saving) *Record {
 	length := int64(len(data))
@@ -44,10 +43,9 @@ func newWrite(offset int64, data []byte, least saving) *Record {
 	return r
 }
 
-// NewStored makes the draft of a write whose payload is already stored with
-// codec c, as a Chunk or another record carries it: length bytes when
-// uncompressed. It takes stored over as NewWrite does. ErrCorrupt if stored does
-// not claim length bytes.
+// NewStored makes the draft of a write whose payload is already encoded with codec c, as in a Chunk or another
+// record. length is its uncompressed size. It takes ownership of stored as NewWrite does, and returns ErrCorrupt
+// unless stored declares length bytes.
 func NewStored(offset, length int64, c Codec, stored []byte) (*Record, error) {
 	h := Header{Kind: KindWrite, Codec: c, Offset: offset, Length: length, Stored: uint32(len(stored))}
 	if len(stored) > MaxPayload {
@@ -110,10 +108,9 @@ func draft(h Header, stored []byte) *Record {
 	return &Record{Header: h, Raw: raw}
 }
 
-// Seal numbers a draft: it becomes the record after prev, in the given epoch, at
-// time now (wall clock, ns since 1970). Volume, Origin, Attachment and Operation
-// must be set before. It touches no payload, and the record is never written
-// again after it.
+// Seal numbers a draft: it becomes the record after prev, in the given epoch, at time now (wall clock, ns since
+// 1970). Volume, Origin, Attachment and Operation must already be set. Seal does not touch the payload. The
+// record is immutable afterwards.
 func (r *Record) Seal(e Epoch, prev Pos, now int64) {
 	if r.Seq != 0 || len(r.Raw) != HeaderSize+int(r.Stored) {
 		panic(fmt.Sprintf("record: bug: seal of record %d", r.Seq))
@@ -125,9 +122,9 @@ func (r *Record) Seal(e Epoch, prev Pos, now int64) {
 	r.Sum = putHeader(r.Raw, &r.Header)
 }
 
-// SealDraft makes Raw valid for DecodeDraft: everything but epoch, number and
-// prev. It may be called again after a change of Origin, Attachment or Operation.
-// The record will come back from the master as another one, which is applied.
+// SealDraft makes Raw valid for DecodeDraft: everything but epoch, number and prev. It may be called again after
+// a change of Origin, Attachment or Operation. The master sends the numbered record back as a separate Record,
+// and that one is applied.
 func (r *Record) SealDraft() {
 	Free(r.TakePlain())
 	if r.Seq != 0 {

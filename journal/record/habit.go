@@ -18,7 +18,7 @@ const (
 // NewWrite is like the package's NewWrite, but may store a small payload without trying to compress it.
 func (h *Habit) NewWrite(offset int64, data []byte) *Record {
 	if len(data) > sampleSize {
-		return NewWrite(offset, data) // which looks at samples
+		return NewWrite(offset, data) // which samples the data
 	}
 	if n := h.dense.Add(1); n > habitAfter && n%habitTry != 0 && !IsZero(data) {
 		checkExtent(offset, int64(len(data)), MaxPayload)

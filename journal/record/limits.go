@@ -11,14 +11,13 @@ const (
 	// (members, epoch, mark), in bytes.
 	MaxState = 1 << 20
 
-	// poolSizeMax is the largest payload whose buffer is pooled, in bytes;
-	// larger ones go to the garbage collector, which also empties the pools.
-	// Larger than that is rare, and would keep much memory for little.
+	// poolSizeMax is the largest payload whose buffer is pooled, in bytes; larger ones go to the garbage
+	// collector, which also empties the pools. They are rare, so pooling them would hold much memory for little
+	// gain.
 	poolSizeMax = 4 << 20
 
-	// sampleSize is how much of a payload is looked at before the whole is
-	// compressed, in bytes, taken in samples pieces spread over it. Shorter
-	// payloads are compressed without a look.
+	// sampleSize is how many bytes of a payload are sampled before all of it is compressed. They are taken in
+	// samples pieces, spread over the payload. Shorter payloads are compressed without sampling.
 	sampleSize = 4 << 10
 	samples    = 4
 
@@ -26,8 +25,8 @@ const (
 	// worth the decompression at each server.
 	minSaving saving = 8
 
-	// clonedSaving replaces minSaving for a payload that would be cloned into the image. Compressed to a
-	// fraction r, it costs 1+r on each disk and r on the network; uncompressed, 1 on both. Measured with
-	// three servers: at r = 1/2 cloning was no faster, and took 1.7 times the CPU.
-	clonedSaving saving = 4
+	// reflinkSaving replaces minSaving for a payload that would be reflinked into the image. Compressed to a
+	// fraction r, it costs 1+r on each disk and r on the network; uncompressed, 1 on both. Measured with three
+	// servers: at r = 1/2 a reflink was no faster, and took 1.7 times the CPU.
+	reflinkSaving saving = 4
 )

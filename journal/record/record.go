@@ -28,8 +28,7 @@
 //	112  u64   prev            header sum of number-1; 0 for number 1
 //	120  u64   header sum      XXH3-64 of bytes 0..119
 //
-// The header sum covers prev, so equal number and equal header sum mean equal
-// history below.
+// The header sum covers prev, so two records with the same number and header sum have the same predecessors.
 package record
 
 import (
@@ -188,9 +187,8 @@ func (e *Epoch) UnmarshalText(b []byte) error {
 	return err
 }
 
-// Pos is a place in a volume's history: a number and that record's header sum.
-// Two equal positions have equal histories below. The zero value is the
-// beginning: before number 1.
+// Pos is a place in a volume's history: a number and that record's header sum. Equal positions imply equal
+// earlier records. The zero value is the beginning: before number 1.
 type Pos struct {
 	Seq Seq
 	Sum uint64

@@ -5,11 +5,11 @@ import (
 	"math/bits"
 )
 
-// Many large payloads are zeroes between data that does not compress: half-filled pages, padded
-// archives, encrypted files with gaps. To look for the zeroes takes a quarter of s2's time for the
-// same result, whose length is known before a byte of it is written.
+// Many large payloads mix zeroes with incompressible data: half-filled pages, padded archives, encrypted files
+// with gaps. Scanning for the zeroes gives the same result as s2 in a quarter of the time, and yields the
+// result's length before any of it is written.
 //
-// The result is an s2 block as any other, of literals and copies from one byte before.
+// The result is an ordinary s2 block of literals, and of copies at distance 1.
 
 const (
 	// cell is the granularity of zero detection, in bytes.
@@ -36,7 +36,7 @@ func packSparse(data []byte, least saving) []byte {
 		lo, hi := at*cell, end*cell
 		b = appendLiteral(b, data[done:lo+1]) // with the first zero, which is copied
 		if lo++; done == 0 {
-			b, lo = append(b, tagCopy, 1), lo+4 // 4 bytes from one before, as all copies behind it
+			b, lo = append(b, tagCopy, 1), lo+4 // 4 bytes at distance 1, which all later copies repeat
 		}
 		b = appendRepeat(b, hi-lo)
 		done, at = hi, nextCell(zero, end, 0)
@@ -74,7 +74,7 @@ func isZeroCell(p *[cell]byte) uint64 {
 	return (x|-x)>>63 ^ 1
 }
 
-// nextCell returns the first cell from at on whose bit differs from those of like.
+// nextCell returns the first cell at or after at whose bit differs from the bits of like.
 func nextCell(zero []uint64, at int, like uint64) int {
 	for i := at / 64; i < len(zero); i++ {
 		if w := (zero[i] ^ like) >> (at % 64); w != 0 {
@@ -107,7 +107,7 @@ func appendLiteral(b, p []byte) []byte {
 	return append(b, p...)
 }
 
-// appendRepeat copies n bytes, at least 8, from as far before as the last copy did.
+// appendRepeat copies n bytes, at least 8, at the same distance as the previous copy.
 func appendRepeat(b []byte, n int) []byte {
 	for ; n >= 1<<24; n -= 1 << 23 {
 		m := 1<<23 - 1<<16 - 4

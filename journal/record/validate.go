@@ -2,7 +2,7 @@ package record
 
 import "fmt"
 
-// validate checks every field of a numbered record, one rule a sentence.
+// validate checks every field of a numbered record.
 func (h *Header) validate() error {
 	switch {
 	case h.Seq == 0:
