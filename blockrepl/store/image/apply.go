@@ -17,17 +17,16 @@ type Change struct {
 	Kind     record.Kind // KindWrite, KindZero or KindTrim
 	Off, Len int64       // bytes, within the volume
 	Data     []byte      // of a write, uncompressed: Len bytes; not kept
-	From     *Origin     // of a write: a file that holds Data too, to be cloned; may be nil; not kept
+	From     *Origin     // of a write: a file that holds Data too, to be reflinked; may be nil; not kept
 }
 
 func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.Off + c.Len} }
 
-// Apply makes the changes, in order: a read at any time sees those of some prefix
-// of them. All extents are checked before the first byte is written.
+// Apply applies the changes in order. A concurrent read sees some prefix of them. All extents are checked before
+// the first byte is written.
 //
-// ErrNoSpace leaves an unknown part of them done; reads are refused until Apply,
-// given the same changes again (and perhaps more behind them), has made them.
-// Any other error of the disk is final.
+// After ErrNoSpace, an unknown part of the changes is applied. Reads are then refused until Apply succeeds with
+// the same changes, which more may follow. Any other disk error is final.
 func (im *Image) Apply(changes []Change) error {
 	im.changing.Lock()
 	defer im.changing.Unlock()
@@ -112,8 +111,8 @@ func (im *Image) ForgetTorn() {
 	im.mend(im.torn.left)
 }
 
-// groupLen is how many of the changes go under one taking of stripes: at least one.
-// Zeroes count like writes where the disk may have to write them.
+// groupLen returns how many changes are applied under one acquisition of the stripes, at least one. Zeroes count
+// as writes if the disk may have to write them.
 func groupLen(changes []Change, cheapZero bool) int {
 	bytes := int64(0)
 	for i := range changes {
@@ -127,7 +126,7 @@ func groupLen(changes []Change, cheapZero bool) int {
 	return len(changes)
 }
 
-// applyGroup writes one group, whole before anyone may read of it.
+// applyGroup writes one group. Readers of its stripes wait until all of it is written.
 func (im *Image) applyGroup(group []Change) error {
 	var s stripeSet
 	for i := range group {
@@ -141,7 +140,7 @@ func (im *Image) applyGroup(group []Change) error {
 	if d := im.osFile(); d != nil {
 		d.holes.record(group, d.size, err == nil)
 	}
-	switch { // within the stripes, so that no read comes between
+	switch { // still under the stripes, so that no read sees a partial group
 	case err == nil:
 		return nil
 	case isNoSpace(err):
@@ -181,8 +180,7 @@ func (im *Image) writeEach(runs []run, onlyTrims bool) (*run, error) {
 	return nil, nil
 }
 
-// tear refuses reads until the changes are made again. A Sync that failed meanwhile
-// stays final.
+// tear refuses reads until the changes are reapplied. A Sync that failed meanwhile stays final.
 func (im *Image) tear(err error) error {
 	for {
 		h := im.halt.Load()
@@ -196,7 +194,7 @@ func (im *Image) tear(err error) error {
 }
 
 func (im *Image) write(r *run) error {
-	if r.from != nil && im.clone(r) {
+	if r.from != nil && im.reflink(r) {
 		return nil
 	}
 	if r.kind == record.KindWrite {

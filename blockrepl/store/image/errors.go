@@ -10,19 +10,19 @@ import (
 
 // Errors that callers test for. All but ErrRange come within an [*Error].
 var (
-	// ErrInUse: another process, or this one, has the image open.
+	// ErrInUse means that another process, or this one, has the image open.
 	ErrInUse = errors.New("image is in use")
-	// ErrNoSpace: the file system below is full. Reads are refused until the
-	// same changes were applied again and fitted.
+	// ErrNoSpace means that the underlying file system is full. Reads are refused until the same changes have
+	// been reapplied successfully.
 	ErrNoSpace = errors.New("no space for the image")
-	// ErrFailed: a write or an fsync failed. Final: reopen the image and apply everything after the last
-	// checkpoint.
+	// ErrFailed means that a write or an fsync failed. It is final: reopen the image and apply everything after
+	// the last checkpoint.
 	ErrFailed = errors.New("image failed")
-	// ErrClosed: Close was called.
+	// ErrClosed means that Close was called.
 	ErrClosed = errors.New("image is closed")
-	// ErrSize: the file or device is smaller than the volume.
+	// ErrSize means that the file or device is smaller than the volume.
 	ErrSize = errors.New("image is too small")
-	// ErrRange: an extent is not within the volume; nothing was done.
+	// ErrRange means that an extent is not within the volume. Nothing was changed.
 	ErrRange = errors.New("extent outside of the volume")
 )
 

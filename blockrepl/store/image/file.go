@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// file is a regular file or a block device as a disk. It uses the descriptor
-// itself: Image sees to it that nothing runs at Close.
+// file is a regular file or a block device as a disk. It uses the raw descriptor, which is safe because Image
+// lets no call overlap with Close.
 type file struct {
 	f      *os.File
 	fd     int
@@ -25,7 +25,7 @@ type file struct {
 
 	holes *holeMap // nil unless the file is on ZFS
 
-	keeps atomic.Bool // zero takes no block from the file
+	keeps atomic.Bool // zero must not deallocate blocks
 
 	// Features that the kernel has rejected are not tried again.
 	punches  bool // asked once, when it is opened
@@ -42,7 +42,7 @@ func (d *file) readAt(p []byte, off int64) error {
 			return err
 		}
 		if n == 0 {
-			// Only if someone cut the file meanwhile, against the lock.
+			// Another program has truncated the file, despite the lock.
 			return io.ErrUnexpectedEOF
 		}
 		p, off = p[n:], off+int64(n)
@@ -91,7 +91,7 @@ func (d *file) adapt() {
 	}
 }
 
-// writev writes bufs one behind the other, at most d.step bytes a call.
+// writev writes bufs consecutively, at most d.step bytes per system call.
 func (d *file) writev(bufs [][]byte, off int64) error {
 	for len(bufs) > 0 {
 		n := upTo(bufs, d.step)
@@ -115,7 +115,7 @@ func (d *file) writev(bufs [][]byte, off int64) error {
 			done -= len(bufs[0])
 			bufs = bufs[1:]
 		}
-		if done > 0 { // stopped within a buffer, as at the end of the space
+		if done > 0 { // stopped within a buffer, as on a full disk
 			if err := d.write(bufs[0][done:], off); err != nil {
 				return err
 			}
@@ -126,8 +126,7 @@ func (d *file) writev(bufs [][]byte, off int64) error {
 	return nil
 }
 
-// upTo is how many of the slices have at most limit bytes together, and go into
-// one call.
+// upTo returns how many leading slices fit into one system call of at most limit bytes.
 func upTo(bufs [][]byte, limit int) int {
 	n := 0
 	for n < min(len(bufs), iovMax) && len(bufs[n]) <= limit {

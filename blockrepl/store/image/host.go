@@ -19,7 +19,7 @@ type Identity struct {
 	path          string // used if the file does not exist yet
 }
 
-// IdentityOf follows links: symbolic and hard ones, and further nodes of a device.
+// IdentityOf returns the same Identity for symbolic links, hard links, and all nodes of one device.
 func IdentityOf(path string) Identity {
 	var st unix.Stat_t
 	err := unix.Stat(path, &st)
@@ -57,7 +57,7 @@ func CanHold(path string, size int64) error {
 	if err := unix.Ftruncate(fd, size); !errors.Is(err, unix.EFBIG) {
 		return nil
 	}
-	least, most := int64(0), size // the longest one is from least to below most
+	least, most := int64(0), size // the largest possible size is in [least, most)
 	for most-least > 1<<28 {
 		half := least + (most-least)/2
 		if unix.Ftruncate(fd, half) == nil {

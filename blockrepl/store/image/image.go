@@ -32,13 +32,13 @@ type Image struct {
 	created bool
 	blank   bool
 
-	cloning cloning
+	reflinks reflinks
 
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes
 
-	// halt is why nothing is read any more: failed, torn or closed; nil: all is
-	// well. Read under any stripe, so that nothing touches disk after Close.
+	// halt is nil while the image works, and otherwise says why reads are refused: it is failed, torn or closed.
+	// Check it under a stripe, so that nothing touches disk after Close.
 	halt atomic.Pointer[halt]
 
 	// changing guards the fields below, and is held through Apply, Resize and ZeroAll.
@@ -46,11 +46,11 @@ type Image struct {
 	plan     plan
 	torn     torn
 
-	// syncing is held through Sync, so that Close does not take the file away from it.
+	// syncing is held through Sync, so that Close does not close the file under it.
 	syncing sync.Mutex
 }
 
-// halt is why an image answers no more.
+// halt is the reason why an image refuses calls.
 type halt struct {
 	err   error
 	final bool // false: until the torn changes are applied again
@@ -58,22 +58,22 @@ type halt struct {
 
 // torn remembers a group that stopped halfway for lack of space.
 type torn struct {
-	first Change // Data not kept; Len 0: the caller is beyond it
-	left  int    // changes to be applied again before reads are let in; 0: not torn
+	first Change // without its Data; Len is 0 once it has been reapplied
+	left  int    // changes to reapply before reads are allowed; 0: not torn
 }
 
 // disk is the backing store: a file, a device or a File. Extents are within its size. Every method either
 // completes or returns an error.
 type disk interface {
 	readAt(p []byte, off int64) error
-	// readNow is readAt without waiting for a device; false: it would have to.
+	// readNow is readAt without blocking. It returns false if it would have to wait for the device.
 	readNow(p []byte, off int64) (bool, error)
-	// writev writes bufs one behind the other.
+	// writev writes bufs consecutively.
 	writev(bufs [][]byte, off int64) error
-	// clone makes the n bytes at off share the blocks of from. After an error their content is undefined.
-	clone(from *Origin, off, n int64) error
-	// clonesFrom returns nil if clone can work for files in dir, and otherwise the reason.
-	clonesFrom(dir string) error
+	// reflink makes the n bytes at off share the blocks of from. After an error their content is undefined.
+	reflink(from *Origin, off, n int64) error
+	// reflinksFrom returns nil if reflink can work for files in dir, and otherwise the reason.
+	reflinksFrom(dir string) error
 	// zero makes the extent read as zeroes; with hole it may be deallocated.
 	zero(off, n int64, hole bool) error
 	// segment returns the run of data, or of known zeroes, that begins at off: its end, at most end, and
@@ -83,8 +83,8 @@ type disk interface {
 	// reads and syncs, and calls progress at each step. If wrote is true, a sync must precede resize.
 	prepare(size int64, progress func(done, total int64)) (wrote bool, err error)
 	resize(size int64) error
-	// holds is resize without doing it; and how many bytes the file system lacks to
-	// take all of it, where that is known.
+	// holds is a dry run of resize. It also returns how many bytes the file system lacks to allocate all of
+	// size, if that is known.
 	holds(size int64) (missing int64, err error)
 	sync() error
 	usage() (Usage, error)
@@ -94,7 +94,7 @@ type disk interface {
 	close() error
 }
 
-// Path is where the image lies.
+// Path returns the image's path.
 func (im *Image) Path() string { return im.path }
 
 // Size is the volume's size in bytes.
@@ -119,11 +119,11 @@ type Usage struct {
 	Free      int64 // bytes left in the file system below; 0 for a device
 }
 
-// Missing is how many bytes the file system lacks to take the whole volume:
-// positive means that writes may come to ErrNoSpace.
+// Missing returns how many bytes the file system lacks to hold the whole volume. If it is positive, writes may
+// fail with ErrNoSpace.
 func (u Usage) Missing(size int64) int64 { return size - u.Allocated - u.Free }
 
-// Usage asks how much space the image takes, and how much is left for it.
+// Usage reports how much space the image takes, and how much is left for it.
 func (im *Image) Usage() (Usage, error) {
 	im.locks.rlock(1)
 	defer im.locks.runlock(1)
@@ -180,8 +180,8 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	old := im.size.Load()
 	wrote, err := im.disk.prepare(size, progress)
 	if wrote && err == nil {
-		// After a power cut the journal may know the new size, and a redo sees nothing
-		// to zero then.
+		// Sync first: after a power cut the journal may already have the new size, and the redo would then zero
+		// nothing.
 		if err := im.Sync(); err != nil {
 			return err
 		}
@@ -244,7 +244,7 @@ func (im *Image) wrap(op string, x record.Extent, err error) error {
 	return &Error{Op: op, Path: im.path, Extent: x, Err: err}
 }
 
-// fail ends the image's life: nothing is read, written or synced after it.
+// fail halts the image for good: nothing is read, written or synced afterwards.
 func (im *Image) fail(op string, x record.Extent, err error) error {
 	err = im.wrap(op, x, fmt.Errorf("%w: %w; restart the server once the disk is well", ErrFailed, err))
 	im.halt.Store(&halt{err: err, final: true})

@@ -94,8 +94,7 @@ func mountedAt(number string) string {
 	return ""
 }
 
-// processWith finds a process with a descriptor that matches; own is ours, which
-// does not count.
+// processWith finds a process with a matching descriptor, ignoring this process's descriptor own.
 func processWith(match func(*syscall.Stat_t) bool, own int) string {
 	pids, _ := filepath.Glob("/proc/[0-9]*")
 	self := fmt.Sprint(os.Getpid())

@@ -4,9 +4,9 @@ import "time"
 
 // Bounds of this package.
 const (
-	// stripes is the number of locks, stripeShift the bytes of one (1 MiB): a
-	// 4 KiB read takes one, a 32 MiB read 33, and reads elsewhere do not wait for
-	// an apply. Must be the bits of stripeSet.
+	// stripes is the number of locks, and must equal the bits of stripeSet. stripeShift is log2 of a stripe's
+	// size, 1 MiB. A 4 KiB read takes one lock and a 32 MiB read up to 33. Reads in other stripes do not wait
+	// for an apply.
 	stripes     = 64
 	stripeShift = 20
 
@@ -32,21 +32,20 @@ const (
 	scatterMax   = 128
 	queuesMax    = 4
 
-	// writeBackLeast is the smallest write, in bytes, whose writeback starts at once. That shortens the
-	// image's next fsync, and so the delay of client writes behind it. Smaller writes would constantly
+	// writeBackLeast is the smallest write, in bytes, whose writeback starts at once. That shortens the image's
+	// next fsync, and so the delay of the client writes that wait for it. Smaller writes would constantly
 	// collide with the journal's fsyncs.
 	writeBackLeast = 256 << 10
 
-	// zeroByWriting is the length below which zeroes are written instead of asked
-	// of the file system, in bytes: a copy into the page cache costs less than
-	// the file system's transaction.
+	// zeroByWriting is the length below which zeroes are written instead of requested with fallocate, in bytes.
+	// A copy into the page cache costs less than a file system transaction.
 	zeroByWriting = 64 << 10
 
 	// zeroBuffer is how many zeroes are written at once, in bytes.
 	zeroBuffer = 1 << 20
 
-	// zeroStep is how much of a device, or of a file that cannot punch holes, is
-	// zeroed between two looks at the context, in bytes.
+	// zeroStep is how much of a device, or of a file that cannot punch holes, is zeroed between two checks of
+	// the context, in bytes.
 	zeroStep = 256 << 20
 
 	// readNowMax is the largest read that ReadNow tries, in bytes: more would
@@ -64,14 +63,14 @@ const (
 	// error message.
 	holdersMax = 20000
 
-	// cloneSpare is Room.Spare where a file may have been cloned, in bytes. It covers the numbered records
-	// not yet applied.
-	cloneSpare = 64 << 20
+	// reflinkSpare is SpaceNeed.Spare where a file may share blocks by reflink, in bytes. It covers the numbered
+	// records not yet applied.
+	reflinkSpare = 64 << 20
 
-	// cloneBlock is the alignment of the offsets and lengths of clones, in bytes.
-	cloneBlock = 4096
+	// reflinkBlock is the alignment of the offsets and lengths of reflinks, in bytes.
+	reflinkBlock = 4096
 
-	// unknownSpare is Room.Spare where writes may take any amount, in bytes.
+	// unknownSpare is SpaceNeed.Spare where writes may take any amount, in bytes.
 	unknownSpare = 1 << 60
 
 	// holeChunk is the resolution of a holeMap, in bytes. The map takes 128 KiB of memory per TiB.

@@ -24,32 +24,33 @@ type Options struct {
 	// Create creates a sparse file if Path is missing or empty (as a crash during Create leaves it), provided
 	// that MayCreate allows it.
 	Create bool
-	// OnCreate, when set, is called before Create makes a file, or takes the empty one
-	// that is there; its error is Open's.
+	// OnCreate, when set, is called before Create creates a file or adopts an existing empty one. Open returns
+	// its error.
 	OnCreate func(empty bool) error
-	// Grow allows a file shorter than Size, after a crash between a resize and the next Sync; else that is
-	// ErrSize, as the missing end held data.
+	// Grow allows a file shorter than Size, after a crash between a resize and the next Sync; otherwise Open
+	// returns ErrSize, because the missing end held data.
 	Grow bool
 	// Thin, when set, is the thin device at Path. ThinIsNew is set if it was created for this call.
 	Thin      Thin
 	ThinIsNew bool
-	// OpenFile, when set, provides the File instead of opening Path. Size is required then, and locks and
-	// holes are its business.
+	// OpenFile, when set, provides the File instead of opening Path. Size is required then, and the File is
+	// responsible for locks and holes.
 	OpenFile func() (File, error)
-	// SyncDir, when set, makes the names in a directory durable for OpenFile, whose
-	// empty file is taken for a new one. Without it nothing is synced.
+	// SyncDir, when set, makes a directory's entries durable. It is called if OpenFile returns an empty file,
+	// which counts as new. Without it, nothing is synced.
 	SyncDir func(dir string) error
 	// CloneFrom is the directory of the files that Change.From names. If it is "", or the image cannot share
 	// blocks with files there, all changes are copied.
 	CloneFrom string
-	// OnCloneRefused, when set, is called once if the file system turns out to refuse clones after all.
+	// OnCloneRefused, when set, is called once if the file system turns out to refuse reflinks after all.
 	OnCloneRefused func(error)
 
 	asOnZFS bool // for tests
 }
 
-// Open opens an image for this process alone. ErrInUse names the current user; ErrSize where it is too small;
-// fs.ErrNotExist without Create. Nothing is written before all checks have passed.
+// Open opens an image for this process alone. It returns ErrInUse, naming the current user; ErrSize if the image
+// is too small; and fs.ErrNotExist if it is missing and Create is not set. Nothing is written before all checks
+// have passed.
 func Open(o Options) (*Image, error) {
 	im := &Image{path: o.Path}
 	if o.Size < 0 || o.Size > record.MaxSize || o.Size%sector != 0 || o.Size == 0 && (o.Create || o.OpenFile != nil) {
@@ -65,8 +66,8 @@ func Open(o Options) (*Image, error) {
 	if err != nil {
 		return nil, im.wrap("open", record.Extent{}, err)
 	}
-	im.cloning.on.Store(o.CloneFrom != "" && im.disk.clonesFrom(o.CloneFrom) == nil)
-	im.cloning.refused = o.OnCloneRefused
+	im.reflinks.on.Store(o.CloneFrom != "" && im.disk.reflinksFrom(o.CloneFrom) == nil)
+	im.reflinks.refused = o.OnCloneRefused
 	return im, nil
 }
 
@@ -120,7 +121,7 @@ func MayCreate(path string) error {
 		}
 		return MayCreate(to)
 	}
-	for { // a missing directory may be one of a device mapper's
+	for { // the missing directory may belong to the device mapper
 		real, err := filepath.EvalSymlinks(dir)
 		if err == nil {
 			dir = real
@@ -138,9 +139,8 @@ func MayCreate(path string) error {
 	return fmt.Errorf("%w: no device %s, and no file is made below /dev, where the next boot would lose it: attach or activate the device, or correct the name", fs.ErrNotExist, path)
 }
 
-// Fits is ErrSize where the file or device at path has not the bytes of a volume of size
-// bytes. It opens nothing for writing. With Options.Grow, and where it is missing or empty,
-// Open makes a file that long.
+// Fits returns ErrSize if the file or device at path is smaller than size bytes. It opens nothing for writing.
+// It accepts a file that Open would extend: a missing or empty one, or any with grow (Options.Grow).
 func Fits(path string, size int64, grow bool) error {
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -191,7 +191,7 @@ func (im *Image) createFile(o *Options) (err error) {
 		if err == nil {
 			return
 		}
-		if locked { // else it is another's by now
+		if locked { // otherwise another process owns it by now
 			err = errors.Join(err, os.Remove(o.Path))
 		}
 		err = errors.Join(err, f.Close())
@@ -227,7 +227,7 @@ func (im *Image) useNew(f *os.File, o *Options) error {
 	return nil
 }
 
-// durable makes a file that is new, and its name, outlive a power cut.
+// durable syncs a new file and its directory entry.
 func (o *Options) durable(f interface{ Sync() error }, syncDir func(dir string) error) error {
 	if err := f.Sync(); err != nil {
 		return err
@@ -248,7 +248,7 @@ func (im *Image) openRegular(o *Options) (err error) {
 	if err := lockFile(f, o.Path); err != nil {
 		return err
 	}
-	st, err := f.Stat() // after the lock: before, another may have cut it
+	st, err := f.Stat() // after locking, because another process may have truncated it until then
 	if err != nil {
 		return err
 	}

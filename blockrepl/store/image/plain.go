@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// plain is a File as a disk. It knows neither holes nor vectors; the range beyond
-// the file's end reads as zeroes, and stays unwritten when it is zeroed.
+// plain is a File as a disk. It supports neither holes nor vectored writes; the range beyond the file's end
+// reads as zeroes, and stays unwritten when it is zeroed.
 type plain struct {
 	f    File
 	size int64
@@ -77,8 +77,8 @@ func (d *plain) zero(off, n int64, _ bool) error {
 	return nil
 }
 
-// segment knows of one hole, behind the end. Its caller holds stripes up to end,
-// but writev of others may move d.end; so nothing but the size is believed.
+// segment reports only data. The range after d.end is a hole, but writes to other stripes may move d.end
+// concurrently.
 func (d *plain) segment(_, end int64) (int64, bool, error) { return end, false, nil }
 
 func (d *plain) prepare(int64, func(done, total int64)) (bool, error) { return false, nil }
@@ -103,7 +103,7 @@ func (d *plain) sync() error {
 
 func (d *plain) usage() (Usage, error) { return Usage{Allocated: d.size, Free: 0}, nil }
 
-// spaceNeed is not known: all may still be to be allocated.
+// spaceNeed is unknown, so it assumes that nothing is allocated yet.
 func (d *plain) spaceNeed() (SpaceNeed, error) {
 	return SpaceNeed{Left: d.size, Spare: unknownSpare}, nil
 }
@@ -112,5 +112,5 @@ func (d *plain) keepBlocks(bool) {}
 
 func (d *plain) close() error { return d.f.Close() }
 
-// zeroes is written where zeroes cannot be asked for. Never written to.
+// zeroes is the source for writing zeroes where the kernel cannot zero a range. It must not be modified.
 var zeroes = make([]byte, zeroBuffer)

@@ -11,12 +11,12 @@ import (
 // does:       finds few calls to the disk that have the same result
 // goes to:    applyGroup
 
-// run is changes of one kind that lie one behind the other: one call to the disk.
+// run is a sequence of adjacent changes of one kind, which take one call to the disk.
 type run struct {
 	kind    record.Kind
 	lo, hi  int64
 	bufs    [][]byte // of a write
-	from    *Origin  // of a write that may be cloned; it is a run of its own
+	from    *Origin  // of a write that may be reflinked; it is a run of its own
 	written bool     // writeAll has done it
 }
 

@@ -29,9 +29,9 @@ func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
 	return im.readPiece("read", p, off)
 }
 
-// ReadNow is ReadAt for callers that must not wait: false if a lock or the disk
-// would have to be waited for; then p holds nothing of use, and ReadAt must be
-// called where waiting is allowed. Files by path only; else it is always false.
+// ReadNow is ReadAt for callers that must not block. It returns false if it would have to wait for a lock or the
+// disk, and always for a custom File. The content of p is then undefined, and the caller must use ReadAt where
+// it may block.
 func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 	if len(p) > readNowMax {
 		return false, nil

@@ -17,8 +17,8 @@ type Segment struct {
 	Zero bool // reads as zeroes
 }
 
-// Extents returns the runs from off on, n bytes or countMax segments, whichever ends first: at least one for
-// n > 0. Neighbours differ.
+// Extents returns the segments that start at off, up to n bytes or countMax segments. It returns at least one if
+// n > 0. Data and holes alternate.
 func (im *Image) Extents(off, n int64, countMax int) ([]Segment, error) {
 	s := stripesOf(off, n)
 	im.locks.rlock(s)
@@ -44,8 +44,7 @@ func (im *Image) Extents(off, n int64, countMax int) ([]Segment, error) {
 	return out, nil
 }
 
-// IsHole reports whether all of the extent is a hole. It looks no further than the first
-// byte that is none.
+// IsHole reports whether all of the extent is a hole. It stops at the first byte of data.
 func (im *Image) IsHole(off, n int64) (bool, error) {
 	to, hole, err := im.segmentLocked(off, off+n)
 	return hole && to == off+n, err
@@ -56,9 +55,8 @@ func Hash(block []byte) uint64 {
 	return xxh3.Hash(block)
 }
 
-// HashBlocks appends the XXH3-64 of each block of the n bytes at off to dst; the
-// last may be short. Each block is read at one moment, the blocks at different
-// ones. Blocks within holes are not read.
+// HashBlocks appends the XXH3-64 of each block of the n bytes at off to dst; the last may be short. Each block
+// is read atomically, but changes may be applied between blocks. Blocks within holes are not read.
 func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error) {
 	if block <= 0 || block > blockMax {
 		return dst, im.wrap("hash", record.Extent{Lo: off, Hi: off + n},
@@ -119,7 +117,7 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, ho
 	return nil
 }
 
-// readPiece fills p, or leaves it alone where all of it is a hole.
+// readPiece fills p, or leaves it untouched if the whole extent is a hole.
 func (im *Image) readPiece(op string, p []byte, off int64) (hole bool, err error) {
 	n := int64(len(p))
 	s := stripesOf(off, n)
@@ -151,7 +149,7 @@ func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) e
 		if err := ctx.Err(); err != nil {
 			return im.wrap("zero", record.Extent{Lo: off, Hi: size}, err)
 		}
-		// A hole of any length is one step: the file system's own, and quick.
+		// A hole of any length is skipped in one step.
 		to, hole, err := im.segmentLocked(off, size)
 		if err != nil {
 			return err

@@ -59,7 +59,7 @@ func (d *file) worthScattering(runs []run) bool {
 	return n >= scatterLeast
 }
 
-// settle marks the runs that were written whole, and returns the gravest error. No error may be left to a
+// settle marks the runs that were written whole, and returns the most serious error. No error may be left to a
 // second attempt, since some file systems report each only once.
 func settle(runs []run, outcomes []outcome) (failed *run, err error) {
 	for _, o := range outcomes {

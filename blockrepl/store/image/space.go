@@ -15,13 +15,13 @@ type SpaceNeed struct {
 	Left int64
 	// Spare is the extra space that overwriting allocated blocks may need, in bytes.
 	Spare int64
-	// FileSystem is equal for images that take from the same one.
+	// FileSystem is equal for images on the same file system.
 	FileSystem uint64
-	// Total is how large that is, in bytes; 0: not known, or a device.
+	// Total is that file system's size in bytes, or 0 if it is unknown or the image is a device.
 	Total int64
 }
 
-// SpaceNeed returns the image's Room without blocking. It returns false during an apply or if the image has
+// SpaceNeed returns the image's SpaceNeed without blocking. It returns false during an apply or if the image has
 // halted.
 func (im *Image) SpaceNeed() (SpaceNeed, bool) {
 	if !im.locks.tryRLock(1) {
@@ -55,8 +55,8 @@ func (d *file) spaceNeed() (SpaceNeed, error) {
 	return spaceNeedOf(d.size, &st, &fs), nil
 }
 
-// SpaceNeedOf is Room of a file that is not open, for a volume of size bytes. Where nothing
-// can be looked at all of it is left.
+// SpaceNeedOf is SpaceNeed for a file that is not open, for a volume of size bytes. If the file cannot be examined,
+// all of it counts as unallocated.
 func SpaceNeedOf(path string, size int64) SpaceNeed {
 	var st unix.Stat_t
 	var fs unix.Statfs_t
@@ -68,7 +68,7 @@ func SpaceNeedOf(path string, size int64) SpaceNeed {
 
 func spaceNeedOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) SpaceNeed {
 	return SpaceNeed{
-		// A file longer than its volume may have its blocks behind the volume's end.
+		// A file longer than its volume may have its blocks beyond the volume's end.
 		Left:       max(0, max(size, st.Size)-st.Blocks*512),
 		Spare:      spareOf(int64(fs.Type)),
 		FileSystem: st.Dev,
@@ -76,16 +76,16 @@ func spaceNeedOf(size int64, st *unix.Stat_t, fs *unix.Statfs_t) SpaceNeed {
 	}
 }
 
-// spareOf returns Room.Spare for a file system's magic number, which depends on whether it overwrites in
-// place. ext4 and tmpfs do, and ext4 keeps blocks of its own back for the extents of preallocated space. xfs
-// does unless the file was cloned (cp --reflink), which cannot be asked cheaply: all changes on their way to the
-// image must fit. btrfs, zfs, f2fs and bcachefs take new blocks for old ones; of all others nothing is known.
+// spareOf returns SpaceNeed.Spare for a file system's magic number, which depends on whether it overwrites in place.
+// ext4 and tmpfs do, and ext4 reserves its own blocks for the extents of preallocated space. XFS does unless the
+// file has reflinks (cp --reflink). That cannot be checked cheaply, so all changes in flight to the image must
+// fit. btrfs, ZFS, f2fs and bcachefs copy on write. Nothing is known about the others.
 func spareOf(magic int64) int64 {
 	switch magic {
 	case unix.EXT4_SUPER_MAGIC, unix.TMPFS_MAGIC:
 		return 0
 	case unix.XFS_SUPER_MAGIC:
-		return cloneSpare
+		return reflinkSpare
 	}
 	return unknownSpare
 }

@@ -24,7 +24,7 @@ func stripesOf(off, n int64) stripeSet {
 // stripeLocks are an image's locks. They are always taken in ascending order, to avoid deadlock.
 type stripeLocks [stripes]struct {
 	sync.RWMutex
-	_ [40]byte // a cache line each: readers of different stripes do not meet
+	_ [40]byte // a cache line each: avoids false sharing between stripes
 }
 
 func (l *stripeLocks) lock(s stripeSet) {

@@ -170,7 +170,7 @@ func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err e
 	return true, t.zero(t.size, size-t.size, true)
 }
 
-// segment knows one hole, behind the last chunk: the kernel reveals no others. It asks the pool as well, so that
+// segment knows one hole, after the last chunk: the kernel reveals no others. It asks the pool as well, so that
 // a comparison of copies sees what another program has written there.
 func (t *thin) segment(off, end int64) (int64, bool, error) {
 	if data := t.dataEnd.Load(); off < data {

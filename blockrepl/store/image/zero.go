@@ -7,8 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// zero makes n bytes at off read as zeroes, by the cheapest way that the kernel
-// knows here:
+// zero makes n bytes at off read as zeroes, by the cheapest method that the kernel supports for this file:
 //
 //	file, keep     ZERO_RANGE, else PUNCH_HOLE, else written
 //	file, hole     PUNCH_HOLE, else written
@@ -16,8 +15,8 @@ import (
 //	device, hole   zero-out with unmap, else without, else written
 //	file, keeps    ZERO_RANGE, else written
 //
-// Each of them defines the content afterwards; a device's discard alone does not
-// and is not used. Few bytes that stay allocated are written: that costs less.
+// Each method guarantees zeroes. A device's discard alone does not, and is not used. A short range that stays
+// allocated is written, which is cheaper.
 func (d *file) zero(off, n int64, hole bool) error {
 	if n <= 0 {
 		return nil
@@ -50,8 +49,8 @@ func (d *file) zero(off, n int64, hole bool) error {
 	return d.writeZeroes(off, n)
 }
 
-// zeroKeeping never punches: zeroes that the file system has no room to note are
-// written, for which the blocks are there.
+// zeroKeeping never punches holes. If the file system lacks the space to record a zeroed range, it writes zeroes
+// into the blocks that are already allocated.
 func (d *file) zeroKeeping(off, n int64) error {
 	if !d.noZero {
 		err := d.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
@@ -63,8 +62,7 @@ func (d *file) zeroKeeping(off, n int64) error {
 	return d.writeZeroes(off, n)
 }
 
-// zeroDevice leaves the parts of blocks at both ends, which zero-out does not
-// take, to writing.
+// zeroDevice writes the partial blocks at both ends, because zero-out accepts only whole blocks.
 func (d *file) zeroDevice(off, n int64, hole bool) error {
 	lo := (off + d.block - 1) / d.block * d.block
 	hi := (off + n) / d.block * d.block
@@ -141,16 +139,16 @@ func unsupported(err error) bool {
 		errors.Is(err, unix.ENOTTY) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENODEV)
 }
 
-// FastZero reports whether zeroes of any length take a moment here: the file
-// system can punch holes, or a Thin discards and at worst reads. Another device's zero-out may be as slow as writing.
+// FastZero reports whether a range of any length can be zeroed quickly: the file system can punch holes, or a
+// Thin discards and at worst reads. Another device's zero-out may be as slow as writing.
 func (im *Image) FastZero() bool {
 	d, ok := im.disk.(*file)
 	_, discards := im.disk.(*thin)
 	return ok && d.punches || discards
 }
 
-// probe asks behind the file's end, where a hole changes nothing; the file may be
-// longer than the volume.
+// probe tests hole punching beyond the file's end, where it changes nothing. The file may be longer than the
+// volume.
 func (d *file) probe() {
 	st, err := d.f.Stat()
 	d.punches = err == nil && !d.device && d.fallocate(unix.FALLOC_FL_PUNCH_HOLE, max(st.Size(), d.size), 4096) == nil

@@ -24,32 +24,33 @@ type Origin struct {
 	Off int64 // bytes; a multiple of 4 KiB, as the change's offset and length must be
 }
 
-// Cloner is a File that can take bytes from an Origin. The simulator's images are.
+// Cloner is a File that can reflink bytes from an Origin. The simulator's images implement it.
 type Cloner interface {
 	Clone(from *Origin, off, n int64) error
 }
 
-// cloning is an image's use of clones.
-type cloning struct {
+// reflinks is an image's use of reflinks.
+type reflinks struct {
 	on      atomic.Bool
 	bytes   atomic.Int64
 	refused func(error) // may be nil
 }
 
 // Clones reports whether Apply makes use of Change.From.
-func (im *Image) Clones() bool { return im.cloning.on.Load() }
+func (im *Image) Clones() bool { return im.reflinks.on.Load() }
 
-// Cloned returns the bytes that were cloned since Open.
-func (im *Image) Cloned() int64 { return im.cloning.bytes.Load() }
+// Cloned returns the bytes that were reflinked since Open.
+func (im *Image) Cloned() int64 { return im.reflinks.bytes.Load() }
 
-// clone reports whether it has cloned a run. If not, the caller overwrites whatever part was done. No error
-// is lost that way: a full or broken disk fails that write, too, and a failed writeback the next Sync.
-func (im *Image) clone(r *run) bool {
-	c := &im.cloning
+// reflink tries to reflink a run, and reports whether it succeeded. If not, the caller overwrites whatever part
+// was done. No error is lost that way: a full or broken disk fails that write, too, and a failed writeback the
+// next Sync.
+func (im *Image) reflink(r *run) bool {
+	c := &im.reflinks
 	if !c.on.Load() {
 		return false
 	}
-	err := im.disk.clone(r.from, r.lo, r.hi-r.lo)
+	err := im.disk.reflink(r.from, r.lo, r.hi-r.lo)
 	switch {
 	case err == nil:
 		c.bytes.Add(r.hi - r.lo)
@@ -62,7 +63,7 @@ func (im *Image) clone(r *run) bool {
 	return err == nil
 }
 
-func (d *file) clone(from *Origin, off, n int64) error {
+func (d *file) reflink(from *Origin, off, n int64) error {
 	_, err := ignoringEINTR(func() (int, error) {
 		return 0, unix.IoctlFileCloneRange(d.fd, &unix.FileCloneRange{
 			Src_fd: int64(from.File.Fd()), Src_offset: uint64(from.Off), Src_length: uint64(n), Dest_offset: uint64(off),
@@ -71,32 +72,32 @@ func (d *file) clone(from *Origin, off, n int64) error {
 	return err
 }
 
-// Reasons why an image cannot clone.
+// Reasons why an image cannot use reflinks.
 var (
-	errDevice    = errors.New("the image is a device")
-	errNoClones  = errors.New("the image's file system is neither XFS nor btrfs")
-	errElsewhere = errors.New("the image and the journal are on different file systems or mounts")
+	errDevice     = errors.New("the image is a device")
+	errNoReflinks = errors.New("the image's file system is neither XFS nor btrfs")
+	errElsewhere  = errors.New("the image and the journal are on different file systems or mounts")
 )
 
-func (d *file) clonesFrom(dir string) error {
+func (d *file) reflinksFrom(dir string) error {
 	if d.device {
 		return errDevice
 	}
-	return probeClone(d.fd, dir)
+	return probeReflink(d.fd, dir)
 }
 
-// probeClone clones an empty file in dir into fd. That passes all checks of the kernel and changes nothing.
-// Other file systems that clone, such as ZFS, have not been through the crash tests.
-func probeClone(fd int, dir string) error {
+// probeReflink reflinks an empty file in dir into fd. That passes all checks of the kernel and changes nothing.
+// Other file systems with reflinks, such as ZFS, have not been through the crash tests.
+func probeReflink(fd int, dir string) error {
 	var on unix.Statfs_t
 	if err := unix.Fstatfs(fd, &on); err != nil {
 		return fmt.Errorf("statfs: %w", err)
 	}
 	if magic := uint32(on.Type); magic != unix.XFS_SUPER_MAGIC && magic != unix.BTRFS_SUPER_MAGIC {
-		return errNoClones
+		return errNoReflinks
 	}
-	if on.Bsize > cloneBlock {
-		return fmt.Errorf("the image's file system has blocks of %d bytes, more than %d", on.Bsize, cloneBlock)
+	if on.Bsize > reflinkBlock {
+		return fmt.Errorf("the image's file system has blocks of %d bytes, more than %d", on.Bsize, reflinkBlock)
 	}
 	empty, err := unnamedFile(dir)
 	if err != nil {
@@ -122,7 +123,7 @@ func unnamedFile(dir string) (int, error) {
 	return fd, nil
 }
 
-// CanClone returns nil if an image at path could clone from files in dir, and otherwise the reason. Neither
+// CanClone returns nil if an image at path could reflink from files in dir, and otherwise the reason. Neither
 // needs to exist yet.
 func CanClone(path, dir string) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
@@ -136,17 +137,17 @@ func CanClone(path, dir string) error {
 		return err
 	}
 	defer unix.Close(fd)
-	return probeClone(fd, nearestDir(filepath.Join(dir, "file")))
+	return probeReflink(fd, nearestDir(filepath.Join(dir, "file")))
 }
 
-func (d *plain) clone(from *Origin, off, n int64) error {
+func (d *plain) reflink(from *Origin, off, n int64) error {
 	d.end = max(d.end, off+n)
 	return d.f.(Cloner).Clone(from, off, n)
 }
 
-func (d *plain) clonesFrom(string) error {
+func (d *plain) reflinksFrom(string) error {
 	if _, ok := d.f.(Cloner); !ok {
-		return errNoClones
+		return errNoReflinks
 	}
 	return nil
 }
