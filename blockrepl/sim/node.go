@@ -301,6 +301,9 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 	}
 	stores := len(n.eff.Stores)
 	n.rep.Step(now, ev, &n.eff)
+	if err := n.rep.CheckInvariants(); err != nil {
+		n.s.fail("the invariants hold", "%v, after %T: %v", n.id, ev, err)
+	}
 	n.s.watch(n)
 	n.s.checkSpace(n, ev, n.eff.Stores[stores:])
 	if k := len(n.eff.Stores); k > 0 && (n.eff.Stores[k-1].Cut != nil || n.eff.Stores[k-1].Reset != nil) || n.eff.Resync != nil {

@@ -101,14 +101,14 @@ func (r *Replica) askMissing(p *peer) {
 		r.slave.requested = 0
 		return
 	}
-	if r.slave.requested >= first-1 && r.now < r.slave.requestedAt {
-		r.wake(r.slave.requestedAt)
+	if r.slave.requested >= first-1 && r.now < r.slave.requestAgainAt {
+		r.wake(r.slave.requestAgainAt)
 		return
 	}
-	r.slave.requested, r.slave.requestedAt = first-1, r.now.Add(requestAgain)
+	r.slave.requested, r.slave.requestAgainAt = first-1, r.now.Add(requestAgain)
 	r.count("requests_sent", 1)
 	r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: first - 1})
-	r.wake(r.slave.requestedAt)
+	r.wake(r.slave.requestAgainAt)
 }
 
 // learnCommit adopts the master's commit number. Numbers below the epoch record are ignored, because a new

@@ -14,14 +14,17 @@ import (
 
 // attachment groups one client's connections to this server.
 type attachment struct {
-	identity  string
-	token     uint64
-	route     uint64
-	takeover  bool
-	gen       uint64 // number of its attach record; 0 until that is applied here
-	attaching bool   // its attach record is in flight
-	ended     bool   // a newer generation replaced it, or its last connection closed
-	conns     []uint64
+	identity string
+	token    uint64
+	route    uint64
+	takeover bool
+	// gen is the number of its attach record, or 0 until that is applied here.
+	// Invariant: once it is set, attaching is false and pending is empty.
+	// Invariant: once it is set, it is live in tables.Numbered, or ended is true.
+	gen       uint64
+	attaching bool            // its attach record is in flight
+	ended     bool            // a newer generation replaced it, or its last connection closed
+	conns     []uint64        // Invariant: it is not empty.
 	internal  bool            // the client is this server itself
 	otherSide record.ServerID // a server on the other side of a split brain, if the client last wrote on that side
 	pending   []*Op           // changes that wait until gen is known

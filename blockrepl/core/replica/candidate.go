@@ -16,10 +16,16 @@ import (
 
 // candidate is the state of a server that is collecting promises.
 type candidate struct {
-	why         candidacy
-	epoch       record.Epoch
-	vote        *roster.Candidacy // nil while it creates the volume
-	ownPromised bool              // our own promise is durable; until then the epoch is not revealed
+	why candidacy
+	// epoch is the one that it asks the peers to promise.
+	// Invariant: it is this server's, and equals hard.Promised.
+	epoch record.Epoch
+	// vote counts the promises.
+	// Invariant: it is nil exactly if why is creating.
+	vote *roster.Candidacy
+	// ownPromised: our own promise is durable. Until then the epoch is not revealed.
+	// Invariant: it implies stable.Promised == epoch.
+	ownPromised bool
 	command     uint64            // the Promote to answer
 	report      *promotion.Report // of the Promote
 
@@ -33,8 +39,8 @@ type candidate struct {
 	deadline      Time // promoting: when the promotion times out
 	retryAt       Time // when to retry with a higher epoch; 0: never
 
-	// tailFrom is the server whose longer journal is being fetched, and tailAt the time of the next request
-	// (adopt.go).
+	// tailFrom is the server whose longer journal is being fetched, and tailRequestAt the time of the next
+	// request (adopt.go).
 	tailFrom       record.ServerID
 	tailRequestAt  Time
 	tailProgressAt Time              // when the fetch last made progress

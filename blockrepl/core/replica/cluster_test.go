@@ -52,6 +52,7 @@ type node struct {
 	notes    []string
 	orders   []ResyncOrder // that were not carried out, with
 	slowCopy bool
+	forged   bool // the test wrote a saved state that breaks the invariants
 	frozen   bool // journal writes are not durable yet
 	still    bool // the image is stalled short of target
 	target   record.Seq
@@ -235,6 +236,9 @@ func (n *node) advisesNoFlag() {
 func (n *node) step(ev Event) {
 	var e Effects
 	n.r.Step(n.c.now, ev, &e)
+	if err := n.r.CheckInvariants(); err != nil && !n.forged {
+		n.c.t.Fatalf("%v, after %T: %v", n.id, ev, err)
+	}
 	if n.c.show != nil {
 		n.c.show(n, &e)
 	}

@@ -91,6 +91,7 @@ func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 		t.Fatalf("history %+v still knows epoch %v", h, old.State.Epoch)
 	}
 	c.kill("c")
+	third.forged = true
 	third.hard, third.log, third.base, third.table, third.memory = old, log, base, table, nil
 	a.memory, b.memory = nil, nil
 	c.start("c")
@@ -159,6 +160,7 @@ func TestFullHistoryIsARefusal(t *testing.T) {
 	c.pass(time.Second)
 	c.kill("a")
 	a := c.node("a")
+	a.forged = true
 	first := a.hard.Epochs[0]
 	for len(a.hard.Epochs) < EpochsMax-epochsReserve {
 		a.hard.Epochs = append([]wire.EpochStart{first}, a.hard.Epochs...)

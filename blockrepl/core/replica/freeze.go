@@ -22,6 +22,7 @@ type freeze struct {
 	group int64 // Freeze.Group; 0: changes are numbered
 	since Time
 	// bookmark is the number of a bookmark that is not applied yet, or 0. result is its answer.
+	// Invariant: bookmark or group is 0.
 	bookmark record.Seq
 	result   Result
 }

@@ -13,22 +13,37 @@ import (
 )
 
 // master is the state of the master role.
+//
+// Invariant: hard.Following, hard.State.Epoch and hard.Promised are one epoch, of this server.
+// Invariant: hard.Resync is nil.
 type master struct {
 	// start is the number of the epoch record. The master serves only after that record is committed and
 	// applied (rule M3), and commits nothing short of it.
-	start   record.Seq
+	// Invariant: start <= last.Seq, and commit <= last.Seq.
+	// Invariant: once start <= commit, every server of waitsFor has acknowledged commit in this epoch.
+	start record.Seq
+	// serving: the master numbers changes and answers reads.
+	// Invariant: it implies inForce and start <= applied.
 	serving bool
 	since   Time // start of the mastership; earlier silence of peers does not count
 
-	lead       *roster.Leader
-	state      wire.State        // holds the roster in force, or the epoch's first until one is
-	inForce    bool              // a roster of this epoch is in force
-	proposedAt Time              // when the newest roster was proposed
-	waitsFor   []record.ServerID // in sync by a roster that may be in force: every commit needs them
-	commands   []rosterCommand   // commands that wait for a roster
+	// lead tracks the rosters that may be in force.
+	// Invariant: its newest roster is that of hard.State.
+	lead *roster.Leader
+	// state holds the roster in force, or the epoch's first until one is.
+	// Invariant: the roster is of this epoch, and no newer than lead's newest.
+	state      wire.State
+	inForce    bool // a roster of this epoch is in force
+	proposedAt Time // when the newest roster was proposed
+	// waitsFor lists the servers that are in sync by a roster that may be in force. Every commit needs them.
+	// Invariant: it includes the in-sync sets of state and of the newest roster.
+	waitsFor []record.ServerID
+	// commands wait for a roster.
+	// Invariant: each of those rosters is proposed, and not yet in force.
+	commands []rosterCommand
 
 	freeze   freeze
-	handover *handover
+	handover *handover // Invariant: it is nil unless serving.
 	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
 	// this master must no longer lead alone.
 	heir      record.ServerID

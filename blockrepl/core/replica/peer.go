@@ -48,8 +48,8 @@ type peer struct {
 
 	// The remaining fields are used on the master. durable survives a lost link, as fsynced records do.
 	//
-	// Invariant: durable > 0 only if ackEpoch is the present epoch and the peer's
-	// journal equalled ours up to durable when it said so.
+	// Invariant: on a master, a peer that is joined or has durable > 0 has this epoch as ackEpoch.
+	// Invariant: on a master, durable <= last.Seq.
 	ackEpoch   record.Epoch
 	durable    record.Seq
 	applied    record.Seq
@@ -69,6 +69,8 @@ type peer struct {
 }
 
 // linkState is the per-session state of a peer. It is zero while there is no session.
+//
+// Invariant: without a session there is no greeting, join or lease.
 type linkState struct {
 	session   uint64
 	greeting  *wire.Greeting // the newest; nil before the first
@@ -85,21 +87,25 @@ type linkState struct {
 	declinedAt Time
 	tableSent  record.Seq // in a split brain: AsOf of the last writer table sent to it
 
+	// Invariant: at most one of joined and joining is true, and neither on a slave or candidate.
+	// Invariant: while joined, streamed <= last.Seq and commitSent <= commit.
 	joined       bool // it answered Join in this epoch
 	joining      bool // Join is sent or being prepared
 	refusedAt    Time // when it refused to join; 0: it did not, or joined since
 	failedMatch  failedMatch
-	joinRoster   uint64        // the number of the roster in the Join
-	rosterSentAt Time          // when it was last sent a roster
-	streamed     record.Seq    // the sender's cursor may go up to here
-	batchDue     Time          // when the batch for an asynchronous copy is due; 0: no batch
-	commitSent   record.Seq    // the last commit number sent
-	hasClients   bool          // it serves clients, so it gets commit numbers without delay
-	forwards     uint64        // Forward frames received
-	zeroes       wire.Zeroes   // its latest announcement of no-op trims
-	readRound    uint64        // its read round that waits for the lease; 0: none
-	leaseUntil   Time          // it will not be promoted before this time
-	leaseLength  time.Duration // how long its newest lease lasts, at most PeerTimeout; 0: there was none
+	joinRoster   uint64      // the number of the roster in the Join
+	rosterSentAt Time        // when it was last sent a roster
+	streamed     record.Seq  // the sender's cursor may go up to here
+	batchDue     Time        // when the batch for an asynchronous copy is due; 0: no batch
+	commitSent   record.Seq  // the last commit number sent
+	hasClients   bool        // it serves clients, so it gets commit numbers without delay
+	forwards     uint64      // Forward frames received
+	zeroes       wire.Zeroes // its latest announcement of no-op trims
+	readRound    uint64      // its read round that waits for the lease; 0: none
+	leaseUntil   Time        // it will not be promoted before this time
+	// leaseLength is how long its newest lease lasts, or 0 if there was none.
+	// Invariant: leaseLength <= PeerTimeout.
+	leaseLength time.Duration
 	// needsCopy: it is in sync but has lost data, and will be resynced once it is excluded.
 	needsCopy bool
 	failed    bool // it reported that its journal or image has failed

@@ -15,6 +15,8 @@ import (
 // promotion judge their replies. Goes to: candidate.go, or leadAlone if the promotion is forced.
 
 // survey is the round of queries that precedes a promotion.
+//
+// Invariant: unless it is open, awaited is empty and handoverAsked is false.
 type survey struct {
 	ask           Promote
 	resolveID     uint64 // ID of the Resolve command, if the survey is for that instead

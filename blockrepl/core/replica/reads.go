@@ -17,6 +17,7 @@ import (
 type lease struct {
 	until Time // expiry; the operator overrides it by asserting that the master is dead
 	// granting is the length of new leases. It is 0 until a Hard.Lease at least as long is durable.
+	// Invariant: granting <= stable.Lease.
 	granting time.Duration
 }
 

@@ -16,68 +16,100 @@ import (
 
 // Replica is one volume on one server. It is not safe for concurrent use.
 //
-// Invariants: hard.Checkpoint <= applied <= applyTo <= min(commit, durable);
-// durable <= last.Seq; commit never falls.
+// The invariants on its fields hold between Steps; CheckInvariants asserts them.
 type Replica struct {
 	cfg  Config
 	now  Time
 	wall int64 // ns since 1970, stamped on the server's own records
 	out  *Effects
 
-	hard       saved.Hard
-	first      record.Seq  // lowest number kept
-	last       record.Pos  // the journal's end, including records not yet durable
-	durable    record.Seq  // fsynced here
-	stable     *saved.Hard // the last fsynced version of hard, safe to reveal to peers
-	commit     record.Seq
-	applyTo    record.Seq // the last Effects.Apply
-	applied    record.Seq
+	hard saved.Hard
+	// stable is the last fsynced version of hard, which is safe to reveal to peers.
+	// Invariant: neither its promise nor its roster is newer than that of hard.
+	stable *saved.Hard
+
+	// first is the lowest number kept.
+	// Invariant: 1 <= first <= last.Seq+1.
+	// Invariant: first <= hard.Checkpoint+1 on a master and on a trusted, joined slave.
+	first record.Seq
+	last  record.Pos // the journal's end, including records not yet durable
+	// durable is the last number fsynced here. It is 0 while a reset of the journal is in flight.
+	// Invariant: durable <= last.Seq, and sums holds its sum.
+	durable record.Seq
+	// commit is the highest number known to be committed. On a slave it may exceed last.Seq. It falls only when
+	// an epoch begins or is joined.
+	// Invariant: applyTo <= commit.
+	commit record.Seq
+	// applyTo is the last Effects.Apply.
+	// Invariant: applyTo <= max(durable, first-1) on a master and on a trusted, joined slave.
+	applyTo record.Seq
+	// applied is the last number in the image.
+	// Invariant: hard.Checkpoint <= applied <= applyTo.
+	applied record.Seq
+
 	sums       tail.Sums
 	freeBytes  int64
 	imageSpace wire.ImageSpace
 	disk       wire.Disk // as last announced to peers
 
-	failure        string // why this server has failed; "": it has not
-	distrustReason string // why this server is distrusted; "": it is trusted
-	imageMismatch  bool   // the distrust concerns only the image (saved.Start.ImageMismatch), and is not persisted
+	// failure is why this server has failed, or "".
+	// Invariant: if it is set, master and candidate are nil.
+	failure string
+	// distrustReason is why this server is distrusted, or "".
+	// Invariant: it is "" on a master.
+	distrustReason string
+	// imageMismatch: the distrust concerns only the image (saved.Start.ImageMismatch), and is not persisted.
+	// Invariant: it implies distrustReason != "".
+	imageMismatch bool
 	// imageDiffers: this image is known to differ from a peer's. Either may be correct, so this only makes the
 	// server the last choice in a takeover.
 	imageDiffers bool
 	hole         record.Seq // a record that can never be applied here; 0: none
 	startedAt    Time
-	// initializing: init is writing the image. elsewhere is the epoch of any Join refused meanwhile.
+	// initializing: init is writing the image. refusedEpoch is the epoch of any Join refused meanwhile.
 	initializing bool
 	askedAsCopy  bool // a master asked this server, which opened no image, to follow it
 	refusedEpoch record.Epoch
 	// promisedAt is when this server last promised another candidate's epoch.
 	promisedAt Time
 
+	// Invariant: at most one of master != nil, candidate != nil and slave.joined holds.
 	master    *master    // nil in other roles
 	candidate *candidate // nil in other roles
 	slave     slave      // used while both are nil
 	survey    survey     // a promotion under consideration, in any role
 	lease     lease      // granted to the master, as a slave
 
-	peers []*peer // every other member, ascending by ID
+	// peers holds every other member.
+	// Invariant: it ascends by ID, and lacks this server.
+	peers []*peer
 	// strangers are open links to servers not known to be members. A newer roster may name a server that our
 	// configuration lacks.
 	strangers []stranger
 
 	// The journal.
-	storeID  uint64
+	storeID uint64
+	// storing lists the Stores in flight.
+	// Invariant: their IDs are consecutive and end at storeID, and no seq exceeds last.Seq.
 	storing  []storing
-	syncedAt Time             // when a Store last completed, or storing became non-empty
-	batch    []*record.Record // numbered or received in this Step, not yet in a Store
+	syncedAt Time // when a Store last completed, or storing became non-empty
+	// batch holds the records numbered or received in this Step that are not yet in a Store.
+	// Invariant: it is empty between Steps.
+	batch []*record.Record
 
-	// The clients that may write.
+	// tables lists the clients that may write.
 	tables writers.Tables
 
 	// The changes of this server's clients, and of its slaves' as the master.
 	attachments []*attachment
-	pending     []*Op         // changes that wait for a master, or for a number
-	sent        map[opKey]*Op // forwarded or numbered here, and not completed
-	numbered    []*Op         // the numbered operations of sent, ascending
-	lastID      uint64        // newID
+	// pending holds the changes that wait for a master, or for a number.
+	// Invariant: none has a number, and a slave or candidate holds only its own.
+	pending []*Op
+	sent    map[opKey]*Op // forwarded or numbered here, and not completed
+	// numbered lists the operations of sent that have a number.
+	// Invariant: the numbers ascend, and lie in (applied, last.Seq].
+	numbered []*Op
+	lastID   uint64 // newID
 
 	reads    reads.Queue
 	linger   linger

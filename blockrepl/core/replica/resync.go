@@ -20,10 +20,16 @@ import (
 
 // resync is the volatile state of a resync.
 type resync struct {
-	running bool   // the shell copies
-	order   uint64 // ID of the newest order
-	ending  bool   // Target is applied; the image fsync is ordered
-	saving  bool   // the mark is cleared, but not yet durably
+	order uint64 // ID of the newest order
+	// running: the shell is copying.
+	// Invariant: it implies that the mark is set, its Target is 0, and this slave is joined.
+	running bool
+	// ending: the image fsync that will clear the mark is ordered.
+	// Invariant: it implies that the mark is set, and 0 < Target <= applied.
+	ending bool
+	// saving: the mark is cleared, but not yet durably.
+	// Invariant: it implies hard.Resync == nil.
+	saving bool
 }
 
 // resyncing is the state announced to peers. It holds until the mark is durably cleared, since a crash before

@@ -11,20 +11,28 @@ import (
 
 // slave is the state of the slave role.
 type slave struct {
-	master      record.ServerID
-	joined      bool       // our journal equals the master's up to last
+	master record.ServerID
+	// joined: our journal equals the master's up to last.
+	// Invariant: it implies a link to master, whose epoch is hard.Following, hard.State.Epoch and hard.Promised.
+	joined      bool
 	epochStart  record.Seq // number of the epoch record: commit numbers count from there
 	line        record.Seq // forwards of earlier links are numbered at or below this, or never
 	lineSettled bool       // settleForwards has settled those forwards
-	window      tail.Window
-	acked       record.Seq // the last number acknowledged
-	requested   record.Seq // the last number requested after a gap
-	requestedAt Time
-	beat        *wire.Heartbeat // the newest, for status
-	forwards    uint64          // Forwards sent on this link
-	link        uint64          // incremented for each new master or link to it
-	outbox      []*Op           // forwarded in this Step
-	floor       record.Seq
+	// window holds the records that came early.
+	// Invariant: while joined, they are all above last.Seq+1.
+	window tail.Window
+	// acked is the last number acknowledged.
+	// Invariant: while joined, acked <= max(durable, hard.Match).
+	acked          record.Seq
+	requested      record.Seq      // the last number requested after a gap
+	requestAgainAt Time            // when to repeat that request
+	beat           *wire.Heartbeat // the newest, for status
+	forwards       uint64          // Forwards sent on this link
+	link           uint64          // incremented for each new master or link to it
+	// outbox holds the changes forwarded in this Step.
+	// Invariant: it is empty between Steps.
+	outbox []*Op
+	floor  record.Seq
 	// stalled: records after stalledAt were missing at the last heartbeat. If none arrives before the next,
 	// the end of the stream was lost.
 	stalled   bool

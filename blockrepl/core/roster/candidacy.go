@@ -26,9 +26,13 @@ func (e *MajorityError) Error() string {
 
 // Candidacy gathers the promises of an epoch.
 type Candidacy struct {
-	epoch    record.Epoch
-	self     Server
-	newest   Roster
+	epoch record.Epoch // Invariant: its server is self.
+	self  Server
+	// newest is the newest roster among the promises.
+	// Invariant: newest.Epoch <= epoch.
+	newest Roster
+	// promised lists the servers that have promised.
+	// Invariant: the first is self.
 	promised []Server
 }
 

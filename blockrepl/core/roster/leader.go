@@ -28,10 +28,11 @@ var (
 type Leader struct {
 	self Server
 	// proposals begins with the roster in force, or with the epoch's first one while none is.
-	//
-	// Invariant: it is not empty; numbers ascend by one.
+	// Invariant: it is not empty, and its rosters are consecutive in one epoch.
+	// Invariant: self is the master of each, and in sync in each.
+	// Invariant: each differs from the first in at most one voter (rule R7).
 	proposals []proposal
-	gone      []Server
+	gone      []Server // incarnations that have ended
 }
 
 type proposal struct {
@@ -120,7 +121,7 @@ func (l *Leader) settle() {
 // silent during a change can still be excluded.
 func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	r := l.Newest()
-	old := r.Voters()
+	old := r
 	for _, s := range minus(next.InSync, r.InSync) {
 		if !has(s) {
 			return Roster{}, ErrBehind
@@ -135,11 +136,10 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	if len(r.Forks) > forksKept && l.agreed() {
 		r.Forks = r.Forks[len(r.Forks)-forksKept:]
 	}
-	voters := r.Voters()
-	if !within(r.InSync, voters) {
+	if !within(r.InSync, r.Voters()) {
 		return Roster{}, ErrNoVote
 	}
-	switch changed := len(minus(voters, old)) + len(minus(old, voters)); {
+	switch changed := votersChanged(&old, &r); {
 	case changed > 1:
 		return Roster{}, ErrOneAtATime
 	case changed > 0 && !l.Settled():
@@ -147,6 +147,12 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 	}
 	l.proposals = append(l.proposals, proposal{Roster: r})
 	return r, nil
+}
+
+// votersChanged counts the servers that vote in only one of two rosters.
+func votersChanged(a, b *Roster) int {
+	x, y := a.Voters(), b.Voters()
+	return len(minus(x, y)) + len(minus(y, x))
 }
 
 // forksKept is how many forks survive pruning. One would be enough for the current members, but a server that

@@ -23,6 +23,7 @@ type Healing struct {
 	Move Move `json:",omitzero"`
 	// Evicted lists the servers that moves have removed, oldest first. They discard their copies, unlike a
 	// server that the operator removed.
+	// Invariant: none is a member, and there are at most EvictedMax.
 	Evicted []record.ServerID `json:",omitempty"`
 }
 
@@ -47,7 +48,7 @@ const HealAfterMax = 365 * 24 * time.Hour
 
 // Move is a replacement in progress. The zero value means none.
 //
-// Invariant: From and To are members with the same role.
+// Invariant: From and To are two members with the same role.
 type Move struct {
 	From, To record.ServerID
 	Cause    Cause

@@ -23,7 +23,9 @@ var (
 // relied on or revealed to a peer.
 type Register struct {
 	Promised record.Epoch // this server rejects all older epochs
-	Accepted Roster       // the newest roster accepted
+	// Accepted is the newest roster accepted.
+	// Invariant: Accepted.Epoch <= Promised.
+	Accepted Roster
 }
 
 // Promise promises epoch e unless a newer one is promised (rule R1). The server then leads no older epoch.

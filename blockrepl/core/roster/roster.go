@@ -74,6 +74,7 @@ type Member struct {
 	Role Role
 	// Votes is true if the member counts toward a majority. A member that is new, or was left behind by a
 	// fork, gains its vote once it follows the master.
+	// Invariant: it is false for an asynchronous copy.
 	Votes bool
 }
 
@@ -88,16 +89,24 @@ type Fork struct {
 
 // Roster is the value of the register. Its slices are never modified in place, so copying the struct copies
 // the roster. The zero value means that no roster is known.
-//
-// Invariant: InSync are copies among Members that vote, and the server of Epoch is one of them.
 type Roster struct {
-	Epoch   record.Epoch // the mastership that wrote it
-	Number  uint64       // counts its changes within the epoch, from 1
-	Members []Member     // ascending by ID
-	InSync  []Server     // hold every committed record; writes wait for them
-	Forks   []Fork       // oldest first
+	Epoch record.Epoch // the mastership that wrote it
+	// Number counts its changes within the epoch, from 1.
+	// Invariant: it is 0 exactly if Epoch is zero.
+	Number uint64
+	// Members lists the volume's servers.
+	// Invariant: it ascends by ID.
+	Members []Member
+	// InSync lists the servers that hold every committed record. Writes wait for them.
+	// Invariant: each is a voting copy among Members, in the same incarnation, and appears once.
+	// Invariant: the server of Epoch is one of them.
+	InSync []Server
+	// Forks lists the forced rosters, oldest first.
+	// Invariant: there are at most ForksMax.
+	Forks []Fork
 	// Overruled is the epoch through which the operator has abandoned all rosters, by resolving a split brain
 	// or accepting data loss.
+	// Invariant: Overruled <= Epoch.
 	Overruled record.Epoch
 	Options
 	Healing `json:"Healing,omitzero"`

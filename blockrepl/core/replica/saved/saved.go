@@ -58,10 +58,12 @@ type Store struct {
 //
 // Invariant: Following <= State.Epoch <= Promised.
 type Hard struct {
-	State     wire.State        // holds the newest accepted roster
-	Promised  record.Epoch      // this server rejects all older epochs
-	Following record.Epoch      // the epoch of the journal's tail
-	Epochs    []wire.EpochStart `json:"History"`
+	State     wire.State   // holds the newest accepted roster
+	Promised  record.Epoch // this server rejects all older epochs
+	Following record.Epoch // the epoch of the journal's tail
+	// Epochs lists where each epoch of the journal began.
+	// Invariant: the epochs ascend.
+	Epochs []wire.EpochStart `json:"History"`
 	// Life is a random value drawn when this server finds that it lost acknowledged records or promises. It
 	// changes the server's Incarnation.
 	Life uint64 `json:",omitempty"`
@@ -101,6 +103,7 @@ type Resync struct {
 	Target record.Seq // S1; zero until the last extent was read
 	Offset int64      // extents below are copied and fsynced
 	// High is the highest number applied at the master when any extent so far was read.
+	// Invariant: Base <= High, and Target is 0 or High.
 	High record.Seq
 }
 

@@ -1,0 +1,177 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+)
+
+// The invariants are stated on the fields, and hold between Steps. The simulators and the scripts assert them
+// after every Step, so a fault shows at the event that caused it. A server never does.
+//
+// Queues can be thousands of entries long, so only their ends are checked. Entries join them at the end.
+
+// CheckInvariants returns the first invariant that r violates, or nil. It changes nothing. Call it between Steps.
+func (r *Replica) CheckInvariants() error {
+	var c checker
+	r.checkNumbers(&c)
+	r.checkSaved(&c)
+	r.checkChanges(&c)
+	r.checkResync(&c)
+	r.checkRole(&c)
+	for i, p := range r.peers {
+		c.that(p.id != r.cfg.Self && (i == 0 || r.peers[i-1].id.Compare(p.id) < 0), "the peers are other servers, ascending by ID")
+		r.checkPeer(&c, p)
+	}
+	if c.broken == "" {
+		return nil
+	}
+	return fmt.Errorf("broken invariant: %s (%v of epoch %v; first %d, checkpoint %d, applied %d, commit %d, durable %d, last %d)",
+		c.broken, r.role(), r.epoch(), r.first, r.hard.Checkpoint, r.applied, r.commit, r.durable, r.last.Seq)
+}
+
+// checker remembers the first invariant that does not hold.
+type checker struct{ broken string }
+
+func (c *checker) that(holds bool, invariant string) {
+	if !holds && c.broken == "" {
+		c.broken = invariant
+	}
+}
+
+// include adds the result of another package's check.
+func (c *checker) include(broken string) { c.that(broken == "", broken) }
+
+func (r *Replica) checkNumbers(c *checker) {
+	c.that(1 <= r.first && r.first <= r.last.Seq+1, "1 <= first <= last+1")
+	c.that(r.durable <= r.last.Seq, "durable <= last")
+	c.that(r.hard.Checkpoint <= r.applied && r.applied <= r.applyTo && r.applyTo <= r.commit, "checkpoint <= applied <= applyTo <= commit")
+	if r.master != nil || r.slave.joined && r.distrustReason == "" {
+		c.that(r.first <= r.hard.Checkpoint+1, "the journal keeps every record above the checkpoint")
+		c.that(r.applyTo <= max(r.durable, r.first-1), "only durable records are applied")
+	}
+	_, known := r.sums.At(r.durable)
+	c.that(known, "the sum of the last durable record is known")
+	c.that(len(r.batch) == 0, "a Step stores the records that it appends")
+	if n := len(r.storing); n > 0 {
+		oldest, newest := &r.storing[0], &r.storing[n-1]
+		c.that(newest.id == r.storeID && newest.id-oldest.id == uint64(n-1), "the Stores in flight are consecutive, and end at storeID")
+		c.that(max(oldest.seq, newest.seq) <= r.last.Seq, "a Store in flight ends at or below last")
+	}
+}
+
+func (r *Replica) checkSaved(c *checker) {
+	h := &r.hard
+	c.include(h.State.BrokenInvariant())
+	c.that(!h.State.Epoch.Less(h.Following) && !h.Promised.Less(h.State.Epoch), "Following <= State.Epoch <= Promised")
+	c.that(!h.Promised.Less(r.stable.Promised) && !newer(&r.stable.State, &h.State), "neither the promise nor the roster goes back")
+	if n := len(h.Epochs); n > 1 {
+		c.that(h.Epochs[n-2].Epoch.Less(h.Epochs[n-1].Epoch), "the epochs ascend")
+	}
+	c.that(r.lease.granting <= r.stable.Lease, "no lease is longer than a restart would wait")
+	c.that(!r.imageMismatch || r.distrustReason != "", "a server with the wrong image is distrusted")
+}
+
+func (r *Replica) checkChanges(c *checker) {
+	if n := len(r.numbered); n > 0 {
+		newest := r.numbered[n-1]
+		c.that(r.applied < r.numbered[0].seq && newest.seq <= r.last.Seq, "a numbered change is in the journal, and not yet applied")
+		c.that(n == 1 || r.numbered[n-2].seq < newest.seq, "the numbered changes ascend")
+		c.that(r.sent[keyOf(newest.Rec)] == newest, "a numbered change is in sent")
+	}
+	if n := len(r.pending); n > 0 {
+		op := r.pending[n-1]
+		c.that(op.seq == 0, "a pending change has no number")
+		c.that(op.Rec.Origin == r.cfg.Self || r.master != nil || r.failure != "", "only a master holds the changes of other servers")
+	}
+	c.that(len(r.slave.outbox) == 0, "a Step sends the changes that it forwards")
+	for _, a := range r.attachments {
+		c.that(len(a.conns) > 0, "an attachment has a connection")
+		c.that(a.gen == 0 || !a.attaching && len(a.pending) == 0, "nothing waits for a generation that is known")
+		c.that(a.gen == 0 || a.ended || r.tables.Numbered.Live(a.gen), "an attachment ends with its generation")
+	}
+}
+
+func (r *Replica) checkResync(c *checker) {
+	m := r.hard.Resync
+	if m == nil {
+		c.that(!r.resync.running && !r.resync.ending, "a resync runs only while it is marked")
+		return
+	}
+	c.that(m.Base <= m.High && (m.Target == 0 || m.Target == m.High), "Base <= High, and Target is 0 or High")
+	c.that(!r.resync.running || m.Target == 0 && r.slave.joined, "only a joined slave copies, until the target is known")
+	c.that(!r.resync.ending || m.Target != 0 && r.applied >= m.Target, "a resync ends only after its target is applied")
+	c.that(!r.resync.saving, "the end of a resync is saved only after its mark is cleared")
+}
+
+func (r *Replica) checkRole(c *checker) {
+	c.that(r.master == nil || r.candidate == nil, "a master is not a candidate")
+	c.that(r.survey.open || !r.survey.handoverAsked && len(r.survey.awaited) == 0, "a closed survey waits for nothing")
+	switch {
+	case r.failure != "":
+		c.that(r.master == nil && r.candidate == nil, "a failed server is neither master nor candidate")
+	case r.master != nil:
+		r.checkMaster(c)
+	case r.candidate != nil:
+		r.checkCandidate(c)
+	case r.slave.joined:
+		r.checkSlave(c)
+	}
+}
+
+func (r *Replica) checkMaster(c *checker) {
+	m, e := r.master, r.epoch()
+	c.include(m.lead.BrokenInvariant())
+	newest := m.lead.Newest()
+	c.that(!r.slave.joined, "only a slave is joined")
+	c.that(e.Server == r.cfg.Self && r.takes(e), "a master leads its own epoch, and has promised no newer one")
+	c.that(newest.Compare(&r.hard.State.Roster) == 0, "a master has accepted its newest roster")
+	c.that(m.state.Epoch == e && m.state.Number <= newest.Number, "the roster in force is one of this epoch's")
+	c.that(r.hard.Resync == nil && r.distrustReason == "", "a master is trusted, and is not being resynced")
+	c.that(m.start <= r.last.Seq && r.commit <= r.last.Seq, "a master holds its epoch record and every committed record")
+	c.that(!m.serving || m.inForce && r.applied >= m.start, "a master serves once a roster is in force and its epoch record is applied")
+	c.that(m.handover == nil || m.serving, "only a serving master hands over")
+	c.that(m.freeze.group == 0 || m.freeze.bookmark == 0, "a freeze ends before its bookmark is numbered")
+	c.that(r.commit < m.start || r.commit <= m.lead.Durable(r.durableAt), "every awaited server has acknowledged the commit number")
+	for _, s := range newest.InSync {
+		c.that(slices.Contains(m.waitsFor, s.ID), "writes wait for the newest in-sync set")
+	}
+	for _, s := range m.state.InSync {
+		c.that(slices.Contains(m.waitsFor, s.ID), "writes wait for the in-sync set in force")
+	}
+	for _, a := range m.commands {
+		c.that(a.number <= newest.Number && (!m.inForce || a.number > m.state.Number), "a command waits for a proposed roster that is not in force")
+	}
+}
+
+func (r *Replica) checkCandidate(c *checker) {
+	k := r.candidate
+	c.that(!r.slave.joined, "only a slave is joined")
+	c.that(k.epoch.Server == r.cfg.Self && k.epoch == r.hard.Promised, "a candidate has promised its own epoch, and no newer one")
+	c.that(!k.ownPromised || r.stable.Promised == k.epoch, "a candidate reveals its epoch only once its promise is durable")
+	c.that((k.vote == nil) == (k.why == creating), "a candidate counts votes unless it creates the volume")
+	if k.vote != nil {
+		c.include(k.vote.BrokenInvariant())
+	}
+}
+
+func (r *Replica) checkSlave(c *checker) {
+	s, p := &r.slave, r.peer(r.slave.master)
+	c.that(s.master == r.epoch().Server && r.takes(r.epoch()), "a joined slave follows the epoch that it has promised")
+	c.that(p != nil && p.session != 0, "a joined slave has a link to its master")
+	c.that(s.acked <= max(r.durable, r.hard.Match), "a slave acknowledges only durable records")
+	early, ok := s.window.First()
+	c.that(!ok || early > r.last.Seq+1, "a gap precedes the early records")
+}
+
+func (r *Replica) checkPeer(c *checker, p *peer) {
+	c.that(p.session != 0 || p.greeting == nil && !p.joined && !p.joining && p.leaseUntil == 0, "a peer without a link has no link state")
+	c.that(!p.joined || !p.joining, "a joined peer is not joining")
+	c.that(p.leaseLength <= r.cfg.PeerTimeout, "no lease is trusted for longer than peer_timeout")
+	if r.master == nil {
+		c.that(!p.joined && !p.joining || r.failure != "", "peers join only a master")
+		return
+	}
+	c.that(p.ackEpoch == r.epoch() || p.durable == 0 && !p.joined, "a peer's acknowledgements are of this epoch")
+	c.that(p.durable <= r.last.Seq, "a peer acknowledges only records that exist")
+	c.that(!p.joined || p.streamed <= r.last.Seq && p.commitSent <= r.commit, "streamed <= last, and commitSent <= commit")
+}
