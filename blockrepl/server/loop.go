@@ -149,6 +149,9 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 		}
 	}
 	v.rep.Step(now, ev, &v.eff)
+	if inspect := v.s.opt.AfterStep; inspect != nil {
+		inspect(v.rep)
+	}
 	if n := len(v.eff.Stores); n > 0 && (v.eff.Stores[n-1].Cut != nil || v.eff.Stores[n-1].Reset != nil) || v.eff.Resync != nil {
 		v.finish()
 	}

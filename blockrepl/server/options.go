@@ -79,6 +79,8 @@ type Options struct {
 	Net         Net
 	OpenJournal func(journal.Options) (*journal.Journal, error)
 	OpenImage   func(image.Options) (*image.Image, error)
+	// AfterStep, if not nil, inspects a volume's state machine after each event. Simulators check its invariants.
+	AfterStep func(*replica.Replica)
 }
 
 // ServerAddr is where a server listens for its peers.

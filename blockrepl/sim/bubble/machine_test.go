@@ -147,6 +147,7 @@ func (m *machine) options(p *process) server.Options {
 	w := m.w
 	rng := rand.New(rand.NewPCG(w.seed, 'r'<<40|uint64(m.i)<<32|m.boots))
 	var mu sync.Mutex
+	var reportOnce sync.Once                                                // a broken invariant stays broken for many events
 	begin, offset := time.Now(), replica.Time(rng.Int64N(int64(time.Hour))) // the boot-time clock
 	o := server.Options{
 		Cluster: "lab", ID: m.id, DataDir: dataDir, Peers: m.name + ":1", Insecure: true,
@@ -164,6 +165,11 @@ func (m *machine) options(p *process) server.Options {
 			o.FS, o.MemTableBytes, o.ReserveBytes, o.LargeBytes = p.disk.fs, w.memTable, journalReserve, w.large
 			o.FreeBytes = func() (int64, error) { return p.disk.free.Load(), nil }
 			return journal.Open(o)
+		},
+		AfterStep: func(r *replica.Replica) {
+			if err := r.CheckInvariants(); err != nil {
+				reportOnce.Do(func() { w.errorf("%s: %v", m.name, err) })
+			}
 		},
 	}
 	if w.clones != nil && (uint64(m.i)+m.boots)%4 != 0 { // not on all servers, and not after each start
