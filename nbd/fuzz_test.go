@@ -118,7 +118,7 @@ func attachBytes(structured bool) []byte {
 	return append(b, option(proto.OptGo, nbdtest.GoData("disk"))...)
 }
 
-// FuzzRequests plays any bytes as transmission, with a disconnect behind them so that begun requests are answered.
+// FuzzRequests plays any bytes as transmission, with a disconnect after them so that begun requests are answered.
 func FuzzRequests(f *testing.F) {
 	d := memDisk()
 	s := fuzzServer(f, d)

@@ -184,7 +184,7 @@ func TestSilentConnectionsDoNotLockOthersOut(t *testing.T) {
 	if n := s.Stats().Handshakes; n > 64 {
 		t.Errorf("%d connections negotiate, the limit is 64", n)
 	}
-	// The oldest made room.
+	// The oldest was evicted.
 	b := make([]byte, proto.GreetingLen+1)
 	if _, err := io.ReadFull(silent[0], b); err == nil || isTimeout(err) {
 		t.Errorf("the oldest silent connection is open: %v", err)

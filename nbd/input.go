@@ -27,7 +27,7 @@ type input struct {
 	reading  atomic.Bool   // inside conn.Read: an end of the stream will be noticed
 	mid      atomic.Bool   // the client owes the rest of a message
 	total    atomic.Uint64 // bytes read
-	finishes atomic.Bool   // a drain waits for the rest of a payload, because the connection will go on
+	finishes atomic.Bool   // a drain waits for the rest of a payload, because the connection will continue
 
 	look   func(fd uintptr) bool // poll's call of the kernel, made once: a closure would be made for each poll
 	looked int                   // its result

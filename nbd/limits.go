@@ -31,7 +31,7 @@ const (
 	gatherBytes = 64 << 10
 	// smallRead is the longest read whose data is copied next to its header into a batch.
 	smallRead = 64 << 10
-	// nowRead is the longest read that ReadNow is asked for: a longer one would keep the requests behind it waiting.
+	// nowRead is the longest read that ReadNow is asked for: a longer one would keep the requests after it waiting.
 	nowRead = 1 << 20
 	// holeBlock is the granularity in which zeroes inside a long read become hole chunks.
 	holeBlock = 64 << 10

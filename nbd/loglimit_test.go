@@ -44,7 +44,7 @@ func TestThousandReconnectsAMinuteAreAFewLogLines(t *testing.T) {
 	})
 }
 
-// A probe of the port, which is not written at this level, took the room of real clients.
+// Bug: port probes, which are not logged at this level, used up the log budget of real clients.
 func TestProbesTakeNoRoomInTheLogFromClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logLines

@@ -51,7 +51,7 @@ type Disk interface {
 	// ReadAt fills p. It may block until ctx ends.
 	ReadAt(ctx context.Context, p []byte, off int64) error
 	// Alloc returns a buffer of n bytes for the payload of one write. It belongs to the disk again with
-	// Submit, so that the disk may keep room before it for its own header and never copy. It must not wait.
+	// Submit, so that the disk may reserve space before it for its own header and never copy. It must not wait.
 	Alloc(n int) []byte
 	// Free releases a buffer from Alloc that is not submitted: the request was refused or the connection cut.
 	Free(p []byte)

@@ -93,7 +93,7 @@ func (o *outbox) small(add func(b []byte) []byte, cost int64) {
 	}
 }
 
-// headed queues the head that add appends and the payload behind it, which accounts for both. The
+// headed queues the head that add appends and the payload after it, which accounts for both. The
 // caller then kicks or flushes.
 func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 	o.mu.Lock()
@@ -112,7 +112,7 @@ func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 // smallMax is the most bytes that one small reply may take.
 const smallMax = 256
 
-// freePieceLocked returns a last piece that has room for one more small reply.
+// freePieceLocked returns a last piece that has space for one more small reply.
 func (o *outbox) freePieceLocked() *piece {
 	if o.tail {
 		if p := &o.queue[len(o.queue)-1]; cap(p.b)-len(p.b) >= smallMax {
@@ -239,7 +239,7 @@ func (o *outbox) write() (done bool, err error) {
 	return done, err
 }
 
-// sysWrite is one writev; false asks the poller to wait for room.
+// sysWrite is one writev; false asks the poller to wait until the socket is writable.
 func (o *outbox) sysWrite(fd uintptr) bool {
 	for {
 		n, err := writev(fd, o.iov)

@@ -122,7 +122,7 @@ type budget struct {
 type share struct {
 	used    int64
 	open    int  // connections
-	waiting bool // scratch of grantLocked: one of its waiters must go on waiting
+	waiting bool // scratch of grantLocked: one of its waiters must keep waiting
 }
 
 type budgetWaiter struct {

@@ -108,7 +108,7 @@ func (s *session) checkRange(h *header) refusal {
 	return refusal{}
 }
 
-// beyond reports whether the request's range ends behind the export's end, as far as this connection knows that.
+// beyond reports whether the request's range extends past the export's end, as far as this connection knows that.
 func (s *session) beyond(h *header) bool {
 	size := uint64(s.info.Size)
 	return h.off > size || uint64(h.length) > size-h.off

@@ -199,7 +199,7 @@ func (s *Server) enter(c *conn) error {
 	case s.closing:
 		return ErrServerClosed
 	case st.waiting == nil:
-		return fmt.Errorf("open: %w", ErrLimit) // it has just been chosen to make room
+		return fmt.Errorf("open: %w", ErrLimit) // it has just been chosen for eviction
 	case s.clients >= s.limits.MaxClients:
 		s.refused.Add(1)
 		return fmt.Errorf("%d clients have an export open: %w", s.clients, ErrLimit)
@@ -221,7 +221,7 @@ func (s *Server) attach(c *conn) error {
 	return nil
 }
 
-// leave undoes enter; the connection may go on negotiating.
+// leave undoes enter; the connection may continue negotiating.
 func (s *Server) leave(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

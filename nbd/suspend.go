@@ -50,7 +50,7 @@ type suspension struct {
 }
 
 // Suspend stops accepting, and ends the suspendable connections without TLS once their requests are answered. One
-// that is still busy when ctx ends is closed without a reply. Other connections go on until Shutdown or Close.
+// that is still busy when ctx ends is closed without a reply. Other connections continue until Shutdown or Close.
 // The caller owns the sockets.
 func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	var conns []*conn

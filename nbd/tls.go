@@ -44,7 +44,7 @@ func serverTLS(mode TLSMode, conf *tls.Config) (*tlsSetup, error) {
 }
 
 // SetTLS replaces Options.TLS for the handshakes that begin from now on: certificates and authorities are exchanged while
-// connections go on. The mode stays; with TLSOff there is nothing to replace. When it fails nothing has changed.
+// connections continue. The mode stays; with TLSOff there is nothing to replace. When it fails nothing has changed.
 func (s *Server) SetTLS(conf *tls.Config) error {
 	setup, err := serverTLS(s.tlsMode, conf)
 	if err != nil {
@@ -101,7 +101,7 @@ func verifyClient(certs []*x509.Certificate, pool *x509.CertPool, now func() tim
 // optStartTLS switches the connection to TLS.
 //
 // No plain-text state may carry over (the class of CVE-2021-3716, where options injected in plain text were
-// executed as if they had come under TLS): a byte behind the option ends the connection, the client's earlier
+// executed as if they had come under TLS): a byte after the option ends the connection, the client's earlier
 // negotiation is wiped, and the reader starts with an empty buffer on the TLS stream.
 func (c *conn) optStartTLS(data []byte) error {
 	setup := c.server.tls.Load()

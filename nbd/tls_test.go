@@ -258,7 +258,7 @@ func TestStartTLSResetsNegotiation(t *testing.T) {
 	read(t, c, 0, 512) // the strict client refuses a structured reply
 }
 
-// CVE-2021-3716: options that were injected in plain text behind STARTTLS must not run inside TLS.
+// CVE-2021-3716: options that were injected in plain text after STARTTLS must not run inside TLS.
 func TestPlaintextBehindStartTLSIsNotExecuted(t *testing.T) {
 	a := newAuthority(t)
 	for _, injected := range [][]byte{option(proto.OptList, nil), {0}, option(proto.OptGo, nbdtest.GoData("disk"))} {

@@ -190,7 +190,7 @@ func (c *conn) confirm(h *header) error {
 	return nil
 }
 
-// batchFor returns the batch, with room for n more bytes.
+// batchFor returns the batch, with space for n more bytes.
 func (c *conn) batchFor(n int) *piece {
 	if c.batch.buf != nil && cap(c.batch.p.b)-len(c.batch.p.b) < n {
 		c.flush()
@@ -202,7 +202,7 @@ func (c *conn) batchFor(n int) *piece {
 	return &c.batch.p
 }
 
-// readSmall reads straight behind the reply's header in the batch.
+// readSmall reads directly after the reply's header in the batch.
 func (c *conn) readSmall(h *header, cost int64) bool {
 	n, head := int(h.length), c.readHeadLen()
 	p := c.batchFor(head + n)

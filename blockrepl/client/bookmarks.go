@@ -19,7 +19,7 @@ type Bookmark struct {
 	Time      time.Time `json:"time"`
 	SizeBytes int64     `json:"size_bytes"` // the volume's size at that time
 	// LeftSeconds is the minimum remaining retention; 0 means until removed. The bookmark is dropped earlier
-	// if the disk has no room for old contents.
+	// if the disk has no space for old contents.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
 	// Servers lists the servers that have its content. A resync removes a server from the list.
 	Servers []string `json:"servers"`
@@ -85,7 +85,7 @@ type BookmarkList struct {
 type HistoryStatus struct {
 	WantedSeconds int64 `json:"wanted_seconds"`
 	// Since is the time of the oldest automatic bookmark. Every moment after ExactSince is available. Either
-	// may be zero if the disk has no room.
+	// may be zero if the disk is full.
 	Since      time.Time `json:"since,omitzero"`
 	ExactSince time.Time `json:"exact_since,omitzero"`
 }
@@ -192,7 +192,7 @@ type RollbackReport struct {
 	Records uint64 `json:"records"`
 	// Attached are the clients that have the volume open, or may write to it.
 	Attached []string `json:"attached,omitempty"`
-	// Short maps the servers that may lack room for the undo data to the bytes they have available.
+	// Short maps the servers that may lack space for the undo data to the bytes they have available.
 	// Compressible data needs less than Bytes.
 	Short map[string]int64 `json:"short,omitempty"`
 	// Undo is the bookmark taken before the rollback; rolling back to it undoes the rollback. It is "" after

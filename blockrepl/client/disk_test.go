@@ -25,7 +25,7 @@ import (
 
 const diskBytes = 8 << 20
 
-// store is the volume behind all doors.
+// store is the volume that all doors serve.
 type store struct {
 	*nbdtest.MemDisk
 	size atomic.Int64

@@ -39,8 +39,8 @@ type EventKind string
 const (
 	EventStarted    EventKind = "started"     // the server started (version)
 	EventStopped    EventKind = "stopped"     // the server stopped cleanly
-	EventDiskFull   EventKind = "disk-full"   // a disk of the server has no room; writes wait, or the others go on without it (path, free_bytes, need_bytes)
-	EventDiskRoom   EventKind = "disk-room"   // it has room again (path)
+	EventDiskFull   EventKind = "disk-full"   // a disk of the server is full; writes wait, or the others continue without it (path, free_bytes, need_bytes)
+	EventDiskRoom   EventKind = "disk-room"   // it has free space again (path)
 	EventCreated    EventKind = "created"     // the volume was created (master)
 	EventRemoved    EventKind = "removed"     // it was removed
 	EventRestored   EventKind = "restored"    // it was restored

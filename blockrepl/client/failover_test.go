@@ -61,7 +61,7 @@ func TestRefusalsAreFinalWhenTheyLast(t *testing.T) {
 		name string
 		open bool
 		why  [3]error
-		want error         // nil: it goes on
+		want error         // nil: it continues
 		in   time.Duration // so long after the first round
 	}{
 		{"one knows the holder", false, [3]error{errAway, ErrHeld, errAway}, ErrHeld, refusedOpening},

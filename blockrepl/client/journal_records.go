@@ -47,7 +47,7 @@ type JournalInfo struct {
 }
 
 // JournalVerify is GET /v1/volumes/{name}/journal/verify: every kept record is
-// read and its sums are checked, while the server goes on.
+// read and its sums are checked, while the server continues.
 type JournalVerify struct {
 	Volume      string   `json:"volume"`
 	First       uint64   `json:"first"`

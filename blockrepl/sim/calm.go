@@ -360,7 +360,7 @@ func (s *Sim) calmMost() time.Duration {
 	return most
 }
 
-// final checks the invariants at the end of a schedule.
+// final checks the promises at the end of a schedule.
 func (s *Sim) final() {
 	for _, n := range s.nodes {
 		if n.witness() {

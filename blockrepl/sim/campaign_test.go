@@ -21,7 +21,7 @@ var (
 const (
 	// failuresMax ends a campaign with -failures that fails this often.
 	failuresMax = 20
-	// restlessEvery: one schedule of so many is a restless one, by its seed.
+	// restlessEvery: one schedule in this many is restless, chosen by its seed.
 	restlessEvery = 5
 	// progressEvery is how often a campaign with -failures reports progress.
 	progressEvery = 5 * time.Minute
@@ -86,7 +86,7 @@ func (c *campaign) String() string {
 		c.played, c.first, c.failed, c.events, float64(c.events)/time.Since(c.began).Seconds(), c.committed, c.judged, c.undecided)
 }
 
-// judge has porcupine look at a schedule that broke no rule.
+// judge runs porcupine on a schedule that broke no rule.
 func (c *campaign) judge(s *Sim) *Failure {
 	ops, decided := s.judge()
 	if ops > 0 {

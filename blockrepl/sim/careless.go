@@ -182,7 +182,7 @@ func (s *Sim) inherits(n *node, e record.Epoch) {
 	for _, m := range s.nodes {
 		h := &m.journal.os.hard
 		base := h.State.Epoch
-		// If n holds that epoch's first record, givenUp finds it. A history may also name an epoch whose
+		// If n holds that epoch's first record, givenUp finds it. An epoch list may also name an epoch whose
 		// record never arrived.
 		begun := slices.ContainsFunc(n.journal.os.hard.Epochs, func(b wire.EpochStart) bool {
 			return b.Epoch == base && b.First.Seq <= n.journal.os.last.Seq
@@ -193,7 +193,7 @@ func (s *Sim) inherits(n *node, e record.Epoch) {
 	}
 }
 
-// before returns n's epoch history without the epoch it has just begun.
+// before returns n's epoch list without the epoch it has just begun.
 func (n *node) before() []wire.EpochStart {
 	h := n.journal.os.hard.Epochs
 	return h[:max(0, len(h)-1)]
@@ -250,7 +250,7 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 		}
 		for q := s.common(n, l) + 1; q <= l.last(); q++ {
 			if l.recs[q-1].Epoch.Less(loss) {
-				continue // likewise, though the line went on since
+				continue // likewise, though the line continued since
 			}
 			lost = true
 			if rep.MissingFirst != 0 && rep.MissingFirst <= q && q <= rep.MissingLast {

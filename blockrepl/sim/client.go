@@ -112,7 +112,7 @@ func (c *client) connect() {
 		return
 	}
 	if c.takeover && s.calm && s.now > s.calmAt+int64(s.prof.wind) {
-		// Clients that take the volume from each other would do so for ever.
+		// Clients that take the volume from each other would do so forever.
 		for _, q := range c.pending {
 			s.truth.open(q)
 		}
@@ -203,7 +203,7 @@ func (s *Sim) opArrives(ev *event) {
 		return
 	}
 	if !k.open {
-		n.after(100_000, *ev) // behind the connection
+		n.after(100_000, *ev) // after the connection has opened
 		return
 	}
 	if n.paused {
@@ -374,7 +374,7 @@ func (n *node) read(q *request) {
 			n.see(q)
 			return
 		}
-		if k := n.connOf(q); k != 0 { // else the client sends it again
+		if k := n.connOf(q); k != 0 { // otherwise the client resends it
 			n.after(int64(50*time.Millisecond), event{what: evOp, a: q.id, b: k})
 		}
 		return

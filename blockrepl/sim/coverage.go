@@ -44,13 +44,13 @@ type notable uint8
 
 const (
 	ntFork        notable = iota // two lines of committed records
-	ntLoss                       // committed records were given up by --accept-loss
-	ntDeadLie                    // committed records were given up by a wrong --old-master-dead
+	ntLoss                       // committed records were abandoned by --accept-loss
+	ntDeadLie                    // committed records were abandoned by a wrong --old-master-dead
 	ntBarred                     // a server was promoted that must not be
 	ntSplit                      // status names split brain
 	ntResolved                   // split brain was resolved
 	ntRefused                    // resolve was refused
-	ntAside                      // committed records of the line that is given up were set aside
+	ntAside                      // committed records of the abandoned line were quarantined
 	ntInit                       // a volume was created by init
 	ntInitRefused                // init was refused
 	ntInitCrash                  // the server crashed in the middle of init
@@ -63,17 +63,17 @@ const (
 	ntImageSync                  // an fsync of an image failed
 	ntCopyLost                   // an fsync of resynced data failed
 	ntImageWrite                 // a write to an image failed
-	ntImageFull                  // an image had no room for one
+	ntImageFull                  // a write to an image ran out of space
 	ntImageRead                  // an image could not be read, and its server failed
 	ntReadError                  // a client received a read error
 	ntBlind                      // a resync waited for sectors that could not be read
-	ntDiffer                     // a server started with another configuration than the others
+	ntDiffer                     // a server started with a configuration unlike its peers'
 	ntTakenOver                  // a server took over by itself
-	ntLeftOut                    // a majority went on without a server by itself
+	ntLeftOut                    // a majority continued without a server by itself
 	ntObeyed                     // a stranded operator followed status advice
-	ntAided                      // the operator had to help a volume that a majority decides for
-	ntFullOut                    // a majority went on without a server that had no room
-	ntFullOver                   // a master without room asked another server to take over
+	ntAided                      // the operator had to help a volume under the majority policy
+	ntFullOut                    // a majority continued without a full server
+	ntFullOver                   // a full master asked another server to take over
 	ntShed                       // kept records were dropped to free space
 	ntStarved                    // a full slave refused records
 	ntIdle                       // a trim was answered without a record

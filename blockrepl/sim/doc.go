@@ -32,8 +32,8 @@
 //	careless  an operator who ignores warnings, and the loss allowed then (careless.go)
 //	line      one order of committed records; an accepted loss forks another (line.go)
 //	change    checks that enough servers accepted each roster in force (change.go)
-//	oracle    the invariants, during a run and at its end (oracle.go); bounded
-//	          memory (held.go)
+//	oracle    the promises, during a run and at its end (oracle.go); bounded
+//	          memory (held.go); the state machine's invariants after each step (node.go)
 //
 // # Running
 //
@@ -42,12 +42,12 @@
 //	go test ./blockrepl/sim -run TestSchedules -schedules 1000000 -timeout 0 -failures /tmp/failures
 //	go test ./blockrepl/sim -run TestSeed -v -seed N [-restless] [-off crash,lose] [-faults-for 1s]
 //
-// Does a change leave the behaviour as it was? Before it, write a sum of each schedule's effects and
-// statuses to a file, and compare them after it:
+// To prove that a change preserves behaviour, first write a sum of each schedule's effects and statuses to a
+// file, and compare them after the change:
 //
 //	go test ./blockrepl/sim -run TestTrace -schedules 3000 -write /tmp/sums [-from SEED]
 //	go test ./blockrepl/sim -run TestTrace -v -schedules 3000 -compare /tmp/sums [-from SEED]
-//	go test ./blockrepl/sim -run TestTrace -seed N [-restless]     where two versions part
+//	go test ./blockrepl/sim -run TestTrace -seed N [-restless]     where two versions diverge
 //
 // In one schedule of five the operator is careless. Any loss must then have been announced: the report lists
 // every record that a responding server holds and the forced one lacks, the kept side of a split brain loses

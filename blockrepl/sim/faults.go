@@ -23,11 +23,11 @@ const (
 	fReplace                 // the data directory is replaced by an empty one
 	fOldCopy                 // the data directory is an older copy of itself
 	fLoseTail                // the journal silently loses its last records
-	fNoSpace                 // the journal's room ends for a while
-	fPromote                 // promote, as it is allowed without a flag
-	fOldDead                 // promote --old-master-dead, when it is
+	fNoSpace                 // the journal runs out of space for a while
+	fPromote                 // promote, without a flag
+	fOldDead                 // promote --old-master-dead, while the master is dead
 	fForget                  // forget a server
-	fStop                    // an orderly stop with handover
+	fStop                    // a graceful stop with handover
 	fResize                  // the volume grows
 	fUsurp                   // the master is cut off or sleeps, and a slave is promoted
 	fLose                    // a frame is lost
@@ -37,18 +37,18 @@ const (
 	fCorrupt                 // bits of a frame are flipped
 	fBare                    // a client without a token sends again
 	fWildLoss                // careless: promote --accept-loss
-	fWildDead                // careless: promote --old-master-dead, whether it is or not
-	fWildForget              // careless: forget --force, and no heed of its warning
+	fWildDead                // careless: promote --old-master-dead, even if the master is alive
+	fWildForget              // careless: forget --force, ignoring its warning
 	fResolve                 // resolve
 	fInit                    // init
 	fSet                     // on_degraded and keep are changed
-	fHungDisk                // no fsync ends for a while, and the process answers
+	fHungDisk                // fsyncs hang for a while, but the process responds
 	fUneven                  // a server starts with another peer_timeout
 	fRot                     // journal records become unreadable
 	fTwo                     // two operators issue commands on two servers at once
 	fSickImage               // an image fsync, write or read fails, or its disk is full
 	fSwapImage               // a server starts with the wrong image
-	fDiffer                  // a server's configuration is not that of the others
+	fDiffer                  // a server's configuration differs from its peers'
 	fMajority                // on_degraded = majority
 	fStranded                // a server is cut off together with an operator who follows its advice
 	fPartition               // the servers are partitioned into two groups
@@ -174,7 +174,7 @@ func (s *Sim) inflict(f fault, n *node) {
 		s.hit(f, n)
 		if k := r.IntN(1 << 10); k%2 == 0 {
 			n.post(replica.Space{Free: int64(k)})
-		} else { // the image has little room, and is not measured again
+		} else { // the image has little space, and is not measured again
 			n.post(replica.Space{Free: s.prof.free, Image: wire.ImageSpace{Bytes: replica.SpaceReserve + int64(k), At: n.app.applied}})
 		}
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: uint64(n.run)})

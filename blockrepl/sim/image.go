@@ -104,8 +104,8 @@ type applier struct {
 	from, to        record.Seq   // the batch under way
 	early           bool         // it is already in the image, but not yet reported
 	stuck           bool         // at a record that cannot be read
-	torn            bool         // the batch found no room, and is made again; the image is not read meanwhile
-	missed          []record.Seq // that the start could not read
+	torn            bool         // the batch ran out of space, and is retried; the image is not read meanwhile
+	missed          []record.Seq // records that were unreadable at startup
 	gen             uint64
 }
 
@@ -198,7 +198,7 @@ func (n *node) applyEnd(gen uint64) {
 	n.applyMore()
 }
 
-// checkpoint begins an fsync of the image: now and then, or when one is asked for.
+// checkpoint begins an fsync of the image: periodically, or on request.
 func (n *node) checkpoint(asked bool) {
 	y := &n.sync
 	if asked && (y.want == 0 || n.app.applied < y.want) {

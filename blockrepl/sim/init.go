@@ -149,7 +149,7 @@ func (s *Sim) initialized(n *node, err error) {
 		return
 	}
 	for i := range l.vers {
-		for _, v := range l.vers[i] { // of a creation that a power cut took back
+		for _, v := range l.vers[i] { // of a creation that a power cut undid
 			s.reqs[v.val].kind = 0
 		}
 		l.vers[i] = nil

@@ -158,8 +158,8 @@ func (j *journal) crash(r *rand.Rand) {
 	j.os = j.durable.clone()
 }
 
-// loseTail takes the last records away, as a flipped bit near the end of a live
-// log does: they are taken for a torn tail.
+// loseTail drops the last records, as a flipped bit near the end of a live
+// log does: they look like a torn tail.
 func (j *journal) loseTail(k int) record.Seq {
 	c := &j.durable
 	k = min(k, len(c.recs))

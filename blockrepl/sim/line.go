@@ -9,8 +9,8 @@ import (
 // there is one. Another may fork off only if the operator accepted an announced loss.
 type line struct {
 	index  int          // in truth.lines
-	parent *line        // it forked off; nil for the first
-	fork   record.Seq   // through this they are equal
+	parent *line        // the line that it forked from; nil for the first
+	fork   record.Seq   // it equals parent through this number
 	led    record.Epoch // the mastership that began it
 	recs   []*record.Record
 	ops    map[opKey]record.Seq
@@ -171,7 +171,7 @@ func (t *truth) last() record.Seq { return t.top().last() }
 // forked starts a new line because master n commits rec under a number already taken. It returns nil if the
 // operator never accepted that loss.
 func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *line {
-	// Where do they part?
+	// Find where they diverge.
 	from, p, prev := n.line, rec.Seq-1, rec.Prev
 	for !from.holds(p, prev) {
 		if l := t.holding(n, p, prev); l != nil {
@@ -239,5 +239,5 @@ func (q *request) floor(l *line) record.Seq {
 	if l.index < len(q.floors) {
 		return q.floors[l.index]
 	}
-	return min(q.floor(l.parent), l.fork) // it parted later
+	return min(q.floor(l.parent), l.fork) // it forked later
 }

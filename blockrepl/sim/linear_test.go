@@ -42,11 +42,11 @@ const looseMax = 8
 // windowOps bounds the operations per sector passed to porcupine, whose cost grows quickly with concurrency.
 const windowOps = 80
 
-// judgeEvery: of so many schedules of a campaign one is judged by porcupine, too.
+// judgeEvery: porcupine also judges one schedule in this many.
 const judgeEvery = 50
 
-// judgeFor is how long porcupine may think about a sector. Beyond it the schedule
-// counts as undecided, and is no failure.
+// judgeFor is how long porcupine may spend on a sector. Beyond it the schedule
+// counts as undecided, which is not a failure.
 const judgeFor = time.Second
 
 // TestReadsAndWritesAreLinearizable checks the clients' observations independently of the oracle, with a

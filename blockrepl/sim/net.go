@@ -41,14 +41,14 @@ func (s *Sim) dial(n, m *node) {
 	}
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
-		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up // else the shell's own frames keep it alive
+		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up // otherwise the shell's own frames keep it alive
 		if dumb && s.now-l.received[k] > 4*int64(peerTimeout) {
 			s.closeSession(n, l.session)
 			n.post(replica.LinkDown{Peer: m.id, Session: l.session, Reason: "silent"})
 		}
 		return
 	}
-	if n.i < m.i { // one of both is enough
+	if n.i < m.i { // only one end needs to dial
 		s.connect(n, m)
 	}
 }
@@ -62,7 +62,7 @@ func (s *Sim) connectAll(n *node) {
 	}
 }
 
-// connect opens a link, if both are there.
+// connect opens a link, if both servers are up.
 func (s *Sim) connect(n, m *node) {
 	if !m.up || m.paused || s.blocked[n.i][m.i] || s.blocked[m.i][n.i] {
 		return

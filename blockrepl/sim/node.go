@@ -44,7 +44,7 @@ type node struct {
 	dead      bool     // the journal failed
 	sick      sickness // of the image's disk
 	ill       bool     // the image failed
-	full      int64    // bytes that its disks still take; 0: enough
+	full      int64    // free bytes on its disks; 0: ample
 	knownFree int64    // the free space last reported to its state machine
 	slowTo    int64    // the disk is slow until then
 	hungTo    int64    // no fsync ends before
@@ -276,7 +276,7 @@ func (n *node) round() {
 	n.armTick()
 }
 
-// armTick has the loop woken in time.
+// armTick schedules the next tick.
 func (n *node) armTick() {
 	if !n.up {
 		return
@@ -447,7 +447,7 @@ func (n *node) diskTime() int64 {
 
 func (n *node) fsynced(store uint64) {
 	j := &n.journal
-	if n.hungTo > n.s.now { // looked at again: the calm, or the operator, ends it
+	if n.hungTo > n.s.now { // check again later: the calm or the operator ends the hang
 		n.after(min(n.hungTo-n.s.now, int64(peerTimeout)/4), event{what: evFsynced, a: store})
 		return
 	}

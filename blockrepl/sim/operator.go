@@ -27,7 +27,7 @@ type operator struct {
 	asserts []forced // forced forgets that are not answered yet
 	next    uint64
 	promote uint64 // the promotion under way; 0: none
-	node    *node  // at which
+	node    *node  // the server being promoted
 	dead    *node  // kept down for it
 	rash    int64  // a careless promotion may be under way until then
 	until   int64  // no --old-master-dead before: a stop may have asked a slave to take over
@@ -226,7 +226,7 @@ func (s *Sim) builtOn(st *wire.State, e record.Epoch) bool {
 	return true
 }
 
-// clear takes a warning back once the server is in sync again.
+// clear withdraws a warning once the server is in sync again.
 func (o *operator) clear(s *Sim, n *node) bool {
 	open := slices.ContainsFunc(o.asserts, func(f forced) bool { return slices.Contains(f.bars, n) })
 	if st, _ := s.newest(); s.member(n) && !open && newerState(st, &n.without) && s.builtOn(st, n.leftBy) {

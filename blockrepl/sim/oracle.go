@@ -49,7 +49,7 @@ func (s *Sim) watch(n *node) {
 	from := n.seen
 	n.seen = c
 	if c < from {
-		return // a resync begins behind another number
+		return // a resync restarts the journal at another number
 	}
 	if n.rep.Epoch().Server != n.id {
 		s.checkSlaveCommit(n, c)

@@ -13,7 +13,7 @@ type Options struct {
 	Off      []string      // names of faults that never strike
 	Length   time.Duration // of the time of faults; 0: drawn
 	Restless bool          // masterships change hands all the time
-	Marks    *Coverage     // counts fault × state; nil: not wanted
+	Marks    *Coverage     // counts fault × state; may be nil
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
 	Prompt bool
@@ -48,7 +48,7 @@ type profile struct {
 	bare            float64 // of clients: without a token
 	patient         bool    // clients never time out
 	careless        bool    // the operator issues commands that lose writes
-	init            bool    // images hold something, and the operator creates the volume
+	init            bool    // images start with content, and the operator creates the volume
 	uneven          bool    // each start draws its server's peer_timeout
 	witness         bool    // the last server is a witness
 
@@ -57,7 +57,7 @@ type profile struct {
 	swap   time.Duration // between starts on another image; 0: none (drawSwap)
 	differ float64       // of starts: the configuration differs from the others'
 	linger time.Duration // replica.Config.Linger
-	blunt  bool          // servers stop in order without handing over
+	blunt  bool          // servers stop gracefully but without handing over
 }
 
 func (o *Options) off(f fault) bool { return slices.Contains(o.Off, f.String()) }
@@ -154,7 +154,7 @@ func (p *profile) drawHarsh(r *rand.Rand, opt Options) {
 	}
 }
 
-// suspends reports whether the volume never goes on without a server that was not
+// suspends reports whether the volume never continues without a server that was not
 // forgotten.
 func (p *profile) suspends() bool {
 	return p.policy == roster.Suspend && p.weight[fSet] == 0 && p.weight[fTwo] == 0
@@ -208,7 +208,7 @@ func (p *profile) drawFlaps(r *rand.Rand, opt Options) {
 
 // drawRestless makes masterships change hands more often than a seed would by itself:
 // more servers, an operator who never rests, careless in every other schedule, and
-// masters that go on alone.
+// masters that continue alone.
 func (p *profile) drawRestless(r *rand.Rand, opt Options) {
 	p.nodes, p.policy = pick(r, 2, 3, 3, 4, 4, 5, 5), pick(r, roster.Suspend, roster.Continue, roster.Continue)
 	p.every = pick(r, 30*time.Millisecond, 60*time.Millisecond)

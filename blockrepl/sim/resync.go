@@ -34,7 +34,7 @@ func (n *node) order(o *replica.ResyncOrder) {
 	n.mixed++
 	n.image.size = int(o.Size / sectorBytes)
 	for i := n.image.size; i < sectorsMax; i++ {
-		n.image.set(i, 0) // of a line that is given up, on which the volume was larger
+		n.image.set(i, 0) // of an abandoned line, on which the volume was larger
 	}
 	n.copying = copying{order: *o, active: true, ask: ask, offset: o.From, high: o.High}
 	n.s.logf(n.i, "copies extents from %v at %d", o.To, o.From)
@@ -128,7 +128,7 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 	n.copyNext()
 }
 
-// copySync has the image fsynced for the progress.
+// copySync fsyncs the image before progress is reported.
 func (n *node) copySync() {
 	y := &n.sync
 	if n.ill {

@@ -216,7 +216,7 @@ func (n *node) mendTimer(ev *event) {
 	n.mendNext(m)
 }
 
-// mendNext asks the next server; after the last one all again, a little later.
+// mendNext asks the next server; after the last one it pauses and starts over.
 func (n *node) mendNext(m *mending) {
 	for m.peer++; m.peer < len(n.s.nodes); m.peer++ {
 		if n.s.linkOf[n.i][m.peer] == nil {
@@ -258,7 +258,7 @@ func (n *node) lend(session uint64, f *wire.Fetch) {
 	n.s.send(n, session, out)
 }
 
-// fetched takes an answer: the very record that the chain expects, or none.
+// fetched takes an answer: the exact record that the chain expects, or none.
 func (n *node) fetched(from int8, f *wire.Fetched) {
 	for _, m := range slices.Clone(n.mends) {
 		if m.hard || m.at != f.Seq || m.peer != int(from) {

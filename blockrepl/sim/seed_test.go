@@ -50,8 +50,8 @@ func TestSeed(t *testing.T) {
 	t.Logf("%d events, %v virtual, %d committed", s.events, time.Duration(s.now), s.truth.last())
 }
 
-// replaySaved plays a seed as it is today and, where that has faults that were unknown
-// when it was saved, as it was.
+// replaySaved plays a seed with the current model, and again without the faults that were added after the
+// seed was saved.
 func replaySaved(t *testing.T, seed uint64, opt Options) {
 	s := New(seed, opt)
 	if f := s.Run(); f != nil {

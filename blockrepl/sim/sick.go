@@ -25,7 +25,7 @@ const (
 	sickNone  sickness = iota
 	sickSync           // the next fsync fails
 	sickWrite          // the next write fails in its middle
-	sickFull           // writes fail until there is room again
+	sickFull           // writes fail until there is space again
 	sickRead           // some sectors cannot be read until they are written
 	sicknesses
 )
@@ -96,7 +96,7 @@ func (n *node) failImage(t notable) {
 	n.s.at(exp(n.s.dice.sick, 4*peerTimeout), event{what: evUndo, n: n.i, a: uint64(fSickDisk), b: uint64(n.run)})
 }
 
-// refuses reports whether an image write fails now. room is true if the write allocates space.
+// refuses reports whether an image write fails now. needsSpace is true if the write allocates space.
 func (n *node) refuses(needsSpace bool) bool {
 	return n.sick == sickWrite || n.sick == sickFull && needsSpace
 }

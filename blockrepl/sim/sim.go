@@ -41,16 +41,16 @@ const (
 	evStart                    // node n starts
 	evOperator                 // the operator acts
 	evCalm                     // faults stop
-	evUsurp                    // node n is promoted behind the master's back
+	evUsurp                    // node n is promoted without the master's knowledge
 	evCrash                    // node n crashes
 	evQuit                     // node n waited for the answer to its stop a
 	evInit                     // the operator creates the volume at node n
-	evInitStep                 // node n's init goes on
-	evLeft                     // node n is promoted, which was left behind
+	evInitStep                 // node n's init continues
+	evLeft                     // node n, which has missed commits, is promoted
 	evSecond                   // a second operator issues a command on node n
 	evMend                     // node n waited for a record that it asked for
-	evSick                     // the disk of an image falls sick
-	evSwap                     // a server starts on another image
+	evSick                     // an image's disk fails
+	evSwap                     // a server starts with the wrong image
 	evFull                     // a server's disks fill up
 	evStranded                 // the stranded operator checks node n's status
 )
@@ -101,8 +101,8 @@ type Sim struct {
 	cached    bool   // Options.KeepCache
 	calm      bool   // faults have stopped
 	calmAt    int64
-	unwellAt  int64 // when a server was last seen that did not call the volume healthy
-	wellAt    int64 // when all were healthy after it for the first time
+	unwellAt  int64 // when a server last reported a state other than healthy
+	wellAt    int64 // when all servers were first healthy after that
 	quiet     int64 // no fault strikes before
 	failure   *Failure
 	trace     [traceMax]trace

@@ -2,7 +2,7 @@ package sim
 
 import "testing"
 
-// A schedule that panicked ended there and was taken for one that broke no rule.
+// Bug: a schedule that panicked ended there, and counted as passed.
 func TestPanicIsAFailure(t *testing.T) {
 	s := New(1, Options{})
 	s.nodes = nil

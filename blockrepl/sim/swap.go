@@ -45,7 +45,7 @@ func (s *Sim) swap() {
 	n.aside = &right
 	s.disks++
 	n.image.disk = s.disks
-	for i := range n.image.size { // some of it is as it was
+	for i := range n.image.size { // part of it is unchanged
 		if r.IntN(2) == 0 {
 			n.image.val[i] = pick(r, 0, s.foreign(i))
 		}

@@ -21,7 +21,7 @@ var (
 )
 
 const (
-	// differMost is after how many schedules that differ a comparison ends.
+	// differMost is the number of differing schedules that ends a comparison.
 	differMost = 5
 	// viewEvery is the number of effect batches between two Views in the digest.
 	viewEvery = 4
@@ -111,7 +111,7 @@ func compareSums(t *testing.T, name string) {
 	t.Logf("%d schedules compared, %d differ", n, differ)
 }
 
-// listen has the sum of a schedule follow it.
+// listen returns a digest that accumulates the effects and views of s.
 func listen(s *Sim) *digest {
 	d, times := new(digest), 0
 	s.onEffects = func(n *node) {
@@ -153,7 +153,7 @@ func (d *digest) text(s string) {
 	d.add(h)
 }
 
-// fields are those of a struct that count.
+// field is a struct field that enters the digest.
 type field struct {
 	index int
 	name  digest

@@ -97,7 +97,7 @@ func Greet(conn net.Conn) (*Handshake, error) {
 	return h, nil
 }
 
-// StartTLS goes on under TLS.
+// StartTLS continues under TLS.
 func (h *Handshake) StartTLS(ctx context.Context, conf *tls.Config) error {
 	if err := h.option(proto.OptStartTLS, nil, nothing); err != nil {
 		return fmt.Errorf("start TLS: %w", err)
@@ -114,7 +114,7 @@ func (h *Handshake) StartTLS(ctx context.Context, conf *tls.Config) error {
 }
 
 // StructuredReplies asks for replies that leave out zeroes and give errors a text. A server without
-// them goes on with simple ones.
+// them continues with simple ones.
 func (h *Handshake) StructuredReplies() error {
 	err := h.option(proto.OptStructuredReply, nil, nothing)
 	var no *Refusal

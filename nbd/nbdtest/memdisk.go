@@ -14,7 +14,7 @@ import (
 // trimmed. The zero value is not usable; see NewMemDisk.
 //
 // Fault, if set, is asked before every call with the call and its range, from the goroutine of the call. It may wait: a
-// test that holds a channel decides when the call goes on. Its error is the answer.
+// test that holds a channel decides when the call continues. Its error is the answer.
 type MemDisk struct {
 	Fault     func(ctx context.Context, call Call) error
 	described nbd.Info
@@ -40,7 +40,7 @@ type Call struct {
 }
 
 // Fault is asked before every call of a disk, from the goroutine of the call. It may wait: a test that holds a channel
-// decides when the call goes on. Its error is the answer.
+// decides when the call continues. Its error is the answer.
 type Fault func(ctx context.Context, call Call) error
 
 const pageBytes = 4096

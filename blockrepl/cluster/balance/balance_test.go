@@ -77,7 +77,7 @@ func (f *fake) leads(server string) (n int) {
 
 const calm = 30 * time.Second
 
-// keep runs a Keeper of a server while f goes on.
+// keep runs a Keeper of a server while f runs.
 func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, log *bytes.Buffer)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -301,7 +301,7 @@ func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
 	})
 }
 
-// A full disk needs the room of removed volumes before their seven days are over.
+// A full disk needs the space of removed volumes before their seven days are over.
 func TestRemovedVolumeIsDeletedForGoodByItsOwnName(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()

@@ -47,7 +47,7 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 		}
 		for i, err := range errs {
 			if s := placement.Find(servers, names[i]); err != nil && i < copies && witnesses > 0 && !s.NoCopy {
-				s.NoCopy = true // it may only lack room, and still serve as the witness
+				s.NoCopy = true // it may only lack space, and still serve as the witness
 			} else if err != nil {
 				s.Unfit = "refused"
 			}

@@ -21,7 +21,7 @@ type Effects struct {
 	// zero: no change. They are durable here and committed.
 	Apply record.Seq
 	// SyncImage asks for an image fsync once everything through this number is
-	// applied (end of a resync or of an orderly stop); zero: no.
+	// applied (end of a resync or of a graceful stop); zero: no.
 	SyncImage record.Seq
 	// Trim is the number through which records may be deleted; zero: no change.
 	Trim record.Seq

@@ -116,7 +116,7 @@ func (r *Replica) promiseCounts(id record.ServerID) bool {
 }
 
 // beginEpoch makes this server the master under the epoch's first roster. It keeps the whole journal, appends
-// an epoch record, and stores roster, history and record in one batch. line records whether the epoch was
+// an epoch record, and stores roster, epoch list and record in one batch. line records whether the epoch was
 // forced.
 func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	e := st.Epoch

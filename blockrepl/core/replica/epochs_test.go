@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// The epoch history grew for ever, until the saved state no longer fitted the journal
+// The epoch list grew for ever, until the saved state no longer fitted the journal
 // and the volume failed.
 func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
@@ -44,7 +44,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 		t.Errorf("%d lines are kept although a member was away for 10 masterships", n)
 	}
 
-	// Histories of different lengths: b leads with entries that a has pruned.
+	// Epoch lists of different lengths: b leads with entries that a has pruned.
 	c.start("c")
 	c.pass(2 * time.Second)
 	for _, n := range c.nodes {
@@ -64,7 +64,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 	}
 }
 
-// A server whose epoch predates the whole history is an old copy.
+// A server whose epoch predates the whole epoch list is an old copy.
 func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Continue)
 	for _, n := range c.nodes {
@@ -74,7 +74,7 @@ func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
 	c.pass(time.Second)
 	a, b, third := c.node("a"), c.node("b"), c.node("c")
 	c.kill("c")
-	c.pass(3 * time.Second) // a and b go on
+	c.pass(3 * time.Second) // a and b continue
 	// The copy of a disk of the time when c alone was in sync.
 	old := third.hard
 	old.State.InSync = []roster.Server{{ID: third.id, Incarnation: third.cfg.Incarnation}}

@@ -53,7 +53,7 @@ func (r *Replica) needs(p *peer) record.Seq {
 	return p.durable
 }
 
-// acknowledged returns the last number of our history that a peer is remembered to hold, or zero. It is also
+// acknowledged returns the last number of our journal that a peer is remembered to hold, or zero. It is also
 // zero across a split brain: the peer's numbers name other records, and ours must stay until the operator
 // chooses a side.
 func (r *Replica) acknowledged(id record.ServerID) record.Seq {
@@ -78,7 +78,7 @@ func (r *Replica) advanceTrim() {
 	r.out.Trim = f
 }
 
-// pruneEpochs prunes epoch history entries that no member can need again.
+// pruneEpochs drops the entries of the epoch list that no member can need again.
 func (r *Replica) pruneEpochs() {
 	n := len(r.hard.Epochs)
 	if n < 2*r.cfg.EpochsKept || !r.master.serving || !r.master.lead.Settled() {
@@ -97,6 +97,6 @@ func (r *Replica) pruneEpochs() {
 	r.saveHard(nil)
 }
 
-// epochsFull reports whether the history has no room for another automatic mastership. A master in a crash
+// epochsFull reports whether the epoch list is too long for another automatic mastership. A master in a crash
 // loop must not use up the entries that the operator needs to bring all members in sync.
 func (r *Replica) epochsFull() bool { return len(r.hard.Epochs) >= EpochsMax-epochsReserve }

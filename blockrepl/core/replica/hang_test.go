@@ -27,7 +27,7 @@ func TestStatusNamesAHungDiskDuringASplitBrain(t *testing.T) {
 	}
 }
 
-// A slave that is slow and goes on is not one that hangs.
+// A slow slave that makes progress does not count as hung.
 func TestSlowSlaveDoesNotHang(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")

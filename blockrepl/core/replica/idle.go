@@ -24,7 +24,7 @@ func (r *Replica) changesNothing(rec *record.Record, seen record.Seq) bool {
 	return seen != 0 && r.master.recent.Spare(rec.Extent(), seen) && r.leased()
 }
 
-// completeNoOp completes a no-op that is ordered after number behind.
+// completeNoOp completes a no-op that is ordered after the given number.
 func (r *Replica) completeNoOp(op *Op, behind record.Seq) {
 	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
 		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: behind})

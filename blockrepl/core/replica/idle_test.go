@@ -148,7 +148,7 @@ func TestTrimIsNumberedUnlessItSurelyChangesNothing(t *testing.T) {
 	}
 }
 
-// A trim waited for a master, and the next one has another history.
+// A trim waited for a master, and the next one has different records.
 func TestLookAtAHoleIsForgottenWhenATrimMustWait(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")

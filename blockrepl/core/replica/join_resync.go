@@ -87,7 +87,7 @@ func (r *Replica) needsResync(j *wire.Join) health.Reason {
 	return health.Quote(r.distrustReason)
 }
 
-// maybeApplied returns the highest number that the image may hold and history h may lack. An elected master
+// maybeApplied returns the highest number that the image may hold and the epochs h may lack. An elected master
 // has every committed record, but a forced one may not. In that case the image must be assumed to hold
 // everything that was in the journal at startup.
 func (r *Replica) maybeApplied(h []wire.EpochStart) record.Seq {

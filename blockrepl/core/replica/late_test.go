@@ -61,8 +61,8 @@ func TestRecordsThatAnotherMasterGaveUpAreNotForgotten(t *testing.T) {
 	}
 }
 
-// A resync went on under the next master with extents of the one before, whose last
-// records were given up.
+// Bug: a resync continued under the next master, and kept extents from the previous one, whose last records
+// had been abandoned.
 func TestResyncRestartsAfterItsCopiedDataWasDiscarded(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -128,9 +128,8 @@ func TestStatusPointsToForgetWhereTrimmedRecordsAreMissed(t *testing.T) {
 	}
 }
 
-// A server died when the records of its resync were applied, and more behind them, and
-// the end of the resync was not noted yet. Where those were given up it went on from
-// the mark, with an image that held them.
+// A server dies after it has applied records beyond its resync's target, but before it has cleared the mark.
+// Bug: when those records were abandoned, it resumed from the mark with an image that held them.
 func TestResyncBeginsAnewWhereMoreThanItsEndWasApplied(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")

@@ -34,13 +34,13 @@ const (
 	// pendingMax bounds the changes that wait for a number. A link that forwards more is closed, and its
 	// slave retries them.
 	pendingMax = 1 << 20
-	// EpochsMax bounds the epoch history so that the saved state fits in one journal value. At the limit no
-	// mastership begins, and a peer that claims more entries is rejected. The history is pruned whenever all
+	// EpochsMax bounds the epoch list so that the saved state fits in one journal value. At the limit no
+	// mastership begins, and a peer that claims more entries is rejected. The list is pruned whenever all
 	// members are in sync, so only a very long absence reaches the limit.
 	EpochsMax = 4352
 	// epochsReserve entries are reserved for promotions by the operator.
 	epochsReserve = 256
-	// epochsKeep is Config.History when unset.
+	// epochsKeep is Config.EpochsKept when unset.
 	epochsKeep = 64
 )
 

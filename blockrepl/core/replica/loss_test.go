@@ -31,7 +31,7 @@ func TestRightImagePutBackIsTrustedAgain(t *testing.T) {
 	if v := a.r.View(c.now); !strings.HasPrefix(steps(v.Next), "restore-image") {
 		t.Errorf("next is %q", steps(v.Next))
 	}
-	// As at an orderly stop.
+	// As at a graceful stop.
 	a.step(ImageSynced{Seq: a.r.applied, Image: []saved.Sample{{Off: 0, Len: 4096, Sum: 2}}})
 	c.run()
 	if !slices.Equal(a.hard.Image, right) {

@@ -213,7 +213,7 @@ func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 	r.join(p)
 }
 
-// ledBefore reports whether a peer's history shows that this server has used its current epoch before. That
+// ledBefore reports whether a peer's epoch list shows that this server has used its current epoch before. That
 // happens when it is restored from an old copy and forced to lead before it meets a peer. The rosters of the
 // two masterships would be indistinguishable.
 func (r *Replica) ledBefore(g *wire.Greeting) bool {

@@ -64,7 +64,7 @@ func TestSlaveThatLacksManyBytesIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// A slave went on calling a master down that had been silent, and was an ordinary server since.
+// Bug: a slave still reported its silent old master as down after that server had returned as a slave.
 func TestSlaveSeesThatAnOldMasterIsBack(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b, third := c.node("a"), c.node("b"), c.node("c")

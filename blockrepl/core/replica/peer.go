@@ -266,7 +266,7 @@ func (r *Replica) durablePos() record.Pos {
 	return record.Pos{Seq: r.durable, Sum: sum}
 }
 
-// onGreeting compares the peer's history with ours, then acts according to our role.
+// onGreeting compares the peer's epochs with ours, then acts according to our role.
 func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	why := r.volumeMismatch(g)
 	if p.foreign = why.Why != ""; p.foreign {

@@ -188,7 +188,7 @@ func (r *Replica) promotion() *promotion.Case {
 	return c
 }
 
-// hasFollowed reports whether epoch e is part of this server's history.
+// hasFollowed reports whether epoch e is in this server's epoch list, or predates it.
 func (r *Replica) hasFollowed(e record.Epoch) bool {
 	return epochs.Knows(r.hard.Epochs, e)
 }

@@ -175,8 +175,8 @@ func TestServerThatGetsNoNearerIsTakenBack(t *testing.T) {
 	}
 }
 
-// A link carries less than clients write while they do not wait for it. The slave behind it would
-// fall further and further behind: it is taken back with the first record that it takes.
+// Clients write faster than the link carries as long as they do not wait for it, so the slave would fall ever
+// further behind. It is readmitted with the first record that it acknowledges.
 func TestServerBehindASlowLinkIsTakenBack(t *testing.T) {
 	const each = 10 * time.Millisecond // a record's time on the link
 	c := newCluster(t, 2, roster.Majority)

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// After an orderly stop of one server reads on the master waited for its lease.
+// Bug: after a server had stopped gracefully, reads on the master waited for its lease.
 func TestReadsContinueAfterAGracefulStop(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")

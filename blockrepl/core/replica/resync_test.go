@@ -123,8 +123,8 @@ func TestStatusPointsToForgetWhereAnEpochWaitsForAResync(t *testing.T) {
 	b.want(health.Healthy)
 }
 
-// A slave died when the last extent was noted as copied, and no record was left to be
-// applied. It went on resyncing until a client wrote something.
+// A slave dies after it has recorded the last extent as copied, with no record left to apply. Bug: it stayed
+// in the resync until a client wrote something.
 func TestResyncWithoutRecordsEndsAfterARestart(t *testing.T) {
 	c, a, b := copying(t)
 	c.start("b")

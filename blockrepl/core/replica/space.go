@@ -103,7 +103,7 @@ func (r *Replica) imageSpaces() iter.Seq2[record.ServerID, wire.ImageSpace] {
 	}
 }
 
-// tightImage returns the first in-sync server whose image may lack room for the numbered records, or zero,
+// tightImage returns the first in-sync server whose image may lack space for the numbered records, or zero,
 // and the number at which its space was measured. Later records count uncompressed and as new allocations
 // until the next measurement. If the measurement is current, one change of any size may proceed, and
 // SpaceReserve plus the server's own margin must absorb it.

@@ -10,8 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Changes that wait for room and that their clients have given up are not numbered when
-// there is some.
+// A change that its client abandoned while it waited for space is not numbered when space is freed.
 func TestChangeThatWaitedForRoomIsDroppedWithItsGeneration(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
@@ -75,8 +74,8 @@ func TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes(t *testing.T) {
 	}
 }
 
-// The room that small changes find does not suffice for a large one, which waited for seconds in a
-// volume that its status called healthy.
+// The free space suffices for small changes but not for a large one. Bug: that change waited for seconds while
+// the status was healthy.
 func TestStatusNamesTheRoomThatALargeChangeWaitsFor(t *testing.T) {
 	large := make([]byte, 64<<10)
 	for i := range large {

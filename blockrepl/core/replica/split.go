@@ -18,7 +18,7 @@ func (r *Replica) side() *epochs.Side {
 	return &epochs.Side{Server: r.me(), State: &r.hard.State, Following: r.hard.Following, Journal: r.journal(), Committed: r.commit}
 }
 
-// journal returns this journal's epoch history and last number.
+// journal returns this journal's epoch list and last number.
 func (r *Replica) journal() epochs.Journal {
 	return epochs.Journal{Epochs: r.hard.Epochs, Last: r.last.Seq}
 }

@@ -98,8 +98,7 @@ func (w *overload) pass() {
 	w.wrote = w.a.r.last.Seq - first
 }
 
-// Clients wrote faster than a server took records that had been away for long: it was behind for
-// as long as they wrote.
+// Bug: after a long absence, a server that stored records more slowly than clients wrote them never caught up.
 func TestSlowServerCatchesUpUnderThrottling(t *testing.T) {
 	w := newOverload(t)
 	slowed := 0

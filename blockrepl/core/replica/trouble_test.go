@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// world is a cluster in trouble, with a client that goes on at any server that takes its writes.
+// world is a cluster in trouble, with a client that continues at any server that takes its writes.
 type world struct {
 	*cluster
 	layout string
@@ -338,5 +338,5 @@ func (w *world) injectFaults(list []misfortune) {
 
 type misfortune struct{ server, trouble int }
 
-// serves reports whether clients go on there.
+// serves reports whether the server serves clients.
 func serves(s health.Condition) bool { return s == health.Healthy || s == health.Degraded }

@@ -170,7 +170,7 @@ func (r *Replica) View(now Time) View {
 }
 
 // reachedBy returns the last of our records that a peer is known to hold, or 0. It uses the peer's
-// acknowledgements in this epoch, or else its remembered position as far as that lies in our history.
+// acknowledgements in this epoch, or else its remembered position as far as that lies in our journal.
 func (r *Replica) reachedBy(p *peer) record.Seq {
 	if p.ackEpoch == r.epoch() && p.durable > 0 {
 		return min(p.durable, r.last.Seq)

@@ -67,8 +67,8 @@ func TestForgetOfAReplacedSuccessorNeedsForceWhileThePolicyChanges(t *testing.T)
 	}
 }
 
-// An old master that started again took the force that had once dropped c for leave to go on
-// without asking anyone, when b was forgotten without a flag.
+// Bug: c was once excluded with --force. When b was later forgotten without a flag, a restarted old master
+// took the earlier --force as permission to lead without asking any peer.
 func TestRestartWithoutAReplacedSuccessorAsksAMajority(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c, a, b := cutOffFromForced(t, policy, true)

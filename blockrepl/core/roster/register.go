@@ -38,7 +38,7 @@ func (g *Register) Promise(e record.Epoch) bool {
 	return true
 }
 
-// Accept adopts roster r at server self (rules R1 and R8). whole is true if the history of r's epoch would
+// Accept adopts roster r at server self (rules R1 and R8). whole is true if joining r's epoch would
 // cut no record from self's journal.
 func (g *Register) Accept(self Server, r *Roster, whole bool) error {
 	if r.Epoch.Less(g.Promised) || r.Compare(&g.Accepted) <= 0 {

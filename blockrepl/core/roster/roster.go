@@ -11,7 +11,7 @@
 // # What it does not do
 //
 // The package has no clock, network or disk, and knows nothing about journals. The caller stores a [Register]
-// before replying, compares journal histories, appends an epoch record before serving, takes a new epoch at
+// before replying, compares journals, appends an epoch record before serving, takes a new epoch at
 // each start, and tracks read leases.
 //
 // # The walk of a takeover
@@ -72,7 +72,7 @@ const (
 type Member struct {
 	Server
 	Role Role
-	// Votes is true if the member counts toward a majority. A member that is new, or was left behind by a
+	// Votes is true if the member counts toward a majority. A member that is new, or was excluded by a
 	// fork, gains its vote once it follows the master.
 	// Invariant: it is false for an asynchronous copy.
 	Votes bool

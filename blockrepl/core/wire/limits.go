@@ -17,7 +17,7 @@ const (
 	// is headroom.
 	MaxServers = 16
 
-	// MaxEpochs bounds the epoch history; package replica keeps far less.
+	// MaxEpochs bounds the epoch list; package replica keeps far less.
 	MaxEpochs = 1 << 16
 
 	// MaxHashes bounds the blocks of one HashQuery: 512 KiB of hashes, which is

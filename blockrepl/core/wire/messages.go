@@ -18,7 +18,7 @@ type State struct {
 	Shared bool
 }
 
-// EpochStart is one entry of the epoch history. Package replica prunes old ones.
+// EpochStart is one entry of the epoch list. Package replica prunes old ones.
 type EpochStart struct {
 	Epoch record.Epoch
 	First record.Pos // of the epoch record
@@ -347,7 +347,7 @@ func (m *Disk) Short() bool { return m.Free < m.Need }
 type Leaving struct {
 	Reason  string
 	Failed  bool // disk or journal failed
-	Restart bool // an orderly stop; it will be back
+	Restart bool // a graceful stop; it will be back
 	// Vow, if not zero, grants the master of this epoch an unlimited lease. The sender has durably promised
 	// not to be promoted until it follows that master or a newer one, unless the operator declares the master
 	// dead.

@@ -58,7 +58,7 @@ func (w *Writer) Add(tag uint64, m Message) error {
 	return nil
 }
 
-// grow makes room for n more bytes in heads, using a pooled buffer.
+// grow reserves n more bytes in heads, using a pooled buffer.
 func (w *Writer) grow(n int) {
 	if n += len(w.heads); n > cap(w.heads) && n <= record.MaxPayload {
 		w.heads = append(record.Alloc(n)[:0], w.heads...)

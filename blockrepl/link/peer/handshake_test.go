@@ -89,7 +89,7 @@ func TestClockBehindCertificatesIsNamed(t *testing.T) {
 func TestDuplicateIDIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, _, l := pair(t, n)
-		// Once it was refused behind the handshake, and never learned why.
+		// Bug: it was refused after the handshake, and never learned why.
 		var r *wire.RefusedError
 		if _, _, err := dialAs(t, n, "a", wire.OldestVersion, wire.Version); !errors.As(err, &r) || !r.ByPeer || r.Cause != wire.CauseSameID {
 			t.Errorf("a second server a: %v, want to be refused for its id", err)

@@ -141,8 +141,8 @@ func TestGarbageClosesTheLinkWithTheReason(t *testing.T) {
 	}
 }
 
-// A volume that could not go on with another server closed their link every two
-// seconds, for all volumes and for ever.
+// Bug: a volume that could not work with a peer closed the link every two seconds, indefinitely, which
+// disrupted all other volumes.
 func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, _, _ := pair(t, n)

@@ -35,7 +35,7 @@ type disk struct {
 	hung atomic.Int64 // until when none of them ends, in nanoseconds since 1970
 
 	mu     sync.Mutex
-	full   chan struct{} // closed while free is less than roomy
+	full   chan struct{} // closed while free is less than ampleSpace
 	rng    *rand.Rand
 	calls  map[string]int // changing calls so far, by place
 	faults []*fault

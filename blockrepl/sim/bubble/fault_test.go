@@ -185,7 +185,7 @@ func (s *schedule) fault(name string) {
 			f.place, f.after = "images", r.IntN(10)
 		}
 		switch {
-		case strings.HasSuffix(name, "full"): // although there was room a moment ago
+		case strings.HasSuffix(name, "full"): // although there was space a moment ago
 			f.err = syscall.ENOSPC
 		case r.IntN(2) == 0:
 			f.kinds = syncs

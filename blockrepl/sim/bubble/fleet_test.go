@@ -258,7 +258,7 @@ func (c *fleetClient) run() {
 		p := c.f.machines[c.rng.IntN(len(c.f.machines))].process()
 		p.use(func(ctx context.Context) {
 			if v := p.srv.Volume(c.name); v != nil && v.Exported() {
-				_ = c.session(ctx, p, v) // it goes on at another server
+				_ = c.session(ctx, p, v) // it continues at another server
 			}
 		})
 	}

@@ -263,7 +263,7 @@ func (m *machine) crash(keep int) {
 	}
 }
 
-// stop ends the process in order.
+// stop ends the process gracefully.
 func (m *machine) stop(handover bool) error {
 	p := m.process()
 	if p == nil {

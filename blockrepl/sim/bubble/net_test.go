@@ -161,7 +161,7 @@ func (n *network) collect() {
 }
 
 // rejoin takes the youngest segment back, unless it is under way, as TCP does with what it has
-// not sent yet. Else a sender that waits for room would make ever smaller ones of them, until a
+// not sent yet. Otherwise a sender that waits for space would make ever smaller ones of them, until a
 // link carries a few bytes at a time.
 func (h *half) rejoin() {
 	if i := len(h.queue) - 1; i > 0 && len(h.fresh) > 0 && !h.queue[i].fin {

@@ -188,7 +188,7 @@ func (o *operator) forget(m, lost *machine, force bool) {
 	o.run(m, "forget", client.ForgetRequest{Server: lost.name, Force: force && !o.majority}, nil)
 }
 
-// stop stops a machine in order and starts it again.
+// stop stops a machine gracefully and starts it again.
 func (o *operator) stop(m *machine) {
 	p := m.process()
 	if p == nil || p.dead() || !o.begin(nil) {
@@ -203,7 +203,7 @@ func (o *operator) stop(m *machine) {
 	o.restart(m)
 }
 
-// stopped reports whether a server was stopped in order not long ago.
+// stopped reports whether a server was recently stopped gracefully.
 func (o *operator) stopped() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 )
 
 // A pause is what SIGSTOP and SIGCONT, or a virtual machine that is not scheduled, do to
-// a server: nothing of it goes on, its sockets fill, and when it wakes up it finds that
+// a server: none of it runs, its sockets fill, and when it wakes up it finds that
 // time has passed, and acts on outdated beliefs.
 //
 // A bubble cannot stop a goroutine, so a pause freezes everything observable instead: network traffic,

@@ -170,7 +170,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		case len(c.in.buf) > 0:
 			k := copy(b, c.in.buf)
 			c.in.buf = c.in.buf[k:]
-			c.in.cond.Broadcast() // room for the writer
+			c.in.cond.Broadcast() // space for the writer
 			return k, nil
 		case c.in.err != nil:
 			return 0, &net.OpError{Op: "read", Net: "tcp", Err: c.in.err}

@@ -23,9 +23,8 @@ func (n *network) made(a, b string) int {
 // linesOf counts all lines of a machine's log, of level Info and above.
 func (w *world) linesOf(m *machine) int { return w.logged(m.name, "") }
 
-// A link that is reset as soon as it is up, 1,000 times: it is tried again with
-// back-off, writes go on, and the operator reads of it now and then. It was some
-// 1,500 lines a minute.
+// A link is reset as soon as it is up, 1,000 times. It is retried with back-off, writes continue, and the log
+// mentions it only occasionally. Bug: it logged some 1,500 lines a minute.
 func TestLinkThatBreaksAThousandTimesIsAFewLogLines(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		const times = 1000

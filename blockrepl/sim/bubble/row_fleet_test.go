@@ -304,7 +304,7 @@ func TestDrainNamesACopyThatNoMasterReleases(t *testing.T) {
 	})
 }
 
-// imageDisk is a file system for the images alone. A server whose journal has no room drops its bookmarks itself.
+// imageDisk is a file system for the images alone. A server whose journal has no space drops its bookmarks itself.
 type imageDisk struct {
 	datadir.Files
 	full *atomic.Bool

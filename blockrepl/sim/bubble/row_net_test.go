@@ -91,8 +91,8 @@ func TestKilledMasterIsReplacedBeforeItsSilenceWouldShow(t *testing.T) {
 	})
 }
 
-// The old master hangs with a client's write in it; the client goes on at the new
-// one, and the hung one wakes up with its copy of the write and with what it read.
+// The old master hangs while it holds a client's write. The client continues at the new master, and the old
+// one wakes up with its copy of the write and the data that it had read.
 func TestHungMasterIsReplacedAndItsStaleWriteNeverWins(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		w.isolate(a, true)
@@ -140,8 +140,7 @@ func TestHungMasterIsReplacedAndItsStaleWriteNeverWins(t *testing.T) {
 	})
 }
 
-// The old master was dead for hours; another one was promoted, and has gone on: within
-// what is kept, or beyond it.
+// The old master is dead for hours. Its successor may or may not still keep the records that it has missed.
 func TestOldMasterThatReturnsAfterHoursFollows(t *testing.T) {
 	for _, keep := range []int64{0, 4 << 10} {
 		t.Run([]string{"by records", "by a resync"}[min(keep, 1)], func(t *testing.T) {

@@ -226,7 +226,7 @@ func (w *world) healthy(ms ...*machine) bool {
 	return true
 }
 
-// serving reports whether every server says that it is healthy. Clients may go on.
+// serving reports whether every server says that it is healthy. Clients may continue.
 func (w *world) serving() bool {
 	for _, m := range w.machines {
 		if !m.is(client.StateHealthy) {
@@ -294,7 +294,7 @@ func (w *world) awaitHealthy() {
 	w.await("every server healthy", healthyMax, func() bool { return w.healthy(w.machines...) })
 }
 
-// equal stops all servers in order and compares images and journals on their disks: each
+// equal stops all servers gracefully and compares images and journals on their disks: each
 // with the others, an image with the last read there, and with the replay of its
 // journal where that still begins with the first record.
 func (w *world) equal() {

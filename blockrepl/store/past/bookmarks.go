@@ -44,7 +44,7 @@ type bookmarks struct {
 	History time.Duration `json:"history,omitempty"`
 }
 
-// take adds a bookmark, replacing any of the same name, and returns those evicted to make room. taken is
+// take adds a bookmark, replacing any of the same name, and returns those evicted to free space. taken is
 // false if the bookmark is a replay.
 func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 	if b.Seq <= s.Passed {

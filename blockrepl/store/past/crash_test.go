@@ -320,7 +320,7 @@ func (m *machine) layOut(v *View) {
 	}
 }
 
-// crash continues with the state after the power cut; without one the machine is switched off in order.
+// crash continues with the state after the power cut; without one the machine is shut down gracefully.
 func (m *machine) crash() {
 	m.off()
 	if m.after != nil {

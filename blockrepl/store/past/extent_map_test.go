@@ -74,7 +74,7 @@ func TestFirstPieceAnswers(t *testing.T) {
 	})
 }
 
-// Without room for a file the answers stay in memory, in their order of age.
+// Without space for a file the answers stay in memory, in their order of age.
 func TestAnswersStayInMemoryWithoutRoom(t *testing.T) {
 	full := errors.New("disk full")
 	a := extentMap{scratch: func() (Scratch, error) { return nil, full }, most: 2}

@@ -65,7 +65,7 @@ func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 	}
 }
 
-// Where room is short the records between go first, the oldest before the others; then bookmarks.
+// When space is short, the records between bookmarks are dropped first, oldest first, and then the bookmarks.
 func TestRecordsOfHistoryGoBeforeItsBookmarks(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	for minute := 0; minute < 30; minute += 10 {

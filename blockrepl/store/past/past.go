@@ -347,7 +347,7 @@ func (p *Past) lacks(n int64) bool {
 	return p.freeSpace() < n
 }
 
-// credit notes room that the disk will show soon.
+// credit notes space that the disk will show soon.
 func (p *Past) credit(n int64) {
 	p.trimmed = credit{p.trimmed.bytes + n, time.Now().Add(creditFor)}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// rig is a past with room that a test sets, and an image in a file.
+// rig is a past whose free space the test sets, and an image in a file.
 type rig struct {
 	*Past
 	t   *testing.T

@@ -13,11 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the journal or the image, when a file system is full although the last check found room. Does:
+// Comes from: the journal or the image, when a file system is full although the last check found space. Does:
 // waits, retries and warns the operator. Nothing fails and clients see no error; the state machine stops
-// numbering writes until there is room. Goes to: the volume.
+// numbering writes until there is space. Goes to: the volume.
 
-// Volume is a Room's view of its volume. No method may block.
+// Volume is an Account's view of its volume. No method may block.
 type Volume interface {
 	// Applied returns the last number in the image.
 	Applied() record.Seq
@@ -27,7 +27,7 @@ type Volume interface {
 	Full(p Part, err error)
 }
 
-// Image is a Room's view of an image.
+// Image is an Account's view of an image.
 type Image interface {
 	Device() bool
 	Size() int64
@@ -63,7 +63,7 @@ type Account struct {
 // neverAsked differs from every applied number.
 const neverAsked = record.Seq(math.MaxUint64)
 
-// Add registers a volume and returns its Room. img, which may be nil, is the image at path, or in the thin
+// Add registers a volume and returns its Account. img, which may be nil, is the image at path, or in the thin
 // pool that path names.
 func (w *Watch) Add(v Volume, img Image, path string) *Account {
 	r := &Account{w: w, volume: v, image: img, asked: neverAsked}
@@ -76,7 +76,7 @@ func (w *Watch) Add(v Volume, img Image, path string) *Account {
 	return r
 }
 
-// Close unregisters the room. A check in progress may still call the volume.
+// Close unregisters the account. A check in progress may still call the volume.
 func (r *Account) Close() {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
@@ -104,7 +104,7 @@ func (r *Account) refresh() {
 	}
 }
 
-// Full reports whether a part waits for room.
+// Full reports whether a part waits for space.
 func (r *Account) Full(p Part) bool { return r.full[p].Load() }
 
 // Missing records that a write ran out of space, and notifies the state machine without waiting for the next

@@ -24,7 +24,7 @@ type Needs struct {
 	Journal bool  // the journal is there
 	Ballast int64 // the ballast's current size
 	Left    int64 // how much the images can still grow
-	Spare   int64 // extra space for overwriting allocated blocks; see image.Room
+	Spare   int64 // extra space for overwriting allocated blocks; see image.SpaceNeed
 }
 
 // Add adds an image's demands.

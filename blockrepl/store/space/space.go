@@ -1,13 +1,13 @@
-// Package space tracks whether the file systems of the journal and the images have room for client writes. It
+// Package space tracks whether the file systems of the journal and the images have space for client writes. It
 // is the only place that knows all the reserves:
 //
 //	replica.SpaceReserve   by the master, on every server in sync: 16 MiB
 //	journal.SizesOf        where the journal is, and as much again as ballast
-//	ImageReserve           where images are that may still take room
+//	ImageReserve           holds images that may still grow
 //
 // Needs sums them for one file system. A Watch checks all file systems periodically and reports the available
 // space to each volume's state machine, so that the master stops numbering writes before any server's disk is
-// full (rule M11). A Room is one volume's part of the Watch. If a write runs out of space anyway, the Room
+// full (rule M11). An Account is one volume's part of the Watch. If a write runs out of space anyway, the Account
 // reports that at once and the write waits; nothing fails and clients see no error.
 package space
 

@@ -31,7 +31,7 @@ const (
 	stepDivisor = 16
 	// idleChecks is the number of checks between two refreshes of an idle image.
 	idleChecks = 8
-	// boundless is the room reported for an image that needs none, in bytes.
+	// boundless is the space reported for an image that needs none, in bytes.
 	boundless = math.MaxInt64 / 4
 )
 
@@ -43,7 +43,7 @@ type Watch struct {
 	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
 	Logger  *slog.Logger
 
-	mu       sync.Mutex // guards rooms and their mutable fields
+	mu       sync.Mutex // guards accounts and their mutable fields
 	accounts []*Account
 	checks   int // checks so far; owned by Run
 }
@@ -94,7 +94,7 @@ func (r *Account) shouldReport(now *replica.Space, takers int64) bool {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
 	old := &r.last
-	// A record is charged against the room until a check has covered it, so always report a new At.
+	// A record is charged against the space until a check has covered it, so always report a new At.
 	if r.reported && now.Image.At == old.Image.At && !far(now.Free, old.Free, 1) && !far(now.Image.Bytes, old.Image.Bytes, takers) &&
 		!far(now.Disk.Free, old.Disk.Free, 1) { // status shows changes below the reserve too
 		return false
@@ -115,7 +115,7 @@ const shareParts = 4
 // poolParts divides the share further in a thin pool, where a small write may allocate a whole chunk.
 const poolParts = 4
 
-// share returns how much of a file system's room one image may use until the next check. The master delays
+// share returns how much of a file system's space one image may use until the next check. The master delays
 // writes, without failing them, while more than the share minus SpaceReserve would be in flight. So all
 // images' writes in flight fit, except for one change of any size each, which the reserve covers.
 func share(room, takers int64) int64 {
@@ -142,7 +142,7 @@ func isPool(place string) bool { return strings.HasPrefix(place, lvm.Prefix) }
 // checkCache caches results during one check, so that each file system is queried once for all its images.
 type checkCache struct {
 	free   map[string]int64  // by directory
-	demand map[uint64]demand // by image.Room.FileSystem
+	demand map[uint64]demand // by image.SpaceNeed.FileSystem
 }
 
 // demand is the number of images that can still grow on a file system, and their total growth.

@@ -78,7 +78,7 @@ func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 	}
 }
 
-// A fully allocated image needs no room, and keeps its blocks when space is short.
+// A fully allocated image needs no space, and keeps its blocks when space is short.
 func TestAllocatedImageNeedsNoRoom(t *testing.T) {
 	free := int64(20 * mib)
 	d := &disk{}

@@ -1,7 +1,7 @@
 // Package epochs finds where two journals diverge. Within an epoch a number never names two records, so it is
-// enough to compare where each epoch began: the epoch history.
+// enough to compare where each epoch began: the epoch list.
 //
-// The history gains an entry with every mastership, including every restart of a master. An entry must stay
+// The list gains an entry with every mastership, including every restart of a master. An entry must stay
 // as long as a member could return with a journal that diverged there. Once all members are in sync in one
 // epoch, they agree on everything before it, and older entries can be pruned.
 //
@@ -48,7 +48,7 @@ func Lacked(ours, theirs []wire.EpochStart) []wire.EpochStart {
 	return theirs[parting(ours, theirs):]
 }
 
-// Knows reports whether e is part of history h or predates it.
+// Knows reports whether e is in the epoch list h or predates it.
 func Knows(h []wire.EpochStart, e record.Epoch) bool {
 	return e.IsZero() || BeforeAll(h, e) || slices.ContainsFunc(h, func(l wire.EpochStart) bool { return l.Epoch == e })
 }
@@ -59,7 +59,7 @@ type Point struct {
 	Seq   record.Seq
 }
 
-// At returns the point of record seq in history h.
+// At returns the point of record seq in the epoch list h.
 func At(h []wire.EpochStart, seq record.Seq) Point {
 	for i := len(h) - 1; i >= 0; i-- {
 		if h[i].First.Seq <= seq {
@@ -85,7 +85,7 @@ func Reached(h []wire.EpochStart, last record.Seq) []wire.EpochStart {
 }
 
 // Unlike returns h altered for an image that matches none of its numbers. Common then finds nothing in common
-// with the original history, while Records is unaffected.
+// with the original list, while Records is unaffected.
 func Unlike(h []wire.EpochStart) []wire.EpochStart {
 	h = slices.Clone(h)
 	if len(h) > 0 {
@@ -97,7 +97,7 @@ func Unlike(h []wire.EpochStart) []wire.EpochStart {
 // shortened reports whether h has been pruned. A volume's first epoch begins with record 1.
 func shortened(h []wire.EpochStart) bool { return len(h) > 0 && h[0].First.Seq > 1 }
 
-// aligned drops the leading entries of one history that the other has pruned. Both agree on those.
+// aligned drops the leading entries of one list that the other has pruned. Both agree on those.
 func aligned(a, b []wire.EpochStart) (_, _ []wire.EpochStart) {
 	from := func(long, short []wire.EpochStart) []wire.EpochStart {
 		if !shortened(short) {
@@ -109,7 +109,7 @@ func aligned(a, b []wire.EpochStart) (_, _ []wire.EpochStart) {
 	return from(a, b), from(b, a)
 }
 
-// parting returns the length of the common prefix of two histories.
+// parting returns the length of the common prefix of two epoch lists.
 func parting(a, b []wire.EpochStart) int {
 	n := 0
 	for n < len(a) && n < len(b) && a[n].Epoch == b[n].Epoch && a[n].First == b[n].First {

@@ -129,7 +129,7 @@ func TestServerWithItsSidesRosterButAnOldJournalIsNotAnotherSide(t *testing.T) {
 	}
 }
 
-// A master that had shortened its history took such a witness for an old copy and refused `resolve`, while the
+// A master that had pruned its epoch list took such a witness for an old copy and refused `resolve`, while the
 // witness still rejected its roster.
 func TestWitnessStaysPartedWhenTheHistoryIsShortened(t *testing.T) {
 	server := func(id string) roster.Server { return roster.Server{ID: record.MustServerID(id)} }

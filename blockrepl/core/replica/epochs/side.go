@@ -7,7 +7,7 @@ import (
 )
 
 // Side is the state that two servers compare to detect a split brain: the accepted roster, the journal's
-// history and the known commit number.
+// list and the known commit number.
 type Side struct {
 	Server    roster.Server
 	State     *wire.State
@@ -32,7 +32,7 @@ func Parted(a, b *Side) bool {
 		return false
 	}
 	at := Common(a.Journal, b.Journal)
-	// A copy that predates b's whole history is resynced. A witness has no journal that could be too old: it
+	// A copy that predates all of b's epochs is resynced. A witness has no journal that could be too old: it
 	// accepts or rejects b's roster by rule R8 alone, and this verdict must agree with that.
 	if m, _ := b.State.Member(a.Server.ID); m.Role != roster.Witness && BeforeAll(b.Journal.Epochs, a.Following) {
 		return false

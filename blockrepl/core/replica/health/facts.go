@@ -35,7 +35,7 @@ type Facts struct {
 	DistrustReason  string          // why this server is distrusted; "": it is trusted
 	ImageMismatch   bool            // the cause is an image that does not belong to the journal
 	Resyncing       bool
-	EpochCount      record.Seq // length of the epoch history if it is nearly full, else 0
+	EpochCount      record.Seq // length of the epoch list if it is nearly full, else 0
 
 	Last, Durable, Applied record.Seq // of this server's journal and image
 
@@ -63,7 +63,7 @@ type Master struct {
 	Slow    pace.Slow
 	Slowed  record.ServerID // the server for which clients are throttled
 
-	// Tight is the server whose image may lack room for the numbered records. The image has been at number
+	// Tight is the server whose image may lack space for the numbered records. The image has been at number
 	// TightAt for TightFor.
 	Tight    record.ServerID
 	TightAt  record.Seq

@@ -23,7 +23,7 @@ type Reason struct {
 	// Text is an error message or text from a peer.
 	Text  string
 	About []any   // arguments of the kinds in detail.go
-	Cause *Reason // the fact behind this one; nil: none is known
+	Cause *Reason // the fact that caused this one; nil: none is known
 }
 
 // Votes counts all voters, the reachable ones and the number needed.
@@ -161,7 +161,7 @@ const (
 	WhyWasMaster    Why = "was-master"    // this server, last
 	WhyVowed        Why = "vowed"         // this server, to Servers[0], that it will not be promoted
 	WhyInSync       Why = "in-sync"       // Servers are
-	WhyParted       Why = "parted"        // Servers each went on without the other
+	WhyParted       Why = "parted"        // Servers each continued without the other
 	WhyMayGoOn      Why = "may-go-on"     // another server may have, by the policy continue
 	WhyMayTakeOver  Why = "may-take-over" // likewise, by the policy majority
 )

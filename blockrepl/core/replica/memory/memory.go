@@ -85,7 +85,7 @@ func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reas
 	return health.Reason{}
 }
 
-// Own describes this server's own history.
+// Own describes this server's own state and journal.
 type Own struct {
 	*epochs.Side
 	Server    roster.Server
@@ -131,7 +131,7 @@ func (o *Own) lacks(g *wire.Greeting) bool {
 		return false
 	}
 	if epochs.BeforeAll(o.Journal.Epochs, g.Following) {
-		return false // the peer is an old copy, and any losses accepted since are pruned from the history
+		return false // the peer is an old copy, and any losses accepted since are pruned from the epoch list
 	}
 	for i := range o.Journal.Epochs {
 		// If another server began an epoch without those records, that is not our loss.

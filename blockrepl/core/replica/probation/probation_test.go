@@ -58,7 +58,7 @@ func TestForgottenServerIsNotTakenBackSoon(t *testing.T) {
 	}
 }
 
-// Writes wait for it by then, so that it must go on at once.
+// Writes wait for it by then, so it must make progress at once.
 func TestAwaitedServerThatStopsToTakeRecordsFails(t *testing.T) {
 	a := Account{At: Awaited}
 	s := Seen{Now: time.Hour, Timeout: timeout, Durable: 9, Last: 10}

@@ -6,7 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A budget that ended behind the last sample once kept every record.
+// Bug: a budget that ended after the last sample kept every record.
 func TestKeptBytesBelowTheLastSample(t *testing.T) {
 	var k Bytes
 	k.Reset(0)

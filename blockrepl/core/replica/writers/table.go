@@ -66,7 +66,7 @@ type Entry struct {
 	Server   record.ServerID // through which it writes
 	Token    uint64          // the highest seen
 	Attached bool            // false: ended, or taken over
-	// Route is the mark's. An encoded table has no room for it (entryBytes), so 0 also means unknown.
+	// Route is the mark's. An encoded table has no space for it (entryBytes), so 0 also means unknown.
 	Route uint64 `json:"-"`
 }
 
