@@ -6,9 +6,9 @@
 //	server/   Server, Volume, Conn and the loop that runs the state machine
 //	cluster/  volumes across servers: lifecycle, heal, balance, timeline, archiver
 //	link/     traffic between servers: peer, relay, resync
-//	report/   words for the operator: explain, overview, events, hook
+//	report/   words for the operator: explain, overview, events, hook, timing
 //	store/    a server's disks: image, lvm, past, datadir, space, apply, archive
-//	base/     small tools: atomicfile, clock, loglimit, pending, units
+//	base/     small tools: atomicfile, clock, loglimit, logmerge, pending, units
 //	core/     decisions, without I/O: replica, roster, wire, placement
 //	client/   the library for other programs
 //

@@ -227,7 +227,7 @@ func TestPromoteOfTheMasterIsAnsweredByTheReport(t *testing.T) {
 			t.Errorf("promote %s: %+v", body, rep)
 		}
 	}
-	c.vol(0).room.Missing(space.InJournal, journal.ErrNoSpace)
+	c.vol(0).freeSpace.Missing(space.InJournal, journal.ErrNoSpace)
 	c.await(0, "promote says that the disk is full", func(VolumeStatus) bool {
 		rep := promote(`{}`)
 		if rep.Already || rep.Allowed {
@@ -235,7 +235,7 @@ func TestPromoteOfTheMasterIsAnsweredByTheReport(t *testing.T) {
 		}
 		return strings.Contains(rep.Reason, "no room for the journal") // once the next look has found space
 	})
-	c.vol(0).room.Found(space.InJournal)
+	c.vol(0).freeSpace.Found(space.InJournal)
 	c.kill(2)
 	c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
 	if rep := promote(`{}`); rep.Already || rep.Allowed || !strings.Contains(rep.Reason, "writes are blocked, waiting for c") || !strings.Contains(rep.Reason, "blockrepl forget vol0 c") {

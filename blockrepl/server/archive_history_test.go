@@ -102,7 +102,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 	})
 	h.start(0, 1, 2)
 	h.awaitInSync()
-	h.uuid = *h.vol(0).uuid.Load()
+	h.uuid = *h.vol(0).published.uuid.Load()
 	return h
 }
 

@@ -271,13 +271,13 @@ func TestVolumeIsArchivedWhenItIsFilled(t *testing.T) {
 	store := newRemoteStore(t)
 	inBubble(t, 1, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.start(0)
-		c.vol(0).loading.Store(true)
+		c.vol(0).initializing.Store(true)
 		c.connect(0, "db1").write(0, []byte("1"))
 		time.Sleep(time.Minute) // virtual time
 		if st := c.vol(0).Archived(); st.Number != 0 {
 			t.Errorf("while it is filled: %+v", st)
 		}
-		c.vol(0).loading.Store(false)
+		c.vol(0).initializing.Store(false)
 		c.awaitArchive(0)
 	})
 }

@@ -13,11 +13,11 @@ import (
 // A slave that clients waited for was slowed down like one that catches up, when their
 // requests were so large that the first ones had left the ring.
 func TestOnlyCommittedRecordsWaitForClientsWork(t *testing.T) {
-	v := &Volume{s: &Server{opt: Options{Clock: func() replica.Time { return 1 }}}, catchUp: peer.NewCatchUpLimit()}
+	v := &Volume{s: &Server{opt: Options{Clock: func() replica.Time { return 1 }}}, activity: activity{catchUp: peer.NewCatchUpLimit()}}
 	v.ring.Budget = apply.NewBudget(1<<20, 1)
-	v.lastWriteAt.Store(1)
-	v.commit.Store(10)
-	for v.catchUp.Delay(time.Now()) == 0 { // its burst
+	v.activity.lastWriteAt.Store(1)
+	v.published.commit.Store(10)
+	for v.activity.catchUp.Delay(time.Now()) == 0 { // its burst
 	}
 	l := peerAdapter{v}
 	if l.CatchUpDelay(10) == 0 || l.CatchUpDelay(11) != 0 {

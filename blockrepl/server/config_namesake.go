@@ -41,14 +41,14 @@ type heldBack struct {
 
 // receive passes a peer's message to the loop, or buffers it until it is known to concern this volume.
 func (v *Volume) receive(m replica.Received, size int) {
-	if (v.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.identityChecks.open.Load() == 0 {
+	if (v.published.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.identityChecks.open.Load() == 0 {
 		v.in.receive(m, size)
 		return
 	}
 	v.identityChecks.mu.Lock()
 	defer v.identityChecks.mu.Unlock()
 	h := v.identityChecks.held[m.Peer]
-	if g, ok := m.Msg.(*wire.Greeting); ok && v.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
+	if g, ok := m.Msg.(*wire.Greeting); ok && v.published.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
 		if self, member := g.State.Member(v.s.opt.ID); member || v.s.lifecycle.Has(g.UUID) {
 			if h = (&heldBack{session: m.Session, id: g.UUID}); v.identityChecks.held == nil {
 				v.identityChecks.held = map[record.ServerID]*heldBack{}

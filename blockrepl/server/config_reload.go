@@ -75,8 +75,8 @@ func (s *Server) addTable(o VolumeOptions) error {
 		v.stop(false)
 		return ErrStopped
 	}
-	if v.openErr.Load() != nil {
-		s.background.Go(func() { s.retryOpen(s.running, v) })
+	if v.fault.retrying() {
+		s.background.Go(func() { s.retryOpen(s.running, v, false) })
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"unsafe"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -58,6 +59,9 @@ const (
 	OpHole // like OpTrim, but needs no record if the range is already a hole
 )
 
+// timedAs maps each kind to its label in the metrics.
+var timedAs = [...]timing.Kind{OpWrite: timing.Write, OpTrim: timing.Trim, OpZero: timing.Zero, OpHole: timing.Zero}
+
 // Write is one change that a client asks for.
 type Write struct {
 	Kind     OpKind
@@ -102,7 +106,7 @@ type Conn struct {
 // op is an operation in flight. The state machine returns a pointer to its first field.
 type op struct {
 	replica.Op        // must be first
-	mixed      uint64 // Volume.mixed before ZeroAt was computed
+	imageGen   uint64 // Volume.imageGen before ZeroAt was computed
 	conn       *Conn
 	done       func(error)
 	at         replica.Time
@@ -131,7 +135,7 @@ func (v *Volume) FastZero() bool { return v.img != nil && v.img.FastZero() }
 func (c *Conn) ReadOnly() bool { return c.readOnly }
 
 // Size returns the volume's current size in bytes.
-func (c *Conn) Size() int64 { return c.v.size.Load() }
+func (c *Conn) Size() int64 { return c.v.published.size.Load() }
 
 // SizeNow waits like a read, then returns a size that reflects every resize completed before the call.
 func (c *Conn) SizeNow(ctx context.Context) (int64, error) {
@@ -165,7 +169,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	o.Conn, o.Rec = c.id, c.draftOf(w)
 	w.drafted, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
 	if w.Kind == OpHole {
-		o.ZeroAt, o.mixed = c.zeroAt(w.Off, w.Len)
+		o.ZeroAt, o.imageGen = c.zeroAt(w.Off, w.Len)
 	}
 	c.enqueue(o)
 }

@@ -14,17 +14,6 @@ import (
 // Comes from: the daemon, when a client has negotiated an export. Does: decides whether the client may connect
 // and write, and waits until the volume's size is current. Goes to: conn.go.
 
-// OldTokenError rejects a client that has already written with a newer token. The master would discard all
-// its writes.
-type OldTokenError struct {
-	Identity      string
-	Token, Newest uint64
-}
-
-func (e *OldTokenError) Error() string {
-	return fmt.Sprintf("client %q has written with token %d, newer than %d", e.Identity, e.Newest, e.Token)
-}
-
 // Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
 // Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
 // the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
@@ -38,7 +27,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	}
 	select {
 	case <-v.created:
-	case <-v.broken:
+	case <-v.fault.happened:
 		return nil, v.closed()
 	case <-v.loopDone:
 		return nil, ErrStopped
@@ -85,7 +74,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 // keepOff rejects a writable connection during a split brain if the client has written on the other side. The
 // client then retries, or returns to that side.
 func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
-	if info.ReadOnly || info.StaleOK || info.Addr == ownAddr || !v.split.Load() {
+	if info.ReadOnly || info.StaleOK || info.Addr == ownAddr || !v.published.split.Load() {
 		return nil
 	}
 	by, err := askLoop(ctx, v, func() record.ServerID { return v.rep.KeepOff(info.Identity) })
@@ -93,20 +82,6 @@ func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 		return err
 	}
 	return fmt.Errorf("%w: split brain of volume %q: client %q has written on the side of server %v, and would miss that here", ErrAborted, v.Name(), info.Identity, by)
-}
-
-// checkToken rejects a token that the master would permanently reject at the first write, when the client
-// could only be disconnected without an explanation. That still happens if this server has not seen the newer
-// token yet.
-func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
-	if info.Token == 0 {
-		return nil
-	}
-	newest, err := askLoop(ctx, v, func() uint64 { return v.rep.Token(info.Identity) })
-	if err != nil || info.Token >= newest {
-		return err
-	}
-	return &OldTokenError{info.Identity, info.Token, newest}
 }
 
 // settle waits like a read, so that a lagging server does not advertise the size from before a completed
@@ -157,7 +132,7 @@ func (c *Conn) settle(ctx context.Context) error {
 
 // closed returns the reason why the volume accepts no connections.
 func (v *Volume) closed() error {
-	if why := v.failed.Load(); why != nil {
+	if why := v.fault.reason.Load(); why != nil {
 		return fmt.Errorf("%w: volume %q failed on this server: %s", ErrAborted, v.Name(), *why)
 	}
 	if v.witness {

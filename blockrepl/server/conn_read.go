@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,7 +24,7 @@ import (
 // readWait is a read that waits for its round.
 type readWait struct {
 	conn *Conn
-	turn chan uint64 // capacity 1; receives Volume.mixed when the round is granted
+	turn chan uint64 // capacity 1; receives Volume.imageGen when the round is granted
 }
 
 // ReadNow reads without waiting for a peer or a disk. If it cannot, it returns false and p is undefined.
@@ -32,7 +33,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, err
 	}
 	began := c.v.s.opt.Clock()
-	mixed, ok := c.isCurrent()
+	imageGen, ok := c.isCurrent()
 	if !ok {
 		return false, nil
 	}
@@ -41,11 +42,11 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, nil
 	}
 	now := c.v.s.opt.Clock()
-	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(mixed, now) {
+	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(imageGen, now) {
 		return false, err
 	}
 	c.reads.Add(1)
-	c.v.times.answered(opRead, int64(len(p)), now.Sub(began))
+	c.v.times.Answered(timing.Read, int64(len(p)), now.Sub(began))
 	return true, nil
 }
 
@@ -61,20 +62,20 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 		return c.v.img.ReadAt(p, off)
 	})
 	if err == nil {
-		c.v.times.answered(opRead, int64(len(p)), c.v.s.opt.Clock().Sub(began))
+		c.v.times.Answered(timing.Read, int64(len(p)), c.v.s.opt.Clock().Sub(began))
 	}
 	return err
 }
 
 // zeroAt checks whether the extent is a hole in the local image. If so, it returns the applied number from
-// before the check, with Volume.mixed; the master then decides whether a record is needed (replica/idle.go).
+// before the check, with Volume.imageGen; the master then decides whether a record is needed (replica/idle.go).
 // The check is skipped while the image's disk is slow.
-func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
+func (c *Conn) zeroAt(off, n int64) (at record.Seq, imageGen uint64) {
 	v := c.v
-	mixed = v.mixed.Load()
+	imageGen = v.imageGen.Load()
 	at = v.applier.Applied()
-	if !v.consistent.Load() || v.applier.Waits() > holeCheckMax {
-		return 0, mixed
+	if !v.published.consistent.Load() || v.applier.Waits() > holeCheckMax {
+		return 0, imageGen
 	}
 	hole := false
 	err := c.inTime(func() (err error) {
@@ -82,9 +83,9 @@ func (c *Conn) zeroAt(off, n int64) (at record.Seq, mixed uint64) {
 		return err
 	})()
 	if err != nil || !hole {
-		return 0, mixed // the next read or write detects a failing image
+		return 0, imageGen // the next read or write detects a failing image
 	}
-	return at, mixed
+	return at, imageGen
 }
 
 func (c *Conn) checkRead(off, n int64) error {
@@ -94,33 +95,33 @@ func (c *Conn) checkRead(off, n int64) error {
 	return nil
 }
 
-// isCurrent reports whether the image is current. After reading, the caller passes mixed to wasCurrent.
+// isCurrent reports whether the image is current. After reading, the caller passes imageGen to wasCurrent.
 //
 // On the master, no completed write has a number above commit, because the loop publishes commit before it
 // sends any reply. An image that has reached commit is therefore current unless another master has committed.
 // The lease rules that out, and is checked after the read.
-func (c *Conn) isCurrent() (mixed uint64, ok bool) {
+func (c *Conn) isCurrent() (imageGen uint64, ok bool) {
 	v := c.v
 	if c.info.StaleOK {
-		mixed = v.mixed.Load()
-		return mixed, v.consistent.Load()
+		imageGen = v.imageGen.Load()
+		return imageGen, v.published.consistent.Load()
 	}
-	return 0, v.lease.Load() != 0 && uint64(v.applier.Applied()) >= v.commit.Load()
+	return 0, v.published.hasLease() && uint64(v.applier.Applied()) >= v.published.commit.Load()
 }
 
 // wasCurrent reports whether the image stayed current. now must be read after the image.
-func (c *Conn) wasCurrent(mixed uint64, now replica.Time) bool {
+func (c *Conn) wasCurrent(imageGen uint64, now replica.Time) bool {
 	v := c.v
 	if c.info.StaleOK {
-		return v.consistent.Load() && v.mixed.Load() == mixed
+		return v.published.consistent.Load() && v.imageGen.Load() == imageGen
 	}
-	return int64(now) < v.lease.Load()
+	return int64(now) < v.published.lease.Load()
 }
 
 // tryRead runs see if the image is current now, and reports whether it still was
 // afterwards.
 func (c *Conn) tryRead(see func() error) (bool, error) {
-	mixed, ok := c.isCurrent()
+	imageGen, ok := c.isCurrent()
 	if !ok {
 		return false, nil
 	}
@@ -129,7 +130,7 @@ func (c *Conn) tryRead(see func() error) (bool, error) {
 		return false, nil // a change is half applied until space is freed
 	}
 	err = c.v.readError(err)
-	return c.wasCurrent(mixed, c.v.s.opt.Clock()), err
+	return c.wasCurrent(imageGen, c.v.s.opt.Clock()), err
 }
 
 // readError turns an image error into ErrAborted and fails the volume on this server, as a write error
@@ -144,7 +145,7 @@ func (v *Volume) readError(err error) error {
 	case !errors.As(err, &e):
 		return err
 	case errors.Is(err, image.ErrClosed), errors.Is(err, image.ErrRange):
-	case v.alone.Load() && !errors.Is(err, image.ErrFailed):
+	case v.published.alone.Load() && !errors.Is(err, image.ErrFailed):
 		v.readErrors.note(v, e)
 		return err
 	default:
@@ -204,13 +205,13 @@ func (c *Conn) readInTurn(ctx context.Context, see func() error) (bool, error) {
 	late := time.NewTimer(v.s.opt.IOTimeout)
 	defer late.Stop()
 	select {
-	case mixed := <-w.turn:
+	case imageGen := <-w.turn:
 		err := see()
 		if errors.Is(err, image.ErrNoSpace) {
 			return false, c.waitStale(ctx)
 		}
 		err = v.readError(err)
-		return v.mixed.Load() == mixed, err
+		return v.imageGen.Load() == imageGen, err
 	case <-late.C:
 		// The sweep cannot do this: a hung loop may not have registered the read.
 		c.cutOff(fmt.Sprintf("a read has waited for %v", v.s.opt.IOTimeout))
@@ -269,12 +270,12 @@ func (cs *clients) round(waits []*readWait) uint64 {
 
 // grant releases the reads of a round.
 func (cs *clients) grant(id uint64) {
-	mixed := cs.v.mixed.Load()
+	imageGen := cs.v.imageGen.Load()
 	cs.mu.Lock()
 	waits := cs.rounds[id]
 	delete(cs.rounds, id)
 	cs.mu.Unlock()
 	for _, w := range waits {
-		w.turn <- mixed
+		w.turn <- imageGen
 	}
 }

@@ -18,7 +18,7 @@ func TestReadBehindTooManyOthersSendsItsClientAway(t *testing.T) {
 		o.setDefaults()
 		v := &Volume{s: &Server{opt: o}, in: newInbox()}
 		v.clients.init(v)
-		v.size.Store(512)
+		v.published.size.Store(512)
 		if !v.clients.gate.TryAcquire(readsMax) {
 			t.Fatal("the gate is not free")
 		}
@@ -46,7 +46,7 @@ func TestReadOfAHangingImageSendsItsClientAway(t *testing.T) {
 			v.clients.init(v)
 			v.applier, _ = apply.New(nil, apply.Options{})
 			if master {
-				v.lease.Store(int64(o.Clock().Add(time.Hour)))
+				v.published.lease.Store(int64(o.Clock().Add(time.Hour)))
 			}
 			began := time.Now()
 			var took time.Duration

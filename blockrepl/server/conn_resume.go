@@ -56,8 +56,8 @@ func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, ro
 
 // Position returns the newest record known here to be committed. It covers every write completed on this server.
 func (v *Volume) Position() epochs.Point {
-	seq := max(record.Seq(v.commit.Load()), v.applier.Applied())
-	return epochs.At(*v.history.Load(), seq)
+	seq := max(v.published.committed(), v.applier.Applied())
+	return epochs.At(*v.published.epochs.Load(), seq)
 }
 
 // Resume waits like a read, then returns ErrSuperseded or ErrDiverged if the client may not continue here.
@@ -78,7 +78,7 @@ func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
 			return err
 		}
 		rival = v.rep.Rival(c.info.Identity)
-		j := epochs.Journal{Epochs: *v.history.Load(), Last: v.Position().Seq}
+		j := epochs.Journal{Epochs: *v.published.epochs.Load(), Last: v.Position().Seq}
 		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
 	})
 	if err != nil {

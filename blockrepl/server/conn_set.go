@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"golang.org/x/sync/semaphore"
 )
@@ -140,7 +141,7 @@ const strandedText = "this server's disk is full or hangs, and the other servers
 
 // stranded reports whether c's requests would wait here although another server could complete them.
 func (c *Conn) stranded() bool {
-	return c.v.stranded.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
+	return c.v.published.stranded.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
 }
 
 // dismissStranded closes such connections. Their clients, or the door, continue at another server.
@@ -152,56 +153,23 @@ func (cs *clients) dismissStranded() {
 	}
 }
 
-// runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
-// journal fsync blocks the loop.
-func (v *Volume) runSweep() {
-	t := time.NewTimer(sweepEvery)
-	defer t.Stop()
-	for {
-		t.Reset(clock.UntilBeat(v.s.opt.Clock().Sub(v.s.began), sweepEvery))
-		select {
-		case <-v.stopping:
-			return
-		case <-t.C:
-			v.clients.sweep(v.s.opt.Clock())
-			v.clients.detectClash()
-			v.flushLog()
-			v.emitStall()
-			v.timeline.Sweep()
-			v.sweepArchiver()
-		}
-	}
-}
+// caller identifies a client and the volume name that it used.
+type caller struct{ export, identity string }
 
-// sweep closes connections whose oldest change has exceeded the I/O timeout, so that their clients try
-// another server. Reads time out by themselves (conn_read.go); sweep only discards those of closed
-// connections.
-func (cs *clients) sweep(now replica.Time) {
-	limit := cs.v.s.opt.IOTimeout
-	late := map[*Conn]replica.Time{}
-	for _, c := range cs.list() {
-		if at, ok := c.oldest(); ok && now.Sub(at) > limit {
-			late[c] = at
-		}
+// cutOffMax bounds the clients that are remembered as cut off; beyond it the others count as gone.
+const cutOffMax = 1024
+
+// noteLeft remembers a client that may reconnect. The caller holds mu.
+func (cs *clients) noteLeft(c *Conn) {
+	key := caller{c.info.Export, c.info.Identity}
+	if c.left.Load() {
+		delete(cs.cutOff, key)
+		return
 	}
-	cs.mu.Lock()
-	for id, waits := range cs.rounds {
-		waits = slices.DeleteFunc(waits, func(w *readWait) bool {
-			select {
-			case <-w.conn.gone:
-				return true
-			default:
-				return false
-			}
-		})
-		if cs.rounds[id] = waits; len(waits) == 0 {
-			delete(cs.rounds, id)
-		}
+	if len(cs.cutOff) >= cutOffMax {
+		maps.DeleteFunc(cs.cutOff, func(_ caller, at time.Time) bool { return time.Since(at) >= lifecycle.OldNameKept })
 	}
-	cs.mu.Unlock()
-	for c, at := range late {
-		cs.v.logLimited(slog.LevelWarn, "request waited too long; closing the connection without a reply",
-			"client", c.info.Identity, "addr", c.info.Addr, "waited", now.Sub(at))
-		c.cutOff(fmt.Sprintf("a request has waited for %v", now.Sub(at)))
+	if len(cs.cutOff) < cutOffMax {
+		cs.cutOff[key] = time.Now()
 	}
 }

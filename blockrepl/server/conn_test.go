@@ -334,8 +334,8 @@ func TestClientsOfAHungServerAreSentAway(t *testing.T) {
 		write.write(0, bytes.Repeat([]byte("1"), 4096))
 		hung, hang := make(chan struct{}), make(chan struct{})
 		c.vol(0).in.call(func() { close(hung); <-hang })
-		<-hung                  // from here no turn renews the lease
-		c.vol(0).lease.Store(0) // the read needs a turn
+		<-hung                            // from here no turn renews the lease
+		c.vol(0).published.lease.Store(0) // the read needs a turn
 		answers := make(chan error, 2)
 		go func() { answers <- write.change(OpWrite, 0, bytes.Repeat([]byte("2"), 4096), 0) }()
 		go func() { answers <- read.ReadAt(t.Context(), make([]byte, 512), 0) }()

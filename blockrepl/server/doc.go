@@ -19,6 +19,8 @@
 //	        │    ├─ replica.Replica   decides; owned by the loop
 //	        │    ├─ journal.Log       records, on disk; ring: the newest in memory
 //	        │    ├─ image.Image       the bytes that clients read
+//	        │    ├─ timeline.Timeline bookmarks and history
+//	        │    ├─ archiver.Archiver sends to the archive
 //	        │    └─ Conn …            one for each client's connection
 //	        ├─ peer.Link …  one for each other server: reader, writer, watch
 //	        ├─ datadir.Dir  the server's identity and each journal's high-water mark
@@ -29,15 +31,19 @@
 // A write enters in conn.go (Conn.Submit) and waits in the inbox. loop.go steps the state
 // machine, hands the record to packages apply and peer, and calls Done.
 //
-//	server*.go   startup, shutdown, the catalog, the cluster's servers
-//	config_*.go  volumes defined by [[volume]] tables
-//	volume*.go   opening, reopening and stopping a volume
-//	conn*.go     client connections and reads
-//	status*.go, event_*.go, log*.go   reporting to the operator
-//	for_X.go     the adapter between a volume and package X
+//	server*.go    startup, shutdown, the catalog, the cluster's servers
+//	config_*.go   volumes defined by [[volume]] tables
+//	volume*.go    opening, reopening, renaming and stopping a volume
+//	conn*.go      client connections and reads
+//	published.go  the loop's state, as other goroutines see it
+//	sweep.go      timeouts and housekeeping, once a second
+//	command.go, initialize.go, resize.go, verify*.go, rollback_state.go   the operator's commands
+//	status.go, metrics.go, reporter.go, events.go                         reports to the operator
+//	for_X.go      the adapter between a volume and package X
 //
-// Package relay, below this one, carries commands between servers. Package refill, above
-// it, implements clone, rollback, restore and init.
+// Package timeline has a volume's bookmarks, history and old contents, and package archiver sends it to
+// the archive. Package relay carries commands between servers. Package refill, above this one,
+// implements clone, rollback, restore and init.
 //
 // # Goroutines
 //

@@ -15,7 +15,7 @@ type applyAdapter struct{ v *Volume }
 func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
 
 func (a applyAdapter) Mark(k datadir.HighWaterMark, lower bool) {
-	if id := a.v.uuid.Load(); id != nil { // without a uuid there is nothing to lose
+	if id := a.v.published.uuid.Load(); id != nil { // without a uuid there is nothing to lose
 		a.v.s.data.Marks.Set(*id, k, lower)
 	}
 }
@@ -32,7 +32,7 @@ func (a applyAdapter) Synced(gen uint64, seq record.Seq, image []saved.Sample) {
 
 func (a applyAdapter) Awaited() { a.v.in.post(replica.Awaited{}) }
 
-func (a applyAdapter) Mend(damage error) bool { return a.v.repairer.Mend(damage) }
+func (a applyAdapter) Mend(damage error) bool { return a.v.transfers.mender.Mend(damage) }
 
 func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
 	a.v.logr.Error("journal record cannot be applied and was not mended", "seq", seq, "err", damage)
@@ -41,9 +41,9 @@ func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
 
 func (a applyAdapter) Resize(size int64) error { return a.v.resizeImage(size) }
 
-func (a applyAdapter) Full(err error) { a.v.room.Missing(space.InImage, err) }
+func (a applyAdapter) Full(err error) { a.v.freeSpace.Missing(space.InImage, err) }
 
-func (a applyAdapter) Fits() { a.v.room.Found(space.InImage) }
+func (a applyAdapter) Fits() { a.v.freeSpace.Found(space.InImage) }
 
 func (a applyAdapter) Fail(what string, err error) { a.v.fail(what, err) }
 
@@ -56,9 +56,9 @@ func (v *Volume) newPipeline(start *saved.Start) {
 	}
 	v.applier, v.checkpointer = apply.New(applyAdapter{v}, apply.Options{
 		Image: v.img, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
-		Clock: o.Clock, TookApply: t.apply.observe, TookSync: t.image.observe,
+		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
-	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.journal.observe, Clones: v.clones})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Clones: v.clones})
 }
 
 // clones reports whether the image takes large writes from the journal without copying them.
@@ -68,7 +68,7 @@ func (v *Volume) clones() bool { return v.img != nil && v.img.Clones() }
 // decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
 // spare the network.
 func (v *Volume) wouldClone(off, n int64) bool {
-	return v.s.journal.Lends(off, n) && v.clones() && !v.hasAsync.Load()
+	return v.s.journal.Lends(off, n) && v.clones() && !v.published.hasAsync.Load()
 }
 
 // records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.

@@ -65,12 +65,12 @@ type archiverAdapter struct{ *Volume }
 
 func (v archiverAdapter) Busy() bool                { return v.busy() }
 func (v archiverAdapter) Suspect() bool             { return v.finding.Suspect() }
-func (v archiverAdapter) Epochs() []wire.EpochStart { return *v.history.Load() }
+func (v archiverAdapter) Epochs() []wire.EpochStart { return *v.published.epochs.Load() }
 
 func (v archiverAdapter) State() archiver.State {
 	return archiver.State{
-		Created: v.uuid.Load() != nil, Loading: v.loading.Load(), Consistent: v.consistent.Load(), ImageGen: v.mixed.Load(),
-		Committed: record.Seq(v.commit.Load()), Size: v.Size(), WrittenBytes: v.writtenBytes.Load(),
+		Created: v.published.uuid.Load() != nil, Loading: v.initializing.Load(), Consistent: v.published.consistent.Load(), ImageGen: v.imageGen.Load(),
+		Committed: v.published.committed(), Size: v.Size(), WrittenBytes: v.activity.writtenBytes.Load(),
 	}
 }
 
@@ -83,7 +83,7 @@ func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from,
 	if l == nil {
 		return nil, fmt.Errorf("server %s is away", peer)
 	}
-	return v.repairer.Borrow(ctx, l, from, to, bytesMax)
+	return v.transfers.mender.Borrow(ctx, l, from, to, bytesMax)
 }
 
 func (v archiverAdapter) IsScratch() bool {

@@ -18,13 +18,13 @@ func (v *Volume) Serves() bool {
 	case <-v.loopDone:
 		return false
 	default:
-		return v.Exported() && v.failed.Load() == nil
+		return v.Exported() && v.fault.reason.Load() == nil
 	}
 }
 
 // Stranded reports whether the other servers continue without this one, because its disk is full or hangs. It
 // then serves only stale reads.
-func (v *Volume) Stranded() bool { return v.stranded.Load() }
+func (v *Volume) Stranded() bool { return v.published.stranded.Load() }
 
 // Ready returns a channel that is closed once Connect no longer waits for the volume's creation or redo.
 func (v *Volume) Ready() <-chan struct{} { return v.created }

@@ -159,7 +159,7 @@ type healVolume struct{ *Volume }
 func (v healVolume) ID() record.VolumeID { return lifecycleVolume{v.Volume}.ID() }
 
 func (v healVolume) Leads() bool {
-	e := v.epoch.Load()
+	e := v.published.epoch.Load()
 	return e != nil && e.Server == v.s.opt.ID
 }
 

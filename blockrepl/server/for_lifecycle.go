@@ -249,7 +249,7 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 		return free, nil
 	}
 	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
-		return s.poolRoom(e.Size)
+		return s.poolSpace(e.Size)
 	}
 	if err := image.CanHold(path, e.Size); err != nil {
 		return free, fmt.Errorf("server %s: %w", s.opt.ID, err)
@@ -271,7 +271,7 @@ func (h lifecycleServer) ImageOf(path string) string {
 
 func (h lifecycleServer) Leads() (n int) {
 	for _, v := range h.s.all() {
-		if e := v.epoch.Load(); e != nil && e.Server == h.s.opt.ID {
+		if e := v.published.epoch.Load(); e != nil && e.Server == h.s.opt.ID {
 			n++
 		}
 	}
@@ -364,7 +364,7 @@ type lifecycleVolume struct{ v *Volume }
 func (i lifecycleVolume) Name() string { return i.v.Name() }
 
 func (i lifecycleVolume) ID() record.VolumeID {
-	if id := i.v.uuid.Load(); id != nil {
+	if id := i.v.published.uuid.Load(); id != nil {
 		return *id
 	}
 	return i.v.opt.UUID

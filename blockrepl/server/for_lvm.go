@@ -71,8 +71,8 @@ func (v *Volume) LogicalVolume() string {
 	return v.lv.String()
 }
 
-// poolRoom returns the free bytes of the pool for new images, and an error if they are fewer than size.
-func (s *Server) poolRoom(size int64) (free int64, err error) {
+// poolSpace returns the free bytes of the pool for new images, and an error if they are fewer than size.
+func (s *Server) poolSpace(size int64) (free int64, err error) {
 	if err := s.lvm.Activate(); err != nil {
 		return 0, fmt.Errorf("server %s: %w", s.opt.ID, err)
 	}

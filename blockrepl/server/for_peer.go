@@ -46,28 +46,11 @@ type peerAdapter struct{ v *Volume }
 
 func (l peerAdapter) Tag() uint64 { return l.v.tag }
 
-// circle is the set of servers that a volume greets on every new link.
-type circle struct {
-	ids []record.ServerID
-	all bool
-}
-
 // Concerns implements peer.Volume. A volume from a [[volume]] table is identified by its name, so any
 // server may have one of the same name.
 func (l peerAdapter) Concerns(id record.ServerID) bool {
-	c := l.v.circle.Load()
+	c := l.v.published.circle.Load()
 	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.table
-}
-
-// publishCircle reports whether the circle has changed.
-func (v *Volume) publishCircle() bool {
-	var scratch [2 * replica.MembersMax]record.ServerID
-	ids, all := v.rep.Circle(scratch[:0])
-	if c := v.circle.Load(); c != nil && c.all == all && slices.Equal(c.ids, ids) {
-		return false
-	}
-	v.circle.Store(&circle{append([]record.ServerID(nil), ids...), all})
-	return true
 }
 
 func (l peerAdapter) Post(ev replica.Event) { l.v.in.post(ev) }
@@ -76,7 +59,7 @@ func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelW
 
 func (l peerAdapter) Leaving() *wire.Leaving {
 	m := &wire.Leaving{Reason: "the server stops", Restart: true}
-	if e := l.v.vow.Load(); e != nil {
+	if e := l.v.published.vow.Load(); e != nil {
 		m.Vow = *e
 	}
 	return m
@@ -84,19 +67,10 @@ func (l peerAdapter) Leaving() *wire.Leaving {
 
 func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v, size := l.v, 0
+	if v.transfers.receive(from, msg) {
+		return
+	}
 	switch m := msg.(type) {
-	case *wire.HashQuery:
-		v.answerer.Ask(from, m)
-		return
-	case *wire.ExtentData:
-		v.extents.Deliver(m.ID, m)
-		return
-	case *wire.Fetch:
-		v.repairer.Lend(from, m)
-		return
-	case *wire.Fetched:
-		v.repairer.Deliver(m)
-		return
 	case *wire.SizeQuery:
 		v.examine(from, m)
 		return
@@ -123,16 +97,15 @@ func recordBytes(recs []*record.Record) int {
 // ones, for which clients are waiting.
 func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
 	v := l.v
-	if v.ring.Has(next) || next > record.Seq(v.commit.Load()) || !v.busy() {
+	if v.ring.Has(next) || next > v.published.committed() || !v.busy() {
 		return 0
 	}
-	return v.catchUp.Delay(time.Now())
+	return v.activity.catchUp.Delay(time.Now())
 }
 
 // busy reports whether clients of any server have written lately.
 func (v *Volume) busy() bool {
-	at := replica.Time(v.lastWriteAt.Load())
-	return at != 0 && v.s.opt.Clock().Sub(at) < time.Second
+	return v.activity.busy(v.s.opt.Clock())
 }
 
 func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
@@ -147,13 +120,13 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	case errors.Is(err, journal.ErrTrimmed):
 		return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
 	case err != nil:
-		v.repairer.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
+		v.transfers.mender.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
 		return nil, false, nil // the repair resumes the stream, or the state machine ends it
 	}
-	commit, floor := record.Seq(v.commit.Load()), record.Seq(v.floor.Load())
+	commit, floor := v.published.committed(), record.Seq(v.published.floor.Load())
 	// The loop publishes a new epoch before its commit number and before it touches
 	// the journal: as long as the epoch is the stream's, so are commit and records.
-	if *v.epoch.Load() != epoch {
+	if *v.published.epoch.Load() != epoch {
 		return nil, false, peer.ErrEpoch
 	}
 	return &wire.Append{Epoch: epoch, Commit: commit, Floor: floor, Records: recs}, own, nil

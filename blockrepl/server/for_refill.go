@@ -111,7 +111,7 @@ func (v *Volume) ImageSize() (int64, error) {
 }
 
 // Committed returns the highest committed number known to this server.
-func (v *Volume) Committed() uint64 { return v.commit.Load() }
+func (v *Volume) Committed() uint64 { return v.published.commit.Load() }
 
 // BeginWork shows the progress of an operation over total bytes in the volume's status.
 func (v *Volume) BeginWork(what string, total int64) *resync.Work { return v.works.Begin(what, total) }
@@ -152,7 +152,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 
 // UUID returns the volume's uuid, or zero before the volume has been created.
 func (v *Volume) UUID() record.VolumeID {
-	if id := v.uuid.Load(); id != nil {
+	if id := v.published.uuid.Load(); id != nil {
 		return *id
 	}
 	return record.VolumeID{}

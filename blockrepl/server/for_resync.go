@@ -10,12 +10,51 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
+
+// transfers moves blocks and records between servers outside the replicated log: for a resync, a verify or the
+// repair of the journal. Its messages bypass the loop.
+type transfers struct {
+	copier   *resync.Copier   // resyncs the local image
+	answerer *resync.Answerer // serves the resyncs and verifications of peers
+	mender   *resync.Mender
+	extents  resync.Answers // replies to the copier and to verify
+}
+
+func (t *transfers) init(v *Volume) {
+	t.copier = resync.NewCopier(resyncAdapter{v}, v.img, &t.extents, v.s.resyncSlots, v.s.opt.Clock)
+	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
+	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
+}
+
+// receive handles a peer's message, or returns false if it is of another kind.
+func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
+	switch m := msg.(type) {
+	case *wire.HashQuery:
+		t.answerer.Ask(from, m)
+	case *wire.ExtentData:
+		t.extents.Deliver(m.ID, m)
+	case *wire.Fetch:
+		t.mender.Lend(from, m)
+	case *wire.Fetched:
+		t.mender.Deliver(m)
+	default:
+		return false
+	}
+	return true
+}
+
+func (t *transfers) stop() {
+	t.copier.Stop()
+	t.answerer.Stop()
+	t.mender.Stop()
+}
 
 // resyncAdapter adapts a Volume to package resync.
 type resyncAdapter struct{ v *Volume }
@@ -56,13 +95,13 @@ func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
 // The answering side of a resync or verification.
 
 func (r resyncAdapter) Serves(epoch record.Epoch) bool {
-	return r.v.img != nil && *r.v.epoch.Load() == epoch && r.v.consistent.Load()
+	return r.v.img != nil && *r.v.published.epoch.Load() == epoch && r.v.published.consistent.Load()
 }
 
 func (r resyncAdapter) Leads(epoch record.Epoch) bool { return epoch.Server == r.v.s.opt.ID }
 
 func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
-	return r.v.applier.Reach(ctx, record.Seq(r.v.commit.Load()))
+	return r.v.applier.Reach(ctx, r.v.published.committed())
 }
 
 func (r resyncAdapter) Applying() record.Seq { return r.v.applier.Applying() }
@@ -76,7 +115,7 @@ func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
 func (r resyncAdapter) Wrote(off int64) { r.v.sampler.Note(off) }
 
 func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
-	return r.v.room.Await(ctx, do)
+	return r.v.freeSpace.Await(ctx, do)
 }
 
 func (r resyncAdapter) Copied() []saved.Sample {
@@ -87,11 +126,11 @@ func (r resyncAdapter) Copied() []saved.Sample {
 // order starts or stops a resync for the state machine.
 func (v *Volume) order(o *replica.ResyncOrder) {
 	if !o.Stop {
-		v.mixed.Add(1)
+		v.imageGen.Add(1)
 	}
 	gen := v.in.generation()
 	l := v.s.links.To(o.To)
-	v.copier.Order(resync.Order{
+	v.transfers.copier.Order(resync.Order{
 		ResyncOrder: *o,
 		Holes:       l != nil && l.Version() >= wire.HolesSince,
 		Ask:         func(q *wire.HashQuery) { v.s.links.Send(o.To, o.Session, v.tag, q) },
@@ -109,7 +148,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 
 // Resyncing returns the progress of the local resync, or nil.
 func (v *Volume) Resyncing() *client.ResyncStatus {
-	p, ok := v.copier.Progress()
+	p, ok := v.transfers.copier.Progress()
 	if !ok {
 		return nil
 	}
@@ -127,7 +166,7 @@ func (v *Volume) working() *client.WorkStatus {
 
 // The side of the server whose image is compared.
 
-func (r resyncAdapter) Epoch() record.Epoch { return *r.v.epoch.Load() }
+func (r resyncAdapter) Epoch() record.Epoch { return *r.v.published.epoch.Load() }
 
 func (r resyncAdapter) ImageVersion() resync.ImageVersion {
 	return resync.ImageVersion(r.v.applier.ImageVersion())
@@ -147,7 +186,7 @@ func (r resyncAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
 
 func (r resyncAdapter) Overwrite(c image.Change) error {
 	defer r.v.checkpointer.Dirtied(c.Len)
-	r.v.mixed.Add(1) // invalidates reads in flight
+	r.v.imageGen.Add(1) // invalidates reads in flight
 	return r.v.img.Apply([]image.Change{c})
 }
 

@@ -29,13 +29,13 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr,
 		FreeSpace: func() int64 { return timeline.FreeSpace(v.s.journal) },
 		Trim:      func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
-		Mixed:     func() record.Seq { return record.Seq(v.mixedSeq.Load()) },
+		Mixed:     func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch:   v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
 		Gone: func(b *past.Bookmark, why string) {
 			v.PostNote(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
 	})
-	if v.uuid.Load() == nil {
+	if v.published.uuid.Load() == nil {
 		return nil
 	}
 	log, err := v.pastLog()
@@ -59,7 +59,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 
 // pastLog opens the log of old contents. It discards a log whose end is damaged.
 func (v *Volume) pastLog() (*journal.Log, error) {
-	id := datadir.PastID(*v.uuid.Load())
+	id := datadir.PastID(*v.published.uuid.Load())
 	log, err := v.s.journal.Log(id)
 	if c := (*journal.CorruptError)(nil); !errors.As(err, &c) {
 		return log, err
@@ -115,7 +115,7 @@ func (v timelineAdapter) Go(f func())    { v.wg.Go(f) }
 func (v timelineAdapter) DriveRollback() { v.driveRollback() }
 
 func (v timelineAdapter) State() timeline.State {
-	return timeline.State{Committed: record.Seq(v.commit.Load()), Mixed: record.Seq(v.mixedSeq.Load()), Size: v.Size(), Leads: v.lease.Load() != 0}
+	return timeline.State{Committed: v.published.committed(), Mixed: record.Seq(v.published.mixedSeq.Load()), Size: v.Size(), Leads: v.published.hasLease()}
 }
 
 func (v timelineAdapter) Pause(ctx context.Context) error {

@@ -55,7 +55,7 @@ func TestFullJournalFreesUnneededRecords(t *testing.T) {
 			done <- err
 		}()
 		c.await(1, "full, or free again already", func(VolumeStatus) bool {
-			return c.vol(1).room.Full(space.InJournal) || kept.Load().First() > records/2
+			return c.vol(1).freeSpace.Full(space.InJournal) || kept.Load().First() > records/2
 		})
 		full.Store(true)
 		c.start(2)

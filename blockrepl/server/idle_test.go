@@ -142,17 +142,17 @@ func TestProbeOfAReplacedImageIsDropped(t *testing.T) {
 		cl.write(0, []byte("x"))
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
 		v := c.vol(0)
-		at, mixed := cl.zeroAt(slotBytes, slotBytes)
+		at, imageGen := cl.zeroAt(slotBytes, slotBytes)
 		if at == 0 {
 			t.Fatal("the hole is not seen")
 		}
-		o := &op{conn: cl.Conn, mixed: mixed}
+		o := &op{conn: cl.Conn, imageGen: imageGen}
 		for _, want := range []bool{true, false} {
 			o.ZeroAt = at
 			if got := v.clients.admit(nil, []*op{o}); len(got) != 1 || (got[0].ZeroAt != 0) != want {
 				t.Errorf("the look counts: %v, want %v", !want, want)
 			}
-			v.mixed.Add(1)
+			v.imageGen.Add(1)
 		}
 		if err := v.img.Close(); err != nil {
 			t.Fatal(err)

@@ -30,12 +30,10 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if v.img == nil {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
 	}
-	if !v.initializing.TryLock() {
+	if !v.initializing.CompareAndSwap(false, true) {
 		return out, fmt.Errorf("%w: another init is under way", replica.ErrRefused)
 	}
-	defer v.initializing.Unlock()
-	v.loading.Store(true)
-	defer v.loading.Store(false)
+	defer v.initializing.Store(false)
 	if !view.Blank && mode == client.InitCopy {
 		if err := from.LoadVolume(ctx); err != nil {
 			return out, err
@@ -56,7 +54,7 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 		return out, err
 	}
 	v.checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
-	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.size.Load()}, nil
+	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load()}, nil
 }
 
 // prepareImage writes the image's initial content. It has exclusive access: after InitStart this server

@@ -17,9 +17,9 @@ func TestServerThatLiesIsCutOffWithTheReason(t *testing.T) {
 	next := func(v *Volume, rec *record.Record) *record.Record { // the record behind the last one of all
 		pos := v.log.Load().Last()
 		if rec.Volume.IsZero() {
-			rec.Volume = *v.uuid.Load()
+			rec.Volume = *v.published.uuid.Load()
 		}
-		rec.Seal(*v.epoch.Load(), pos, 1)
+		rec.Seal(*v.published.epoch.Load(), pos, 1)
 		return rec
 	}
 	for _, lie := range []struct {
@@ -29,41 +29,41 @@ func TestServerThatLiesIsCutOffWithTheReason(t *testing.T) {
 		tell   func(v *Volume) wire.Message
 	}{
 		{"a number that was never given is acknowledged", slave, "it acknowledges number 1000; the last is", func(v *Volume) wire.Message {
-			return &wire.Ack{Epoch: *v.epoch.Load(), Incarnation: v.s.data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
+			return &wire.Ack{Epoch: *v.published.epoch.Load(), Incarnation: v.s.data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
 		}},
 		{"another record is acknowledged", slave, "differs from ours", func(v *Volume) wire.Message {
 			pos := v.log.Load().Last()
 			pos.Sum++
-			return &wire.Ack{Epoch: *v.epoch.Load(), Incarnation: v.s.data.Identity.Incarnation, Durable: pos}
+			return &wire.Ack{Epoch: *v.published.epoch.Load(), Incarnation: v.s.data.Identity.Incarnation, Durable: pos}
 		}},
 		{"more is committed than there is", master, "it calls number 1000 committed; by its own word its last is 3", func(v *Volume) wire.Message {
-			return &wire.Heartbeat{Epoch: *v.epoch.Load(), Last: 3, Commit: 1000}
+			return &wire.Heartbeat{Epoch: *v.published.epoch.Load(), Last: 3, Commit: 1000}
 		}},
 		{"a record that follows another past", master, "ours ends at", func(v *Volume) wire.Message {
 			rec := record.NewWrite(0, []byte("a lie"))
-			rec.Volume = *v.uuid.Load()
+			rec.Volume = *v.published.uuid.Load()
 			pos := v.log.Load().Last()
 			pos.Sum++
-			rec.Seal(*v.epoch.Load(), pos, 1)
-			return &wire.Append{Epoch: *v.epoch.Load(), Records: []*record.Record{rec}}
+			rec.Seal(*v.published.epoch.Load(), pos, 1)
+			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{rec}}
 		}},
 		{"a record whose sum is wrong", master, "payload sum is", func(v *Volume) wire.Message {
 			rec := next(v, record.NewWrite(0, bytes.Repeat([]byte("a lie"), 100)))
 			rec.Raw[len(rec.Raw)-1] ^= 1
-			return &wire.Append{Epoch: *v.epoch.Load(), Records: []*record.Record{rec}}
+			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{rec}}
 		}},
 		{"a record of another volume", master, "is of volume 66666666", func(v *Volume) wire.Message {
 			rec := record.NewWrite(0, []byte("a lie"))
 			rec.Volume = record.VolumeID(bytes.Repeat([]byte{0x66}, 16))
-			return &wire.Append{Epoch: *v.epoch.Load(), Records: []*record.Record{next(v, rec)}}
+			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{next(v, rec)}}
 		}},
 		{"a record of an epoch that is to come", master, "is followed here", func(v *Volume) wire.Message {
-			e := *v.epoch.Load()
+			e := *v.published.epoch.Load()
 			rec := record.NewWrite(0, []byte("a lie"))
-			rec.Volume = *v.uuid.Load()
+			rec.Volume = *v.published.uuid.Load()
 			e.Counter++
 			rec.Seal(e, v.log.Load().Last(), 1)
-			return &wire.Append{Epoch: *v.epoch.Load(), Records: []*record.Record{rec}}
+			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{rec}}
 		}},
 	} {
 		t.Run(lie.name, func(t *testing.T) {

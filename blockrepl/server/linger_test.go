@@ -7,8 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // lingering returns two servers and a client whose writes gather before they are applied.
@@ -21,7 +19,7 @@ func lingering(t *testing.T) (*cluster, *testConn) {
 	time.Sleep(time.Minute) // connecting counts as a read
 	cl.write(0, []byte("second"))
 	synctest.Wait()
-	if v := c.vol(0); v.applier.Applied() == record.Seq(v.commit.Load()) {
+	if v := c.vol(0); v.applier.Applied() == v.published.committed() {
 		t.Fatal("the master applied a write at once, although nobody reads")
 	}
 	return c, cl
@@ -52,7 +50,7 @@ func TestVerifyComparesABlockThatChangesOften(t *testing.T) {
 func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := lingering(t)
-		slave, want := c.vol(1), record.Seq(c.vol(0).commit.Load())
+		slave, want := c.vol(1), c.vol(0).published.committed()
 		c.stop(1, true)
 		if got := slave.applier.Applied(); got < want {
 			t.Errorf("the image holds number %d, want %d", got, want)

@@ -61,7 +61,7 @@ func TestDamagedJournalStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 				first.write(i*4096, one)
 				second.write(i*4096, one)
 			}
-			uuid := *c.vol(0).uuid.Load()
+			uuid := *c.vol(0).published.uuid.Load()
 			c.kill(1)
 			c.spoilState(1, uuid, all)
 			for range 2 { // the second run uses the findings of the first
@@ -172,7 +172,7 @@ func TestOnlyServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 		for i := range int64(8) {
 			w.write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
-		uuid, log := *c.vol(0).uuid.Load(), c.vol(0).log.Load()
+		uuid, log := *c.vol(0).published.uuid.Load(), c.vol(0).log.Load()
 		c.kill(0) // without a checkpoint: the image may lack all of it
 		last := log.Last()
 		c.spoilState(0, uuid, false)
@@ -204,7 +204,7 @@ func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 		for i := range int64(8) {
 			w.write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
-		uuid := *c.vol(0).uuid.Load()
+		uuid := *c.vol(0).published.uuid.Load()
 		c.stop(0, false)
 		c.spoilState(0, uuid, true)
 		c.start(0)
@@ -229,7 +229,7 @@ func TestRemovedVolumeMayComeAgain(t *testing.T) {
 		c.start(0, 1, 2)
 		c.connect(0, "client").write(0, bytes.Repeat([]byte("1"), 4096))
 		c.awaitHealthy(0, 1, 2)
-		old := *c.vol(0).uuid.Load()
+		old := *c.vol(0).published.uuid.Load()
 		c.stop(0, false)
 		if err := os.RemoveAll(c.options(0).DataDir); err != nil {
 			t.Fatal(err)
@@ -253,7 +253,7 @@ func TestRemovedVolumeMayComeAgain(t *testing.T) {
 		}
 		c.start(0, 1, 2)
 		c.awaitHealthy(0, 1, 2)
-		if now := *c.vol(0).uuid.Load(); now == old {
+		if now := *c.vol(0).published.uuid.Load(); now == old {
 			t.Errorf("it is still %v", now)
 		}
 		c.connect(1, "client").wantRead(0, make([]byte, 4096))

@@ -55,7 +55,7 @@ func (v *Volume) round() {
 	}
 	// Disk completions come first, because this round's events may change the meaning of their numbers.
 	if t.stored > 0 {
-		v.times.stored(v.s.opt.ID, t.stored, now)
+		v.times.Stored(v.s.opt.ID, t.stored, now)
 		v.step(now, replica.Stored{ID: t.stored})
 	}
 	if t.applied > 0 {
@@ -118,7 +118,7 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 		select {
 		case <-c.gone:
 		default:
-			if o.mixed != cs.v.mixed.Load() {
+			if o.imageGen != cs.v.imageGen.Load() {
 				o.ZeroAt = 0 // the image was replaced since the check
 			}
 			dst = append(dst, &o.Op)
@@ -143,7 +143,7 @@ func (v *Volume) dropClosed(now replica.Time) {
 // executed immediately, after all earlier effects, because it changes which records the numbers refer to.
 func (v *Volume) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok {
-		v.times.received(m, now)
+		v.times.Received(m, now)
 		if _, join := m.Msg.(*wire.Join); join {
 			v.finish()
 		}
@@ -160,7 +160,7 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 // finish publishes the new state, then executes the effects.
 func (v *Volume) finish() {
 	v.publish()
-	if v.publishCircle() {
+	if v.published.updateCircle(v.rep) {
 		v.s.links.Reconsider(peerAdapter{v})
 	}
 	if v.eff.Wake != 0 {
@@ -170,40 +170,19 @@ func (v *Volume) finish() {
 	v.eff.Reset()
 }
 
-// publish makes the state machine's position visible to readers and senders.
+// publish makes the state machine's position visible to readers and senders, and acts on its changes.
 func (v *Volume) publish() {
-	// The epoch goes first. A sender reads commit and then the epoch, so if it sees the old epoch, its commit
-	// number belongs to that epoch.
-	if e := v.rep.Epoch(); v.epoch.Load() == nil || *v.epoch.Load() != e {
-		v.epoch.Store(&e)
-	}
-	// Then the commit number: a reader that still sees the old lease and the new
-	// number merely waits.
-	v.commit.Store(uint64(v.rep.Commit()))
-	v.times.committed(v.rep.Commit(), v.roundAt)
-	v.lease.Store(int64(v.rep.Lease()))
-	v.floor.Store(uint64(v.rep.Floor()))
-	if v.vow.Load() == nil || *v.vow.Load() != v.rep.Vow() {
-		e := v.rep.Vow()
-		v.vow.Store(&e)
-	}
-	v.consistent.Store(v.rep.StaleReadable())
-	v.alone.Store(v.rep.Alone())
-	v.split.Store(v.rep.Split())
-	v.hasAsync.Store(v.rep.HasAsync())
-	if stranded := v.rep.Stranded(); stranded != v.stranded.Load() {
-		v.stranded.Store(stranded)
+	wasStranded := v.published.stranded.Load()
+	v.published.update(v.rep)
+	v.times.Committed(v.rep.Commit(), v.roundAt)
+	if v.published.stranded.Load() != wasStranded {
 		v.clients.dismissStranded()
 	}
-	v.hasCopy.Store(v.rep.HasCopy())
 	if !v.becomesCopy && v.rep.NeedsImage() {
 		v.becomesCopy = true
 		v.s.openCopy(v)
 	}
-	v.size.Store(v.rep.Size())
-	v.rollback.Store(v.rep.Rollback())
-	v.mixedSeq.Store(uint64(v.rep.Mixed()))
-	if !v.isCreated && v.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
+	if !v.isCreated && v.published.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
 		v.isCreated = true
 		close(v.created)
 	}
@@ -262,9 +241,9 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.results.Deliver(e.Results[i].ID, e.Results[i])
 	}
 	for i := range e.Notes {
-		v.note(&e.Notes[i])
+		v.reporter.note(&e.Notes[i])
 	}
-	v.emitChanges(e)
+	v.reporter.emitChanges(e)
 }
 
 // store hands one batch to the journal writer, and to the ring from which the links send.
@@ -272,8 +251,8 @@ func (v *Volume) store(s *saved.Store) {
 	if v.writer.Dead() {
 		return
 	}
-	v.clientsWrote(s.Records)
-	v.times.numbered(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
+	v.activity.wrote(s.Records, v.roundAt)
+	v.times.Numbered(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))
 		return
@@ -281,31 +260,16 @@ func (v *Volume) store(s *saved.Store) {
 	v.follow(s)
 	full, failed := v.writer.Write(s)
 	if full != nil {
-		v.room.Missing(space.InJournal, full)
+		v.freeSpace.Missing(space.InJournal, full)
 	}
 	if failed != nil {
 		v.fail("journal", failed)
 	}
 }
 
-// clientsWrote records client activity, which throttles background work.
-func (v *Volume) clientsWrote(recs []*record.Record) {
-	var n int64
-	for _, r := range recs {
-		if r.Kind.ChangesImage() {
-			n += int64(len(r.Raw))
-		}
-	}
-	if n > 0 {
-		v.lastWriteAt.Store(int64(v.roundAt))
-		v.catchUp.Wrote(n)
-		v.writtenBytes.Add(n)
-	}
-}
-
 // openLog opens the volume's log once its uuid is known.
 func (v *Volume) openLog(s *saved.Store) error {
-	if s.Hard == nil || s.Hard.State.UUID.IsZero() || v.uuid.Load() != nil {
+	if s.Hard == nil || s.Hard.State.UUID.IsZero() || v.published.uuid.Load() != nil {
 		return nil
 	}
 	id := s.Hard.State.UUID
@@ -314,14 +278,14 @@ func (v *Volume) openLog(s *saved.Store) error {
 		return fmt.Errorf("open journal of volume %s: %w", id, err)
 	}
 	v.log.Store(log)
-	v.uuid.Store(&id)
+	v.published.uuid.Store(&id)
 	return nil
 }
 
 // follow updates the ring, the applier and the links for a batch.
 func (v *Volume) follow(s *saved.Store) {
 	if s.Hard != nil {
-		v.history.Store(&s.Hard.Epochs)
+		v.published.epochs.Store(&s.Hard.Epochs)
 		v.timeline.NoteInSync(s.Hard.State.InSync)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
@@ -339,7 +303,7 @@ func (v *Volume) follow(s *saved.Store) {
 			v.past.Drop("the journal begins anew, and the image may be copied from another server")
 		}
 		v.in.reset()
-		v.mixed.Add(1)
+		v.imageGen.Add(1)
 	}
 	v.ring.Add(s.Records, v.applier.Applied())
 }
@@ -351,7 +315,7 @@ func (v *Volume) retry() {
 		v.fail("journal", failed)
 	}
 	if found {
-		v.room.Found(space.InJournal)
+		v.freeSpace.Found(space.InJournal)
 		v.s.links.Restream(peerAdapter{v}) // records evicted from the ring are now in the journal
 	}
 }
@@ -369,7 +333,7 @@ func (v *Volume) trim(upto record.Seq) {
 	switch {
 	case err == nil:
 	case errors.As(err, &c):
-		v.repairer.Begin(upto, err)
+		v.transfers.mender.Begin(upto, err)
 	default:
 		v.fail("journal", err)
 	}
@@ -383,7 +347,7 @@ func (cs *clients) complete(done replica.Completion) {
 	o := opOf(done.Op)
 	if err, ok := cs.errno(done.Err); ok {
 		if err == nil && o.Fence == 0 {
-			cs.v.times.answered(o.kind, o.cost-opCost, cs.v.roundAt.Sub(o.at))
+			cs.v.times.Answered(timedAs[o.kind], o.cost-opCost, cs.v.roundAt.Sub(o.at))
 		}
 		cs.finish(o, err)
 	} else {
@@ -394,7 +358,7 @@ func (cs *clients) complete(done replica.Completion) {
 // lookUp finds the header sum of an old record for the state machine.
 func (v *Volume) lookUp(l replica.Lookup) {
 	pos, err := v.position(l.Seq)
-	if l.Mend && err != nil && v.repairer.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
+	if l.Mend && err != nil && v.transfers.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
 		return
 	}
 	if err != nil {

@@ -116,7 +116,7 @@ func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
 		<-asking
 		v.applier.Hold()
 		defer v.applier.Release()
-		if why := v.failed.Load(); why != nil {
+		if why := v.fault.reason.Load(); why != nil {
 			t.Errorf("the image was not let go of before the server gave up: %s", *why)
 		}
 	})
@@ -176,7 +176,7 @@ func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
 				trimmed <- v.log.Load().First() - 1
 			})
 			at := <-trimmed
-			if why := v.failed.Load(); why != nil {
+			if why := v.fault.reason.Load(); why != nil {
 				t.Fatalf("trim through %d of %d: %s", upto, last, *why)
 			}
 			if upto == last-4 && at != upto {
@@ -203,7 +203,7 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 		}
 		c.kill(1)
 		last := c.vol(0).log.Load().Last().Seq
-		uuid := *c.vol(0).uuid.Load()
+		uuid := *c.vol(0).published.uuid.Load()
 		for _, seq := range []record.Seq{last - 1, last} {
 			c.spoilOf(1, uuid, seq, func(v []byte) { clear(v) })
 		}

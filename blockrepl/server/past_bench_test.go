@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // pastBytes is how much of the volume these benchmarks use, in bytes.
@@ -36,7 +35,7 @@ func fill(b *testing.B, conn *Conn) {
 
 // settle waits until all that is committed is in the image.
 func settle(b *testing.B, v *Volume) {
-	if err := v.applier.Reach(b.Context(), record.Seq(v.commit.Load())); err != nil {
+	if err := v.applier.Reach(b.Context(), v.published.committed()); err != nil {
 		b.Fatal(err)
 	}
 }
@@ -116,7 +115,7 @@ func benchReadPast(b *testing.B, conn *Conn, backup bool) {
 		size, depth, reads = 256<<10, 4, pastBytes/(256<<10)
 	}
 	names := []string{"now", "bookmark", "moment"}
-	at := []string{"", conn.v.timeline.Bookmarks()[0].Name, fmt.Sprint(conn.v.commit.Load() - 1)}
+	at := []string{"", conn.v.timeline.Bookmarks()[0].Name, fmt.Sprint(conn.v.published.commit.Load() - 1)}
 	open := func(i int) (reader, func()) {
 		if i == 0 {
 			return conn, func() {}

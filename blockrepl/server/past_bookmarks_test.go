@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // bookmarksWait is how long a list waits for other servers.
@@ -55,7 +54,7 @@ func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		conn.write(0, noise(seeded(t), 4096))
 		time.Sleep(time.Minute) // in the bubble: writes gather again
 		conn.write(0, noise(seeded(t), 4096))
-		answered := record.Seq(c.vol(0).commit.Load())
+		answered := c.vol(0).published.committed()
 		if got := c.vol(0).applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}

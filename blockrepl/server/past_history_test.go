@@ -122,7 +122,7 @@ func TestRestartCountsHistoryForNoOtherServer(t *testing.T) {
 		c.await(0, "with history", func(VolumeStatus) bool { return len(c.vol(0).timeline.Bookmarks()) > 0 })
 		early := noise(r, 64<<10)
 		cl.write(0, early)
-		seq := c.vol(0).commit.Load()
+		seq := c.vol(0).published.commit.Load()
 		for range 100 {
 			cl.write(0, noise(r, 64<<10))
 		}

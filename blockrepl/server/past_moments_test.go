@@ -53,7 +53,7 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 				cl.write(int64(off), p)
 			}
 			copy(held[off:], p)
-			return state{time.Now(), c.vol(0).commit.Load(), bytes.Clone(held)}
+			return state{time.Now(), c.vol(0).published.commit.Load(), bytes.Clone(held)}
 		}
 		pause := func() { time.Sleep(time.Duration(1+r.IntN(5000)) * time.Millisecond) }
 		for range 5 {
@@ -61,12 +61,12 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 			pause()
 		}
 		c.bookmark(0, "noon")
-		noon := state{time.Now(), c.vol(0).commit.Load(), bytes.Clone(held)}
+		noon := state{time.Now(), c.vol(0).published.commit.Load(), bytes.Clone(held)}
 		time.Sleep(time.Millisecond)
 		states := []state{write()}
 		var looks []*timeline.LookBack
 		for i := range 3 {
-			c.await(i, "aware of the commit", func(VolumeStatus) bool { return c.vol(i).commit.Load() >= states[0].seq })
+			c.await(i, "aware of the commit", func(VolumeStatus) bool { return c.vol(i).published.commit.Load() >= states[0].seq })
 			l, err := c.vol(i).timeline.LookBack(t.Context(), strconv.FormatUint(states[0].seq, 10))
 			if err != nil {
 				t.Fatal(err)

@@ -100,7 +100,7 @@ func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
 
 // holds reports whether the local image can grow to size.
 func (v *Volume) holds(size int64) wire.SizeAnswer {
-	if size <= v.size.Load() {
+	if size <= v.published.size.Load() {
 		return wire.SizeAnswer{OK: true}
 	}
 	if v.witness {

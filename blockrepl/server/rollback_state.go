@@ -22,7 +22,7 @@ func (s *Server) OnRollback(f RollbackFunc) { s.rollback.Store(&f) }
 
 // PendingRollback returns the rollback in progress, or nil.
 func (v *Volume) PendingRollback() *writers.Rollback {
-	if b := v.rollback.Load(); b != nil || v.past == nil {
+	if b := v.published.rollback.Load(); b != nil || v.past == nil {
 		return b
 	}
 	// Older versions record a rollback only in the bookmark, not in the table that they store or send.
@@ -63,7 +63,7 @@ func (v *Volume) driveRollback() {
 		}
 	}
 	run := v.s.rollback.Load()
-	if v.lease.Load() == 0 || run == nil { // not the master, or not yet
+	if !v.published.hasLease() || run == nil { // not the master, or not yet
 		v.rollbackStall.Store(nil)
 		return
 	}

@@ -197,7 +197,7 @@ func TestRollbackToAMomentThatTheMasterCannotShow(t *testing.T) {
 		}
 		p := noise(r, 1<<20)
 		cl.write(1<<19, p)
-		old, seq := cl.read(0, 8<<20), c.vol(0).commit.Load()
+		old, seq := cl.read(0, 8<<20), c.vol(0).published.commit.Load()
 		cl.Leave()
 		cl.Close()
 		now := c.spoilVolume(r, old)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
@@ -44,8 +45,8 @@ type Server struct {
 	journal    *journal.Journal
 	ring       *apply.Budget
 	space      *space.Watch
-	log        *events.Log // nil until data is open
-	logMerger  logMerger   // warnings of volumes
+	log        *events.Log     // nil until data is open
+	logMerger  logmerge.Merger // warnings of volumes
 	full       fullDisks
 	lifecycle  *lifecycle.Volumes
 	healer     *heal.Healer
@@ -139,8 +140,8 @@ func (s *Server) start(ctx context.Context) error {
 		s.Go(s.runActivation)
 	}
 	for _, v := range s.all() {
-		if v.openErr.Load() != nil {
-			s.background.Go(func() { s.retryOpen(s.running, v) })
+		if v.fault.retrying() {
+			s.background.Go(func() { s.retryOpen(s.running, v, false) })
 		}
 	}
 	return nil
@@ -185,7 +186,7 @@ func (s *Server) openVolumes() (err error) {
 	var list []*Volume
 	for _, opt := range s.opt.Volumes {
 		v, err := newVolume(s, opt)
-		if err != nil && v.openErr.Load() == nil {
+		if err != nil && !v.fault.retrying() {
 			broken = append(broken, err)
 		}
 		list = append(list, v)
@@ -315,7 +316,7 @@ func (s *Server) closeAll(graceful bool) error {
 		}
 		s.log.Close()
 	}
-	s.logMerger.end()
+	s.logMerger.End()
 	if s.data != nil {
 		keep("close data directory", s.data.Close())
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -9,12 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the data directory's catalog. Does: merges volumes created or removed by command with the
-// configured ones. Goes to: Server.Start.
+// Comes from: the data directory's catalog and the journal. Does: merges volumes created or removed by command
+// with the configured ones, and lists those that are on disk but not served. Goes to: Server.Start, the status
+// and the commands that remove a volume.
 
 // entryOf converts volume options to a catalog entry.
 func (s *Server) entryOf(o *VolumeOptions) datadir.Entry {
@@ -160,22 +161,66 @@ func (v *VolumeOptions) firstLog() record.VolumeID {
 	return v.UUID
 }
 
-// findLog returns the volume's log, or nil if the volume has not been created.
-func (v *Volume) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
-	if v.opt.UUID.IsZero() {
-		return logs.Of(v.Name())
-	}
-	log, err := v.s.journal.Log(v.opt.UUID)
-	if err != nil {
-		return nil, err
-	}
-	if hard, _, err := datadir.LoadHard(log); err != nil || hard.State.Name == "" {
-		return nil, err
-	}
-	return log, nil
-}
-
 // findLogs finds the logs of the configuration's volumes by name.
 func (s *Server) findLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
 	return datadir.FindLogs(s.journal, s.tables.Load().named, s.lifecycle.Has, log)
+}
+
+// Unserved is a volume on this server's disks that it does not serve.
+type Unserved struct {
+	Name  string
+	State wire.State // from the journal; zero if that is damaged too
+	Why   error      // the catalog file's error; nil if the volume's table was removed
+}
+
+// Unserved returns these volumes, sorted by name. One whose table was removed may have been retired on
+// purpose, so it is listed only if the server has no other volume.
+func (s *Server) Unserved() (list []Unserved) {
+	for id, why := range s.lifecycle.Lost() {
+		u := Unserved{Name: why.Name, Why: why.Err}
+		if log, err := s.journal.Log(id); err == nil {
+			if hard, ok, err := datadir.LoadHard(log); ok && err == nil {
+				u.State = hard.State
+			}
+		}
+		list = append(list, u)
+	}
+	if len(s.all()) == 0 {
+		list = append(list, s.untabled()...)
+	}
+	slices.SortFunc(list, func(a, b Unserved) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}
+
+// untabled returns the volumes whose [[volume]] table was removed while this server was still a member.
+func (s *Server) untabled() (list []Unserved) {
+	logs := s.logs.Load()
+	if logs == nil {
+		return nil
+	}
+	for name, log := range logs.Whole {
+		if s.byID(log.Volume()) != nil || s.lifecycle.Has(log.Volume()) {
+			continue
+		}
+		hard, ok, err := datadir.LoadHard(log)
+		if _, member := hard.State.Member(s.opt.ID); ok && err == nil && member {
+			list = append(list, Unserved{Name: name, State: hard.State})
+		}
+	}
+	return list
+}
+
+// Untabled returns catalog entries for those volumes.
+func (h lifecycleServer) Untabled() (list []datadir.Entry) {
+	for _, u := range h.s.untabled() {
+		st := &u.State
+		o := VolumeOptions{Name: u.Name, UUID: st.UUID, Size: st.Size, OnDegraded: st.OnDegraded, Keep: st.Keep, Shared: st.Shared,
+			Image: datadir.ImageFile(h.s.opt.DataDir, u.Name), table: true}
+		for _, m := range st.Members {
+			to := map[roster.Role]*[]record.ServerID{roster.Copy: &o.Servers, roster.Witness: &o.Witnesses, roster.Async: &o.Async}[m.Role]
+			*to = append(*to, m.ID)
+		}
+		list = append(list, h.s.entryOf(&o))
+	}
+	return list
 }

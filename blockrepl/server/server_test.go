@@ -240,7 +240,7 @@ func TestOwnRecordsAreNoClientsWork(t *testing.T) {
 			t.Errorf("busy is %t after %d records of the server's own", c.vol(0).busy(), st.Last)
 		}
 		c.connect(0, "client").write(0, make([]byte, 512))
-		if c.vol(0).lastWriteAt.Load() == 0 {
+		if c.vol(0).activity.lastWriteAt.Load() == 0 {
 			t.Error("a client's write does not make the volume busy")
 		}
 	})

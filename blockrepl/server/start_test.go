@@ -205,7 +205,7 @@ func TestDamagedStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 					_, ok, err := v.log.Load().Meta(key)
 					return ok && err == nil
 				})
-				uuid := *v.uuid.Load()
+				uuid := *v.published.uuid.Load()
 				c.stop(1, false)
 				c.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), key...))
 				for range 2 { // the first start changed nothing
@@ -224,7 +224,7 @@ func TestServerOfWhichAllVolumesFailedDoesNotStart(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)
 		c.awaitHealthy(0)
-		uuid := *c.servers[0].Volume("vol0").uuid.Load()
+		uuid := *c.servers[0].Volume("vol0").published.uuid.Load()
 		c.stop(0, false)
 		c.spoilMeta(0, append(append([]byte{'m'}, uuid[:]...), "hard"...))
 		s, err := NewServer(c.options(0))

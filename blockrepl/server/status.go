@@ -4,11 +4,14 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -70,20 +73,20 @@ func (v *Volume) unreadable() Unreadable {
 	u := &v.readErrors
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	stuck, why := v.answerer.Stuck()
+	stuck, why := v.transfers.answerer.Stuck()
 	return Unreadable{u.n, u.last, stuck, why}
 }
 
 // Local returns the local status without blocking.
 func (v *Volume) Local() Local {
 	l := Local{
-		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.s.opt.journalHome(), SizeBytes: v.size.Load(), Clients: v.clients.status(), Work: v.working(),
-		JournalFull: v.room.Full(space.InJournal), ImageFull: v.room.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.finding.Now(),
-		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.answerer.Sent(), "records_mended": v.repairer.Count(),
-			"resync_queries_dropped": v.answerer.Dropped()},
+		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.s.opt.journalHome(), SizeBytes: v.published.size.Load(), Clients: v.clients.status(), Work: v.working(),
+		JournalFull: v.freeSpace.Full(space.InJournal), ImageFull: v.freeSpace.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.finding.Now(),
+		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
+			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads
-	if why := v.openErr.Load(); why != nil {
+	if why := v.fault.openErr.Load(); why != nil {
 		l.Late = *why
 	}
 	if v.scanning.Load() {
@@ -141,3 +144,89 @@ func (s *Server) Links() []client.LinkStatus {
 
 // Link returns the reason why the link to a peer is down, or "", and the number of short-lived links.
 func (s *Server) Link(id record.ServerID) (trouble string, flaps uint64) { return s.links.Status(id) }
+
+// imageHangs returns how long the image has been blocked if that exceeds the I/O timeout, otherwise 0.
+// Peers cannot see that, because the journal still accepts every write. It is only reported, since the disk
+// may just be slow.
+func (v *Volume) imageHangs() time.Duration {
+	if d := max(v.applier.Waits(), v.checkpointer.Waits()); d > v.s.opt.IOTimeout {
+		return d.Round(time.Second)
+	}
+	return 0
+}
+
+// ages caches one timestamp per peer, so that a stalled peer's record is read only once.
+type ages struct {
+	mu sync.Mutex // not held while the journal is read
+	of map[record.ServerID]lacked
+}
+
+// lacked is a record that a server lacks.
+type lacked struct {
+	seq  record.Seq
+	time int64 // when it was numbered, ns since 1970
+}
+
+// lag returns the age of the oldest record that p lacks, or a lower bound if that has been trimmed. It
+// returns 0 if p is current or the age is unknown. If hangs is set, the journal is not read.
+func (v *Volume) lag(p *replica.PeerView, hangs bool) time.Duration {
+	log := v.log.Load()
+	if p.LagRecords == 0 || log == nil {
+		return 0
+	}
+	seq := max(p.Durable+1, log.First())
+	v.ages.mu.Lock()
+	known := v.ages.of[p.Server]
+	v.ages.mu.Unlock()
+	if known.seq != seq && !hangs {
+		rec, err := log.Get(seq)
+		if err != nil { // not written yet, just trimmed, or damaged: the next status looks again
+			return 0
+		}
+		known = lacked{seq, rec.Time}
+		v.ages.mu.Lock()
+		if v.ages.of == nil {
+			v.ages.of = map[record.ServerID]lacked{}
+		}
+		v.ages.of[p.Server] = known
+		v.ages.mu.Unlock()
+	}
+	if known.seq == 0 {
+		return 0
+	}
+	return max(0, v.s.opt.Wall().Sub(time.Unix(0, known.time))) // the clock may have been set back
+}
+
+// Loss returns an upper bound on the age of the oldest write that may be missing here, and an estimate of the
+// missing bytes. Writes since the last contact with the master cannot be counted.
+func (v *Volume) Loss(r *promotion.Report) (since time.Duration, bytes int64) {
+	since = time.Duration(r.SilentFor)
+	log := v.log.Load()
+	if r.MissingFirst != 0 && log != nil {
+		if rec, err := log.Get(min(r.MissingFirst-1, log.Last().Seq)); err == nil { // it may have been trimmed
+			since = max(since, v.s.opt.Wall().Sub(time.Unix(0, rec.Time)))
+		}
+		if kept := log.Last().Seq + 1 - log.First(); kept > 0 {
+			bytes = log.Bytes() / int64(kept) * int64(r.MissingLast+1-r.MissingFirst)
+		}
+	}
+	return since, bytes
+}
+
+// unreadable counts the client reads that failed on the last in-sync server, and keeps the last error.
+type unreadable struct {
+	mu   sync.Mutex
+	n    uint64
+	last string
+}
+
+func (u *unreadable) note(v *Volume, err *image.Error) {
+	u.mu.Lock()
+	u.n++
+	first := u.n == 1
+	u.last = err.Error()
+	u.mu.Unlock()
+	if first {
+		v.logr.Error("image cannot be read, and no other server is in sync; the client gets an error", "err", err)
+	}
+}

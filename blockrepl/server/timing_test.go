@@ -9,75 +9,34 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/prometheus/client_golang/prometheus"
 )
 
-// observed returns the count and the sum of a histogram.
-func observed(t *testing.T, o prometheus.Observer) (uint64, float64) {
+// timings collects a volume's histograms.
+type timings struct{ v *Volume }
+
+func (timings) Describe(chan<- *prometheus.Desc)      {}
+func (c timings) Collect(ch chan<- prometheus.Metric) { c.v.CollectTimings(ch) }
+
+// timedWrites returns the number of measured writes, and their total time in seconds.
+func timedWrites(t *testing.T, v *Volume) (uint64, float64) {
 	t.Helper()
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(o.(prometheus.Histogram))
+	reg.MustRegister(timings{v})
 	families, err := reg.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := families[0].Metric[0].Histogram
-	return h.GetSampleCount(), h.GetSampleSum()
-}
-
-// A batch that is acknowledged in another epoch, twice, or by half is not measured again.
-func TestAcknowledgementsAreMeasuredOnce(t *testing.T) {
-	a, b := record.MustServerID("a"), record.MustServerID("b")
-	epoch := record.Epoch{Counter: 3, Server: a}
-	m := newTimes()
-	batch := func(id uint64, first, last record.Seq) *saved.Store {
-		s := &saved.Store{ID: id}
-		for seq := first; seq <= last; seq++ {
-			s.Records = append(s.Records, &record.Record{Header: record.Header{Seq: seq, Epoch: epoch}})
+	for _, f := range families {
+		for _, m := range f.Metric {
+			if f.GetName() == "blockrepl_volume_request_seconds" && m.Label[0].GetValue() == "write" {
+				return m.Histogram.GetSampleCount(), m.Histogram.GetSampleSum()
+			}
 		}
-		return s
 	}
-	ack := func(e record.Epoch, seq record.Seq, at replica.Time) {
-		m.received(replica.Received{Peer: b, Msg: &wire.Ack{Epoch: e, Durable: record.Pos{Seq: seq}}}, at)
-	}
-	counted := func(id record.ServerID) uint64 {
-		n, _ := observed(t, m.acks.WithLabelValues(id.String()))
-		return n
-	}
-	const ms = replica.Time(time.Millisecond)
-	m.numbered(a, epoch, batch(1, 5, 7), 1*ms)
-	m.numbered(a, epoch, batch(2, 8, 8), 2*ms)
-	ack(record.Epoch{Counter: 2, Server: a}, 8, 3*ms)
-	ack(epoch, 6, 3*ms)
-	if n := counted(b); n != 0 {
-		t.Errorf("%d records of b measured before a batch was whole", n)
-	}
-	ack(epoch, 7, 4*ms)
-	ack(epoch, 7, 5*ms)
-	ack(epoch, 8, 6*ms)
-	m.stored(a, 1, 6*ms)
-	if n := counted(b); n != 4 {
-		t.Errorf("%d records of b measured, want 4", n)
-	}
-	if n := counted(a); n != 3 {
-		t.Errorf("%d records of a measured, want 3", n)
-	}
-	m.committed(7, 9*ms)
-	if n, sum := observed(t, m.commit()); n != 3 || sum < 0.0239 || sum > 0.0241 {
-		t.Errorf("%d commits measured, %v s together, want 3 of 8 ms", n, sum)
-	}
-	// A slave numbers nothing.
-	m.numbered(b, epoch, batch(3, 9, 9), 10*ms)
-	m.committed(9, 11*ms)
-	if n, _ := observed(t, m.commit()); n != 4 {
-		t.Errorf("%d commits measured, want 4", n)
-	}
+	return 0, 0
 }
 
 // The loop and the connections skip some readings of the clocks. A write must not get the time of one
@@ -93,7 +52,7 @@ func TestWritesCarryTheirOwnTime(t *testing.T) {
 				time.Sleep(7 * time.Millisecond) // in the bubble; less than a tick
 				sent := time.Now()
 				conn.write(0, noise(seeded(t), 4096))
-				last := record.Seq(c.vol(0).commit.Load())
+				last := c.vol(0).published.committed()
 				recs, err := c.vol(0).records(nil, last, last, 1, 0)
 				if err != nil {
 					t.Fatal(err)
@@ -102,7 +61,7 @@ func TestWritesCarryTheirOwnTime(t *testing.T) {
 					t.Errorf("server %d: a write sent at %v has the time %v", i, sent, at)
 				}
 			}
-			if n, sum := observed(t, c.vol(i).times.requests[OpWrite]()); n != 3 || sum >= 0.007 {
+			if n, sum := timedWrites(t, c.vol(i)); n != 3 || sum >= 0.007 {
 				t.Errorf("server %d: %d writes took %v s, which includes the pauses between them", i, n, sum)
 			}
 		}

@@ -31,7 +31,7 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.Ver
 	}
 	end := v.finding.Begin()
 	standing, _ := v.Findings(ctx, &view.Config.Roster) // the vote does not depend on a peer's admin API
-	r := &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Self: view.Self, Answers: &v.extents, Epoch: view.Epoch,
+	r := &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Self: view.Self, Answers: &v.transfers.extents, Epoch: view.Epoch,
 		Voters: votersOf(&view.Config.Roster, standing), LinkTo: v.linkTo, Repair: q.Repair, Log: v.logr}
 	if err := v.chooseSource(ctx, r, &view, q.From); err != nil {
 		return client.VerifyReport{}, err
@@ -136,5 +136,5 @@ func (v *Volume) compare(ctx context.Context, r *resync.Verification) (resync.Di
 func (v *Volume) noteDifference(peer record.ServerID, bytes, first int64, repaired bool) {
 	n := &replica.Note{Text: "image differs from another copy", Warn: true, Args: []any{
 		"master", peer.String(), "bytes", bytes, "first", first, "repaired", repaired}}
-	v.in.call(func() { v.note(n) }) // dropped if the volume is stopping
+	v.in.call(func() { v.reporter.note(n) }) // dropped if the volume is stopping
 }

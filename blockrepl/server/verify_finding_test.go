@@ -158,7 +158,7 @@ func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
 		if rep := c.verify(1, false); rep.DifferentBytes != resync.Block {
 			t.Fatalf("one rotten block: %+v", rep)
 		}
-		uuid := *c.vol(1).uuid.Load()
+		uuid := *c.vol(1).published.uuid.Load()
 		c.stop(1, false)
 		c.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), "verify"...))
 		wantWarnings := func(want int) {

@@ -62,7 +62,7 @@ func (fakeMaster) Done() <-chan struct{} { return nil }
 
 func (l fakeMaster) Send(_ uint64, msg wire.Message) {
 	m := l.answer(msg.(*wire.HashQuery))
-	l.v.extents.Deliver(m.ID, m)
+	l.v.transfers.extents.Deliver(m.ID, m)
 }
 
 // A master's answer was written into an image that followed another one by then,
@@ -85,8 +85,8 @@ func TestVerifyRepairsNothingAcrossAnAcceptedLoss(t *testing.T) {
 			c.connect(1, "client").write(1<<20, []byte("new"))
 			return &wire.ExtentData{ID: q.ID, Offset: q.Offset, Length: q.Length, Applied: lost, Chunks: []wire.Chunk{{Offset: 0, Length: resync.Block, Zero: true}}}
 		}}
-		found, err := v.compare(t.Context(), &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Answers: &v.extents, Log: v.logr,
-			Source: l, Trust: true, Epoch: *v.epoch.Load(), Repair: true})
+		found, err := v.compare(t.Context(), &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Answers: &v.transfers.extents, Log: v.logr,
+			Source: l, Trust: true, Epoch: *v.published.epoch.Load(), Repair: true})
 		if !errors.Is(err, replica.ErrRefused) || found.Bytes != 0 {
 			t.Errorf("verify across an accepted loss: %+v, %v", found, err)
 		}

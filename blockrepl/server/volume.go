@@ -23,8 +23,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -41,38 +47,64 @@ import (
 type Volume struct {
 	s     *Server
 	names atomic.Pointer[names]
-	tag   uint64
+	tag   uint64        // identifies the volume in peer messages
 	opt   VolumeOptions // as opened; options returns the current names
 	began time.Time
 	logr  *slog.Logger
 
-	disks     // the image, the journal's log and their writers
-	machine   // the state machine
-	published // its state, for other goroutines
-	copying   // resync, verify and repair
-	watching  // status, metrics and log
+	// The path of a write, in its order.
+	clients      clients
+	in           *inbox
+	rep          *replica.Replica // the state machine; owned by the loop
+	published    published        // its position, for other goroutines
+	ring         apply.Ring       // the newest records, in memory
+	writer       *apply.Writer
+	log          atomic.Pointer[journal.Log] // nil if it could not be opened
+	applier      *apply.Applier
+	img          *image.Image // nil if opening failed or this server is a witness
+	checkpointer *apply.Checkpointer
 
-	in *inbox
+	// Owned by the loop.
+	eff         replica.Effects
+	nextTick    replica.Time
+	roundAt     replica.Time  // when the last round began
+	subs        []*replica.Op // scratch for Submit
+	isCreated   bool          // created is closed
+	becomesCopy bool          // openCopy was called
 
-	catchUp        peer.CatchUpLimit // kept records sent while clients write
-	clients        clients
-	results        pending.Answers[replica.Result] // of commands
+	// The image. imageGen grows whenever anything but a record changes it; reads in flight are then repeated.
+	imageGen     atomic.Uint64
+	lv, pool     lvm.Name    // the image and its thin pool; zero unless package lvm holds it
+	witness      bool        // there is no image, since this server holds no data of the volume
+	scanning     atomic.Bool // scanBlank is running
+	initializing atomic.Bool // an init or a restore is running, so the content is incomplete
+	sampler      *apply.Sampler
+	freeSpace    *space.Account
+	past         *past.Past // nil without an image
+
+	// Commands and background work.
+	results        pending.Answers[replica.Result]
 	sizing         sizing
-	timeline       *timeline.Timeline
 	identityChecks identityChecks
-	rollbackStall  atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
-	scanning       atomic.Bool                   // the image is being scanned for content (volume_blank.go)
+	transfers      transfers
+	timeline       *timeline.Timeline
+	archiver       *archiver.Archiver // nil: there is no archive
+	activity       activity
 
-	archiver     *archiver.Archiver // nil: there is no archive
-	writtenBytes atomic.Int64       // bytes of clients' changes since the start
+	// For the status, the metrics and the log.
+	reporter      reporter
+	times         *timing.Times
+	works         resync.Works
+	finding       finding
+	ages          ages
+	readErrors    unreadable
+	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 
 	wg       sync.WaitGroup // all goroutines but the loop
+	created  chan struct{}  // closed by the loop once the volume exists and its size is known
 	stopping chan struct{}  // closed by stop
 	loopDone chan struct{}
-	created  chan struct{} // closed by the loop once the volume exists and its size is known
-	failOnce [2]sync.Once
-	failed   atomic.Pointer[string] // the reason, once the volume has failed
-	broken   chan struct{}          // closed on failure
+	fault    fault
 }
 
 // newVolume opens a volume without starting it. On error it still returns the volume, in a failed state that
@@ -80,19 +112,18 @@ type Volume struct {
 // that cannot be opened is retried (volume_reopen.go).
 func newVolume(s *Server, opt VolumeOptions) (*Volume, error) {
 	v := bareVolume(s, opt)
-	return v, v.openAll(s.logs.Load())
+	return v, v.openAll(s.logs.Load(), false)
 }
 
 // openAll opens the log and the image, and builds the state machine.
-func (v *Volume) openAll(logs *datadir.FoundLogs) error {
-	saved, broken := v.open(logs)
+func (v *Volume) openAll(logs *datadir.FoundLogs, wantsImage bool) error {
+	saved, broken := opener{Volume: v, wantsImage: wantsImage}.open(logs)
 	v.assemble(saved)
 	if broken == nil {
 		return nil
 	}
 	if broken.what == "image" {
-		why := broken.what + ": " + broken.err.Error()
-		v.openErr.Store(&why)
+		v.fault.openFailed(broken)
 	}
 	v.fail(broken.what, broken.err) // the loop's first event
 	return fmt.Errorf("volume %q: %w", v.Name(), broken.err)
@@ -101,14 +132,14 @@ func (v *Volume) openAll(logs *datadir.FoundLogs) error {
 func bareVolume(s *Server, opt VolumeOptions) *Volume {
 	v := &Volume{
 		s: s, tag: opt.tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), stopping: make(chan struct{}), created: make(chan struct{}),
-		broken: make(chan struct{}),
+		fault: fault{happened: make(chan struct{})},
 	}
 	v.works.Clock = s.opt.Clock
-	v.times = newTimes()
+	v.times = timing.New()
 	v.names.Store(namesOf(&opt))
-	v.logr = slog.New(named{s.opt.Logger.Handler(), v})
+	v.logr = s.logMerger.Logger(s.opt.Logger.Handler(), v.Name)
 	v.finding.Keep = v.keepFinding
-	v.waits.look.Store(true)
+	v.reporter.init(v)
 	return v
 }
 
@@ -120,11 +151,11 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
 	v.timeline = v.newTimeline()
-	history := slices.Clone(saved.Hard.Epochs)
-	v.history.Store(&history)
+	epochs := slices.Clone(saved.Hard.Epochs)
+	v.published.epochs.Store(&epochs)
 	v.archiver = v.newArchiver()
-	v.addRoom()
-	now := v.room.Now()
+	v.watchSpace()
+	now := v.freeSpace.Now()
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, PeerTimeout: s.opt.PeerTimeout,
@@ -143,13 +174,11 @@ func (v *Volume) assemble(saved saved.Start) {
 	}
 	v.clients.init(v)
 	v.rep = replica.New(cfg, saved, s.opt.Clock())
-	v.story = events.NewStory(s.opt.ID, &saved.Hard.State)
-	v.catchUp = peer.NewCatchUpLimit()
-	v.copier = resync.NewCopier(resyncAdapter{v}, v.img, &v.extents, s.resyncSlots, s.opt.Clock)
-	v.repairer = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
-	v.answerer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
+	v.reporter.story = events.NewStory(s.opt.ID, &saved.Hard.State)
+	v.activity.catchUp = peer.NewCatchUpLimit()
+	v.transfers.init(v)
 	v.publish()
-	v.publishCircle()
+	v.published.updateCircle(v.rep)
 }
 
 // start starts the goroutines.
@@ -189,19 +218,40 @@ func (v *Volume) untilStop() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
+// fault is a volume's failure on this server, which lasts until the volume is reopened.
+type fault struct {
+	journal, image sync.Once
+	reason         atomic.Pointer[string] // of the first failure; nil before
+	happened       chan struct{}          // closed at the first failure
+	openErr        atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
+}
+
+// record notes a failure of the image or the journal, and calls first if that part has not failed before.
+func (f *fault) record(what string, err error, first func(why string)) {
+	once := &f.journal
+	if what == "image" {
+		once = &f.image
+	}
+	once.Do(func() {
+		why := fmt.Sprintf("%s: %v", what, err)
+		if f.reason.CompareAndSwap(nil, &why) {
+			close(f.happened)
+		}
+		first(why)
+	})
+}
+
+// openFailed notes a failed attempt to open the image.
+func (f *fault) openFailed(e *failure) { f.openErr.Store(new(e.what + ": " + e.err.Error())) }
+
+// retrying reports whether the image could not be opened, and is being retried.
+func (f *fault) retrying() bool { return f.openErr.Load() != nil }
+
 // fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,
 // because the state machine does not track read-only ones.
 func (v *Volume) fail(what string, err error) {
-	i := 0
-	if what == "image" {
-		i = 1
-	}
-	v.failOnce[i].Do(func() {
-		why := fmt.Sprintf("%s: %v", what, err)
-		if v.failed.CompareAndSwap(nil, &why) {
-			close(v.broken)
-		}
-		late := v.openErr.Load() != nil
+	v.fault.record(what, err, func(why string) {
+		late := v.fault.retrying()
 		if !late { // otherwise the state machine's note suffices
 			v.logr.Error("volume failed", "what", what, "err", err)
 		}
@@ -241,10 +291,10 @@ var ErrStopped = apply.ErrStopped
 func (v *Volume) Members() []record.ServerID { return v.opt.all() }
 
 // Exported reports whether clients may open the volume here. Witnesses and removed members have no copy.
-func (v *Volume) Exported() bool { return v.hasCopy.Load() }
+func (v *Volume) Exported() bool { return v.published.hasCopy.Load() }
 
 // Size returns the current size in bytes.
-func (v *Volume) Size() int64 { return v.size.Load() }
+func (v *Volume) Size() int64 { return v.published.size.Load() }
 
 // handOver asks the state machine to stop, and waits up to handoverTimeout for its answer.
 func (v *Volume) handOver(ctx context.Context, handover bool) {
@@ -273,7 +323,7 @@ func (v *Volume) awaitCommit(ctx context.Context) {
 // drain waits for the applier, fsyncs the image and stores a checkpoint, so that the next start has nothing
 // to redo.
 func (v *Volume) drain(ctx context.Context) {
-	if !v.applier.Wait(ctx) || v.failed.Load() != nil || v.img == nil {
+	if !v.applier.Wait(ctx) || v.fault.reason.Load() != nil || v.img == nil {
 		return
 	}
 	if err := v.checkpointer.Sync(); err != nil {
@@ -293,9 +343,7 @@ func (v *Volume) drain(ctx context.Context) {
 // The links must already be closed. running reports whether start was called.
 func (v *Volume) stop(running bool) {
 	v.clients.abortAll("the server stops")
-	v.copier.Stop()
-	v.answerer.Stop()
-	v.repairer.Stop()
+	v.transfers.stop()
 	v.in.close()
 	if running {
 		<-v.loopDone
@@ -305,10 +353,10 @@ func (v *Volume) stop(running bool) {
 		close(v.stopping)
 		v.wg.Wait()
 	}
-	callAll(v.lines.Due(v.s.opt.Clock(), true))
+	v.reporter.close()
 	v.results.Close(replica.Result{Err: ErrStopped})
 	v.ring.Clear()
-	v.room.Close()
+	v.freeSpace.Close()
 	if v.img == nil {
 		return
 	}

@@ -1,9 +1,6 @@
 package server
 
 import (
-	"context"
-	"log/slog"
-	"maps"
 	"slices"
 	"time"
 
@@ -55,24 +52,6 @@ func (h lifecycleServer) Call(e *datadir.Entry) {
 	})
 }
 
-// named is a log handler that adds the volume's current name, and merges warnings across volumes.
-type named struct {
-	slog.Handler
-	of *Volume
-}
-
-func (h named) Handle(ctx context.Context, r slog.Record) error {
-	if r.Level >= slog.LevelWarn {
-		return h.of.s.logMerger.handle(ctx, h.Handler, h.of.Name(), r)
-	}
-	return h.Handler.WithAttrs([]slog.Attr{slog.String("volume", h.of.Name())}).Handle(ctx, r)
-}
-
-func (h named) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return named{h.Handler.WithAttrs(attrs), h.of}
-}
-func (h named) WithGroup(name string) slog.Handler { return named{h.Handler.WithGroup(name), h.of} }
-
 // Uses reports whether a client may still use the name. Shortly after a restart it assumes so, since
 // disconnected clients are not persisted.
 func (i lifecycleVolume) Uses(name string) bool {
@@ -90,25 +69,4 @@ func (i lifecycleVolume) Uses(name string) bool {
 		}
 	}
 	return slices.Contains(i.v.opt.also, name) && time.Since(i.v.began) < lifecycle.OldNameKept
-}
-
-// caller identifies a client and the volume name that it used.
-type caller struct{ export, identity string }
-
-// cutOffMax bounds the clients that are remembered as cut off; beyond it the others count as gone.
-const cutOffMax = 1024
-
-// noteLeft remembers a client that may reconnect. The caller holds mu.
-func (cs *clients) noteLeft(c *Conn) {
-	key := caller{c.info.Export, c.info.Identity}
-	if c.left.Load() {
-		delete(cs.cutOff, key)
-		return
-	}
-	if len(cs.cutOff) >= cutOffMax {
-		maps.DeleteFunc(cs.cutOff, func(_ caller, at time.Time) bool { return time.Since(at) >= lifecycle.OldNameKept })
-	}
-	if len(cs.cutOff) < cutOffMax {
-		cs.cutOff[key] = time.Now()
-	}
 }

@@ -7,9 +7,13 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -20,6 +24,13 @@ import (
 // Comes from: newVolume. Does: reads a volume's journal, marks and image, and decides whether to trust them.
 // Goes to: the state machine, as saved.Start.
 
+// opener is one attempt to open a volume's files.
+type opener struct {
+	*Volume
+	retried    bool // an earlier attempt has logged the findings
+	wantsImage bool // open the image even if the saved role is witness
+}
+
 // failure names the part that failed.
 type failure struct {
 	what string
@@ -27,7 +38,7 @@ type failure struct {
 }
 
 // open loads the saved state and opens the image. If only the image fails, the state is still returned.
-func (v *Volume) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
+func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	var start saved.Start
 	var expect datadir.Image
 	log, err := v.findLog(logs)
@@ -63,7 +74,7 @@ func (v *Volume) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 }
 
 // load reads the saved state and checks it against the marks.
-func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
+func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	if log == nil {
 		// A volume has no uuid until it is created.
 		var err error
@@ -85,7 +96,7 @@ func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 		return start, expect, err
 	}
 	v.log.Store(log)
-	v.uuid.Store(&start.Hard.State.UUID)
+	v.published.uuid.Store(&start.Hard.State.UUID)
 	start.DistrustReason = v.s.data.Marks.Forgotten(log, &start)
 	if start.DistrustReason != "" && !v.retried {
 		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.DistrustReason)
@@ -96,7 +107,7 @@ func (v *Volume) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 // openImage opens the image, or creates it for a new volume. A missing image of an existing volume is not
 // recreated, since its disk may not be mounted yet. An image is distrusted if it is empty, has content
 // unknown to the journal, or differs from the samples of the last checkpoint.
-func (v *Volume) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
+func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
 	known := !start.Hard.State.Epoch.IsZero()
 	size := v.opt.Size
 	if known {
@@ -163,7 +174,7 @@ func ImageThere(path string) error {
 
 // emptied durably records that the image was empty, before it is recreated. Otherwise a crash would leave an
 // image that looks valid.
-func (v *Volume) emptied(start *saved.Start) error {
+func (v opener) emptied(start *saved.Start) error {
 	if start.DistrustReason != "" {
 		return nil // already distrusted
 	}
@@ -178,4 +189,71 @@ func (v *Volume) emptied(start *saved.Start) error {
 		return fmt.Errorf("note that it was empty: %w", err)
 	}
 	return nil
+}
+
+// findLog returns the volume's log, or nil if the volume has not been created.
+func (v opener) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
+	if v.opt.UUID.IsZero() {
+		return logs.Of(v.Name())
+	}
+	log, err := v.s.journal.Log(v.opt.UUID)
+	if err != nil {
+		return nil, err
+	}
+	if hard, _, err := datadir.LoadHard(log); err != nil || hard.State.Name == "" {
+		return nil, err
+	}
+	return log, nil
+}
+
+// holdsNothing reports whether this server is a witness without data. A former copy keeps its data.
+func (v opener) holdsNothing(saved *saved.Start) bool {
+	if v.wantsImage || saved.Last.Seq != 0 {
+		return false
+	}
+	if saved.Hard.State.IsZero() {
+		return slices.Contains(v.opt.Witnesses, v.s.opt.ID)
+	}
+	m, ok := saved.Hard.State.Member(v.s.opt.ID)
+	return ok && m.Role == roster.Witness
+}
+
+// unseen returns the status text for an image with unknown content.
+func unseen(path string) string {
+	return fmt.Sprintf("the image %s has content, and the journal knows nothing of it", path)
+}
+
+// scanBlank reads a new volume's device or allocated file, the only way to know that it is blank. The state
+// machine then creates the volume; if there is content, the operator must run init. The scan stops at the
+// first non-zero byte, or when init or a peer creates the volume.
+func (v *Volume) scanBlank() {
+	defer v.scanning.Store(false)
+	w := v.works.Begin("look", v.img.Size())
+	defer w.End()
+	found, off, err := resync.LookBlank(v.img, w, func() bool {
+		select {
+		case <-v.stopping:
+		case <-v.created:
+		default:
+			return false
+		}
+		return true
+	})
+	switch {
+	case err != nil:
+		v.logr.Error("the image cannot be read, so nobody knows whether it is blank", "err", err)
+	case found == resync.HasContent:
+		v.logr.Warn("the image has content, and the journal knows nothing of it", "image", v.opt.Image, "offset", off)
+	}
+	if found != resync.Blank {
+		return
+	}
+	v.logr.Info("the image is new: it holds nothing but zeroes", "image", v.opt.Image)
+	v.in.post(replica.Blank{})
+	seen := make(chan struct{})
+	v.in.call(func() { close(seen) })
+	select {
+	case <-seen:
+	case <-v.stopping:
+	}
 }

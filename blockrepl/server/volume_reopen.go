@@ -7,11 +7,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
-// Comes from: volumes whose image could not be opened at startup, because the device was busy or absent.
-// Does: retries, and replaces the failed volume on success. Goes to: the server's volume set and its open
-// links.
+// Comes from: a volume without an image. Either the device was busy or absent at startup, or this server was a
+// witness and the operator has made it a copy. Does: opens the volume again, and replaces the old one. Goes
+// to: the server's volume set and its open links.
 //
 // A volume that fails later is not retried: it needs a redo, and a failed fsync is final.
 
@@ -48,12 +49,11 @@ func (s *Server) all() []*Volume { return s.volumesNow().list }
 
 // retryOpen retries opening v's image until it succeeds or ctx ends. Each volume has its own goroutine,
 // because opening a device may hang.
-func (s *Server) retryOpen(ctx context.Context, v *Volume) {
+func (s *Server) retryOpen(ctx context.Context, v *Volume, wantsImage bool) {
 	for wait := reopenMin; clock.Sleep(ctx, wait); wait = min(2*wait, reopenMax) {
-		again, broken := v.reopen()
+		again, broken := v.reopen(wantsImage)
 		if broken != nil {
-			why := broken.what + ": " + broken.err.Error()
-			v.openErr.Store(&why)
+			v.fault.openFailed(broken)
 			continue
 		}
 		if !s.exchange(ctx, v, again) {
@@ -68,10 +68,9 @@ func (s *Server) retryOpen(ctx context.Context, v *Volume) {
 }
 
 // reopen is like newVolume, but does not repeat the first attempt's log lines.
-func (v *Volume) reopen() (*Volume, *failure) {
+func (v *Volume) reopen(wantsImage bool) (*Volume, *failure) {
 	again := bareVolume(v.s, v.options())
-	again.retried, again.wantsImage = true, v.wantsImage
-	saved, broken := again.open(v.s.logs.Load())
+	saved, broken := opener{Volume: again, retried: true, wantsImage: wantsImage}.open(v.s.logs.Load())
 	if broken == nil {
 		again.assemble(saved)
 	}
@@ -108,4 +107,38 @@ func (s *Server) stopOpening() {
 		s.stopRunning()
 		return nil
 	})
+}
+
+// openCopy replaces a witness volume with one that has an image.
+func (s *Server) openCopy(v *Volume) {
+	v.logr.Info("this server becomes a copy")
+	s.background.Go(func() { // Stop cancels this before it ends the loops
+		again := s.replaceWitness(v)
+		for _, l := range s.links.Up() { // peers are waiting for replies to messages that the old volume dropped
+			l.Close("a witness became a copy here")
+		}
+		if again != nil && again.fault.retrying() {
+			s.retryOpen(s.running, again, true)
+		}
+	})
+}
+
+// replaceWitness stops v before opening its successor, which must see everything v promised and accepted. It
+// returns nil if the server is stopping or the volume was removed.
+func (s *Server) replaceWitness(v *Volume) *Volume {
+	var again *Volume
+	s.links.Exchange(func() peer.Volume {
+		if s.running.Err() != nil || !slices.Contains(s.all(), v) {
+			return nil
+		}
+		v.stop(true)
+		again = bareVolume(s, v.options())
+		logs, err := s.findLogs(s.opt.Logger)
+		if err != nil { // opening it as new would forget its promises
+			logs = &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
+		}
+		_ = again.openAll(logs, true) // the volume reports its own failure and is retried
+		return s.replace(v, again)
+	})
+	return again
 }

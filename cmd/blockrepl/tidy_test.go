@@ -72,6 +72,8 @@ var layers = map[string][]string{
 	"blockrepl/cluster/heal":      {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
 	"blockrepl/cluster/lifecycle": {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/lvm", "blockrepl/core/roster"},
 	"blockrepl/cluster/archiver":  {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
+	"blockrepl/base/logmerge":     {},
+	"blockrepl/report/timing":     {"journal/record", "blockrepl/core/"},
 	"blockrepl/cluster/timeline":  {"journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
 	"blockrepl/store/archive":     {"journal/record"},                                                 // knows no server: a program can read archives with it
 	"blockrepl/report/overview":   {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports

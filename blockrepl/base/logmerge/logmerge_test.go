@@ -1,4 +1,4 @@
-package server
+package logmerge
 
 import (
 	"fmt"
@@ -13,18 +13,16 @@ import (
 func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := make(chan string, 16)
-		text := slog.NewTextHandler(lineWriter(func(line []byte) { logged <- strings.TrimSpace(string(line)) }), &slog.HandlerOptions{ReplaceAttr: func(_ []string, at slog.Attr) slog.Attr {
+		text := slog.NewTextHandler(lineSink(logged), &slog.HandlerOptions{ReplaceAttr: func(_ []string, at slog.Attr) slog.Attr {
 			if at.Key == slog.TimeKey {
 				return slog.Attr{}
 			}
 			return at
 		}})
-		s := &Server{opt: Options{Logger: slog.New(text)}}
+		var m Merger
 		var logs []*slog.Logger
 		for i := range 4 {
-			v := &Volume{s: s, opt: VolumeOptions{Name: fmt.Sprint("v", i)}}
-			v.names.Store(namesOf(&v.opt))
-			logs = append(logs, slog.New(named{text, v}))
+			logs = append(logs, m.Logger(text, func() string { return fmt.Sprint("v", i) }))
 		}
 		want := func(lines ...string) {
 			t.Helper()
@@ -52,8 +50,16 @@ func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
 		want("level=WARN msg=\"image fails\" volumes=\"v1 v2 v3\" path=/disks/v3.img")
 		logs[0].Warn("full")
 		logs[1].Warn("full", "free", 3)
-		s.logMerger.end()
+		m.End()
 		logs[2].Warn("full")
 		want("level=WARN msg=full volume=v0", "level=WARN msg=full volume=v1 free=3", "level=WARN msg=full volume=v2")
 	})
+}
+
+// lineSink receives each line that is written.
+type lineSink chan<- string
+
+func (l lineSink) Write(p []byte) (int, error) {
+	l <- strings.TrimSpace(string(p))
+	return len(p), nil
 }

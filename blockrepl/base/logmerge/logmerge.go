@@ -1,4 +1,6 @@
-package server
+// Package logmerge merges a warning that many volumes log together, as when a server dies. The first is
+// written immediately, the rest as one line a second later.
+package logmerge
 
 import (
 	"context"
@@ -10,10 +12,6 @@ import (
 	"time"
 )
 
-// Comes from: the loggers of all volumes. Does: merges a warning that many volumes log together, as when a
-// server dies. The first is written immediately, the rest as one line a second later. Goes to: the server's
-// log.
-
 const (
 	// mergeWait is how long warnings are gathered after the first.
 	mergeWait = time.Second
@@ -21,8 +19,8 @@ const (
 	mergeMax = 256
 )
 
-// logMerger gathers the warnings. The zero value is ready.
-type logMerger struct {
+// Merger gathers the warnings. The zero value is ready.
+type Merger struct {
 	mu    sync.Mutex // nothing is written under it
 	lines map[string]*mergedLine
 	ended bool
@@ -37,15 +35,41 @@ type mergedLine struct {
 	log    slog.Handler // the handler for newest
 }
 
+// Logger returns a logger that writes to h and adds a volume's current name to each line.
+func (a *Merger) Logger(h slog.Handler, volume func() string) *slog.Logger {
+	return slog.New(handler{h, a, volume})
+}
+
+type handler struct {
+	slog.Handler
+	merger *Merger
+	volume func() string
+}
+
+func (h handler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level >= slog.LevelWarn {
+		return h.merger.handle(ctx, h.Handler, h.volume(), r)
+	}
+	return h.Handler.WithAttrs([]slog.Attr{slog.String("volume", h.volume())}).Handle(ctx, r)
+}
+
+func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return handler{h.Handler.WithAttrs(attrs), h.merger, h.volume}
+}
+
+func (h handler) WithGroup(name string) slog.Handler {
+	return handler{h.Handler.WithGroup(name), h.merger, h.volume}
+}
+
 // handle writes a volume's warning to log, now or with those of others.
-func (a *logMerger) handle(ctx context.Context, log slog.Handler, volume string, r slog.Record) error {
+func (a *Merger) handle(ctx context.Context, log slog.Handler, volume string, r slog.Record) error {
 	if key := mergeKey(volume, &r); a.gathers(key, log, volume, &r) {
 		return nil
 	}
 	return log.WithAttrs([]slog.Attr{slog.String("volume", volume)}).Handle(ctx, r)
 }
 
-func (a *logMerger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
+func (a *Merger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.lines[key]
@@ -67,7 +91,7 @@ func (a *logMerger) gathers(key string, log slog.Handler, volume string, r *slog
 }
 
 // write writes the line of the others, if there are any.
-func (a *logMerger) write(key string) {
+func (a *Merger) write(key string) {
 	a.mu.Lock()
 	l := a.lines[key]
 	delete(a.lines, key)
@@ -93,8 +117,8 @@ func (a *logMerger) write(key string) {
 	_ = l.log.Handle(context.Background(), r) // as slog does
 }
 
-// end flushes pending lines. Later warnings are written immediately.
-func (a *logMerger) end() {
+// End flushes pending lines. Later warnings are written immediately.
+func (a *Merger) End() {
 	a.mu.Lock()
 	a.ended = true
 	var keys []string

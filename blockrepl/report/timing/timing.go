@@ -1,4 +1,6 @@
-package server
+// Package timing measures how long each stage on the path of a request takes. The metrics show from it where
+// a slow volume spends its time.
+package timing
 
 import (
 	"sync"
@@ -13,14 +15,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: each stage on the path of a request. Does: records how long the stage took. Goes to:
-// the metrics, which show where a slow volume spends its time.
-
-// times holds the measurements of one volume on this server.
-type times struct {
+// Times holds the measurements of one volume on this server. Numbered, Stored, Received and
+// Committed belong to the volume's loop; the other methods are safe for concurrent use.
+type Times struct {
 	histograms []prometheus.Collector // all those behind the fields below
 
-	requests                      [OpZero + 1]series // of local clients, by OpKind or opRead; holes count as zeroes
+	requests                      [Zero + 1]series // of local clients, by Kind
 	commit, journal, image, apply series
 	acks                          *prometheus.HistogramVec // by server
 
@@ -30,21 +30,30 @@ type times struct {
 	batches batches
 }
 
-// opRead indexes reads beside the kinds of changes.
-const opRead OpKind = 0
+// Kind is the kind of a client request.
+type Kind uint8
+
+// The kinds of requests.
+const (
+	Read Kind = iota
+	Write
+	Trim
+	Zero
+)
 
 // timeBuckets double from 16 µs to 17 s.
 var timeBuckets = prometheus.ExponentialBuckets(16e-6, 2, 21)
 
-func newTimes() *times {
-	t := &times{}
+// New returns empty measurements.
+func New() *Times {
+	t := &Times{}
 	metric := func(name, help string, labels ...string) *prometheus.HistogramVec {
 		h := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "blockrepl_" + name, Help: help, Buckets: timeBuckets}, labels)
 		t.histograms = append(t.histograms, h)
 		return h
 	}
 	requests := metric("volume_request_seconds", "How long requests of clients here took.", "kind")
-	for kind, name := range map[OpKind]string{opRead: "read", OpWrite: "write", OpTrim: "trim", OpZero: "zero"} {
+	for kind, name := range map[Kind]string{Read: "read", Write: "write", Trim: "trim", Zero: "zero"} {
 		t.requests[kind] = newSeries(requests, name)
 	}
 	fsyncs := metric("volume_fsync_seconds", "How long fsyncs took here, of the journal or the image.", "of")
@@ -65,19 +74,16 @@ func newSeries(h *prometheus.HistogramVec, labels ...string) series {
 
 func (s series) observe(took time.Duration) { s().Observe(max(0, took).Seconds()) }
 
-// answered records a successful client request.
-func (t *times) answered(kind OpKind, bytes int64, took time.Duration) {
-	if kind == OpHole {
-		kind = OpZero
-	}
+// Answered records a successful client request.
+func (t *Times) Answered(kind Kind, bytes int64, took time.Duration) {
 	t.requests[kind].observe(took)
-	if kind == opRead {
+	if kind == Read {
 		t.reads.Add(1)
 		t.read.Add(uint64(bytes))
 		return
 	}
 	t.writes.Add(1)
-	if kind == OpWrite {
+	if kind == Write {
 		t.written.Add(uint64(bytes))
 	}
 }
@@ -110,8 +116,8 @@ func (b batch) observe(h prometheus.Observer, now replica.Time) {
 // batchesMax bounds the tracked batches; further ones are not measured.
 const batchesMax = 1024
 
-// numbered notes a batch that self has numbered in epoch.
-func (t *times) numbered(self record.ServerID, epoch record.Epoch, s *saved.Store, now replica.Time) {
+// Numbered notes a batch that self has numbered in epoch.
+func (t *Times) Numbered(self record.ServerID, epoch record.Epoch, s *saved.Store, now replica.Time) {
 	b := &t.batches
 	if epoch != b.epoch {
 		*b = batches{epoch: epoch, list: b.list[:0], acked: map[record.ServerID]record.Seq{}}
@@ -121,8 +127,8 @@ func (t *times) numbered(self record.ServerID, epoch record.Epoch, s *saved.Stor
 	}
 }
 
-// stored notes that this server's journal has the batches through id.
-func (t *times) stored(self record.ServerID, id uint64, now replica.Time) {
+// Stored notes that this server's journal has the batches through id.
+func (t *Times) Stored(self record.ServerID, id uint64, now replica.Time) {
 	for _, b := range t.batches.list {
 		if b.id > id {
 			return
@@ -131,14 +137,14 @@ func (t *times) stored(self record.ServerID, id uint64, now replica.Time) {
 	}
 }
 
-// received records a peer's acknowledgement.
-func (t *times) received(m replica.Received, now replica.Time) {
+// Received records a peer's acknowledgement.
+func (t *Times) Received(m replica.Received, now replica.Time) {
 	if ack, ok := m.Msg.(*wire.Ack); ok && ack.Epoch == t.batches.epoch {
 		t.acknowledged(m.Peer, ack.Durable.Seq, now)
 	}
 }
 
-func (t *times) acknowledged(server record.ServerID, through record.Seq, now replica.Time) {
+func (t *Times) acknowledged(server record.ServerID, through record.Seq, now replica.Time) {
 	before := t.batches.acked[server]
 	if through <= before || len(t.batches.list) == 0 {
 		return
@@ -154,13 +160,35 @@ func (t *times) acknowledged(server record.ServerID, through record.Seq, now rep
 	t.batches.acked[server] = through
 }
 
-// committed records the commit latency of the batches through seq.
-func (t *times) committed(seq record.Seq, now replica.Time) {
+// Committed records the commit latency of the batches through seq.
+func (t *Times) Committed(seq record.Seq, now replica.Time) {
 	list, done := t.batches.list, 0
 	for ; done < len(list) && list[done].last <= seq; done++ {
 		list[done].observe(t.commit(), now)
 	}
 	if done > 0 {
 		t.batches.list = list[:copy(list, list[done:])]
+	}
+}
+
+// JournalSynced records an fsync of the journal.
+func (t *Times) JournalSynced(took time.Duration) { t.journal.observe(took) }
+
+// ImageSynced records an fsync of the image.
+func (t *Times) ImageSynced(took time.Duration) { t.image.observe(took) }
+
+// Applied records a write to the image.
+func (t *Times) Applied(took time.Duration) { t.apply.observe(took) }
+
+// Requests returns the number of answered reads and changes.
+func (t *Times) Requests() (reads, writes uint64) { return t.reads.Load(), t.writes.Load() }
+
+// Bytes returns the bytes of the answered reads and writes.
+func (t *Times) Bytes() (read, written uint64) { return t.read.Load(), t.written.Load() }
+
+// Collect sends the histograms to ch. The volume label is added only here, because a volume can be renamed.
+func (t *Times) Collect(volume string, ch chan<- prometheus.Metric) {
+	for _, h := range t.histograms {
+		prometheus.WrapCollectorWith(prometheus.Labels{"volume": volume}, h).Collect(ch)
 	}
 }

@@ -9,11 +9,41 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a request for the events of the cluster. Does: queries each peer's event log. Goes to: the
-// reply, with an error for each peer that did not answer.
+// Comes from: the volumes, startup, shutdown and commands. Does: adds their events to this server's event log
+// (package events), and reads it together with those of the peers. Goes to: package admin.
+
+func (s *Server) emit(e client.StateChange) { s.log.Add(e) }
+
+func (v *Volume) emit(e client.StateChange) {
+	e.Volume = v.Name()
+	v.s.emit(e)
+}
+
+func (s *Server) emitStart() {
+	e := client.StateChange{Kind: client.EventStarted, Text: "the server started", Args: map[string]string{"version": s.opt.Version}}
+	if !s.log.Stopped() {
+		e.Warn, e.Text = true, "the server started; before, it had not stopped in order"
+	}
+	s.emit(e)
+}
+
+// emitLifecycle emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
+func (s *Server) emitLifecycle(was, e *datadir.Entry, heard bool) {
+	kind, text := client.EventRestored, "the volume was restored"
+	var args map[string]string
+	switch {
+	case e.IsRemoved():
+		kind, text = client.EventRemoved, "the volume was removed"
+	case !was.IsRemoved():
+		kind, text, args = client.EventRenamed, was.Name+" is called "+e.Name+" now", map[string]string{"from": was.Name, "to": e.Name}
+	}
+	change := fmt.Sprintf("%012d", e.Change)
+	s.emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
+}
 
 // Events returns the notes in this server's event log, oldest first.
 func (s *Server) Events() []client.StateChange {

@@ -12,20 +12,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: timing.go, the journal, the ring and the links. Does: exposes their measurements. Goes to: the
+// Comes from: package timing, the journal, the ring and the links. Does: exposes their measurements. Goes to: the
 // metrics of package admin.
 
-// CollectTimings sends the volume's latency histograms to ch. The volume label is added only here,
-// because a volume can be renamed.
+// CollectTimings sends the volume's latency histograms to ch.
 func (v *Volume) CollectTimings(ch chan<- prometheus.Metric) {
-	for _, h := range v.times.histograms {
-		prometheus.WrapCollectorWith(prometheus.Labels{"volume": v.Name()}, h).Collect(ch)
-	}
+	v.times.Collect(v.Name(), ch)
 }
 
 // Traffic returns the bytes read and written by local clients, and the bytes sent for resyncs.
 func (v *Volume) Traffic() (read, written, resynced uint64) {
-	return v.times.read.Load(), v.times.written.Load(), v.answerer.Sent()
+	read, written = v.times.Bytes()
+	return read, written, v.transfers.answerer.Sent()
 }
 
 // Cloned returns the bytes that the image took from the journal without writing them again.
@@ -38,7 +36,7 @@ func (v *Volume) Cloned() uint64 {
 
 // Requests returns the number of completed reads and changes of local clients.
 func (v *Volume) Requests() (reads, writes uint64) {
-	return v.times.reads.Load(), v.times.writes.Load()
+	return v.times.Requests()
 }
 
 // Space returns the disk space of the local copy, or nil if there is none or it cannot be measured.
