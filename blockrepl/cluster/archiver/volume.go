@@ -34,8 +34,8 @@ type Volume interface {
 	// State returns the volume's position without blocking.
 	State() State
 	ViewSoon(context.Context) (replica.View, error)
-	// Writers returns the identities that have written to the volume.
-	Writers(context.Context) ([]string, error)
+	// Writers returns the identities that have attached to the volume, each with its newest generation.
+	Writers(context.Context) (map[string]record.Seq, error)
 	// Busy reports whether clients have written lately.
 	Busy() bool
 	// Suspect reports whether verify found that the local image may be damaged.
