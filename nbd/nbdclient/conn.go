@@ -37,6 +37,8 @@ type Request struct {
 	Data     []byte // Len bytes: the source of a Write or the destination of a Read
 	Err      error  // the answer: nil, or a *ReplyError
 
+	Extents []Extent // the answer to a BlockStatus: at least one, and perhaps less than Len bytes
+
 	got int64 // bytes of a Read that came
 }
 
@@ -96,7 +98,7 @@ func (c *Conn) Send(r *Request) error {
 	if r.Off < 0 || r.Len < 0 || r.Len > MaxLen || (r.Cmd == Read || r.Cmd == Write) && int64(len(r.Data)) != r.Len {
 		return fmt.Errorf("send request %d: %d bytes at %d, with %d of data", r.Cmd, r.Len, r.Off, len(r.Data))
 	}
-	r.Err, r.got = nil, 0
+	r.Err, r.Extents, r.got = nil, nil, 0
 	c.cookie++
 	c.mu.Lock()
 	c.pending[c.cookie] = r
@@ -182,6 +184,8 @@ func (c *Conn) simple() (*Request, error) {
 		r.Err = newReplyError(errno, "")
 	case r.Cmd == Read && c.structured:
 		return nil, fmt.Errorf("%w: simple reply to a read", ErrProtocol)
+	case r.Cmd == BlockStatus:
+		return nil, fmt.Errorf("%w: simple reply to a block status", ErrProtocol)
 	case r.Cmd == Read:
 		if _, err := io.ReadFull(c.in, r.Data); err != nil {
 			return nil, fmt.Errorf("read %d bytes of data: %w", r.Len, err)
@@ -207,6 +211,9 @@ func (c *Conn) chunk() (*Request, error) {
 	if r.Cmd == Read && r.Err == nil && r.got != r.Len {
 		return nil, fmt.Errorf("%w: %d bytes for a read of %d", ErrProtocol, r.got, r.Len)
 	}
+	if r.Cmd == BlockStatus && r.Err == nil && r.Extents == nil {
+		return nil, fmt.Errorf("%w: block status without extents", ErrProtocol)
+	}
 	return r, nil
 }
 
@@ -227,6 +234,8 @@ func (c *Conn) content(r *Request, kind uint16, n int64) error {
 		p, err := c.place(r, -1)
 		clear(p)
 		return err
+	case kind == proto.ChunkBlockStatus && r.Cmd == BlockStatus:
+		return c.extents(r, n)
 	case kind&proto.ChunkErrorBit != 0 && n >= 6 && n <= answerMax:
 		b := make([]byte, n)
 		if _, err := io.ReadFull(c.in, b); err != nil {

@@ -207,3 +207,21 @@ func TestUnsoundRepliesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestBlockStatusSeparatesDataFromZeroes(t *testing.T) {
+	h := greet(t, serve(t, nbdtest.NewMemDisk(nbd.Info{Size: diskBytes}))())
+	if err := errors.Join(h.StructuredReplies(), h.SelectAllocation("vol0")); err != nil {
+		t.Fatal(err)
+	}
+	c, err := h.Go("vol0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const part = 64 << 10
+	do(t, c, &nbdclient.Request{Cmd: nbdclient.Write, Off: 2 * part, Len: part, Data: bytes.Repeat([]byte{1}, part)})
+	q := &nbdclient.Request{Cmd: nbdclient.BlockStatus, Off: part, Len: 4 * part}
+	do(t, c, q)
+	if want := []nbdclient.Extent{{Len: part, Zero: true}, {Len: part}, {Len: 2 * part, Zero: true}}; q.Err != nil || !slices.Equal(q.Extents, want) {
+		t.Errorf("got %v, %v; want %v", q.Extents, q.Err, want)
+	}
+}
