@@ -16,6 +16,7 @@
 //	lease.go             publishing to a node, and fencing the previous one
 //	node.go              the node service: information, statistics, expansion
 //	stage.go, publish.go from a kernel device to the pod's path
+//	format.go, extents.go  deciding that a volume is blank, and formatting it
 //	devices.go           kernel devices, kept connected
 //	mounts.go, luks.go   the mount table; encryption
 package main

@@ -39,6 +39,12 @@ const (
 	// scanWait bounds the search for a snapshot's name in other volumes; those not reached are skipped.
 	scanWait = 3 * time.Second
 
+	// Before formatting, the driver asks for the extents of extentsBytes at a time, waits extentsWait for each answer,
+	// and reads the allocated ones in pieces of pieceBytes.
+	extentsBytes = 2 << 30
+	extentsWait  = time.Minute
+	pieceBytes   = mib
+
 	// Devices are numbered from deviceFirst, which leaves /dev/nbd0 and its neighbours to the host.
 	deviceFirst = 128
 	devicesMax  = 4096

@@ -36,23 +36,20 @@ func (d *device) top() string {
 	return d.path
 }
 
-// openLUKS opens the encrypted device, and formats it first if it is empty.
+// openLUKS opens the encrypted device, and formats it first if it is blank.
 func (n *node) openLUKS(d *device, passphrase string) error {
 	if d.decrypted() != "" {
 		return nil
 	}
-	format, err := n.format(d)
-	switch {
-	case err != nil:
-		return err
-	case format == "" && !d.ReadOnly:
+	kind, err := n.formatOnce(d, luksFormat, func(path string) error {
 		// By default cryptsetup takes up to 1 GiB of memory and two seconds for each volume that it opens.
-		err := cryptsetup(passphrase, "luksFormat", "--batch-mode", "--type=luks2", "--key-file=-",
-			"--pbkdf=argon2id", "--pbkdf-memory=32768", "--pbkdf-force-iterations=4", d.path)
-		if err != nil {
-			return err
-		}
-	case format != "crypto_LUKS":
+		return cryptsetup(passphrase, "luksFormat", "--batch-mode", "--type=luks2", "--key-file=-",
+			"--pbkdf=argon2id", "--pbkdf-memory=32768", "--pbkdf-force-iterations=4", path)
+	})
+	if err != nil {
+		return err
+	}
+	if kind != luksFormat {
 		return status.Errorf(codes.FailedPrecondition, "volume %s is not encrypted; use a storage class without encryption for it", d.Volume)
 	}
 	// With the key in the kernel's keyring, resizing would need the passphrase again.

@@ -100,7 +100,8 @@ func (r *rig) boot(n int) *machine {
 	scripts := must(filepath.Abs(machineScripts))(t)
 	cmd := exec.Command(scripts+"/boot.sh", kernelDir(t), "mem=512M", "seccomp=auto", "quiet", "uml_dir=/dev/shm", "umid=machine", "con=null", "con0=null,fd:1",
 		"vec0:transport=tap,ifname="+tap+",depth=64,gro=1", "rootfstype=hostfs", "rootflags=/", "ro", "init="+scripts+"/init.sh",
-		"NAME=node", "ADDRESS="+m.subnet+"2", "KERNEL="+kernelDir(t), "PROGRAM="+must(program())(t), "GUEST="+must(os.Executable())(t))
+		"NAME=node", "ADDRESS="+m.subnet+"2", "KERNEL="+kernelDir(t), "TOOLS="+filepath.Join(kernelDir(t), "../tools"),
+		"PROGRAM="+must(program())(t), "GUEST="+must(os.Executable())(t))
 	// In namespaces of its own, all of it ends with its first process, and that with the test binary.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS}
 	console := must(os.Create(filepath.Join(t.TempDir(), "console")))(t)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -101,28 +100,4 @@ func attribute(device, name string) (n int64, err error) {
 		_, err = fmt.Sscan(string(text), &n)
 	}
 	return n, internal(err)
-}
-
-// startsEmpty reports whether the first block of top is empty. It guards formatting, because blkid gives the same
-// answer for an empty device, unknown data and a read error. top is the device base, or decrypts it. A sector that was
-// never written then reads as noise, and is zero in base.
-func startsEmpty(top, base string) (bool, error) {
-	topSectors, topErr := attribute(top, "size")
-	baseSectors, baseErr := attribute(base, "size")
-	plain, plainErr := readBlock(top, 0)
-	stored, storedErr := readBlock(base, (baseSectors-topSectors)*sectorBytes)
-	for i := 0; i < len(plain); i += sectorBytes {
-		if slices.Max(plain[i:i+sectorBytes]) != 0 && slices.Max(stored[i:i+sectorBytes]) != 0 {
-			return false, nil
-		}
-	}
-	return true, cmp.Or(topErr, baseErr, plainErr, storedErr)
-}
-
-func readBlock(path string, offset int64) ([]byte, error) {
-	block := make([]byte, 4096)
-	return block, withDevice(path, func(f *os.File) error {
-		_, err := f.ReadAt(block, offset)
-		return err
-	})
 }

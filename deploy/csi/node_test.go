@@ -147,6 +147,7 @@ func TestKindsOfVolumes(t *testing.T) {
 		{"Encrypted", testEncrypted}, {"EncryptedRaw", testEncryptedRaw},
 		{"XFSBesideItsClone", testXFS}, {"ReadOnly", testReadOnly},
 		{"SharedRaw", testSharedRaw}, {"PodReturnsToItsOldNode", testReturn}, {"UnknownDataIsNotFormatted", testUnknownData},
+		{"DataFarFromTheStartIsNotFormatted", testDistantData}, {"InterruptedFormattingIsRepeated", testInterruptedFormat},
 		{"RemovedVolumeFailsItsRequests", testRemoved},
 	} {
 		passed := t.Run(test.name, func(sub *testing.T) {

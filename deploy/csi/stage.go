@@ -123,15 +123,31 @@ func (n *node) mountStaging(d *device, staging string, a access, passphrase stri
 		return internal(err)
 	}
 	if a.block {
-		return n.bind(d.top(), stagedNode(staging), true, false)
+		return n.bindRaw(d, staging)
 	}
-	format, err := n.format(d)
-	fsType := cmp.Or(a.fs, format, "ext4")
+	return n.mountFileSystem(d, staging, a)
+}
+
+func (n *node) bindRaw(d *device, staging string) error {
+	top, err := diskAt(d.top())
+	if err == nil && !d.ReadOnly {
+		err = top.eraseFlag() // it would mark the pod's data as the remains of a mkfs
+	}
+	if err != nil {
+		return err
+	}
+	return n.bind(top.path, stagedNode(staging), true, false)
+}
+
+// mountFileSystem does not use the library's FormatAndMount, which would format on blkid's word alone.
+func (n *node) mountFileSystem(d *device, staging string, a access) error {
+	want := cmp.Or(a.fs, "ext4")
+	fsType, err := n.formatOnce(d, want, func(path string) error { return mkfs(want, path) })
 	switch {
 	case err != nil:
 		return err
-	case format != "" && format != fsType, fsType != "ext4" && fsType != "xfs":
-		return status.Errorf(codes.FailedPrecondition, "volume %s holds %s, and not %s; use a storage class like that of its source", d.Volume, format, cmp.Or(a.fs, "ext4 or xfs"))
+	case a.fs != "" && a.fs != fsType, mkfsOptions[fsType] == nil:
+		return status.Errorf(codes.FailedPrecondition, "volume %s holds %s, and not %s; use a storage class like that of its source", d.Volume, fsType, cmp.Or(a.fs, "ext4 or xfs"))
 	}
 	var options []string
 	if fsType == "xfs" {
@@ -139,26 +155,16 @@ func (n *node) mountStaging(d *device, staging string, a access, passphrase stri
 	}
 	if a.readOnly {
 		options = append(options, "ro")
+	} else if !slices.Contains(a.flags, "ro") {
+		if err := fsck(d.top()); err != nil {
+			return err
+		}
 	}
-	err = n.mounter.FormatAndMountSensitive(d.top(), staging, fsType, options, a.flags)
-	if err != nil && a.readOnly && format != "" && !slices.Contains(a.flags, "norecovery") {
+	err = n.mounter.MountSensitive(d.top(), staging, fsType, options, a.flags)
+	if err != nil && a.readOnly && !slices.Contains(a.flags, "norecovery") {
 		return status.Errorf(codes.Internal, "%v; if it is a copy of a mounted volume, mount it once as ReadWriteOnce to replay its journal", err)
 	}
 	return internal(err)
-}
-
-// format returns the kind of content at the top of d, or "" if it is safe to format.
-func (n *node) format(d *device) (string, error) {
-	device := d.top()
-	format, err := n.mounter.GetDiskFormat(device)
-	if err != nil || format != "" {
-		return format, internal(err)
-	}
-	empty, err := startsEmpty(device, d.path)
-	if err == nil && !empty {
-		err = status.Errorf(codes.FailedPrecondition, "%s holds unknown data, which formatting would destroy; use it as a raw block volume", device)
-	}
-	return "", err
 }
 
 func (n *node) NodeUnstageVolume(ctx context.Context, q *csi.NodeUnstageVolumeRequest) (*csi.NodeUnstageVolumeResponse, error) {
