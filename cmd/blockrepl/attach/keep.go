@@ -152,6 +152,9 @@ func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	switch {
 	case !taken && a.sockets == nil:
 		a.standby = standby{conn, time.Now().Add(standbyFor)}
+		if a.local != nil {
+			a.standby.until = time.Now().Add(localStandbyFor)
+		}
 		return
 	case !taken:
 		conn.sockets.close()

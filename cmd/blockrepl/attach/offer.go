@@ -6,7 +6,11 @@ import "time"
 // it drops the replacement without an error, and never announces anything again. So one offer is not enough.
 
 // standbyFor is how long a standby connection is offered. It bounds the delay that a restarted process survives.
-const standbyFor = 30 * time.Second
+// It is shorter for a Local: a host may have hundreds, and each standby counts towards its server's limit.
+const (
+	standbyFor      = 30 * time.Second
+	localStandbyFor = 5 * time.Second
+)
 
 // standby is a connection that the kernel was not seen to take while it had one from an earlier process. This process
 // cannot see whether that one is dead. The zero value is none.
