@@ -86,7 +86,7 @@ func (d *driver) deleteSnapshot(id string) error {
 	return errOf(d.DeleteSnapshot(d.ctx(), &csi.DeleteSnapshotRequest{SnapshotId: id}))
 }
 
-func (d *driver) lease(c *claim, node string) (map[string]string, error) {
+func (d *driver) grant(c *claim, node string) (map[string]string, error) {
 	r, err := d.ControllerPublishVolume(d.ctx(), &csi.ControllerPublishVolumeRequest{VolumeId: c.VolumeId, NodeId: node, VolumeCapability: c.capability()})
 	return r.GetPublishContext(), err
 }
@@ -99,7 +99,7 @@ func (d *driver) revoke(c *claim, node string) error {
 type pod struct {
 	*claim
 	controller, node *driver
-	lease, secrets   map[string]string
+	grant, secrets   map[string]string
 	staging, path    string
 	readOnly         bool
 }
@@ -108,18 +108,18 @@ type pod struct {
 func (d *driver) schedule(c *claim, node *driver) *pod {
 	d.t.Helper()
 	dir := filepath.Join(node.socket+".d", c.name)
-	p := &pod{claim: c, controller: d, node: node, lease: must(d.lease(c, node.nodeID))(d.t), staging: dir + "/staging", path: dir + "/pod"}
+	p := &pod{claim: c, controller: d, node: node, grant: must(d.grant(c, node.nodeID))(d.t), staging: dir + "/staging", path: dir + "/pod"}
 	must(node.machine.call("Mkdir", p.staging))(d.t)
 	return p
 }
 
 func (p *pod) stage() error {
-	return errOf(p.node.NodeStageVolume(p.node.ctx(), &csi.NodeStageVolumeRequest{VolumeId: p.VolumeId, PublishContext: p.lease,
+	return errOf(p.node.NodeStageVolume(p.node.ctx(), &csi.NodeStageVolumeRequest{VolumeId: p.VolumeId, PublishContext: p.grant,
 		StagingTargetPath: p.staging, VolumeCapability: p.capability(), VolumeContext: p.VolumeContext, Secrets: p.secrets}))
 }
 
 func (p *pod) publish() error {
-	return errOf(p.node.NodePublishVolume(p.node.ctx(), &csi.NodePublishVolumeRequest{VolumeId: p.VolumeId, PublishContext: p.lease,
+	return errOf(p.node.NodePublishVolume(p.node.ctx(), &csi.NodePublishVolumeRequest{VolumeId: p.VolumeId, PublishContext: p.grant,
 		StagingTargetPath: p.staging, TargetPath: p.path, VolumeCapability: p.capability(), VolumeContext: p.VolumeContext, Readonly: p.readOnly}))
 }
 

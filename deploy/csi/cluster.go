@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,29 +16,29 @@ import (
 // cluster is the servers, reached through the one on this host. Its methods return gRPC errors.
 type cluster struct{ admin *client.Client }
 
-// survey is the state of all servers and volumes at one time.
-type survey struct {
+// clusterState is the state of all servers and volumes at one time.
+type clusterState struct {
 	client.ClusterStatus
 	began time.Time
 }
 
-func (c cluster) survey(ctx context.Context) (*survey, error) {
+func (c cluster) readState(ctx context.Context) (*clusterState, error) {
 	began := time.Now()
 	s, err := c.admin.ClusterStatus(ctx, "")
-	return &survey{s, began}, rpcError(err, codes.Unavailable)
+	return &clusterState{s, began}, rpcError(err, codes.Unavailable)
 }
 
 // server returns a server's status, which is empty if the cluster has no such server.
-func (s *survey) server(id string) client.ServerStatus {
+func (s *clusterState) server(id string) client.ServerStatus {
 	if i := slices.IndexFunc(s.Servers, func(s client.ServerStatus) bool { return s.Server == id }); i >= 0 {
 		return s.Servers[i]
 	}
 	return client.ServerStatus{}
 }
 
-// find surveys the cluster for one volume; see lookUp.
-func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *survey, error) {
-	s, err := c.survey(ctx)
+// find reads the cluster's state, and looks one volume up in it.
+func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *clusterState, error) {
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -47,7 +48,7 @@ func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *s
 
 // lookUp returns the volume with an id. The error is NotFound only if the volume is certainly gone. Only its own
 // servers know a volume, so it is Unavailable if a silent server may have it.
-func (c cluster) lookUp(ctx context.Context, s *survey, id string) (*client.ClusterVolume, error) {
+func (c cluster) lookUp(ctx context.Context, s *clusterState, id string) (*client.ClusterVolume, error) {
 	if !volumeID.MatchString(id) {
 		return nil, status.Errorf(codes.NotFound, "no volume has the id %q: want a UUID, as in `blockrepl volume list --json`", id)
 	}
@@ -68,6 +69,28 @@ func (c cluster) lookUp(ctx context.Context, s *survey, id string) (*client.Clus
 	return nil, status.Errorf(codes.NotFound, "cluster %s has no volume %s", s.Cluster, id)
 }
 
+// lookUpSnapshot returns the bookmark with an id. As in lookUp, NotFound means that it is certainly gone.
+func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text string) (v *client.ClusterVolume, b client.Bookmark, err error) {
+	id, err := parseSnapshotID(text)
+	if err != nil {
+		return nil, b, err
+	}
+	if v, err = c.lookUp(ctx, s, id.volume); err != nil {
+		return nil, b, err
+	}
+	list, err := c.admin.Bookmarks(ctx, v.Name)
+	switch i := slices.IndexFunc(list.Bookmarks, id.matches); {
+	case err != nil:
+		return nil, b, rpcError(err, codes.Unavailable)
+	case i >= 0:
+		return v, list.Bookmarks[i], nil
+	case len(list.Silent) > 0:
+		return nil, b, status.Errorf(codes.Unavailable, "snapshot %s of volume %s is on no server that answers; start or replace these: %s",
+			id.bookmark, v.Name, strings.Join(slices.Sorted(maps.Keys(list.Silent)), ", "))
+	}
+	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `blockrepl events %[1]s`", v.Name, id.bookmark)
+}
+
 // removed returns the name under which a removed volume is kept, or "".
 func (c cluster) removed(ctx context.Context, id string) (string, error) {
 	list, err := c.admin.Volumes(ctx)
@@ -80,7 +103,7 @@ func (c cluster) removed(ctx context.Context, id string) (string, error) {
 }
 
 // rpcError translates a server's error, or nil. A refusal gets the code refused. "Not found" means "try again":
-// requests name only a volume that a survey has just found, and the next survey settles whether it is gone.
+// requests name only a volume that the cluster's state has just shown, and the next attempt finds out whether it is gone.
 func rpcError(err error, refused codes.Code) error {
 	if err == nil {
 		return nil

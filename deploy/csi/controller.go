@@ -40,12 +40,12 @@ func (*controller) ControllerGetCapabilities(context.Context, *csi.ControllerGet
 	return &csi.ControllerGetCapabilitiesResponse{Capabilities: list}, nil
 }
 
-func describe(s *survey, v *client.ClusterVolume) *csi.Volume {
+func describe(s *clusterState, v *client.ClusterVolume) *csi.Volume {
 	return &csi.Volume{VolumeId: v.UUID, CapacityBytes: v.SizeBytes, AccessibleTopology: []*csi.Topology{topologyOf(s.Cluster, nil)}}
 }
 
 // withVolume calls do with the volume of an id, while no other call for that volume runs.
-func (c *controller) withVolume(ctx context.Context, id string, do func(*client.ClusterVolume, *survey) error) error {
+func (c *controller) withVolume(ctx context.Context, id string, do func(*client.ClusterVolume, *clusterState) error) error {
 	if err := required("volume_id", id); err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 
 // DeleteVolume refuses while the volume has snapshots, since they would go with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		list, err := c.admin.Bookmarks(ctx, v.Name)
 		if err != nil {
 			return rpcError(err, codes.Unavailable)
@@ -99,7 +99,7 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, q *csi.Controll
 		return nil, invalid("capacity_range is missing")
 	}
 	out := &csi.ControllerExpandVolumeResponse{NodeExpansionRequired: true} // even a raw device must be resized
-	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) (err error) {
+	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) (err error) {
 		if v.SizeBytes >= r.GetRequiredBytes() && (r.GetLimitBytes() == 0 || v.SizeBytes <= r.GetLimitBytes()) {
 			out.CapacityBytes = v.SizeBytes
 			return nil
@@ -113,7 +113,7 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, q *csi.Controll
 }
 
 func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.ControllerModifyVolumeRequest) (*csi.ControllerModifyVolumeResponse, error) {
-	return &csi.ControllerModifyVolumeResponse{}, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+	return &csi.ControllerModifyVolumeResponse{}, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		p, err := parseParameters(nil, q.GetMutableParameters())
 		if err != nil || p.settings == (client.SetRequest{}) {
 			return err
@@ -128,7 +128,7 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.Vali
 		return nil, invalid("volume_capabilities is missing")
 	}
 	out := &csi.ValidateVolumeCapabilitiesResponse{}
-	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		n, err := parseNeeds(q.GetVolumeCapabilities(), q.GetVolumeContext()[encryptionKey] == luks)
 		if err == nil {
 			_, err = parseParameters(q.GetParameters(), q.GetMutableParameters())
@@ -150,7 +150,7 @@ func notShared(v *client.ClusterVolume) error {
 
 // ListVolumes lists the volumes that the driver has created.
 func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
-	s, err := c.survey(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (c *controller) GetCapacity(ctx context.Context, q *csi.GetCapacityRequest)
 	if err != nil {
 		return nil, err
 	}
-	s, err := c.survey(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -52,13 +52,13 @@ func (r *rig) wantBookmarks(c *claim, want int) []client.Bookmark {
 	return list
 }
 
-// open connects with a lease as a node's kernel would, and returns a function that writes.
-func (r *rig) open(c *claim, server string, lease map[string]string) (write func(string) error) {
+// open connects with a grant as a node's kernel would, and returns a function that writes.
+func (r *rig) open(c *claim, server string, grant map[string]string) (write func(string) error) {
 	r.t.Helper()
 	socket := must(net.Dial("unix", r.nbd(server).Target()))(r.t)
 	r.t.Cleanup(func() { socket.Close() })
 	socket.SetDeadline(time.Now().Add(patience))
-	conn, refused := must(nbdclient.Greet(socket))(r.t).Go(must(parseLease(c.VolumeId, lease, false))(r.t).String())
+	conn, refused := must(nbdclient.Greet(socket))(r.t).Go(must(parseGrant(c.VolumeId, grant, false))(r.t).String())
 	return func(text string) error {
 		if refused != nil {
 			return refused
@@ -71,7 +71,7 @@ func (r *rig) open(c *claim, server string, lease map[string]string) (write func
 	}
 }
 
-func TestOnlyTheNewestLeaseWrites(t *testing.T) {
+func TestOnlyTheNewestGrantWrites(t *testing.T) {
 	t.Parallel()
 	r := startRig(t, "abcd", time.Minute)
 	d := r.startController("d")
@@ -83,14 +83,14 @@ func TestOnlyTheNewestLeaseWrites(t *testing.T) {
 		}
 	}
 
-	first := must(d.lease(c, "a/one"))(t)
+	first := must(d.grant(c, "a/one"))(t)
 	one := r.open(c, "a", first)
 	check(t, one("first"))
 	d.restart()
-	if again := must(d.lease(c, "a/one"))(t); again[tokenKey] != first[tokenKey] {
+	if again := must(d.grant(c, "a/one"))(t); again[tokenKey] != first[tokenKey] {
 		t.Fatalf("a repeated call granted %v after %v", again, first)
 	}
-	wantCode(t, "publish to a second node", errOf(d.lease(c, "d/two")), codes.FailedPrecondition)
+	wantCode(t, "publish to a second node", errOf(d.grant(c, "d/two")), codes.FailedPrecondition)
 	check(t, d.revoke(c, "d/two"))
 	check(t, one("first"))
 	check(t, d.revoke(c, "a/one"))
@@ -98,10 +98,10 @@ func TestOnlyTheNewestLeaseWrites(t *testing.T) {
 	refused("its next connection", r.open(c, "a", first))
 
 	// Node two connects and then hangs. The orchestrator forgets to unpublish it.
-	second := must(d.lease(c, "d/two"))(t)
+	second := must(d.grant(c, "d/two"))(t)
 	idle := r.open(c, "d", second)
-	third := must(d.lease(c, "b/three"))(t)
-	refused("a node that lost its lease before its first write", idle)
+	third := must(d.grant(c, "b/three"))(t)
+	refused("a node that lost its grant before its first write", idle)
 	r.wantData(c, []byte("first"))
 	check(t, d.revoke(c, "d/two"))
 	check(t, r.open(c, "b", third)("third"))
@@ -111,15 +111,15 @@ func TestOnlyTheNewestLeaseWrites(t *testing.T) {
 	d.snapshot(c, "now")
 	must(r.admin.Rollback(t.Context(), volumeName("db"), client.RollbackRequest{To: snapshotName("now"), Force: true}))(t)
 	var before map[string]string
-	await(t, "the rollback is over", func() (err error) { before, err = d.lease(c, "a/one"); return err })
-	after := must(d.lease(c, "d/two"))(t)
-	refused("the earlier of two leases after a rollback", r.open(c, "a", before))
+	await(t, "the rollback is over", func() (err error) { before, err = d.grant(c, "a/one"); return err })
+	after := must(d.grant(c, "d/two"))(t)
+	refused("the earlier of two grants after a rollback", r.open(c, "a", before))
 	check(t, r.open(c, "d", after)("after"))
 
 	byHand := must((&client.Opener{Client: "admin", Takeover: true}).Open(t.Context(), volumeName("db"), r.nbd("c")))(t)
 	defer byHand.Close()
 	must(byHand.WriteAt([]byte("repair"), 0))(t)
-	wantCode(t, "publish a volume that an operator has attached", errOf(d.lease(c, "a/one")), codes.FailedPrecondition)
+	wantCode(t, "publish a volume that an operator has attached", errOf(d.grant(c, "a/one")), codes.FailedPrecondition)
 }
 
 func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
@@ -212,7 +212,7 @@ func TestIDsAreNotConfusedWhenNamesReturn(t *testing.T) {
 
 	now := d.create(claim{name: "db"})
 	check(t, d.delete(old))
-	wantCode(t, "publish a deleted volume", errOf(d.lease(old, "a/one")), codes.NotFound)
+	wantCode(t, "publish a deleted volume", errOf(d.grant(old, "a/one")), codes.NotFound)
 	list := must(d.ListVolumes(d.ctx(), &csi.ListVolumesRequest{}))(t).Entries
 	if len(list) != 1 || list[0].Volume.VolumeId != now.VolumeId || now.VolumeId == old.VolumeId {
 		t.Errorf("got %v, want only %s", list, now.VolumeId)

@@ -12,6 +12,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// CreateVolume checks the request, and then runs these steps in the background (jobs.go):
+//
+//  1. run looks for the volume. If an earlier attempt has made it, only step 4 is left.
+//  2. Without a source, createEmpty asks the servers for the volume, with its master near the pod.
+//  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
+//     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content into it, and rename
+//     it to NAME when it is complete.
+//  4. finish grows the volume to the requested size, and sets the rules for placing its copies.
+//
+// A pod then gets the volume through grant.go, stage.go and publish.go.
+
 // healAfterDefault is the servers' default for volumes that they place, but not for those with named servers.
 const healAfterDefault = time.Hour
 
@@ -47,41 +58,41 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 	return &csi.CreateVolumeResponse{Volume: v}, err
 }
 
-func (n *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, error) {
-	n.progress = progress
-	source := n.request.GetVolumeContentSource()
-	s, err := n.survey(ctx)
+func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, error) {
+	c.progress = progress
+	source := c.request.GetVolumeContentSource()
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if !reachable(s.Cluster, n.request.GetAccessibilityRequirements()) {
+	if !reachable(s.Cluster, c.request.GetAccessibilityRequirements()) {
 		return nil, status.Errorf(codes.ResourceExhausted, "none of the required topologies is in cluster %s", s.Cluster)
 	}
-	v, err := settled(s, n.name)
+	v, err := workingVolume(s, c.name)
 	switch {
 	case v != nil || err != nil:
 	case source == nil:
-		v, err = n.create(ctx, s, n.name, n.size, n.settings.HistorySeconds)
+		v, err = c.createEmpty(ctx, s, c.name, c.size, c.settings.HistorySeconds)
 	default:
-		v, err = n.clone(ctx, s)
+		v, err = c.clone(ctx, s)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := n.finish(ctx, s, v); err != nil {
+	if err := c.finish(ctx, s, v); err != nil {
 		return nil, err
 	}
 	volume := describe(s, v)
 	volume.ContentSource = source
-	if n.encrypted {
+	if c.encrypted {
 		volume.VolumeContext = map[string]string{encryptionKey: luks}
 	}
 	return volume, nil
 }
 
-// settled returns the volume of a name, or nil if there is none. One without a working master yields an error: its
+// workingVolume returns the volume of a name, or nil if there is none. One without a working master yields an error: its
 // creation may have been interrupted, and the servers may be about to remove it.
-func settled(s *survey, name string) (*client.ClusterVolume, error) {
+func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) {
 	v := s.ClusterVolume(name)
 	if v != nil && (v.Master == "" || v.State != client.StateHealthy && v.State != client.StateDegraded) {
 		return nil, status.Errorf(codes.Unavailable, "volume %s is %s: %s", name, v.State, v.Reason)
@@ -89,39 +100,39 @@ func settled(s *survey, name string) (*client.ClusterVolume, error) {
 	return v, nil
 }
 
-// create makes an empty volume, with its master at the preferred place if possible.
-func (n *creation) create(ctx context.Context, s *survey, name string, size int64, history *int64) (*client.ClusterVolume, error) {
-	q := client.CreateRequest{SizeBytes: size, Shared: n.shared, HistorySeconds: *cmp.Or(history, new(int64)),
-		HealAfterSeconds: cmp.Or(n.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
+// createEmpty makes an empty volume, with its master at the preferred place if possible.
+func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64) (*client.ClusterVolume, error) {
+	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, HistorySeconds: *cmp.Or(history, new(int64)),
+		HealAfterSeconds: cmp.Or(c.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
 	placed := q
-	placed.Copies, placed.Tags, placed.Apart = n.copies, n.tags(), n.apart()
-	if q.Servers, q.Witnesses = n.near(ctx, s, name, placed); q.Servers == nil {
+	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
+	if q.Servers, q.Witnesses = c.membersNearPod(ctx, s, name, placed); q.Servers == nil {
 		q = placed
 	}
-	r, err := n.admin.Create(ctx, name, q)
+	r, err := c.admin.Create(ctx, name, q)
 	refused := codes.Unavailable
-	if _, largest := capacity(s.Servers, &n.parameters); largest < size {
+	if _, largest := capacity(s.Servers, &c.parameters); largest < size {
 		refused = codes.ResourceExhausted
 	}
-	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: n.shared}, rpcError(err, refused)
+	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
 }
 
-// near returns the members for a volume near the pod, or nil to leave the choice to the servers.
-func (n *creation) near(ctx context.Context, s *survey, name string, q client.CreateRequest) (servers, witnesses []string) {
-	place := preferredPlace(s.Cluster, n.request.GetAccessibilityRequirements())
+// membersNearPod returns the members for a volume near the pod, or nil to leave the choice to the servers.
+func (c *creation) membersNearPod(ctx context.Context, s *clusterState, name string, q client.CreateRequest) (servers, witnesses []string) {
+	place := preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements())
 	if place == nil {
 		return nil, nil
 	}
 	q.DryRun = true
-	plan, err := n.admin.Create(ctx, name, q)
+	plan, err := c.admin.Create(ctx, name, q)
 	if err != nil {
 		return nil, nil
 	}
 	q = client.CreateRequest{SizeBytes: q.SizeBytes, DryRun: true}
-	if q.Servers, q.Witnesses = moveNear(&plan, s, &n.parameters, place); q.Servers == nil {
+	if q.Servers, q.Witnesses = moveNear(&plan, s, &c.parameters, place); q.Servers == nil {
 		return nil, nil
 	}
-	if _, err := n.admin.Create(ctx, name, q); err != nil {
+	if _, err := c.admin.Create(ctx, name, q); err != nil {
 		return nil, nil
 	}
 	return q.Servers, q.Witnesses
@@ -129,14 +140,14 @@ func (n *creation) near(ctx context.Context, s *survey, name string, q client.Cr
 
 // clone copies the source into a new volume. It creates the partial volume itself. The servers would give it the
 // source's members and settings, but it needs those of its own storage class, on servers that are up.
-func (n *creation) clone(ctx context.Context, s *survey) (*client.ClusterVolume, error) {
-	partial, err := settled(s, n.name+client.PartialSuffix)
+func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterVolume, error) {
+	partial, err := workingVolume(s, c.name+client.PartialSuffix)
 	if err != nil {
 		return nil, err
 	}
-	source, at, err := n.origin(ctx, s)
-	if partial != nil && (notFound(err) || err == nil && (partial.SizeBytes != at.SizeBytes || partial.Shared != n.shared)) {
-		if _, err := n.admin.Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
+	source, at, err := c.sourceBookmark(ctx, s)
+	if partial != nil && (notFound(err) || err == nil && (partial.SizeBytes != at.SizeBytes || partial.Shared != c.shared)) {
+		if _, err := c.admin.Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
 			return nil, rpcError(err, codes.Unavailable)
 		}
 		partial = nil
@@ -144,62 +155,62 @@ func (n *creation) clone(ctx context.Context, s *survey) (*client.ClusterVolume,
 	if err != nil {
 		return nil, err
 	}
-	if _, err := chooseSize(n.request.GetCapacityRange(), at.SizeBytes); err != nil {
-		n.dropBookmark(ctx, s)
+	if _, err := chooseSize(c.request.GetCapacityRange(), at.SizeBytes); err != nil {
+		c.dropCloneBookmark(ctx, s)
 		return nil, err
 	}
 	if partial == nil {
-		if partial, err = n.create(ctx, s, n.name+client.PartialSuffix, at.SizeBytes, nil); err != nil {
+		if partial, err = c.createEmpty(ctx, s, c.name+client.PartialSuffix, at.SizeBytes, nil); err != nil {
 			return nil, err
 		}
 	}
-	q := client.CloneRequest{At: at.Name, To: n.name, HistorySeconds: cmp.Or(n.settings.HistorySeconds, new(int64))}
-	_, err = n.admin.Clone(ctx, source.Name, q, func(w client.WorkStatus) { n.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
-	partial.Name = n.name
+	q := client.CloneRequest{At: at.Name, To: c.name, HistorySeconds: cmp.Or(c.settings.HistorySeconds, new(int64))}
+	_, err = c.admin.Clone(ctx, source.Name, q, func(w client.WorkStatus) { c.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
+	partial.Name = c.name
 	return partial, rpcError(err, codes.Unavailable)
 }
 
-// origin returns the volume and bookmark to copy. For a volume it takes a bookmark, or finds that of an earlier attempt.
-func (n *creation) origin(ctx context.Context, s *survey) (*client.ClusterVolume, client.Bookmark, error) {
-	source := n.request.GetVolumeContentSource()
+// sourceBookmark returns the volume and bookmark to copy. For a volume it takes a bookmark, or finds that of an earlier attempt.
+func (c *creation) sourceBookmark(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Bookmark, error) {
+	source := c.request.GetVolumeContentSource()
 	if snapshot := source.GetSnapshot(); snapshot != nil {
-		return n.lookUpSnapshot(ctx, s, snapshot.GetSnapshotId())
+		return c.lookUpSnapshot(ctx, s, snapshot.GetSnapshotId())
 	}
-	v, err := n.lookUp(ctx, s, source.GetVolume().GetVolumeId())
+	v, err := c.lookUp(ctx, s, source.GetVolume().GetVolumeId())
 	if err != nil {
 		return nil, client.Bookmark{}, err
 	}
-	b, err := n.bookmark(ctx, v, client.BookmarkRequest{Name: cloneBookmark(n.name), KeepSeconds: int64(cloneBookmarkKept.Seconds())})
+	b, err := c.bookmark(ctx, v, client.BookmarkRequest{Name: cloneBookmark(c.name), KeepSeconds: int64(cloneBookmarkKept.Seconds())})
 	return v, b, err
 }
 
-// dropBookmark removes the bookmark that origin took. If that fails, it expires.
-func (n *creation) dropBookmark(ctx context.Context, s *survey) {
-	id := n.request.GetVolumeContentSource().GetVolume().GetVolumeId()
+// dropCloneBookmark removes the bookmark that sourceBookmark took. If that fails, it expires.
+func (c *creation) dropCloneBookmark(ctx context.Context, s *clusterState) {
+	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
 	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 && id != "" {
-		_, _ = n.admin.Bookmark(ctx, s.ClusterVolumes[i].Name, client.BookmarkRequest{Name: cloneBookmark(n.name), Remove: true})
+		_, _ = c.admin.Bookmark(ctx, s.ClusterVolumes[i].Name, client.BookmarkRequest{Name: cloneBookmark(c.name), Remove: true})
 	}
 }
 
 // finish checks that v matches the request, and takes the steps that follow its creation.
-func (n *creation) finish(ctx context.Context, s *survey, v *client.ClusterVolume) error {
-	r, cloned := n.request.GetCapacityRange(), n.request.GetVolumeContentSource() != nil
+func (c *creation) finish(ctx context.Context, s *clusterState, v *client.ClusterVolume) error {
+	r, cloned := c.request.GetCapacityRange(), c.request.GetVolumeContentSource() != nil
 	switch {
-	case v.Shared != n.shared:
+	case v.Shared != c.shared:
 		return status.Errorf(codes.AlreadyExists, "volume %s exists with other access modes", v.Name)
 	case v.SizeBytes > cmp.Or(r.GetLimitBytes(), sizeMax), v.SizeBytes < r.GetRequiredBytes() && !cloned:
 		return status.Errorf(codes.AlreadyExists, "volume %s exists with %d bytes", v.Name, v.SizeBytes)
 	case v.SizeBytes < r.GetRequiredBytes():
-		if _, err := n.admin.Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: n.size}); err != nil {
+		if _, err := c.admin.Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: c.size}); err != nil {
 			return rpcError(err, codes.Unavailable)
 		}
-		v.SizeBytes = n.size
+		v.SizeBytes = c.size
 	}
-	n.dropBookmark(ctx, s)
-	if len(n.tags()) == 0 && n.apart() == "" {
+	c.dropCloneBookmark(ctx, s)
+	if len(c.tags()) == 0 && c.apart() == "" {
 		return nil
 	}
 	// A request that names the servers cannot carry these, and healing needs them.
-	_, err := n.admin.Set(ctx, v.Name, client.SetRequest{Tags: n.settings.Tags, Apart: n.settings.Apart})
+	_, err := c.admin.Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart})
 	return rpcError(err, codes.Unavailable)
 }

@@ -55,7 +55,7 @@ type devices struct {
 	log  *slog.Logger
 	wg   sync.WaitGroup
 
-	recent atomic.Pointer[survey] // shared by all devices that wait
+	recent atomic.Pointer[clusterState] // shared by all devices that wait
 
 	mu   sync.Mutex
 	byID map[string]*device
@@ -210,9 +210,9 @@ func (ds *devices) locate(ctx context.Context, id string, since time.Time) (stri
 	ctx, cancel := context.WithTimeout(ctx, locateWait)
 	defer cancel()
 	s := ds.recent.Load()
-	if s == nil || s.began.Before(since) || time.Since(s.began) > surveyShared {
+	if s == nil || s.began.Before(since) || time.Since(s.began) > stateShared {
 		var err error
-		if s, err = ds.survey(ctx); err != nil {
+		if s, err = ds.readState(ctx); err != nil {
 			return "", nil
 		}
 		ds.recent.Store(s)

@@ -9,11 +9,11 @@
 //	names.go             names and ids; pure
 //	parameters.go        parameters, capabilities and sizes; pure
 //	topology.go          topology, placement near a pod, capacity; pure
-//	cluster.go           finding volumes, and translating the servers' errors
+//	cluster.go           finding volumes and snapshots, and translating the servers' errors
 //	create.go, jobs.go   creating and cloning, in the background
 //	controller.go        the other calls for volumes; locks.go allows one per volume at a time
 //	snapshots.go, groups.go  bookmarks as snapshots and group snapshots
-//	lease.go             publishing to a node, and fencing the previous one
+//	grant.go             publishing to a node, and fencing the previous one
 //	node.go              the node service: information, statistics, expansion
 //	stage.go, publish.go from a kernel device to the pod's path
 //	format.go, extents.go  deciding that a volume is blank, and formatting it

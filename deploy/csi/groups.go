@@ -37,7 +37,7 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, q *csi.Creat
 		return nil, err
 	}
 	defer release()
-	s, err := c.survey(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (c *controller) GetVolumeGroupSnapshot(ctx context.Context, q *csi.GetVolum
 	if len(q.GetSnapshotIds()) == 0 {
 		return nil, invalid("snapshot_ids is missing")
 	}
-	s, err := c.survey(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, err
 	}

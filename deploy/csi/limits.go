@@ -52,8 +52,8 @@ const (
 	keepRetry = time.Second
 	// locateWait bounds the search for a device's volume.
 	locateWait = 5 * time.Second
-	// surveyShared is how long waiting devices reuse a survey, so that an outage does not flood the servers.
-	surveyShared = 3 * time.Second
+	// stateShared is how long waiting devices reuse the cluster's state, so that an outage does not flood the servers.
+	stateShared = 3 * time.Second
 	// goneAfter is how long a volume must be missing before the requests of its device fail.
 	goneAfter = 10 * time.Second
 )

@@ -42,7 +42,7 @@ func (*node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesReques
 }
 
 func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
-	s, err := n.survey(ctx)
+	s, err := n.readState(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -72,7 +72,7 @@ func TestLifeOfAPod(t *testing.T) {
 	}
 	master.kill()
 	check(t, first.write("on node 1"))
-	wantCode(t, "publish to a second node", errOf(controller.lease(db, node2.nodeID)), codes.FailedPrecondition)
+	wantCode(t, "publish to a second node", errOf(controller.grant(db, node2.nodeID)), codes.FailedPrecondition)
 
 	t.Log("the node freezes in the middle of a write, and the pod moves")
 	door.signal(syscall.SIGSTOP)
@@ -92,7 +92,7 @@ func TestLifeOfAPod(t *testing.T) {
 	}
 	node1.restart()
 	check(t, first.unpublish())
-	wantCode(t, "stage with the old lease", first.stage(), codes.FailedPrecondition)
+	wantCode(t, "stage with the old grant", first.stage(), codes.FailedPrecondition)
 	first.stop() // the second revocation must not hit node 2
 	second.wantRead("on node 2")
 
@@ -258,7 +258,7 @@ func testSharedRaw(t *testing.T, node1, node2 *driver) {
 
 	check(t, node1.revoke(c, node1.nodeID))
 	if p1.write("after the revocation") == nil {
-		t.Error("a node wrote without a lease")
+		t.Error("a node wrote without a grant")
 	}
 	p2.wantRead("from 2")
 	// The old pod's path still names its device, so that device must not serve another volume.
@@ -285,7 +285,7 @@ func testReturn(t *testing.T, node1, node2 *driver) {
 	wantCode(t, "stage below the old pod", back.stage(), codes.FailedPrecondition)
 	check(t, old.unpublish())
 	back.start().wantRead("written elsewhere")
-	wantCode(t, "a late request with the old lease", old.stage(), codes.FailedPrecondition)
+	wantCode(t, "a late request with the old grant", old.stage(), codes.FailedPrecondition)
 
 	t.Log("a renamed volume is found again")
 	must(node1.rig.admin.Rename(t.Context(), volumeName(c.name), client.RenameRequest{To: "renamed"}))(t)

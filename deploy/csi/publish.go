@@ -23,7 +23,7 @@ func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRe
 	if q.GetStagingTargetPath() == "" {
 		return nil, status.Error(codes.FailedPrecondition, "staging_target_path is missing")
 	}
-	export, err := parseLease(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
+	export, err := parseGrant(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
 	if err != nil {
 		return nil, err
 	}

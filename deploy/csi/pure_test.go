@@ -111,7 +111,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	}
 	must(parseParameters(values{kubernetesPrefix + "pvc/name": "db", "tags": "off"}, nil))(t)
 	wantCode(t, "change the encryption", errOf(parseParameters(nil, values{"encryption": "off"})), codes.InvalidArgument)
-	wantCode(t, "stage without a lease", errOf(parseLease(someUUID, nil, false)), codes.InvalidArgument)
+	wantCode(t, "stage without a grant", errOf(parseGrant(someUUID, nil, false)), codes.InvalidArgument)
 }
 
 func TestOptions(t *testing.T) {
@@ -129,8 +129,8 @@ func TestOptions(t *testing.T) {
 }
 
 // fleet describes servers as "id zone rack free", with an optional "door".
-func fleet(lines ...string) *survey {
-	s := &survey{}
+func fleet(lines ...string) *clusterState {
+	s := &clusterState{}
 	for _, line := range lines {
 		server := client.ServerStatus{Answers: true, Door: strings.HasSuffix(line, "door")}
 		var zone, rack string
@@ -187,9 +187,9 @@ func TestCapacity(t *testing.T) {
 
 // The servers withdraw a volume whose creator has gone, so its id must not be handed out.
 func TestUnfinishedVolumeIsNotReturned(t *testing.T) {
-	s := &survey{}
+	s := &clusterState{}
 	s.ClusterVolumes = []client.ClusterVolume{{Name: "db", UUID: someUUID, SizeBytes: mib, Master: "a", State: client.StateSuspended}}
-	wantCode(t, "an unfinished volume", errOf(settled(s, "db")), codes.Unavailable)
+	wantCode(t, "an unfinished volume", errOf(workingVolume(s, "db")), codes.Unavailable)
 }
 
 func TestJobOutlastsItsCallers(t *testing.T) {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
@@ -60,7 +59,7 @@ func noParameters(parameters map[string]string) error {
 
 // checkFree returns AlreadyExists if any bookmark conflicts with a new snapshot. It skips volumes that do not answer
 // in time: a duplicate name harms nothing, whereas one sick volume must not block the snapshots of all others.
-func (c cluster) checkFree(ctx context.Context, s *survey, conflicts func(v *client.ClusterVolume, bookmark string) bool) error {
+func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(v *client.ClusterVolume, bookmark string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
 	lists, _ := c.scan(ctx, s.ClusterVolumes)
@@ -116,28 +115,6 @@ func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name str
 	return client.Bookmark{}, false, rpcError(err, codes.Unavailable)
 }
 
-// lookUpSnapshot returns the bookmark with an id. As in lookUp, NotFound means that it is certainly gone.
-func (c cluster) lookUpSnapshot(ctx context.Context, s *survey, text string) (v *client.ClusterVolume, b client.Bookmark, err error) {
-	id, err := parseSnapshotID(text)
-	if err != nil {
-		return nil, b, err
-	}
-	if v, err = c.lookUp(ctx, s, id.volume); err != nil {
-		return nil, b, err
-	}
-	list, err := c.admin.Bookmarks(ctx, v.Name)
-	switch i := slices.IndexFunc(list.Bookmarks, id.matches); {
-	case err != nil:
-		return nil, b, rpcError(err, codes.Unavailable)
-	case i >= 0:
-		return v, list.Bookmarks[i], nil
-	case len(list.Silent) > 0:
-		return nil, b, status.Errorf(codes.Unavailable, "snapshot %s of volume %s is on no server that answers; start or replace these: %s",
-			id.bookmark, v.Name, strings.Join(slices.Sorted(maps.Keys(list.Silent)), ", "))
-	}
-	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `blockrepl events %[1]s`", v.Name, id.bookmark)
-}
-
 func (c *controller) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {
 	if err := required("snapshot_id", q.GetSnapshotId()); err != nil {
 		return nil, err
@@ -152,7 +129,7 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 	if i := slices.IndexFunc(ids, c.jobs.reads); i >= 0 {
 		return status.Errorf(codes.FailedPrecondition, "a volume is being restored from snapshot %s", ids[i])
 	}
-	s, err := c.survey(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return err
 	}
@@ -172,7 +149,7 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 }
 
 func (c *controller) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) (*csi.ListSnapshotsResponse, error) {
-	s, err := c.survey(ctx)
+	s, err := c.readState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +166,7 @@ func (c *controller) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequ
 }
 
 // snapshots returns the driver's snapshots, of one volume if that is set. An id may also name an operator's bookmark.
-func (c cluster) snapshots(ctx context.Context, s *survey, volume, id string) (list []*csi.Snapshot, err error) {
+func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id string) (list []*csi.Snapshot, err error) {
 	if id != "" {
 		v, b, err := c.lookUpSnapshot(ctx, s, id)
 		if err != nil || volume != "" && volume != v.UUID {

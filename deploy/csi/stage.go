@@ -34,7 +34,7 @@ func (n *node) NodeStageVolume(ctx context.Context, q *csi.NodeStageVolumeReques
 	if err != nil {
 		return nil, err
 	}
-	export, err := parseLease(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
+	export, err := parseGrant(q.GetVolumeId(), q.GetPublishContext(), a.readOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (n *node) stage(ctx context.Context, export client.ExportName, staging stri
 	return err
 }
 
-// deviceFor returns the device with this lease, and attaches it if necessary. A device with an earlier lease is never
+// deviceFor returns the device with this grant, and attaches it if necessary. A device with an earlier grant is never
 // reused: another node may have written since, which makes its caches wrong.
 func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging string) (*device, error) {
 	switch d := n.devices.get(export.ID); {
@@ -102,7 +102,7 @@ func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging 
 	case d.usable() && (d.ReadOnly || export.ReadOnly):
 		return nil, status.Errorf(codes.AlreadyExists, "volume %s is staged with another access mode", d.Volume)
 	case d.usable() && d.Token > export.Token:
-		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is staged with a newer lease than that of this request", d.Volume)
+		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is staged with a newer grant than that of this request", d.Volume)
 	}
 	if err := n.unstage(export.ID, staging); err != nil {
 		return nil, err

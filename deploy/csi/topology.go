@@ -68,7 +68,7 @@ func takesCopies(s *client.ServerStatus, p *parameters) bool {
 // moveNear changes the servers' plan so that the first copy, the master, is at a place. If no planned copy is there,
 // the emptiest server there replaces the copy that is closest to it, which keeps the spread. If a witness is closer,
 // the last copy's server becomes that witness. moveNear returns no servers if none at the place can take a copy.
-func moveNear(plan *client.CreateReport, s *survey, p *parameters, place map[string]string) (servers, witnesses []string) {
+func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place map[string]string) (servers, witnesses []string) {
 	var best *client.ServerStatus
 	for i := range s.Servers {
 		server := &s.Servers[i]

@@ -12,12 +12,12 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A node writes with a lease: a client name and a token, which only the controller chooses. All nodes use the same
-// client name, and the volume's master rejects every token below the highest. So once a lease is granted or revoked,
+// A node writes with a grant: a client name and a token, which only the controller chooses. All nodes use the same
+// client name, and the volume's master rejects every token below the highest. So once a grant is made or revoked,
 // no earlier node can write, whatever it repeats when it wakes up. On a ReadWriteMany volume each node has a client
 // name of its own, and the same rule applies to each.
 //
-// The token of a second client name, the owner, records which node has the lease:
+// The token of a second client name, the owner, records which node has the grant:
 //
 //	grant    fence(writer, T-1), fence(owner, T-1), fence(writer, T)
 //	granted  while token(writer) == token(owner)+1
@@ -31,7 +31,7 @@ import (
 
 const commonWriter = "csi"
 
-// Keys of the publish context, which carries the lease to the node.
+// Keys of the publish context, which carries the grant to the node.
 const (
 	volumeKey = "volume"
 	clientKey = "client"
@@ -41,12 +41,12 @@ const (
 func ownWriter(node string) string { return "csi/" + node }
 func owner(node string) string     { return "csi-lease/" + node }
 
-// tokens is the state of one node's lease.
+// tokens is the state of one node's grant.
 type tokens struct{ writer, owner uint64 }
 
 func (t tokens) granted() bool { return t.owner != 0 && t.writer == t.owner+1 }
 
-// next returns the token for a new lease. It follows the clock like that of any client, but does not depend on it.
+// next returns the token for a new grant. It follows the clock like that of any client, but does not depend on it.
 func (t tokens) next(now time.Time) uint64 { return client.NextToken(max(t.writer, t.owner)+1, now) }
 
 // activeHolder returns the client that holds the volume, or "" if it has lost its connection.
@@ -66,7 +66,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 		return nil, err
 	}
 	out := &csi.ControllerPublishVolumeResponse{}
-	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *survey) (err error) {
+	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) (err error) {
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")
 		writer, token := ownWriter(node), uint64(0)
 		switch {
@@ -86,8 +86,8 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 	})
 }
 
-// grant returns the node's lease, and first grants one if it has none. It refuses while another node is connected
-// and writing. A node that is merely on record loses its lease, so a forgotten ControllerUnpublishVolume does not
+// grant returns the token of the node's grant, and first makes one if it has none. It refuses while another node is connected
+// and writing. A node that is merely on record loses its grant, so a forgotten ControllerUnpublishVolume does not
 // block the volume forever.
 func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string) (uint64, error) {
 	t, err := c.tokens(ctx, v, writer, node)
@@ -112,11 +112,11 @@ func heldByHand(v *client.ClusterVolume) error {
 	return status.Errorf(codes.FailedPrecondition, "client %s holds volume %s; unmount and detach it there", v.Holder, v.Name)
 }
 
-// ControllerUnpublishVolume revokes the node's lease without contacting the node.
+// ControllerUnpublishVolume revokes the node's grant without contacting the node.
 func (c *controller) ControllerUnpublishVolume(ctx context.Context, q *csi.ControllerUnpublishVolumeRequest) (*csi.ControllerUnpublishVolumeResponse, error) {
 	_, node, _ := strings.Cut(q.GetNodeId(), "/")
 	all := q.GetNodeId() == ""
-	return &csi.ControllerUnpublishVolumeResponse{}, unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *survey) error {
+	return &csi.ControllerUnpublishVolumeResponse{}, unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		switch {
 		case v.Shared && all:
 			return invalid("node_id is missing, which a shared volume needs")
@@ -129,7 +129,7 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, q *csi.Contr
 	}))
 }
 
-// revoke ends the writer's lease if the node has it or, with all, whichever node has it.
+// revoke ends the writer's grant if the node has it or, with all, whichever node has it.
 func (c cluster) revoke(ctx context.Context, v *client.ClusterVolume, writer, node string, all bool) error {
 	t, err := c.tokens(ctx, v, writer, node)
 	switch holder := activeHolder(v); {
@@ -153,20 +153,20 @@ func (c cluster) tokens(ctx context.Context, v *client.ClusterVolume, writer, no
 func (c cluster) fence(ctx context.Context, v *client.ClusterVolume, name string, token uint64) error {
 	r, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: name, Token: token})
 	if err == nil && r.Token != token {
-		return status.Errorf(codes.Aborted, "another controller has changed the lease of volume %s", v.Name)
+		return status.Errorf(codes.Aborted, "another controller has changed the grant of volume %s", v.Name)
 	}
 	return rpcError(err, codes.Unavailable)
 }
 
-// parseLease returns the export that a node opens with the lease in a publish context.
-func parseLease(id string, published map[string]string, readOnly bool) (client.ExportName, error) {
+// parseGrant returns the export that a node opens with the grant in a publish context.
+func parseGrant(id string, published map[string]string, readOnly bool) (client.ExportName, error) {
 	token, err := strconv.ParseUint(published[tokenKey], 10, 64)
 	e := client.ExportName{Volume: published[volumeKey], ID: id, Client: published[clientKey], Token: token, ReadOnly: readOnly}
 	switch {
 	case !volumeID.MatchString(id):
 		return e, status.Errorf(codes.NotFound, "no volume has the id %q", id)
 	case err != nil || !client.ValidName(e.Volume) || !client.ValidClient(e.Client) || token == 0 && !readOnly:
-		return e, invalid("publish_context holds no lease; the orchestrator must call ControllerPublishVolume first (attachRequired: true)")
+		return e, invalid("publish_context holds no grant; the orchestrator must call ControllerPublishVolume first (attachRequired: true)")
 	}
 	return e, nil
 }
