@@ -74,7 +74,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 	case f.Role == wire.RoleSlave && f.EpochCount > 0 && f.State.Master() == f.Self.ID:
 		return Suspended, []Reason{{Why: WhyEpochsFull, Seq: f.EpochCount}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
 	case f.Resyncing:
-		return Resyncing, []Reason{{Why: WhyResyncing}}, nil
+		return f.resyncCondition()
 	}
 	switch f.Role {
 	case wire.RoleMaster:

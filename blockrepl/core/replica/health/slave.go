@@ -58,6 +58,23 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 	return Healthy, nil, nil
 }
 
+// resyncCondition describes a copy that is being resynced. Without its master the resync stands still, and this
+// server can neither serve nor lead.
+func (f *Facts) resyncCondition() (Condition, []Reason, []Advice) {
+	resyncing, p := Reason{Why: WhyResyncing}, f.Peer(f.Newest.Master())
+	if p == nil || f.Slave.Joined && p.State != Down {
+		return Resyncing, []Reason{resyncing}, nil
+	}
+	next := []Advice{{Do: DoStart, Servers: one(p.ID)}}
+	if p.Linked {
+		next = []Advice{{Do: DoStatus, At: one(p.ID)}}
+	}
+	if others := slices.DeleteFunc(f.othersInSync(f.Newest), func(id record.ServerID) bool { return id == p.ID }); len(others) > 0 {
+		next = append(next, Advice{Do: DoStatus, At: others})
+	}
+	return Suspended, []Reason{leaderless(p), resyncing}, next
+}
+
 // replaced reports whether an in-sync server of st now announces a different incarnation.
 func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
 	p := f.Peer(id)
@@ -155,5 +172,8 @@ func (f *Facts) witnessCondition() (Condition, []Reason, []Advice) {
 		return Healthy, nil, nil
 	}
 	copies := slices.DeleteFunc(roster.IDs(f.State.InSync), func(id record.ServerID) bool { return id == m })
+	if len(copies) == 0 {
+		return Suspended, []Reason{{Why: WhyNoWord, Servers: one(m)}}, []Advice{{Do: DoStart, Servers: one(m)}}
+	}
 	return Suspended, []Reason{{Why: WhyNoWord, Servers: one(m)}}, []Advice{{Do: DoStatus, At: copies}}
 }
