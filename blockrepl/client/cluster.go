@@ -36,6 +36,8 @@ type ServerStatus struct {
 	Tags     []string          `json:"tags,omitempty"`
 	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
 	Door     bool              `json:"door,omitempty"`     // it never holds a copy
+	// Removed counts the restorable volumes whose data it keeps. Only a draining server reports it.
+	Removed int `json:"removed,omitempty"`
 }
 
 // LinkStatus is a server's link to another one.

@@ -45,6 +45,8 @@ type MoveReport struct {
 	Moves []CopyMove `json:"moves"`
 	// Silent lists the connected servers that did not answer. The moves of the volumes they lead are missing.
 	Silent []string `json:"silent,omitempty"`
+	// Removed is set by `server drain`. It lists the restorable volumes that stay on the server.
+	Removed []KeptVolume `json:"removed,omitempty"`
 }
 
 // CopyMoves returns the cluster's unfinished moves. If from names a server, it instead returns one entry for

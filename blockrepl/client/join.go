@@ -167,13 +167,15 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 // RetireRequest is the body of POST /v1/retire.
 type RetireRequest struct {
 	Server string `json:"server"`
-	// Force proceeds even if other servers, which may share volumes with this one, do not respond.
+	// Force proceeds even if other servers, which may share volumes with this one, do not respond, or if
+	// this one has the last copy of a removed volume.
 	Force bool `json:"force,omitempty"`
 }
 
 // RetireReport confirms that the server has left the cluster.
 type RetireReport struct {
-	Server string `json:"server"`
+	Server  string `json:"server"`
+	Warning string `json:"warning,omitempty"` // names the removed volumes that it still keeps
 }
 
 // Retire takes a server that holds no volume out of the cluster.

@@ -15,7 +15,7 @@ type KeptVolume struct {
 	UUID        string `json:"uuid"`
 	SizeBytes   int64  `json:"size_bytes"`
 	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
-	// Copy marks a former member's leftover copy of a volume that still exists. It cannot be restored.
+	// Copy marks a former member's leftover copy. It is outdated, and cannot be restored.
 	Copy bool `json:"copy,omitempty"`
 	// Keepers provides the field Servers. It is never nil in an answer.
 	*Keepers
@@ -57,4 +57,11 @@ func (v *KeptVolume) UnmarshalJSON(data []byte) error {
 	*v = KeptVolume(decoded)
 	v.Keepers = KeptOn(v.Servers...)
 	return nil
+}
+
+// RemovedOn returns the restorable volumes whose data the server keeps. Former copies are not among them.
+func (l *VolumeList) RemovedOn(server string) []KeptVolume {
+	return slices.DeleteFunc(slices.Clone(l.Removed), func(k KeptVolume) bool {
+		return k.Copy || k.Keepers == nil || !slices.Contains(k.Servers, server)
+	})
 }

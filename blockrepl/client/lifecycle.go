@@ -98,6 +98,7 @@ type RestoreRequest struct{}
 // RestoreReport is the response to a RestoreRequest.
 type RestoreReport struct {
 	Volume string `json:"volume"`
+	Waits  string `json:"waits,omitempty"` // why clients cannot use the volume yet, or ""
 }
 
 // Restore brings a removed volume back, as it was.

@@ -16,17 +16,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
-// rotLab is a volume with known content, led by a, whose images a test damages.
-type rotLab struct {
+// lab is a cluster whose volume has known content and is led by a.
+type lab struct {
 	*cluster
 	data []byte
 }
 
-// withRotLab runs f in a bubble with n servers, of which the first copies hold the volume. Any further one is a
+// withLab runs f in a bubble with n servers, of which the first copies hold the volume. Any further one is a
 // witness if witness is set, and otherwise no member.
-func withRotLab(t *testing.T, n, copies int, witness bool, f func(t *testing.T, l *rotLab)) {
+func withLab(t *testing.T, n, copies int, witness bool, f func(t *testing.T, l *lab)) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &rotLab{newDiskCluster(t, n, nil), noise(seeded(t), 1<<20)}
+		l := &lab{newDiskCluster(t, n, nil), noise(seeded(t), 1<<20)}
 		l.volume.Size, l.volume.OnDegraded = 1<<20, roster.Majority
 		if witness {
 			l.volume.Witnesses = l.volume.Servers[copies:]
@@ -49,7 +49,7 @@ func withRotLab(t *testing.T, n, copies int, witness bool, f func(t *testing.T, 
 }
 
 // call sends an admin request to server i, which need not have the volume.
-func call[Report any](l *rotLab, i int, method, path, body string) (r Report) {
+func call[Report any](l *lab, i int, method, path, body string) (r Report) {
 	l.t.Helper()
 	rec := httptest.NewRecorder()
 	apiOf(l.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.t.Context(), method, path, strings.NewReader(body)))
@@ -59,12 +59,12 @@ func call[Report any](l *rotLab, i int, method, path, body string) (r Report) {
 	return r
 }
 
-func (l *rotLab) survey(i int) *client.ClusterVolume {
+func (l *lab) survey(i int) *client.ClusterVolume {
 	st := call[client.ClusterStatus](l, i, "GET", "/v1/status?cluster", "")
 	return st.ClusterVolume("vol0")
 }
 
-func (l *rotLab) intact(i int) bool {
+func (l *lab) intact(i int) bool {
 	got := make([]byte, len(l.data))
 	return l.vol(i).img.ReadAt(got, 0) == nil && bytes.Equal(got, l.data)
 }
@@ -75,7 +75,7 @@ var (
 )
 
 // obey follows the advice of the cluster's status until there is none, and then expects intact copies.
-func (l *rotLab) obey(copies int) {
+func (l *lab) obey(copies int) {
 	l.t.Helper()
 	for step := 0; ; step++ {
 		v := l.survey(0)
@@ -119,7 +119,7 @@ func TestAdviceAfterVerifyEndsWithIntactCopies(t *testing.T) {
 		"master beside a witness": {3, 2, rots{0: 70000}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withRotLab(t, c.servers, c.copies, true, func(t *testing.T, l *rotLab) {
+			withLab(t, c.servers, c.copies, true, func(t *testing.T, l *lab) {
 				for i, off := range c.rots {
 					rot(t, l.cluster, i, off)
 				}
@@ -133,7 +133,7 @@ func TestAdviceAfterVerifyEndsWithIntactCopies(t *testing.T) {
 }
 
 func TestRepairKeepsTheBytesOfTheMajority(t *testing.T) {
-	withRotLab(t, 3, 3, false, func(t *testing.T, l *rotLab) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		rot(t, l.cluster, 0, 70000)
 		rep := call[client.VerifyReport](l, 1, "POST", "/v1/volumes/vol0/verify", `{"repair":true}`)
 		if rep.Repaired || !l.intact(1) || rep.Next != "on a: blockrepl verify vol0 --repair" {
@@ -146,7 +146,7 @@ func TestRepairKeepsTheBytesOfTheMajority(t *testing.T) {
 }
 
 func TestRepairWaitsForTheVoteOfACopyThatIsDown(t *testing.T) {
-	withRotLab(t, 3, 3, false, func(t *testing.T, l *rotLab) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		l.stop(2, true)
 		rot(t, l.cluster, 0, 70000)
 		rep := call[client.VerifyReport](l, 1, "POST", "/v1/volumes/vol0/verify", `{"repair":true}`)
@@ -161,7 +161,7 @@ func TestRepairWaitsForTheVoteOfACopyThatIsDown(t *testing.T) {
 
 // A copy that is made from a damaged master would outvote the intact slave.
 func TestCopyMadeAfterAFindingHasNoVote(t *testing.T) {
-	withRotLab(t, 3, 2, false, func(t *testing.T, l *rotLab) {
+	withLab(t, 3, 2, false, func(t *testing.T, l *lab) {
 		rot(t, l.cluster, 0, 70000)
 		l.verify(1, false)
 		time.Sleep(time.Minute)
@@ -174,7 +174,7 @@ func TestCopyMadeAfterAFindingHasNoVote(t *testing.T) {
 }
 
 func TestOutvotedMasterKeepsItsFindingAcrossAFailover(t *testing.T) {
-	withRotLab(t, 3, 3, false, func(t *testing.T, l *rotLab) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		rot(t, l.cluster, 0, 70000)
 		l.verify(1, false)
 		l.kill(0)
@@ -190,7 +190,7 @@ func TestOutvotedMasterKeepsItsFindingAcrossAFailover(t *testing.T) {
 
 // Bug: a stop handed the volume to the first slave, although verify had found it damaged.
 func TestStopSkipsADamagedSuccessor(t *testing.T) {
-	withRotLab(t, 3, 3, false, func(t *testing.T, l *rotLab) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		rot(t, l.cluster, 1, 70000)
 		l.verify(1, false)
 		l.stop(0, true)
@@ -203,7 +203,7 @@ func TestStopSkipsADamagedSuccessor(t *testing.T) {
 // Bug: a drain promoted a damaged copy, and made the new copy from it.
 func TestDrainWaitsUntilAFindingIsRepaired(t *testing.T) {
 	for damaged := range 3 {
-		withRotLab(t, 4, 3, false, func(t *testing.T, l *rotLab) {
+		withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
 			rot(t, l.cluster, damaged, 70000)
 			l.verify(max(damaged, 1), false)
 			if plan := call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a","dry_run":true}`); len(plan.Moves) != 1 || plan.Moves[0].State != client.MoveBlocked {
@@ -225,7 +225,7 @@ func TestDrainWaitsUntilAFindingIsRepaired(t *testing.T) {
 }
 
 func TestHealingCopiesFromAnIntactServer(t *testing.T) {
-	withRotLab(t, 4, 3, false, func(t *testing.T, l *rotLab) {
+	withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
 		rot(t, l.cluster, 0, 70000)
 		l.verify(1, false)
 		l.kill(2)
@@ -241,7 +241,7 @@ func TestHealingCopiesFromAnIntactServer(t *testing.T) {
 
 func TestVerifyOnAServerWithoutACopyChecksEverySlave(t *testing.T) {
 	for _, witness := range []bool{false, true} {
-		withRotLab(t, 4, 3, witness, func(t *testing.T, l *rotLab) {
+		withLab(t, 4, 3, witness, func(t *testing.T, l *lab) {
 			rot(t, l.cluster, 2, 70000)
 			rep := call[client.VerifyReport](l, 3, "POST", "/v1/volumes/vol0/verify", "")
 			if rep.Server != "c" || rep.Left == nil || len(rep.Others) != 1 || rep.Others[0].DifferentBytes != 0 {

@@ -16,18 +16,20 @@ func retireCommand() *cli.Command {
 		Usage:     "take a server out of the cluster",
 		UsageText: "blockrepl retire SERVER [--force] [--admin ADDR | --host HOST]",
 		Description: `Removes a server that joined by "blockrepl join". First take it out of its volumes with
-"blockrepl member remove". Its data stays on its disks, and you can invite it again. If the
-other servers list it in a [[server]] table instead, delete that table and restart them.
+"blockrepl server drain", or with "blockrepl heal" if it is dead. Its data stays on its disks,
+and you can invite it again. If the other servers list it in a [[server]] table instead,
+delete that table and restart them.
 
 The command refuses while another server is away, because that server and SERVER may hold the
-only copies of a volume. If that server is gone for good, add --force.
+only copies of a volume. If that server is gone for good, add --force. It also refuses while
+SERVER has the last copy of a removed volume; --force gives that copy up.
 
 EXAMPLES:
    blockrepl retire d
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "continue although other servers do not answer"}),
+		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "continue although other servers do not answer, or a removed volume is lost"}),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
 				return err
@@ -42,6 +44,9 @@ EXIT STATUS:
 			}
 			return command(c, ask, c.Args().First(), struct{}{}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "server %s is out of the cluster; stop blockrepl on its host\n", r.Server)
+				if r.Warning != "" {
+					fmt.Fprintf(w, "warning: %s\n", r.Warning)
+				}
 			})
 		},
 	}

@@ -1,6 +1,10 @@
 package main
 
 import (
+	"context"
+	"fmt"
+	"strings"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -18,7 +22,8 @@ func serverDrainCommand() *cli.Command {
 		UsageText: "blockrepl server drain SERVER [--dry-run] [--no-wait] [--admin ADDR] [--json]",
 		Description: `Empties SERVER while its volumes stay in use. It hands over the volumes that it leads at once.
 Then other servers replace its copies and witnesses, a few at a time. A copy leaves only when
-its replacement is in sync, and its data is deleted seven days later.
+its replacement is in sync, and its data is deleted seven days later. Removed volumes that can
+still be restored do not move; the command names them.
 
 The servers carry on if you interrupt the command; repeat it to watch again. SERVER accepts no
 volumes, even after a restart, until you type "blockrepl server undrain". A restart or an
@@ -65,6 +70,12 @@ func drainServer(c *cli.Context, undo bool) error {
 	case err != nil:
 		return err
 	case q.DryRun:
+		if r.Removed, err = removedOn(c, a, q.Server); err != nil {
+			return err
+		}
+		if len(r.Removed) > 0 && !c.Bool("json") {
+			fmt.Fprintf(c.App.Writer, "%s keeps %s; a drain does not move those\n", q.Server, removedText(r.Removed))
+		}
 		return printPlan(c, &r)
 	case undo:
 		return conclude(c, r, q.Server+" accepts volumes again", nil)
@@ -72,5 +83,40 @@ func drainServer(c *cli.Context, undo bool) error {
 		return conclude(c, r, q.Server+" is being drained; to watch: blockrepl server drain "+q.Server, nil)
 	}
 	r, err = followMoves(c, a, q.Server, func(*client.CopyMove) bool { return true })
-	return conclude(c, r, q.Server+" holds nothing: retire it, or stop it", err)
+	if err == nil {
+		r.Removed, err = removedOn(c, a, q.Server)
+	}
+	text := q.Server + " holds nothing: retire it, or stop it"
+	if len(r.Removed) > 0 {
+		text = fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it running until then; or restore them (blockrepl volume restore %[3]s) and repeat the drain; "+
+			"or delete them for good (blockrepl volume remove %[3]s)", q.Server, removedText(r.Removed), r.Removed[0].Name)
+	}
+	return conclude(c, r, text, err)
+}
+
+// removedOn returns the restorable volumes that a server keeps. It asks that server, because the list of any other
+// omits a slow peer.
+func removedOn(c *cli.Context, a *client.Client, server string) ([]client.KeptVolume, error) {
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	there := *a
+	there.Server = server
+	list, err := there.Volumes(ctx)
+	return list.RemovedOn(server), err
+}
+
+// removedText describes some of the removed volumes.
+func removedText(list []client.KeptVolume) string {
+	const shown = 12
+	var names []string
+	var longest int64
+	for i, k := range list {
+		if longest = max(longest, k.KeptSeconds); i < shown {
+			names = append(names, k.Name)
+		}
+	}
+	if len(list) > shown {
+		names = append(names, fmt.Sprintf("%d more", len(list)-shown))
+	}
+	return fmt.Sprintf("removed volumes that can be restored for up to %s: %s", term.Retention(longest), strings.Join(names, ", "))
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -20,7 +21,8 @@ func serverListCommand() *cli.Command {
 		Usage:     "list the servers with their places, room and copies",
 		UsageText: "blockrepl server list [--admin ADDR] [--json]",
 		Description: `Prints a line for each server of the cluster. COPIES counts the volumes whose data it
-holds, WITNESS those for which it only votes, and MASTERS those that it leads.
+holds, WITNESS those for which it only votes, and MASTERS those that it leads. A server
+that seems empty but keeps removed volumes is named below.
 
 EXAMPLES:
    blockrepl server list
@@ -36,8 +38,9 @@ EXIT STATUS:
 // serverLine is a row of `server list`.
 type serverLine struct {
 	client.ServerStatus
-	Copies    int `json:"copies"`
-	Witnesses int `json:"witnesses"`
+	Copies    int                 `json:"copies"`
+	Witnesses int                 `json:"witnesses"`
+	Keeps     []client.KeptVolume `json:"removed_volumes,omitempty"`
 }
 
 func serverList(c *cli.Context) error {
@@ -55,6 +58,10 @@ func serverList(c *cli.Context) error {
 		return err
 	}
 	list := countMembers(&st)
+	volumes, _ := a.Volumes(ctx) // on error, print the servers alone
+	for i := range list {
+		list[i].Keeps = volumes.RemovedOn(list[i].Server)
+	}
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, map[string]any{"servers": list})
 	}
@@ -76,7 +83,7 @@ func countMembers(st *client.ClusterStatus) []serverLine {
 	}
 	list := make([]serverLine, len(st.Servers))
 	for i, s := range st.Servers {
-		list[i] = serverLine{s, copies[s.Server], witnesses[s.Server]}
+		list[i] = serverLine{ServerStatus: s, Copies: copies[s.Server], Witnesses: witnesses[s.Server]}
 	}
 	return list
 }
@@ -95,7 +102,10 @@ func printServers(w io.Writer, list []serverLine) {
 	t.Flush()
 	servers := make([]client.ServerStatus, len(list))
 	for i := range list {
-		servers[i] = list[i].ServerStatus
+		s := &list[i]
+		if servers[i] = s.ServerStatus; len(s.Keeps) > 0 && (s.Draining || s.Copies == 0) { // it would seem empty
+			fmt.Fprintf(w, "%s keeps %s\n", s.Server, removedText(s.Keeps))
+		}
 	}
 	printTroubles(w, servers)
 }

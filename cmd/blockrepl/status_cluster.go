@@ -119,6 +119,8 @@ func serverState(v *client.ServerStatus) string {
 		return "not asked"
 	case !v.Answers:
 		return "no answer"
+	case v.Draining && v.Volumes == 0 && v.Removed > 0:
+		return fmt.Sprintf("keeps %d removed", v.Removed)
 	case v.Draining && v.Volumes == 0:
 		return "drained"
 	case v.Draining:

@@ -15,7 +15,8 @@ func volumeRestoreCommand() *cli.Command {
 		Usage:     "bring a removed volume back",
 		UsageText: "blockrepl volume restore VOLUME",
 		Description: `Brings VOLUME back on all its servers, as it was when it was removed. Of several
-that had the name it is the last one; "blockrepl volume list" names the others.
+that had the name it is the last one; "blockrepl volume list" names the others. A former
+copy, which a server keeps after it has left a volume, is outdated and cannot be restored.
 
 EXAMPLES:
    blockrepl volume restore vol1
@@ -32,6 +33,10 @@ EXAMPLES:
 			}
 			var r client.RestoreReport
 			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{}, &r, func(w io.Writer) {
+				if r.Waits != "" {
+					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)
+					return
+				}
 				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, toUse(c, r.Volume))
 			})
 		},

@@ -241,6 +241,10 @@ func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err e
 		done()
 		return plain, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
 	}
+	if e.IsFormerCopy() {
+		done()
+		return plain, l.errFormerCopy(&e)
+	}
 	var others []record.ServerID // including non-members: the name must be unambiguous for clients
 	for _, id := range l.Server.Others() {
 		if l.Server.Linked(id) {
@@ -269,6 +273,27 @@ func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err e
 	defer cancel()
 	_ = l.awaitUse(ctx, plain) // the restore has succeeded either way; status shows any delay
 	return plain, nil
+}
+
+// errFormerCopy refuses to restore a copy that is no member of its volume: it could never lead.
+func (l *Volumes) errFormerCopy(e *datadir.Entry) error {
+	next := "start the servers that had the volume last"
+	if path := l.KeptImage(e); path != "" {
+		next += fmt.Sprintf("; if they are gone for good, copy %s on server %s into a new volume", path, l.ID)
+	}
+	return fmt.Errorf("server %s has only an outdated former copy of volume %s, which cannot be restored: %s", l.ID, e.Name, next)
+}
+
+// KeptImage returns the path of a removed volume's image, or "" if this server has none.
+func (l *Volumes) KeptImage(e *datadir.Entry) string {
+	path := e.Path(l.Data)
+	if aside := e.Aside(path); l.IsThere(aside) {
+		return aside
+	}
+	if IsDevice(path) {
+		return path
+	}
+	return ""
 }
 
 // findLive returns the volume's name on a peer that still runs it, or "". That happens if this server left

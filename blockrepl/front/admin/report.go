@@ -59,6 +59,9 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	profile := d.server.Healer().Profile(d.server.ID())
 	r.Server.Door = profile.Door
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
+	if profile.Draining {
+		r.Server.Removed = len((&client.VolumeList{Removed: d.removedHere()}).RemovedOn(st.Server))
+	}
 	use := d.server.Usage()
 	r.Server.Volumes = len(volumes)
 	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree

@@ -36,31 +36,43 @@ func (d *API) serverCommands() {
 	d.mux.HandleFunc("POST /v1/retire", func(w http.ResponseWriter, r *http.Request) {
 		var q client.RetireRequest
 		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
+		report := client.RetireReport{Server: q.Server}
 		if err == nil {
-			err = d.retire(r.Context(), &q)
+			report.Warning, err = d.retire(r.Context(), &q)
 		}
 		if err != nil {
 			d.opt.Logger.Warn("command refused", "command", "retire", "peer", q.Server, "err", err)
 			refuse(w, err)
 			return
 		}
-		answer(w, client.RetireReport{Server: q.Server})
+		answer(w, report)
 	})
 }
 
-func (d *API) retire(ctx context.Context, q *client.RetireRequest) error {
+func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning string, err error) {
 	id, err := parseServer(q.Server)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if id == d.server.ID() {
-		return fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
+		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
 	survey := d.Survey(ctx, "")
 	if err := needed(&survey, id, q.Force); err != nil {
-		return err
+		return "", err
 	}
-	return d.server.Retire(ctx, id)
+	kept, err := d.checkRemoved(ctx, id, q.Force)
+	if err != nil {
+		return "", err
+	}
+	var names []string
+	for _, k := range kept {
+		names = append(names, k.Name)
+	}
+	if len(names) > 0 {
+		warning = "its disks still hold copies of removed volumes, which a restore will lack: " + strings.Join(names, ", ")
+	}
+	return warning, d.server.Retire(ctx, id)
 }
 
 // needed returns an error if a volume needs the server or, unless force is set, if an unresponsive server

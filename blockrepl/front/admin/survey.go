@@ -51,6 +51,12 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	own, reports, away := d.ask(soon, others)
 	list := append([]overview.Report{}, reports...)
 	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
+	for i := range out.Servers {
+		s := &out.Servers[i]
+		if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
+			s.Next += "; " + overview.IfGone(&out, s.Server)
+		}
+	}
 	if v := out.ClusterVolume(detail); v != nil {
 		v.Detail = d.detail(ctx, &own, v)
 	}
@@ -124,6 +130,8 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 		}
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, surveyWait), "see whether its host is overloaded, or a disk there hangs"
+	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
+		st.Reason, st.Next = e.Text, e.Next // it runs, but is busy or still starting
 	}
 	return st
 }

@@ -162,14 +162,19 @@ func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out
 }
 
 func (d *API) restore(ctx context.Context, t target, _ client.RestoreRequest) (out client.RestoreReport, err error) {
-	plain, err := d.server.Lifecycle().Restore(ctx, t.name)
-	return client.RestoreReport{Volume: plain}, err
+	if out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name); err != nil {
+		return out, err
+	}
+	if st, ok := d.Volume(ctx, out.Volume); ok && !slices.Contains([]client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp}, st.State) {
+		out.Waits = cmp.Or(st.Reason, string(st.State))
+	}
+	return out, nil
 }
 
 // volumeList returns a summary of each local volume.
 func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	volumes := d.server.Volumes()
-	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: []client.KeptVolume{}}
+	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: d.removedHere()}
 	var all sync.WaitGroup
 	for i, v := range volumes {
 		all.Go(func() { list.Volumes[i] = volumeLine(ctx, v) })
@@ -178,10 +183,6 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	for _, u := range d.server.Unserved() {
 		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
 			InSync: []string{}, Members: names(u.State.MemberIDs())})
-	}
-	for _, e := range d.server.Lifecycle().Removed() {
-		list.Removed = append(list.Removed, client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()),
-			Keepers: client.KeptOn(d.server.ID().String())})
 	}
 	sortVolumes(&list)
 	return list
@@ -241,7 +242,7 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 		})
 	}
 	list.Volumes = slices.DeleteFunc(list.Volumes, stale)
-	living, removed := map[string]bool{}, map[string]bool{}
+	living := map[string]bool{}
 	for _, v := range list.Volumes {
 		living[v.UUID] = true
 	}
@@ -253,21 +254,9 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 		}
 	}
 	useNewestSizes(list.Volumes, theirs)
-	keepers := map[string][]string{}
-	for _, v := range list.Removed {
-		removed[v.UUID], keepers[v.UUID] = true, slices.Clone(v.Servers)
-	}
 	for _, l := range theirs {
-		for _, v := range l.Removed {
-			keepers[v.UUID] = append(keepers[v.UUID], v.Servers...)
-			if !removed[v.UUID] {
-				removed[v.UUID], list.Removed = true, append(list.Removed, v)
-			}
-		}
+		list.Removed = append(list.Removed, l.Removed...)
 	}
-	for i := range list.Removed {
-		list.Removed[i].Keepers = client.KeptOn(keepers[list.Removed[i].UUID]...)
-		list.Removed[i].Copy = living[list.Removed[i].UUID]
-	}
+	list.Removed = mergeRemoved(list.Removed, living)
 	sortVolumes(list)
 }

@@ -5,6 +5,7 @@
 //	overview.go Report: the view of one server, built from its status
 //	merge.go    Volumes: one entry a volume
 //	servers.go  Servers: which are there, and which links are missing between them
+//	gone.go     IfGone: what to do about a server that never returns
 package overview
 
 import (

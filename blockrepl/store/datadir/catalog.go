@@ -270,3 +270,6 @@ func (c *Catalog) ResolveNames(logs []NamedLog) (known map[record.VolumeID]bool,
 	}
 	return known, err
 }
+
+// IsFormerCopy reports whether a removed entry is only the leftover of a server that had left the volume.
+func (e *Entry) IsFormerCopy() bool { return e.State == EntryRemoved && len(e.Members) == 0 }

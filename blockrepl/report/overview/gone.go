@@ -1,0 +1,34 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// IfGone returns the advice for a server that nobody can reach, in case it never returns.
+func IfGone(s *client.ClusterStatus, server string) string {
+	member, spare := false, false
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		has := func(id string) bool {
+			return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id })
+		}
+		if slices.Equal(v.InSync, []string{server}) { // healing has nothing to copy from
+			return fmt.Sprintf("it has the only current copy of %s", v.Name)
+		}
+		if has(server) {
+			member = true
+			spare = spare || slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Answers && !o.Door && !o.Draining && !has(o.Server) })
+		}
+	}
+	heal := fmt.Sprintf("blockrepl heal %s --all-volumes; then: blockrepl retire %[1]s", server)
+	switch {
+	case !member:
+		return "if it is gone for good: blockrepl retire " + server
+	case !spare:
+		return fmt.Sprintf("if it is gone for good, replace its machine: blockrepl invite %s ADDRESS; or add a server, and: %s", server, heal)
+	}
+	return "if it is gone for good: " + heal
+}

@@ -1,0 +1,28 @@
+package overview
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
+	const heal = "blockrepl heal c --all-volumes; then: blockrepl retire c"
+	for _, c := range []struct{ members, inSync, want string }{
+		{"a b", "a b", "if it is gone for good: blockrepl retire c"},
+		{"a c", "a", "if it is gone for good: " + heal},
+		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl invite c ADDRESS; or add a server, and: " + heal},
+		{"a c", "c", "it has the only current copy of v"},
+	} {
+		v := client.ClusterVolume{Name: "v", InSync: strings.Fields(c.inSync)}
+		for id := range strings.FieldsSeq(c.members) {
+			v.Roster = append(v.Roster, client.MemberStatus{Server: id})
+		}
+		s := client.ClusterStatus{ClusterVolumes: []client.ClusterVolume{v},
+			Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "b", Answers: true}, {Server: "c"}, {Server: "d", Answers: true, Door: true}}}
+		if got := IfGone(&s, "c"); got != c.want {
+			t.Errorf("members %s, in sync %s: %q, want %q", c.members, c.inSync, got, c.want)
+		}
+	}
+}
