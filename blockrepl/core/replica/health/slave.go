@@ -172,8 +172,11 @@ func (f *Facts) witnessCondition() (Condition, []Reason, []Advice) {
 		return Healthy, nil, nil
 	}
 	copies := slices.DeleteFunc(roster.IDs(f.State.InSync), func(id record.ServerID) bool { return id == m })
-	if len(copies) == 0 {
-		return Suspended, []Reason{{Why: WhyNoWord, Servers: one(m)}}, []Advice{{Do: DoStart, Servers: one(m)}}
+	next := Advice{Do: DoStatus, At: copies}
+	if p := f.Peer(m); len(copies) == 0 && (p == nil || !p.Linked) {
+		next = Advice{Do: DoStart, Servers: one(m)}
+	} else if len(copies) == 0 {
+		next.At = one(m)
 	}
-	return Suspended, []Reason{{Why: WhyNoWord, Servers: one(m)}}, []Advice{{Do: DoStatus, At: copies}}
+	return Suspended, []Reason{{Why: WhyNoWord, Servers: one(m)}}, []Advice{next}
 }
