@@ -108,7 +108,10 @@ func (r *Replica) takeOver() {
 // before the master died. A server that is full or whose image differs from a peer's also goes last.
 func (r *Replica) turn() int {
 	n, st := 0, &r.hard.State
-	if !inSync(st, r.cfg.Self) || r.imageDiffers || r.short(nil, SpaceReserve) {
+	if r.imageDiffers {
+		return 2 * len(st.InSync) // one turn would let it overtake an intact server on a busy host
+	}
+	if !inSync(st, r.cfg.Self) || r.short(nil, SpaceReserve) {
 		return len(st.InSync)
 	}
 	for _, m := range st.InSync {
