@@ -298,8 +298,8 @@ func TestWriteThatWaitsForRoomIsNotAnsweredInTheEnd(t *testing.T) {
 		full := c.awaitEvent(0, client.EventDiskFull, "")
 		free.Store(1 << 40)
 		c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(OpWrite, 4096, one, 0) == nil })
-		if room := c.awaitEvent(0, client.EventDiskRoom, ""); room.Args["path"] != full.Args["path"] || room.ID < full.ID {
-			t.Errorf("reported %+v, then %+v", full, room)
+		if freed := c.awaitEvent(0, client.EventDiskRoom, ""); freed.Args["path"] != full.Args["path"] || freed.ID < full.ID {
+			t.Errorf("reported %+v, then %+v", full, freed)
 		}
 	})
 }

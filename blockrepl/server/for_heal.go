@@ -128,14 +128,14 @@ func (h healHost) Load() (load placement.Load, unfit string) {
 		return load, "unreadable disk"
 	}
 	load.TotalBytes = max(free, image.SpaceNeedOf(dir, 0).Total)
-	room := free
+	imageFree := free
 	if !s.opt.Pool.IsZero() {
-		if room, load.TotalBytes, err = s.lvm.Space(s.opt.Pool); err != nil {
+		if imageFree, load.TotalBytes, err = s.lvm.Space(s.opt.Pool); err != nil {
 			unfit = "unusable thin pool"
 		}
-		free = min(free, room)
+		free = min(free, imageFree)
 	}
-	load.FreeBytes = max(0, room-space.ImageReserve(load.TotalBytes))
+	load.FreeBytes = max(0, imageFree-space.ImageReserve(load.TotalBytes))
 	for _, v := range s.all() {
 		if load.Volumes++; (healVolume{v}).Leads() {
 			load.Masters++
@@ -173,8 +173,8 @@ func (v healVolume) DataBytes() int64 {
 		return bytes
 	}
 	size := v.Size()
-	if room := image.SpaceNeedOf(v.opt.Image, size); room.Total > 0 && v.Pinned() == "" {
-		return max(0, size-room.Left)
+	if need := image.SpaceNeedOf(v.opt.Image, size); need.Total > 0 && v.Pinned() == "" {
+		return max(0, size-need.Left)
 	}
 	return size
 }

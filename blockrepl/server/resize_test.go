@@ -18,9 +18,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// roomy gives servers images that can have any size: what an image is that the
+// useGrowableImages gives servers images that can have any size: what an image is that the
 // program itself opens. Its writes wait for hold.
-func (c *cluster) roomy(ids string, hold func()) {
+func (c *cluster) useGrowableImages(ids string, hold func()) {
 	change := c.change
 	c.change = func(o *Options) {
 		if change != nil {
@@ -84,7 +84,7 @@ func (c *cluster) wantRefused(err error, words ...string) {
 func TestResizeThatAnotherServerCannotTakeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, patient)
-		c.roomy("ac", func() {})
+		c.useGrowableImages("ac", func() {})
 		c.start(0, 1, 2)
 		c.awaitHealthy(0, 1, 2)
 		c.awaitLinks(0, 1, 2)
@@ -108,7 +108,7 @@ func TestResizeThatAnotherServerCannotTakeIsRefused(t *testing.T) {
 func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, patient)
-		c.roomy("a", func() {})
+		c.useGrowableImages("a", func() {})
 		c.start(0, 1)
 		c.awaitHealthy(0, 1)
 		u, err := c.vol(1).img.Usage()
@@ -171,7 +171,7 @@ func TestResizeDoesNotWaitForAServerThatDoesNotAnswer(t *testing.T) {
 	held, let := make(chan struct{}, 1), make(chan struct{})
 	free := sync.OnceFunc(func() { close(let) })
 	t.Cleanup(free)
-	c.roomy("b", func() {
+	c.useGrowableImages("b", func() {
 		if on.Load() {
 			held <- struct{}{}
 			<-let
@@ -214,7 +214,7 @@ func TestClientOfASlaveThatIsBehindWaitsForTheSize(t *testing.T) {
 	held, let := make(chan struct{}, 1), make(chan struct{})
 	free := sync.OnceFunc(func() { close(let) })
 	t.Cleanup(free)
-	c.roomy("b", func() {
+	c.useGrowableImages("b", func() {
 		if on.Load() {
 			held <- struct{}{}
 			<-let

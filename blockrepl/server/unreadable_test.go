@@ -154,7 +154,7 @@ func TestDamagedRecordThatTheOnlyImageLacksFailsTheServer(t *testing.T) {
 func TestDamagedResizeIsNoticedWhenItIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
-		c.roomy("ab", func() {})
+		c.useGrowableImages("ab", func() {})
 		c.start(0, 1)
 		c.awaitHealthy(0, 1)
 		c.keepRecords(1)

@@ -141,8 +141,8 @@ const changesMin = 3
 
 // fit puts the newest changes below the lines, and cuts both to a height.
 func fit(lines, changes []string, height int) []string {
-	room := max(changesMin, height-len(lines)-2)
-	changes = changes[:min(len(changes), room)]
+	rows := max(changesMin, height-len(lines)-2)
+	changes = changes[:min(len(changes), rows)]
 	if len(changes) > 0 {
 		changes = append([]string{"", "CHANGES"}, changes...)
 	}

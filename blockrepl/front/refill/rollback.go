@@ -143,10 +143,10 @@ func undoName(now time.Time, all *client.BookmarkList) string {
 
 // shortOf returns the in-sync servers that have room for fewer than bytes, with their room. Servers that did
 // not report are assumed to have enough.
-func shortOf(room map[string]int64, inSync []roster.Server, bytes int64) map[string]int64 {
+func shortOf(free map[string]int64, inSync []roster.Server, bytes int64) map[string]int64 {
 	short := map[string]int64{}
 	for _, s := range inSync {
-		if n, reported := room[s.ID.String()]; reported && n < bytes {
+		if n, reported := free[s.ID.String()]; reported && n < bytes {
 			short[s.ID.String()] = n
 		}
 	}
@@ -154,13 +154,13 @@ func shortOf(room map[string]int64, inSync []roster.Server, bytes int64) map[str
 }
 
 // least returns the server with the least room, or "".
-func least(short map[string]int64) (id string, room int64) {
+func least(short map[string]int64) (id string, free int64) {
 	for s, n := range short {
-		if id == "" || n < room || n == room && s < id {
-			id, room = s, n
+		if id == "" || n < free || n == free && s < id {
+			id, free = s, n
 		}
 	}
-	return id, room
+	return id, free
 }
 
 // errSuperseded stops a rollback that the operator has replaced with another one.

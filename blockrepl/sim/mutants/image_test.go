@@ -1,7 +1,7 @@
 package mutants
 
 // image are the rules of the file or device that holds the bytes of a volume.
-var image = room{"blockrepl/store/image", []mutation{
+var image = area{"blockrepl/store/image", []mutation{
 	{"forget the directory of a new image", bubble(22), edits{
 		{"return syncDir(filepath.Dir(o.Path))", "return nil"},
 	}},
@@ -38,7 +38,7 @@ var image = room{"blockrepl/store/image", []mutation{
 }}
 
 // wire are the rules of the frames between servers.
-var wire = room{"blockrepl/core/wire", []mutation{
+var wire = area{"blockrepl/core/wire", []mutation{
 	{"ignore the sum of a frame's header", test("TestAFlippedBitInAnyByteIsFound"), edits{
 		{"le.Uint32(b[28:]); got != want {", "le.Uint32(b[28:]); false {"},
 	}},

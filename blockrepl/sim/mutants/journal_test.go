@@ -1,7 +1,7 @@
 package mutants
 
 // journal are the rules of the journal and of its records.
-var journal = room{"journal", []mutation{
+var journal = area{"journal", []mutation{
 	// Durability.
 	{"hand a batch to pebble without a sync", bubble(0), edits{
 		{"if !p.j.o.syncEach {\n\t\terr = b.SyncWait()", "if false {\n\t\terr = b.SyncWait()"},

@@ -26,7 +26,7 @@ func mutateAll(t *testing.T) sources {
 	t.Helper()
 	all := sources{}
 	rules := map[string]bool{}
-	for _, r := range rooms {
+	for _, r := range areas {
 		for _, m := range r.rules {
 			if rules[m.rule] {
 				t.Errorf("two mutations are named %q", m.rule)
@@ -72,7 +72,7 @@ func TestMutants(t *testing.T) {
 		t.Cleanup(cancel)
 	}
 	ps := &programs{dir: dir, overlay: overlay, built: map[string]func() (string, error){}}
-	for _, r := range rooms {
+	for _, r := range areas {
 		for _, m := range r.rules {
 			t.Run(filepath.Base(r.path)+": "+m.rule, func(t *testing.T) {
 				t.Parallel()

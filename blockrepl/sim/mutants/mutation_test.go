@@ -1,14 +1,14 @@
 package mutants
 
-// room is a directory of the product, or a file, and the rules that the code in it and
+// area is a directory of the product, or a file, and the rules that the code in it and
 // below it keeps.
-type room struct {
+type area struct {
 	path  string
 	rules []mutation
 }
 
-// rooms are all rules that are broken.
-var rooms = []room{shell, replica, roster, rosterUse, image, wire, journal}
+// areas are all rules that are broken.
+var areas = []area{shell, replica, roster, rosterUse, image, wire, journal}
 
 // mutation breaks one rule.
 type mutation struct {
@@ -17,7 +17,7 @@ type mutation struct {
 	edits edits
 }
 
-// edits pairs source text, which must occur exactly once in the room, with its broken replacement.
+// edits pairs source text, which must occur exactly once in the area, with its broken replacement.
 type edits []struct{ code, broken string }
 
 // finder names the test, subtest or random schedules that must fail when the rule is broken.

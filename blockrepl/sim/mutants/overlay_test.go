@@ -84,7 +84,7 @@ func (all sources) under(path string) ([]*source, error) {
 }
 
 // mutate records a rule's edits. Its error explains how to fix an outdated mutation.
-func (all sources) mutate(r *room, m *mutation) error {
+func (all sources) mutate(r *area, m *mutation) error {
 	files, err := all.under(r.path)
 	if err != nil {
 		return err

@@ -1,7 +1,7 @@
 package mutants
 
 // replica are the rules of the state machine.
-var replica = room{"blockrepl/core/replica", []mutation{
+var replica = area{"blockrepl/core/replica", []mutation{
 	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{
 		{"sum, ok := r.sums.At(durable)", "durable = r.last.Seq; sum, ok := r.sums.At(durable)"},
@@ -39,7 +39,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 	{"trim above the floor", model(0), edits{
 		{"func (r *Replica) Floor() record.Seq {", "func (r *Replica) Floor() record.Seq {\nreturn r.applied"},
 	}},
-	{"number what has no room", model(0), edits{
+	{"number what has no space", model(0), edits{
 		{"func (r *Replica) hasSpace(rec *record.Record) bool {", "func (r *Replica) hasSpace(rec *record.Record) bool {\nreturn true"},
 	}},
 
@@ -67,7 +67,7 @@ var replica = room{"blockrepl/core/replica", []mutation{
 	{"shrink by a late resize", model(425), edits{
 		{"if rec.Length < r.tables.Numbered.Size {", "if false {"},
 	}},
-	{"overtake what waits for room", test("TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes"), edits{
+	{"overtake what waits for space", test("TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes"), edits{
 		{"func (r *Replica) overtakes(rec *record.Record) bool {", "func (r *Replica) overtakes(rec *record.Record) bool {\nreturn false"},
 	}},
 	{"believe an old look at zeroes", model(0), edits{

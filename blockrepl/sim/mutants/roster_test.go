@@ -1,7 +1,7 @@
 package mutants
 
 // roster holds the rules by which servers agree on the master and the in-sync set.
-var roster = room{"blockrepl/core/roster", []mutation{
+var roster = area{"blockrepl/core/roster", []mutation{
 	{"accept without a promise", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"g.Promised = r.Epoch", ""},
 		{"func (g *Register) Takes(e record.Epoch) bool {", "func (g *Register) Takes(e record.Epoch) bool {\nreturn !e.Less(g.Promised)"},
@@ -69,7 +69,7 @@ var roster = room{"blockrepl/core/roster", []mutation{
 }}
 
 // rosterUse holds the rules that the roster's caller must keep, as modeled by its test.
-var rosterUse = room{"blockrepl/core/roster/play_test.go", []mutation{
+var rosterUse = area{"blockrepl/core/roster/play_test.go", []mutation{
 	{"keep the incarnation of a lost disk", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"again.Incarnation[0]++", ""},
 	}},

@@ -2,7 +2,7 @@ package mutants
 
 // shell holds the rules of the code around the state machine: Server, Volume and the loops that journal,
 // apply and copy.
-var shell = room{"blockrepl", []mutation{
+var shell = area{"blockrepl", []mutation{
 	// Durability.
 	{"call a batch durable before its fsync", bubble(8), edits{
 		{"if err := s.pending.Wait(); err != nil {", "c.v.Stored(s.id); if err := s.pending.Wait(); err != nil {"},

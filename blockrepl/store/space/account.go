@@ -97,9 +97,9 @@ func (r *Account) refresh() {
 	if r.image == nil || r.image.Device() {
 		return
 	}
-	if room, ok := r.image.SpaceNeed(); ok {
+	if need, ok := r.image.SpaceNeed(); ok {
 		r.w.mu.Lock()
-		r.still = &room
+		r.still = &need
 		r.w.mu.Unlock()
 	}
 }

@@ -118,11 +118,11 @@ const poolParts = 4
 // share returns how much of a file system's space one image may use until the next check. The master delays
 // writes, without failing them, while more than the share minus SpaceReserve would be in flight. So all
 // images' writes in flight fit, except for one change of any size each, which the reserve covers.
-func share(room, takers int64) int64 {
+func share(free, takers int64) int64 {
 	if takers > 1 {
 		takers *= shareParts
 	}
-	return min(room, replica.SpaceReserve) + max(0, room-replica.SpaceReserve)/takers
+	return min(free, replica.SpaceReserve) + max(0, free-replica.SpaceReserve)/takers
 }
 
 // dirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used

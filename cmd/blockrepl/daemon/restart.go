@@ -21,12 +21,12 @@ const restartPath = "/v1/dependents"
 // serveRestart lists the clients on this host that cannot be kept, and that show neither by a token nor by an
 // option that they reconnect.
 func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
-	names, room := []string{}, storeSize()
+	names, slots := []string{}, storeSize()
 	for _, s := range a.list() {
 		switch {
 		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0:
-		case !s.TLS && room > 0:
-			room--
+		case !s.TLS && slots > 0:
+			slots--
 		case s.Export.Reconnects:
 		default:
 			names = append(names, s.Identity+" on "+s.Export.Volume)

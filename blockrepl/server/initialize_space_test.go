@@ -16,7 +16,7 @@ import (
 // change that did not fit.
 func TestInitWorksAfterOneThatFoundNoRoom(t *testing.T) {
 	c := newCluster(t, 2, nil) // the other one is not there: nobody creates the volume
-	full := &roomless{}
+	full := &fullFileSystem{}
 	c.change = func(o *Options) { o.OpenImage = full.open }
 	c.start(0)
 	src := filepath.Join(t.TempDir(), "disk")
@@ -36,23 +36,23 @@ func TestInitWorksAfterOneThatFoundNoRoom(t *testing.T) {
 	}
 }
 
-// roomless is an image on a file system that is full while on is set.
-type roomless struct{ on atomic.Bool }
+// fullFileSystem is an image on a file system that is full while on is set.
+type fullFileSystem struct{ on atomic.Bool }
 
-func (r *roomless) open(o image.Options) (*image.Image, error) {
+func (r *fullFileSystem) open(o image.Options) (*image.Image, error) {
 	o.OpenFile = func() (image.File, error) {
 		f, err := os.OpenFile(o.Path, os.O_RDWR|os.O_CREATE, 0o600)
-		return &roomlessFile{f, r}, err
+		return &fullFile{f, r}, err
 	}
 	return image.Open(o)
 }
 
-type roomlessFile struct {
+type fullFile struct {
 	image.File
-	r *roomless
+	r *fullFileSystem
 }
 
-func (f *roomlessFile) WriteAt(p []byte, off int64) (int, error) {
+func (f *fullFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.r.on.Load() && off >= 1<<20 {
 		return 0, syscall.ENOSPC
 	}

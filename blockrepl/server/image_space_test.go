@@ -13,7 +13,7 @@ import (
 func TestChangesThatFindNoRoomInAnImageAreMadeAgain(t *testing.T) {
 	for i, name := range []string{"master", "slave"} {
 		t.Run(name, func(t *testing.T) {
-			full := &roomless{}
+			full := &fullFileSystem{}
 			c := newCluster(t, 2, nil)
 			c.change = func(o *Options) {
 				if o.ID == c.addrs[i].ID {
@@ -49,7 +49,7 @@ func TestChangesThatFindNoRoomInAnImageAreMadeAgain(t *testing.T) {
 // So did one that was being filled by a resync.
 func TestResyncWaitsForRoomInTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		full := &roomless{}
+		full := &fullFileSystem{}
 		c := newDiskCluster(t, 2, nil)
 		c.change = func(o *Options) {
 			if o.ID == c.addrs[1].ID {
