@@ -342,5 +342,6 @@ func TestCommandWithAUUIDReachesNoNamesake(t *testing.T) {
 			}
 		}
 		c.wantDay(0, "db", "easter")
+		c.must(c.operator(0).Presence(t.Context(), "db", "")) // an empty uuid is none
 	})
 }

@@ -30,8 +30,8 @@ func targetOf(r *http.Request) target {
 
 // checkUUID rejects a malformed uuid, which must not fall back to the name.
 func checkUUID(r *http.Request) error {
-	if q := r.URL.Query(); q.Has(client.UUIDParameter) {
-		if err := new(record.VolumeID).UnmarshalText([]byte(q.Get(client.UUIDParameter))); err != nil {
+	if text := r.URL.Query().Get(client.UUIDParameter); text != "" {
+		if err := new(record.VolumeID).UnmarshalText([]byte(text)); err != nil {
 			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 		}
 	}
