@@ -132,8 +132,10 @@ func authorize(cluster string, holder client.Holder, r *http.Request) (why, way 
 
 // The paths that a viewer may read, below /v1/ and below /v1/volumes/NAME/.
 var (
-	views       = []string{"status", "report", "events", "events/log", "volumes", "config"}
-	volumeViews = []string{"journal", "journal/info", "journal/verify"}
+	views       = []string{"status", "report", "events", "events/log", "volumes", "exports", "moves", "config", "dependents", "archive", "archive/verify"}
+	volumeViews = []string{"journal", "journal/info", "journal/verify", "bookmarks", "diff", "presence"}
+	// These parameters return what clients have written, or make the server open a place or key of the caller's choice.
+	adminParameters = []string{"data", "raw", "url", "key"}
 )
 
 // viewable reports whether a viewer may read u. Viewers see journal records but not their payloads.
@@ -141,6 +143,9 @@ func viewable(u *url.URL) bool {
 	path, ok := strings.CutPrefix(u.Path, "/v1/")
 	if !ok {
 		return u.Path == "/metrics"
+	}
+	if slices.ContainsFunc(adminParameters, u.Query().Has) {
+		return false
 	}
 	if named, ok := strings.CutPrefix(path, "servers/"); ok {
 		_, path, _ = strings.Cut(named, "/")
@@ -150,5 +155,5 @@ func viewable(u *url.URL) bool {
 	}
 	volume, ok := strings.CutPrefix(path, "volumes/")
 	_, what, _ := strings.Cut(volume, "/")
-	return ok && slices.Contains(volumeViews, what) && !u.Query().Has("data") && !u.Query().Has("raw")
+	return ok && slices.Contains(volumeViews, what)
 }
