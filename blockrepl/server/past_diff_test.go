@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
 // Every server reports the same changes, even one that must query a peer.
@@ -47,6 +48,26 @@ func TestAnyServerReportsChangesBetweenBookmarks(t *testing.T) {
 			if _, err := c.vol(i).timeline.Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no bookmark "c"`) {
 				t.Errorf("server %s, a bookmark that is not there: %v", c.addrs[i].ID, err)
 			}
+		}
+	})
+}
+
+// A door repeats a query of dirty blocks elsewhere only if the error says that the peer was lost.
+func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
+	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1)
+		c.connect(0, "db1").write(0, []byte("1"))
+		c.bookmark(0, "a")
+		c.vol(0).past.Drop("a test wants it")
+		changes, err := c.vol(0).timeline.Changes(t.Context(), "a", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.kill(1)
+		_, _, err = changes.Extents(t.Context(), 0, 1)
+		_, unreachable := errors.AsType[*relay.UnreachableError](err)
+		if _, silent := errors.AsType[*relay.NoReplyError](err); !unreachable && !silent {
+			t.Errorf("got %T: %[1]v", err)
 		}
 	})
 }

@@ -185,3 +185,16 @@ func TestRollbackIsRefusedWhereAServerLacksRoom(t *testing.T) {
 		}
 	})
 }
+
+// Bug: the slaves learned late that the rollback had ended, and refused the client that attached next.
+func TestEveryServerAdmitsClientsRightAfterARollback(t *testing.T) {
+	withTwoDays(t, false, nil, func(t *testing.T, c *cluster) {
+		for _, day := range []string{"monday", "friday", "monday"} {
+			if r, err := c.rollback(0, `{"to":"`+day+`","force":true}`); err != nil || !r.Done {
+				t.Fatalf("%+v, %v", r, err)
+			}
+			c.wantDay(1, "vol0", day)
+			c.wantDay(2, "vol0", day)
+		}
+	})
+}
