@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -84,7 +85,7 @@ func (s *Server) addTable(o VolumeOptions) error {
 // hasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
 func (s *Server) hasPlace(o *VolumeOptions) error {
 	if n := len(s.all()); n >= datadir.VolumesMax {
-		return fmt.Errorf("server %s has %d volumes, and can have no more", s.opt.ID, n)
+		return lifecycle.Errorf("server %s has %d volumes, and can have no more", s.opt.ID, n)
 	}
 	if other := (lifecycleServer{s}).ImageOf(o.Image); other != "" {
 		return fmt.Errorf("image %s belongs to volume %s", o.Image, other)

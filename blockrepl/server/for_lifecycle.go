@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -166,17 +165,13 @@ func (s *Server) byID(id record.VolumeID) *Volume {
 // Ask relays one step of a command to a peer.
 func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (lifecycle.Answer, error) {
 	path := relay.VolumePath(q.Entry.Name, record.VolumeID{}, "part") // the body has the uuid
-	a, err := relay.Post[lifecycle.Answer](ctx, h.s.Relay, to, path, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && !lifecycle.Names(e.Text, to) {
-		e.Text = fmt.Sprintf("server %s: %s", to, e.Text)
-	}
-	return a, err
+	return relay.Post[lifecycle.Answer](ctx, h.s.Relay, to, path, q)
 }
 
 func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	s := h.s
 	if s.opt.Door {
-		return fmt.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.opt.ID)
+		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.opt.ID)
 	}
 	for _, t := range s.tables.Load().unlisted {
 		of := s.lifecycle.TableOf(t.Name)
@@ -196,7 +191,7 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 		return fmt.Errorf("%w: volume %q: %w", ErrBadRequest, e.Name, err)
 	}
 	if !slices.Contains(o.all(), s.opt.ID) {
-		return fmt.Errorf("volume %q: server %s is not one of its servers", o.Name, s.opt.ID)
+		return lifecycle.Errorf("volume %q: server %s is not one of its servers", o.Name, s.opt.ID)
 	}
 	if err := s.hasPlace(&o); err != nil {
 		return err
@@ -208,7 +203,7 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	}
 	for _, u := range s.untabled() {
 		if u.Name == e.Name && u.State.UUID != e.UUID {
-			return fmt.Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, s.opt.ID, e.Name)
+			return lifecycle.Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, s.opt.ID, e.Name)
 		}
 	}
 	if again || filepath.IsAbs(e.Image) || !s.lifecycle.IsThere(o.Image) || h.Had(e.UUID) {
@@ -252,10 +247,10 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 		return s.poolSpace(e.Size)
 	}
 	if err := image.CanHold(path, e.Size); err != nil {
-		return free, fmt.Errorf("server %s: %w", s.opt.ID, err)
+		return free, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
 	if missing := image.SpaceNeedOf(path, e.Size).Left - free; missing > 0 {
-		return free, fmt.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, path, missing>>20+1)
+		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, path, missing>>20+1)
 	}
 	return free, nil
 }

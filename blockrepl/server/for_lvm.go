@@ -2,12 +2,12 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
@@ -74,10 +74,10 @@ func (v *Volume) LogicalVolume() string {
 // poolSpace returns the free bytes of the pool for new images, and an error if they are fewer than size.
 func (s *Server) poolSpace(size int64) (free int64, err error) {
 	if err := s.lvm.Activate(); err != nil {
-		return 0, fmt.Errorf("server %s: %w", s.opt.ID, err)
+		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
 	if free, _, err = s.lvm.Space(s.opt.Pool); err == nil && free < size {
-		err = fmt.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, s.opt.Pool, (size-free)>>20+1)
+		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, s.opt.Pool, (size-free)>>20+1)
 	}
 	return free, err
 }

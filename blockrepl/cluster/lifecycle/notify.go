@@ -69,7 +69,7 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry) (a Answer, 
 	case e.IsRemoved() && v == nil && !known:
 		err = l.putAside(&next)
 	case e.IsRemoved() && v == nil:
-		err = fmt.Errorf("server %s cannot remove volume %s now", l.ID, e.Name)
+		err = Errorf("server %s cannot remove volume %s now", l.ID, e.Name)
 	case e.IsRemoved():
 		err = l.removeHere(v, &next)
 	case own.IsRemoved():

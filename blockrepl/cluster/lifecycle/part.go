@@ -55,8 +55,24 @@ type Answer struct {
 	Location  Location       `json:"location,omitzero"`
 }
 
-// Part runs this server's step of a command that another server coordinates.
-func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, err error) {
+// Part runs this server's step of a command that another server coordinates. The error names this server.
+func (l *Volumes) Part(ctx context.Context, name string, q *Request) (Answer, error) {
+	a, err := l.part(ctx, name, q)
+	if _, named := errors.AsType[serverError](err); err != nil && !named {
+		err = Errorf("server %s: %w", l.ID, err)
+	}
+	return a, err
+}
+
+// serverError is an error whose text names the server that it is about.
+type serverError struct{ error }
+
+func (e serverError) Unwrap() error { return e.error }
+
+// Errorf is fmt.Errorf for a text that names this server, so that Part does not name it again.
+func Errorf(format string, args ...any) error { return serverError{fmt.Errorf(format, args...)} }
+
+func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, err error) {
 	e := &q.Entry
 	switch {
 	case q.Do == partFind:
@@ -122,20 +138,11 @@ func (l *Volumes) Part(ctx context.Context, name string, q *Request) (a Answer, 
 }
 
 // ask runs a request on a server, which may be this one. The error names the server.
-func (l *Volumes) ask(ctx context.Context, to record.ServerID, q Request) (a Answer, err error) {
+func (l *Volumes) ask(ctx context.Context, to record.ServerID, q Request) (Answer, error) {
 	if to != l.ID {
 		return l.Server.Ask(ctx, to, &q)
 	}
-	a, err = l.Part(ctx, q.Entry.Name, &q)
-	if err != nil && !Names(err.Error(), to) {
-		err = fmt.Errorf("server %s: %w", to, err)
-	}
-	return a, err
-}
-
-// Names reports whether text already mentions the server.
-func Names(text string, id record.ServerID) bool {
-	return strings.Contains(text, "server "+id.String())
+	return l.Part(ctx, q.Entry.Name, &q)
 }
 
 // askAll asks several servers in parallel and joins their errors into one line.

@@ -323,9 +323,9 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 		e.Image = filepath.Base(aside)
 		path = aside
 	case other != "":
-		return fmt.Errorf("%w: on server %s the image %s belongs to volume %s now", ErrInUse, l.ID, path, other)
+		return Errorf("%w: on server %s the image %s belongs to volume %s now", ErrInUse, l.ID, path, other)
 	case taken:
-		return fmt.Errorf("another file has taken the place of the image of %s on server %s: %s; move it away", e.Name, l.ID, path)
+		return Errorf("another file has taken the place of the image of %s on server %s: %s; move it away", e.Name, l.ID, path)
 	}
 	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryLiving, time.Time{}, 0, false
 	if err := l.Keep(*e); err != nil {

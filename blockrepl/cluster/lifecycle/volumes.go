@@ -285,7 +285,7 @@ func (l *Volumes) Free(name string, id record.VolumeID) error {
 		taken = taken || e.Name == name && e.UUID != id
 	}
 	if taken {
-		return fmt.Errorf("%w: server %s has %s", ErrExists, l.ID, name)
+		return Errorf("%w: server %s has %s", ErrExists, l.ID, name)
 	}
 	return nil
 }

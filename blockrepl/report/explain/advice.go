@@ -58,7 +58,7 @@ func (s Speaker) Advice(list []health.Advice) string {
 		case i == 0:
 		case list[i].Then:
 			b.WriteString("; then ")
-		case strings.HasPrefix(text, "to "), strings.HasPrefix(text, "if "):
+		case commands[list[i].Do] != "" && condition(&list[i], "") != "":
 			b.WriteString("; or, ")
 		default:
 			b.WriteString("; or ")
@@ -118,16 +118,24 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 	return "on " + s.list(a.At, "or"), nil
 }
 
+// condition returns when or why to run a command, or "".
+func condition(a *health.Advice, off string) string {
+	switch what := purpose(a); {
+	case len(a.Off) == 1:
+		return "if " + off + " is off for good"
+	case len(a.Off) > 1:
+		return "if " + off + " are off for good"
+	case what != "" && (!a.Then || a.Do == health.DoResolve):
+		return "to " + what
+	}
+	return ""
+}
+
 // before returns a command's prefix: its condition or purpose, and where to run it.
 func before(a *health.Advice, off, where string) string {
 	var words []string
-	switch what := purpose(a); {
-	case len(a.Off) == 1:
-		words = append(words, "if "+off+" is off for good")
-	case len(a.Off) > 1:
-		words = append(words, "if "+off+" are off for good")
-	case what != "" && (!a.Then || a.Do == health.DoResolve):
-		words = append(words, "to "+what)
+	if text := condition(a, off); text != "" {
+		words = append(words, text)
 	}
 	if where != "" {
 		words = append(words, where)

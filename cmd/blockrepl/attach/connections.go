@@ -121,7 +121,7 @@ func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first 
 // unknownOption reports whether a server has refused an export name for an option that it does not know.
 func unknownOption(err error) bool {
 	refusal, ok := errors.AsType[*nbdclient.Refusal](err)
-	return ok && strings.Contains(refusal.Text, "unknown option")
+	return ok && client.IsUnknownOption(refusal.Text)
 }
 
 // onDeadLink handles the kernel's report of a dead connection. With several, the report may concern one that was

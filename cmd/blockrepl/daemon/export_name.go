@@ -92,7 +92,7 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	case "grows":
 		_, err = switchOption(key, value, hasValue)
 	default:
-		return fmt.Errorf("unknown option %q%s", key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at"}))
+		return fmt.Errorf("%s %q%s", client.UnknownOptionText, key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at"}))
 	}
 	return err
 }

@@ -1,0 +1,17 @@
+package client
+
+import "strings"
+
+// These refusals can be recognized only by their text, so servers must keep the wording. NBD has no field for a
+// reason (see also OldTokenText), and servers before 0.2.0 have no code for an unknown field.
+
+// UnknownOptionText is how a server's refusal of an export name announces an option that it does not know.
+const UnknownOptionText = "unknown option"
+
+// IsUnknownOption reports whether the text of an NBD refusal is about such an option.
+func IsUnknownOption(text string) bool { return strings.Contains(text, UnknownOptionText) }
+
+// lacksDryRun reports whether a server has refused a command because it predates the command's dry run.
+func (e *CommandError) lacksDryRun() bool {
+	return e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "dry_run"`)
+}
