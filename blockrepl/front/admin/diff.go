@@ -41,7 +41,7 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	return nil
 }
 
-// changes serves peers that have less history than this server.
+// changes serves peers that lack a bookmark which this server has.
 func changes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	var q timeline.ChangesQuery
 	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {

@@ -37,7 +37,7 @@ var (
 	descPeerLagB  = metric("peer_lag_bytes", "Their bytes.", "volume", "peer")
 	descLagTime   = metric("peer_lag_seconds", "Age of the oldest record that the peer lacks.", "volume", "peer")
 	descRead      = metric("volume_read_bytes_total", "Bytes that clients here have read.", "volume")
-	descCloned    = metric("volume_cloned_bytes_total", "Bytes that the image took from the journal without writing them again.", "volume")
+	descReflinked = metric("volume_cloned_bytes_total", "Bytes that the image took from the journal without writing them again.", "volume")
 	descWritten   = metric("volume_written_bytes_total", "Bytes that clients here have written.", "volume")
 	descResynced  = metric("volume_resync_sent_bytes_total", "Bytes of this server's image that were sent to servers in resync.", "volume")
 	descCert      = metric("certificate_left_days", "Days until the first certificate of this door ends.", "door")
@@ -81,7 +81,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	for _, v := range m.d.server.Volumes() {
 		v.CollectTimings(ch)
 		read, written, resynced := v.Traffic()
-		for d, n := range map[*prometheus.Desc]uint64{descRead: read, descWritten: written, descResynced: resynced, descCloned: v.Cloned()} {
+		for d, n := range map[*prometheus.Desc]uint64{descRead: read, descWritten: written, descResynced: resynced, descReflinked: v.Cloned()} {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), v.Name())
 		}
 	}
