@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -229,7 +230,7 @@ func TestCloneWorksOnServersThatCannotReserve(t *testing.T) {
 func TestRestoreReplacesNoOtherRestoreOrClone(t *testing.T) {
 	b := &simBucket{r: seeded(t), objects: map[string]simObject{}, logf: func(string, ...any) {}}
 	with := func(o *Options) {
-		o.Archive, o.Rand, o.PeerTimeout = &ArchiveOptions{Store: simStore{b, int(o.ID[0] - 'a')}}, rand.Uint64, 10*time.Second
+		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: simStore{b, int(o.ID[0] - 'a')}}, rand.Uint64, 10*time.Second
 	}
 	withTwoDays(t, false, with, func(t *testing.T, c *cluster) {
 		time.Sleep(time.Minute) // virtual time
