@@ -38,6 +38,8 @@ type ServerStatus struct {
 	Door     bool              `json:"door,omitempty"`     // it never holds a copy
 	// Removed counts the restorable volumes whose data it keeps. Only a draining server reports it.
 	Removed int `json:"removed,omitempty"`
+	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
+	MaxConnections int `json:"max_connections,omitempty"`
 }
 
 // LinkStatus is a server's link to another one.

@@ -28,6 +28,8 @@ import (
 type Options struct {
 	Logger *slog.Logger // logs commands; may be nil
 	Pprof  bool         // /debug/pprof
+	// MaxConnections is the server's limit of NBD connections, for the status.
+	MaxConnections int
 	// CertificateEnds returns the earliest certificate expiry of each listener, for the metrics. It is nil
 	// without TLS.
 	CertificateEnds func() map[string]time.Time

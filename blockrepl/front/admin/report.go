@@ -57,7 +57,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		r.Volumes[i].Away = &words[i]
 	}
 	profile := d.server.Healer().Profile(d.server.ID())
-	r.Server.Door = profile.Door
+	r.Server.Door, r.Server.MaxConnections = profile.Door, d.opt.MaxConnections
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
 	if profile.Draining {
 		r.Server.Removed = len((&client.VolumeList{Removed: d.removedHere()}).RemovedOn(st.Server))

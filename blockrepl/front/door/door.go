@@ -117,6 +117,7 @@ type Config struct {
 	Gone func(ctx context.Context, name string, id record.VolumeID) bool
 
 	PeerTimeout, IOTimeout time.Duration
+	TunnelsMax             int // that this server serves; a further one is closed. 0: 4096
 	Logger                 *slog.Logger
 }
 

@@ -47,8 +47,8 @@ const (
 	bufferBytes = 64 << 10
 	// loneBytes is the largest payload that its own goroutine sends while a tunnel is idle.
 	loneBytes = 16 << 10
-	// tunnelsMax bounds the tunnels that a member serves; a further one is closed.
-	tunnelsMax = 4096
+	// tunnelsDefault is the default of Config.TunnelsMax.
+	tunnelsDefault = 4096
 	// tunnelBytes bounds the requests in flight in one tunnel, each at its length plus requestCost. Beyond it the
 	// member stops reading. It exceeds package nbd's limit for one connection.
 	tunnelBytes = 80 << 20

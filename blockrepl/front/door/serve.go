@@ -1,6 +1,7 @@
 package door
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,7 +35,7 @@ type inbound struct {
 func (d *Door) Serve(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
 	defer conn.Close()
 	defer d.tunnels.Add(-1)
-	if d.tunnels.Add(1) > tunnelsMax {
+	if d.tunnels.Add(1) > int32(cmp.Or(d.cfg.TunnelsMax, tunnelsDefault)) {
 		return
 	}
 	t := &inbound{stream: newStream(ctx, conn), member: d.cfg.Backend, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}

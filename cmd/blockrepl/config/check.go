@@ -289,9 +289,6 @@ func (c *Config) checkRest(p *problems) {
 	if _, err := c.NBDSocket.FileMode(); err != nil {
 		p.add(err)
 	}
-	if c.Limits.Connections < 1 || c.Limits.Handshakes < 1 {
-		p.addf("limits: connections %d and handshakes %d must be at least 1", c.Limits.Connections, c.Limits.Handshakes)
-	}
 }
 
 // checkOptions runs package server's validation, so that check never accepts a configuration that the

@@ -110,12 +110,6 @@ type Socket struct {
 	Owner string `toml:"owner"` // "user", "user:group" or ":group"; "" = the server's own
 }
 
-// Limits bounds the resources that clients can use.
-type Limits struct {
-	Connections int `toml:"connections"` // total NBD connections
-	Handshakes  int `toml:"handshakes"`  // NBD connections that are still negotiating
-}
-
 // Hook configures a program to run on events.
 type Hook struct {
 	Command Command       `toml:"command"` // empty: none
@@ -142,7 +136,6 @@ func Default() *Config {
 		IOTimeout:   term.Duration(60 * time.Second),
 		NBDTLS:      NBDTLS{Mode: "off"},
 		NBDSocket:   Socket{Mode: "0660"},
-		Limits:      Limits{Connections: 256, Handshakes: 64},
 		Hook:        Hook{Timeout: term.Duration(hook.DefaultTimeout)},
 		Archive:     defaultArchive(),
 	}

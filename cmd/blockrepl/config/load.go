@@ -148,6 +148,11 @@ func (c *Config) Parse(text string) error {
 	if kind := meta.Type("place"); kind != "" && kind != "Hash" { // the library ignores such a value
 		return term.Usagef(`%s: key "place": want labels, as { zone = "north", rack = "r7" }`, where)
 	}
+	for key, n := range map[string]int{"connections": c.Limits.Connections, "handshakes": c.Limits.Handshakes} {
+		if n < 1 && meta.IsDefined("limits", key) {
+			return term.Usagef("%s: limits: %s %d must be at least 1", where, key, n)
+		}
+	}
 	var problems []error
 	seen := map[string]bool{}
 	for _, key := range meta.Undecoded() {
@@ -178,7 +183,7 @@ func knownKeys(t reflect.Type, path toml.Key) []string {
 	}
 	var keys []string
 	for f := range t.Fields() {
-		name := f.Tag.Get("toml")
+		name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
 		if name == "" {
 			continue
 		}

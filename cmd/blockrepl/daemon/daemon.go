@@ -164,7 +164,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
-	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof,
+	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
 		CertificateEnds: func() map[string]time.Time { return *d.reloads.ends.Load() }})
 	commands := d.reloads.handler(d.api)
 	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.api)}
@@ -277,9 +277,10 @@ func addresses(ls []listener) (out []string) {
 // newNBDServer returns an NBD server that exports the server's volumes.
 func newNBDServer(cfg *config.Config, e *exports, r *reloader, log *slog.Logger) (*nbd.Server, error) {
 	mode := map[string]nbd.TLSMode{"off": nbd.TLSOff, "allow": nbd.TLSAllow, "require": nbd.TLSRequire}[cfg.NBDTLS.Mode]
+	limits := cfg.Limits.Capacity()
 	return nbd.NewServer(nbd.Options{
 		Exports: e, Logger: log, TLSMode: mode, TLS: r.keys.clients,
-		Limits: nbd.Limits{MaxClients: cfg.Limits.Connections, MaxHandshakes: cfg.Limits.Handshakes},
+		Limits: nbd.Limits{MaxClients: limits.Connections, MaxHandshakes: limits.Handshakes},
 	})
 }
 

@@ -45,7 +45,7 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
 	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
 	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: server, Logger: log,
-		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout),
+		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout), TunnelsMax: cfg.Limits.Capacity().Tunnels,
 		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) },
 		Gone: func(ctx context.Context, name string, id record.VolumeID) bool {
 			return server.Lifecycle().Presence(ctx, name, id).Gone

@@ -107,7 +107,7 @@ var comparedElsewhere = []string{"nbd", "admin", "metrics", "peers", "insecure",
 // differing returns the keys whose values differ between two tables.
 func differing(prefix string, a, b reflect.Value) (keys []string) {
 	for i := range a.NumField() {
-		key := a.Type().Field(i).Tag.Get("toml")
+		key, _, _ := strings.Cut(a.Type().Field(i).Tag.Get("toml"), ",")
 		switch {
 		case key == "" || prefix == "" && slices.Contains(comparedElsewhere, key):
 		case a.Field(i).Kind() == reflect.Struct:
