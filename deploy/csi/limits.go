@@ -48,6 +48,8 @@ const (
 	// Devices are numbered from deviceFirst, which leaves /dev/nbd0 and its neighbours to the host.
 	deviceFirst = 128
 	devicesMax  = 4096
+	// spareConnections of the node's server are not offered to Kubernetes.
+	spareConnections = 16
 	// keepRetry is the pause after an unexpected error in reconnecting a device.
 	keepRetry = time.Second
 	// locateWait bounds the search for a device's volume.

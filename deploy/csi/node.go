@@ -46,7 +46,15 @@ func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi
 	if err != nil {
 		return nil, err
 	}
-	return &csi.NodeGetInfoResponse{NodeId: nodeID(s.Server, n.name), AccessibleTopology: topologyOf(s.Cluster, s.server(s.Server).Place)}, nil
+	own := s.server(s.Server)
+	return &csi.NodeGetInfoResponse{NodeId: nodeID(s.Server, n.name), AccessibleTopology: topologyOf(s.Cluster, own.Place),
+		MaxVolumesPerNode: volumesFor(own.MaxConnections)}, nil
+}
+
+// volumesFor returns how many volumes a node can use, at one connection each. It leaves a few connections for
+// reconnects and for the controller. Zero means no limit, for a server that reports none.
+func volumesFor(connections int) int64 {
+	return int64(min(connections-min(connections/8, spareConnections), devicesMax))
 }
 
 // mountsOf returns the mounts of a volume's device, which may be nil.

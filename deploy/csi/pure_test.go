@@ -186,6 +186,14 @@ func TestCapacity(t *testing.T) {
 }
 
 // The servers withdraw a volume whose creator has gone, so its id must not be handed out.
+func TestNodeOffersFewerVolumesThanItsServerHasConnections(t *testing.T) {
+	for connections, want := range map[int]int64{0: 0, 1: 1, 64: 56, 4096: 4080, 100000: devicesMax} {
+		if got := volumesFor(connections); got != want {
+			t.Errorf("%d connections: got %d volumes, want %d", connections, got, want)
+		}
+	}
+}
+
 func TestUnfinishedVolumeIsNotReturned(t *testing.T) {
 	s := &clusterState{}
 	s.ClusterVolumes = []client.ClusterVolume{{Name: "db", UUID: someUUID, SizeBytes: mib, Master: "a", State: client.StateSuspended}}
