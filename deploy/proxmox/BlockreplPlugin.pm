@@ -22,13 +22,15 @@ use parent -norequire, 'PVE::Storage::Plugin';
 
 our $PROGRAM = '/usr/bin/blockrepl';
 
-# Proxmox aborts an operation that holds the storage's lock for 60 seconds.
-our $LOCKED_COPY_TIME = '30s';
+# Proxmox waits 10 seconds for the storage's lock, so a clone is copied only briefly under it, and then outside it.
+our $LOCKED_COPY_TIME = '2s';
+our $UNLOCKED_COPY_TIME = '30s';
 
 use constant {
     API_NEWEST => 15,
     DEFAULT_SOCKET => '/run/blockrepl/nbd.sock',
     RECONNECT_SECONDS => 86400, # after that, a guest without a server gets I/O errors
+    LOCK_WAIT_SECONDS => 180, # enough for a queue of clones, or for the lock of a dead node to expire
     NAME_MAX => 64,
     SIZE_MIN => 1 << 20,
     PARTIAL => '.partial',
@@ -187,6 +189,24 @@ sub remove_bookmark {
 
 # Storage
 
+# Copies that an operation under the storage's lock leaves for afterwards: one without which it has failed, and one
+# that it can do without.
+our ($required_copy, $optional_copy);
+
+sub cluster_lock_storage {
+    my ($class, $storeid, $shared, $timeout, @work) = @_;
+    local ($required_copy, $optional_copy);
+    my $locked = sub { $class->SUPER::cluster_lock_storage($storeid, $shared, $timeout // LOCK_WAIT_SECONDS, @work) };
+    my $result;
+    if (!eval { $result = $locked->(); 1 }) {
+        die $@ if !$required_copy;
+        $required_copy->();
+        $result = $locked->();
+    }
+    $optional_copy->() if $optional_copy;
+    return $result;
+}
+
 sub activate_storage {
     my ($class, $storeid, $scfg) = @_;
     my $socket = socket_path($scfg);
@@ -317,7 +337,10 @@ sub activate_volume {
 
 sub rename_disk {
     my ($scfg, $storeid, $from, $to) = @_;
-    finish_clone($scfg, $storeid, $from, $LOCKED_COPY_TIME);
+    if (!eval { finish_clone($scfg, $storeid, $from, $LOCKED_COPY_TIME); 1 }) {
+        $required_copy = sub { finish_clone($scfg, $storeid, $from) };
+        die $@;
+    }
     check_no_clones($scfg, $storeid, $from);
     run($scfg, qw(volume rename), volume($scfg, $storeid, $from), volume($scfg, $storeid, $to));
     return $to;
@@ -386,7 +409,7 @@ sub create_base {
 
 sub clone_bookmark { return 'clone-' . (__PACKAGE__->parse_volname($_[0]))[1] }
 
-# A clone is an independent copy. If it takes longer than the lock allows, its first use finishes it.
+# A clone is an independent copy. If it takes long, its first use finishes it.
 sub clone_image {
     my ($class, $scfg, $storeid, $volname, $vmid, $snap) = @_;
     die "blockrepl: only a template has linked clones; make a full clone\n"
@@ -398,10 +421,17 @@ sub clone_image {
     }
     run($scfg, 'bookmark', $template, $bookmark);
     my ($status, $error) = copy_clone($scfg, $storeid, $template, $name, $LOCKED_COPY_TIME);
+    # The disk must exist before the lock is released, or the next one could take its name.
+    if ($status == EXIT_NO_ANSWER && !disks($scfg, $storeid, $name)->{$name}) {
+        ($status, $error) = copy_clone($scfg, $storeid, $template, $name, $UNLOCKED_COPY_TIME);
+    }
     return $name if !$status;
     if (disks($scfg, $storeid, $name)->{$name}) {
         if ($status == EXIT_NO_ANSWER) {
-            print "$storeid:$name is partly copied; its first use copies the rest\n";
+            $optional_copy = sub {
+                eval { finish_clone($scfg, $storeid, $name, $UNLOCKED_COPY_TIME); 1 }
+                    or print "$storeid:$name is partly copied; its first use copies the rest\n";
+            };
             return $name;
         }
         eval { $class->free_image($storeid, $scfg, $name); 1 } or warn $@;

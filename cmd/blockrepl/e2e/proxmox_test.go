@@ -137,6 +137,20 @@ func pveTemplates(d, e *pveNode) {
 	e.io(clone, nil, "read -P 3 0 4k")
 	wantSame(t, "bookmarks of the template", d.bookmarks(base), "")
 
+	// Proxmox waits 10 seconds for the storage's lock, so slow copies run outside it.
+	slow := func(method string, args ...any) {
+		t.Helper()
+		r, failure := e.try("locked_and_slow", append([]any{method}, args...)...)
+		if failure != "" || r[1].(float64) > 5 || r[2].(float64) <= 60 {
+			t.Fatalf("%s: got the result, seconds under the lock and wait for it %v, %s", method, r, failure)
+		}
+		e.io(r[0].(string), nil, "read -P 3 0 4k")
+	}
+	slow("clone_image", e.scfg, storageID, base, 303)
+	wantExit(t, d.server.command("bookmark", "br."+base, "clone-vm-304-disk-0"), 0)
+	wantExit(t, d.server.command("volume", "create", "br.vm-304-disk-0.partial", "1MiB"), 0)
+	slow("create_base", storageID, e.scfg, "vm-304-disk-0")
+
 	// clone_image leaves this state when it times out.
 	const late = "vm-302-disk-0"
 	wantExit(t, d.server.command("bookmark", "br."+base, "clone-"+late), 0)

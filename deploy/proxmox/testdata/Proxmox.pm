@@ -12,8 +12,12 @@ package PVE::Tools;
 use IPC::Open3 ();
 use Symbol ();
 
+our $INTERCEPT; # may return an exit status in place of the command's
+
 sub run_command {
     my ($command, %how) = @_;
+    my $status = $INTERCEPT ? $INTERCEPT->(@$command) : undef;
+    return $status if defined($status);
     my $pid = IPC::Open3::open3(my $in, my $out, my $errors = Symbol::gensym(), @$command);
     close($in);
     $how{outfunc}->(s/\n\z//r) for <$out>;
@@ -23,6 +27,14 @@ sub run_command {
 }
 
 package PVE::Storage::Plugin;
+
+our $LOCK_WAIT; # defined while the lock is held
+
+sub cluster_lock_storage {
+    my (undef, undef, undef, $timeout, $work, @arguments) = @_;
+    local $LOCK_WAIT = $timeout || 10;
+    return scalar $work->(@arguments);
+}
 
 sub find_free_diskname {
     my ($class, $storeid, $scfg, $vmid) = @_;

@@ -1,7 +1,7 @@
 # perl -T node.pl PROGRAM DIR - one Proxmox node for the tests in cmd/blockrepl/e2e.
 #
 # Each line of input is a JSON array: a method of the plugin, and its arguments, which are tainted. Each line of
-# output has the method's results, or its error. The methods "qmp" and "configure" belong to the stand-ins.
+# output has the method's results, or its error. The methods in %own belong to the stand-ins.
 
 use strict;
 use warnings;
@@ -18,7 +18,27 @@ open(STDOUT, '>&', \*STDERR) or die $!;
 $replies->autoflush(1);
 $SIG{__WARN__} = sub { die "warning: $_[0]" };
 
+# Calls a method under the storage's lock, where every copy is too slow: it leaves a partial volume and times out.
+# Returns the method's result, the seconds that copies were given under the lock, and the wait for the lock.
+sub locked_and_slow {
+    my ($method, @args) = @_;
+    ($method) = $method =~ /(\w+)/;
+    my ($plugin, $held, $wait) = ('PVE::Storage::Custom::BlockreplPlugin', 0);
+    local $PVE::Tools::INTERCEPT = sub {
+        my ($program, $noun, $verb, undef, $name, @flags) = @_;
+        return undef if "$noun $verb" ne 'volume clone' || !defined($PVE::Storage::Plugin::LOCK_WAIT);
+        $wait = $PVE::Storage::Plugin::LOCK_WAIT;
+        $held += "@flags" =~ /--timeout (\d+)s/ ? $1 : 3600;
+        PVE::Tools::run_command([$program, qw(volume create), "$name.partial", '1MiB', @flags[-2, -1]],
+            outfunc => sub { }, errfunc => sub { });
+        return 6;
+    };
+    my $result = $plugin->cluster_lock_storage('storage', 1, undef, sub { $plugin->$method(@args) });
+    return ($result, $held, $wait);
+}
+
 my %own = (
+    locked_and_slow => \&locked_and_slow,
     qmp => sub { PVE::QemuServer::Monitor::mon_cmd($_[0], $_[1], %{ $_[2] // {} }) },
     configure => sub { $PVE::QemuConfig::CONFIGS{ $_[0] } = $_[1] },
 );
