@@ -238,6 +238,10 @@ func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
 	writeBlockOf(t, s.dir+"/nbd", "vol0", 1)
 
 	// Clients wait while it is restarted.
+	listening, err := s.ctl("show", "--property=InvocationID", "blockrepl.socket")
+	if err != nil {
+		t.Fatal(err)
+	}
 	restarted := make(chan error, 1)
 	go func() {
 		_, err := s.ctl("restart", "blockrepl.service")
@@ -255,6 +259,8 @@ func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
 		default:
 		}
 	}
+
+	s.awaitUnit("blockrepl.socket", listening) // never closed, however briefly
 
 	// A connecting client must not restart a stopped server.
 	s.do("stop", "blockrepl.service")
@@ -276,6 +282,7 @@ func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
 	s.await("SubState=auto-restart", "ExecMainStatus=1")
 	s.configure("log = \"xml\"")
 	s.await("SubState=failed", "ExecMainStatus=78")
+	s.awaitUnit("blockrepl.socket", "ActiveState=inactive") // or each client would repeat the start
 	s.configure("")
 	s.do("restart", "blockrepl.service")
 	s.await("SubState=running")

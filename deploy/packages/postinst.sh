@@ -24,6 +24,11 @@ for unit in blockrepl.service blockrepl-attach@.service; do
 	fi
 done
 
+# The socket unit stops with the server only if nothing else wants it. Version 0.2.0 made this link.
+if [ -L /etc/systemd/system/blockrepl.service.wants/blockrepl.socket ] && [ -L /etc/systemd/system/multi-user.target.wants/blockrepl.service ]; then
+	rm -f /etc/systemd/system/sockets.target.wants/blockrepl.socket
+fi
+
 idle() {
 	if [ -e /etc/blockrepl/blockrepl.toml ]; then
 		echo "blockrepl: nothing is started; to start this server: systemctl enable --now blockrepl"
