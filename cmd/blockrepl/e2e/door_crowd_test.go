@@ -15,7 +15,7 @@ func TestDoorTakesHundredsOfConnections(t *testing.T) {
 	}
 	c := startDoors(t, setup{doors: []string{"d"}, onDegraded: "majority"})
 	for i := range crowd {
-		mustDial(t, c.server("d"), fmt.Sprint("client=vm", i)).expect(t, 0, "\x00")
+		mustDial(t, c.doors[0], fmt.Sprint("client=vm", i)).expect(t, 0, "\x00")
 	}
-	wantExit(t, c.server("d").command("server", "list", "--json"), 0, `"max_connections"`)
+	wantExit(t, c.doors[0].command("server", "list", "--json"), 0, `"max_connections"`)
 }
