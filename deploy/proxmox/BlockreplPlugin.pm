@@ -414,7 +414,7 @@ sub clone_image {
     my ($class, $scfg, $storeid, $volname, $vmid, $snap) = @_;
     die "blockrepl: only a template has linked clones; make a full clone\n"
         if !$class->volume_has_feature($scfg, 'clone', $storeid, $volname, $snap);
-    my $name = $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
+    my $name = checked('disk name', $class->find_free_diskname($storeid, $scfg, $vmid, 'raw'), $DISK);
     my ($template, $bookmark) = (volume($scfg, $storeid, $volname), clone_bookmark($name));
     while (my $stale = template_of($scfg, $storeid, $name)) { # left by a crash; it would name the wrong source
         run($scfg, qw(bookmark remove), $stale, $bookmark);
