@@ -9,7 +9,7 @@ import (
 
 // Placement holds a volume's options for choosing and replacing its servers.
 type Placement struct {
-	HealAfterSeconds int64    `json:"heal_after_seconds"` // how long a member may be away before it is replaced; 0: off
+	HealAfterSeconds int64    `json:"heal_after_seconds"` // how long a member may be away or out of sync before it is replaced; 0: off
 	Tags             []string `json:"tags,omitempty"`     // a server needs all of them to receive a copy
 	Apart            string   `json:"apart,omitempty"`    // the label of place in which all members must differ
 }

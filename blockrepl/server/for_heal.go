@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -34,6 +36,7 @@ func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
 		ID: o.ID, Door: o.Door, Host: healHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		Disks: []string{o.journalHome(), o.imageDir()},
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 	}, o.Fleet)
 }
@@ -120,7 +123,7 @@ func (h healHost) Volumes() (list []heal.Volume) {
 	return list
 }
 
-func (h healHost) Load() (load placement.Load, unfit string) {
+func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit string) {
 	s := h.s
 	dir := s.opt.imageDir()
 	free, err := s.opt.Files.Free(dir)
@@ -147,11 +150,69 @@ func (h healHost) Load() (load placement.Load, unfit string) {
 	switch {
 	case load.Volumes >= datadir.VolumesMax:
 		unfit = "too many volumes"
-	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool { return free < d.Need || d.Path == s.opt.journalHome() }):
-		unfit = "full disk"
+	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool { return free < d.Need || h.journalIsFull(d) }):
+		unfit, load.Full = "full disk", true
+	}
+	if !volume.IsZero() {
+		if load.FreeBytes += h.formerCopy(volume); load.Full {
+			volume = record.VolumeID{} // reusing its former copy is no way out
+		}
+		load.Kept = h.largestKept(volume)
 	}
 	return load, unfit
 }
+
+// journalIsFull reports whether d is the journal's disk and still full. Only running volumes update d, and all of
+// them may have moved away since.
+func (h healHost) journalIsFull(d wire.Disk) bool {
+	if d.Path != h.s.opt.journalHome() {
+		return false
+	}
+	free, err := h.s.opt.Files.Free(d.Path)
+	return err != nil || free < d.Need
+}
+
+// formerCopy returns the bytes of an image of the volume that this server still has.
+func (h healHost) formerCopy(id record.VolumeID) int64 {
+	e, ok := h.s.lifecycle.Entry(id)
+	if !ok {
+		return 0
+	}
+	return h.imageBytes(&e)
+}
+
+// largestKept names the former copy or removed volume that takes the most space, apart from the given volume's.
+func (h healHost) largestKept(except record.VolumeID) (name string) {
+	var most int64
+	for _, e := range h.s.lifecycle.Removed() {
+		if bytes := h.imageBytes(&e); bytes > most && e.UUID != except {
+			name, most = e.Aside(e.Name), bytes
+		}
+	}
+	return name
+}
+
+// imageBytes returns the allocated size of an image in the data directory, or 0 if there is none. If the
+// allocation is unknown, it returns the full size.
+func (h healHost) imageBytes(e *datadir.Entry) int64 {
+	path := e.Path(h.s.opt.DataDir)
+	if e.IsRemoved() {
+		path = e.Aside(path)
+	}
+	if filepath.Dir(path) != h.s.opt.imageDir() || !h.s.lifecycle.IsThere(path) {
+		return 0
+	}
+	if lv, ok := lvm.Linked(path); ok {
+		if bytes, err := h.s.lvm.Allocated(lv); err == nil {
+			return bytes
+		}
+	} else if info, err := os.Stat(path); err == nil { // the entry's size predates any resize
+		return info.Size() - image.SpaceNeedOf(path, info.Size()).Left
+	}
+	return e.Size
+}
+
+func (h healHost) Go(f func(context.Context)) { h.s.Go(f) }
 
 // healVolume implements heal.Volume.
 type healVolume struct{ *Volume }
@@ -178,6 +239,8 @@ func (v healVolume) DataBytes() int64 {
 	}
 	return size
 }
+
+func (v healVolume) UnreadableFor() record.ServerID { return v.unreadable().Stuck }
 
 // Pinned reports an image that the operator chose. On another host, that path may hold other data.
 func (v healVolume) Pinned() string {

@@ -35,7 +35,7 @@ configuration count only when a volume is created.
   history      for how long one can go back to any moment, such as 24h or 7d; off: not at all,
                and what was kept for it goes. See docs/bookmarks.md for what it costs
 
-  heal_after   how long a member may be away before another server replaces it, such as 1h,
+  heal_after   how long a member may be away or out of sync before it is replaced, such as 1h,
                or off. See docs/fleet.md
   tags         the tags that a server needs to receive a copy, as ssd,fast, or off
   apart        the label of place in which all members must differ, such as zone, or off.

@@ -44,7 +44,7 @@ EXAMPLES:
 			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness (default: 3)"},
 			&cli.StringSliceFlag{Name: "tag", Usage: "put copies only on servers with `TAG` (repeat for more)"},
 			&cli.StringFlag{Name: "apart", Usage: "never put two members in the same `LABEL` of place, such as zone or rack"},
-			&cli.StringFlag{Name: "heal-after", Usage: "replace a member that is away for `TIME`, or off (default: 1h; off with --servers or --image)"},
+			&cli.StringFlag{Name: "heal-after", Usage: "replace a member that is away or out of sync for `TIME`, or off (default: 1h; off with --servers or --image)"},
 			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: chosen automatically)"},
 			&cli.StringFlag{Name: "witness", Usage: "these `IDS` vote and hold no data"},
 			&cli.StringFlag{Name: "async", Usage: "a copy on these `IDS`, too, for which no write waits"},

@@ -31,7 +31,7 @@ func (h *Healer) server(name string) (id record.ServerID, link LinkState, err er
 
 // collect merges the reports of all servers. masters has the server that reported each volume.
 func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
-	replies, silent := h.askAll(ctx, h.askable(), Request{Do: doReport, Query: q})
+	replies, silent := h.askAll(ctx, h.reachable(), Request{Do: doReport, Query: q})
 	all.Held, all.Orphans = replies[q.Member].Report.Held, replies[q.Member].Report.Orphans
 	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
@@ -152,7 +152,7 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 		}
 	}
 	slices.Sort(out.Servers)
-	_, out.Silent = h.askAll(ctx, h.askable(), Request{Do: doOrder, Orders: orders})
+	_, out.Silent = h.askAll(ctx, h.reachable(), Request{Do: doOrder, Orders: orders})
 	return out, nil
 }
 
@@ -182,7 +182,7 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
 		m := &out.Moves[i]
 		id, move := ids[m.Volume], roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}
-		if _, err := h.ask(ctx, masters[id], Request{Do: doLevel, Moves: map[record.VolumeID]roster.Move{id: move}}); err != nil {
+		if _, err := h.ask(ctx, masters[id], Request{Do: doBalance, Moves: map[record.VolumeID]roster.Move{id: move}}); err != nil {
 			return out, fmt.Errorf("order the move of %s (%d earlier ones go ahead): %w", m.Volume, i, err)
 		}
 		m.State = client.MoveWaiting

@@ -6,20 +6,25 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
+// Step 3 of a heal: what should the master do next? This file is pure.
+
 // Facts is a master's knowledge of one volume.
 type Facts struct {
-	Name    string
-	Roster  roster.Roster
-	Members map[record.ServerID]MemberCondition // a missing entry is a member in good order
-	Least   time.Duration                       // the minimum of every grace period
-	Pinned  string                              // why its copies must not move automatically, or ""
-	Suspect bool                                // a verify has cast doubt on the master's image
-	Level   record.ServerID                     // the member that the operator asked to move, or zero
+	Name     string
+	Roster   roster.Roster
+	Members  map[record.ServerID]MemberCondition // a missing entry is a member in good order
+	MinGrace time.Duration                       // the minimum of every grace period
+	Pinned   string                              // why its copies must not move automatically, or ""
+	Suspect  bool                                // a verify has cast doubt on the master's image
+	Balance  record.ServerID                     // the member that the operator asked to move, or zero
+	// NoServer returns why no server could replace a member, whatever the loads, or nil. It may be nil itself.
+	NoServer func(placement.Leaver) error
 }
 
 // Trouble is the reason to replace a member. It completes a sentence that begins with the server's name.
@@ -30,20 +35,23 @@ const (
 	Away   Trouble = "has been away"
 	Failed Trouble = "has had a failed disk"
 	Full   Trouble = "has had a full disk"
+	Behind Trouble = "has been out of sync" // although connected: its disk hangs, or it keeps crashing
 )
 
 // MemberCondition is the condition of one member.
 type MemberCondition struct {
 	Trouble  Trouble
-	For      time.Duration // since the trouble began
+	For      time.Duration // how long it has been absent; see absence.go
+	Stalled  time.Duration // the part of For since it last made progress
+	Avoided  bool          // it is a move's new member, although an earlier move to its server has failed
 	Draining bool
 	Outage   string        // the mass outage that it is part of, or ""
 	Hold     time.Duration // the rest of its grace period after such an outage
 	Order    Order
 }
 
-// votes reports whether the member can take part in a majority.
-func (m MemberCondition) votes() bool { return m.Trouble == "" || m.Trouble == Full }
+// votes reports whether a member with this trouble can take part in a majority.
+func (t Trouble) votes() bool { return t != Away && t != Failed }
 
 // Order is the operator's instruction to replace a server that is away without further waiting.
 type Order uint8
@@ -81,7 +89,8 @@ const (
 // Decision is the outcome of Decide.
 type Decision struct {
 	Action     Action
-	Move       roster.Move // To is set once the move has started
+	Move       roster.Move      // To is set once the move has started
+	Leaver     placement.Leaver // of a Start
 	Rank       Rank
 	Successors []record.ServerID
 	Left       time.Duration // of a Wait
@@ -122,8 +131,11 @@ func (f *Facts) mostUrgent() (best Decision) {
 		}
 		d := f.due(m)
 		if d.Action == Start {
+			d.Leaver = f.leaver(d.Move)
 			if why, next := f.obstacle(m); why != "" {
 				d.Action, d.Why, d.Next = Block, why, next
+			} else if err := f.noServer(d.Leaver); err != nil {
+				d.Action, d.Why = Block, err.Error()
 			}
 		}
 		if cmp.Or(cmp.Compare(d.Action, best.Action), cmp.Compare(d.Rank, best.Rank), cmp.Compare(best.Left, d.Left)) > 0 {
@@ -133,6 +145,26 @@ func (f *Facts) mostUrgent() (best Decision) {
 	return best
 }
 
+// premature reports whether d concerns a lost member whose heal_after has not run out.
+func (f *Facts) premature(d *Decision) bool {
+	from := f.Members[d.Move.From]
+	return d.Action == Wait || d.Action == Block && from.Outage != "" && from.For < f.Roster.HealAfter
+}
+
+// leaver describes the member that a move replaces.
+func (f *Facts) leaver(m roster.Move) placement.Leaver {
+	trouble := f.Members[m.From].Trouble
+	return placement.Leaver{ID: m.From.String(), Lost: m.Cause == roster.Heal && !f.Roster.HasInSync(m.From), Votes: trouble == "" || trouble == Full}
+}
+
+// noServer rules out a hopeless move without any message. A move in progress may occupy the very server that fits.
+func (f *Facts) noServer(m placement.Leaver) error {
+	if f.NoServer == nil || f.Roster.Move.Cause != 0 {
+		return nil
+	}
+	return f.NoServer(m)
+}
+
 // due returns whether and why m should be replaced.
 func (f *Facts) due(m roster.Member) Decision {
 	d := f.lost(m)
@@ -140,7 +172,7 @@ func (f *Facts) due(m roster.Member) Decision {
 	case d.Action == Start:
 	case f.Members[m.ID].Draining:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: m.ID.String() + " is being drained"}
-	case f.Level == m.ID:
+	case f.Balance == m.ID:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Balance}, Rank: RankPlanned, Why: "copies are being balanced"}
 	}
 	return d
@@ -160,7 +192,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 	if m.Role == roster.Copy && len(f.Roster.InSync) == 1 {
 		d.Rank = RankLastCopy
 	}
-	switch left := max(max(after, f.Least)-c.For, c.Hold); {
+	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.Hold); {
 	case c.Order != 0:
 		d.Why = fmt.Sprintf("%s is away, and the operator ordered its replacement", m.ID)
 	case c.Outage != "":
@@ -197,10 +229,10 @@ func byHand(volume string, id record.ServerID) string {
 func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
 	for _, m := range f.Roster.Members {
 		switch {
-		case f.Members[m.ID].votes() || !m.Votes:
+		case f.Members[m.ID].Trouble.votes() || !m.Votes:
 		case f.Roster.HasInSync(m.ID):
 			return fmt.Sprintf("writes wait for %s", m.ID), fmt.Sprintf("start %s, or: blockrepl forget %s %[1]s", m.ID, f.Name)
-		case f.Members[from].votes():
+		case f.Members[from].Trouble.votes():
 			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl heal %[1]s --all-volumes", m.ID)
 		}
 	}
@@ -216,8 +248,8 @@ func (f *Facts) supervise(other *Decision) Decision {
 	switch {
 	case f.Roster.HasInSync(move.To) || target.Role == roster.Witness && target.Votes && to.Trouble == "":
 		d.Action = Continue // only the removal is left
-	case to.Trouble != "" && (target.Votes || to.Order != 0 || to.For >= f.targetGrace()):
-		d.Why = f.trouble(move.To)
+	case to.Trouble != "" && (target.Votes || to.Order != 0 || to.Stalled >= f.patience(to)):
+		d.Why = f.stall(move.To)
 	case f.Suspect && move.Cause != roster.Heal:
 		d.Why = "verify found a difference on " + f.Roster.Master().String() + ", from which the new copy is made"
 	case to.Draining:
@@ -226,17 +258,31 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Why = move.From.String() + " is back"
 	case move.Cause == roster.Drain && from.Trouble == "" && !from.Draining:
 		d.Why = move.From.String() + " is no longer being drained"
-	case from.votes() && other.Action == Start && !f.Members[other.Move.From].votes():
+	case from.Trouble.votes() && other.Action == Start && !f.Members[other.Move.From].Trouble.votes():
 		d.Why = other.Move.From.String() + " must be replaced first"
 	default:
 		d.Action = Continue
 		if d.Why, d.Next = f.absentVoter(move.From); to.Trouble != "" {
-			d.Why, d.Next = f.trouble(move.To), ""
+			d.Why, d.Next = f.stall(move.To), ""
 		}
 	}
 	return d
 }
 
-func (f *Facts) targetGrace() time.Duration {
-	return max(min(cmp.Or(f.Roster.HealAfter, targetGrace), targetGrace), f.Least)
+// stall describes the trouble of a move's new member, which has been absent ever since the move began.
+func (f *Facts) stall(id record.ServerID) string {
+	m := f.Members[id]
+	if m.Trouble == Behind {
+		m.Trouble = "has made no progress"
+	}
+	return fmt.Sprintf("%s %s for %v", id, m.Trouble, m.Stalled.Round(time.Second))
+}
+
+// patience returns how long an absent member may make no progress. A new member on an avoided server gets the
+// maximum: there is no better one, and a short heal_after must not cancel a slow copy again and again.
+func (f *Facts) patience(m MemberCondition) time.Duration {
+	if m.Avoided || f.Roster.HealAfter == 0 {
+		return max(patienceMax, f.MinGrace)
+	}
+	return max(min(f.Roster.HealAfter, patienceMax), f.MinGrace)
 }

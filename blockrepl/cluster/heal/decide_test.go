@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -17,7 +19,7 @@ var id = record.MustServerID
 // factsOf returns a volume on a, b and c, led by a, with heal_after of an hour, changed by phrases such as
 // "c away 2h, c heal d".
 func factsOf(t *testing.T, text string) *Facts {
-	f := &Facts{Name: "v", Members: map[record.ServerID]MemberCondition{}, Least: time.Second}
+	f := &Facts{Name: "v", Members: map[record.ServerID]MemberCondition{}, MinGrace: time.Second}
 	r := &f.Roster
 	r.Epoch.Server, r.HealAfter = id("a"), time.Hour
 	for phrase := range strings.SplitSeq("a synced, b synced, c synced, "+text, ",") {
@@ -29,6 +31,17 @@ func factsOf(t *testing.T, text string) *Facts {
 			*r = r.Admit(roster.Server{ID: s, Incarnation: record.Incarnation{1}})
 		case "away", "failed", "full", "behind":
 			*r, m.Trouble, m.For = r.Drop(s, false), map[string]Trouble{"away": Away, "failed": Failed, "full": Full}[w[1]], d
+			m.Stalled = d
+		case "hung":
+			*r, m.Trouble, m.For, m.Stalled = r.Drop(s, false), Behind, d, d
+		case "stalled":
+			m.Stalled = d
+		case "avoided":
+			m.Avoided = true
+		case "after":
+			r.HealAfter = d
+		case "unplaceable":
+			f.NoServer = func(m placement.Leaver) error { return map[string]error{w[0]: errors.New("no server")}[m.ID] }
 		case "added", "witness", "async", "removed":
 			*r = r.Appoint(s, map[string]roster.Role{"added": roster.Copy, "witness": roster.Witness, "async": roster.Async}[w[1]])
 		case "heal", "drain", "balance":
@@ -42,7 +55,7 @@ func factsOf(t *testing.T, text string) *Facts {
 		case "ordered":
 			m.Order++
 		case "leveled":
-			f.Level = s
+			f.Balance = s
 		case "off":
 			r.HealAfter = 0
 		case "suspect":
@@ -68,6 +81,10 @@ func TestDecide(t *testing.T) {
 		{"c witness, c away 1h", "heal c, rank 2"},
 		{"c failed 1m", "wait 4m0s"},
 		{"c full 1h", "heal c, rank 2"},
+		{"c hung 1h", "heal c, rank 2"},
+		{"c hung 5h, c stalled 1m", "wait 2m0s"},
+		{"c away 2h, c unplaceable", "block: no server"},
+		{"d synced, e synced, e witness, c away 2h, e away 2h, c unplaceable", "heal e, rank 2"},
 		{"v off, c away 99h", "rest"},
 		{"v off, c away 1s, c ordered", "rest"},
 		{"v off, c away 1s, c ordered, c ordered", "heal c, rank 2"},
@@ -92,7 +109,11 @@ func TestDecide(t *testing.T) {
 		{"c behind, c heal d", "continue"},
 		{"c heal d", "cancel: c is back"},
 		{"c heal d, d synced", "continue"},
-		{"c away 2h, c heal d, d away 9m", "continue"},
+		{"c away 2h, c heal d, d away 2m", "continue"},
+		{"c away 2h, c heal d, d hung 3m", "cancel: d has made no progress for 3m0s"},
+		{"c away 2h, c heal d, d away 1h, d stalled 1m", "continue"},
+		{"v after 10s, c away 2h, c heal d, d hung 10s", "cancel: d has made no progress for 10s"},
+		{"v after 10s, c away 2h, c heal d, d hung 10s, d avoided", "continue"},
 		{"c away 2h, c heal d, d full 10m", "cancel: d has had a full disk for 10m0s"},
 		{"c away 2h, c heal d, d draining", "cancel: d is being drained"},
 		{"c draining, c drain d, d synced, d away 1s", "cancel: d has been away for 1s"},
@@ -164,7 +185,7 @@ func TestSlots(t *testing.T) {
 		{"until their leases end", 14, "a", "", "uvw", 1, "uv"},
 		{"another arbiter may have served meanwhile", 99, "a", "", "w", 1, ""},
 	} {
-		if got := s.claim(c.now, id(c.from), Claim{Running: volumes(c.running), Wanted: volumes(c.wanted), Rank: c.rank}, 2); !slices.Equal(got, volumes(c.granted)) {
+		if got := s.request(c.now, id(c.from), SlotRequest{Running: volumes(c.running), Wanted: volumes(c.wanted), Rank: c.rank}, 2); !slices.Equal(got, volumes(c.granted)) {
 			t.Errorf("%s: got %v, want %q", c.why, got, c.granted)
 		}
 	}

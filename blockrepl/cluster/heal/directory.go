@@ -42,19 +42,28 @@ type stored struct {
 	Draining bool                        `json:"draining,omitempty"`
 	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"`
 	Orders   map[record.ServerID]Order   `json:"orders,omitempty"` // each lasts until its server returns
+	Absences Absences                    `json:"absences,omitzero"`
 }
 
 // peer is the state of another server.
 type peer struct {
 	LinkState
 	since     time.Duration // when the link last came up or went down, or when this server started
+	lasted    time.Duration // how long its previous link was up; 0: there was none
+	returned  bool          // this link ended a noticeable absence
 	announced uint64        // the session on which it received this server's current profile
 	retry     backoff       // of that announcement
 	outage    string        // the mass outage that it is part of, or ""
 	inOutage  time.Duration // when it last was part of one; 0: not during this absence
+
+	// Its answers to pollResyncsLocked.
+	resyncs         Resyncs
+	polled, polling bool
+	pollAt          time.Duration
+	worked          time.Duration // when Resyncs.Work last changed
 }
 
-func (p *peer) askable() bool { return p.Session != 0 && p.Mute == "" }
+func (p *peer) reachable() bool { return p.Session != 0 && p.Mute == "" }
 
 // Profile returns the last known profile of a server, which may be this one.
 func (h *Healer) Profile(id record.ServerID) Profile {
@@ -116,8 +125,17 @@ func (h *Healer) watchLinks() {
 			h.peers[id] = p
 		}
 		if p.LinkState != l {
-			*p = peer{LinkState: l, since: now}
+			next := peer{LinkState: l, since: now, lasted: p.lasted}
+			if p.Session != 0 {
+				next.lasted = max(now-p.since, 1)
+				h.relapseLocked(id)
+			}
+			next.returned = l.Session != 0 && p.Session == 0 && now-max(p.since, h.started) > minGraceTimeouts*h.PeerTimeout
+			*p = next
 			h.changedLocked()
+		}
+		if p.reachable() && id.Compare(h.ID) < 0 && !h.stored.Profiles[id].Door {
+			h.slots.first = false
 		}
 		if l.Session != 0 && h.stored.Orders[id] != 0 {
 			delete(h.stored.Orders, id)
@@ -127,6 +145,7 @@ func (h *Healer) watchLinks() {
 	for id := range h.peers {
 		if _, ok := links[id]; !ok { // it was retired
 			delete(h.peers, id)
+			delete(h.avoid, id)
 			delete(h.stored.Profiles, id)
 			delete(h.stored.Orders, id)
 			h.unsaved = true
@@ -134,31 +153,31 @@ func (h *Healer) watchLinks() {
 	}
 }
 
-// watchOutagesLocked marks the peers that are part of a mass outage. Servers that the operator has given up
-// no longer count.
-func (h *Healer) watchOutagesLocked(now time.Duration) {
-	list := []presence{{id: h.ID, zone: h.settings.Place[placement.Zone]}}
-	for id, p := range h.peers {
-		if profile := h.stored.Profiles[id]; !profile.Door && h.stored.Orders[id] == 0 {
-			list = append(list, presence{id, profile.Place[placement.Zone], p.Session == 0, p.since})
-		}
-	}
-	found := outages(list)
-	for id, p := range h.peers {
-		if p.outage = found[id]; p.outage != "" {
-			p.inOutage = now
-		}
+// runAnnouncer announces this server's profile on new links. It is separate from the main loop, which must not
+// wait for a frozen peer.
+func (h *Healer) runAnnouncer(ctx context.Context) {
+	for sleep(ctx, h.PeerTimeout, h.wakeDirectory) {
+		h.announce(ctx)
 	}
 }
 
-// runDirectory announces this server's profile on new links and saves the peers' profiles. It is separate from
-// the main loop, which must not wait for a frozen peer or a slow disk.
-func (h *Healer) runDirectory(ctx context.Context) {
-	for failing := false; sleep(ctx, h.PeerTimeout, h.wakeDirectory); {
-		h.announce(ctx)
+// runSaver keeps DATA/fleet up to date. Nothing else waits for the disk, which may hang.
+func (h *Healer) runSaver(ctx context.Context) {
+	var saveAt time.Duration
+	for failing := false; sleep(ctx, h.PeerTimeout, nil); {
+		h.mu.Lock()
+		var absences Absences
+		now := h.Clock()
+		if h.heals || h.justStarted(now) && !h.stored.Absences.sameAs(Absences{}) {
+			absences = h.absencesLocked(now)
+		}
+		if !absences.sameAs(h.stored.Absences) || now >= saveAt && !absences.sameAs(Absences{}) {
+			h.stored.Absences, h.unsaved, saveAt = absences, true, now+min((now-h.started)/8, saveEveryMax)
+		}
+		h.mu.Unlock()
 		err := h.save()
 		if err != nil && !failing {
-			h.Logger.Warn("cannot save the places of the servers; retrying", "err", err)
+			h.Logger.Warn("cannot save the places and absences of the servers; retrying", "err", err)
 		}
 		failing = err != nil
 	}
@@ -168,13 +187,17 @@ func (h *Healer) announce(ctx context.Context) {
 	h.mu.Lock()
 	profile, revision, sessions := h.profileLocked(h.ID), h.revision, map[record.ServerID]uint64{}
 	for id, p := range h.peers {
-		if p.askable() && p.announced != p.Session && h.Clock() >= p.retry.at {
+		if p.reachable() && p.announced != p.Session && h.Clock() >= p.retry.at {
 			p.retry.extend(h.Clock(), h.PeerTimeout, retryTimeouts*h.PeerTimeout)
 			sessions[id] = p.Session
 		}
 	}
+	q := Request{Do: doAnnounce, Profile: profile}
+	if len(sessions) > 0 && h.heals {
+		q.Absences = h.absencesLocked(h.Clock())
+	}
 	h.mu.Unlock()
-	replies, _ := h.askAll(ctx, slices.Collect(maps.Keys(sessions)), Request{Do: doAnnounce, Profile: profile})
+	replies, _ := h.askAll(ctx, slices.Collect(maps.Keys(sessions)), q)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id := range replies {
@@ -193,7 +216,7 @@ func (h *Healer) save() error {
 		h.mu.Unlock()
 		return nil
 	}
-	s := stored{h.stored.Draining, maps.Clone(h.stored.Profiles), maps.Clone(h.stored.Orders)}
+	s := stored{h.stored.Draining, maps.Clone(h.stored.Profiles), maps.Clone(h.stored.Orders), h.stored.Absences}
 	h.unsaved = false
 	h.mu.Unlock()
 	err := datadir.KeepFleet(h.Data, h.Files, &s)
@@ -211,7 +234,7 @@ func (h *Healer) setDraining(on bool) {
 	h.stored.Draining, h.unsaved = on, true
 	h.reannounceLocked()
 	h.mu.Unlock()
-	_ = h.save() // runDirectory retries and logs
+	_ = h.save() // runSaver retries and logs
 	switch {
 	case on && !was:
 		h.Host.Event(client.StateChange{Kind: client.EventDraining, Text: "the server is being drained"})
@@ -220,15 +243,15 @@ func (h *Healer) setDraining(on bool) {
 	}
 }
 
-// askable returns this server and the peers that can answer requests, by id. Doors lead and hold nothing, so
+// reachable returns this server and the peers that can answer requests, by id. Doors lead and hold nothing, so
 // they are left out.
-func (h *Healer) askable() []record.ServerID {
+func (h *Healer) reachable() []record.ServerID {
 	h.watchLinks()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	list := []record.ServerID{h.ID}
 	for id, p := range h.peers {
-		if p.askable() && !h.stored.Profiles[id].Door {
+		if p.reachable() && !h.stored.Profiles[id].Door {
 			list = append(list, id)
 		}
 	}
@@ -240,7 +263,7 @@ func (h *Healer) askable() []record.ServerID {
 func (h *Healer) serversLocked() (list []placement.Server) {
 	add := func(id record.ServerID, trouble string) {
 		if p := h.profileLocked(id); !p.Door {
-			list = append(list, placement.Server{ID: id.String(), Place: p.Place, Tags: p.Tags, Unfit: cmp.Or(p.unfit(), trouble)})
+			list = append(list, placement.Server{ID: id.String(), Place: p.Place, Tags: p.Tags, Unfit: cmp.Or(p.unfit(), trouble), Avoid: h.avoid[id] != 0})
 		}
 	}
 	add(h.ID, "")
@@ -257,7 +280,12 @@ func (h *Healer) serversLocked() (list []placement.Server) {
 
 // Survey returns all servers except doors, with their current loads.
 func (h *Healer) Survey(ctx context.Context) []placement.Server {
-	replies, _ := h.askAll(ctx, h.askable(), Request{Do: doLoad})
+	return h.surveyFor(ctx, record.VolumeID{})
+}
+
+// surveyFor is Survey for a new member of a volume; see Host.Load.
+func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placement.Server {
+	replies, _ := h.askAll(ctx, h.reachable(), Request{Do: doLoad, Reservation: Reservation{Volume: volume}})
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var list []placement.Server

@@ -36,7 +36,7 @@ func (o *observed) unsettled(ctx context.Context) string {
 
 // yieldIfSuspect hands the volume to another copy if the local image is suspect, so that healing copies from an
 // intact one. It reports whether it did. If none takes over, a suspect copy is still better than a missing one.
-func (h *Healer) yieldIfSuspect(ctx context.Context, l *led) bool {
+func (h *Healer) yieldIfSuspect(ctx context.Context, l *ledVolume) bool {
 	others := slices.DeleteFunc(roster.IDs(l.view.Config.InSync), func(id record.ServerID) bool { return id == h.ID || id == l.decision.Move.From })
 	return l.view.Suspect && len(others) > 0 && h.handOverTo(ctx, l, others) == nil
 }

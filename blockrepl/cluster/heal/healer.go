@@ -18,47 +18,51 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the views of this server's volumes, and the directory. Does: collects the facts of each volume
-// that it leads, decides, and claims slots. Goes to: start.go and leftover.go.
-
 // Healer is one server's part in healing. It is safe for concurrent use.
 type Healer struct {
 	Options
 	wake, wakeDirectory chan struct{}
 	saving              chan struct{}  // held while DATA/fleet is written
 	tasks               sync.WaitGroup // started by Run
-	claimed             bool           // the arbiter holds a claim of this server; owned by Run
+	started             time.Duration
+	requested           bool // the arbiter holds a SlotRequest of this server; owned by Run
 
 	mu           sync.Mutex // guards the fields below and all they point to; never held while blocking
 	settings     Settings
 	revision     uint64 // counts changes of this server's profile
 	stored       stored
 	unsaved      bool
-	changed      bool // links, profiles or orders have changed since the last round
+	absent       map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
+	heals        bool                                            // one of them has heal_after
+	avoid        map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
+	diskCheck    *diskCheck                                      // the latest, or nil
+	changed      bool                                            // links, profiles or orders have changed since the last round
 	peers        map[record.ServerID]*peer
-	led          map[record.VolumeID]*led
-	leveling     map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
+	led          map[record.VolumeID]*ledVolume
+	balancing    map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
 	acting       int                             // tasks at work on volumes
 	reservations map[record.VolumeID]*heldReservation
-	suspects     map[record.VolumeID]*backoff
-	sweeping     bool
+	unconfirmed  map[record.VolumeID]*backoff
+	confirming   bool
 	slots        slots
 }
 
 // observed is a volume with a recent view.
 type observed struct {
 	Volume
-	view   replica.View
-	pinned string
+	view          replica.View
+	pinned        string
+	unreadableFor record.ServerID
 }
 
-// led is the state of a volume that this server leads. None of it is needed to resume a move.
-type led struct {
+// ledVolume is the state of a volume that this server leads. None of it is needed to resume a move.
+type ledVolume struct {
 	observed
 	decision Decision
-	troubled map[record.ServerID]time.Duration // since when
-	avoid    map[record.ServerID]time.Duration // targets that failed, and until when they are skipped
-	reported string                            // the obstacle of the last event
+	trouble  Trouble                       // of the member that the decision is about
+	progress map[record.ServerID]*progress // of the absent members
+	filling  record.ServerID               // the witness that this server has turned into a copy, until that is in sync
+	reported string                        // the obstacle of the last event
 
 	// A task is at work from acting until done. The flag is cleared only before views are taken, so that no
 	// decision rests on a view that predates the task's change.
@@ -78,25 +82,30 @@ func (b *backoff) extend(now, least, most time.Duration) {
 
 // New returns a Healer with the state that the data directory holds.
 func New(o Options, s Settings) *Healer {
+	now := o.Clock()
 	h := &Healer{
 		Options: o, wake: make(chan struct{}, 1), wakeDirectory: make(chan struct{}, 1), saving: make(chan struct{}, 1),
 		stored: stored{Profiles: map[record.ServerID]Profile{}, Orders: map[record.ServerID]Order{}},
-		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*led{}, leveling: map[record.VolumeID]roster.Move{},
-		reservations: map[record.VolumeID]*heldReservation{}, suspects: map[record.VolumeID]*backoff{},
-		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout},
+		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
+		reservations: map[record.VolumeID]*heldReservation{}, unconfirmed: map[record.VolumeID]*backoff{},
+		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
+		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
 	if err := datadir.LoadFleet(o.Data, o.Files, &h.stored); err != nil {
 		o.Logger.Warn("cannot read whether this server was being drained; if so, repeat `blockrepl server drain`", "err", err)
 		h.unsaved = true
 	}
 	h.Configure(s)
+	h.watchLinks()
+	h.adoptLocked(now, h.stored.Absences)
 	return h
 }
 
 // Run works until ctx ends.
 func (h *Healer) Run(ctx context.Context) {
 	defer h.tasks.Wait()
-	h.tasks.Go(func() { h.runDirectory(ctx) })
+	h.tasks.Go(func() { h.runAnnouncer(ctx) })
+	h.tasks.Go(func() { h.runSaver(ctx) })
 	var due time.Duration
 	for pause, led := h.PeerTimeout, 0; sleep(ctx, min(pause, h.PeerTimeout), h.wake); {
 		h.watchLinks()
@@ -135,18 +144,20 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	volumes := observe(ctx, h.Host.Volumes())
 	h.mu.Lock()
 	now := h.Clock()
+	h.watchAbsencesLocked(now, volumes)
 	h.watchOutagesLocked(now)
 	h.watchReservationsLocked(now, volumes)
-	h.watchLeftoversLocked(ctx, now, volumes)
+	h.watchFormerCopiesLocked(ctx, now, volumes)
 	events := h.decideLocked(ctx, now, volumes)
-	claim, pause := h.claimLocked(now), h.pauseLocked(volumes)
+	h.pollResyncsLocked(ctx, now)
+	request, pause := h.slotRequestLocked(now), h.pauseLocked(volumes)
 	h.mu.Unlock()
 	for _, e := range events {
 		h.Host.Event(e)
 	}
-	if active := claim.Rank != 0 || len(claim.Running)+len(claim.Wanted) > 0; active || h.claimed {
-		h.claimed = active
-		h.startGranted(ctx, claim)
+	if active := request.Rank != 0 || len(request.Running)+len(request.Wanted) > 0; active || h.requested {
+		h.requested = active
+		h.startGranted(ctx, request)
 	}
 	return pause
 }
@@ -158,7 +169,7 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 	for i, v := range volumes {
 		all.Go(func() {
 			if view, err := v.ViewSoon(ctx); err == nil && !v.ID().IsZero() {
-				list[i] = observed{v, view, v.Pinned()}
+				list[i] = observed{v, view, v.Pinned(), v.UnreadableFor()}
 			}
 		})
 	}
@@ -168,7 +179,7 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 
 func (h *Healer) pauseLocked(volumes []observed) time.Duration {
 	pause := restTimeouts * h.PeerTimeout
-	if len(h.suspects) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.view.State != health.Healthy }) {
+	if len(h.unconfirmed)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.view.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}
 	active := len(h.reservations) > 0
@@ -188,104 +199,72 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 		leading[v.ID()] = true
 	}
 	servers := sync.OnceValue(h.serversLocked)
+	maps.DeleteFunc(h.avoid, func(_ record.ServerID, until time.Duration) bool { return now > until })
 	for _, o := range volumes {
 		l := h.led[o.ID()]
 		if leading[o.ID()] = o.view.Serving; !o.view.Serving || l != nil && l.acting {
 			continue
 		}
 		if l == nil {
-			l = &led{troubled: map[record.ServerID]time.Duration{}, avoid: map[record.ServerID]time.Duration{}}
+			l = &ledVolume{progress: map[record.ServerID]*progress{}}
 			h.led[o.ID()] = l
 		}
 		l.observed = o
 		facts := h.factsLocked(now, l)
+		facts.NoServer = func(m placement.Leaver) error { return o.describe().Replaceable(servers(), m) }
 		d := Decide(facts)
-		if d.Action == Start { // rule out a hopeless move without any message
-			if err := placement.Possible(servers(), o.describe().Replacing(d.Move.From.String())); err != nil {
-				d.Action, d.Why = Block, err.Error()
-			}
+		if facts.premature(&d) && len(servers()) <= len(facts.Roster.Members) && facts.NoServer(facts.leaver(d.Move)) != nil {
+			d = Decision{} // every server is a member, so a countdown would promise too much
 		}
-		if d.Action <= Block && d.Move.Cause == roster.Heal && d.Move.To.IsZero() && len(servers()) <= len(facts.Roster.Members) && facts.Members[d.Move.From].Order == 0 {
-			d = Decision{} // every server is a member, so healing is not worth a mention
+		if facts.Members[l.filling].Stalled >= facts.MinGrace || !slices.Contains(facts.Roster.OutOfSync(), l.filling) {
+			l.filling = record.ServerID{}
 		}
 		if d.Action != l.decision.Action || d.Move != l.decision.Move {
 			l.retry, l.failure, l.failures = backoff{}, nil, 0
 		}
 		if d.Action != Start || d.Move.Cause != roster.Balance {
-			delete(h.leveling, o.ID()) // it has started, or the plan is out of date
+			delete(h.balancing, o.ID()) // it has started, or the plan is out of date
 		}
-		l.decision = d
+		l.decision, l.trouble = d, facts.Members[d.Move.From].Trouble
 		events = append(events, l.obstacleEvents(facts)...)
 		h.actLocked(ctx, now, l, facts)
 	}
-	maps.DeleteFunc(h.led, func(id record.VolumeID, _ *led) bool { return !leading[id] })
-	maps.DeleteFunc(h.leveling, func(id record.VolumeID, _ roster.Move) bool { return !leading[id] })
+	maps.DeleteFunc(h.led, func(id record.VolumeID, _ *ledVolume) bool { return !leading[id] })
+	maps.DeleteFunc(h.balancing, func(id record.VolumeID, _ roster.Move) bool { return !leading[id] })
 	return events
 }
 
-func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *led, f *Facts) {
+func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *ledVolume, f *Facts) {
 	switch d := &l.decision; {
 	case now < l.retry.at || l.view.Changing || h.acting >= parallelMax:
 	case d.Action == HandOver:
 		h.goLocked(ctx, l, h.handOver)
 	case d.Action == Cancel:
 		if f.Members[d.Move.To].Trouble != "" {
-			l.avoid[d.Move.To] = now + f.targetGrace()
+			h.avoid[d.Move.To] = now + avoidTime
 		}
 		h.goLocked(ctx, l, h.cancel)
 	}
 }
 
 // factsLocked combines a volume's view with the directory.
-func (h *Healer) factsLocked(now time.Duration, l *led) *Facts {
+func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
-		Name: l.Name(), Roster: l.view.Config.Roster, Least: leastTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.view.Suspect, Level: h.leveling[l.ID()].From,
+		Name: l.Name(), Roster: l.view.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.view.Suspect, Balance: h.balancing[l.ID()].From,
 		Members: map[record.ServerID]MemberCondition{h.ID: {Draining: h.stored.Draining}},
 	}
-	for i := range l.view.Peers {
-		id := l.view.Peers[i].Server
-		m := MemberCondition{Trouble: troubleOf(&l.view.Peers[i]), Draining: h.stored.Profiles[id].Draining}
-		if m.Trouble != "" {
-			if _, ok := l.troubled[id]; !ok {
-				l.troubled[id] = now
-			}
-			m.For = now - l.troubled[id]
-		}
-		if p := h.peers[id]; m.Trouble != "" && p != nil && p.Session == 0 { // the link's time outlasts a change of master
-			m.For, m.Outage, m.Order = max(m.For, now-p.since), p.outage, h.stored.Orders[id]
-			if p.inOutage != 0 {
-				m.Hold = min(outageWindow, f.Roster.HealAfter) - (now - p.inOutage)
-			}
-		} else if m.Trouble == Away && p != nil {
-			m.For = min(m.For, now-p.since) // its server has just returned, and the volume may be about to
-		}
-		f.Members[id] = m
-	}
-	maps.DeleteFunc(l.troubled, func(id record.ServerID, _ time.Duration) bool { return f.Members[id].Trouble == "" })
-	maps.DeleteFunc(l.avoid, func(_ record.ServerID, until time.Duration) bool { return now > until })
+	h.conditionsLocked(now, l, f)
 	return f
-}
-
-func troubleOf(p *replica.PeerView) Trouble {
-	switch {
-	case p.Failed:
-		return Failed
-	case p.State == health.Down:
-		return Away
-	case p.Role == roster.Copy && !p.InSync && p.Disk.Short():
-		return Full
-	}
-	return ""
 }
 
 // obstacleEvents reports a blocked move once per obstacle. An outage is reported only when it starts to delay
 // healing; otherwise every restart of the cluster would raise an alarm.
-func (l *led) obstacleEvents(f *Facts) []client.StateChange {
-	m, from := l.status(), f.Members[l.decision.Move.From]
+func (l *ledVolume) obstacleEvents(f *Facts) []client.StateChange {
+	m := l.status()
 	if m == nil {
 		l.reported = ""
 	}
-	if m == nil || m.State != client.MoveBlocked || m.Reason == l.reported || from.Outage != "" && from.For < f.Roster.HealAfter {
+	if m == nil || m.State != client.MoveBlocked || m.Reason == l.reported || f.premature(&l.decision) {
 		return nil
 	}
 	l.reported = m.Reason

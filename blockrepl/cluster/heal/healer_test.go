@@ -22,10 +22,14 @@ type emptyHost struct{}
 func (emptyHost) Links() map[record.ServerID]LinkState {
 	return map[record.ServerID]LinkState{id("b"): {}}
 }
-func (emptyHost) Volumes() []Volume              { return nil }
-func (emptyHost) Unserved() []string             { return nil }
-func (emptyHost) Event(client.StateChange)       {}
-func (emptyHost) Load() (placement.Load, string) { return placement.Load{FreeBytes: 100}, "" }
+func (emptyHost) Volumes() []Volume        { return nil }
+func (emptyHost) Unserved() []string       { return nil }
+func (emptyHost) Event(client.StateChange) {}
+func (emptyHost) Load(record.VolumeID) (placement.Load, string) {
+	return placement.Load{FreeBytes: 100}, ""
+}
+
+func (emptyHost) Go(f func(context.Context)) { go f(context.Background()) }
 
 func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
 
@@ -37,8 +41,10 @@ func (emptyHost) Promote(context.Context, record.ServerID, string, record.Volume
 	return client.PromoteReport{}, os.ErrClosed
 }
 
-func healerIn(dir string, now *time.Duration) *Healer {
-	return New(Options{ID: id("a"), Host: emptyHost{}, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
+func healerIn(dir string, now *time.Duration) *Healer { return healerOn(emptyHost{}, dir, now) }
+
+func healerOn(host Host, dir string, now *time.Duration) *Healer {
+	return New(Options{ID: id("a"), Host: host, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
 		Clock: func() time.Duration { return *now }, Logger: slog.New(slog.DiscardHandler)}, Settings{})
 }
 
@@ -48,7 +54,7 @@ func TestReservationsHoldRoomAndTurnsForAMinute(t *testing.T) {
 	reserve := func(volume byte, bytes int64, unfit string, busy bool) {
 		t.Helper()
 		h.round(t.Context())
-		if r := h.offer(t.Context(), &Reservation{Volume: record.VolumeID{volume}, Bytes: bytes}); r.Unfit != unfit || r.Load.Busy != busy {
+		if r := h.reserve(t.Context(), &Reservation{Volume: record.VolumeID{volume}, Bytes: bytes}); r.Unfit != unfit || r.Load.Busy != busy {
 			t.Errorf("got %+v, want unfit %q, busy %v", r, unfit, busy)
 		}
 	}
@@ -108,15 +114,15 @@ func (v namedVolume) ID() record.VolumeID { return record.VolumeID{v.name[0]} }
 func TestFailingHealHoldsBackNoDrain(t *testing.T) {
 	for failures, want := range map[int]int{0: 0, 1: 0, 2: 1} {
 		h, s := healerIn(t.TempDir(), new(time.Duration)), slots{lease: time.Minute}
-		heal := &led{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, failures: failures}
+		heal := &ledVolume{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, failures: failures}
 		if h.led[heal.ID()] = heal; failures > 0 {
 			heal.failure = os.ErrPermission
 		}
-		s.claim(0, id("b"), Claim{Rank: RankPlanned}, 9)
-		if got := s.claim(0, id("a"), h.claimLocked(0), 9); !slices.Equal(got, []record.VolumeID{heal.ID()}) {
+		s.request(0, id("b"), SlotRequest{Rank: RankPlanned}, 9)
+		if got := s.request(0, id("a"), h.slotRequestLocked(0), 9); !slices.Equal(got, []record.VolumeID{heal.ID()}) {
 			t.Errorf("after %d failures the heal gets %v, want its retry", failures, got)
 		}
-		if got := s.claim(0, id("b"), Claim{Wanted: []record.VolumeID{{'d'}}, Rank: RankPlanned}, 9); len(got) != want {
+		if got := s.request(0, id("b"), SlotRequest{Wanted: []record.VolumeID{{'d'}}, Rank: RankPlanned}, 9); len(got) != want {
 			t.Errorf("after %d failures of the heal %d drains start, want %d", failures, len(got), want)
 		}
 	}
@@ -125,7 +131,7 @@ func TestFailingHealHoldsBackNoDrain(t *testing.T) {
 // Bug: a restart of the draining server let the last copy of a bookmark move.
 func TestSilentServerMayHaveTheLastCopyOfABookmark(t *testing.T) {
 	all := &client.BookmarkList{Silent: map[string]string{"b": "no link"}}
-	if o := new(observed); o.soleBookmark(all, id("b")) == "" || o.soleBookmark(all, id("c")) != "" {
+	if soleBookmark(all, id("b")) == nil || soleBookmark(all, id("c")) != nil {
 		t.Error("the wrong server's move waits")
 	}
 }

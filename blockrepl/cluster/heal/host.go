@@ -19,7 +19,8 @@ type Options struct {
 	ID          record.ServerID
 	Door        bool // the server holds no volumes
 	Host        Host
-	Data        string // the data directory
+	Data        string   // the data directory
+	Disks       []string // a directory on each file system that a new member writes to
 	Files       datadir.Files
 	PeerTimeout time.Duration
 	Clock       func() time.Duration // monotonic
@@ -60,8 +61,11 @@ type Host interface {
 	Unserved() []string
 	// Entry returns a volume's catalog entry, which outlasts its removal.
 	Entry(record.VolumeID) (datadir.Entry, bool)
-	// Load returns the server's load and, if it can take no further volume, the reason.
-	Load() (load placement.Load, unfit string)
+	// Load returns the server's load and, if it can take no further volume, the reason. If volume is not zero,
+	// the space of its former copy counts as free, and Load.Kept is set.
+	Load(volume record.VolumeID) (load placement.Load, unfit string)
+	// Go runs f in a goroutine that the server waits for, unless the server is stopping.
+	Go(f func(context.Context))
 	Event(client.StateChange)
 }
 
@@ -87,6 +91,8 @@ type Volume interface {
 	// DataBytes returns how much of the local image is allocated.
 	DataBytes() int64
 	Resyncing() *client.ResyncStatus
+	// UnreadableFor returns the member whose resync is blocked by a read error of the local image, or zero.
+	UnreadableFor() record.ServerID
 	// Pinned returns why copies must not move automatically, or "".
 	Pinned() string
 	AllBookmarks(context.Context) (all client.BookmarkList, oldServer string)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -48,4 +49,26 @@ func outages(servers []presence) map[record.ServerID]string {
 		}
 	}
 	return found
+}
+
+// watchOutagesLocked marks the peers that are part of a mass outage. Servers that the operator has given up
+// no longer count.
+func (h *Healer) watchOutagesLocked(now time.Duration) {
+	awayFor := func(least time.Duration) map[record.ServerID]string {
+		list := []presence{{id: h.ID, zone: h.settings.Place[placement.Zone]}}
+		for id, p := range h.peers {
+			if profile := h.stored.Profiles[id]; !profile.Door && h.stored.Orders[id] == 0 {
+				list = append(list, presence{id, profile.Place[placement.Zone], p.Session == 0 && now-p.since >= least, p.since})
+			}
+		}
+		return outages(list)
+	}
+	// Stragglers get extra time only after an outage that has lasted. Otherwise each restart of another server
+	// would put off the healing of a dead one.
+	found, lasting := awayFor(0), awayFor(minGraceTimeouts*h.PeerTimeout)
+	for id, p := range h.peers {
+		if p.outage = found[id]; lasting[id] != "" {
+			p.inOutage = now
+		}
+	}
 }

@@ -3,6 +3,8 @@ package heal
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math"
 	"slices"
 
@@ -52,8 +54,8 @@ func (h *Healer) Status(view *replica.View) *client.CopyMove {
 	switch {
 	case running.Cause != 0 && (l == nil || l.decision.Move != running): // the decision may be a round behind
 		return copyMove(view.Name, running, client.MoveRunning)
-	case (l == nil || l.decision.Action == Rest) && h.leveling[id].Cause != 0:
-		return copyMove(view.Name, h.leveling[id], client.MoveWaiting)
+	case (l == nil || l.decision.Action == Rest) && h.balancing[id].Cause != 0:
+		return copyMove(view.Name, h.balancing[id], client.MoveWaiting)
 	case l == nil || !view.Serving:
 		return nil
 	}
@@ -69,7 +71,7 @@ func copyMove(volume string, m roster.Move, state client.MoveState) *client.Copy
 	return &client.CopyMove{Volume: volume, From: m.From.String(), To: m.To.String(), Cause: m.Cause.String(), State: state}
 }
 
-func (l *led) status() *client.CopyMove {
+func (l *ledVolume) status() *client.CopyMove {
 	d := &l.decision
 	if d.Move.Cause == 0 {
 		return nil
@@ -80,6 +82,9 @@ func (l *led) status() *client.CopyMove {
 		m.State, m.Reason, m.Next = client.MoveBlocked, d.Why, d.Next
 	case l.failing():
 		m.State, m.Reason = client.MoveBlocked, l.failure.Error()
+		if none := new(placement.NoServerError); errors.As(l.failure, &none) && none.Kept != "" {
+			m.Next = fmt.Sprintf("add space; or, if you will never restore %s: blockrepl volume remove %[1]s", none.Kept)
+		}
 	case d.Action == Wait:
 		m.Reason, m.LeftSeconds = d.Why, int64(math.Ceil(d.Left.Seconds()))
 	case !d.Move.To.IsZero():
@@ -140,7 +145,10 @@ func (o *observed) fixed(ctx context.Context) map[string]string {
 	fixed, unsettled := map[string]string{}, o.unsettled(ctx)
 	for _, m := range f.Roster.Members {
 		why, _ := f.obstacle(m)
-		if why = cmp.Or(why, unsettled, o.soleBookmark(&bookmarks, m.ID)); why != "" {
+		if sole := soleBookmark(&bookmarks, m.ID); why == "" && unsettled == "" && sole != nil {
+			why = sole.Error()
+		}
+		if why = cmp.Or(why, unsettled); why != "" {
 			fixed[m.ID.String()] = why
 		}
 	}

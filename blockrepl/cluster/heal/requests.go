@@ -21,7 +21,9 @@ type Request struct {
 	Do          string                          `json:"do"`
 	From        record.ServerID                 `json:"from"`
 	Profile     Profile                         `json:"profile,omitzero"`
-	Claim       Claim                           `json:"claim,omitzero"`
+	Absences    Absences                        `json:"absences,omitzero"`
+	Resyncs     bool                            `json:"resyncs,omitempty"`
+	SlotRequest SlotRequest                     `json:"claim,omitzero"`
 	Reservation Reservation                     `json:"room,omitzero"`
 	Volumes     []record.VolumeID               `json:"volumes,omitempty"`
 	Orders      map[record.ServerID]Order       `json:"orders,omitempty"`
@@ -31,16 +33,16 @@ type Request struct {
 
 // The values of Request.Do, with the fields of the request and of the reply.
 const (
-	doAnnounce = "announce" // Profile
-	doLoad     = "load"     // → Profile, Load, Unfit
-	doReserve  = "reserve"  // Room → as doLoad
-	doRelease  = "release"  // Room
-	doClaim    = "claim"    // Claim → Granted
+	doAnnounce = "announce" // Profile, Absences
+	doLoad     = "load"     // Reservation.Volume, Resyncs → Profile, Load, Unfit, Resyncs
+	doReserve  = "reserve"  // Reservation → as doLoad
+	doRelease  = "release"  // Reservation
+	doSlots    = "claim"    // SlotRequest → Granted
 	doRosters  = "rosters"  // Volumes → Rosters, Removed
 	doReport   = "report"   // Query → Report
 	doDrain    = "drain"    // Profile.Draining, for the receiver
 	doOrder    = "order"    // Orders
-	doLevel    = "level"    // Moves
+	doBalance  = "level"    // Moves
 )
 
 // Reply answers a Request.
@@ -48,6 +50,7 @@ type Reply struct {
 	Profile Profile                           `json:"profile,omitzero"`
 	Load    placement.Load                    `json:"load,omitzero"`
 	Unfit   string                            `json:"unfit,omitempty"`
+	Resyncs *Resyncs                          `json:"resyncs,omitempty"`
 	Granted []record.VolumeID                 `json:"granted,omitempty"`
 	Rosters map[record.VolumeID]roster.Roster `json:"rosters,omitempty"`
 	Removed map[record.VolumeID]uint64        `json:"removed,omitempty"` // each with its datadir.Entry.Change
@@ -58,9 +61,11 @@ type Reply struct {
 func (h *Healer) Serve(ctx context.Context, q Request) (r Reply, err error) {
 	switch q.Do {
 	case doLoad:
-		r = h.offer(ctx, nil)
+		if r = h.load(q.Reservation.Volume); q.Resyncs {
+			r.Resyncs = h.resyncs()
+		}
 	case doReserve:
-		r = h.offer(ctx, &q.Reservation)
+		r = h.reserve(ctx, &q.Reservation)
 	case doRosters:
 		r.Rosters, r.Removed = h.rosters(ctx, q.Volumes), h.removedWithout(q.From, q.Volumes)
 	case doReport:
@@ -92,10 +97,11 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 			return r, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 		}
 		h.learnLocked(q.From, q.Profile)
+		h.adoptLocked(h.Clock(), q.Absences)
 	case doRelease:
 		delete(h.reservations, q.Reservation.Volume)
-	case doClaim:
-		r.Granted = h.slots.claim(h.Clock(), q.From, q.Claim, h.settings.MovesPerCluster)
+	case doSlots:
+		r.Granted = h.slots.request(h.Clock(), q.From, q.SlotRequest, h.settings.MovesPerCluster)
 	case doOrder:
 		for id := range h.peers {
 			if order := q.Orders[id]; order != 0 {
@@ -103,8 +109,8 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 			}
 		}
 		h.changedLocked()
-	case doLevel:
-		maps.Copy(h.leveling, q.Moves) // the next round drops those that this server does not lead
+	case doBalance:
+		maps.Copy(h.balancing, q.Moves) // the next round drops those that this server does not lead
 		h.changedLocked()
 	default:
 		err = fmt.Errorf("%w: this version does not know the request %q", lifecycle.ErrBadRequest, q.Do)

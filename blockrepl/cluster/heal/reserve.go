@@ -3,7 +3,9 @@ package heal
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -11,16 +13,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a master that has chosen this server. Does: holds room and one of the server's turns until the
-// new member is complete. Goes to: the load that other masters see.
+// Step 6 of a heal, at the chosen server: it checks its disks, and holds space and one of its turns until the new
+// member is complete.
 
-// Reservation is a request to hold room for a new member.
+// Reservation is a request to hold space for a new member.
 type Reservation struct {
 	Volume record.VolumeID `json:"volume"`
 	Bytes  int64           `json:"bytes,omitempty"`
 	// Epoch and Number identify the roster before the move.
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	Number uint64       `json:"number,omitempty"`
+	// Witness is set if the server is the volume's witness, and is to become a copy.
+	Witness bool `json:"witness,omitempty"`
 }
 
 type heldReservation struct {
@@ -28,28 +32,50 @@ type heldReservation struct {
 	until time.Duration
 }
 
-// offer returns this server's profile and load, less the room it has promised. If want is not nil and the reply
-// is neither unfit nor busy, that room is now reserved.
-func (h *Healer) offer(ctx context.Context, want *Reservation) (r Reply) {
-	r.Load, r.Unfit = h.Host.Load()
-	arrived := map[record.VolumeID]int64{}
-	for _, v := range h.incoming() {
-		arrived[v.ID()] = v.DataBytes()
-	}
-	if want != nil && slices.ContainsFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return !o.view.Blank }) {
-		r.Unfit = "has a former copy" // the operator removed it from the volume, or it is about to be evicted
-	}
+// load returns this server's profile and load, less the space that it has promised. The free space includes a
+// former copy of the given volume, which a new copy would overwrite.
+func (h *Healer) load(volume record.VolumeID) (r Reply) {
+	r.Load, r.Unfit = h.Host.Load(volume)
+	arrived := h.arrived()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if want != nil {
-		delete(h.reservations, want.Volume)
+	h.deductLocked(&r, volume, arrived)
+	if r.Load.Busy && !volume.IsZero() {
+		h.checkDisksLocked() // the turns of a hung disk never end, and masters must not queue for them
 	}
+	return r
+}
+
+// deductLocked completes a reply with the reservations of the volumes other than the given one.
+func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[record.VolumeID]int64) {
+	turns := 0
 	for id, held := range h.reservations {
-		r.Load.FreeBytes = max(0, r.Load.FreeBytes-max(0, held.Bytes-arrived[id]))
+		if id != volume {
+			r.Load.FreeBytes, turns = max(0, r.Load.FreeBytes-max(0, held.Bytes-arrived[id])), turns+1
+		}
 	}
-	r.Profile, r.Load.Busy = h.profileLocked(h.ID), len(h.reservations) >= h.settings.MovesPerServer
-	switch r.Unfit = cmp.Or(r.Profile.unfit(), r.Unfit); {
-	case want == nil || r.Unfit != "" || r.Load.Busy:
+	r.Profile, r.Load.Busy = h.profileLocked(h.ID), turns >= h.settings.MovesPerServer
+	if c := h.diskCheck; c != nil && c.ended == 0 && h.Clock()-c.began > askTimeouts*h.PeerTimeout {
+		r.Unfit = errDiskHangs.Error()
+	}
+	if why := r.Profile.unfit(); why != "" {
+		r.Unfit, r.Load.Full = why, false
+	}
+}
+
+// reserve is load, but if the reply is neither unfit nor busy, the space is now reserved.
+func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
+	refusal := cmp.Or(h.checkDisks(ctx), h.makeWay(ctx, want))
+	r.Load, r.Unfit = h.Host.Load(want.Volume)
+	arrived := h.arrived()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.reservations, want.Volume)
+	switch h.deductLocked(&r, want.Volume, arrived); {
+	case r.Unfit != "":
+	case refusal != nil:
+		r.Unfit = refusal.Error()
+	case r.Load.Busy:
 	case r.Load.FreeBytes < want.Bytes:
 		r.Unfit = "too little room"
 	default:
@@ -57,6 +83,28 @@ func (h *Healer) offer(ctx context.Context, want *Reservation) (r Reply) {
 		signal(h.wake)
 	}
 	return r
+}
+
+// makeWay returns an error if the volume still runs here. A copy that was replaced is set aside first.
+func (h *Healer) makeWay(ctx context.Context, want *Reservation) error {
+	running := func() []observed {
+		return slices.DeleteFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return o.view.Blank || want.Witness })
+	}
+	if list := running(); len(list) > 0 {
+		if h.confirmReplaced(ctx, list); len(running()) > 0 {
+			return errors.New("has a former copy") // the operator removed it from the volume, and decides about the data
+		}
+	}
+	return nil
+}
+
+// arrived returns the bytes that each incoming copy holds so far.
+func (h *Healer) arrived() map[record.VolumeID]int64 {
+	bytes := map[record.VolumeID]int64{}
+	for _, v := range h.incoming() {
+		bytes[v.ID()] = v.DataBytes()
+	}
+	return bytes
 }
 
 // incoming returns the local volumes that hold a reservation.
@@ -79,8 +127,8 @@ func (h *Healer) watchReservationsLocked(now time.Duration, volumes []observed) 
 	for i := range volumes {
 		o := &volumes[i]
 		r, held := &o.view.Config.Roster, h.reservations[o.ID()]
-		switch arriving := r.Move.To == h.ID; {
-		case arriving && (o.view.Resync == nil || o.adrift()):
+		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
+		case arriving && (o.view.Resync == nil || o.mayBeReplaced()):
 		case arriving && held == nil: // this server has restarted, and no longer knows how much is to come
 			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.view.Size}, now + reservationTime}
 		case arriving:
@@ -90,4 +138,62 @@ func (h *Healer) watchReservationsLocked(now time.Duration, volumes []observed) 
 		}
 	}
 	maps.DeleteFunc(h.reservations, func(_ record.VolumeID, r *heldReservation) bool { return now > r.until })
+}
+
+// diskCheck is a test write to the server's disks. A spare writes nothing else, so its disk can hang or fail
+// unnoticed.
+type diskCheck struct {
+	began, ended time.Duration // ended is 0 while it runs
+	err          error
+	done         chan struct{}
+}
+
+var errDiskHangs = errors.New("disk does not answer")
+
+// checkDisks returns an error unless a test write succeeds in time.
+func (h *Healer) checkDisks(ctx context.Context) error {
+	h.mu.Lock()
+	c := h.checkDisksLocked()
+	h.mu.Unlock()
+	sleep(ctx, askTimeouts*h.PeerTimeout*3/4, c.done)
+	select {
+	case <-c.done:
+		return c.err
+	default:
+		return errDiskHangs
+	}
+}
+
+// checkDisksLocked starts a check, unless one is running or has just succeeded. A disk that is merely slow thus
+// passes at the master's next attempt.
+func (h *Healer) checkDisksLocked() *diskCheck {
+	now := h.Clock()
+	if c := h.diskCheck; c != nil && (c.ended == 0 || c.err == nil && now-c.ended < 2*(c.ended-c.began)) {
+		return c
+	}
+	c := &diskCheck{began: now, done: make(chan struct{})}
+	h.diskCheck = c
+	h.Host.Go(func(context.Context) {
+		var err error
+		for _, dir := range h.Disks {
+			if e := h.writeProbe(filepath.Join(dir, probeFile)); e != nil {
+				h.Logger.Warn("this server cannot take a volume, because a test write failed", "err", e)
+				err = errors.New("unwritable disk")
+			}
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		c.ended, c.err = max(h.Clock(), 1), err
+		close(c.done)
+	})
+	return c
+}
+
+func (h *Healer) writeProbe(path string) error {
+	f, err := h.Files.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt([]byte{0}, 0)
+	return errors.Join(err, f.Sync(), f.Close(), h.Files.Remove(path))
 }

@@ -1,51 +1,65 @@
 package heal
 
 import (
+	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
+// Step 4 of a heal: the master waits for a slot, so that few copies run at a time and the most urgent go first.
+
 // slots limits the moves of the whole cluster. The connected server with the lowest id is the arbiter.
 //
-// The arbiter stores nothing: masters repeat their claims while they have moves, and a new arbiter collects
+// The arbiter stores nothing: masters repeat their requests while they have moves, and a new arbiter collects
 // those before it grants anything. Each side of a partition has its own arbiter, which costs only bandwidth.
 type slots struct {
 	lease, warmUp time.Duration
 
-	claims       map[record.ServerID]heldClaim
-	opens, lasts time.Duration // grants begin at opens; after lasts without a claim, the warm-up starts over
+	requests     map[record.ServerID]heldRequest
+	opens, lasts time.Duration // grants begin at opens; after lasts without a request, the warm-up starts over
+
+	// first is set until a server with a lower id connects. Such an arbiter has heard every request since it
+	// started, which counts as its warm-up. Otherwise one that restarts often would never grant anything.
+	first   bool
+	started time.Duration
 }
 
-// Claim is a master's complete demand for slots. It replaces that master's previous one.
-type Claim struct {
+// SlotRequest is a master's complete demand for slots. It replaces that master's previous one.
+type SlotRequest struct {
 	Running []record.VolumeID `json:"running,omitempty"`
 	Wanted  []record.VolumeID `json:"wanted,omitempty"` // ready to start
 	// Rank is the highest among its moves that have not started. It holds back lower ranks on all servers,
 	// even while Wanted is empty because a server is at its own limit.
 	Rank Rank `json:"rank,omitempty"`
-	// Least is the lowest rank in Wanted. It exceeds Rank if those moves keep failing.
-	Least Rank `json:"least,omitempty"`
+	// Lowest is the lowest rank in Wanted. It exceeds Rank if those moves keep failing.
+	Lowest Rank `json:"least,omitempty"`
 }
 
-type heldClaim struct {
-	Claim
+type heldRequest struct {
+	SlotRequest
 	until time.Duration
 }
 
-// claim records c and returns the volumes of c.Wanted that may start.
-func (s *slots) claim(now time.Duration, from record.ServerID, c Claim, limit int) (granted []record.VolumeID) {
-	if s.claims == nil || now > s.lasts {
-		s.claims, s.opens = map[record.ServerID]heldClaim{}, now+s.warmUp
+// request records c and returns the volumes of c.Wanted that may start.
+func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, limit int) (granted []record.VolumeID) {
+	if s.requests == nil || now > s.lasts {
+		s.requests, s.opens = map[record.ServerID]heldRequest{}, now+s.warmUp
+		if s.first && now < s.started+s.lease {
+			s.opens = s.started + s.warmUp
+		}
 	}
 	s.lasts = now + s.lease
-	maps.DeleteFunc(s.claims, func(_ record.ServerID, h heldClaim) bool { return now > h.until })
-	s.claims[from] = heldClaim{c, s.lasts}
+	maps.DeleteFunc(s.requests, func(_ record.ServerID, h heldRequest) bool { return now > h.until })
+	s.requests[from] = heldRequest{c, s.lasts}
 	running := map[record.VolumeID]bool{} // a master and its successor may both report a move
-	for _, h := range s.claims {
-		if h.Rank > max(c.Rank, c.Least) || now < s.opens {
+	for _, h := range s.requests {
+		if h.Rank > max(c.Rank, c.Lowest) || now < s.opens {
 			return nil
 		}
 		for _, id := range h.Running {
@@ -54,6 +68,72 @@ func (s *slots) claim(now time.Duration, from record.ServerID, c Claim, limit in
 	}
 	granted = c.Wanted[:max(0, min(len(c.Wanted), limit-len(running)))]
 	c.Running = slices.Concat(c.Running, granted)
-	s.claims[from] = heldClaim{c, s.lasts}
+	s.requests[from] = heldRequest{c, s.lasts}
 	return granted
+}
+
+// slotRequestLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
+// back no other.
+func (h *Healer) slotRequestLocked(now time.Duration) (c SlotRequest) {
+	var ready []*ledVolume
+	for id, l := range h.led {
+		d := &l.decision
+		// A stalled move copies nothing, and must not keep other volumes from healing.
+		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
+		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.acting || !l.filling.IsZero() {
+			c.Running = append(c.Running, id)
+		}
+		if d.Action != Start || l.view.Changing || l.blocked() && now < l.retry.at {
+			continue
+		}
+		if !l.failing() {
+			c.Rank = max(c.Rank, d.Rank)
+		}
+		if !l.acting && now >= l.retry.at {
+			ready = append(ready, l)
+		}
+	}
+	slices.SortFunc(ready, func(a, b *ledVolume) int {
+		return cmp.Or(cmp.Compare(a.retry.at, b.retry.at), cmp.Compare(a.Name(), b.Name()))
+	})
+	for _, l := range ready {
+		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
+			c.Wanted, c.Lowest = append(c.Wanted, l.ID()), min(rank, cmp.Or(c.Lowest, rank))
+		}
+	}
+	return c
+}
+
+func (o *observed) caughtUp(id record.ServerID) bool {
+	return slices.ContainsFunc(o.view.Peers, func(p replica.PeerView) bool { return p.Server == id && p.State == health.Live })
+}
+
+// startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not
+// answer, the next round retries; a frozen one loses its links, and with them its office.
+func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
+	reply, err := h.ask(ctx, h.arbiter(), Request{Do: doSlots, SlotRequest: c})
+	if err != nil {
+		h.Logger.Debug("no slots for moves", "err", err)
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, id := range c.Wanted {
+		if slices.Contains(reply.Granted, id) {
+			h.goLocked(ctx, h.led[id], h.start)
+		}
+	}
+}
+
+// arbiter returns the connected server with the lowest id. It skips one in a crash loop, which would never finish
+// its warm-up.
+func (h *Healer) arbiter() record.ServerID {
+	list := h.reachable()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	steady := steadyTimeouts * h.PeerTimeout
+	return list[slices.IndexFunc(list, func(id record.ServerID) bool { // this server always qualifies
+		p := h.peers[id]
+		return p == nil || p.lasted == 0 || p.lasted >= steady || h.Clock()-p.since >= steady
+	})]
 }

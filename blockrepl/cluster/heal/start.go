@@ -1,86 +1,41 @@
 package heal
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a decision. Does: gets a slot, chooses a server and reserves room there; or cancels a move; or
-// hands the volume over. Goes to: the volume's state machine.
+// Step 5 of a heal: the master chooses a server, has it add the volume, and proposes the move. It also cancels
+// moves and hands volumes over here.
+
+// obstacle is an error that the operator can remove.
+type obstacle struct{ why, remedy string }
+
+func (o *obstacle) Error() string {
+	if o.remedy == "" {
+		return o.why
+	}
+	return o.why + "; " + o.remedy
+}
 
 // blocked reports whether the last attempt failed for a reason that waiting for a turn does not cure.
-func (l *led) blocked() bool { return l.failure != nil && !errors.Is(l.failure, placement.ErrBusy) }
+func (l *ledVolume) blocked() bool {
+	return l.failure != nil && !errors.Is(l.failure, placement.ErrBusy)
+}
 
 // failing reports whether the move keeps failing.
-func (l *led) failing() bool { return l.blocked() && l.failures > raceTries }
+func (l *ledVolume) failing() bool { return l.blocked() && l.failures > raceTries }
 
-// claimLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
-// back no other.
-func (h *Healer) claimLocked(now time.Duration) (c Claim) {
-	var ready []*led
-	for id, l := range h.led {
-		d := &l.decision
-		// A stalled move copies nothing, and must not keep other volumes from healing.
-		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
-		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.acting {
-			c.Running = append(c.Running, id)
-		}
-		if d.Action != Start || l.view.Changing || l.blocked() && now < l.retry.at {
-			continue
-		}
-		if !l.failing() {
-			c.Rank = max(c.Rank, d.Rank)
-		}
-		if !l.acting && now >= l.retry.at {
-			ready = append(ready, l)
-		}
-	}
-	slices.SortFunc(ready, func(a, b *led) int {
-		return cmp.Or(cmp.Compare(a.retry.at, b.retry.at), cmp.Compare(a.Name(), b.Name()))
-	})
-	for _, l := range ready {
-		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
-			c.Wanted, c.Least = append(c.Wanted, l.ID()), min(rank, cmp.Or(c.Least, rank))
-		}
-	}
-	return c
-}
-
-func (o *observed) caughtUp(id record.ServerID) bool {
-	return slices.ContainsFunc(o.view.Peers, func(p replica.PeerView) bool { return p.Server == id && p.State == health.Live })
-}
-
-// startGranted sends the claim to the arbiter and starts the moves that it grants. If the arbiter does not
-// answer, the next round retries; a frozen one loses its links, and with them its office.
-func (h *Healer) startGranted(ctx context.Context, c Claim) {
-	reply, err := h.ask(ctx, h.askable()[0], Request{Do: doClaim, Claim: c})
-	if err != nil {
-		h.Logger.Debug("no slots for moves", "err", err)
-		return
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, id := range c.Wanted {
-		if slices.Contains(reply.Granted, id) {
-			h.goLocked(ctx, h.led[id], h.start)
-		}
-	}
-}
-
-// goLocked runs a task for l. The task may read l's view, decision and avoid, which stay unchanged meanwhile.
-func (h *Healer) goLocked(ctx context.Context, l *led, task func(context.Context, *led) error) {
+// goLocked runs a task for l. The task may read l's view and decision, which stay unchanged meanwhile.
+func (h *Healer) goLocked(ctx context.Context, l *ledVolume, task func(context.Context, *ledVolume) error) {
 	l.acting = true
 	h.acting++
 	h.tasks.Go(func() {
@@ -98,15 +53,15 @@ func (h *Healer) goLocked(ctx context.Context, l *led, task func(context.Context
 			l.failures = 0
 			l.retry.extend(h.Clock(), h.PeerTimeout/2, busyTimeouts*h.PeerTimeout)
 		}
-		if l.failures >= levelTries {
-			delete(h.leveling, l.ID())
+		if l.failures >= balanceTries {
+			delete(h.balancing, l.ID())
 		}
 		signal(h.wake)
 	})
 }
 
 // start chooses the new member and starts the move.
-func (h *Healer) start(ctx context.Context, l *led) error {
+func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 	move := l.decision.Move
 	if move.Cause != roster.Heal {
 		if why := l.unsettled(ctx); why != "" {
@@ -115,54 +70,69 @@ func (h *Healer) start(ctx context.Context, l *led) error {
 	} else if h.yieldIfSuspect(ctx, l) {
 		return nil
 	}
-	if l.keepsBookmarks() {
-		bookmarks, _ := l.AllBookmarks(ctx)
-		switch why := l.soleBookmark(&bookmarks, move.From); {
-		case why == "":
-		case move.Cause == roster.Heal: // a full server cannot apply the bookmark's removal
-			why, _, _ = strings.Cut(why, ";")
-			return fmt.Errorf("%s; make room on %s, or give up its bookmarks: %s", why, move.From, byHand(l.Name(), move.From))
-		default:
-			return errors.New(why)
-		}
+	if err := h.keepBookmarks(ctx, l); err != nil {
+		return err
 	}
 	servers, err := h.candidates(ctx, l)
 	if err != nil {
 		return err
 	}
-	q := l.describe().Replacing(move.From.String())
-	q.Bytes = l.DataBytes()
+	v := l.describe()
+	v.DataBytes = l.DataBytes()
 	for range startTries {
-		var to string
-		if to, err = placement.Choose(servers, q, h.rng()); err != nil {
+		var step placement.Step
+		if step, err = v.Replace(servers, l.decision.Leaver, h.rng()); err != nil {
 			return err
 		}
-		move.To = record.MustServerID(to)
-		switch err = h.invite(ctx, l, move.To, &q); {
+		next := roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: move.Cause}
+		if next.From != move.From {
+			next.Cause = roster.Balance // the witness is in good order, so any other cause would cancel the move
+		}
+		switch err = h.invite(ctx, l, next, v.BytesOn(step.From)); {
 		case err == nil:
-			return h.propose(ctx, l, move)
+			return h.propose(ctx, l, next)
+		case ctx.Err() != nil:
+			return err
 		case errors.Is(err, placement.ErrBusy):
-			placement.Find(servers, to).Busy = true
+			placement.Find(servers, step.To).Busy = true
 		default:
-			placement.Find(servers, to).Unfit = err.Error()
+			s := placement.Find(servers, step.To)
+			s.Unfit, s.Full = err.Error(), false
 		}
 	}
 	return err
 }
 
-// keepsBookmarks reports whether the move must wait if it would lose a bookmark. A server that is away or has
-// failed cannot show its bookmarks anyway, and the last copy of the present content matters more than they do.
-func (l *led) keepsBookmarks() bool {
-	d := &l.decision
-	return d.Move.Cause != roster.Heal || d.Rank != RankLastCopy &&
-		slices.ContainsFunc(l.view.Peers, func(p replica.PeerView) bool { return p.Server == d.Move.From && troubleOf(&p) == Full })
+// keepBookmarks returns an error if the move would lose the last content of a bookmark. A server that is away or
+// has failed cannot show its bookmarks anyway, and the last copy of the present content matters more than they do.
+func (h *Healer) keepBookmarks(ctx context.Context, l *ledVolume) error {
+	from, heals := l.decision.Move.From, l.decision.Move.Cause == roster.Heal
+	if heals && (l.decision.Rank == RankLastCopy || !l.trouble.votes()) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
+	defer cancel()
+	bookmarks, _ := l.AllBookmarks(ctx)
+	if heals && l.trouble == Behind {
+		bookmarks.Silent = nil // it hangs or crashes, and may never answer
+	}
+	sole := soleBookmark(&bookmarks, from)
+	switch {
+	case sole == nil:
+		return nil
+	case heals && l.trouble == Full: // a server that is out of sync cannot apply the bookmark's removal
+		sole.remedy = fmt.Sprintf("make room on %s, or give up its bookmarks: %s", from, byHand(l.Name(), from))
+	case heals:
+		sole.remedy = fmt.Sprintf("repair %s, or give up its bookmarks: %s", from, byHand(l.Name(), from))
+	}
+	return sole
 }
 
 // candidates surveys the servers, and marks those that this move must not use.
-func (h *Healer) candidates(ctx context.Context, l *led) ([]placement.Server, error) {
-	servers := h.Survey(ctx)
+func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Server, error) {
+	servers := h.surveyFor(ctx, l.ID())
 	h.mu.Lock()
-	planned := h.leveling[l.ID()].To
+	planned := h.balancing[l.ID()].To
 	h.mu.Unlock()
 	for i := range servers {
 		s := &servers[i]
@@ -170,65 +140,82 @@ func (h *Healer) candidates(ctx context.Context, l *led) ([]placement.Server, er
 		switch _, member := l.view.Config.Member(id); {
 		case member && s.Unfit == MuteOld: // as the next master it would forget the move
 			return nil, fmt.Errorf("server %s runs an older version", id)
-		case l.avoid[id] != 0:
-			s.Unfit = cmp.Or(s.Unfit, "failed during the last attempt")
 		case l.decision.Move.Cause == roster.Balance && id != planned:
-			s.Unfit = "not planned"
+			s.Unfit, s.Full = "not planned", false
 		}
 	}
 	return servers, nil
 }
 
-// soleBookmark returns an explanation if from may be the last server with the content of a named bookmark, or
-// "". A new copy receives only the current content.
-func (o *observed) soleBookmark(all *client.BookmarkList, from record.ServerID) string {
+// soleBookmark returns an obstacle if from may be the last server with the content of a named bookmark, or nil. A
+// new copy receives only the current content.
+func soleBookmark(all *client.BookmarkList, from record.ServerID) *obstacle {
 	for _, b := range all.Bookmarks {
 		if !b.Automatic && slices.Equal(b.Servers, []string{from.String()}) {
-			return fmt.Sprintf("only %s has the content of bookmark %s; clone the bookmark if you need it, then remove it", from, b.Name)
+			return &obstacle{fmt.Sprintf("only %s has the content of bookmark %s", from, b.Name), "clone the bookmark if you need it, then remove it"}
 		}
 	}
 	if why := all.Silent[from.String()]; why != "" {
-		return fmt.Sprintf("the bookmarks of %s are unknown: %s", from, why)
+		return &obstacle{why: fmt.Sprintf("the bookmarks of %s are unknown: %s", from, why)}
 	}
-	return ""
+	return nil
 }
 
-// invite reserves room on a server and has it add the volume.
-func (h *Healer) invite(ctx context.Context, l *led, to record.ServerID, q *placement.Request) error {
-	want, role := Reservation{Volume: l.ID(), Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}, roster.Witness
-	if !q.Witness {
-		want.Bytes, role = q.Bytes, roster.Copy
-	}
-	switch reply, err := h.ask(ctx, to, Request{Do: doReserve, Reservation: want}); {
+// invite reserves space on the move's new server, and has it add the volume. A server that fails to is avoided.
+func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, bytes int64) error {
+	r := &l.view.Config
+	from, _ := r.Member(m.From)
+	_, witness := r.Member(m.To)
+	want := Reservation{Volume: l.ID(), Bytes: bytes, Epoch: r.Epoch, Number: r.Number, Witness: witness}
+	reply, err := h.ask(ctx, m.To, Request{Do: doReserve, Reservation: want})
+	switch {
 	case err != nil:
-		return err
 	case reply.Unfit != "":
 		return errors.New(reply.Unfit)
 	case reply.Load.Busy:
 		return placement.ErrBusy
+	case !witness:
+		adding, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
+		defer cancel()
+		if err = l.Invite(adding, m.To, from.Role); err != nil {
+			h.release(ctx, l, m.To)
+		}
 	}
-	err := l.Invite(ctx, to, role)
 	if err != nil {
-		h.release(ctx, l, to)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.avoid[m.To] = h.Clock() + avoidTime
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errors.New("no answer in time")
 	}
 	return err
 }
 
-func (h *Healer) release(ctx context.Context, l *led, at record.ServerID) {
+func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) {
 	_, _ = h.ask(ctx, at, Request{Do: doRelease, Reservation: Reservation{Volume: l.ID()}}) // otherwise it expires
 }
 
-func (h *Healer) propose(ctx context.Context, l *led, m roster.Move) error {
+func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move) error {
 	if err := l.Move(ctx, replica.Move{Start: m, Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}); err != nil {
 		h.release(ctx, l, m.To)
 		return err
 	}
-	h.Logger.Info("replacing a member", "volume", l.Name(), "from", m.From.String(), "to", m.To.String(), "reason", l.decision.Why)
-	h.Host.Event(l.event(client.EventMove, m, fmt.Sprintf("server %s is replacing %s", m.To, m.From), l.decision.Why))
+	text, why := fmt.Sprintf("server %s is replacing %s", m.To, m.From), l.decision.Why
+	if _, witness := l.view.Config.Member(m.To); witness {
+		text = fmt.Sprintf("the witness %s becomes a copy, and %s the witness", m.To, m.From)
+		h.mu.Lock()
+		l.filling = m.To
+		h.mu.Unlock()
+	} else if m.From != l.decision.Move.From {
+		why += fmt.Sprintf(", and only %s can take its copy", m.From)
+	}
+	h.Logger.Info("replacing a member", "volume", l.Name(), "from", m.From.String(), "to", m.To.String(), "reason", why)
+	h.Host.Event(l.event(client.EventMove, m, text, why))
 	return nil
 }
 
-func (h *Healer) cancel(ctx context.Context, l *led) error {
+func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
 	if err := l.Move(ctx, replica.Move{Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}); err != nil {
 		return err
 	}
@@ -239,13 +226,13 @@ func (h *Healer) cancel(ctx context.Context, l *led) error {
 	return nil
 }
 
-func (h *Healer) handOver(ctx context.Context, l *led) error {
+func (h *Healer) handOver(ctx context.Context, l *ledVolume) error {
 	return h.handOverTo(ctx, l, l.decision.Successors)
 }
 
 // handOverTo promotes one of the servers. It begins at a random one, so that a server's masterships spread, and
 // skips those that refuse, as one with a suspect image does.
-func (h *Healer) handOverTo(ctx context.Context, l *led, servers []record.ServerID) error {
+func (h *Healer) handOverTo(ctx context.Context, l *ledVolume, servers []record.ServerID) error {
 	var refusal error
 	first := h.rng().IntN(len(servers))
 	for i := range servers {

@@ -12,6 +12,7 @@
 // never compromises the first preference.
 //
 //	placement.go  Choose: one more member; Initial: all members of a new volume
+//	replace.go    Replace: the successor of a member, with the fallbacks of a small cluster
 //	plan.go       Drain and Level: the moves for many volumes
 //	labels.go     the syntax of places and tags
 package placement
@@ -47,6 +48,7 @@ type Server struct {
 	// Unfit is why the server accepts nothing, such as "draining", or "". Its place still counts.
 	Unfit  string
 	NoCopy bool // it can only be a witness
+	Avoid  bool // it has failed a move lately, so Replace takes it last
 }
 
 // Load is how much a server holds. Servers exchange it as JSON.
@@ -57,6 +59,9 @@ type Load struct {
 	Volumes    int   `json:"volumes"`
 	Masters    int   `json:"masters"`
 	Busy       bool  `json:"busy,omitempty"` // it accepts no further incoming copy for now
+	Full       bool  `json:"full,omitempty"` // it is unfit for lack of free space
+	// Kept names its largest former copy or removed volume, as `volume remove` takes it, or is "".
+	Kept string `json:"kept,omitempty"`
 }
 
 // fullness returns the used or provisioned share of the disk, whichever is larger, in steps.
@@ -104,13 +109,6 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	return best[rng.IntN(n)].ID, nil
 }
 
-// Possible returns the error that Choose would return for a reason other than load.
-func Possible(servers []Server, q Request) error {
-	q.Bytes = 0
-	_, err := candidates(servers, &q)
-	return err
-}
-
 // Initial returns the servers for a new volume: the copies, then the witnesses. The first is the copy with the
 // fewest masters.
 func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand) ([]string, error) {
@@ -151,14 +149,14 @@ func Find(servers []Server, id string) *Server {
 // candidates returns the eligible servers that are farthest from the remaining members.
 func candidates(servers []Server, q *Request) (best []*Server, err error) {
 	staying, least := q.staying(servers), 0
-	var rejected rejections
+	var rejected NoServerError
 	for i := range servers {
 		s := &servers[i]
 		if slices.Contains(q.Members, s.ID) {
 			continue
 		}
 		if why := q.rejects(s, staying); why != "" {
-			rejected.add(why, s.ID)
+			rejected.reject(q, s, why, staying)
 			continue
 		}
 		if n := closeness(s, staying); len(best) == 0 || n < least {
@@ -168,7 +166,7 @@ func candidates(servers []Server, q *Request) (best []*Server, err error) {
 		}
 	}
 	if len(best) == 0 {
-		return nil, rejected.err()
+		return nil, &rejected
 	}
 	return best, nil
 }
@@ -224,33 +222,46 @@ func closeness(s *Server, members []*Server) (n int) {
 	return n
 }
 
-// rejections groups the ineligible servers by reason.
-type rejections []rejection
+// NoServerError is returned if no server can become the member.
+type NoServerError struct {
+	// Kept is Load.Kept of a server that lacks only free space, or "".
+	Kept    string
+	reasons []rejection
+}
 
+// rejection lists the servers that are ineligible for one reason.
 type rejection struct {
 	why string
 	ids []string
 }
 
-func (r *rejections) add(why, id string) {
-	i := slices.IndexFunc(*r, func(o rejection) bool { return o.why == why })
-	if i < 0 {
-		i, *r = len(*r), append(*r, rejection{why: why})
+// reject records why s cannot become the member, and whether deleting something there could change that.
+func (e *NoServerError) reject(q *Request, s *Server, why string, staying []*Server) {
+	if s.Kept != "" && q.violation(s, staying) == "" && (s.Full || s.Unfit == "") {
+		why, e.Kept = why+" beside former copies or removed volumes", cmp.Or(e.Kept, s.Kept)
 	}
-	(*r)[i].ids = append((*r)[i].ids, id)
+	e.add(why, s.ID)
 }
 
-func (r rejections) err() error {
-	if len(r) == 0 {
-		return errors.New("the cluster has no other server")
+func (e *NoServerError) add(why, id string) {
+	i := slices.IndexFunc(e.reasons, func(o rejection) bool { return o.why == why })
+	if i < 0 {
+		i, e.reasons = len(e.reasons), append(e.reasons, rejection{why: why})
+	}
+	e.reasons[i].ids = append(e.reasons[i].ids, id)
+}
+
+func (e *NoServerError) Error() string {
+	if len(e.reasons) == 0 {
+		return "the cluster has no other server"
 	}
 	var parts []string
-	for _, g := range r {
+	for _, g := range e.reasons {
 		names := strings.Join(g.ids[:min(namesMax, len(g.ids))], ", ")
 		if more := len(g.ids) - namesMax; more > 0 {
 			names += fmt.Sprintf(" and %d more", more)
 		}
 		parts = append(parts, fmt.Sprintf("%s (%s)", g.why, names))
 	}
-	return fmt.Errorf("no other server fits: %s", strings.Join(parts, ", "))
+	return "no other server fits: " + strings.Join(parts, ", ")
 }

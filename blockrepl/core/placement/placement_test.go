@@ -28,6 +28,10 @@ func parse(text string) (servers []Server) {
 				s.Masters = n
 			case "busy":
 				s.Busy = true
+			case "avoid":
+				s.Avoid = true
+			case "kept":
+				s.Kept = "v~1"
 			case "draining":
 				s.Unfit = key
 			case "ssd", "fast":

@@ -52,7 +52,12 @@ func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (pla
 		m := Move{Volume: &volumes[i], From: from}
 		if why := m.Volume.Fixed[from]; why != "" {
 			m.Err = errors.New(why)
-		} else if m.To, m.Err = Choose(servers, m.Volume.Replacing(from), rng); m.Err == nil {
+		} else if step, err := m.Volume.Replace(servers, Leaver{ID: from, Votes: true}, rng); err != nil {
+			m.Err = err
+		} else {
+			if m.To = step.To; step.From != from {
+				m.To = step.From // the witness makes way
+			}
 			m.apply(servers)
 		}
 		plan = append(plan, m)

@@ -258,8 +258,13 @@ func (r *Replica) numberState() {
 	}
 }
 
-// noteState logs changes of the options and the in-sync set.
+// noteState logs changes of the options and the in-sync set, and counts admissions.
 func (r *Replica) noteState(old, st *wire.State) {
+	for _, p := range r.peers {
+		if inSync(st, p.id) && !inSync(old, p.id) {
+			p.admissions++
+		}
+	}
 	if old.Options != st.Options {
 		r.note(NoteOptions, "epoch", st.Epoch.String(), "number", st.Number, "on_degraded", st.OnDegraded.String(), "keep", st.Keep)
 	}

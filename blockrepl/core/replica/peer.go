@@ -41,6 +41,7 @@ type peer struct {
 	sideMaster    record.ServerID // that side's master
 	foreign       bool            // it holds a different or incompatible volume
 	vowed         bool            // it stopped gracefully and will not be promoted before it rejoins
+	admissions    int             // how often this server has seen it enter the in-sync set
 
 	state  health.PeerState
 	reason health.Reason // explains state; may be zero

@@ -60,6 +60,7 @@ type PeerView struct {
 	For        time.Duration // in this state
 	Heard      time.Duration // since its last message; 0: none since this server started
 	InSync     bool
+	Admissions int // grows whenever it enters the in-sync set, however briefly
 	Durable    record.Seq
 	Applied    record.Seq
 	LagRecords uint64
@@ -149,7 +150,7 @@ func (r *Replica) View(now Time) View {
 	v.Votes, v.Needed = f.Votes(&v.Config.Roster)
 	for _, p := range r.peers {
 		w := PeerView{Server: p.id, Role: p.role, State: p.state, Reason: p.reason, For: r.now.Sub(p.since),
-			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Disk: p.disk, Failed: p.failed && p.state == health.Down}
+			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Admissions: p.admissions, Disk: p.disk, Failed: p.failed && p.state == health.Down}
 		if r.role() == wire.RoleMaster {
 			w.Durable, w.Applied = r.reachedBy(p), p.applied
 			if w.InSync {

@@ -16,6 +16,9 @@ import (
 //
 // The first order never reduces the copies in sync. The second never enlarges the majority while a voter is
 // missing. If From is up and another voter is down, neither order is safe, and the move waits.
+//
+// If To is the volume's witness, the two servers swap roles in a single roster, and no move is recorded. The
+// voters stay the same, and From must be out of sync, so neither the majority nor the copies in sync change.
 
 // Healing is the part of a roster that concerns automatic changes of members. Wire version 3 does not carry it.
 type Healing struct {
@@ -38,7 +41,7 @@ func (h Healing) IsZero() bool {
 
 // Placement holds the operator's options for choosing and replacing members.
 type Placement struct {
-	HealAfter time.Duration // how long a member may be away before it is replaced; 0: indefinitely
+	HealAfter time.Duration // how long a member may be away or out of sync before it is replaced; 0: indefinitely
 	Tags      string        // comma-separated; a server needs all of them to receive a copy
 	Apart     string        // the label in which the places of all members must differ, or ""
 }
@@ -59,7 +62,7 @@ type Cause uint8
 
 // The causes. Zero is invalid.
 const (
-	Heal    Cause = 1 // it is away, or its disk has failed or is full
+	Heal    Cause = 1 // it has been away or out of sync for too long
 	Drain   Cause = 2 // its server is being drained
 	Balance Cause = 3 // the operator is leveling the servers
 )
@@ -68,10 +71,17 @@ func (c Cause) String() string {
 	return map[Cause]string{Heal: "heal", Drain: "drain", Balance: "balance"}[c]
 }
 
-// Start adds m.To in the role of m.From. It returns false if the move does not fit the roster.
+// Start adds m.To in the role of m.From, or swaps their roles if m.To is a witness. It returns false if the move
+// does not fit the roster.
 func (r Roster) Start(m Move) (Roster, bool) {
 	from, ok := r.Member(m.From)
-	if _, taken := r.Member(m.To); !ok || taken || from.Role == Async || r.Move.Cause != 0 {
+	to, taken := r.Member(m.To)
+	switch {
+	case !ok || from.Role == Async || r.Move.Cause != 0:
+		return r, false
+	case to.Role == Witness && from.Role == Copy && !r.HasInSync(from.ID):
+		return r.Appoint(to.ID, Copy).Appoint(from.ID, Witness), true
+	case taken:
 		return r, false
 	}
 	r = r.Appoint(m.To, from.Role)

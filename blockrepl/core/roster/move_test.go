@@ -58,6 +58,18 @@ func playMove(t *testing.T, first Roster, from, to Server, up []Server) {
 	}
 }
 
+func TestOnlyACopyOutOfSyncSwapsWithTheWitness(t *testing.T) {
+	c, w := nth(1), nth(2)
+	whole := Roster{Number: 1}.Admit(nth(0)).Admit(c).With(Member{w, Witness, true})
+	if r, ok := whole.Start(Move{c.ID, w.ID, Heal}); ok {
+		t.Errorf("a copy in sync became the witness: %+v", r)
+	}
+	r, ok := whole.Drop(c.ID, false).Start(Move{c.ID, w.ID, Heal})
+	if want := []Member{{nth(0), Copy, true}, {c, Witness, true}, {w, Copy, true}}; !ok || !slices.Equal(r.Members, want) || r.Move != (Move{}) {
+		t.Errorf("got %+v, %v; want the members %+v and no move", r, ok, want)
+	}
+}
+
 func TestOnlyAReplacedCopyOfTheSameHistoryIsEvicted(t *testing.T) {
 	c := nth(2)
 	own := Roster{Number: 1}.Admit(nth(0)).Admit(nth(1)).Admit(c)

@@ -164,6 +164,9 @@ func (t *diagnosis) move(m *client.CopyMove) {
 		if text = m.To + " is replacing " + m.From; t.State == client.StateDegraded && m.Reason == "" {
 			t.Words.Next = ""
 		}
+		if m.Reason != "" {
+			text += ", but " + m.Reason
+		}
 	case m.LeftSeconds > 0:
 		text = fmt.Sprintf("%s will be replaced within %d min", m.From, (m.LeftSeconds+59)/60)
 	}

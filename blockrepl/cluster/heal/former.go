@@ -13,15 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a local copy that no master attends to. Does: finds the volume's master, and sets the copy aside
-// if a move has replaced it, even if the volume has been removed since. Goes to: package lifecycle, which deletes
-// it after seven days.
+// Step 10 of a heal, at the old member: it finds the volume's master, and sets its copy aside if a move has replaced
+// it, even if the volume has been removed since. Package lifecycle deletes the copy after seven days.
 //
 // The local roster is not enough. One that removes this server may never have come into force, and a server
 // that was away may know none of the current members.
 
-// adrift reports whether this server may have been evicted from the volume.
-func (o *observed) adrift() bool {
+// mayBeReplaced reports whether this server may have been evicted from the volume.
+func (o *observed) mayBeReplaced() bool {
 	v := &o.view
 	if _, member := v.Config.Member(v.Self); !member {
 		return slices.Contains(v.Config.Evicted, v.Self)
@@ -33,38 +32,38 @@ func (o *observed) adrift() bool {
 		slices.ContainsFunc(v.Peers, func(p replica.PeerView) bool { return p.Server == v.Config.Master() && p.State == health.Down })
 }
 
-// watchLeftoversLocked starts a sweep for the copies that have been adrift for longer than a failover takes.
-func (h *Healer) watchLeftoversLocked(ctx context.Context, now time.Duration, volumes []observed) {
+// watchFormerCopiesLocked calls confirmReplaced for the copies that have lacked a master for longer than a failover takes.
+func (h *Healer) watchFormerCopiesLocked(ctx context.Context, now time.Duration, volumes []observed) {
 	var due []observed
-	suspects := map[record.VolumeID]*backoff{}
+	unconfirmed := map[record.VolumeID]*backoff{}
 	for _, o := range volumes {
-		if !o.adrift() || h.reservations[o.ID()] != nil {
+		if !o.mayBeReplaced() || h.reservations[o.ID()] != nil {
 			continue
 		}
-		b := h.suspects[o.ID()]
+		b := h.unconfirmed[o.ID()]
 		if b == nil {
 			b = &backoff{at: now + restTimeouts*h.PeerTimeout}
 		}
 		notified := b.delay == 0 && slices.Contains(o.view.Config.Evicted, h.ID)
-		if suspects[o.ID()] = b; !h.sweeping && (now >= b.at || notified) {
+		if unconfirmed[o.ID()] = b; !h.confirming && (now >= b.at || notified) {
 			b.extend(now, h.PeerTimeout, retryTimeouts*h.PeerTimeout)
 			due = append(due, o)
 		}
 	}
-	if h.suspects = suspects; len(due) == 0 {
+	if h.unconfirmed = unconfirmed; len(due) == 0 {
 		return
 	}
-	h.sweeping = true
+	h.confirming = true
 	h.tasks.Go(func() {
-		h.sweep(ctx, due)
+		h.confirmReplaced(ctx, due)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.sweeping = false
+		h.confirming = false
 	})
 }
 
-// sweep asks the known members for the rosters in force, then all other servers for those still missing.
-func (h *Healer) sweep(ctx context.Context, volumes []observed) {
+// confirmReplaced asks the known members for the rosters in force, then all other servers for those still missing.
+func (h *Healer) confirmReplaced(ctx context.Context, volumes []observed) {
 	open, known := map[record.VolumeID]*observed{}, map[record.ServerID]bool{}
 	for i := range volumes {
 		open[volumes[i].ID()] = &volumes[i]
@@ -73,7 +72,7 @@ func (h *Healer) sweep(ctx context.Context, volumes []observed) {
 		}
 	}
 	for _, members := range []bool{true, false} {
-		to := slices.DeleteFunc(h.askable(), func(id record.ServerID) bool { return id == h.ID || known[id] != members || len(open) == 0 })
+		to := slices.DeleteFunc(h.reachable(), func(id record.ServerID) bool { return id == h.ID || known[id] != members || len(open) == 0 })
 		replies, _ := h.askAll(ctx, to, Request{Do: doRosters, Volumes: slices.Collect(maps.Keys(open))})
 		for _, reply := range replies {
 			for id, r := range reply.Rosters {
@@ -138,11 +137,11 @@ func (h *Healer) removedWithout(former record.ServerID, ids []record.VolumeID) m
 	return found
 }
 
-// orphaned reports whether several sweeps have found no trace of a volume. It may have been deleted for good, or
+// orphaned reports whether several attempts have found no trace of a volume. It may have been deleted for good, or
 // its servers may be down, so only the operator can give up the copy.
 func (h *Healer) orphaned(id record.VolumeID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	b := h.suspects[id]
+	b := h.unconfirmed[id]
 	return b != nil && b.delay >= orphanTimeouts*h.PeerTimeout
 }

@@ -1,0 +1,162 @@
+package heal
+
+import (
+	"maps"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Step 1 of a heal: how long has each member been absent? A copy is absent while it is out of sync, for whatever
+// reason, and a witness while it cannot vote.
+//
+// Every member counts, not only the master, so the count survives a failover. It is also saved in DATA/fleet and
+// sent to a server that has just started, so it survives restarts. Durations are stored rather than dates, because
+// wall clocks jump; time during which no server runs is not counted.
+
+// absence is one member's unbroken time out of service.
+type absence struct {
+	since      time.Duration
+	relapses   int // how often its server has returned and left again meanwhile
+	admissions int // replica.PeerView.Admissions at the last look
+}
+
+// looping reports whether the member's returns have ceased to promise anything, as in a crash loop.
+func (a absence) looping() bool { return a.relapses >= relapsesMax }
+
+// Absences is a server's counts, as it saves and announces them.
+type Absences struct {
+	Servers map[record.ServerID]time.Duration                     `json:"servers,omitempty"` // without a link
+	Members map[record.VolumeID]map[record.ServerID]MemberAbsence `json:"members,omitempty"`
+}
+
+// MemberAbsence is the saved form of an absence.
+type MemberAbsence struct {
+	For      time.Duration `json:"for"`
+	Relapses int           `json:"relapses,omitempty"`
+}
+
+// sameAs reports whether a and b differ only in their durations.
+func (a Absences) sameAs(b Absences) bool {
+	return maps.EqualFunc(a.Servers, b.Servers, func(_, _ time.Duration) bool { return true }) &&
+		maps.EqualFunc(a.Members, b.Members, func(x, y map[record.ServerID]MemberAbsence) bool {
+			return maps.EqualFunc(x, y, func(m, n MemberAbsence) bool { return m.Relapses == n.Relapses })
+		})
+}
+
+// watchAbsencesLocked begins and ends the absences of the volumes' members.
+func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
+	h.heals = false
+	for i := range volumes {
+		o := &volumes[i]
+		h.heals = h.heals || o.view.Config.HealAfter != 0
+		absent := map[record.ServerID]absence{}
+		for j := range o.view.Peers {
+			p := &o.view.Peers[j]
+			a, was := h.absent[o.ID()][p.Server]
+			// A witness is back the moment it connects, so it must stay for a while to end its absence.
+			if !o.isAbsent(p) && !(was && p.Role == roster.Witness && p.For < minGraceTimeouts*h.PeerTimeout) {
+				continue
+			}
+			if !was || p.Admissions > a.admissions { // it was in sync between two rounds
+				a = absence{since: now}
+			}
+			a.admissions = p.Admissions
+			if server := h.peers[p.Server]; server != nil && server.Session == 0 {
+				a.since = min(a.since, server.since)
+			}
+			absent[p.Server] = a
+		}
+		if h.absent[o.ID()] = absent; len(absent) == 0 {
+			delete(h.absent, o.ID())
+		}
+	}
+	if len(h.absent) > 0 && !h.justStarted(now) { // at first, a volume may not know its id yet
+		running := map[record.VolumeID]bool{}
+		for _, v := range h.Host.Volumes() {
+			running[v.ID()] = true
+		}
+		maps.DeleteFunc(h.absent, func(id record.VolumeID, _ map[record.ServerID]absence) bool { return !running[id] })
+	}
+}
+
+// isAbsent reports whether a member is out of service. Only the master judges a copy by its link.
+func (o *observed) isAbsent(p *replica.PeerView) bool {
+	switch m, _ := o.view.Config.Member(p.Server); m.Role {
+	case roster.Copy:
+		return !p.InSync || o.view.Serving && p.State == health.Down
+	case roster.Witness:
+		return !m.Votes || p.State == health.Down
+	}
+	return false
+}
+
+// relapseLocked notes that a server has lost its link.
+func (h *Healer) relapseLocked(id record.ServerID) {
+	for _, members := range h.absent {
+		if a, ok := members[id]; ok && !a.looping() {
+			a.relapses++
+			members[id] = a
+		}
+	}
+}
+
+// absencesLocked returns the counts, without those of a moment.
+func (h *Healer) absencesLocked(now time.Duration) (all Absences) {
+	for id, p := range h.peers {
+		if d := now - p.since; p.Session == 0 && d > h.PeerTimeout && !h.stored.Profiles[id].Door {
+			put(&all.Servers, id, d)
+		}
+	}
+	for volume, members := range h.absent {
+		var list map[record.ServerID]MemberAbsence
+		for id, a := range members {
+			if d := now - a.since; d > h.PeerTimeout {
+				put(&list, id, MemberAbsence{d, a.relapses})
+			}
+		}
+		if list != nil {
+			put(&all.Members, volume, list)
+		}
+	}
+	return all
+}
+
+// adoptLocked takes over the counts that exceed this server's own. The next round drops those that have ended. A
+// server that has run for a while trusts what it saw: the sender may have been cut off from everybody.
+func (h *Healer) adoptLocked(now time.Duration, all Absences) {
+	if !h.justStarted(now) {
+		return
+	}
+	for id, d := range all.Servers {
+		if p := h.peers[id]; p != nil && p.Session == 0 && p.lasted == 0 {
+			p.since = min(p.since, now-d)
+		}
+	}
+	for volume, list := range all.Members {
+		members := h.absent[volume]
+		for id, theirs := range list {
+			own, ok := members[id]
+			if !ok {
+				own.since = now
+			}
+			own.since, own.relapses = min(own.since, now-theirs.For), max(own.relapses, theirs.Relapses)
+			put(&members, id, own)
+		}
+		h.absent[volume] = members
+	}
+}
+
+func (h *Healer) justStarted(now time.Duration) bool {
+	return now-h.started < startupTimeouts*h.PeerTimeout
+}
+
+func put[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[key] = value
+}

@@ -1,0 +1,194 @@
+package heal
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// stage is server a of a to e, as the master of a volume on a, b and c, with heal_after of an hour. The copy on c is
+// out of sync. The test sets the time, the links and the state of c.
+type stage struct {
+	emptyHost
+	namedVolume
+	t     *testing.T
+	h     *Healer
+	dir   string
+	now   time.Duration
+	links map[record.ServerID]LinkState
+	view  replica.View
+	reply Reply // of every server to every request
+}
+
+func newStage(t *testing.T) *stage {
+	s := &stage{namedVolume: namedVolume{name: "v"}, t: t, dir: t.TempDir(), links: map[record.ServerID]LinkState{}}
+	for _, name := range []string{"b", "c", "d", "e"} {
+		s.links[id(name)] = LinkState{Session: 1}
+	}
+	s.view.Serving, s.view.Config.Roster = true, factsOf(t, "c behind").Roster
+	s.view.Peers = []replica.PeerView{{Server: id("b"), Role: roster.Copy, State: health.Live, InSync: true}, {Server: id("c"), Role: roster.Copy, State: health.Down}}
+	s.restart()
+	return s
+}
+
+func (s *stage) Links() map[record.ServerID]LinkState                         { return s.links }
+func (s *stage) Volumes() []Volume                                            { return []Volume{s} }
+func (s *stage) Leads() bool                                                  { return s.view.Serving }
+func (s *stage) ViewSoon(context.Context) (replica.View, error)               { return s.view, nil }
+func (s *stage) Pinned() string                                               { return "" }
+func (s *stage) UnreadableFor() (none record.ServerID)                        { return none }
+func (s *stage) Ask(context.Context, record.ServerID, Request) (Reply, error) { return s.reply, nil }
+
+func (s *stage) restart() {
+	s.h = healerOn(s, s.dir, &s.now)
+}
+
+// run lets time pass in rounds of the given length, without acting on the decisions. It returns the last one.
+func (s *stage) run(d, step time.Duration) Decision {
+	for end := s.now + d; ; s.now += step {
+		s.h.watchLinks()
+		volumes := observe(s.t.Context(), s.Volumes())
+		s.h.mu.Lock()
+		s.h.acting = parallelMax
+		s.h.watchAbsencesLocked(s.now, volumes)
+		s.h.watchOutagesLocked(s.now)
+		s.h.decideLocked(s.t.Context(), s.now, volumes)
+		s.h.pollResyncsLocked(s.t.Context(), s.now)
+		s.h.mu.Unlock()
+		if s.h.tasks.Wait(); s.now >= end {
+			break
+		}
+	}
+	if l := s.h.led[s.ID()]; l != nil {
+		return l.decision
+	}
+	return Decision{}
+}
+
+// save runs the saver for one turn.
+func (s *stage) save() {
+	synctest.Test(s.t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*s.h.PeerTimeout/2)
+		defer cancel()
+		s.h.runSaver(ctx)
+	})
+}
+
+func (s *stage) want(d Decision, action Action, left time.Duration) {
+	s.t.Helper()
+	if d.Action != action || d.Left != left {
+		s.t.Errorf("at %v: got %+v, want action %d with %v left", s.now, d, action, left)
+	}
+}
+
+func TestAbsenceOutlastsARestart(t *testing.T) {
+	s := newStage(t)
+	s.run(50*time.Minute, time.Minute)
+	s.save()
+	s.restart()
+	s.want(s.run(time.Minute, time.Minute), Wait, 9*time.Minute)
+}
+
+func TestAbsenceOutlastsAFailover(t *testing.T) {
+	s := newStage(t)
+	s.view.Serving = false
+	s.run(50*time.Minute, time.Minute)
+	s.view.Serving = true
+	s.want(s.run(0, 0), Wait, 10*time.Minute)
+}
+
+func TestOnlyAServerThatHasJustStartedAdoptsAbsences(t *testing.T) {
+	for uptime, left := range map[time.Duration]time.Duration{0: 10 * time.Minute, time.Minute: 59 * time.Minute} {
+		other, s := newStage(t), newStage(t)
+		other.run(50*time.Minute, time.Minute)
+		s.run(uptime, time.Minute)
+		if _, err := s.h.Serve(t.Context(), Request{Do: doAnnounce, From: id("b"), Absences: other.h.absencesLocked(other.now)}); err != nil {
+			t.Fatal(err)
+		}
+		s.want(s.run(0, 0), Wait, left)
+	}
+}
+
+func TestMomentInSyncEndsAnAbsence(t *testing.T) {
+	s := newStage(t)
+	s.run(50*time.Minute, time.Minute)
+	s.view.Peers[1].Admissions++
+	s.want(s.run(0, 0), Wait, time.Hour)
+}
+
+// Bug: a restarted server counted all absences from its own start, so they seemed to have begun together.
+func TestServerThatDiedLongAgoIsPartOfNoOutageAfterARestart(t *testing.T) {
+	s := newStage(t)
+	s.links[id("e")] = LinkState{}
+	s.run(20*time.Minute, time.Minute)
+	s.save()
+	s.restart()
+	s.links[id("c")] = LinkState{}
+	s.want(s.run(time.Hour, time.Minute), Start, 0)
+}
+
+func TestOnlyALastingOutageGivesStragglersMoreTime(t *testing.T) {
+	for away, left := range map[time.Duration]time.Duration{time.Second: 0, time.Minute: 10*time.Minute - time.Second} {
+		s := newStage(t)
+		s.run(time.Hour, time.Minute)
+		s.links[id("c")], s.links[id("d")] = LinkState{}, LinkState{}
+		s.want(s.run(away, time.Second), Block, 0)
+		s.links[id("d")] = LinkState{Session: 2}
+		s.now += time.Second
+		s.want(s.run(0, 0), map[bool]Action{true: Start, false: Wait}[left == 0], left)
+	}
+}
+
+func TestCopyIsSparedWhileItsResyncAdvances(t *testing.T) {
+	s := newStage(t)
+	s.view.Peers[1].State = health.Resync
+	advance := func(rounds int64) (d Decision) {
+		for i := range rounds {
+			s.reply.Resyncs = &Resyncs{Work: int64(s.now) + i}
+			d = s.run(time.Second, time.Second)
+		}
+		return d
+	}
+	s.run(5*time.Hour, time.Hour) // it runs an older version, and cannot tell
+	s.want(advance(10), Rest, 0)
+	s.want(s.run(time.Minute, time.Second), Wait, 2*time.Minute)
+	s.want(s.run(2*time.Minute, time.Second), Start, 0)
+	s.want(advance(2), Rest, 0)
+	for session := range uint64(relapsesMax) {
+		s.links[id("c")] = LinkState{Session: 2 + session}
+		advance(2)
+	}
+	s.want(advance(2), Start, 0)
+}
+
+func TestArbiterInACrashLoopLosesItsOffice(t *testing.T) {
+	s := newStage(t)
+	s.h.ID = id("z")
+	for i, c := range []struct {
+		after time.Duration
+		want  string
+	}{{time.Minute, "b"}, {2 * time.Second, "c"}, {2 * time.Second, "c"}} {
+		s.now += c.after
+		if s.links[id("b")] = (LinkState{Session: uint64(2 + i)}); s.h.arbiter() != id(c.want) {
+			t.Errorf("after restart %d of b the arbiter is %v, want %s", i+1, s.h.arbiter(), c.want)
+		}
+	}
+	if s.now += time.Minute; s.h.arbiter() != id("b") {
+		t.Errorf("after b has settled the arbiter is %v", s.h.arbiter())
+	}
+}
+
+func TestFirstArbiterWarmsUpFromItsStart(t *testing.T) {
+	for first, want := range map[bool]int{true: 1, false: 0} {
+		s := slots{lease: 10, warmUp: 2, first: first}
+		if got := s.request(2, id("a"), SlotRequest{Wanted: []record.VolumeID{{1}}}, 1); len(got) != want {
+			t.Errorf("first %v: %d granted, want %d", first, len(got), want)
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package heal
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Step 2 of a heal: is an absent member on its way back? The master spares one that makes progress, however long
+// its resync takes. The same test applies to the new member of a move, so no kind of fault can stall a move.
+
+// progress is the master's record of an absent member.
+type progress struct {
+	at       time.Duration // when it last advanced
+	position record.Seq    // durable plus applied while it catches up, otherwise 0
+	copied   int64         // the furthest offset of its resync; -1: not known yet
+}
+
+// Resyncs is a server's report on the copies that it receives.
+type Resyncs struct {
+	Offsets map[record.VolumeID]int64 `json:"offsets,omitempty"`
+	// Work changes whenever one of them advances. The others may be waiting for their turn.
+	Work int64 `json:"work"`
+}
+
+// conditionsLocked fills in the condition of each member of a volume that this server leads.
+func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
+	absent := h.absent[l.ID()]
+	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
+	for i := range l.view.Peers {
+		p := &l.view.Peers[i]
+		m := MemberCondition{Trouble: troubleOf(p), Draining: h.stored.Profiles[p.Server].Draining}
+		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
+		server := h.peers[p.Server]
+		if server == nil { // it was retired
+			server = &peer{}
+		}
+		if a, ok := absent[p.Server]; ok {
+			m.For, m.Stalled = now-a.since, now-h.advancedLocked(now, l, p, server, f.patience(m))
+			if m.Trouble == "" && m.Stalled >= f.MinGrace {
+				m.Trouble = Behind
+			}
+		}
+		if m.Trouble != "" && server.Session == 0 {
+			m.Outage, m.Order = server.outage, h.stored.Orders[p.Server]
+			if server.inOutage != 0 {
+				m.Hold = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
+			}
+		}
+		f.Members[p.Server] = m
+	}
+}
+
+// troubleOf returns the trouble that shows at once. Behind takes time to show.
+func troubleOf(p *replica.PeerView) Trouble {
+	switch {
+	case p.Failed:
+		return Failed
+	case p.State == health.Down:
+		return Away
+	case p.Role == roster.Copy && !p.InSync && p.Disk.Short():
+		return Full
+	}
+	return ""
+}
+
+// advancedLocked updates the progress of an absent member, and returns when it last advanced.
+func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.PeerView, server *peer, patience time.Duration) time.Duration {
+	a, incoming := h.absent[l.ID()][p.Server], l.view.Config.Move.To == p.Server
+	if a.looping() && !incoming {
+		return a.since
+	}
+	g := l.progress[p.Server]
+	if g == nil {
+		g = &progress{at: a.since, copied: -1}
+		if l.progress[p.Server] = g; incoming || server.Session != 0 { // a new master takes a moment to see progress
+			g.at = max(g.at, now-patience+firstLookTimeouts*h.PeerTimeout)
+		}
+	}
+	var position record.Seq
+	further := false
+	switch p.State {
+	case health.CatchUp:
+		position = p.Durable + p.Applied
+	case health.Resync:
+		if offset, ok := server.resyncs.Offsets[l.ID()]; ok {
+			further, g.copied = g.copied >= 0 && offset > g.copied, max(g.copied, offset)
+		}
+	}
+	switch member, _ := l.view.Config.Member(p.Server); {
+	case further, l.unreadableFor == p.Server, incoming && p.State == health.Live && l.moveAwaitsVoter():
+		g.at = now
+	case a.looping(): // it repeats the steps below in each of its lives
+	case g.position != 0 && position > g.position, member.Role == roster.Witness && member.Votes && p.State == health.Live:
+		g.at = now
+	case p.State == health.Resync && server.Mute != "": // it cannot be asked
+		g.at = now
+	case p.State == health.Resync:
+		g.at = max(g.at, server.worked)
+	}
+	if g.position = position; server.returned && !a.looping() {
+		g.at = max(g.at, server.since)
+	}
+	return g.at
+}
+
+// moveAwaitsVoter reports whether the move may be waiting for a member other than its new one.
+func (o *observed) moveAwaitsVoter() bool {
+	return slices.ContainsFunc(o.view.Peers, func(p replica.PeerView) bool {
+		m, _ := o.view.Config.Member(p.Server)
+		return p.State == health.Down && m.Votes && (p.InSync || p.Server != o.view.Config.Move.From)
+	})
+}
+
+// pollResyncsLocked asks the members that this server resyncs how far they are, once per peer_timeout. The master
+// cannot tell by itself: a member that clears its image or waits for its turn sends nothing.
+func (h *Healer) pollResyncsLocked(ctx context.Context, now time.Duration) {
+	for _, l := range h.led {
+		if l.view.Config.HealAfter == 0 && l.view.Config.Move.Cause == 0 {
+			continue
+		}
+		for i := range l.view.Peers {
+			id := l.view.Peers[i].Server
+			if p := h.peers[id]; l.view.Peers[i].State == health.Resync && p != nil && p.reachable() && !p.polling && now >= p.pollAt {
+				p.polling, p.pollAt = true, now+h.PeerTimeout/2
+				h.tasks.Go(func() { h.poll(ctx, id, p) })
+			}
+		}
+	}
+}
+
+func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) {
+	reply, err := h.ask(ctx, id, Request{Do: doLoad, Resyncs: true})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch p.polling = false; {
+	case err != nil:
+	case reply.Resyncs == nil: // an older version gets the benefit of the doubt
+		p.worked = h.Clock()
+	default:
+		if p.polled && reply.Resyncs.Work != p.resyncs.Work {
+			p.worked = h.Clock()
+		}
+		p.resyncs, p.polled = *reply.Resyncs, true
+	}
+}
+
+// resyncs answers a poll.
+func (h *Healer) resyncs() *Resyncs {
+	var r Resyncs
+	for _, v := range h.Host.Volumes() {
+		if st := v.Resyncing(); st != nil {
+			put(&r.Offsets, v.ID(), st.DoneBytes)
+			r.Work += st.DoneBytes + st.SentBytes
+		}
+	}
+	return &r
+}
