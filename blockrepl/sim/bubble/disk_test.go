@@ -179,12 +179,15 @@ func (d *disk) inject(op errorfs.Op) error {
 
 // closingWAL reports whether pebble is closing a WAL, under the mutex that every write needs. A goroutine
 // waiting for a mutex is not durably blocked, so a sleep here would stop virtual time forever.
-func closingWAL() bool {
+func closingWAL() bool { return calledFrom("record.(*LogWriter).closeInternal") }
+
+// calledFrom reports whether a function whose name ends so is on the stack.
+func calledFrom(function string) bool {
 	pcs := make([]uintptr, 32)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
 	for {
 		f, more := frames.Next()
-		if strings.HasSuffix(f.Function, "record.(*LogWriter).closeInternal") {
+		if strings.HasSuffix(f.Function, function) {
 			return true
 		}
 		if !more {
@@ -194,7 +197,9 @@ func closingWAL() bool {
 }
 
 // mayWait: no mutex that others need is held over these fsyncs, but for the last of a WAL.
-func mayWait(name string) bool { return strings.HasSuffix(name, ".log") || path.Base(name) == "marks" }
+func mayWait(name string) bool {
+	return strings.HasSuffix(name, ".log") || path.Base(name) == "marks" || path.Base(name) == ".probe"
+}
 
 func contains(kinds []errorfs.OpKind, k errorfs.OpKind) bool {
 	for _, x := range kinds {

@@ -14,19 +14,27 @@ import (
 
 var fleets = flag.Int("fleets", 2, "how many random fleets run")
 
-// Servers die for good, return late, fill up, restart and are drained while others heal. At most one is newly
-// lost at a time, so every volume must survive.
+// Servers die for good, return late, hang, fill up, crash in a loop, restart in turn and are drained while others
+// heal. At most one is newly lost at a time, so every volume must survive. Even seeds play eight servers. Odd ones
+// play four or five, where witnesses and former copies occupy the few servers that fit; half of these have a
+// single volume, so that journals can hang.
 func TestFleetsHealAndDrain(t *testing.T) {
 	first := seedOf()
 	if testing.Short() {
 		*fleets = 1
 	}
 	for seed := first; seed < first+uint64(*fleets) && !t.Failed(); seed++ {
-		inFleet(t, seed, 8, 1+int(seed%3), func(f *fleet) {
-			s := &fleetSchedule{fleet: f, rng: f.rand('f')}
-			for i := range 5 {
-				f.create(fmt.Sprint("v", i), client.CreateRequest{Copies: 2 + s.rng.IntN(2)})
+		n, volumes := []int{8, 4, 8, 5, 8, 5, 8, 4}[seed%8], []int{5, 3, 5, 1}[seed%4]
+		inFleet(t, seed, n, 1+int(seed%3), func(f *fleet) {
+			s := &fleetSchedule{fleet: f, rng: f.rand('f'), small: n < 8}
+			for i := range volumes {
+				q := client.CreateRequest{Copies: 2 + s.rng.IntN(2)}
+				if s.small && s.rng.IntN(3) > 0 {
+					q.Tags = []string{"ssd"}
+				}
+				f.create(fmt.Sprint("v", i), q)
 			}
+			f.judged.Store(true)
 			for range 4 {
 				s.episode()
 			}
@@ -39,8 +47,9 @@ func TestFleetsHealAndDrain(t *testing.T) {
 
 type fleetSchedule struct {
 	*fleet
-	rng  *rand.Rand
-	dead *machine // since an earlier episode
+	rng   *rand.Rand
+	small bool     // a drain or a heal may find no server
+	dead  *machine // since an earlier episode
 }
 
 // pick returns a running machine other than the given ones.
@@ -55,27 +64,35 @@ func (s *fleetSchedule) linger(most time.Duration) {
 
 func (s *fleetSchedule) episode() {
 	var drained []*machine
-	for range s.rng.IntN(3) {
-		m := s.pick(drained...)
-		s.must("/v1/drain", client.DrainRequest{Server: m.name})
-		drained = append(drained, m)
+	if s.small {
+		s.reviveDead()
+	} else {
+		for range s.rng.IntN(3) {
+			drained = append(drained, s.pick(drained...))
+			s.drain(drained[len(drained)-1], true)
+		}
 	}
 	s.linger(4 * peerTimeout)
 	victim := s.pick(drained...)
-	switch s.rng.IntN(4) {
+	switch s.rng.IntN(8) {
 	case 0: // it returns at about the time of its replacement
 		victim.crash(s.rng.IntN(101))
 		time.Sleep(fleetHealAfter)
 		s.linger(6 * peerTimeout)
 		s.restart(victim)
-		s.settle(drained...)
 	case 1:
-		s.tracef("the disk of %s fills up", victim.name)
-		victim.process().disk.leave(0)
-		time.Sleep(2 * fleetHealAfter)
-		s.linger(fleetHealAfter)
-		victim.process().disk.leave(ampleSpace)
-		s.settle(drained...)
+		s.fillDisk(victim)
+		s.awaitVerdict()
+	case 2:
+		if !s.mayHang() {
+			s.crashLoop(victim, 2*peerTimeout, 0)
+		} else {
+			s.hangDisk(victim)
+		}
+		s.awaitVerdict()
+	case 3:
+		s.crashLoop(victim, peerTimeout/2+time.Duration(s.rng.Int64N(int64(4*peerTimeout))), time.Duration(s.rng.Int64N(int64(3*peerTimeout))))
+		s.aggravate(victim)
 	default:
 		victim.crash(s.rng.IntN(101))
 		if s.dead != nil {
@@ -83,28 +100,65 @@ func (s *fleetSchedule) episode() {
 			s.restart(s.dead)
 		}
 		s.dead = victim
-		s.disturbMove()
-		s.settle(append(drained, victim)...)
+		s.aggravate(victim)
+	}
+	for _, undo := range s.undo {
+		undo()
+	}
+	if s.awaitVerdict(); !s.small {
+		s.settle(slices.DeleteFunc(append(drained, s.dead), func(m *machine) bool { return m == nil })...)
 	}
 	time.Sleep(3 * peerTimeout) // for the links of a server that has just restarted
 	for _, m := range drained {
-		s.must("/v1/drain", client.DrainRequest{Server: m.name, Undo: true})
+		s.drain(m, false)
 	}
 }
 
-// disturbMove cuts the power of a server in the middle of a move, and restarts it.
-func (s *fleetSchedule) disturbMove() {
+// reviveDead starts the dead machine, which then has former copies, and often no space beyond them.
+func (s *fleetSchedule) reviveDead() {
+	m := s.dead
+	if s.dead = nil; m == nil {
+		return
+	}
+	s.restart(m)
+	if s.settle(); s.rng.IntN(3) > 0 {
+		s.limitImages(m)
+	}
+}
+
+// aggravate adds a second fault while a lost server is being replaced, and waits for the oracle.
+func (s *fleetSchedule) aggravate(lost *machine) {
+	switch s.rng.IntN(4) {
+	case 0:
+		s.hangDisk(s.pick(lost))
+	case 1:
+		others := slices.DeleteFunc(slices.Clone(s.machines), func(m *machine) bool { return m == lost || m.process() == nil })
+		s.restartInTurn(others, 4*peerTimeout, s.rng.IntN(2) == 0)
+	default:
+		s.disturbMove(lost)
+	}
+	s.awaitVerdict()
+}
+
+// disturbMove strikes in the middle of a move: the new member hangs or fills up, or it or the master loses power.
+func (s *fleetSchedule) disturbMove(lost *machine) {
 	name, move := s.nextMove(2 * fleetHealAfter)
 	if name == "" {
 		return
 	}
-	m := s.host(move.To.String())
-	if master := s.lead(name).Self; s.rng.IntN(2) == 0 && !master.IsZero() {
+	m, fault := s.host(move.To.String()), s.rng.IntN(4)
+	if master := s.lead(name).Self; fault == 0 && !master.IsZero() {
 		m = s.host(master.String())
 	}
-	if s.linger(peerTimeout / 2); m != s.dead {
+	switch s.linger(peerTimeout / 4); {
+	case m == lost:
+	case fault == 2:
+		s.hangDisk(m)
+	case fault == 3:
+		s.fillDisk(m)
+	default:
 		m.crash(s.rng.IntN(101))
-		s.linger(3 * peerTimeout)
+		s.linger(time.Duration(1+s.rng.IntN(2)*8) * 3 * peerTimeout)
 		s.restart(m)
 	}
 }

@@ -34,6 +34,9 @@ type fleet struct {
 	limit   int // moves per cluster
 	ctx     context.Context
 	running sync.WaitGroup
+	faults  []faults    // by machine
+	undo    []func()    // of the faults that last
+	judged  atomic.Bool // the oracle is at work
 
 	guard   sync.Mutex
 	volumes []*fleetVolume
@@ -43,7 +46,9 @@ type fleet struct {
 type fleetVolume struct {
 	name              string
 	copies, witnesses int
-	verified          atomic.Int64 // rounds of its client
+	ssd               atomic.Bool // its copies need that tag
+	verdict
+	verified atomic.Int64 // rounds of its client
 }
 
 // inFleet runs body with n running servers, which are dealt into three zones.
@@ -51,12 +56,23 @@ func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
 	t.Helper()
 	inBubble(t, seed, n, func(w *world) {
 		ctx, cancel := context.WithCancel(context.Background())
-		f := &fleet{world: w, limit: limit, ctx: ctx}
+		f := &fleet{world: w, limit: limit, ctx: ctx, faults: make([]faults, n)}
 		defer f.running.Wait()
 		defer cancel()
+		defer func() {
+			for _, undo := range f.undo {
+				undo()
+			}
+		}()
+		for i := range f.faults {
+			f.faults[i].capacity.Store(-1)
+		}
 		w.change = func(m *machine, o *server.Options) {
-			o.Volumes = nil
+			o.Volumes, o.Files = nil, smallImageDisk{o.Files, &f.faults[m.i].capacity}
 			o.Fleet = heal.Settings{Place: map[string]string{"zone": fmt.Sprint("z", m.i%3)}, MovesPerCluster: limit}
+			if m.i < fleetSSDs {
+				o.Fleet.Tags = []string{"ssd"}
+			}
 			o.OnEvent = func(e client.StateChange) {
 				f.guard.Lock()
 				defer f.guard.Unlock()
@@ -88,7 +104,7 @@ func (f *fleet) eventsOf(kind client.EventKind) []client.StateChange {
 func (f *fleet) try(path string, request, report any) (err error) {
 	for _, m := range f.machines {
 		p := m.process()
-		if p.use(func(ctx context.Context) { err = p.srv.Post(ctx, m.id, path, request, report) }) {
+		if p.use(func(ctx context.Context) { err = p.post(ctx, path, request, report) }) {
 			f.tracef("%s: %s %+v: %v", m.name, path, request, err)
 			return err
 		}
@@ -112,6 +128,7 @@ func (f *fleet) create(name string, q client.CreateRequest) {
 		f.fatalf("create %s: %v", name, err)
 	}
 	v := &fleetVolume{name: name, copies: len(r.Servers), witnesses: len(r.Witnesses)}
+	v.ssd.Store(len(q.Tags) > 0)
 	f.guard.Lock()
 	f.volumes = append(f.volumes, v)
 	c := &fleetClient{fleetVolume: v, f: f, rng: f.rand('v'<<8 | uint64(len(f.volumes)))}
@@ -149,7 +166,7 @@ func (f *fleet) members(name string) string {
 	return roster.Names(v.Config.MemberIDs())
 }
 
-// watch checks that no volume loses a member, and that the moves stay within their limits.
+// watch checks that no volume loses a member and that the moves stay within their limits, and calls the oracle.
 func (f *fleet) watch() {
 	for ; f.ctx.Err() == nil; sleep(f.ctx, peerTimeout/5) {
 		moves := 0
@@ -159,6 +176,9 @@ func (f *fleet) watch() {
 			if view.Serving && (r.Count(roster.Copy) < v.copies || r.Count(roster.Witness) < v.witnesses) {
 				f.errorf("%s has lost a member: %+v", v.name, r)
 				return
+			}
+			if f.judged.Load() {
+				f.judge(v, &view, peerTimeout/5)
 			}
 			if r.Move.Cause != 0 && slices.ContainsFunc(view.Peers, func(p replica.PeerView) bool { return p.Server == r.Move.To && p.State != health.Live }) {
 				moves++

@@ -159,7 +159,7 @@ func (c *chain) command(at string, q client.GroupBookmarkRequest) (r client.Grou
 	defer c.commands.Add(-1)
 	m := c.host(at)
 	p := m.process()
-	if !p.use(func(ctx context.Context) { err = p.srv.Post(ctx, m.id, "/v1/bookmarks", q, &r) }) {
+	if !p.use(func(ctx context.Context) { err = p.post(ctx, "/v1/bookmarks", q, &r) }) {
 		err = errOff
 	}
 	c.tracef("%s: bookmark %+v: %v", at, q, err)

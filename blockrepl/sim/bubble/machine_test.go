@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -228,6 +229,15 @@ func (p *process) use(f func(ctx context.Context)) bool {
 	p.users--
 	p.idle.Broadcast()
 	return !p.dead()
+}
+
+// post sends a command to the process, as a peer would.
+func (p *process) post(ctx context.Context, path string, request, report any) error {
+	answer, err := relay.Post[json.RawMessage](ctx, p.srv.Relay, p.m.id, path, request)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(answer, report)
 }
 
 // evict sends the users away.

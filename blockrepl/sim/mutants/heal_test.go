@@ -1,0 +1,64 @@
+package mutants
+
+// healing holds the rules by which a volume gets a new member in time, or its status names the obstacle.
+var healing = area{"blockrepl", []mutation{
+	// The time out of sync.
+	{"replace no member that is connected", test("TestMemberWithAHangingDiskIsReplaced"), edits{
+		{`if m.Trouble == "" && m.Stalled >= f.MinGrace {`, "if false {"},
+	}},
+	{"believe in each return of a crashing server", test("TestCopyIsSparedWhileItsResyncAdvances"), edits{
+		{"return a.relapses >= relapsesMax", "return false"},
+	}},
+	{"replace a copy whose resync advances", test("TestCopyIsSparedWhileItsResyncAdvances"), edits{
+		{"g.at = max(g.at, server.worked)", ""},
+	}},
+	{"forget absences at a restart", test("TestRestartsOfTheMastersDoNotPutOffHealing/dead"), edits{
+		{"func (h *Healer) adoptLocked(now time.Duration, all Absences) {", "func (h *Healer) adoptLocked(now time.Duration, all Absences) {\nreturn"},
+	}},
+	{"count an old death towards an outage", test("TestServerThatDiedLongAgoIsPartOfNoOutageAfterARestart"), edits{
+		{"p.since = min(p.since, now-d)", "_ = d"},
+	}},
+	{"end a witness's absence at once", test("TestMemberInACrashLoopIsReplaced/witness"), edits{
+		{"was && p.Role == roster.Witness &&", "false &&"},
+	}},
+	{"miss a moment in sync", test("TestMomentInSyncEndsAnAbsence"), edits{
+		{"|| p.Admissions > a.admissions", ""},
+	}},
+
+	// The new member.
+	{"skip the test write", test("TestOnlySpareWithAHangingDiskIsNamed"), edits{
+		{"range h.Disks {", "range h.Disks[:0] {"},
+	}},
+	{"wait for ever for a stalled new member", test("TestSpareThatFailsDuringAMoveIsReplaced/hangs"), edits{
+		{"|| to.Stalled >= f.patience(to)", ""},
+	}},
+	{"choose a failed server again", test("TestSpareThatFailsDuringAMoveIsReplaced/loops"), edits{
+		{"if trusted[i].Avoid {", "if false {"},
+	}},
+	{"never give the copy to the witness", test("TestWitnessBecomesTheCopyIfNoOtherServerFits"), edits{
+		{"if !errors.As(err, &none) || q.Witness {", "if !errors.As(err, &none) || true {"},
+	}},
+	{"make a copy in sync the witness", test("TestOnlyACopyOutOfSyncSwapsWithTheWitness"), edits{
+		{"from.Role == Copy && !r.HasInSync(from.ID):", "from.Role == Copy:"},
+	}},
+	{"count a former copy against its own volume", test("TestFormerCopyIsReusedOrNamed"), edits{
+		{"return h.imageBytes(&e)", "return 0 * h.imageBytes(&e)"},
+	}},
+	{"call an emptied server full for ever", test("TestServerThatWasEmptiedForAFullDiskTakesVolumesAgain"), edits{
+		{"return err != nil || free < d.Need", "return err != nil || free >= 0"},
+	}},
+	{"reject a roster that names a retired server", test("TestVolumeHealsAfterItsLostServerWasRetired"), edits{
+		{"known[j.ID] = true", "_ = j"},
+	}},
+
+	// The last copy of something.
+	{"move the bookmarks of a silent server", test("TestSilentServerMayHaveTheLastCopyOfABookmark"), edits{
+		{`if why := all.Silent[from.String()]; why != "" {`, `if why := ""; why != "" {`},
+	}},
+	{"call a server with a stopped volume drained", test("TestDrainWaitsForAVolumeWhoseTableIsGone"), edits{
+		{"append(h.s.Unserved(), h.s.untabled()...)", "h.s.Unserved()"},
+	}},
+	{"believe a removal that a restore has undone", test("TestReportOfARemovalCostsNoRestoredOrForkedCopy"), edits{
+		{"change > e.Change &&", "change != e.Change &&"},
+	}},
+}}
