@@ -122,9 +122,9 @@ func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err erro
 	}
 	if lv = old; lv.VG != s.pool.VG { // the name stays if it can: an lvcreate of the last run may still be under way
 		lv = Name{s.pool.VG, nameFor(o.Path, rand.Uint64())}
-		if err := link(o.Path, lv); err != nil {
-			return lv, nil, err
-		}
+	}
+	if err := link(o.Path, lv); err != nil { // also with the old name: the operator may have just replaced the link
+		return lv, nil, err
 	}
 	err = s.change(lv.VG, "lvcreate", "--type", "thin", "--thinpool", s.pool.String(), "--name", lv.LV, "--virtualsize", fmt.Sprint(o.Size, "b"),
 		"--addtag", s.tag, "--wipesignatures", "n")

@@ -298,3 +298,21 @@ func TestAllocationOfAThinVolume(t *testing.T) {
 		}
 	}
 }
+
+// Bug: the operator emptied the path while lvs ran. The logical volume was made without its link, and then another.
+func TestLinkThatIsReplacedDuringAnOpenIsRestored(t *testing.T) {
+	h := newHost(t)
+	o := h.options()
+	delete(h.volumes, h.open(h.start(thinPool), o).Name)
+	s := h.start(thinPool)
+	s.run = func(args ...string) ([]byte, error) {
+		s.run = h.run
+		if err := errors.Join(os.Remove(o.Path), os.WriteFile(o.Path, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		return h.run(args...)
+	}
+	if h.open(s, o) == nil || len(h.volumes) != 2 {
+		t.Errorf("the path leads to no logical volume, or there are too many: %v", h.volumes)
+	}
+}
