@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
@@ -38,7 +39,7 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.Ver
 	}
 	source := r.Source.Peer()
 	// Two copies cannot vote, so --repair on the slave is the operator's choice of the master's side.
-	pair := !view.Serving && !slices.ContainsFunc(r.Voters, func(id record.ServerID) bool { return id != view.Self && id != source })
+	pair := source == view.Config.Master() && !slices.ContainsFunc(r.Voters, func(id record.ServerID) bool { return id != view.Self && id != source })
 	r.Trust = q.From != "" || pair && (standing[source] == nil || standing[source].DamagedBytes == 0)
 
 	found, err := v.compare(ctx, r)
@@ -51,6 +52,9 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.Ver
 			left = nil
 		}
 	}
+	if left == nil && err == nil {
+		left = v.stillOpen(standing[view.Self], &view, source)
+	}
 	end(left, err)
 	if found.Bytes > 0 {
 		v.noteDifference(source, found.Bytes, found.Extents[0].Lo, report.Repaired)
@@ -59,6 +63,29 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.Ver
 		return report, fmt.Errorf("verify volume %q against server %s: %w", v.Name(), source, err)
 	}
 	return report, nil
+}
+
+// blamesSource reports whether a finding's source may be the damaged side. Only a comparison with that server
+// settles it, even if another one leads by now.
+func blamesSource(x *client.VerifyFinding) bool {
+	return x != nil && (x.DamagedBytes == 0 || x.SourceDamagedBytes > 0 || x.UndecidedBytes > 0)
+}
+
+// stillOpen returns what remains of the finding x after the local image has proved intact against equal. If the
+// source of x is away, the doubt falls on it; dropping x would let it return as healthy.
+func (v *Volume) stillOpen(x *client.VerifyFinding, view *replica.View, equal record.ServerID) *client.VerifyFinding {
+	away := func(p replica.PeerView) bool {
+		return p.Server.String() == x.Source && p.Server != equal && p.Role != roster.Witness && p.State == health.Down
+	}
+	if !blamesSource(x) || !slices.ContainsFunc(view.Peers, away) {
+		return nil
+	}
+	rest := *x
+	rest.DamagedBytes, rest.UndecidedBytes, rest.Absent, rest.SourceDamagedBytes = 0, 0, nil, x.DifferentBytes
+	if len(x.Voters) > 0 && !slices.Contains(x.Voters, equal.String()) {
+		return x // equal may have been copied from here
+	}
+	return &rest
 }
 
 // copiesOf returns the members that hold data.
@@ -93,7 +120,7 @@ func (v *Volume) linkTo(id record.ServerID) resync.Transport {
 }
 
 // chooseSource sets the copy that r compares with: the one named by from, else the master. The master itself
-// takes an in-sync slave, first the one that it is known to differ from.
+// takes an in-sync slave. A server that an open finding names goes first.
 func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view *replica.View, from string) error {
 	master := view.Config.Master()
 	choice := []record.ServerID{master}
@@ -108,9 +135,11 @@ func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view 
 		if len(choice) == 0 {
 			return fmt.Errorf("%w: no other copy is in sync, so there is nothing to compare with", replica.ErrRefused)
 		}
-		if x := v.finding.Now(); x != nil {
-			i := max(0, slices.Index(idNames(choice), x.Source))
-			choice[0], choice[i] = choice[i], choice[0]
+	}
+	if x := v.finding.Now(); from == "" && (blamesSource(x) || x != nil && view.Serving) {
+		inSync := roster.IDs(view.Config.InSync)
+		if i := slices.Index(idNames(inSync), x.Source); i >= 0 {
+			choice = append([]record.ServerID{inSync[i]}, slices.DeleteFunc(choice, func(id record.ServerID) bool { return id == inSync[i] })...)
 		}
 	}
 	for _, id := range choice {
@@ -119,7 +148,7 @@ func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view 
 			return nil
 		}
 	}
-	if choice[0] == master {
+	if slices.Contains(choice, master) {
 		return fmt.Errorf("%w: no link to the master %s", replica.ErrRefused, master)
 	}
 	return fmt.Errorf("%w: no answer from %s to compare with; verify that server against the master instead", replica.ErrRefused, roster.Names(choice))

@@ -70,7 +70,7 @@ func (l *lab) intact(i int) bool {
 }
 
 var (
-	adviceToVerify = regexp.MustCompile(`^on (\w): blockrepl verify vol0( --repair)?$`)
+	adviceToVerify = regexp.MustCompile(`^on (\w): blockrepl verify vol0( --repair)?(;|$)`)
 	adviceIfFiles  = regexp.MustCompile(`if those of (\w) are[a-z ]*, on (\w): blockrepl verify vol0 --repair --from (\w)`)
 )
 
@@ -157,6 +157,27 @@ func TestRepairWaitsForTheVoteOfACopyThatIsDown(t *testing.T) {
 		l.awaitHealthy(0, 2)
 		l.obey(3)
 	})
+}
+
+// The slave equals the new master, which says nothing about the old one.
+func TestOpenFindingAgainstTheOldMasterOutlivesAFailover(t *testing.T) {
+	for _, verifyWhileAway := range []bool{false, true} {
+		withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+			l.stop(2, true)
+			rot(t, l.cluster, 0, 70000)
+			l.verify(1, false)
+			l.start(2)
+			l.awaitHealthy(0, 2)
+			l.stop(0, true)
+			time.Sleep(5 * time.Second)
+			if verifyWhileAway {
+				l.verify(1, false)
+			}
+			l.start(0)
+			l.awaitHealthy(0, 2)
+			l.obey(3)
+		})
+	}
 }
 
 // A copy that is made from a damaged master would outvote the intact slave.

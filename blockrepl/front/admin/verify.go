@@ -170,7 +170,9 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 		return t.typeAt(self, "verify %s --repair")
 	case len(down) > 0:
 		return fmt.Sprintf("start %s, whose vote is missing; then %s", strings.Join(down, " and "), again)
-	case len(x.Absent) > 0, len(x.Voters) == 0, !slices.Contains(t.Members, x.Source):
+	case len(x.Absent) > 0:
+		return fmt.Sprintf("%s; if %s again gives no vote, check its status and its version", again, strings.Join(x.Absent, " or "))
+	case len(x.Voters) == 0, !slices.Contains(t.Members, x.Source):
 		return again
 	case x.UndecidedBytes > 0:
 		return fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; if those of %[1]s are damaged, %[3]s; if those of %[2]s are, %[4]s",
