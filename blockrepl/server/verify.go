@@ -46,13 +46,18 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.Ver
 	left := v.findingOf(r, &found)
 	report := client.VerifyReport{Volume: v.Name(), Server: view.Self.String(), Source: source.String(), ComparedBytes: found.Compared,
 		DifferentBytes: found.Bytes, Different: extentsOf(&found.Blocks), RepairedBytes: found.Repaired, Repaired: found.Repaired > 0 && left == nil, Left: left}
-	if found.SourceDamaged.Bytes > 0 || err == nil && left == nil && standing[source] != nil {
+	if found.SourceDamaged.Bytes > 0 {
 		// If the source cannot store its damage, the finding stays here and names it.
 		if v.sendVerdict(ctx, source, left, &found.SourceDamaged) == nil && !left.Suspect() {
 			left = nil
 		}
 	}
-	if left == nil && err == nil {
+	if report.Left == nil && err == nil {
+		for id, x := range standing { // a suspect peer is cleared only by a comparison with it
+			if x.Source == report.Server && (id == source || !x.Suspect()) {
+				_ = v.sendVerdict(ctx, id, nil, nil) // otherwise its own verify clears it
+			}
+		}
 		left = v.stillOpen(standing[view.Self], &view, source)
 	}
 	end(left, err)

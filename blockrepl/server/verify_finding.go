@@ -85,7 +85,7 @@ func idNames(ids []record.ServerID) (list []string) {
 // Verdict is the body of POST /v1/volumes/{name}/verdict, which a server sends to the source of its verify.
 type Verdict struct {
 	By     record.ServerID       `json:"by"`
-	Damage *client.VerifyFinding `json:"damage,omitempty"` // in the receiver's image; nil: both images are equal
+	Damage *client.VerifyFinding `json:"damage,omitempty"` // in the receiver's image; nil: the sender's image is intact
 }
 
 // sendVerdict sends the source its part of a verification's result. left is the local part.

@@ -48,7 +48,7 @@ func (f *Findings) Outvoted(x *client.VerifyFinding) {
 	f.changeLocked(f.now.Load(), x, false)
 }
 
-// Agrees clears an undecided difference with a peer, whose own verify has found both images equal.
+// Agrees clears an undecided difference with a peer, whose own verify has found nothing left.
 func (f *Findings) Agrees(peer string) {
 	f.mu.Lock()
 	old := f.now.Load()
