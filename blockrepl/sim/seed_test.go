@@ -69,7 +69,7 @@ func replaySaved(t *testing.T, seed uint64, opt Options) {
 // TestCoverage checks that fixed seeds hit each fault in the states where it matters.
 func TestCoverage(t *testing.T) {
 	if testing.Short() {
-		t.Skip("checks the simulator itself; `make test SHORT=` runs it")
+		t.Skip("checks the simulator itself; `make test-all` runs it")
 	}
 	marks := &Coverage{}
 	for seed := uint64(1); seed <= coverSeeds; seed++ {

@@ -68,7 +68,7 @@ func TestSaved(t *testing.T) {
 // proves nothing.
 func TestCoverage(t *testing.T) {
 	if testing.Short() {
-		t.Skip("checks the simulator itself; `make test SHORT=` runs it")
+		t.Skip("checks the simulator itself; `make test-all` runs it")
 	}
 	if coverSeeds == 0 {
 		t.Skip("the race detector plays too few")
