@@ -227,7 +227,7 @@ func TestCloneWorksOnServersThatCannotReserve(t *testing.T) {
 	})
 }
 
-func TestRestoreReplacesNoOtherRestoreOrClone(t *testing.T) {
+func TestRestoreReplacesNoRunningRestoreAndNoClone(t *testing.T) {
 	b := &simBucket{r: seeded(t), objects: map[string]simObject{}, logf: func(string, ...any) {}}
 	with := func(o *Options) {
 		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: simStore{b, int(o.ID[0] - 'a')}}, rand.Uint64, 10*time.Second
@@ -259,10 +259,9 @@ func TestRestoreReplacesNoOtherRestoreOrClone(t *testing.T) {
 		b.setFaults(storeFaults{}, 0)
 
 		c.must(restore(t.Context(), 1, "old", sunday)) // an unfinished restore may give way to another moment
-		c.must(restore(t.Context(), 2, "old", sunday))
-		_, err = restore(t.Context(), 0, "old", "")
-		c.wantRefusal(err, "holds a complete restore of vol0@"+sunday)
 		c.wantDay(0, "old", "sunday")
+		c.must(restore(t.Context(), 2, "old", "")) // and so may a finished one
+		c.wantDay(0, "old", "easter")
 
 		c.before("fill", func() {
 			_, err := restore(t.Context(), 1, "test.partial", "")

@@ -119,8 +119,8 @@ func (l loader) attach(ctx context.Context) (conn *server.Conn, job string, err 
 	}
 	owner := table.owner()
 	if l.reserve == nil {
-		if owner != nil {
-			return nil, "", refuseOverwrite("a " + owner.Kind + " has written to it")
+		if owner != nil && (owner.Kind != kindRestore || !owner.done) {
+			return nil, "", refuseOverwrite("it holds a clone or an unfinished restore")
 		}
 		conn, err = l.v.AttachSelf(ctx, server.InitIdentity, 0, table.fence())
 		return conn, "", err

@@ -105,11 +105,12 @@ func (t writerTable) checkUnused(volume string) error {
 // mayFollow reports whether j may replace the content of an earlier job that has stopped.
 func (j *Job) mayFollow(earlier *Job) bool {
 	switch {
-	case j.Kind != earlier.Kind || j.Source != earlier.Source:
+	case j.Kind != earlier.Kind:
 		return false
 	case j.Kind == kindRestore:
-		// A restore begins by discarding everything. One that fails on a damaged archive advises an earlier moment.
-		return !earlier.done || j.At == earlier.At
+		return true // it begins by discarding everything, and operators try one moment after the other
+	case j.Source != earlier.Source:
+		return false
 	}
 	// A complete clone never changes: the earlier job may be cut off, and still about to rename it.
 	return j.Seq == earlier.Seq || !earlier.done && j.At == earlier.At

@@ -60,8 +60,8 @@ func TestWhichJobMayFollowWhich(t *testing.T) {
 		"restore over a clone":    {clone, job(kindRestore, 1, 5, "-15m"), false, false},
 		"clone over a restore":    {restore, job(kindClone, 1, 5, ""), false, false},
 		"same restore, later":     {restore, job(kindRestore, 1, 6, ""), true, true},
-		"restore of another time": {restore, job(kindRestore, 1, 4, "4"), true, false},
-		"restore of another disk": {restore, job(kindRestore, 2, 5, ""), false, false},
+		"restore of another time": {restore, job(kindRestore, 1, 4, "4"), true, true},
+		"restore of another disk": {restore, job(kindRestore, 2, 5, ""), true, true},
 	} {
 		for done, want := range map[bool]bool{false: c.unfinished, true: c.done} {
 			if c.earlier.done = done; c.next.mayFollow(&c.earlier) != want {
