@@ -109,6 +109,11 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 // unknown to the journal, or differs from the samples of the last checkpoint.
 func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
 	known := !start.Hard.State.Epoch.IsZero()
+	if start.DistrustReason == "" && known && start.Last.Seq == 0 && len(start.Hard.Epochs) == 0 && !start.Hard.State.HasInSync(v.s.opt.ID) {
+		// A witness that becomes a copy needs a resync, but has lost nothing. A reason that is new to the state
+		// machine would give the server a new incarnation, and so cost the volume a vote that it may depend on.
+		defer func() { start.Hard.DistrustReason = cmp.Or(start.Hard.DistrustReason, start.DistrustReason) }()
+	}
 	size := v.opt.Size
 	if known {
 		if size = expect.Size; size != v.opt.Size && !v.retried {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
@@ -113,11 +114,7 @@ func (s *Server) stopOpening() {
 func (s *Server) openCopy(v *Volume) {
 	v.logr.Info("this server becomes a copy")
 	s.background.Go(func() { // Stop cancels this before it ends the loops
-		again := s.replaceWitness(v)
-		for _, l := range s.links.Up() { // peers are waiting for replies to messages that the old volume dropped
-			l.Close("a witness became a copy here")
-		}
-		if again != nil && again.fault.retrying() {
+		if again := s.replaceWitness(v); again != nil && again.fault.retrying() {
 			s.retryOpen(s.running, again, true)
 		}
 	})
@@ -132,6 +129,13 @@ func (s *Server) replaceWitness(v *Volume) *Volume {
 			return nil
 		}
 		v.stop(true)
+		// Peers are waiting for replies to messages that v dropped. Closing the links would also tell them, but
+		// would cost other volumes their majority for a moment.
+		for _, l := range s.links.Up() {
+			if (peerAdapter{v}).Concerns(l.Peer()) {
+				l.Send(v.tag, &wire.Leaving{Reason: "the witness is becoming a copy"})
+			}
+		}
 		again = bareVolume(s, v.options())
 		logs, err := s.findLogs(s.opt.Logger)
 		if err != nil { // opening it as new would forget its promises

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -143,11 +145,36 @@ func TestWitnessBecomesTheCopyIfNoOtherServerFits(t *testing.T) {
 	for n, members := range map[int]string{3: "a b c", 4: "a b d"} {
 		inFleetOfTwoSSDs(t, n, func(f *fleet) {
 			f.host("c").crash(100)
-			f.awaitVerdict()
+			links := f.logged("b", "link up")
+			if f.awaitVerdict(); f.logged("b", "link up") > links {
+				f.errorf("b has closed links, which other volumes may need")
+			}
 			f.restart(f.host("c"))
 			f.settle()
 			f.wantCopies("v", "a b")
 			f.wantMembers("v", members)
+		})
+	}
+}
+
+// The master can serve only with the vote of b, which has not got the data yet.
+func TestWitnessKeepsItsVoteWhileItBecomesACopy(t *testing.T) {
+	for i := range 8 {
+		inFleetOfTwoSSDs(t, 3, func(f *fleet) {
+			f.host("c").crash(100)
+			swapping := make(chan struct{})
+			f.host("b").process().disk.arm(&fault{place: "images", kinds: []errorfs.OpKind{errorfs.OpCreate}, do: func() { close(swapping) }})
+			select {
+			case <-swapping: // the test write
+			case <-time.After(fleetHealWithin):
+				f.fatalf("b is not chosen")
+			}
+			time.Sleep(time.Duration(f.rand(uint64(i)).Int64N(int64(10 * time.Millisecond))))
+			m := f.machines[i%2]
+			m.crash(0)
+			f.restart(m)
+			f.awaitVerdict()
+			f.wantCopies("v", "a b")
 		})
 	}
 }

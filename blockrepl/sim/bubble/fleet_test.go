@@ -19,6 +19,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
 const (
@@ -70,6 +72,7 @@ func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
 		w.change = func(m *machine, o *server.Options) {
 			o.Volumes, o.Files = nil, smallImageDisk{o.Files, &f.faults[m.i].capacity}
 			o.Fleet = heal.Settings{Place: map[string]string{"zone": fmt.Sprint("z", m.i%3)}, MovesPerCluster: limit}
+			o.OpenImage = reportingCreation(o.OpenImage, o.Files)
 			if m.i < fleetSSDs {
 				o.Fleet.Tags = []string{"ssd"}
 			}
@@ -84,6 +87,21 @@ func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
 		f.running.Go(f.watch)
 		body(f)
 	})
+}
+
+// reportingCreation calls OnCreate for a missing image, as image.Open does for a real file. The server then
+// distrusts the image of a witness that becomes a copy.
+func reportingCreation(open func(image.Options) (*image.Image, error), files datadir.Files) func(image.Options) (*image.Image, error) {
+	return func(o image.Options) (*image.Image, error) {
+		if file, err := files.Open(o.Path); err == nil {
+			file.Close()
+		} else if o.OnCreate != nil {
+			if err := o.OnCreate(false); err != nil {
+				return nil, err
+			}
+		}
+		return open(o)
+	}
 }
 
 func (f *fleet) host(name string) *machine { return f.machines[name[0]-'a'] }

@@ -38,6 +38,9 @@ var healing = area{"blockrepl", []mutation{
 	{"never give the copy to the witness", test("TestWitnessBecomesTheCopyIfNoOtherServerFits"), edits{
 		{"if !errors.As(err, &none) || q.Witness {", "if !errors.As(err, &none) || true {"},
 	}},
+	{"cost a witness its vote when it becomes a copy", test("TestWitnessBecomesTheCopyIfNoOtherServerFits"), edits{
+		{"start.Hard.DistrustReason = cmp.Or(start.Hard.DistrustReason, start.DistrustReason)", ""},
+	}},
 	{"make a copy in sync the witness", test("TestOnlyACopyOutOfSyncSwapsWithTheWitness"), edits{
 		{"from.Role == Copy && !r.HasInSync(from.ID):", "from.Role == Copy:"},
 	}},
