@@ -7,6 +7,7 @@
 //	create.go  options, and the new file system
 //	owner.go   the sector, in the volume, that names the host that has it mounted
 //	mount.go   mounts and their users; the sweep that repairs both
+//	           handover.go lets the next host wait for a slow release
 //	device.go  the kernel's device and the mount point
 //	state.go   the files that survive a restart of the plugin
 //

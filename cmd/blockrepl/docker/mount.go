@@ -19,7 +19,8 @@ const sweepEvery = 2 * time.Second
 
 var errLost = errors.New("it was released or rolled back while this host had it mounted; restart this host")
 
-// Mount waits for servers that are away, until the caller hangs up or mountWait has passed.
+// Mount waits for servers that are away and for a host that is releasing the volume, until the caller hangs up or
+// mountWait has passed.
 func (p *plugin) Mount(ctx context.Context, r *volume.MountRequest) (*volume.MountResponse, error) {
 	err := p.request(ctx, "mount", r.Name, mountWait, func(ctx context.Context) error {
 		var away error // the last such error, which says more than a timeout
@@ -93,7 +94,12 @@ func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*r
 	if err := p.state.save(name, rec); err != nil {
 		return nil, err
 	}
-	if rec.Client, err = (target{p.NBD, name, v.UUID}).take(ctx, p.host); err != nil {
+	t := target{p.NBD, name, v.UUID}
+	err = p.afterRelease(ctx, t, func() (err error) {
+		rec.Client, err = t.take(ctx, p.host)
+		return err
+	})
+	if err != nil {
 		return rec, err
 	}
 	return rec, p.state.save(name, rec)
@@ -118,9 +124,9 @@ func (p *plugin) mount(ctx context.Context, s *slot, name string, rec *record) e
 }
 
 // Unmount succeeds once the user is off the record, because Podman never mounts a volume again after an error. It
-// does not wait for the turn, which a request to a dead server may hold. It ignores an ID that it does not know.
+// waits only briefly for the release, and ignores an ID that it does not know.
 func (p *plugin) Unmount(ctx context.Context, r *volume.UnmountRequest) error {
-	return p.request(ctx, "unmount", r.Name, releaseWait, func(ctx context.Context) error {
+	return p.request(ctx, "unmount", r.Name, unmountWait, func(ctx context.Context) error {
 		var unused *record
 		err := p.state.update(r.Name, func(rec *record) {
 			if rec.Users[r.ID]--; rec.Users[r.ID] <= 0 {
@@ -131,33 +137,13 @@ func (p *plugin) Unmount(ctx context.Context, r *volume.UnmountRequest) error {
 			}
 		})
 		if err == nil && unused != nil {
-			p.awaitRelease(ctx, target{p.NBD, r.Name, unused.UUID})
+			select {
+			case <-p.startRelease(target{p.NBD, r.Name, unused.UUID}):
+			case <-ctx.Done():
+			}
 		}
 		return err
 	})
-}
-
-// awaitRelease starts to release a volume, and waits while that can succeed, so that another host can mount it
-// right after Unmount. The sweep finishes what is left.
-func (p *plugin) awaitRelease(ctx context.Context, t target) {
-	done := make(chan struct{})
-	p.tasks.Go(func() {
-		defer close(done)
-		ctx, cancel := context.WithTimeout(p.ctx, changeWait)
-		defer cancel()
-		_ = p.inTurn(ctx, t.name, func(s *slot) error { return p.note(s, t.name, p.releaseUnused(ctx, s, t.name)) })
-	})
-	for answers := true; answers; {
-		select {
-		case <-done:
-			return
-		case <-time.After(probeWait):
-		}
-		probe, cancel := context.WithTimeout(ctx, probeWait)
-		_, err := t.owner(probe)
-		answers = err == nil
-		cancel()
-	}
 }
 
 // releaseUnused releases a volume whose record has no users.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -268,14 +267,10 @@ func Release(ctx context.Context, admin *client.Client, addr client.Addr, name s
 		return "", err
 	}
 	if !force {
-		list, err := admin.Bookmarks(ctx, t.volume())
-		if err != nil {
+		if connected, err := t.hasClient(ctx, admin, by); err != nil {
 			return "", err
-		}
-		for _, names := range list.Clients {
-			if slices.Contains(names, by) {
-				return by, ErrConnected
-			}
+		} else if connected {
+			return by, ErrConnected
 		}
 	}
 	return by, t.fence(ctx, by)

@@ -32,10 +32,10 @@ const (
 	queryWait  = 20 * time.Second
 	// recallWait bounds a query that the plugin can answer from memory. Podman waits five seconds by default.
 	recallWait = 3 * time.Second
-	// An unmount waits for the volume's release for releaseWait, but only for twice probeWait if the volume does not
-	// answer.
-	releaseWait = 40 * time.Second
-	probeWait   = 2 * time.Second
+	// unmountWait bounds an unmount for the same reason. The release continues for at most releaseWait, which is as long
+	// as a mount on another host waits for it.
+	unmountWait = 3 * time.Second
+	releaseWait = mountWait
 	// surveyEvery is the interval at which the plugin lists the volumes. It asks about surveyWidth missing ones at once.
 	surveyEvery = time.Minute
 	surveyWidth = 8

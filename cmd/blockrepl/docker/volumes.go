@@ -237,9 +237,15 @@ func (p *plugin) remove(ctx context.Context, s *slot, name string) error {
 	if err := p.releaseUnused(ctx, s, name); err != nil { // an Unmount may have left that to the sweep
 		return err
 	}
-	if by, err := (target{p.NBD, name, v.UUID}).owner(ctx); by != "" {
-		return &ownedError{name, by}
-	} else if err != nil && !errors.Is(err, errForeign) {
+	t := target{p.NBD, name, v.UUID}
+	err = p.afterRelease(ctx, t, func() error {
+		by, err := t.owner(ctx)
+		if by != "" {
+			return &ownedError{name, by}
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, errForeign) {
 		return err
 	}
 	err = retryBriefly(ctx, func() (again bool, err error) {

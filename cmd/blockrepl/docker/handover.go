@@ -1,0 +1,87 @@
+package docker
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+)
+
+// A release lasts as long as the kernel writes out the file system, which can be longer than Unmount may take. So the
+// next host waits instead. It tells a release from a mount in use by a read-only connection that the releasing host
+// holds open, and that ends if that host dies. A mark in the owner sector would not do: writing it takes the volume
+// from the device, which is still writing.
+
+// releasingClient is the client name of that connection.
+const releasingClient = "docker-releasing"
+
+// startRelease releases a volume that has no users, and closes the returned channel after the attempt. The sweep
+// finishes what is left.
+func (p *plugin) startRelease(t target) <-chan struct{} {
+	done := make(chan struct{})
+	p.tasks.Go(func() {
+		defer close(done)
+		ctx, cancel := context.WithTimeout(p.ctx, releaseWait)
+		defer cancel()
+		defer t.announceRelease(ctx)()
+		_ = p.inTurn(ctx, t.name, func(s *slot) error { return p.note(s, t.name, p.releaseUnused(ctx, s, t.name)) })
+	})
+	return done
+}
+
+// announceRelease connects as releasingClient until end is called or ctx ends. It does not delay the release.
+func (t target) announceRelease(ctx context.Context) (end func()) {
+	releasing, stop := context.WithCancel(ctx)
+	var connection sync.WaitGroup
+	connection.Go(func() {
+		// After a failure other hosts are refused until the release has ended, which is safe.
+		_ = t.connect(ctx, client.ExportName{Client: releasingClient, ReadOnly: true}, func(*nbdclient.Conn) error {
+			<-releasing.Done()
+			return nil
+		})
+	})
+	return func() { stop(); connection.Wait() }
+}
+
+// afterRelease calls try, and repeats it while it returns an ownedError and the owner is releasing the volume. If ctx
+// ends meanwhile, it returns that ownedError.
+func (p *plugin) afterRelease(ctx context.Context, t target, try func() error) error {
+	err := try()
+	for waited := false; ; waited = true {
+		owned, ok := errors.AsType[*ownedError](err)
+		if !ok {
+			return err
+		}
+		// Without the connection one more try is due, because the release may have ended since the last.
+		releasing, _ := t.hasClient(ctx, p.Admin, releasingClient)
+		if releasing {
+			if !waited {
+				p.Log.Info("request waits for a release", "volume", t.volume(), "client", owned.by)
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(mountPause):
+			}
+		}
+		if err = try(); err != nil && ctx.Err() != nil {
+			return owned
+		} else if !releasing {
+			return err
+		}
+	}
+}
+
+// hasClient reports whether a client of that name is connected to the volume, at any server.
+func (t target) hasClient(ctx context.Context, admin *client.Client, name string) (bool, error) {
+	list, err := admin.Bookmarks(ctx, t.volume())
+	for _, names := range list.Clients {
+		if slices.Contains(names, name) {
+			return true, nil
+		}
+	}
+	return false, err
+}
