@@ -102,13 +102,7 @@ func (p *plugin) createMissing(ctx context.Context, name string, q client.Create
 // otherwise start on an empty volume of the same name.
 func (p *plugin) checkNotHidden(ctx context.Context, copies int) error {
 	status, err := p.Admin.ClusterStatus(ctx, "")
-	var silent []string
-	for _, s := range status.Servers {
-		if !s.Answers && !s.Door {
-			silent = append(silent, s.Server)
-		}
-	}
-	if len(silent) >= copies {
+	if silent := silentServers(&status); len(silent) >= copies {
 		return fmt.Errorf("it may exist on servers that do not answer; start or retire these: %s", strings.Join(silent, ", "))
 	}
 	return err

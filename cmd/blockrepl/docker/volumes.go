@@ -113,7 +113,7 @@ func noCopy(name string) error {
 // it and returns errNoVolume. Otherwise it returns an awayError.
 func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name, uuid string) error {
 	if !renamed(list, name, uuid) {
-		switch at, err := p.Admin.Presence(ctx, Prefix+name, uuid); {
+		switch at, err := p.presence(ctx, name, uuid); {
 		case err == nil && at.Gone:
 		case err == nil && len(at.Silent) > 0:
 			return awayError{fmt.Errorf("it may be on servers that do not answer; start or retire these: %s", strings.Join(at.Silent, ", "))}
@@ -123,6 +123,36 @@ func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name,
 	}
 	p.seen.forget(name, uuid)
 	return errNoVolume
+}
+
+// presence asks whether a volume still exists. A server of 0.2.0 lacks that route, so the cluster's status decides.
+func (p *plugin) presence(ctx context.Context, name, uuid string) (client.Presence, error) {
+	at, err := p.Admin.Presence(ctx, Prefix+name, uuid)
+	if no, ok := errors.AsType[*client.CommandError](err); !ok || no.Code != "" { // an unknown route has no code
+		return at, err
+	}
+	status, err := p.Admin.ClusterStatus(ctx, "")
+	return presenceIn(&status, name, uuid), err
+}
+
+// presenceIn counts a volume as gone if every server that may hold it answers, and none has it.
+func presenceIn(status *client.ClusterStatus, name, uuid string) client.Presence {
+	exists := slices.ContainsFunc(status.ClusterVolumes, func(v client.ClusterVolume) bool {
+		byName := uuid == "" || v.UUID == "" || v.State == client.StateFailed // a failed copy may not know its uuid
+		return byName && v.Name == Prefix+name || uuid != "" && v.UUID == uuid
+	})
+	silent := silentServers(status)
+	return client.Presence{Gone: !exists && len(silent) == 0 && len(status.Servers) > 0, Silent: silent}
+}
+
+// silentServers returns the servers that may hold volumes and do not answer.
+func silentServers(status *client.ClusterStatus) (silent []string) {
+	for _, s := range status.Servers {
+		if !s.Answers && !s.Door {
+			silent = append(silent, s.Server)
+		}
+	}
+	return silent
 }
 
 // renamed reports whether a volume has another name. A server that does not serve it may have missed a rename.
