@@ -27,9 +27,11 @@ func removeData(ctx context.Context, p *plugin) error {
 func TestSlowReleaseDelaysTheNextHostInsteadOfUnmount(t *testing.T) {
 	for name, request := range map[string]func(context.Context, *plugin) error{"mount": use, "remove": removeData} {
 		t.Run(name, func(t *testing.T) {
-			o := startServer(t)
-			first, next := newHost(t, o), newHost(t, o)
-			newTarget(t, first, "data")
+			door, member := doorAndMember(t)
+			member.start()
+			door.start()
+			first, next := newHost(t, door.Options), newHost(t, door.Options)
+			eventually(t, func() error { return create(first, "data", "size=16MiB", "copies=1") })
 			must(t, use(t.Context(), first))
 			busy, finish := context.WithCancel(t.Context())
 			defer finish()
