@@ -83,7 +83,7 @@ ci: deps fmt vet lint api cross build alerts s3 uml
 ## elections, durability or the wire. For a longer run: make campaign SIMTIME=20m BUBBLETIME=20m
 campaign: PACKAGES += btrfs-progs
 campaign: deps fuzz mutants schedules race
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/server -run TestArchiveHistories -archive-histories 1000
+	go test -count=1 -timeout $(TESTTIME) ./blockrepl/cluster/archiver -run TestArchiveHistories -archive-histories 1000
 	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleets -fleets 200
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100

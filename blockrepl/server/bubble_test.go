@@ -1,11 +1,7 @@
 package server
 
 import (
-	"errors"
-	"io"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -23,57 +19,9 @@ import (
 // The whole server must run in a testing/synctest bubble, on a file system that
 // can lose its power and a network in memory: the simulator is built on that.
 
-// memFiles is Files on pebble's file system in memory.
-type memFiles struct{ fs vfs.FS }
-
-func (f memFiles) MkdirAll(dir string) error {
-	if err := f.fs.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	for dir != "/" {
-		dir = filepath.Dir(dir)
-		if err := f.SyncDir(dir); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-func (f memFiles) Lock(path string) (io.Closer, error) {
-	return f.fs.Lock(path)
-}
-func (f memFiles) Create(path string) (datadir.File, error) { return f.fs.Create(path, "test") }
-func (f memFiles) Open(path string) (datadir.File, error) {
-	if _, err := f.fs.Stat(path); err != nil {
-		return nil, err // OpenReadWrite would make it
-	}
-	return f.fs.OpenReadWrite(path, "test")
-}
-func (f memFiles) Rename(from, to string) error      { return f.fs.Rename(from, to) }
-func (f memFiles) Remove(path string) error          { return f.fs.Remove(path) }
-func (f memFiles) List(dir string) ([]string, error) { return f.fs.List(dir) }
-func (f memFiles) SyncDir(dir string) error {
-	d, err := f.fs.OpenDir(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-func (f memFiles) Free(string) (int64, error) { return 1 << 40, nil }
-
-func (f memFiles) image(path string) (image.File, error) {
-	if _, err := f.fs.Stat(path); !errors.Is(err, os.ErrNotExist) {
-		return f.fs.OpenReadWrite(path, "test")
-	}
-	file, err := f.fs.Create(path, "test")
-	if err != nil {
-		return nil, err
-	}
-	return file, errors.Join(file.Sync(), f.SyncDir(filepath.Dir(path)))
-}
-
 // inMemory makes a server's options those of a bubble.
 func inMemory(o *Options, fs vfs.FS, n *peertest.Net, seed uint64) {
-	files := memFiles{fs}
+	files := datadirtest.Files{FS: fs}
 	r := rand.New(rand.NewPCG(seed, uint64(o.ID[0])))
 	var mu sync.Mutex
 	o.Files, o.Net = files, n
@@ -88,7 +36,7 @@ func inMemory(o *Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 		return journal.Open(j)
 	}
 	o.OpenImage = func(i image.Options) (*image.Image, error) {
-		i.OpenFile = func() (image.File, error) { return files.image(i.Path) }
+		i.OpenFile = func() (image.File, error) { return files.Image(i.Path) }
 		i.Size = max(i.Size, 512) // a real file reports its own size
 		return image.Open(i)
 	}

@@ -142,3 +142,18 @@ func TestOrderlyStopIsReportedAndACrashToo(t *testing.T) {
 		t.Errorf("after a crash: %+v", e)
 	}
 }
+
+// survey returns a server's view of the cluster: the servers that answer, and the others in brackets.
+func (c *cluster) survey(i int) (client.ClusterStatus, string) {
+	c.t.Helper()
+	st, _ := ask[client.ClusterStatus](c.t, c.servers[i], "GET", "/v1/status?cluster=1&detail=vol0", "")
+	var there []string
+	for _, s := range st.Servers {
+		if s.Answers {
+			there = append(there, s.Server)
+		} else {
+			there = append(there, "("+s.Server+")")
+		}
+	}
+	return st, strings.Join(there, " ")
+}

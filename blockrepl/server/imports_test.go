@@ -8,6 +8,5 @@ import (
 
 func init() {
 	server.Init = refill.Init
-	server.NewRefill = func(s *server.Server) server.Refill { return refill.New(s) }
 	server.NewAPI = func(s *server.Server) server.API { return admin.New(s, admin.Options{}) }
 }

@@ -1,15 +1,21 @@
 package server
 
 import (
+	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // stuck is an HTTP client that reads one line and then blocks until released.
@@ -90,4 +96,67 @@ func TestRangeOfAQuarantineIsGiven(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestJournalEndpointListsRecords(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	c.start(0)
+	c.keepRecords(0)
+	cl := c.connect(0, "client")
+	p := bytes.Repeat([]byte("abc"), 1000)
+	cl.write(512, p)
+	cl.write(0, make([]byte, 4096))
+	rec := httptest.NewRecorder()
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?data=1", nil))
+	var kinds []string
+	for lines := bufio.NewScanner(rec.Body); lines.Scan(); {
+		var j client.JournalRecord
+		if err := json.Unmarshal(lines.Bytes(), &j); err != nil {
+			t.Fatalf("%q: %v", lines.Text(), err)
+		}
+		kinds = append(kinds, j.Kind)
+		if int(j.Seq) != len(kinds) {
+			t.Errorf("line %d is record %d", len(kinds), j.Seq)
+		}
+		if j.Kind == "write" && (!bytes.Equal(j.Data, p) || j.Offset != 512 || j.Length != 3000 || j.Codec != "s2" || j.StoredBytes >= 3000) {
+			t.Errorf("write: %+v", j)
+		}
+	}
+	if got := strings.Join(kinds, " "); got != "epoch mark write zero" {
+		t.Errorf("kinds: %s", got)
+	}
+	info, _ := ask[client.JournalInfo](t, c.servers[0], "GET", "/v1/volumes/vol0/journal/info", "")
+	if info.First != 1 || info.Last != 4 {
+		t.Errorf("info: %+v", info)
+	}
+	rep, _ := ask[client.JournalVerify](t, c.servers[0], "GET", "/v1/volumes/vol0/journal/verify", "")
+	if rep.Records != 4 || rep.Damaged != 0 {
+		t.Errorf("verify: %+v", rep)
+	}
+	rec = httptest.NewRecorder()
+	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?raw=1&from=3&to=4", nil))
+	var seqs []record.Seq
+	for rest := rec.Body.Bytes(); len(rest) > 0; {
+		var r *record.Record
+		var err error
+		if r, rest, err = record.DecodeNext(rest); err != nil {
+			t.Fatal(err)
+		}
+		seqs = append(seqs, r.Seq)
+	}
+	if !slices.Equal(seqs, []record.Seq{3, 4}) {
+		t.Errorf("raw records: %v", seqs)
+	}
+	for path, want := range map[string]int{
+		"/v1/volumes/none/journal":               http.StatusNotFound,
+		"/v1/volumes/vol0/journal?from=99":       http.StatusOK,
+		"/v1/volumes/vol0/journal?from=x":        http.StatusBadRequest,
+		"/v1/volumes/vol0/journal?quarantine=q1": http.StatusNotFound,
+	} {
+		rec := httptest.NewRecorder()
+		apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
+		if rec.Code != want {
+			t.Errorf("GET %s: got %d %s, want %d", path, rec.Code, rec.Body, want)
+		}
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -19,18 +20,9 @@ type API interface {
 	Volume(ctx context.Context, name string) (client.VolumeStatus, bool)
 }
 
-// Refill is a refill.Service, which these tests cannot import either.
-type Refill interface {
-	CreatePartial(context.Context, *Volume, client.CloneRequest) (client.CloneReport, error)
-	Fill(context.Context, *Volume, client.FillRequest) (client.FillReport, error)
-	FromArchive(context.Context, *Volume, client.FromArchiveRequest) (client.FromArchiveReport, error)
-	RollBack(context.Context, *Volume, client.RollbackRequest) (client.RollbackReport, error)
-}
-
 var (
-	NewAPI    func(*Server) API
-	NewRefill func(*Server) Refill
-	Init      func(context.Context, *Volume, client.InitRequest) (client.InitReport, error)
+	NewAPI func(*Server) API
+	Init   func(context.Context, *Volume, client.InitRequest) (client.InitReport, error)
 )
 
 // apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
@@ -66,4 +58,16 @@ func command[Report any](ctx context.Context, v *Volume, what, body string) (rep
 	}
 	refusal := new(client.CommandError)
 	return report, errors.Join(json.Unmarshal(rec.Body.Bytes(), refusal), refusal)
+}
+
+// ask sends a request to a server's admin handler and decodes the answer.
+func ask[T any](t *testing.T, s *Server, method, path, body string) (T, int) {
+	t.Helper()
+	rec := httptest.NewRecorder()
+	apiOf(s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+	var out T
+	if err := json.Unmarshal(rec.Body.Bytes(), &out); err != nil {
+		t.Fatalf("%s %s answered %d %q: %v", method, path, rec.Code, rec.Body, err)
+	}
+	return out, rec.Code
 }

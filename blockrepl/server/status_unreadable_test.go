@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -50,10 +51,10 @@ func onBadSector(t *testing.T, servers int, lo int64, bad *atomic.Bool) (*cluste
 		if o.ID != mustID("a") {
 			return
 		}
-		files := o.Files.(memFiles)
+		files := o.Files.(datadirtest.Files)
 		o.OpenImage = func(i image.Options) (*image.Image, error) {
 			i.OpenFile = func() (image.File, error) {
-				f, err := files.image(i.Path)
+				f, err := files.Image(i.Path)
 				return &badSector{f, lo, lo + 4096, bad}, err
 			}
 			return image.Open(i)

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 )
 
 // rotten starts two servers of which the second's image has a bad block that verify
@@ -188,7 +189,7 @@ func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
 
 // A verify has found that b's image differs: c goes before it, wherever one server is enough.
 func TestContentOfAnotherImageIsPreferredToThatOfADifferingOne(t *testing.T) {
-	store := newRemoteStore(t)
+	store := archivetest.NewRemoteStore(t)
 	inBubble(t, 3, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.volume.OnDegraded = roster.Majority
 		c.start(0, 1, 2)

@@ -65,18 +65,20 @@ var layers = map[string][]string{
 	"bench":                     {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
 	"deploy":                    {},
 
-	"blockrepl/core/replica/":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
-	"blockrepl/core/placement":    {},
-	"blockrepl/base/atomicfile":   {},
-	"blockrepl/store/lvm":         {"blockrepl/store/image"},
-	"blockrepl/cluster/heal":      {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
-	"blockrepl/cluster/lifecycle": {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/lvm", "blockrepl/core/roster"},
-	"blockrepl/cluster/archiver":  {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
-	"blockrepl/base/logmerge":     {},
-	"blockrepl/report/timing":     {"journal/record", "blockrepl/core/"},
-	"blockrepl/cluster/timeline":  {"journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
-	"blockrepl/store/archive":     {"journal/record"},                                                 // knows no server: a program can read archives with it
-	"blockrepl/report/overview":   {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
+	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
+	"blockrepl/core/placement":            {},
+	"blockrepl/base/atomicfile":           {},
+	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
+	"blockrepl/cluster/heal":              {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
+	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/lvm", "blockrepl/core/roster"},
+	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
+	"blockrepl/base/logmerge":             {},
+	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
+	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
+	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
+	"blockrepl/cluster/timeline":          {"journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
+	"blockrepl/store/archive":             {"journal/record"},                                                 // knows no server: a program can read archives with it
+	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
 
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/term"},
@@ -104,7 +106,7 @@ func floorOf(name string) int {
 }
 
 // pebbleUsers are the packages that may know pebble.
-var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
+var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
 
 // impure lists the packages that a package of pure decisions must not import.
 var impure = map[string]bool{"net": true, "os": true, "sync": true, "sync/atomic": true, "math/rand": true, "math/rand/v2": true,

@@ -1,17 +1,20 @@
-package server
+package admin_test
 
 import (
 	"net/http"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 func TestDryRunsCheckButChangeNothing(t *testing.T) {
-	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		c.volume.Size = 8 << 20
-		c.start(0, 1, 2)
-		c.connect(0, "db1").write(0, []byte("1"))
-		c.bookmark(0, "monday")
-		name, before := c.vol(0).Name(), c.vol(0).Committed()
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Volume.Size = 8 << 20
+		c.Start(0, 1, 2)
+		c.AwaitLinks(1) // it places the new volumes
+		c.Connect(0, "db1").Write(0, []byte("1"))
+		c.Bookmark(0, "monday")
+		name, before := c.Vol(0).Name(), c.Vol(0).Committed()
 		for _, tt := range []struct {
 			path, fields string
 			want         int
@@ -27,11 +30,11 @@ func TestDryRunsCheckButChangeNothing(t *testing.T) {
 			{name + "/clone?wait", `"at":"monday","to":"new"`, 200},
 			{name + "/clone?wait", `"at":"tuesday","to":"new"`, 404},
 		} {
-			report, status := ask[map[string]any](t, c.servers[1], http.MethodPost, "/v1/volumes/"+tt.path, `{"dry_run":true,`+tt.fields+`}`)
+			report, status := servertest.Ask[map[string]any](t, c.Servers[1], http.MethodPost, "/v1/volumes/"+tt.path, `{"dry_run":true,`+tt.fields+`}`)
 			if status != tt.want || report["partial"] != nil {
 				t.Errorf("%s %s: %d %v, want %d", tt.path, tt.fields, status, report, tt.want)
 			}
-			if got, n := c.vol(0).Committed(), len(c.servers[0].Volumes()); got != before || n != 1 {
+			if got, n := c.Vol(0).Committed(), len(c.Servers[0].Volumes()); got != before || n != 1 {
 				t.Fatalf("%s %s: %d volumes, and %d new records", tt.path, tt.fields, n, got-before)
 			}
 		}

@@ -1,4 +1,4 @@
-package server
+package archiver_test
 
 import (
 	"bytes"
@@ -10,9 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -51,10 +55,10 @@ const historyAudit = 2 * time.Minute
 
 // archiveHistory is a cluster, its store, and a model of the volume.
 type archiveHistory struct {
-	*cluster
+	*servertest.Cluster
 	r      *rand.Rand
 	disks  []*vfs.MemFS
-	bucket *simBucket
+	bucket *archivetest.Bucket
 	opt    archiver.Options
 	uuid   record.VolumeID
 
@@ -81,33 +85,33 @@ func oneOf[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 	r := rand.New(rand.NewPCG(seed, 0))
 	h := &archiveHistory{r: r}
-	h.bucket = &simBucket{versioned: r.IntN(3) > 0, unconditional: r.IntN(4) == 0, logf: h.logf,
-		r: rand.New(rand.NewPCG(seed, 1)), objects: map[string]simObject{}}
+	h.bucket = &archivetest.Bucket{Versioned: r.IntN(3) > 0, Unconditional: r.IntN(4) == 0, Logf: h.logf,
+		Rand: rand.New(rand.NewPCG(seed, 1)), Objects: map[string]archivetest.Object{}}
 	h.opt = archiver.Options{Bases: oneOf(r, 2*time.Minute, 5*time.Minute, archiver.DefaultBases), Audit: historyAudit,
-		Key: oneOf(r, nil, noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
-	h.cluster, h.disks = memCluster(t, 3, func(o *Options) {
+		Key: oneOf(r, nil, servertest.Noise(r, archive.KeyBytes)), Keep: archive.Keep{Age: oneOf(r, 0, time.Minute, 5*time.Minute)}}
+	h.Cluster, h.disks = servertest.MemCluster(t, 3, func(o *server.Options) {
 		opt := h.opt
-		opt.Store = archive.WithRetries(simStore{h.bucket, int(o.ID[0] - 'a')}, 5*time.Second, nil)
+		opt.Store = archive.WithRetries(h.bucket.At(int(o.ID[0]-'a')), 5*time.Second, nil)
 		o.Archive, o.Rand, o.RingBytes = &opt, rand.Uint64, 64<<10
 		o.PeerTimeout = 20 * time.Second // heartbeats dominate the cost of virtual time
 	})
-	h.volume.OnDegraded, h.volume.Keep = roster.Majority, oneOf[int64](r, 64<<10, 64<<20)
-	h.volume.Size = oneOf[int64](r, 256<<10, 256<<10, 256<<10, archive.ChunkBytes+128<<10)
-	h.logf("versioned %v, unconditional %v, bases %v, keep %v", h.bucket.versioned, h.bucket.unconditional, h.opt.Bases, h.opt.Keep.Age)
+	h.Volume.OnDegraded, h.Volume.Keep = roster.Majority, oneOf[int64](r, 64<<10, 64<<20)
+	h.Volume.Size = oneOf[int64](r, 256<<10, 256<<10, 256<<10, archive.ChunkBytes+128<<10)
+	h.logf("versioned %v, unconditional %v, bases %v, keep %v", h.bucket.Versioned, h.bucket.Unconditional, h.opt.Bases, h.opt.Keep.Age)
 	t.Cleanup(func() {
-		for i := range h.servers {
-			h.kill(i)
+		for i := range h.Servers {
+			h.Kill(i)
 		}
-		time.Sleep(simDelayMax) // delayed writes must not outlive the test
+		time.Sleep(archivetest.DelayMax) // delayed writes must not outlive the test
 	})
-	h.start(0, 1, 2)
+	h.Start(0, 1, 2)
 	h.awaitInSync()
-	h.uuid = *h.vol(0).published.uuid.Load()
+	h.uuid = h.Vol(0).UUID()
 	return h
 }
 
 func (h *archiveHistory) logf(format string, args ...any) {
-	h.t.Log(time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+	h.T.Log(time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
 func (h *archiveHistory) play() {
@@ -121,7 +125,7 @@ func (h *archiveHistory) play() {
 		case n < 8:
 			h.killOrRestart()
 		case n < 10 && lossy:
-			h.bucket.lose(oneOf(r, "heads/", "records/", "records/", "bases/", "chunks/", "/"), func(names []string) []string {
+			h.bucket.Lose(oneOf(r, "heads/", "records/", "records/", "bases/", "chunks/", "/"), func(names []string) []string {
 				i := r.IntN(len(names))
 				return oneOf(r, names[i:i+1], names[len(names)-1:], names[:i+1], names)
 			})
@@ -132,9 +136,9 @@ func (h *archiveHistory) play() {
 		h.check()
 	}
 	if r.IntN(2) == 0 { // no base can hide a loss, so the status has to report it
-		h.settle(storeFaults{noChunks: true})
+		h.settle(archivetest.Faults{NoChunks: true})
 	}
-	h.settle(storeFaults{})
+	h.settle(archivetest.Faults{})
 	h.awaitArchived()
 	h.write()
 	h.awaitArchived()
@@ -142,79 +146,79 @@ func (h *archiveHistory) play() {
 
 func (h *archiveHistory) changeFaults() {
 	r := h.r
-	f := oneOf(r, storeFaults{}, storeFaults{}, storeFaults{refuse: 100}, storeFaults{hang: 100}, storeFaults{noChunks: true},
-		storeFaults{slow: 25 * time.Second}, storeFaults{listLag: 30 * time.Second}, storeFaults{repeat: 100}, storeFaults{hang: 25}, storeFaults{noReply: 60},
-		storeFaults{slow: 3 * time.Second, listLag: 5 * time.Second, refuse: 10, noReply: 10, hang: 5, repeat: 20})
+	f := oneOf(r, archivetest.Faults{}, archivetest.Faults{}, archivetest.Faults{Refuse: 100}, archivetest.Faults{Hang: 100}, archivetest.Faults{NoChunks: true},
+		archivetest.Faults{Slow: 25 * time.Second}, archivetest.Faults{ListLag: 30 * time.Second}, archivetest.Faults{Repeat: 100}, archivetest.Faults{Hang: 25}, archivetest.Faults{NoReply: 60},
+		archivetest.Faults{Slow: 3 * time.Second, ListLag: 5 * time.Second, Refuse: 10, NoReply: 10, Hang: 5, Repeat: 20})
 	servers := oneOf(r, []int{0, 1, 2}, []int{r.IntN(3)})
 	h.logf("faults of servers %v: %+v", servers, f)
-	h.bucket.setFaults(f, servers...)
+	h.bucket.SetFaults(f, servers...)
 }
 
 // killOrRestart starts the dead server, possibly with an empty disk, or kills one if all run.
 func (h *archiveHistory) killOrRestart() {
-	if i := slices.Index(h.servers, nil); i >= 0 {
+	if i := slices.Index(h.Servers, nil); i >= 0 {
 		if h.r.IntN(2) == 0 {
 			h.logf("%c is replaced", 'a'+i)
 			h.disks[i] = vfs.NewCrashableMem()
 		}
 		h.logf("%c starts", 'a'+i)
-		h.start(i)
+		h.Start(i)
 	} else {
 		i = h.r.IntN(3)
 		h.logf("%c dies", 'a'+i)
-		h.kill(i)
+		h.Kill(i)
 	}
 	h.awaitInSync()
 }
 
 func (h *archiveHistory) running() []int {
-	return slices.DeleteFunc([]int{0, 1, 2}, func(i int) bool { return h.servers[i] == nil })
+	return slices.DeleteFunc([]int{0, 1, 2}, func(i int) bool { return h.Servers[i] == nil })
 }
 
 // awaitAll waits until ok holds for all running servers at once.
-func (h *archiveHistory) awaitAll(what string, ok func(VolumeStatus) bool) {
+func (h *archiveHistory) awaitAll(what string, ok func(client.VolumeStatus) bool) {
 	for end := time.Now().Add(15 * time.Minute); ; time.Sleep(2 * time.Second) {
-		behind := slices.DeleteFunc(h.running(), func(i int) bool { return ok(h.status(i)) })
+		behind := slices.DeleteFunc(h.running(), func(i int) bool { return ok(h.Status(i)) })
 		if len(behind) == 0 {
 			return
 		}
 		if time.Now().After(end) {
-			st := h.status(behind[0])
-			h.t.Fatalf("FAULT: %c is never %s: %s at %d, %s; %+v", 'a'+behind[0], what, st.State, st.Committed, st.Reason, st.Archive)
+			st := h.Status(behind[0])
+			h.T.Fatalf("FAULT: %c is never %s: %s at %d, %s; %+v", 'a'+behind[0], what, st.State, st.Committed, st.Reason, st.Archive)
 		}
 	}
 }
 
 func (h *archiveHistory) awaitInSync() {
-	h.awaitAll("in sync", func(st VolumeStatus) bool {
-		return (st.State == StateHealthy || st.State == StateDegraded) && len(st.InSync) == len(h.running())
+	h.awaitAll("in sync", func(st client.VolumeStatus) bool {
+		return (st.State == client.StateHealthy || st.State == client.StateDegraded) && len(st.InSync) == len(h.running())
 	})
 }
 
 func (h *archiveHistory) awaitArchived() {
-	h.awaitAll("archived", func(st VolumeStatus) bool { return st.Archive != nil && st.Archive.Has(st.Committed) })
+	h.awaitAll("archived", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.Has(st.Committed) })
 	h.check()
 }
 
 // settle applies f to all servers, and waits until delayed writes have landed and each server has audited the archive.
-func (h *archiveHistory) settle(f storeFaults) {
+func (h *archiveHistory) settle(f archivetest.Faults) {
 	h.logf("faults of all servers: %+v", f)
-	h.bucket.setFaults(f, 0, 1, 2)
-	time.Sleep(simDelayMax + historyAudit + time.Minute + time.Minute)
-	_, h.noticed = h.bucket.snapshot()
+	h.bucket.SetFaults(f, 0, 1, 2)
+	time.Sleep(archivetest.DelayMax + historyAudit + time.Minute + time.Minute)
+	_, h.noticed = h.bucket.Snapshot()
 	h.check()
 }
 
 // write changes the volume through any server. It keeps to the last 256 KiB, which span two chunks of a large volume.
 func (h *archiveHistory) write() {
 	i := oneOf(h.r, h.running()...)
-	conn := h.connect(i, "db")
+	conn := h.Connect(i, "db")
 	defer conn.Close()
 	for range 1 + h.r.IntN(4) {
-		w := modelWrite{data: noise(h.r, 512*(1+h.r.IntN(64)))}
-		w.off = h.volume.Size - 512*(64+h.r.Int64N(448))
-		conn.write(w.off, w.data)
-		w.seq = h.vol(i).log.Load().Last().Seq
+		w := modelWrite{data: servertest.Noise(h.r, 512*(1+h.r.IntN(64)))}
+		w.off = h.Volume.Size - 512*(64+h.r.Int64N(448))
+		conn.Write(w.off, w.data)
+		w.seq = h.Vol(i).Journal().Last().Seq
 		h.writes = append(h.writes, w)
 	}
 	h.logf("written up to %d", h.writes[len(h.writes)-1].seq)
@@ -224,33 +228,33 @@ func (h *archiveHistory) write() {
 func (h *archiveHistory) check() {
 	var claims []archiveClaim
 	for _, i := range h.running() {
-		st := h.vol(i).Archived()
+		st := h.Vol(i).Archived()
 		if st == nil || !st.Has(st.Number) {
 			continue
 		}
 		if last := h.writes[len(h.writes)-1].seq; st.LagRecords == 0 && st.Number < uint64(last) {
-			h.t.Fatalf("FAULT: %c reports no lag, but number %d is written: %+v", 'a'+i, last, st)
+			h.T.Fatalf("FAULT: %c reports no lag, but number %d is written: %+v", 'a'+i, last, st)
 		}
 		claims = append(claims, archiveClaim{record.Seq(st.Number), st.Newest, h.noticed})
 	}
 	if h.claims = slices.Compact(append(h.claims, claims...)); len(h.claims) > 0 {
 		claims = append(claims, oneOf(rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)), h.claims...))
 	}
-	store, losses := h.bucket.snapshot()
+	store, losses := h.bucket.Snapshot()
 	a := &archive.Archive{Store: store, Key: h.opt.Key, Volume: h.uuid}
 	for _, c := range slices.Compact(claims) {
-		expired := h.opt.Keep.Age > 0 && time.Since(c.time) > h.opt.Keep.Age && c.seq < h.vol(h.running()[0]).log.Load().Last().Seq
+		expired := h.opt.Keep.Age > 0 && time.Since(c.time) > h.opt.Keep.Age && c.seq < h.Vol(h.running()[0]).Journal().Last().Seq
 		if err := h.restore(a, c.seq); err != nil && losses == c.noticed && !expired {
 			h.fail(a, "number %d was called present: %v", c.seq, err)
 		}
 	}
-	survey, err := a.Survey(h.t.Context())
+	survey, err := a.Survey(h.T.Context())
 	if err != nil {
 		return // nothing is offered
 	}
 	for _, span := range survey.Spans {
 		if err := h.restore(a, (span.First.Seq+span.Last.Seq)/2); err != nil {
-			if found, failed := a.Verify(h.t.Context(), false, func(int, int) {}); losses == 0 || failed == nil && len(found.Damage) == 0 {
+			if found, failed := a.Verify(h.T.Context(), false, func(int, int) {}); losses == 0 || failed == nil && len(found.Damage) == 0 {
 				h.fail(a, "numbers %d to %d are listed: %v; verify: %+v", span.First.Seq, span.Last.Seq, err, found)
 			}
 		}
@@ -259,28 +263,28 @@ func (h *archiveHistory) check() {
 
 func (h *archiveHistory) fail(a *archive.Archive, format string, args ...any) {
 	for _, i := range h.running() {
-		h.logf("%c: %+v", 'a'+i, h.vol(i).Archived())
+		h.logf("%c: %+v", 'a'+i, h.Vol(i).Archived())
 	}
-	if head, err := a.Head(h.t.Context()); err == nil {
+	if head, err := a.Head(h.T.Context()); err == nil {
 		h.logf("lines of the stored head: %v", head.Lines)
 	}
-	if held, err := a.Inventory(h.t.Context()); err == nil {
+	if held, err := a.Inventory(h.T.Context()); err == nil {
 		h.logf("lines %v, bases %v", held.Head.Lines, held.Bases)
 	}
-	h.t.Fatalf("FAULT: "+format, args...)
+	h.T.Fatalf("FAULT: "+format, args...)
 }
 
 // restore returns the archive's refusal to restore seq, if any. Wrong content fails the test.
 func (h *archiveHistory) restore(a *archive.Archive, seq record.Seq) error {
-	plan, err := a.Plan(h.t.Context(), func(n record.Seq, _ int64) bool { return n <= seq })
+	plan, err := a.Plan(h.T.Context(), func(n record.Seq, _ int64) bool { return n <= seq })
 	if err != nil {
 		return err
 	}
 	if !plan.Reaches(seq) {
 		return fmt.Errorf("the archive ends at %d", plan.End.Seq)
 	}
-	got, want := make(bytesSink, h.volume.Size), make([]byte, h.volume.Size)
-	at, err := plan.Restore(h.t.Context(), got, func(int) {})
+	got, want := make(bytesSink, h.Volume.Size), make([]byte, h.Volume.Size)
+	at, err := plan.Restore(h.T.Context(), got, func(int) {})
 	if err != nil {
 		return err
 	}
@@ -299,5 +303,7 @@ func (h *archiveHistory) restore(a *archive.Archive, seq record.Seq) error {
 type bytesSink []byte
 
 func (s bytesSink) Write(p []byte, off int64) error { copy(s[off:], p); return nil }
-func (s bytesSink) Zero(off, n int64) error         { clear(s[off : off+n]); return nil }
-func (s bytesSink) Resize(int64) error              { return nil }
+
+func (s bytesSink) Zero(off, n int64) error { clear(s[off : off+n]); return nil }
+
+func (s bytesSink) Resize(int64) error { return nil }

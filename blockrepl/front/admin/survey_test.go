@@ -1,4 +1,4 @@
-package server
+package admin_test
 
 import (
 	"context"
@@ -11,12 +11,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // survey returns a server's view of the cluster: the servers that answer, and the others in brackets.
-func (c *cluster) survey(i int) (client.ClusterStatus, string) {
-	c.t.Helper()
-	st, _ := ask[client.ClusterStatus](c.t, c.servers[i], "GET", "/v1/status?cluster=1&detail=vol0", "")
+func survey(c *servertest.Cluster, i int) (client.ClusterStatus, string) {
+	c.T.Helper()
+	st, _ := servertest.Ask[client.ClusterStatus](c.T, c.Servers[i], "GET", "/v1/status?cluster=1&detail=vol0", "")
 	var there []string
 	for _, s := range st.Servers {
 		if s.Answers {
@@ -30,15 +32,15 @@ func (c *cluster) survey(i int) (client.ClusterStatus, string) {
 
 func TestEveryServerShowsTheSameCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 3, patient)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		cl := c.connect(1, "db1") // at a slave
-		cl.write(0, make([]byte, 4096))
-		c.await(0, "has applied who holds the volume", func(st VolumeStatus) bool { return st.Holder == "db1" })
-		for i := range c.servers {
-			st, there := c.survey(i)
-			if there != "a b c" || st.Server != c.addrs[i].ID.String() || len(st.Volumes) != 1 || len(st.ClusterVolumes) != 1 {
+		c := servertest.NewMemCluster(t, 3, servertest.Patient)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		cl := c.Connect(1, "db1") // at a slave
+		cl.Write(0, make([]byte, 4096))
+		c.Await(0, "has applied who holds the volume", func(st client.VolumeStatus) bool { return st.Holder == "db1" })
+		for i := range c.Servers {
+			st, there := survey(c, i)
+			if there != "a b c" || st.Server != c.Addrs[i].ID.String() || len(st.Volumes) != 1 || len(st.ClusterVolumes) != 1 {
 				t.Fatalf("server %d: %s, %+v", i, there, st)
 			}
 			v := st.ClusterVolumes[0]
@@ -52,15 +54,15 @@ func TestEveryServerShowsTheSameCluster(t *testing.T) {
 				t.Errorf("server %d says of the servers %+v", i, st.Servers)
 			}
 		}
-		c.kill(2)
-		c.await(0, "c is away", func(st VolumeStatus) bool { return st.State == client.StateSuspended })
+		c.Kill(2)
+		c.Await(0, "c is away", func(st client.VolumeStatus) bool { return st.State == client.StateSuspended })
 		for i := range 2 {
 			began := time.Now()
-			st, there := c.survey(i)
+			st, there := survey(c, i)
 			if v := st.ClusterVolumes[0]; there != "a b (c)" || v.State != client.StateSuspended || !strings.Contains(v.Reason, "waiting for c") || st.Servers[2].Next == "" {
 				t.Errorf("server %d without c: %s, %+v", i, there, v)
 			}
-			if took := time.Since(began); took > testTimeout/2 { // it is not waited for
+			if took := time.Since(began); took > servertest.Timeout/2 { // it is not waited for
 				t.Errorf("server %d answers after %v", i, took)
 			}
 		}
@@ -83,22 +85,22 @@ func (n apart) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // An unreachable server is queried through a third one, and the missing link is reported.
 func TestServerIsAskedThroughAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 3, nil)
-		c.volume.Servers = c.volume.Servers[:2]
-		c.change = func(o *Options) {
+		c := servertest.NewMemCluster(t, 3, nil)
+		c.Volume.Servers = c.Volume.Servers[:2]
+		c.Change = func(o *server.Options) {
 			o.PeerTimeout = 12 * time.Second
 			switch o.ID.String() {
 			case "a":
-				o.Net = apart{o.Net, c.addrs[2].Addr}
+				o.Net = apart{o.Net, c.Addrs[2].Addr}
 			case "c":
-				o.Net, o.Volumes, o.Unlisted = apart{o.Net, c.addrs[0].Addr}, nil, o.Volumes
+				o.Net, o.Volumes, o.Unlisted = apart{o.Net, c.Addrs[0].Addr}, nil, o.Volumes
 			}
 		}
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1)
 		for _, i := range []int{0, 2} {
-			for deadline := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
-				st, there := c.survey(i)
+			for deadline := time.Now().Add(servertest.Timeout); ; time.Sleep(100 * time.Millisecond) {
+				st, there := survey(c, i)
 				if there == "a b c" && strings.HasPrefix(st.Servers[0].Reason, "no link to c") && st.ClusterVolumes[0].State == client.StateHealthy {
 					break
 				}

@@ -1,0 +1,125 @@
+package admin_test
+
+import (
+	"bytes"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+)
+
+func TestStatusShowsEveryServersPosition(t *testing.T) {
+	c := servertest.NewCluster(t, 3, servertest.Patient)
+	c.Start(0, 1, 2)
+	cl := c.Connect(0, "db1")
+	for n := range 10 {
+		cl.Write(int64(n*4096), bytes.Repeat([]byte("x"), 4096))
+	}
+	c.AwaitHealthy(0, 1, 2)
+	st, code := servertest.Ask[client.Status](t, c.Servers[0], "GET", "/v1/status", "")
+	if code != http.StatusOK || st.Cluster != "lab" || st.Server != "a" || len(st.Volumes) != 1 {
+		t.Fatalf("status %d: %+v", code, st)
+	}
+	v := st.Volumes[0]
+	if v.Role != "master" || v.Epoch != "1.a" || v.Last < 11 || v.Committed != v.Last || v.Holder != "db1" || v.Master != "a" ||
+		strings.Join(v.InSync, "") != "abc" || v.SizeBytes != servertest.VolumeSize || v.JournalBytes == 0 || v.OnDegraded != "suspend" {
+		t.Errorf("volume: %+v", v)
+	}
+	if len(v.Clients) != 1 || v.Clients[0].Identity != "db1" || v.Clients[0].Writes != 10 {
+		t.Errorf("clients: %+v", v.Clients)
+	}
+	if len(v.Peers) != 2 || v.Peers[0].Server != "b" || v.Peers[0].State != "live" || !v.Peers[0].InSync {
+		t.Errorf("peers: %+v", v.Peers)
+	}
+}
+
+func TestStatusShowsVerifyProgress(t *testing.T) {
+	c := servertest.NewCluster(t, 1, nil)
+	c.Start(0)
+	v := c.Servers[0].Volume("vol0")
+	w := v.BeginWork("verify", 1000)
+	w.Reach(400)
+	other := v.BeginWork("init", 2000)
+	st, _ := servertest.Ask[client.Status](t, c.Servers[0], "GET", "/v1/status", "")
+	if got := st.Volumes[0].Work; got == nil || got.What != "init" || got.DoneBytes != 0 || got.TotalBytes != 2000 || got.LeftSeconds != 0 {
+		t.Errorf("work: %+v", got)
+	}
+	w.End() // not the one that is shown
+	other.Reach(3000)
+	st, _ = servertest.Ask[client.Status](t, c.Servers[0], "GET", "/v1/status", "")
+	if got := st.Volumes[0].Work; got == nil || got.DoneBytes != 2000 {
+		t.Errorf("work: %+v", got)
+	}
+	other.End()
+	if st, _ = servertest.Ask[client.Status](t, c.Servers[0], "GET", "/v1/status", ""); st.Volumes[0].Work != nil {
+		t.Errorf("work that has ended: %+v", st.Volumes[0].Work)
+	}
+}
+
+func TestCommandsAreAnsweredOrRefusedWithTheWayOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// A promotion leaves out a server that does not answer in time, but waits for its lease.
+		c := servertest.NewMemCluster(t, 3, func(o *server.Options) { o.PeerTimeout = 4 * time.Second })
+		c.Start(0, 1, 2)
+		c.Connect(0, "client").Write(0, []byte("x"))
+		c.AwaitHealthy(0, 1, 2)
+		dry, code := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promote", `{"dry_run":true}`)
+		if code != http.StatusOK || !dry.Allowed || !dry.Graceful || dry.Candidate != "b" || len(dry.Servers) != 3 {
+			t.Errorf("dry run %d: %+v", code, dry)
+		}
+		for _, q := range []struct{ server, path, body, code string }{
+			{"0", "promote", `{"no_such_key":1}`, "bad-request"},
+			{"0", "forget", `{"server":"NO ID"}`, "bad-request"},
+			{"0", "forget", `{"server":"a"}`, "refused"},
+			{"0", "resolve", `{"keep":"NO ID"}`, "bad-request"},
+			{"0", "resolve", `{"keep":"a"}`, "refused"},
+			{"0", "resize", `{"size_bytes":1000}`, "bad-request"},
+			{"0", "resize", `{"size_bytes":512}`, "refused"},
+			{"0", "set", `{"on_degraded":"perhaps"}`, "bad-request"},
+			{"0", "set", `{"keep_bytes":-1}`, "bad-request"},
+			{"0", "verify", `{"from":"a"}`, "bad-request"},
+		} {
+			e, status := servertest.Ask[client.CommandError](t, c.Servers[q.server[0]-'0'], "POST", "/v1/volumes/vol0/"+q.path, q.body)
+			if e.Code != q.code || e.Text == "" || status < 400 {
+				t.Errorf("%s %s at %s: got %d %+v, want code %s", q.path, q.body, q.server, status, e, q.code)
+			}
+		}
+		c.Kill(0)
+		rep, _ := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promote", `{"dry_run":true}`)
+		if rep.Graceful || len(rep.Servers) != 3 || rep.InSync == nil || rep.Warning != "" {
+			t.Errorf("dry run without the master: %+v", rep)
+		}
+		done, code := servertest.Ask[client.PromoteReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/promote", `{"old_master_dead":true}`)
+		if code != http.StatusOK || !done.Allowed || done.Epoch == "" || strings.Join(done.InSync, "") != "bc" ||
+			!strings.HasPrefix(done.Warning, "a must not be promoted") {
+			t.Errorf("promote %d: %+v", code, done)
+		}
+	})
+}
+
+func TestMetricsAndEvents(t *testing.T) {
+	c := servertest.NewCluster(t, 1, nil)
+	c.Start(0)
+	c.Connect(0, "client").Write(0, []byte("x"))
+	rec := httptest.NewRecorder()
+	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	for _, want := range []string{
+		`blockrepl_volume_state{cluster="lab",state="healthy",volume="vol0"} 1`,
+		`blockrepl_volume_master{cluster="lab",volume="vol0"} 1`,
+		`blockrepl_volume_number{cluster="lab",volume="vol0",what="last"} 3`,
+	} {
+		if !strings.Contains(rec.Body.String(), want) {
+			t.Errorf("metrics lack %s", want)
+		}
+	}
+	events, _ := servertest.Ask[[]client.StateChange](t, c.Servers[0], "GET", "/v1/events", "")
+	if len(events) == 0 || events[0].Volume != "vol0" || events[0].Text == "" {
+		t.Errorf("events: %+v", events)
+	}
+}

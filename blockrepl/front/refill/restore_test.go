@@ -1,0 +1,46 @@
+package refill_test
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+)
+
+// The volume grew behind the newest base: the size that a restore needs is named before anything is read.
+func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	with := func(o *server.Options) {
+		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}
+	}
+	servertest.InBubble(t, 1, with, func(t *testing.T, c *servertest.Cluster) {
+		c.Volume.Size = 4 << 20
+		c.Start(0)
+		c.Connect(0, "db1").Write(0, []byte("1"))
+		c.AwaitArchive(0)
+		if _, err := resize(c, 0, 8<<20, false); err != nil {
+			t.Fatal(err)
+		}
+		if st := c.AwaitArchive(0); st.Bases != 1 {
+			t.Fatalf("%+v, want one base, from before", st)
+		}
+	})
+	servertest.InBubble(t, 1, func(o *server.Options) { o.Rand = rand.Uint64 }, func(t *testing.T, c *servertest.Cluster) {
+		c.Volume.Size = 4 << 20
+		c.Start(0)
+		c.AwaitHealthy(0)
+		for _, dry := range []bool{true, false} {
+			_, err := refill.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.String()}, DryRun: dry})
+			if err == nil || !strings.Contains(err.Error(), "blockrepl resize vol0 8388608") {
+				t.Errorf("restore, dry %v: %v; want the size that it needs", dry, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// A device that grew was zeroed for minutes, in which nothing was applied, and nothing
+// said so.
+func TestStatusShowsZeroingProgress(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	c.start(0)
+	progress, end := c.servers[0].Volume("vol0").growing()
+	shown := func() *client.WorkStatus {
+		st, _ := ask[client.Status](t, c.servers[0], "GET", "/v1/status", "")
+		return st.Volumes[0].Work
+	}
+	if got := shown(); got != nil {
+		t.Errorf("before there is anything to zero: %+v", got)
+	}
+	for _, done := range []int64{0, 400} {
+		progress(done, 1000)
+		if got := shown(); got == nil || got.What != "resize" || got.DoneBytes != done || got.TotalBytes != 1000 {
+			t.Errorf("work: %+v, want resize: %d of 1000", got, done)
+		}
+	}
+	end()
+	if got := shown(); got != nil {
+		t.Errorf("work that has ended: %+v", got)
+	}
+}
+
+// Bug: promoting the current master was refused, which broke scripts.
+func TestPromoteOfTheMasterIsAnsweredByTheReport(t *testing.T) {
+	c := newCluster(t, 3, patient)
+	c.start(0, 1, 2)
+	c.connect(0, "client").write(0, []byte("x"))
+	c.awaitHealthy(0, 1, 2)
+	promote := func(body string) client.PromoteReport {
+		t.Helper()
+		rep, code := ask[client.PromoteReport](t, c.servers[0], "POST", "/v1/volumes/vol0/promote", body)
+		if code != http.StatusOK || rep.Candidate != "a" || len(rep.Servers) != 3 {
+			t.Errorf("promote %s: %d %+v", body, code, rep)
+		}
+		return rep
+	}
+	for _, body := range []string{`{}`, `{"dry_run":true}`} {
+		if rep := promote(body); !rep.Already || !rep.Allowed || rep.Epoch != "1.a" || strings.Join(rep.InSync, "") != "abc" || rep.Warning != "" {
+			t.Errorf("promote %s: %+v", body, rep)
+		}
+	}
+	c.vol(0).freeSpace.Missing(space.InJournal, journal.ErrNoSpace)
+	c.await(0, "promote says that the disk is full", func(VolumeStatus) bool {
+		rep := promote(`{}`)
+		if rep.Already || rep.Allowed {
+			t.Errorf("promote with a full disk: %+v", rep)
+		}
+		return strings.Contains(rep.Reason, "no room for the journal") // once the next look has found space
+	})
+	c.vol(0).freeSpace.Found(space.InJournal)
+	c.kill(2)
+	c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+	if rep := promote(`{}`); rep.Already || rep.Allowed || !strings.Contains(rep.Reason, "writes are blocked, waiting for c") || !strings.Contains(rep.Reason, "blockrepl forget vol0 c") {
+		t.Errorf("promote while writes wait: %+v", rep)
+	}
+}
+
+// A volume whose loop hangs, as on a disk that does not answer, kept commands without
+// any answer: even the timeout of one waited for the state to name the way out.
+func TestCommandsOfAHungVolumeAreAnswered(t *testing.T) {
+	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
+		c.start(0)
+		c.awaitHealthy(0)
+		hung, goOn := make(chan struct{}), make(chan struct{})
+		c.vol(0).in.call(func() { close(hung); <-goOn })
+		<-hung
+		defer close(goOn)
+		for what, body := range map[string]string{
+			"promote": `{}`, "forget": `{"server":"b"}`, "resolve": `{"keep":"a"}`, "resize": `{"size_bytes":512}`, "set": `{}`,
+			"verify": `{}`, "init": `{"content":"keep"}`, "drop": `{}`,
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*commandTimeout)
+			defer cancel()
+			if _, err := command[any](ctx, c.vol(0), what, body); err == nil || ctx.Err() != nil {
+				t.Errorf("%s: %v; the asker has gone: %v", what, err, ctx.Err())
+			}
+		}
+	})
+}

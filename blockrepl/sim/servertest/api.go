@@ -1,0 +1,63 @@
+package servertest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
+var apis sync.Map
+
+// APIOf returns the server's API, and installs it on first use.
+func APIOf(s *server.Server) *admin.API {
+	api, ok := apis.Load(s)
+	if !ok {
+		api, _ = apis.LoadOrStore(s, admin.New(s, admin.Options{}))
+	}
+	return api.(*admin.API)
+}
+
+// Command sends a command for v to the admin API of its server.
+func Command[Report any](ctx context.Context, v *server.Volume, what, body string) (report Report, err error) {
+	rec := httptest.NewRecorder()
+	APIOf(ServerOf(v)).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
+	if rec.Code == http.StatusOK {
+		err = json.Unmarshal(rec.Body.Bytes(), &report)
+		return report, err
+	}
+	refusal := new(client.CommandError)
+	return report, errors.Join(json.Unmarshal(rec.Body.Bytes(), refusal), refusal)
+}
+
+// Ask sends a request to a server's admin handler and decodes the answer.
+func Ask[T any](t *testing.T, s *server.Server, method, path, body string) (T, int) {
+	t.Helper()
+	rec := httptest.NewRecorder()
+	APIOf(s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+	var out T
+	if err := json.Unmarshal(rec.Body.Bytes(), &out); err != nil {
+		t.Fatalf("%s %s answered %d %q: %v", method, path, rec.Code, rec.Body, err)
+	}
+	return out, rec.Code
+}
+
+// ServerOf returns the running server that has v.
+func ServerOf(v *server.Volume) *server.Server {
+	for key := range apis.Range {
+		if s := key.(*server.Server); slices.Contains(s.Volumes(), v) {
+			return s
+		}
+	}
+	panic("servertest: no running server has volume " + v.Name())
+}

@@ -1,0 +1,105 @@
+package servertest
+
+import (
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// inMemory makes a server's options those of a bubble.
+func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
+	files := datadirtest.Files{FS: fs}
+	r := rand.New(rand.NewPCG(seed, uint64(o.ID[0])))
+	var mu sync.Mutex
+	o.Files, o.Net = files, n
+	o.Clock = virtualClock
+	o.Rand = func() uint64 {
+		mu.Lock()
+		defer mu.Unlock()
+		return r.Uint64()
+	}
+	o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+		j.FS, j.MemTableBytes, j.ReserveBytes = fs, 1<<20, -1
+		return journal.Open(j)
+	}
+	o.OpenImage = func(i image.Options) (*image.Image, error) {
+		i.OpenFile = func() (image.File, error) { return files.Image(i.Path) }
+		i.Size = max(i.Size, 512) // a real file reports its own size
+		return image.Open(i)
+	}
+}
+
+// InBubble calls f with a cluster of n servers, none of them started, in a bubble of its
+// own: time passes there only when everybody waits, so that no stall of the machine crosses
+// a short timeout.
+func InBubble(t *testing.T, n int, change func(*server.Options), f func(t *testing.T, c *Cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := clusterOn(t, n, change, vfs.NewMem)
+		defer func() {
+			for i := range c.Servers {
+				c.Kill(i)
+			}
+		}()
+		f(t, c)
+	})
+}
+
+// NewMemCluster is NewCluster for a test in a bubble.
+func NewMemCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
+	c, _ := clusterOn(t, n, change, vfs.NewMem)
+	c.Volume.Size = VolumeSize
+	t.Cleanup(func() {
+		for i := range c.Servers {
+			c.Kill(i)
+		}
+	})
+	return c
+}
+
+// NewDiskCluster is NewMemCluster with real files, for a test that spoils or exchanges them. Real
+// calls of the disk take no time in a bubble.
+func NewDiskCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
+	c := NewMemCluster(t, n, change)
+	c.dir = t.TempDir()
+	mem := new(peertest.Net)
+	c.memory = func(o *server.Options) { o.Clock, o.Net = virtualClock, mem }
+	return c
+}
+
+// virtualClock is for Options.Clock in a bubble.
+func virtualClock() replica.Time { return replica.Time(time.Now().UnixNano()) }
+
+// MemCluster is a cluster for a bubble, and the disks of its servers. They can lose their power, which makes
+// them slow: each fsync copies the whole file.
+func MemCluster(t *testing.T, n int, change func(*server.Options)) (*Cluster, []*vfs.MemFS) {
+	return clusterOn(t, n, change, vfs.NewCrashableMem)
+}
+
+func clusterOn(t *testing.T, n int, change func(*server.Options), newDisk func() *vfs.MemFS) (*Cluster, []*vfs.MemFS) {
+	mem := new(peertest.Net)
+	c := &Cluster{T: t, Servers: make([]*server.Server, n), Volume: server.VolumeOptions{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+	var disks []*vfs.MemFS
+	for _, id := range []string{"a", "b", "c", "d"}[:n] {
+		c.Addrs = append(c.Addrs, server.ServerAddr{ID: mustID(id), Addr: id})
+		c.Volume.Servers = append(c.Volume.Servers, mustID(id))
+		disks = append(disks, newDisk())
+	}
+	dir := t.TempDir() // empty, except for real files that a test's options open
+	c.memory = func(o *server.Options) {
+		o.DataDir = dir
+		inMemory(o, disks[o.ID[0]-'a'], mem, 1)
+	}
+	c.Change = change
+	return c, disks
+}

@@ -1,0 +1,366 @@
+// Package servertest runs a cluster of real servers in one process, for the tests of the packages that use a
+// server or that a server uses. It sees a server only through its exported methods and its admin API.
+package servertest
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"go.uber.org/goleak"
+)
+
+// Cluster is some servers of one process, over loopback, with real journals and
+// images in temporary directories.
+type Cluster struct {
+	T       *testing.T
+	dir     string
+	Addrs   []server.ServerAddr
+	Volume  server.VolumeOptions  // configured on every server
+	Servers []*server.Server      // nil: not running
+	Change  func(*server.Options) // adjusts the options at each start; may be nil
+	memory  func(*server.Options) // before Change, in a bubble (bubble.go)
+	images  sync.Map              // *image.Image by server index
+}
+
+const (
+	// VolumeSize is the default size of the volume, in bytes.
+	VolumeSize = 16 << 20
+	// Timeout ends a hung test. It is less than the io timeout, and more than anything takes
+	// on a machine that has little time for a test.
+	Timeout = 45 * time.Second
+)
+
+// NewCluster returns a cluster of n servers, none of them started. The end of the test kills them.
+func NewCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
+	t.Helper()
+	t.Cleanup(func() { noneLeft(t) })
+	c := &Cluster{T: t, dir: t.TempDir(), Servers: make([]*server.Server, n), Change: change}
+	for i := range n {
+		id := record.MustServerID(string(rune('a' + i)))
+		c.Addrs = append(c.Addrs, server.ServerAddr{ID: id, Addr: freeAddr(t)})
+	}
+	c.Volume = server.VolumeOptions{Name: "vol0", Size: VolumeSize, OnDegraded: roster.Suspend}
+	for _, a := range c.Addrs {
+		c.Volume.Servers = append(c.Volume.Servers, a.ID)
+	}
+	t.Cleanup(func() {
+		for i := range c.Servers {
+			c.Kill(i)
+		}
+	})
+	return c
+}
+
+// noneLeft waits until the goroutines of a test have ended. goleak itself gives the last
+// ones less than half a second for that.
+func noneLeft(t *testing.T) {
+	t.Helper()
+	idle := []goleak.Option{goleak.IgnoreTopFunction("net/http.(*persistConn).readLoop"), goleak.IgnoreTopFunction("net/http.(*persistConn).writeLoop")}
+	deadline := time.Now().Add(Timeout)
+	err := goleak.Find(idle...)
+	for err != nil && time.Now().Before(deadline) {
+		err = goleak.Find(idle...)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// Patient raises the peer timeout, so that a stalled machine does not make a server look silent.
+func Patient(o *server.Options) { o.PeerTimeout = 12 * time.Second }
+
+// freeAddr returns an unused loopback address. A restarted server must find it still unused, so each process
+// has a host address of its own, and the ports are below those of outgoing connections.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	const first, ports = 11000, 1000
+	pid := os.Getpid()
+	for range ports {
+		addr := fmt.Sprintf("127.%d.%d.%d:%d", 1+pid>>16, pid>>8&255, pid&255, first+portNext.Add(1)%ports)
+		if ln, err := net.Listen("tcp", addr); err == nil {
+			ln.Close()
+			return addr
+		}
+	}
+	t.Fatal("no free port")
+	return ""
+}
+
+var portNext atomic.Int64
+
+// testLog writes a server's log to the test's.
+type testLog struct{ t *testing.T }
+
+func (l testLog) Write(p []byte) (int, error) {
+	l.t.Log(string(bytes.TrimSpace(p)))
+	return len(p), nil
+}
+
+// Options returns the options of server i.
+func (c *Cluster) Options(i int) server.Options {
+	o := server.Options{
+		Cluster: "lab", ID: c.Addrs[i].ID, DataDir: filepath.Join(c.dir, c.Addrs[i].ID.String()),
+		Peers: c.Addrs[i].Addr, Servers: c.Addrs, Volumes: []server.VolumeOptions{c.Volume},
+		PeerTimeout: time.Second, Version: "test",
+		Logger: slog.New(slog.NewTextHandler(testLog{c.T}, nil)).With("at", c.Addrs[i].ID.String()),
+		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
+			o.MemTableBytes, o.ReserveBytes = 4<<20, -1
+			return journal.Open(o)
+		},
+	}
+	if c.memory != nil {
+		c.memory(&o)
+	}
+	if c.Change != nil {
+		c.Change(&o)
+	}
+	return o
+}
+
+// Start starts servers, each with its admin API.
+func (c *Cluster) Start(which ...int) {
+	c.T.Helper()
+	for _, i := range which {
+		o := c.Options(i)
+		c.watchImage(i, &o)
+		s, err := server.NewServer(o)
+		if err != nil {
+			c.T.Fatalf("NewServer %d: %v", i, err)
+		}
+		if err := s.Start(context.Background()); err != nil {
+			c.T.Fatalf("Start %d: %v", i, err)
+		}
+		APIOf(s)
+		c.Servers[i] = s
+	}
+}
+
+// watchImage makes server i record the image of the cluster's volume when it opens it.
+func (c *Cluster) watchImage(i int, o *server.Options) {
+	open, path := o.OpenImage, cmp.Or(c.Volume.Image, datadir.ImageFile(o.DataDir, c.Volume.Name))
+	if open == nil {
+		open = image.Open
+	}
+	o.OpenImage = func(opt image.Options) (*image.Image, error) {
+		img, err := open(opt)
+		if err == nil && opt.Path == path {
+			c.images.Store(i, img)
+		}
+		return img, err
+	}
+}
+
+// Image returns the open image of the volume on server i.
+func (c *Cluster) Image(i int) *image.Image {
+	c.T.Helper()
+	img, ok := c.images.Load(i)
+	if !ok {
+		c.T.Fatalf("server %s has opened no image", c.Addrs[i].ID)
+	}
+	return img.(*image.Image)
+}
+
+// Kill ends a server without handover, drain or checkpoint.
+func (c *Cluster) Kill(i int) {
+	c.T.Helper()
+	s := c.Servers[i]
+	c.Servers[i] = nil
+	if s == nil {
+		return
+	}
+	defer apis.Delete(s)
+	if err := s.Close(); err != nil && !errors.Is(err, journal.ErrFailed) {
+		c.T.Errorf("Close %d: %v", i, err)
+	}
+}
+
+// Stop ends a server gracefully.
+func (c *Cluster) Stop(i int, handover bool) {
+	c.T.Helper()
+	s := c.Servers[i]
+	c.Servers[i] = nil
+	defer apis.Delete(s)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+	if err := s.Stop(ctx, handover); err != nil {
+		c.T.Errorf("Stop %d: %v", i, err)
+	}
+}
+
+// Vol returns the volume on server i.
+func (c *Cluster) Vol(i int) *server.Volume { return c.Servers[i].Volume(c.Volume.Name) }
+
+// Status returns the volume's status on server i. It asks again if the loop does not answer in time, as on a
+// stalled machine.
+func (c *Cluster) Status(i int) client.VolumeStatus {
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+	api, v := APIOf(c.Servers[i]), c.Vol(i)
+	for {
+		st, _ := api.Volume(ctx, v.Name())
+		if st.UUID != "" || ctx.Err() != nil {
+			return st
+		}
+		if _, err := v.View(ctx); errors.Is(err, server.ErrStopped) {
+			return st
+		}
+	}
+}
+
+// Await waits until server i's status satisfies ok.
+func (c *Cluster) Await(i int, what string, ok func(client.VolumeStatus) bool) client.VolumeStatus {
+	c.T.Helper()
+	deadline := time.Now().Add(Timeout)
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		st := c.Status(i)
+		if ok(st) {
+			return st
+		}
+		if time.Now().After(deadline) {
+			c.T.Fatalf("server %s never got to: %s; it is %s %s at %d/%d/%d: %s", c.Addrs[i].ID, what, st.Role, st.State, st.Last, st.Committed, st.Applied, st.Reason+fmt.Sprintf(" checkpoint %d first %d", st.Checkpoint, st.FirstKept))
+		}
+		<-tick.C
+	}
+}
+
+// AwaitHealthy waits until the volume is healthy on these servers.
+func (c *Cluster) AwaitHealthy(which ...int) {
+	c.T.Helper()
+	for _, i := range which {
+		c.Await(i, "healthy", func(s client.VolumeStatus) bool { return s.State == client.StateHealthy })
+	}
+}
+
+// Conn is a client of a test: its calls wait for the outcome.
+type Conn struct {
+	*server.Conn
+	c *Cluster
+}
+
+// Connect attaches a client to server i.
+func (c *Cluster) Connect(i int, identity string) *Conn {
+	return c.ConnectAs(i, server.ClientInfo{Identity: identity})
+}
+
+// ConnectAs is like Connect, with all of a client's options.
+func (c *Cluster) ConnectAs(i int, info server.ClientInfo) *Conn {
+	c.T.Helper()
+	tc := &Conn{c: c}
+	info.Addr = "test"
+	ctx, cancel := context.WithCancel(context.Background())
+	c.T.Cleanup(cancel)
+	late := time.AfterFunc(Timeout, cancel)
+	defer late.Stop()
+	var err error
+	if tc.Conn, err = c.Vol(i).Connect(ctx, info); err != nil {
+		c.T.Fatalf("Connect to %s: %v", c.Addrs[i].ID, err)
+	}
+	return tc
+}
+
+// begin submits one change; its end comes over the channel.
+func (tc *Conn) begin(kind server.OpKind, off int64, data []byte, n int64) <-chan error {
+	done := make(chan error, 1)
+	w := &server.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
+	if kind == server.OpWrite {
+		w.Data, w.Len = tc.Alloc(len(data)), int64(len(data))
+		copy(w.Data, data)
+	}
+	tc.Submit(context.Background(), w)
+	return done
+}
+
+// Change submits one change and waits for its end.
+func (tc *Conn) Change(kind server.OpKind, off int64, data []byte, n int64) error {
+	select {
+	case err := <-tc.begin(kind, off, data, n):
+		return err
+	case <-time.After(Timeout):
+		return fmt.Errorf("no answer in %v", Timeout)
+	}
+}
+
+// Write fails the test unless the write succeeds.
+func (tc *Conn) Write(off int64, data []byte) {
+	tc.c.T.Helper()
+	if err := tc.Change(server.OpWrite, off, data, 0); err != nil {
+		tc.c.T.Fatalf("write %d bytes at %d: %v", len(data), off, err)
+	}
+}
+
+// Read fails the test unless the read succeeds.
+func (tc *Conn) Read(off int64, n int) []byte {
+	tc.c.T.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+	p := make([]byte, n)
+	if err := tc.ReadAt(ctx, p, off); err != nil {
+		tc.c.T.Fatalf("read %d bytes at %d: %v", n, off, err)
+	}
+	return p
+}
+
+// Noise returns n bytes that do not compress.
+func Noise(r *rand.Rand, n int) []byte {
+	p := make([]byte, 0, n+8)
+	for len(p) < n {
+		p = binary.LittleEndian.AppendUint64(p, r.Uint64())
+	}
+	return p[:n:n]
+}
+
+// Seeded gives a generator whose seed the test's log names.
+func Seeded(t *testing.T) *rand.Rand {
+	seed := rand.Uint64()
+	t.Logf("seed %d", seed)
+	return rand.New(rand.NewPCG(seed, seed))
+}
+
+// EqualImages waits until the servers have applied the same, then compares.
+func (c *Cluster) EqualImages(which ...int) {
+	c.T.Helper()
+	st := c.Status(which[0])
+	for _, i := range which {
+		c.Await(i, fmt.Sprintf("applied %d", st.Committed), func(s client.VolumeStatus) bool { return s.Applied >= st.Committed && s.Last == s.Applied })
+	}
+	var first []uint64
+	for _, i := range which {
+		img := c.Image(i)
+		got, err := img.HashBlocks(nil, 0, img.Size(), 64<<10)
+		if err != nil {
+			c.T.Fatal(err)
+		}
+		if first == nil {
+			first = got
+		}
+		for b := range got {
+			if got[b] != first[b] {
+				c.T.Fatalf("images of %s and %s differ in block %d", c.Addrs[which[0]].ID, c.Addrs[i].ID, b)
+			}
+		}
+	}
+}
+
+func mustID(s string) record.ServerID { return record.MustServerID(s) }

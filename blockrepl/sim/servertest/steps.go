@@ -1,0 +1,182 @@
+package servertest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// AwaitArchive waits until the archive has a base and all committed records.
+func (c *Cluster) AwaitArchive(i int) *client.ArchiveStatus {
+	c.T.Helper()
+	var st *client.ArchiveStatus
+	c.Await(i, "in the archive", func(v client.VolumeStatus) bool {
+		st = c.Vol(i).Archived()
+		return st != nil && st.Number == v.Committed && st.Bases > 0 && st.Failure == ""
+	})
+	return st
+}
+
+// Promote promotes server i. A refusal is an error.
+func (c *Cluster) Promote(i int, p replica.Promote) (client.PromoteReport, error) {
+	c.T.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+	rep, err := Command[client.PromoteReport](ctx, c.Vol(i), "promote",
+		fmt.Sprintf(`{"dry_run":%t,"old_master_dead":%t,"accept_loss":%t}`, p.DryRun, p.OldMasterDead, p.AcceptLoss))
+	if err == nil && !rep.Allowed {
+		err = errors.New(rep.Reason)
+	}
+	return rep, err
+}
+
+// Forget excludes a server that is stopped: where server i has not noticed that yet, it would count as a
+// slow one, and stay out for long.
+func (c *Cluster) Forget(i int, name string, force bool) error {
+	if gone := slices.IndexFunc(c.Addrs, func(a server.ServerAddr) bool { return a.ID == mustID(name) }); gone >= 0 && c.Servers[gone] == nil {
+		c.Await(i, "know that "+name+" is down", func(s client.VolumeStatus) bool {
+			return !slices.ContainsFunc(s.Peers, func(p client.PeerStatus) bool { return p.Server == name && p.State != "down" })
+		})
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+	_, err := c.Vol(i).Command(ctx, func(id uint64) replica.Event {
+		return replica.Forget{ID: id, Server: mustID(name), Force: force}
+	})
+	return err
+}
+
+// ConnectTo attaches a client to another volume of server i.
+func (c *Cluster) ConnectTo(i int, volume string) *Conn {
+	c.T.Helper()
+	first := c.Volume.Name
+	c.Volume.Name = volume
+	defer func() { c.Volume.Name = first }()
+	return c.Connect(i, "client")
+}
+
+// Bookmark takes a bookmark through server i.
+func (c *Cluster) Bookmark(i int, name string) {
+	c.T.Helper()
+	if _, err := c.Vol(i).Command(c.T.Context(), func(id uint64) replica.Event {
+		return replica.Bookmark{ID: id, Bookmark: writers.Bookmark{Name: name}}
+	}); err != nil {
+		c.T.Fatalf("bookmark %s by way of %s: %v", name, c.Addrs[i].ID, err)
+	}
+}
+
+// apiTransport delivers a client's requests to a server's API.
+type apiTransport struct{ *admin.API }
+
+func (a apiTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	rec := httptest.NewRecorder()
+	a.ServeHTTP(rec, r.Clone(r.Context()))
+	return rec.Result(), nil
+}
+
+// Operator returns an admin client of server i.
+func (c *Cluster) Operator(i int) *client.Client {
+	return client.NewWithTransport("test", apiTransport{APIOf(c.Servers[i])})
+}
+
+// filter shows every request between servers to see, which returns false to hide the route.
+func (c *Cluster) filter(see func(*http.Request) bool) {
+	for _, s := range c.Servers {
+		api := APIOf(s)
+		s.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if see(r) {
+				api.ServeHTTP(w, r)
+			} else {
+				http.NotFound(w, r)
+			}
+		}))
+	}
+}
+
+// Before runs do once, before the first request whose path ends in step. Paths that contain hidden get no answer
+// but "not found".
+func (c *Cluster) Before(step string, do func(), hidden ...string) {
+	var done atomic.Bool
+	c.T.Cleanup(func() {
+		if !done.Load() {
+			c.T.Errorf("no step %s was seen", step)
+		}
+	})
+	c.filter(func(r *http.Request) bool {
+		if strings.HasSuffix(r.URL.Path, "/"+step) && !done.Swap(true) {
+			do()
+		}
+		return !slices.ContainsFunc(hidden, func(part string) bool { return strings.Contains(r.URL.Path, part) })
+	})
+}
+
+// Must reports a call's error.
+func (c *Cluster) Must(_ any, err error) {
+	c.T.Helper()
+	if err != nil {
+		c.T.Error(err)
+	}
+}
+
+// PutDay writes a day's name into a volume, and takes a bookmark.
+func (c *Cluster) PutDay(volume, day, bookmark string) {
+	cl := c.ConnectTo(0, volume)
+	cl.Write(0, []byte(day))
+	cl.Leave()
+	cl.Close()
+	c.Must(c.Operator(0).Bookmark(c.T.Context(), volume, client.BookmarkRequest{Name: bookmark}))
+}
+
+// WantDay checks on server i what PutDay wrote.
+func (c *Cluster) WantDay(i int, volume, day string) {
+	c.T.Helper()
+	cl := c.ConnectTo(i, volume)
+	defer cl.Close()
+	if cl.Leave(); !bytes.Equal(cl.Read(0, len(day)), []byte(day)) {
+		c.T.Errorf("%s holds %q, want %q", volume, cl.Read(0, len(day)), day)
+	}
+}
+
+// PassName renames a volume to "moved", and gives its name to a new one.
+func (c *Cluster) PassName(name string, servers ...string) {
+	ctx := c.T.Context()
+	c.Must(c.Operator(0).Rename(ctx, name, client.RenameRequest{To: "moved"}))
+	c.Must(c.Operator(0).Create(ctx, name, client.CreateRequest{SizeBytes: c.Volume.Size, Servers: servers}))
+}
+
+// WantVolume compares the volume's content on all servers.
+func (c *Cluster) WantVolume(want []byte, which ...int) {
+	c.T.Helper()
+	for _, i := range which {
+		cl := c.ConnectAs(i, server.ClientInfo{Identity: "reader", ReadOnly: true})
+		if got := cl.Read(0, len(want)); !bytes.Equal(got, want) {
+			c.T.Errorf("server %s has other content", c.Addrs[i].ID)
+		}
+		cl.Close()
+	}
+	c.EqualImages(which...)
+}
+
+// AwaitLinks waits until each server has a link to each other one: also slaves, which
+// need none to be healthy.
+func (c *Cluster) AwaitLinks(which ...int) {
+	c.T.Helper()
+	for _, i := range which {
+		c.Await(i, "linked", func(client.VolumeStatus) bool {
+			s := c.Servers[i]
+			return len(s.Linked()) == len(s.Others())
+		})
+	}
+}

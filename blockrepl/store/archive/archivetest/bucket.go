@@ -1,0 +1,224 @@
+// Package archivetest has archive stores that fail on demand, for tests.
+package archivetest
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Faults describes how a store treats one server's calls. The integers are percentages of calls.
+type Faults struct {
+	Slow     time.Duration // upper bound of a call's latency, which reorders concurrent calls
+	ListLag  time.Duration // new objects are not listed for this long
+	Refuse   int           // the call fails without effect
+	NoReply  int           // the call takes effect, but fails
+	Hang     int           // the call times out; half of such writes take effect minutes later
+	Repeat   int           // the write takes effect again minutes later
+	NoChunks bool          // chunks are refused, so no base completes
+}
+
+type Object struct {
+	data []byte // never modified
+	time time.Time
+}
+
+func (o Object) tag() string {
+	if o.data == nil {
+		return ""
+	}
+	return fmt.Sprint(crc32.ChecksumIEEE(o.data))
+}
+
+// Bucket is an object store in memory, for tests in virtual time. Servers reach it through a Store each.
+type Bucket struct {
+	Versioned     bool // behaves like S3 rather than a directory
+	Unconditional bool // ignores If-Match
+	Logf          func(string, ...any)
+
+	mu      sync.Mutex // guards the fields below
+	Rand    *rand.Rand
+	Objects map[string]Object
+	faults  [3]Faults // by server
+	losses  int       // objects that were lost or damaged
+}
+
+// DelayMax bounds how long after its call a write can take effect.
+const DelayMax = 2 * time.Minute
+
+// At returns the connection of the server with that index.
+func (b *Bucket) At(server int) Store { return Store{b, server} }
+
+// Snapshot returns a faultless store with the current objects, and the number of losses so far.
+func (b *Bucket) Snapshot() (Store, int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return Store{Bucket: &Bucket{Rand: rand.New(rand.NewPCG(0, 0)), Objects: maps.Clone(b.Objects), Logf: func(string, ...any) {}}}, b.losses
+}
+
+// SetFaults sets the faults of the servers with these indexes.
+func (b *Bucket) SetFaults(f Faults, servers ...int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, i := range servers {
+		b.faults[i] = f
+	}
+}
+
+// Lose deletes the objects that pick selects from the sorted names containing dir.
+func (b *Bucket) Lose(dir string, pick func(names []string) []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(b.Objects)), func(name string) bool { return !strings.Contains(name, dir) })
+	if len(names) == 0 {
+		return
+	}
+	for _, name := range pick(names) {
+		b.Logf("the store loses %s", name)
+		delete(b.Objects, name)
+		b.losses++
+	}
+}
+
+// Store is one server's connection to a Bucket.
+type Store struct {
+	*Bucket
+	server int
+}
+
+// call runs op under the bucket's lock, subject to the server's faults. write names a call that changes the bucket.
+func (s Store) call(ctx context.Context, write string, op func() error) error {
+	s.mu.Lock()
+	f := s.faults[s.server]
+	hit := func(percent int) bool { return s.Rand.IntN(100) < percent }
+	refuse, noReply, hang, repeat, lands := hit(f.Refuse), hit(f.NoReply), hit(f.Hang), hit(f.Repeat), hit(50)
+	latency, delay := time.Duration(s.Rand.Int64N(int64(f.Slow)+1)), time.Duration(s.Rand.Int64N(int64(DelayMax)))
+	s.mu.Unlock()
+	apply := func(delayed bool) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		before := len(s.Objects)
+		err := op()
+		if delayed && len(s.Objects) < before && strings.Contains(write, "chunks/") { // a newer base may rely on it
+			s.losses++
+		}
+		if write != "" && err == nil && !strings.Contains(write, "locks/") {
+			s.Logf("%c: %s (delayed: %v)", 'a'+s.server, write, delayed)
+		}
+		return err
+	}
+	if refuse || f.NoChunks && strings.Contains(write, "chunks/") {
+		return errAway
+	}
+	if write != "" && (repeat || hang && lands) {
+		time.AfterFunc(delay, func() { _ = apply(true) })
+	}
+	if hang {
+		latency = 30 * time.Second // the real stores' timeout
+	}
+	if latency > 0 && !clock.Sleep(ctx, latency) {
+		return ctx.Err()
+	}
+	if hang {
+		return archive.ErrSilent
+	}
+	if err := apply(false); !noReply {
+		return err
+	}
+	return errAway
+}
+
+func (s Store) String() string { return "memory" }
+
+func (s Store) MayKeepVersions() bool { return s.Versioned }
+
+func (s Store) Put(ctx context.Context, name string, b []byte, once bool) error {
+	return s.call(ctx, "put "+name, func() error {
+		if _, ok := s.Objects[name]; ok && once {
+			return archive.ErrExists
+		}
+		s.Objects[name] = Object{b, time.Now()}
+		return nil
+	})
+}
+
+func (s Store) Swap(ctx context.Context, name string, b []byte, tag string) (string, error) {
+	return Object{data: b}.tag(), s.call(ctx, "swap "+name, func() error {
+		if !s.Unconditional && s.Objects[name].tag() != tag {
+			return archive.ErrExists
+		}
+		s.Objects[name] = Object{b, time.Now()}
+		return nil
+	})
+}
+
+func (s Store) Delete(ctx context.Context, name string) error {
+	return s.call(ctx, "delete "+name, func() error {
+		delete(s.Objects, name)
+		return nil
+	})
+}
+
+func (s Store) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
+	b, _, err := s.Load(ctx, name, bytesMax)
+	return b, err
+}
+
+func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, error) {
+	var o Object
+	err := s.call(ctx, "", func() error {
+		if o = s.Objects[name]; o.data == nil {
+			return archive.ErrMissing
+		}
+		return nil
+	})
+	return slices.Clone(o.data), o.tag(), err
+}
+
+// below lists the objects below dir at any depth, sorted by name.
+func (s Store) below(ctx context.Context, dir string) (list []archive.Object, err error) {
+	prefix := dir + "/"
+	err = s.call(ctx, "", func() error {
+		for name, o := range s.Objects {
+			if rest, ok := strings.CutPrefix(name, prefix); ok && time.Since(o.time) >= s.faults[s.server].ListLag {
+				list = append(list, archive.Object{Name: rest, Bytes: int64(len(o.data)), Time: o.time})
+			}
+		}
+		return nil
+	})
+	slices.SortFunc(list, func(a, b archive.Object) int { return strings.Compare(a.Name, b.Name) })
+	return list, err
+}
+
+func (s Store) List(ctx context.Context, dir string, visit func(archive.Object) error) error {
+	return s.ListAfter(ctx, dir, "", visit)
+}
+
+func (s Store) ListAfter(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
+	list, err := s.below(ctx, dir)
+	for _, o := range list {
+		if err == nil && o.Name > after && !strings.Contains(o.Name, "/") {
+			err = visit(o)
+		}
+	}
+	return err
+}
+
+func (s Store) Dirs(ctx context.Context, dir string) (dirs []string, err error) {
+	list, err := s.below(ctx, dir)
+	for _, o := range list {
+		if name, _, ok := strings.Cut(o.Name, "/"); ok {
+			dirs = append(dirs, name)
+		}
+	}
+	return slices.Compact(dirs), err
+}
