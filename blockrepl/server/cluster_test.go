@@ -97,7 +97,7 @@ func freeAddr(t testing.TB) string {
 
 // Ports below those that the kernel gives outgoing connections: one that dials a
 // port where nobody listens yet may be given that very port, and reach itself. Those of
-// cmd/blockrepl/e2e, which may run beside, begin behind them: a server that is started
+// cmd/blockrepl/e2e, which may run beside, begin after them: a server that is started
 // again must find its port free.
 const (
 	portFirst = 11000
@@ -163,7 +163,7 @@ func (c *cluster) kill(i int) {
 	}
 }
 
-// stop ends a server in order.
+// stop ends a server gracefully.
 func (c *cluster) stop(i int, handover bool) {
 	c.t.Helper()
 	s := c.servers[i]

@@ -38,14 +38,14 @@ func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 		c.awaitHealthy(0, 1)
 		c.kill(1)
 		v := c.vol(0)
-		goOn := make(chan struct{})
+		resume := make(chan struct{})
 		ctx := &second{Context: t.Context(), f: func() {
 			hung := make(chan struct{})
-			v.in.call(func() { close(hung); <-goOn })
+			v.in.call(func() { close(hung); <-resume })
 			<-hung
 		}}
 		got, err := command[client.ForgetReport](ctx, v, "forget", `{"server":"b","force":true}`)
-		close(goOn)
+		close(resume)
 		st := c.status(0)
 		if err != nil || got.Warning == "" {
 			t.Errorf("in sync are %v, so it was done; the result was %+v, %v", st.InSync, got, err)
@@ -89,14 +89,14 @@ func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 		c.start(0)
 		c.awaitHealthy(0)
 		v := c.vol(0)
-		goOn := make(chan struct{})
+		resume := make(chan struct{})
 		ctx := &second{Context: t.Context(), f: func() {
 			hung := make(chan struct{})
-			v.in.call(func() { close(hung); <-goOn })
+			v.in.call(func() { close(hung); <-resume })
 			<-hung
 		}}
 		got, err := command[client.SetReport](ctx, v, "set", `{"on_degraded":"continue"}`)
-		close(goOn)
+		close(resume)
 		if err != nil || got.OnDegraded != "continue" {
 			t.Errorf("the result was %+v, %v; status says %s", got, err, c.status(0).OnDegraded)
 		}

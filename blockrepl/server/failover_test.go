@@ -192,7 +192,7 @@ func TestOptionsOfAVolumeChangeOnAllServersAndStay(t *testing.T) {
 		}
 		c.await(1, "aware of the new options", func(s VolumeStatus) bool { return s.OnDegraded == "continue" && s.KeepBytes == 12345678 })
 		c.kill(1)
-		cl.write(4096, noise(r, 4096)) // goes on alone
+		cl.write(4096, noise(r, 4096)) // continues alone
 		c.kill(0)
 		c.start(0, 1)
 		for i := range 2 {
@@ -363,7 +363,7 @@ func TestServerAwayWithinKeepCatchesUpUnderLoad(t *testing.T) {
 	c.equalImages(0, 1, 2)
 }
 
-// Reads waited, as writes do, until a server that was stopped in order was back.
+// Reads waited, as writes do, until a server that was stopped gracefully was back.
 func TestReadsContinueWhileAServerIsStoppedGracefully(t *testing.T) {
 	r := seeded(t)
 	inBubble(t, 3, nil, func(_ *testing.T, c *cluster) { // its last words must go out within leaveTimeout

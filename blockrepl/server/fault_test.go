@@ -259,7 +259,7 @@ func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
 				}
 				last := c.status(0).Last
 				waits := cl.begin(OpWrite, 4096, one, 0)
-				// Reads and changes that free room do not wait behind it.
+				// Reads and changes that free space do not wait behind it.
 				if err := cl.change(OpTrim, 8192, nil, 4096); err != nil {
 					t.Errorf("trim: %v", err)
 				}

@@ -67,7 +67,7 @@ func fileSystemOf(dir string) string {
 	return fmt.Sprint("device ", st.Dev)
 }
 
-// FullDisks returns the local disks that have no room for client writes, sorted by path.
+// FullDisks returns the local disks that have no free space for client writes, sorted by path.
 func (s *Server) FullDisks() (list []wire.Disk) {
 	s.full.mu.Lock()
 	defer s.full.mu.Unlock()

@@ -127,7 +127,7 @@ func (tc *testConn) fillUp(all *sync.WaitGroup, writers int, size int64) {
 	}
 }
 
-// stillness counts the looks at a volume of which the writes wait for room.
+// stillness counts the looks at a volume of which the writes wait for free space.
 type stillness struct {
 	last  uint64
 	looks int
@@ -181,7 +181,7 @@ func TestVolumesShareTheFreeSpaceOfAFileSystem(t *testing.T) {
 
 // Space was reserved for an image by a record's encoded bytes. Of compressible data
 // far more was committed than the image's file system could take before anybody looked at
-// it again: every server left the volume, and none came back before there was room.
+// it again: every server left the volume, and none came back before there was free space.
 func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
@@ -192,7 +192,7 @@ func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {
 		cl.fillUp(&all, 8, c.volume.Size)
 		var still stillness
 		c.await(0, "writes wait for room", func(VolumeStatus) bool { return still.full(c.vol(0)) })
-		// A trim gives room, and the writes go on by themselves.
+		// A trim frees space, and the writes continue by themselves.
 		if err := cl.change(OpTrim, 4<<20, nil, 64<<20); err != nil {
 			t.Fatalf("trim: %v", err)
 		}

@@ -74,7 +74,7 @@ func BenchmarkWriteBehindBookmark(b *testing.B) {
 	}
 }
 
-// BenchmarkReadPast reads the volume as it is, at a bookmark and at a moment behind it, in turn: N rounds.
+// BenchmarkReadPast reads the volume as it is, at a bookmark and at a moment after it, in turn: N rounds.
 func BenchmarkReadPast(b *testing.B) {
 	for _, replaced := range []struct {
 		name    string

@@ -39,7 +39,7 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 			countLines(o, "b", "counts on this one", &reported)
 		}
 		c.start(0, 1)
-		c.awaitHealthy(0, 1) // vol0 goes on
+		c.awaitHealthy(0, 1) // vol0 continues
 		v := c.servers[0].Volume("vol1")
 		named := func(s VolumeStatus) bool {
 			return strings.Contains(s.Peers[0].Reason, `volume "vol1" is not in the configuration of server b`)

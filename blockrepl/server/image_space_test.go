@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 )
 
-// An image whose file system was full although the last look had found room made its server
+// An image whose file system was full although the last look had found free space made its server
 // leave the volume until a restart.
 func TestChangesThatFindNoRoomInAnImageAreMadeAgain(t *testing.T) {
 	for i, name := range []string{"master", "slave"} {

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// Once an init had found no room, no later one worked: the image waited for the very
+// Once an init had found no free space, no later one worked: the image waited for the very
 // change that did not fit.
 func TestInitWorksAfterOneThatFoundNoRoom(t *testing.T) {
 	c := newCluster(t, 2, nil) // the other one is not there: nobody creates the volume

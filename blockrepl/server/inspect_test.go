@@ -23,11 +23,11 @@ type stuck struct {
 	*httptest.ResponseRecorder
 	once    sync.Once
 	reached chan struct{}
-	goOn    chan struct{}
+	resume  chan struct{}
 }
 
 func (s *stuck) Write(p []byte) (int, error) {
-	s.once.Do(func() { close(s.reached); <-s.goOn })
+	s.once.Do(func() { close(s.reached); <-s.resume })
 	return s.ResponseRecorder.Write(p)
 }
 
@@ -42,7 +42,7 @@ func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 		for i := range int64(64) {
 			w.write(i*65536, noise(r, 65536))
 		}
-		asker := &stuck{ResponseRecorder: httptest.NewRecorder(), reached: make(chan struct{}), goOn: make(chan struct{})}
+		asker := &stuck{ResponseRecorder: httptest.NewRecorder(), reached: make(chan struct{}), resume: make(chan struct{})}
 		ended := make(chan any, 1)
 		h := apiOf(c.servers[0])
 		go func() {
@@ -62,7 +62,7 @@ func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 				t.Errorf("Stop beside a journal show: %.300v", err)
 			}
 		}()
-		close(asker.goOn)
+		close(asker.resume)
 		if p := <-ended; p != nil {
 			t.Errorf("the asker's handler panicked: %.300v", p)
 		}

@@ -14,7 +14,7 @@ import (
 // link; b is the slave of a.
 func TestServerThatLiesIsCutOffWithTheReason(t *testing.T) {
 	const master, slave = 0, 1
-	next := func(v *Volume, rec *record.Record) *record.Record { // the record behind the last one of all
+	next := func(v *Volume, rec *record.Record) *record.Record { // the record after the last one of all
 		pos := v.log.Load().Last()
 		if rec.Volume.IsZero() {
 			rec.Volume = *v.published.uuid.Load()

@@ -46,7 +46,7 @@ func TestVerifyComparesABlockThatChangesOften(t *testing.T) {
 	})
 }
 
-// The image of a server that was stopped in order serves as a backup.
+// The image of a server that was stopped gracefully serves as a backup.
 func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := lingering(t)

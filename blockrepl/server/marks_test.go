@@ -310,7 +310,7 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 }
 
 // Each volume had two marks, one under its name from before it existed, and the file
-// has room for one: with more than 500 volumes some were left out.
+// has one slot: with more than 500 volumes some were left out.
 func TestVolumeHasOneMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)

@@ -17,7 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// keepRecords has servers fsync their images only when they are asked to, or stop in order.
+// keepRecords has servers fsync their images only when they are asked to, or stop gracefully.
 // A checkpoint comes checkpointEvery after the first write, and lets go of the records that
 // a test means to look at, or to damage. It is to be called before that write.
 func (c *cluster) keepRecords(which ...int) {
@@ -166,7 +166,7 @@ func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
 			c.spoil(1, seq, func(v []byte) { clear(v) })
 		}
 		c.start(1)
-		// More, if the master went on without it: that is a record, and its return another one.
+		// More, if the master continued without it: that is a record, and its return another one.
 		c.await(1, "applied", func(st VolumeStatus) bool { return st.Applied >= uint64(last) })
 		v := c.vol(1)
 		trimmed := make(chan record.Seq)

@@ -128,7 +128,7 @@ func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 	})
 }
 
-// With one server down the volume goes on under "continue", and so does a resize, by
+// With one server down the volume continues under "continue", and so does a resize, by
 // the operator's word that the absent one will be able to follow.
 func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -105,7 +105,7 @@ func putBackImage(t *testing.T, servers []int) {
 	if err := os.WriteFile(c.imagePath(last), noise(r, testSize), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // an orderly stop notes nothing of the wrong one
+	for range 2 { // a graceful stop notes nothing of the wrong one
 		c.start(last)
 		st := c.await(last, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
 		if !strings.Contains(st.Reason, "is not what it was") {

@@ -142,7 +142,7 @@ func TestImageThatComesLateLeavesTheOtherVolumesAloneAndIsOpened(t *testing.T) {
 	})
 }
 
-// The master of a volume whose image comes late goes on where it was, without a restart.
+// The master of a volume whose image comes late continues where it was, without a restart.
 func TestMasterWhoseImageComesLateLeadsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)

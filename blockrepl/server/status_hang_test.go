@@ -31,10 +31,10 @@ func TestMasterWithAHungImageReportsItAndCanBeReplaced(t *testing.T) {
 		cl := c.connect(0, "client")
 		cl.write(0, []byte("1"))
 		c.awaitHealthy(0, 1)
-		goOn := make(chan struct{})
-		release := sync.OnceFunc(func() { close(goOn) })
+		resume := make(chan struct{})
+		release := sync.OnceFunc(func() { close(resume) })
 		t.Cleanup(release)
-		hang := func() { <-goOn }
+		hang := func() { <-resume }
 		written.Store(&hang)
 		cl.write(0, []byte("2"))
 		hangs := func(s VolumeStatus) bool {
@@ -78,10 +78,10 @@ func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 		cl.write(0, []byte("1"))
 		c.awaitHealthy(0, 1)
 		c.equalImages(0, 1)
-		goOn := make(chan struct{})
-		release := sync.OnceFunc(func() { close(goOn) })
+		resume := make(chan struct{})
+		release := sync.OnceFunc(func() { close(resume) })
 		t.Cleanup(release)
-		hang := func() { <-goOn }
+		hang := func() { <-resume }
 		written.Store(&hang)
 		free.Store(replica.SpaceReserve + space.ImageReserve(0) + 2<<20)
 		one, done, sent := bytes.Repeat([]byte("1"), 64<<10), make(chan error, 64), 0

@@ -77,10 +77,10 @@ func TestCommandsOfAHungVolumeAreAnswered(t *testing.T) {
 	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
 		c.start(0)
 		c.awaitHealthy(0)
-		hung, goOn := make(chan struct{}), make(chan struct{})
-		c.vol(0).in.call(func() { close(hung); <-goOn })
+		hung, resume := make(chan struct{}), make(chan struct{})
+		c.vol(0).in.call(func() { close(hung); <-resume })
 		<-hung
-		defer close(goOn)
+		defer close(resume)
 		for what, body := range map[string]string{
 			"promote": `{}`, "forget": `{"server":"b"}`, "resolve": `{"keep":"a"}`, "resize": `{"size_bytes":512}`, "set": `{}`,
 			"verify": `{}`, "init": `{"content":"keep"}`, "drop": `{}`,

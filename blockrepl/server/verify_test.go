@@ -77,7 +77,7 @@ func TestVerifyRepairsNothingAcrossAnAcceptedLoss(t *testing.T) {
 		v := c.vol(1)
 		c.await(1, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
 		l := fakeMaster{v, func(q *wire.HashQuery) *wire.ExtentData {
-			lost := record.Seq(c.status(1).Last + 1) // the master went on without this server, and dies
+			lost := record.Seq(c.status(1).Last + 1) // the master continued without this server, and dies
 			c.kill(0)
 			if _, err := c.promote(1, replica.Promote{OldMasterDead: true, AcceptLoss: true}); err != nil {
 				t.Error(err)

@@ -46,7 +46,7 @@ func TestRenamedVolumeIsNotCreatedAgain(t *testing.T) {
 	}
 }
 
-// The table goes on naming the volume as before: nobody has corrected it yet.
+// The table still names the volume as before: nobody has corrected it yet.
 func TestVolumeIsRenamedUnderItsClients(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.start(0, 1, 2)

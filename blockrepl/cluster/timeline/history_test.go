@@ -73,7 +73,7 @@ func TestHistoryShowsEachMomentOfItsTime(t *testing.T) {
 	})
 }
 
-// Bug: after a short lack of room one could go back to no moment until the next automatic bookmark was due.
+// Bug: after a short lack of space one could go back to no moment until the next automatic bookmark was due.
 func TestHistoryResumesWhenThereIsRoomAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 2, nil)

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 )
 
-// The volume grew behind the newest base: the size that a restore needs is named before anything is read.
+// The volume grew after the newest base: the size that a restore needs is named before anything is read.
 func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	with := func(o *server.Options) {

@@ -93,7 +93,7 @@ func TestRollbackBringsABookmarkBackAndCanBeUndone(t *testing.T) {
 	})
 }
 
-// The master dies in the middle. Nobody is let in to a mixture, and the next master goes on.
+// The master dies in the middle. Nobody is let in to a mixture, and the next master continues.
 func TestRollbackOutlivesTheMaster(t *testing.T) {
 	for range 4 {
 		servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
@@ -134,7 +134,7 @@ func TestRollbackOutlivesTheMaster(t *testing.T) {
 	}
 }
 
-// Bug: a rollback began on a disk without room for its undo data, and no client was admitted until space was freed.
+// Bug: a rollback began on a disk without free space for its undo data, and no client was admitted until space was freed.
 func TestRollbackIsRefusedWhereAServerLacksRoom(t *testing.T) {
 	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
 		var free atomic.Int64 // on b's disk
