@@ -56,6 +56,22 @@ func (h *dockerHost) mount(id string) {
 	h.ask("Mount", id, `"Mountpoint":"`+h.mountPoint()+`/data"`)
 }
 
+// mountBeforeTheServerIsUp mounts as Docker does after a power cut: once, and too early.
+func (h *dockerHost) mountBeforeTheServerIsUp(id string) {
+	h.r.t.Helper()
+	h.server.kill()
+	var reply guestResult
+	answered := make(chan error, 1)
+	go func() {
+		answered <- h.r.m.ask("POST", "/unix?socket="+h.dir+".sock&path=/VolumeDriver.Mount", fmt.Sprintf(`{"Name": "data", "ID": %q}`, id), &reply)
+	}()
+	h.await("the mount waits", "grep -q 'mount waits' /run/nbd8.log")
+	h.server.start()
+	if err := <-answered; err != nil || !strings.Contains(reply.Output, `"Mountpoint"`) {
+		h.r.t.Fatalf("got %s, %v, want a mount", reply.Output, err)
+	}
+}
+
 // write and holds use a file in the directory that containers see.
 func (h *dockerHost) write(text string) {
 	h.r.t.Helper()
@@ -80,7 +96,7 @@ func (r *rig) mountDockerVolumes() {
 	const done, refused = "{}", "blockrepl docker release data"
 	one, two := r.startDockerHost("one", r.c.servers[0]), r.startDockerHost("two", r.c.servers[1])
 	one.ask("Create", "", done)
-	one.mount("db")
+	one.mountBeforeTheServerIsUp("db")
 	one.mount("db") // docker cp
 	one.write("first")
 
