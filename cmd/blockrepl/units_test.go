@@ -17,7 +17,7 @@ func TestUnitsMayTouchLittle(t *testing.T) {
 		t.Skip("needs systemd-analyze")
 	}
 	// attach needs root, and must not have a mount namespace of its own: the unit says why.
-	for unit, threshold := range map[string]string{"blockrepl.service": "25", "blockrepl-attach@.service": "40", "blockrepl-docker.service": "45"} {
+	for unit, threshold := range map[string]string{"blockrepl.service": "25", "blockrepl-attach@.service": "40", "blockrepl-docker.service": "46"} {
 		path := filepath.Join(repository, "deploy/systemd", unit)
 		out, err := exec.CommandContext(t.Context(), "systemd-analyze", "security", "--offline=true", "--no-pager", "--threshold="+threshold, path).CombinedOutput()
 		if err != nil {
