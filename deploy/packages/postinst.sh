@@ -25,8 +25,13 @@ for unit in blockrepl.service blockrepl-attach@.service; do
 done
 
 # The socket unit stops with the server only if nothing else wants it. Version 0.2.0 made this link.
-if [ -L /etc/systemd/system/blockrepl.service.wants/blockrepl.socket ] && [ -L /etc/systemd/system/multi-user.target.wants/blockrepl.service ]; then
-	rm -f /etc/systemd/system/sockets.target.wants/blockrepl.socket
+units=/etc/systemd/system
+if [ -L $units/sockets.target.wants/blockrepl.socket ] && [ -L $units/blockrepl.service.wants/blockrepl.socket ]; then
+	if [ ! -L $units/multi-user.target.wants/blockrepl.service ]; then
+		echo "blockrepl: the socket unit no longer starts by itself, so blockrepl.service is enabled instead"
+		systemctl enable blockrepl.service
+	fi
+	rm -f $units/sockets.target.wants/blockrepl.socket
 fi
 
 idle() {

@@ -277,19 +277,28 @@ func TestPackageStaysWhileOneOfItsDevicesIsMounted(t *testing.T) {
 
 // A socket unit that sockets.target wants would outlast the server, and start it for the next client.
 func TestUpgradeLeavesTheSocketUnitToTheServer(t *testing.T) {
-	r := newPackageRoot(t)
-	r.write("usr/bin/systemctl", systemctlMock, 0o755)
-	r.write("postinst.sh", readIfThere("../../../deploy/packages/postinst.sh"), 0o755)
 	const units = "etc/systemd/system/"
-	for _, link := range []string{"sockets.target.wants/blockrepl.socket", "blockrepl.service.wants/blockrepl.socket", "multi-user.target.wants/blockrepl.service"} {
-		r.mkdir(filepath.Dir(units + link))
-		if err := os.Symlink("../..", r.path(units+link)); err != nil {
-			t.Fatal(err)
+	for _, serverEnabled := range []bool{true, false} {
+		r := newPackageRoot(t)
+		r.write("usr/bin/systemctl", systemctlMock, 0o755)
+		r.write("postinst.sh", readIfThere("../../../deploy/packages/postinst.sh"), 0o755)
+		links := []string{"sockets.target.wants/blockrepl.socket", "blockrepl.service.wants/blockrepl.socket"}
+		if serverEnabled {
+			links = append(links, "multi-user.target.wants/blockrepl.service")
 		}
-	}
-	tool(t, "chroot", r.dir, "/postinst.sh", "configure", "0.2.0")
-	if exists(r.path(units+"sockets.target.wants/blockrepl.socket")) || !exists(r.path(units+"blockrepl.service.wants/blockrepl.socket")) {
-		t.Error("want only the server to want the socket unit")
+		for _, link := range links {
+			r.mkdir(filepath.Dir(units + link))
+			if err := os.Symlink("../..", r.path(units+link)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		tool(t, "chroot", r.dir, "/postinst.sh", "configure", "0.2.0")
+		if exists(r.path(units+links[0])) || !exists(r.path(units+links[1])) {
+			t.Errorf("server enabled %v: want only the server to want the socket unit", serverEnabled)
+		}
+		if enables := strings.Contains(readIfThere(r.path("enabled")), "blockrepl.service"); enables == serverEnabled {
+			t.Errorf("server enabled %v: the upgrade enables it: %v", serverEnabled, enables)
+		}
 	}
 }
 
