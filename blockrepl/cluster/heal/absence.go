@@ -53,12 +53,12 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
 		h.heals = h.heals || o.view.Config.HealAfter != 0
-		absent := map[record.ServerID]absence{}
+		absent, stay := map[record.ServerID]absence{}, max(min(o.view.Config.HealAfter, patienceMax), minGraceTimeouts*h.PeerTimeout)
 		for j := range o.view.Peers {
 			p := &o.view.Peers[j]
 			a, was := h.absent[o.ID()][p.Server]
 			// A witness is back the moment it connects, so it must stay for a while to end its absence.
-			if !o.isAbsent(p) && !(was && p.Role == roster.Witness && p.For < minGraceTimeouts*h.PeerTimeout) {
+			if !o.isAbsent(p) && !(was && p.Role == roster.Witness && p.For < stay) {
 				continue
 			}
 			if !was || p.Admissions > a.admissions { // it was in sync between two rounds

@@ -2,10 +2,12 @@ package heal
 
 import (
 	"context"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -165,6 +167,24 @@ func TestCopyIsSparedWhileItsResyncAdvances(t *testing.T) {
 		advance(2)
 	}
 	s.want(advance(2), Start, 0)
+}
+
+func (s *stage) Move(context.Context, replica.Move) error { return nil }
+
+func TestServerThatStalledAMoveComesLast(t *testing.T) {
+	s := newStage(t)
+	s.view.Config.Roster = factsOf(t, "c behind, c heal d").Roster
+	s.view.Peers = append(s.view.Peers, replica.PeerView{Server: id("d"), Role: roster.Copy, State: health.Probe})
+	s.want(s.run(patienceMax, time.Minute), Cancel, 0)
+	s.h.acting = 0
+	s.h.round(t.Context())
+	s.h.tasks.Wait()
+	v := placement.Volume{Copies: []string{"a", "b", "c"}}
+	for seed := range uint64(20) {
+		if step, err := v.Replace(s.h.serversLocked(), placement.Leaver{ID: "c"}, rand.New(rand.NewPCG(seed, 0))); err != nil || step.To != "e" {
+			t.Fatalf("got %+v, %v; want e", step, err)
+		}
+	}
 }
 
 func TestArbiterInACrashLoopLosesItsOffice(t *testing.T) {

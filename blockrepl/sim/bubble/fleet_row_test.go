@@ -102,7 +102,8 @@ func TestMemberInACrashLoopIsReplaced(t *testing.T) {
 	for name, q := range map[string]client.CreateRequest{"copy": on("b c a"), "witness": {Servers: []string{"b", "c"}, Witnesses: []string{"a"}}} {
 		t.Run(name, func(t *testing.T) {
 			inJudgedFleet(t, 4, q, func(f *fleet) {
-				f.crashLoop(f.host("a"), 19*peerTimeout/10, peerTimeout/20)
+				up := map[string]time.Duration{"copy": 19 * peerTimeout / 10, "witness": fleetHealAfter / 2}[name]
+				f.crashLoop(f.host("a"), up, up/6)
 				f.awaitVerdict()
 				if got := f.members("v"); !strings.HasSuffix(got, "b c d") {
 					f.errorf("the members are %s", got)
@@ -234,13 +235,16 @@ func TestClusterWithoutASpareSaysSo(t *testing.T) {
 
 // Bug: the server stayed unfit, because no volume was left there to notice the free space.
 func TestServerThatWasEmptiedForAFullDiskTakesVolumesAgain(t *testing.T) {
-	inJudgedFleet(t, 4, on("a b c"), func(f *fleet) {
-		undo := f.fillDisk(f.host("c"))
-		f.settle(f.host("c"))
+	inJudgedFleet(t, 4, client.CreateRequest{Servers: []string{"a", "b"}, Witnesses: []string{"c"}}, func(f *fleet) {
+		c := f.host("c") // as a witness, it notices its journal's disk
+		undo := f.fillDisk(c)
+		time.Sleep(2 * peerTimeout)
+		f.drain(c, true)
+		f.settle(c)
 		undo()
-		f.host("b").crash(100)
-		f.awaitVerdict()
-		f.wantCopies("v", "a c d")
+		f.drain(c, false)
+		f.drain(f.host("d"), true)
+		f.settle(f.host("d"))
 	})
 }
 

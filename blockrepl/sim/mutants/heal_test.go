@@ -3,7 +3,7 @@ package mutants
 // healing holds the rules by which a volume gets a new member in time, or its status names the obstacle.
 var healing = area{"blockrepl", []mutation{
 	// The time out of sync.
-	{"replace no member that is connected", test("TestMemberWithAHangingDiskIsReplaced"), edits{
+	{"replace no member that is connected", test("TestCopyIsSparedWhileItsResyncAdvances"), edits{
 		{`if m.Trouble == "" && m.Stalled >= f.MinGrace {`, "if false {"},
 	}},
 	{"believe in each return of a crashing server", test("TestCopyIsSparedWhileItsResyncAdvances"), edits{
@@ -32,7 +32,7 @@ var healing = area{"blockrepl", []mutation{
 	{"wait for ever for a stalled new member", test("TestSpareThatFailsDuringAMoveIsReplaced/hangs"), edits{
 		{"|| to.Stalled >= f.patience(to)", ""},
 	}},
-	{"choose a failed server again", test("TestSpareThatFailsDuringAMoveIsReplaced/loops"), edits{
+	{"choose a failed server again", test("TestServerThatStalledAMoveComesLast"), edits{
 		{"if trusted[i].Avoid {", "if false {"},
 	}},
 	{"never give the copy to the witness", test("TestWitnessBecomesTheCopyIfNoOtherServerFits"), edits{
@@ -59,7 +59,7 @@ var healing = area{"blockrepl", []mutation{
 		{`if why := all.Silent[from.String()]; why != "" {`, `if why := ""; why != "" {`},
 	}},
 	{"call a server with a stopped volume drained", test("TestDrainWaitsForAVolumeWhoseTableIsGone"), edits{
-		{"append(h.s.Unserved(), h.s.untabled()...)", "h.s.Unserved()"},
+		{"append(h.s.Unserved(), h.s.untabled()...)", "h.s.Unserved()[:0]"},
 	}},
 	{"believe a removal that a restore has undone", test("TestReportOfARemovalCostsNoRestoredOrForkedCopy"), edits{
 		{"change > e.Change &&", "change != e.Change &&"},
