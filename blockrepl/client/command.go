@@ -140,6 +140,8 @@ type MemberRequest struct {
 	DryRun bool   `json:"dry_run"`
 	// Yes proceeds even if the master is then left with the only full copy.
 	Yes bool `json:"yes,omitempty"`
+	// AcceptDamage proceeds even if the change may spread the damage that a verify found, or remove an intact copy.
+	AcceptDamage bool `json:"accept_damage,omitempty"`
 }
 
 // The roles of a volume's members.

@@ -196,11 +196,18 @@ type VerifyFinding struct {
 	DamagedBytes       int64 `json:"damaged_bytes,omitempty"`        // this server is outvoted
 	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted
 	UndecidedBytes     int64 `json:"undecided_bytes,omitempty"`      // there is no majority
+	// Damaged lists the first 64 extents in which this server is outvoted. It loses a later tie in them.
+	Damaged []DifferentExtent `json:"damaged,omitempty"`
 	// Voters lists the copies that existed when the difference was found. A later one may have been copied from
-	// the damaged side, so it has no vote while the finding stands. Absent lists those that did not vote.
+	// the damaged side, so it has no vote while the finding stands. Absent lists those that did not vote, and
+	// Silent those among them that were up.
 	Voters []string `json:"voters,omitempty"`
 	Absent []string `json:"absent,omitempty"`
+	Silent []string `json:"silent,omitempty"`
 }
+
+// Outvoted reports whether the server's own image is known to be damaged. It is false for a nil finding.
+func (f *VerifyFinding) Outvoted() bool { return f != nil && f.DamagedBytes > 0 }
 
 // Suspect reports whether the server's own image may be the damaged one. It is false for a nil finding.
 func (f *VerifyFinding) Suspect() bool {

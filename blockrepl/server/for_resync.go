@@ -119,7 +119,7 @@ func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
 }
 
 func (r resyncAdapter) Copied() []saved.Sample {
-	r.v.finding.Copied()
+	r.v.copiedFrom(r.Epoch().Server)
 	return r.v.sampler.Take()
 }
 

@@ -31,33 +31,40 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.Ver
 		return client.VerifyReport{}, fmt.Errorf("%w: this server does not follow a master now: %s", replica.ErrRefused, why)
 	}
 	end := v.finding.Begin()
-	standing, _ := v.Findings(ctx, &view.Config.Roster) // the vote does not depend on a peer's admin API
+	standing, unheard := v.Findings(ctx, &view.Config.Roster) // the vote does not depend on a peer's admin API
 	r := &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Self: view.Self, Answers: &v.transfers.extents, Epoch: view.Epoch,
-		Voters: votersOf(&view.Config.Roster, standing), LinkTo: v.linkTo, Repair: q.Repair, Log: v.logr}
+		Voters: votersOf(&view.Config.Roster, standing), Outvoted: outvotedIn(standing, copiesOf(&view.Config.Roster)),
+		LinkTo: v.linkTo, Repair: q.Repair, Log: v.logr}
 	if err := v.chooseSource(ctx, r, &view, q.From); err != nil {
 		return client.VerifyReport{}, err
 	}
 	source := r.Source.Peer()
-	// Two copies cannot vote, so --repair on the slave is the operator's choice of the master's side.
+	// Two copies cannot vote, so --repair on the slave is the operator's choice of the master's side, unless
+	// the master was outvoted or cannot say.
 	pair := source == view.Config.Master() && !slices.ContainsFunc(r.Voters, func(id record.ServerID) bool { return id != view.Self && id != source })
-	r.Trust = q.From != "" || pair && (standing[source] == nil || standing[source].DamagedBytes == 0)
+	r.Trust = q.From != "" || pair && unheard == nil && !standing[source].Outvoted() && len(r.Outvoted[source]) == 0
 
 	found, err := v.compare(ctx, r)
 	left := v.findingOf(r, &found)
 	report := client.VerifyReport{Volume: v.Name(), Server: view.Self.String(), Source: source.String(), ComparedBytes: found.Compared,
 		DifferentBytes: found.Bytes, Different: extentsOf(&found.Blocks), RepairedBytes: found.Repaired, Repaired: found.Repaired > 0 && left == nil, Left: left}
-	if found.SourceDamaged.Bytes > 0 {
+	theirs := sourceFinding(view.Self, left, &found)
+	if theirs != nil {
 		// If the source cannot store its damage, the finding stays here and names it.
-		if v.sendVerdict(ctx, source, left, &found.SourceDamaged) == nil && !left.Suspect() {
+		if v.sendVerdict(ctx, source, theirs) == nil && !left.Suspect() {
 			left = nil
 		}
 	}
-	if report.Left == nil && err == nil {
-		for id, x := range standing { // a suspect peer is cleared only by a comparison with it
-			if x.Source == report.Server && (id == source || !x.Suspect()) {
-				_ = v.sendVerdict(ctx, id, nil, nil) // otherwise its own verify clears it
-			}
+	intact := report.Left == nil && err == nil
+	if x := standing[view.Self]; intact && found.Bytes == 0 && provesNothing(x, &view, source) {
+		intact, left = false, x
+	}
+	for id, x := range standing { // a suspect peer is cleared only by a comparison with it
+		if x.Source == report.Server && (intact && !x.Suspect() || id == source && x.Suspect() && theirs == nil && err == nil) {
+			_ = v.sendVerdict(ctx, id, nil) // otherwise its own verify clears it
 		}
+	}
+	if intact {
 		left = v.stillOpen(standing[view.Self], &view, source)
 	}
 	end(left, err)
@@ -76,6 +83,13 @@ func blamesSource(x *client.VerifyFinding) bool {
 	return x != nil && (x.DamagedBytes == 0 || x.SourceDamagedBytes > 0 || x.UndecidedBytes > 0)
 }
 
+// provesNothing reports whether the outvoted image of x may equal that of source merely because source was copied
+// from it, while a copy that could tell is still a member.
+func provesNothing(x *client.VerifyFinding, view *replica.View, source record.ServerID) bool {
+	voted := func(id record.ServerID) bool { return id != view.Self && slices.Contains(x.Voters, id.String()) }
+	return x.Outvoted() && !voted(source) && slices.ContainsFunc(copiesOf(&view.Config.Roster), voted)
+}
+
 // stillOpen returns what remains of the finding x after the local image has proved intact against equal. If the
 // source of x is away, the doubt falls on it; dropping x would let it return as healthy.
 func (v *Volume) stillOpen(x *client.VerifyFinding, view *replica.View, equal record.ServerID) *client.VerifyFinding {
@@ -86,7 +100,8 @@ func (v *Volume) stillOpen(x *client.VerifyFinding, view *replica.View, equal re
 		return nil
 	}
 	rest := *x
-	rest.DamagedBytes, rest.UndecidedBytes, rest.Absent, rest.SourceDamagedBytes = 0, 0, nil, x.DifferentBytes
+	rest.DamagedBytes, rest.UndecidedBytes, rest.SourceDamagedBytes = 0, 0, x.DifferentBytes
+	rest.Damaged, rest.Absent, rest.Silent = nil, nil, nil
 	if len(x.Voters) > 0 && !slices.Contains(x.Voters, equal.String()) {
 		return x // equal may have been copied from here
 	}
@@ -125,7 +140,7 @@ func (v *Volume) linkTo(id record.ServerID) resync.Transport {
 }
 
 // chooseSource sets the copy that r compares with: the one named by from, else the master. The master itself
-// takes an in-sync slave. A server that an open finding names goes first.
+// takes an in-sync slave. A server that an open finding names goes first, then those that outvoted this one.
 func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view *replica.View, from string) error {
 	master := view.Config.Master()
 	choice := []record.ServerID{master}
@@ -141,8 +156,12 @@ func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view 
 			return fmt.Errorf("%w: no other copy is in sync, so there is nothing to compare with", replica.ErrRefused)
 		}
 	}
-	if x := v.finding.Now(); from == "" && (blamesSource(x) || x != nil && view.Serving) {
-		inSync := roster.IDs(view.Config.InSync)
+	x, inSync := v.finding.Now(), roster.IDs(view.Config.InSync)
+	if from == "" && provesNothing(x, view, choice[0]) {
+		voters := slices.DeleteFunc(slices.Clone(inSync), func(id record.ServerID) bool { return id == view.Self || provesNothing(x, view, id) })
+		choice = append(voters, slices.DeleteFunc(choice, func(id record.ServerID) bool { return slices.Contains(voters, id) })...)
+	}
+	if from == "" && (blamesSource(x) || x != nil && view.Serving) {
 		if i := slices.Index(idNames(inSync), x.Source); i >= 0 {
 			choice = append([]record.ServerID{inSync[i]}, slices.DeleteFunc(choice, func(id record.ServerID) bool { return id == inSync[i] })...)
 		}

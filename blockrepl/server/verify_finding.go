@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"slices"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -61,10 +62,34 @@ func (v *Volume) findingOf(r *resync.Verification, d *resync.Difference) *client
 	if d.Left.Bytes == 0 {
 		return nil
 	}
+	silent := slices.DeleteFunc(slices.Clone(d.Absent), func(id record.ServerID) bool { return v.linkTo(id) == nil })
 	return &client.VerifyFinding{Source: r.Source.Peer().String(), Number: uint64(v.applier.Applied()), Time: v.s.opt.Wall().UTC(),
 		DifferentBytes: d.Left.Bytes, Different: extentsOf(&d.Left),
-		DamagedBytes: d.Damaged, SourceDamagedBytes: d.SourceDamaged.Bytes, UndecidedBytes: d.Undecided,
-		Voters: idNames(r.Voters), Absent: idNames(d.Absent)}
+		DamagedBytes: d.Damaged.Bytes, Damaged: extentsOf(&d.Damaged), SourceDamagedBytes: d.SourceDamaged.Bytes, UndecidedBytes: d.Undecided,
+		Voters: idNames(r.Voters), Absent: idNames(d.Absent), Silent: idNames(silent)}
+}
+
+// sourceFinding returns the finding left as the source must store it, or nil if the source's image is not in doubt.
+func sourceFinding(self record.ServerID, left *client.VerifyFinding, d *resync.Difference) *client.VerifyFinding {
+	if d.SourceSuspect.Bytes == 0 {
+		return nil
+	}
+	x := *left
+	x.Source, x.DifferentBytes, x.Different = self.String(), d.SourceSuspect.Bytes, extentsOf(&d.SourceSuspect)
+	x.DamagedBytes, x.Damaged, x.SourceDamagedBytes = d.SourceDamaged.Bytes, extentsOf(&d.SourceDamaged), 0
+	return &x
+}
+
+// outvotedIn returns the extents in which the standing findings call each of the copies damaged.
+func outvotedIn(standing map[record.ServerID]*client.VerifyFinding, copies []record.ServerID) map[record.ServerID][]client.DifferentExtent {
+	where := map[record.ServerID][]client.DifferentExtent{}
+	for id, x := range standing {
+		where[id] = append(where[id], x.Damaged...)
+		if i := slices.Index(idNames(copies), x.Source); i >= 0 && !x.Suspect() { // the source has not stored its damage
+			where[copies[i]] = append(where[copies[i]], x.Different...)
+		}
+	}
+	return where
 }
 
 func extentsOf(b *resync.Blocks) []client.DifferentExtent {
@@ -85,20 +110,25 @@ func idNames(ids []record.ServerID) (list []string) {
 // Verdict is the body of POST /v1/volumes/{name}/verdict, which a server sends to the source of its verify.
 type Verdict struct {
 	By     record.ServerID       `json:"by"`
-	Damage *client.VerifyFinding `json:"damage,omitempty"` // in the receiver's image; nil: the sender's image is intact
+	Damage *client.VerifyFinding `json:"damage,omitempty"` // in the receiver's image; nil: the sender does not doubt it
 }
 
-// sendVerdict sends the source its part of a verification's result. left is the local part.
-func (v *Volume) sendVerdict(ctx context.Context, to record.ServerID, left *client.VerifyFinding, damaged *resync.Blocks) error {
-	q := Verdict{By: v.s.opt.ID}
-	if left != nil {
-		q.Damage = &client.VerifyFinding{Source: q.By.String(), Number: left.Number, Time: left.Time, Voters: left.Voters,
-			DifferentBytes: damaged.Bytes, Different: extentsOf(damaged), DamagedBytes: damaged.Bytes}
-	}
+// sendVerdict sends the source its part of a verification's result.
+func (v *Volume) sendVerdict(ctx context.Context, to record.ServerID, damage *client.VerifyFinding) error {
+	q := Verdict{By: v.s.opt.ID, Damage: damage}
 	ctx, cancel := context.WithTimeout(ctx, findingsWait)
 	defer cancel()
 	_, err := relay.Post[struct{}](ctx, v.s.Relay, to, relay.VolumePath(v.Name(), v.UUID(), "verdict"), q)
 	return err
+}
+
+// copiedFrom clears the finding after a resync from master. A tie with that server ends on both sides.
+func (v *Volume) copiedFrom(master record.ServerID) {
+	x := v.finding.Now()
+	v.finding.Copied()
+	if x != nil && x.UndecidedBytes > 0 && x.Source == master.String() {
+		_ = v.sendVerdict(context.Background(), master, nil) // otherwise its own verify clears it
+	}
 }
 
 // TakeVerdict stores the result of a peer's verify against this server's image.
@@ -108,11 +138,11 @@ func (v *Volume) TakeVerdict(q *Verdict) error {
 		return fmt.Errorf("%w: server %s has no copy of volume %s", ErrNotFound, v.s.opt.ID, v.Name())
 	case q.Damage == nil:
 		v.finding.Agrees(q.By.String())
-	case len(q.Damage.Different) == 0 || q.Damage.DamagedBytes <= 0:
+	case len(q.Damage.Different) == 0 || q.Damage.DamagedBytes <= 0 && q.Damage.UndecidedBytes <= 0:
 		return fmt.Errorf("%w: the verdict names no damage", ErrBadRequest)
 	default:
-		v.finding.Outvoted(q.Damage)
-		v.noteDifference(q.By, q.Damage.DamagedBytes, q.Damage.Different[0].Offset, false)
+		v.finding.Blamed(q.Damage)
+		v.noteDifference(q.By, q.Damage.DifferentBytes, q.Damage.Different[0].Offset, false)
 	}
 	return nil
 }

@@ -75,7 +75,9 @@ func TestVerifyFindingsAreReportedUntilRepaired(t *testing.T) {
 	c := rotten(t)
 	const next = "if those of b are damaged, blockrepl verify vol0 --repair --from a"
 	c.wantFinding(1, next)
-	c.awaitHealthy(0)
+	if x := c.status(0).Verify; !x.Suspect() || x.Source != "b" {
+		t.Errorf("either side of a tie may be damaged, but a has the finding %+v", x)
+	}
 	c.kill(1)
 	c.start(1)
 	c.wantFinding(1, next)
@@ -86,6 +88,7 @@ func TestVerifyFindingsAreReportedUntilRepaired(t *testing.T) {
 	if rep := c.verify(1, true); !rep.Repaired {
 		t.Errorf("repair: %+v", rep)
 	}
+	c.awaitHealthy(0)
 	c.wantNoFinding(1)
 }
 
@@ -98,7 +101,7 @@ func TestPromoteRefusesASuspectImageWithoutAFlag(t *testing.T) {
 			t.Errorf("dry run %v: %+v; want a refusal", dry, rep)
 		}
 	}
-	if rep, err := c.promote(0, replica.Promote{DryRun: true}); err != nil || rep.Warning != "" {
+	if rep, err := c.promote(0, replica.Promote{DryRun: true}); err != nil || !rep.Already {
 		t.Errorf("the other one: %+v, %v", rep, err)
 	}
 	const want = "in the image of this server verify found 1 differing extents at number"

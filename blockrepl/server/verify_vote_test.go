@@ -64,6 +64,16 @@ func (l *lab) survey(i int) *client.ClusterVolume {
 	return st.ClusterVolume("vol0")
 }
 
+// awaitAllInSync waits for three copies in sync. A finding may keep them from being healthy.
+func (l *lab) awaitAllInSync() {
+	l.t.Helper()
+	for i := range 3 {
+		l.await(i, "in sync", func(s VolumeStatus) bool {
+			return len(s.InSync) == 3 && (s.State == StateHealthy || s.State == StateDegraded && s.Verify != nil)
+		})
+	}
+}
+
 func (l *lab) intact(i int) bool {
 	got := make([]byte, len(l.data))
 	return l.vol(i).img.ReadAt(got, 0) == nil && bytes.Equal(got, l.data)
@@ -154,7 +164,7 @@ func TestRepairWaitsForTheVoteOfACopyThatIsDown(t *testing.T) {
 			t.Errorf("b is intact: %v, report %+v", l.intact(1), rep)
 		}
 		l.start(2)
-		l.awaitHealthy(0, 2)
+		l.awaitAllInSync()
 		l.obey(3)
 	})
 }
@@ -167,14 +177,14 @@ func TestOpenFindingAgainstTheOldMasterOutlivesAFailover(t *testing.T) {
 			rot(t, l.cluster, 0, 70000)
 			l.verify(1, false)
 			l.start(2)
-			l.awaitHealthy(0, 2)
+			l.awaitAllInSync()
 			l.stop(0, true)
 			time.Sleep(5 * time.Second)
 			if verifyWhileAway {
 				l.verify(1, false)
 			}
 			l.start(0)
-			l.awaitHealthy(0, 2)
+			l.awaitAllInSync()
 			l.obey(3)
 		})
 	}

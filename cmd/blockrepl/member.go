@@ -44,6 +44,7 @@ func memberFlags(more ...cli.Flag) []cli.Flag {
 	return adminFlags(append([]cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
 		&cli.BoolFlag{Name: "yes", Usage: "go on although only the master will hold all of the data"},
+		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference that is not repaired"},
 	}, more...)...)
 }
 
@@ -51,7 +52,7 @@ func memberAddCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "add",
 		Usage:     "add a server to a volume, or change what it does there",
-		UsageText: "blockrepl member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes]",
+		UsageText: "blockrepl member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
 		Description: `Asks the master of VOLUME to add SERVER. SERVER gets all data first; writes wait for it
 only once it has everything. A new server joins the cluster before, by "blockrepl invite".
 Where servers have no TLS, SERVER needs a [[volume]] table of VOLUME.
@@ -61,7 +62,8 @@ over by themselves. With --async it gets a copy that no write waits for, as far 
 like. That one does not vote, and may lack the newest writes.
 
 Without an option, a witness or an asynchronous copy becomes a full copy. If the change
-would leave a single full copy, the command asks for --yes.
+would leave a single full copy, the command asks for --yes. It refuses to copy from a
+master that verify has found damaged, unless you add --accept-damage.
 
 EXAMPLES:
    blockrepl member add vol0 d
@@ -90,14 +92,15 @@ func memberRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
 		Usage:     "take a server out of a volume",
-		UsageText: "blockrepl member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes]",
+		UsageText: "blockrepl member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
 		Description: `Asks the master of VOLUME to go on without SERVER for good: it no longer votes, no write
 waits for it, and no records are kept for it. Its data stays on its disks until you type
 "blockrepl volume remove VOLUME --copy SERVER".
 
 The master cannot be removed: promote another server first. If the change would leave a
 single full copy, the command asks for --yes. If too few servers answer, run "blockrepl
-forget" first for those that are off for good.
+forget" first for those that are off for good. While a difference that verify found is not
+repaired, removing a running copy other than the outvoted one needs --accept-damage.
 
 EXAMPLES:
    blockrepl member remove vol0 a
@@ -115,7 +118,8 @@ func changeMember(c *cli.Context, role string) error {
 	if err != nil {
 		return err
 	}
-	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes")}
+	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes"),
+		AcceptDamage: c.Bool("accept-damage")}
 	var r client.MemberReport
 	return command(c, a.Member, c.Args().First(), request, &r, func(w io.Writer) {
 		fmt.Fprintln(w, r.Note)

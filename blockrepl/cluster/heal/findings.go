@@ -34,9 +34,14 @@ func (o *observed) unsettled(ctx context.Context) string {
 	return ""
 }
 
-// yieldIfSuspect hands the volume to another copy if the local image is suspect, so that healing copies from an
-// intact one. It reports whether it did. If none takes over, a suspect copy is still better than a missing one.
-func (h *Healer) yieldIfSuspect(ctx context.Context, l *ledVolume) bool {
+// yieldIfOutvoted hands the volume to another copy if the local image is outvoted, so that healing copies from an
+// intact one. It reports whether it did. After a tie the other copy may be the damaged one, so the master stays.
+// If none takes over, a damaged copy is still better than a missing one.
+func (h *Healer) yieldIfOutvoted(ctx context.Context, l *ledVolume) bool {
+	if !l.view.Suspect {
+		return false
+	}
+	found, _ := l.Findings(ctx, &l.view.Config.Roster) // the local one is always included
 	others := slices.DeleteFunc(roster.IDs(l.view.Config.InSync), func(id record.ServerID) bool { return id == h.ID || id == l.decision.Move.From })
-	return l.view.Suspect && len(others) > 0 && h.handOverTo(ctx, l, others) == nil
+	return found[h.ID].Outvoted() && len(others) > 0 && h.handOverTo(ctx, l, others) == nil
 }

@@ -67,7 +67,7 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 		if why := l.unsettled(ctx); why != "" {
 			return errors.New(why)
 		}
-	} else if h.yieldIfSuspect(ctx, l) {
+	} else if h.yieldIfOutvoted(ctx, l) {
 		return nil
 	}
 	if err := h.keepBookmarks(ctx, l); err != nil {

@@ -94,7 +94,7 @@ func (r *Replica) notHandedOver() {
 }
 
 // onTakeOver handles a stopping peer. From the master the message acts as a Promote command, which a
-// server with a suspect image declines. From a slave it is a request to be excluded.
+// server with a suspect image declines unless it is repeated at once. From a slave it is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
 		p.probation.Stops = true
@@ -104,7 +104,8 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {
 		return
 	}
-	if r.imageDiffers {
+	if repeated := p.turnedDownAt != 0 && r.now.Sub(p.turnedDownAt) < r.cfg.PeerTimeout/2; r.imageDiffers && !repeated {
+		p.turnedDownAt = r.now
 		r.send(p, &wire.HandoverReady{Epoch: m.Epoch})
 		return
 	}
@@ -117,7 +118,7 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 // onStop begins a graceful stop. A slave that declined earlier may have been repaired since.
 func (r *Replica) onStop(ev Stop) {
 	for _, p := range r.peers {
-		p.declinedAt = 0
+		p.declinedAt, p.urged = 0, false
 	}
 	r.stop(ev)
 }
@@ -130,6 +131,22 @@ func (r *Replica) passOver(p *peer) {
 	}
 }
 
+// nextSuccessor returns the slave that a stopping master asks next, or nil. If all have declined, and the policy
+// has no automatic takeover, the volume would have no master. A master whose own image is in doubt too then asks
+// again, since nothing shows that its image is the better one.
+func (r *Replica) nextSuccessor() (last *peer) {
+	for _, p := range r.peers {
+		switch {
+		case !p.joined || p.state != health.Live || !inSync(r.state(), p.id):
+		case p.declinedAt == 0:
+			return p
+		case !p.urged && r.imageDiffers && r.state().OnDegraded != roster.Majority:
+			last = p
+		}
+	}
+	return last
+}
+
 // stop prepares a graceful stop. With Handover a master asks a live in-sync slave to take over, and finishes
 // once it follows that server.
 func (r *Replica) stop(ev Stop) {
@@ -138,12 +155,11 @@ func (r *Replica) stop(ev Stop) {
 		if h := r.master.handover; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
 			r.cancelHandover() // otherwise onHandover would refuse the next successor
 		}
-		for _, p := range r.peers {
-			if p.joined && p.state == health.Live && inSync(r.state(), p.id) && p.declinedAt == 0 {
-				r.stopID, r.successor, r.master.heir = ev.ID, p.id, p.id
-				r.send(p, &wire.TakeOver{Epoch: r.epoch()})
-				return
-			}
+		if p := r.nextSuccessor(); p != nil {
+			p.urged = p.declinedAt != 0
+			r.stopID, r.successor, r.master.heir = ev.ID, p.id, p.id
+			r.send(p, &wire.TakeOver{Epoch: r.epoch()})
+			return
 		}
 	}
 	if ev.Handover {

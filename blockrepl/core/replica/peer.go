@@ -86,7 +86,11 @@ type linkState struct {
 	yieldedAt Time
 	// declinedAt is when it last refused to take over from this master; 0: it did not.
 	declinedAt Time
-	tableSent  record.Seq // in a split brain: AsOf of the last writer table sent to it
+	// urged: this stopping master has asked it again after that refusal.
+	urged bool
+	// turnedDownAt is when this server last refused to take over from it; 0: it did not.
+	turnedDownAt Time
+	tableSent    record.Seq // in a split brain: AsOf of the last writer table sent to it
 
 	// Invariant: at most one of joined and joining is true, and neither on a slave or candidate.
 	// Invariant: while joined, streamed <= last.Seq and commitSent <= commit.

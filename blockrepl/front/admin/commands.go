@@ -86,6 +86,10 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
+	warning, err := checkFindings(ctx, v, id, role, q.AcceptDamage)
+	if err != nil {
+		return out, err
+	}
 	if role != 0 {
 		if err := d.server.CheckReach(id); err != nil {
 			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -105,7 +109,14 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
-	return client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}, nil
+	out = client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}
+	if warning != "" {
+		out.Note += "; warning: " + warning
+	}
+	if out.Done {
+		endTie(v, id, out.Roster)
+	}
+	return out, nil
 }
 
 func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (out client.SetReport, err error) {

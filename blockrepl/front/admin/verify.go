@@ -166,17 +166,17 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 		return !slices.ContainsFunc(t.Peers, func(p client.PeerStatus) bool { return p.Server == id && p.State == "down" })
 	})
 	switch {
-	case x.DamagedBytes > 0:
+	case x.DamagedBytes > 0 && x.UndecidedBytes < x.DifferentBytes: // otherwise a repair would meet the same tie
 		return t.typeAt(self, "verify %s --repair")
 	case len(down) > 0:
 		return fmt.Sprintf("start %s, whose vote is missing; then %s", strings.Join(down, " and "), again)
-	case len(x.Absent) > 0:
-		return fmt.Sprintf("%s; if %s again gives no vote, check its status and its version", again, strings.Join(x.Absent, " or "))
-	case len(x.Voters) == 0, !slices.Contains(t.Members, x.Source):
+	case len(x.Absent) > len(x.Silent), len(x.Voters) == 0, !slices.Contains(t.Members, x.Source):
 		return again
+	case len(x.Silent) > 0:
+		return fmt.Sprintf("a copy votes only if it is in sync and runs this release: upgrade %s or let it catch up, then %s; or %s",
+			strings.Join(x.Silent, " and "), again, t.byHand(x))
 	case x.UndecidedBytes > 0:
-		return fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; if those of %[1]s are damaged, %[3]s; if those of %[2]s are, %[4]s",
-			self, x.Source, t.typeAt(self, "verify %s --repair --from "+x.Source), t.typeAt(x.Source, "verify %s --repair --from "+self))
+		return t.byHand(x)
 	}
 	// The source could not store its damage. It may be of a release in which only slaves can be repaired.
 	repair := t.typeAt(x.Source, "verify %s --repair") + "; then " + again
@@ -184,6 +184,13 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 		return t.typeAt(self, "promote %s") + "; then " + repair
 	}
 	return repair
+}
+
+// byHand returns the advice for a difference that no vote decides.
+func (t *diagnosis) byHand(x *client.VerifyFinding) string {
+	self := t.say.Self.String()
+	return fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; if those of %[1]s are damaged, %[3]s; if those of %[2]s are, %[4]s",
+		self, x.Source, t.typeAt(self, "verify %s --repair --from "+x.Source), t.typeAt(x.Source, "verify %s --repair --from "+self))
 }
 
 // typeAt returns a command for the volume, with the server that must run it.

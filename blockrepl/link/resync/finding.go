@@ -1,6 +1,8 @@
 package resync
 
 import (
+	"cmp"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -41,18 +43,24 @@ func (f *Findings) Now() *client.VerifyFinding { return f.now.Load() }
 // Suspect reports whether the current finding casts doubt on the local image.
 func (f *Findings) Suspect() bool { return f.Now().Suspect() }
 
-// Outvoted stores the damage that a peer's verify found in the local image.
-func (f *Findings) Outvoted(x *client.VerifyFinding) {
+// Blamed stores the difference that a peer's verify found in the local image. A tie does not replace a decided
+// finding.
+func (f *Findings) Blamed(x *client.VerifyFinding) {
 	f.mu.Lock()
+	old := f.now.Load()
+	if !x.Outvoted() && old != nil && (old.Outvoted() || old.SourceDamagedBytes > 0) {
+		f.mu.Unlock()
+		return
+	}
 	f.copies++
-	f.changeLocked(f.now.Load(), x, false)
+	f.changeLocked(old, keepDamage(old, x), false)
 }
 
-// Agrees clears an undecided difference with a peer, whose own verify has found nothing left.
+// Agrees clears an undecided difference with a peer, which no longer doubts the local image.
 func (f *Findings) Agrees(peer string) {
 	f.mu.Lock()
 	old := f.now.Load()
-	if old == nil || old.Source != peer || old.DamagedBytes > 0 {
+	if old == nil || old.Source != peer || old.Outvoted() {
 		f.mu.Unlock()
 		return
 	}
@@ -73,8 +81,34 @@ func (f *Findings) Begin() (end func(found *client.VerifyFinding, err error)) {
 		if began != f.copies || err != nil && old != nil {
 			found = old
 		}
-		f.changeLocked(old, found, whole)
+		f.changeLocked(old, keepDamage(old, found), whole)
 	}
+}
+
+// keepDamage returns next with the damage of old that a tie has left open. A full list of extents is incomplete,
+// so it may hide such damage.
+func keepDamage(old, next *client.VerifyFinding) *client.VerifyFinding {
+	if !old.Outvoted() || next == nil || next == old || next.UndecidedBytes == 0 {
+		return next
+	}
+	open := slices.DeleteFunc(slices.Clone(old.Damaged), func(x client.DifferentExtent) bool {
+		return len(next.Different) < ExtentsMax && !overlaps(next.Different, x.Offset, x.Length)
+	})
+	if len(open) == 0 && len(old.Damaged) < ExtentsMax {
+		return next
+	}
+	kept := *next
+	kept.DamagedBytes = min(max(old.DamagedBytes, next.DamagedBytes), next.DifferentBytes)
+	all := slices.Compact(slices.SortedFunc(slices.Values(append(open, next.Damaged...)), func(a, b client.DifferentExtent) int {
+		return cmp.Compare(a.Offset, b.Offset)
+	}))
+	kept.Damaged = all[:min(len(all), ExtentsMax)]
+	return &kept
+}
+
+// overlaps reports whether any of the extents shares a byte with the n bytes at off.
+func overlaps(list []client.DifferentExtent, off, n int64) bool {
+	return slices.ContainsFunc(list, func(x client.DifferentExtent) bool { return x.Offset < off+n && off < x.Offset+x.Length })
 }
 
 // Copied clears the finding after a complete, durable resync.

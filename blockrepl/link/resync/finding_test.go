@@ -49,3 +49,23 @@ func TestOnlyAFullVerifyReplacesALostFinding(t *testing.T) {
 		t.Errorf("it was replaced %d times, want once", kept)
 	}
 }
+
+func TestTieDoesNotEraseAVerdict(t *testing.T) {
+	at := func(off int64) []client.DifferentExtent {
+		return []client.DifferentExtent{{Offset: off, Length: Block}}
+	}
+	tie := func(off int64) *client.VerifyFinding {
+		return &client.VerifyFinding{DifferentBytes: Block, Different: at(off), UndecidedBytes: Block}
+	}
+	f := Findings{Keep: func(*client.VerifyFinding) func() { return func() {} }}
+	f.Blamed(&client.VerifyFinding{DifferentBytes: Block, Different: at(0), DamagedBytes: Block, Damaged: at(0)})
+	if f.Blamed(tie(Block)); !f.Now().Outvoted() {
+		t.Errorf("after a peer's tie: %+v", f.Now())
+	}
+	if f.Begin()(tie(0), nil); !f.Now().Outvoted() || !overlaps(f.Now().Damaged, 0, Block) {
+		t.Errorf("after a tie in the damaged block: %+v", f.Now())
+	}
+	if f.Begin()(tie(Block), nil); f.Now().Outvoted() {
+		t.Errorf("the damaged block is equal again, but the finding is %+v", f.Now())
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -61,11 +62,13 @@ type Verification struct {
 	// to any other, or nil.
 	Voters []record.ServerID
 	LinkTo func(record.ServerID) Transport
-	Repair bool
-	Trust  bool  // a repair takes the source's bytes without a vote
-	Holes  bool  // the source answers hole queries
-	Work   *Work // receives the progress
-	Log    *slog.Logger
+	// Outvoted holds the extents in which standing findings call a copy damaged.
+	Outvoted map[record.ServerID][]client.DifferentExtent
+	Repair   bool
+	Trust    bool  // a repair takes the source's bytes without a vote
+	Holes    bool  // the source answers hole queries
+	Work     *Work // receives the progress
+	Log      *slog.Logger
 
 	voters []*side // other than Self and the source
 	found  Difference
@@ -94,9 +97,10 @@ type Difference struct {
 	Blocks               // that differed
 	Repaired      int64  // bytes that were corrected durably
 	Left          Blocks // that still differ, for one of these reasons:
-	Damaged       int64  // bytes in which the local image is outvoted
+	Damaged       Blocks // the local image is outvoted
 	SourceDamaged Blocks // the source is outvoted
 	Undecided     int64  // bytes without a majority
+	SourceSuspect Blocks // the source is outvoted, or there is no majority
 	// Absent lists the voters that did not vote on an undecided block.
 	Absent []record.ServerID
 }
@@ -257,20 +261,23 @@ func (r *Verification) decide(source *side, x record.Extent, final bool) (bool, 
 	if r.trusts() {
 		return true, r.settle(x, verdict{better: theirs}, nil)
 	}
-	var votes [][]byte
+	var votes []vote
+	cast := func(id record.ServerID, data []byte) {
+		votes = append(votes, vote{data, overlaps(r.Outvoted[id], x.Lo, x.Len())})
+	}
 	var absent []record.ServerID
 	if slices.Contains(r.Voters, r.Self) {
-		votes = append(votes, ours)
+		cast(r.Self, ours)
 	}
 	if slices.Contains(r.Voters, source.id) {
-		votes = append(votes, theirs)
+		cast(source.id, theirs)
 	}
 	for _, v := range r.voters {
-		switch vote, err := r.content(v, holds, x, ours); {
+		switch data, err := r.content(v, holds, x, ours); {
 		case err != nil:
 			return false, err
-		case vote != nil:
-			votes = append(votes, vote)
+		case data != nil:
+			cast(v.id, data)
 		case v.link != nil && !final:
 			return false, nil
 		default:
@@ -312,7 +319,7 @@ func (r *Verification) settle(x record.Extent, v verdict, absent []record.Server
 		}
 	}
 	if v.better != nil {
-		d.Damaged += x.Len()
+		d.Damaged.add(x)
 	}
 	if v.sourceDamaged {
 		d.SourceDamaged.add(x)
@@ -320,6 +327,9 @@ func (r *Verification) settle(x record.Extent, v verdict, absent []record.Server
 	if v.undecided {
 		d.Undecided += x.Len()
 		d.Absent = slices.Compact(slices.SortedFunc(slices.Values(append(d.Absent, absent...)), record.ServerID.Compare))
+	}
+	if v.sourceDamaged || v.undecided {
+		d.SourceSuspect.add(x)
 	}
 	if v.better != nil || v.sourceDamaged || v.undecided {
 		d.Left.add(x)

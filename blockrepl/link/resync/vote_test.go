@@ -3,6 +3,7 @@ package resync
 import (
 	"bytes"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -22,7 +23,7 @@ func sectors(letters string) (block []byte) {
 func TestEachSectorHasItsOwnVote(t *testing.T) {
 	for _, c := range []struct {
 		ours, source string
-		votes        []string
+		votes        []string // "!" marks a copy that was outvoted before
 		absent       int
 		want         verdict
 	}{
@@ -35,10 +36,15 @@ func TestEachSectorHasItsOwnVote(t *testing.T) {
 		{"x", "y", []string{"x", "y"}, 1, verdict{undecided: true}},
 		{"x", "y", []string{"x", "y", "y"}, 2, verdict{undecided: true}},
 		{"x", "y", []string{"y"}, 0, verdict{undecided: true}},
+		{"x", "g", []string{"x!", "g"}, 1, verdict{better: sectors("g")}},
+		{"g", "x", []string{"g", "x!"}, 0, verdict{sourceDamaged: true}},
+		{"x", "y", []string{"x!", "y!"}, 1, verdict{undecided: true}},
+		{"x", "y", []string{"x!", "y", "z"}, 0, verdict{undecided: true}},
+		{"g", "x", []string{"g!", "x", "g"}, 0, verdict{sourceDamaged: true}},
 	} {
-		var votes [][]byte
+		var votes []vote
 		for _, v := range c.votes {
-			votes = append(votes, sectors(v))
+			votes = append(votes, vote{sectors(strings.TrimSuffix(v, "!")), strings.HasSuffix(v, "!")})
 		}
 		got := judge(sectors(c.ours), sectors(c.source), votes, c.absent)
 		if !bytes.Equal(got.better, c.want.better) || got.sourceDamaged != c.want.sourceDamaged || got.undecided != c.want.undecided {
