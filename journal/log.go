@@ -28,7 +28,7 @@ type Log struct {
 	dirty         bool   // state has changes that no batch carries yet
 	known         bool   // the state in the database was intact
 	hidden        bool   // the end is in a damaged block: more records may follow
-	unclaimed     []span // of a broken log: all keys that no quarantine holds
+	unowned       []span // of a broken log: all keys that no quarantine holds
 	garbage       garbage
 	large         largeRecords
 

@@ -215,7 +215,7 @@ func (l *Log) sweep(openErr error) error {
 	if l.j.readOnly {
 		return nil
 	}
-	claimed, highest, err := l.quarantinedRanges()
+	owned, highest, err := l.quarantinedRanges()
 	if openErr == nil && pebble.IsCorruptionError(err) {
 		// Any record might be quarantined, so keep them all, except those above the end, which lies above
 		// every cut segment.
@@ -234,14 +234,14 @@ func (l *Log) sweep(openErr error) error {
 			l.state.highest = max(l.state.highest, top)
 		}
 		// Stop at the segment that a Reset will start, whose records must stay.
-		l.unclaimed = l.complement(claimed, recordKey(l.v, l.state.highest+1, 0))
+		l.unowned = l.complement(owned, recordKey(l.v, l.state.highest+1, 0))
 		return nil
 	}
 	if l.last.Seq > l.state.begin.Seq {
-		claimed = append(claimed, l.state.ranges(l.state.begin.Seq+1, l.last.Seq)...)
+		owned = append(owned, l.state.ranges(l.state.begin.Seq+1, l.last.Seq)...)
 	}
 	end := l.end()
-	for _, s := range l.complement(claimed, end) {
+	for _, s := range l.complement(owned, end) {
 		if !l.j.vacant(s) {
 			l.j.janitor.add(s)
 		}

@@ -55,7 +55,7 @@ func (l *Log) salvageLocked(c *Cut, meta []MetaOp) (record.Pos, error) {
 	l.state, l.last, l.offset, l.bad = s.state, b.last, b.offset, nil
 	l.mu.Unlock()
 	l.deleted, l.deletedOffset = s.state.begin.Seq, s.state.beginOffset
-	l.unclaimed, l.dirty, l.exists, l.known, l.hidden = nil, false, true, true, false
+	l.unowned, l.dirty, l.exists, l.known, l.hidden = nil, false, true, true, false
 	if err := l.checkEnds(); err != nil {
 		return record.Pos{}, err
 	}

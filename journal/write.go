@@ -210,7 +210,7 @@ func (s *step) begin(b *Batch) error {
 
 func (s *step) reset(begin record.Pos) {
 	if s.l.bad != nil {
-		s.drop = s.l.unclaimed // the segments may be unknown: all but the quarantines
+		s.drop = s.l.unowned // the segments may be unknown: all but the quarantines
 	} else {
 		s.drop = append(s.drop, spans(s.l.v, s.state.ranges(s.deleted+1, s.last.Seq))...)
 	}

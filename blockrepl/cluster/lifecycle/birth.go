@@ -17,7 +17,7 @@ import (
 
 // add starts a volume on this server and records it in the catalog. With again, its image may already exist.
 func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
-	done, err := l.claim(ctx, e.Name)
+	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time
 // settle records that a creation has committed, or undoes it. With late, it undoes a blank volume without
 // asking the peers. It returns false if this server cannot decide yet.
 func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (settled bool, err error) {
-	done, err := l.claim(ctx, e.Name)
+	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return false, err
 	}

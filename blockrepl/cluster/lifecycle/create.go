@@ -88,7 +88,7 @@ func (l *Volumes) withdrawAll(q Request) (born bool) {
 
 // withdraw aborts a creation on this server, unless it has committed.
 func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, err error) {
-	done, err := l.claim(ctx, e.Name)
+	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return false, err
 	}

@@ -157,7 +157,7 @@ func (l *Volumes) poll(ctx context.Context, servers []record.ServerID, q Request
 	}
 }
 
-// reserve claims a name across the cluster for volume id until release is called. It marks the name here
+// reserve holds a name across the cluster for volume id until release is called. It marks the name here
 // before it asks the peers, so of two concurrent commands at least one sees the other.
 func (l *Volumes) reserve(ctx context.Context, name string, id record.VolumeID) (release func(), err error) {
 	l.mu.Lock()

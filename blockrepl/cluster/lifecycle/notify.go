@@ -44,7 +44,7 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry) (a Answer, 
 		}
 		own = list[i]
 	}
-	done, err := l.claim(ctx, own.Name, e.Name)
+	done, err := l.lockNames(ctx, own.Name, e.Name)
 	if err != nil {
 		return a, err
 	}
@@ -157,7 +157,7 @@ func (l *Volumes) notifyOnce(ctx context.Context, e datadir.Entry) (taken record
 }
 
 func (l *Volumes) recordAcks(ctx context.Context, e *datadir.Entry, acked []bool) {
-	done, err := l.claim(ctx, e.Name)
+	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return
 	}

@@ -91,7 +91,7 @@ func setMembers(e *datadir.Entry, r *roster.Roster) {
 // RemovedKept, and the volume itself is unaffected.
 func (l *Volumes) Evict(ctx context.Context, v Volume) error {
 	name := v.Name()
-	done, err := l.claim(ctx, name)
+	done, err := l.lockNames(ctx, name)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 // new (after a disk loss) or it has just been added. Does: adds the volume as the peers describe it; they
 // then send the data. Goes to: birth.go.
 
-// Membership is a peer's claim that this server is a member of a volume that is not running here.
+// Membership is a peer's assertion that this server is a member of a volume that is not running here.
 type Membership struct {
 	Name    string // the volume's original name
 	ID      record.VolumeID

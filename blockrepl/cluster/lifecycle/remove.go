@@ -74,7 +74,7 @@ func (l *Volumes) removeRunning(ctx context.Context, v Volume, force, copy bool)
 		}
 	}
 	name = v.Name()
-	done, err := l.claim(ctx, name)
+	done, err := l.lockNames(ctx, name)
 	if err != nil {
 		return false, err
 	}
@@ -101,7 +101,7 @@ func (l *Volumes) removeRunning(ctx context.Context, v Volume, force, copy bool)
 // removeUntabled removes a volume that is no longer served because its table was deleted from the
 // configuration.
 func (l *Volumes) removeUntabled(ctx context.Context, name string) (kept bool, err error) {
-	done, err := l.claim(ctx, name)
+	done, err := l.lockNames(ctx, name)
 	if err != nil {
 		return false, err
 	}
@@ -139,7 +139,7 @@ func (l *Volumes) putAside(e *datadir.Entry) error {
 	return l.MoveImage(path, e.Aside(path))
 }
 
-// removeHere removes a volume on this server. The caller has claimed the name. If the creation never
+// removeHere removes a volume on this server. The caller has locked the name. If the creation never
 // committed, only a pre-existing image file is kept.
 func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	if v.ID().IsZero() {
@@ -228,7 +228,7 @@ func inUse(volume string, clients []string) error {
 // had the name, it picks the latest; a uuid suffix (datadir.Entry.Aside) selects an earlier one.
 func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err error) {
 	plain, _, _ = strings.Cut(name, "~")
-	done, err := l.claim(ctx, plain)
+	done, err := l.lockNames(ctx, plain)
 	if err != nil {
 		return plain, err
 	}
@@ -310,7 +310,7 @@ func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, 
 	return "", at
 }
 
-// restoreHere restores this server's copy. The caller has claimed the name.
+// restoreHere restores this server's copy. The caller has locked the name.
 func (l *Volumes) restoreHere(e *datadir.Entry) error {
 	l.Server.GiveWay(e.Name) // drop a volume that a table has only begun to create
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
@@ -403,7 +403,7 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 		if passed == 0 && e.Left > nothingKept {
 			continue
 		}
-		done, err := l.claim(ctx, e.Name)
+		done, err := l.lockNames(ctx, e.Name)
 		if err != nil {
 			return
 		}
@@ -440,7 +440,7 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry) error {
 
 // discardHere is this server's step of discardAll.
 func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
-	done, err := l.claim(ctx, e.Name)
+	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return err
 	}

@@ -67,7 +67,7 @@ func (l *Volumes) rename(ctx context.Context, v Volume, to string) error {
 
 // renameAll runs on the coordinator, which serializes the renames of a volume.
 func (l *Volumes) renameAll(ctx context.Context, e *datadir.Entry, to string) error {
-	done, err := l.claim(ctx, e.Name, to)
+	done, err := l.lockNames(ctx, e.Name, to)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (l *Volumes) renameAll(ctx context.Context, e *datadir.Entry, to string) er
 	return nil
 }
 
-// commitRename checks and commits a rename. The caller has claimed both names. Once the entry is written, the
+// commitRename checks and commits a rename. The caller has locked both names. Once the entry is written, the
 // peers are notified until they acknowledge it.
 func (l *Volumes) commitRename(ctx context.Context, e *datadir.Entry, to string) (next datadir.Entry, err error) {
 	v := l.Server.ByID(e.UUID)
@@ -125,7 +125,7 @@ func (l *Volumes) commitRename(ctx context.Context, e *datadir.Entry, to string)
 	return next, err
 }
 
-// applyNames saves the entry and applies its names to the running volume. The caller has claimed the names.
+// applyNames saves the entry and applies its names to the running volume. The caller has locked the names.
 func (l *Volumes) applyNames(e *datadir.Entry) error {
 	if e.State == "" { // created by a table, so it has no entry yet
 		e.State = datadir.EntryLiving
@@ -154,7 +154,7 @@ func (l *Volumes) undoRename(ctx context.Context, e *datadir.Entry) {
 		return
 	}
 	was := e.Also[len(e.Also)-1]
-	done, err := l.claim(ctx, e.Name, was)
+	done, err := l.lockNames(ctx, e.Name, was)
 	if err != nil {
 		return // retried later
 	}
@@ -210,7 +210,7 @@ func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
 	if len(used) == len(e.Also) {
 		return
 	}
-	done, err := l.claim(ctx, e.Name)
+	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return
 	}

@@ -43,7 +43,7 @@ func (l *Volumes) ListOnly(ctx context.Context, names []string) error {
 		if v := l.Server.Volume(name); l.Listed(name) || v == nil || !v.ID().IsZero() {
 			continue
 		}
-		done, err := l.claim(ctx, name)
+		done, err := l.lockNames(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -54,7 +54,7 @@ func (l *Volumes) ListOnly(ctx context.Context, names []string) error {
 		if !e.Shadows || slices.ContainsFunc(e.Names(), l.Listed) {
 			continue
 		}
-		done, err := l.claim(ctx, e.Name)
+		done, err := l.lockNames(ctx, e.Name)
 		if err != nil {
 			return err
 		}
@@ -72,7 +72,7 @@ func (l *Volumes) ListOnly(ctx context.Context, names []string) error {
 
 // AddTable calls add to create a table's volume, unless a command has removed or renamed that volume.
 func (l *Volumes) AddTable(ctx context.Context, name string, add func() error) error {
-	done, err := l.claim(ctx, name)
+	done, err := l.lockNames(ctx, name)
 	if err != nil {
 		return err
 	}

@@ -122,7 +122,7 @@ type Volumes struct {
 	entries map[record.VolumeID]datadir.Entry
 	damaged map[string]error           // by the name found in the journal
 	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
-	busy    map[string]chan struct{}   // names claimed by a command; closed on release
+	busy    map[string]chan struct{}   // names locked by a command; closed on release
 	listed  map[string]bool            // names in the configuration
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
@@ -179,8 +179,8 @@ func (l *Volumes) Lost() map[record.VolumeID]Lost {
 	return maps.Clone(l.lost)
 }
 
-// claim locks names for one command until done is called.
-func (l *Volumes) claim(ctx context.Context, names ...string) (done func(), err error) {
+// lockNames locks names for one command until done is called.
+func (l *Volumes) lockNames(ctx context.Context, names ...string) (done func(), err error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	for {
 		l.mu.Lock()

@@ -118,7 +118,7 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 	}
 }
 
-// dispatch routes an operation whose attachment has a generation. A claim is complete at that point.
+// dispatch routes an operation whose attachment has a generation. A bare attach is complete at that point.
 func (r *Replica) dispatch(op *Op) {
 	if op.Fence != 0 {
 		r.out.Complete = append(r.out.Complete, Completion{Op: op})

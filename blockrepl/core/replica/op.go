@@ -10,7 +10,7 @@ type Op struct {
 	// ZeroAt is set for a trim whose extent read as zeroes in an image that held everything
 	// through this number; 0: not known.
 	ZeroAt record.Seq
-	// Fence, if not 0, makes the operation a claim: it has no record, and completes once its connection has a
+	// Fence, if not 0, makes the operation a bare attach: it has no record, and completes once its connection has a
 	// generation. See writers.MarkPayload.Fence.
 	Fence record.Seq
 

@@ -86,7 +86,7 @@ func (m *Move) out(from string, old, next *placeFile) (copied int64, err error) 
 		return 0, fmt.Errorf("journal directory %s: %w", next.Dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := next.claim(m.Files); err != nil {
+	if err := next.prepare(m.Files); err != nil {
 		return 0, err
 	}
 	if copied, err = m.copyDir(from, records); err != nil {

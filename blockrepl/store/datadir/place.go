@@ -179,7 +179,7 @@ func openPlace(o *Options, dir string) error {
 	}
 	if p == nil {
 		p = &placeFile{ID: o.Draw(), Dir: dir}
-		if err := p.claim(o.Files); err != nil {
+		if err := p.prepare(o.Files); err != nil {
 			return err
 		}
 	} else if p.Dir == dir {
@@ -204,8 +204,8 @@ func markUsed(files Files, dir string) error {
 	return owner.write(files, path)
 }
 
-// claim prepares the place's directory for a journal.
-func (p *placeFile) claim(files Files) error {
+// prepare readies the place's directory for a journal.
+func (p *placeFile) prepare(files Files) error {
 	if err := p.write(files, filepath.Join(p.Dir, ownerName)); err != nil {
 		return err
 	}

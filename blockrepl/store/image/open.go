@@ -285,7 +285,7 @@ func (im *Image) openRegular(o *Options) (err error) {
 	return nil
 }
 
-// openDevice claims the device: O_EXCL fails while it is mounted, part of another device, or claimed by
+// openDevice opens it exclusively: O_EXCL fails while it is mounted, part of another device, or held by
 // another process.
 func (im *Image) openDevice(o *Options) (err error) {
 	f, err := os.OpenFile(o.Path, os.O_RDWR|unix.O_EXCL, 0)

@@ -22,9 +22,9 @@ import (
 type Thin interface {
 	// Chunk returns the pool's unit of allocation, in bytes.
 	Chunk() int64
-	// Reserve claims n bytes of the pool, or returns false. With crowded, the caller should sync soon.
+	// Reserve sets aside n bytes of the pool, or returns false. With crowded, the caller should sync soon.
 	Reserve(n int64) (ok, crowded bool)
-	// Release returns claimed bytes whose writes have reached the device.
+	// Release returns reserved bytes whose writes have reached the device.
 	Release(n int64)
 	// Allocation measures the device: the bytes that it has in the pool, and the end of its last chunk there.
 	Allocation() (bytes, end int64, err error)
@@ -41,7 +41,7 @@ type ThinSpace struct {
 	Pool        uint64 // the pool's device number
 }
 
-// settleLeast is the smallest claim, in bytes, for which an image syncs early because its pool is crowded.
+// settleLeast is the smallest reservation, in bytes, for which an image syncs early because its pool is crowded.
 const settleLeast = 4 << 20
 
 // thin is a device of a thin pool as a disk.
@@ -56,9 +56,9 @@ type thin struct {
 	used    chunkSet
 	dataEnd atomic.Int64 // of the last chunk that was ever in used, in bytes
 
-	mu      sync.Mutex // guards touched and claimed; held over a write, so that no sync releases its claim early
-	touched map[int64]struct{}
-	claimed int64 // bytes; more than the chunks in touched after a discard
+	mu       sync.Mutex // guards touched and reserved; held over a write, so that no sync releases its reservation early
+	touched  map[int64]struct{}
+	reserved int64 // bytes; more than the chunks in touched after a discard
 
 	// syncing serializes syncs and guards failed. The kernel reports a lost write to one sync only, and that
 	// may be a write's instead of the checkpoint's.
@@ -95,32 +95,32 @@ func (t *thin) writev(bufs [][]byte, off int64) error {
 	}
 	for settled := false; ; settled = true {
 		t.mu.Lock()
-		ok, crowded := t.claim(off, end)
+		ok, crowded := t.reserve(off, end)
 		var err error
 		if ok {
 			t.noteData(off, end)
 			err = t.file.writev(bufs, off)
 		}
-		claimed := t.claimed
+		reserved := t.reserved
 		t.mu.Unlock()
 		switch {
 		case err != nil:
 			return err
-		case ok && crowded && claimed >= settleLeast:
+		case ok && crowded && reserved >= settleLeast:
 			return t.sync()
 		case ok:
 			return nil
-		case settled || claimed == 0:
+		case settled || reserved == 0:
 			return fmt.Errorf("its thin pool is full: %w", unix.ENOSPC)
 		}
-		if err := t.sync(); err != nil { // much of the claim may be for chunks that were allocated before
+		if err := t.sync(); err != nil { // much of the reservation may be for chunks that were allocated before
 			return err
 		}
 	}
 }
 
-// claim reserves the chunks of an extent that no write has touched since the last sync. The caller holds mu.
-func (t *thin) claim(off, end int64) (ok, crowded bool) {
+// reserve reserves the chunks of an extent that no write has touched since the last sync. The caller holds mu.
+func (t *thin) reserve(off, end int64) (ok, crowded bool) {
 	var n int64
 	for i := off / t.chunk; i*t.chunk < end; i++ {
 		if _, touched := t.touched[i]; !touched {
@@ -131,7 +131,7 @@ func (t *thin) claim(off, end int64) (ok, crowded bool) {
 		return true, false
 	}
 	if ok, crowded = t.pool.Reserve(n); ok {
-		t.claimed += n
+		t.reserved += n
 		for i := off / t.chunk; i*t.chunk < end; i++ {
 			t.touched[i] = struct{}{}
 		}
@@ -143,10 +143,10 @@ func (t *thin) sync() error {
 	t.syncing.Lock()
 	defer t.syncing.Unlock()
 	t.mu.Lock()
-	claimed := t.claimed
-	t.touched, t.claimed = map[int64]struct{}{}, 0
+	reserved := t.reserved
+	t.touched, t.reserved = map[int64]struct{}{}, 0
 	t.mu.Unlock()
-	defer t.pool.Release(claimed)
+	defer t.pool.Release(reserved)
 	if t.failed != nil {
 		return t.failed
 	}
@@ -200,9 +200,9 @@ func (t *thin) spaceNeed() (SpaceNeed, error) {
 	return SpaceNeed{Left: max(0, t.size-s.Allocated), Spare: unknownSpare, FileSystem: s.Pool, Total: s.Total}, err
 }
 
-// close releases the claims. The last close of a device writes its cache back.
+// close releases the reservations. The last close of a device writes its cache back.
 func (t *thin) close() error {
-	defer t.pool.Release(t.claimed)
+	defer t.pool.Release(t.reserved)
 	return errors.Join(t.direct.close(), t.file.close())
 }
 

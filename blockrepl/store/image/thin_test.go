@@ -19,11 +19,11 @@ const testChunk = 192 << 10
 // filePool is a thin pool with one sparse file as its device. Like a real one, it learns of allocations only
 // at a sync.
 type filePool struct {
-	d                *file
-	total            int64
-	counted, claimed int64
-	growErr          error
-	readOnly         bool
+	d                 *file
+	total             int64
+	counted, reserved int64
+	growErr           error
+	readOnly          bool
 }
 
 // allocated returns the bytes of the chunks that hold any data.
@@ -40,13 +40,13 @@ func (p *filePool) allocated() (n int64) {
 func (p *filePool) Chunk() int64 { return testChunk }
 
 func (p *filePool) Reserve(n int64) (ok, crowded bool) {
-	if ok = !p.readOnly && p.counted+p.claimed+n <= p.total; ok {
-		p.claimed += n
+	if ok = !p.readOnly && p.counted+p.reserved+n <= p.total; ok {
+		p.reserved += n
 	}
 	return ok, false
 }
 
-func (p *filePool) Release(n int64) { p.claimed, p.counted = p.claimed-n, p.allocated() }
+func (p *filePool) Release(n int64) { p.reserved, p.counted = p.reserved-n, p.allocated() }
 
 func (p *filePool) Allocation() (bytes, end int64, err error) {
 	for {
@@ -138,8 +138,8 @@ func TestThinImageNeverOverfillsItsPool(t *testing.T) {
 	if err := im.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) || waits == 0 {
 		t.Errorf("equal %v after %d waits, %v", bytes.Equal(got, want), waits, err)
 	}
-	if err := im.ZeroAll(t.Context(), nil); err != nil || p.allocated() != 0 || p.claimed != 0 {
-		t.Errorf("%d bytes are allocated and %d claimed after zeroing all, %v", p.allocated(), p.claimed, err)
+	if err := im.ZeroAll(t.Context(), nil); err != nil || p.allocated() != 0 || p.reserved != 0 {
+		t.Errorf("%d bytes are allocated and %d reserved after zeroing all, %v", p.allocated(), p.reserved, err)
 	}
 }
 

@@ -34,7 +34,7 @@ func (t *thin) zero(off, n int64, _ bool) error {
 	return t.overwrite(t.file, hi, off+n)
 }
 
-// free discards whole chunks. A later write allocates them again, and so needs a new claim.
+// free discards whole chunks. A later write allocates them again, and so needs a new reservation.
 func (t *thin) free(off, end int64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

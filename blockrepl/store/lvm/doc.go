@@ -16,7 +16,7 @@
 //	setting.go  the key `images`, and the names of links, volumes and tags; pure
 //	store.go    Store: creates, activates, opens and removes images
 //	command.go  runs the program lvm
-//	pool.go     a pool's free space, and the claims of writes that are still in the page cache
+//	pool.go     a pool's free space, and the reservations of writes that are still in the page cache
 //	mapper.go   asks the device mapper, which is fast enough for the space watch
 //	check.go    finds problems without changing anything
 //

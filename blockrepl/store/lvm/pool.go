@@ -16,21 +16,21 @@ const (
 	measureKept = 100 * time.Millisecond
 	// floorBytes stay free in a pool whatever is written.
 	floorBytes = 8 << 20
-	// Claims are crowded beyond half of the free space above crowdBytes, the reserve of the space watch, and
-	// never below claimsLeast. The watch sees only allocated chunks, so they must not lag far behind.
-	crowdBytes  = 256 << 20
-	claimsLeast = 16 << 20
+	// Reservations are crowded beyond half of the free space above crowdBytes, the reserve of the space watch, and
+	// never below reservedLeast. The watch sees only allocated chunks, so they must not lag far behind.
+	crowdBytes    = 256 << 20
+	reservedLeast = 16 << 20
 	// growAgain is the pause before a failed lvextend is repeated.
 	growAgain = 5 * time.Second
 )
 
-// pool is a thin pool with the claims on it.
+// pool is a thin pool with the reservations on it.
 type pool struct {
 	s    *Store
 	name Name
 
 	mu       sync.Mutex // guards the fields below; held while the device mapper answers
-	claimed  int64      // bytes
+	reserved int64      // bytes
 	space    poolSpace
 	measured time.Time // zero: space is outdated
 }
@@ -91,19 +91,19 @@ func (d *device) Reserve(n int64) (ok, crowded bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	space, err := p.measureLocked(measureKept)
-	if err != nil || p.claimed+n > space.free-floorBytes {
+	if err != nil || p.reserved+n > space.free-floorBytes {
 		return false, true
 	}
-	p.claimed += n
-	return true, p.claimed > max(claimsLeast, (space.free-crowdBytes)/2)
+	p.reserved += n
+	return true, p.reserved > max(reservedLeast, (space.free-crowdBytes)/2)
 }
 
-// Release outdates the measurement, which may predate the allocations of these claims.
+// Release outdates the measurement, which may predate the allocations of these reservations.
 func (d *device) Release(n int64) {
 	p := d.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.claimed, p.measured = p.claimed-n, time.Time{}
+	p.reserved, p.measured = p.reserved-n, time.Time{}
 }
 
 func (d *device) Allocation() (bytes, end int64, err error) { return d.s.allocation(d.name) }

@@ -79,7 +79,7 @@ type MarkPayload struct {
 	// Fence, if not 0, makes the attachment conditional: the master rejects it if a rival (Table.Rival) has this
 	// generation or a later one. A delayed request therefore cannot displace its successor.
 	Fence record.Seq `json:"fence,omitempty"`
-	// Route identifies a door's claim, so that the door recognizes it after losing the answer.
+	// Route identifies a door's attach, so that the door recognizes it after losing the answer.
 	Route uint64 `json:"route,omitempty"`
 	// Bookmark is sent with Detach set and no attachment, so that servers without bookmark support treat the
 	// mark as a no-op.
