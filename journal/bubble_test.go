@@ -11,7 +11,7 @@ import (
 
 // The simulator runs journals in bubbles, several after each other in a process:
 // all goroutines must end with Close, and nothing may be shared between bubbles.
-func TestRunsInOneBubbleAfterTheOther(t *testing.T) {
+func TestJournalRunsInSuccessiveBubbles(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()

@@ -83,7 +83,7 @@ func TestCutTailIsQuarantinedAndTheLogContinues(t *testing.T) {
 	checkHolds(t, l, all[len(all)-2].Pos(), all[len(all)-1:])
 }
 
-func TestCutToTheBeginAndCutOfNothing(t *testing.T) {
+func TestCutToTheStartAndEmptyCut(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	l := mustLog(t, j, vol1)
@@ -107,7 +107,7 @@ func TestCutToTheBeginAndCutOfNothing(t *testing.T) {
 	}
 }
 
-func TestResetBeginsBehindThePosition(t *testing.T) {
+func TestResetBeginsAfterThePosition(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	l := mustLog(t, j, vol1)
@@ -181,7 +181,7 @@ func TestReadDuringACutReportsNoDamage(t *testing.T) {
 
 // The record that a cut was to be made behind had a damaged header: the write failed, and
 // with it the server, at each start.
-func TestCutBehindADamagedRecord(t *testing.T) {
+func TestCutAfterADamagedRecord(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	o.Logger = nil
 	j := mustOpen(t, o)

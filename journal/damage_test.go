@@ -100,7 +100,7 @@ func TestDamagedRecordIsRefusedAndReplaced(t *testing.T) {
 	}
 }
 
-func TestTrimPassesDamagedRecords(t *testing.T) {
+func TestTrimSkipsDamagedRecords(t *testing.T) {
 	l := mustLog(t, mustOpen(t, options(t, vfs.NewMem())), vol1)
 	recs := chain(vol1, record.Pos{}, 50, 1000)
 	mustWrite(t, l, Batch{Records: recs})
@@ -320,7 +320,7 @@ func TestPositionIsReadFromAnyIntactSource(t *testing.T) {
 }
 
 // A record that is whole, and of another past, under the key of one that was.
-func TestRecordOfAnotherPastIsNotReadInTheMiddle(t *testing.T) {
+func TestRecordFromAnotherChainIsRefused(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	defer mustClose(t, j)
 	l := mustLog(t, j, vol1)

@@ -147,7 +147,7 @@ func (f *faults) nothingSucceeds(t *testing.T, j *Journal, l *Log) {
 
 // A sync that fails once and then works again must not make later writes durable
 // by accident: several were on their way.
-func TestFailedSyncIsFinalForAllThatFollow(t *testing.T) {
+func TestFailedSyncFailsAllLaterWrites(t *testing.T) {
 	var broken atomic.Bool
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if (op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo || op.Kind == errorfs.OpFileFlush) && broken.CompareAndSwap(true, false) {

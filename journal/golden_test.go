@@ -21,7 +21,7 @@ var newGoldens = flag.Bool("golden.new", false, "write golden files that do not 
 
 // Older and newer versions depend on the key layout. The file of testdata is never regenerated: another
 // layout gets another format name.
-func TestKeysAndValuesAreLaidOutAsEver(t *testing.T) {
+func TestKeyAndValueLayoutIsStable(t *testing.T) {
 	const path = "testdata/layout-1.txt"
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	l := mustLog(t, j, vol1)
@@ -50,7 +50,7 @@ func TestKeysAndValuesAreLaidOutAsEver(t *testing.T) {
 }
 
 // The same of the second version, which a journal has with its first large record.
-func TestPayloadFilesAreLaidOutAsEver(t *testing.T) {
+func TestPayloadFileLayoutIsStable(t *testing.T) {
 	mem := vfs.NewMem()
 	o := options(t, mem)
 	o.MemTableBytes, o.LargeBytes = 64<<10, payloadLeast
@@ -106,7 +106,7 @@ func compareGolden(t *testing.T, path, got string) {
 	}
 }
 
-func TestStateOfOtherShapeIsRefused(t *testing.T) {
+func TestMalformedStateIsRefused(t *testing.T) {
 	good := state{highest: 7, begin: record.Pos{Seq: 10, Sum: 3}, beginOffset: 900, segments: []segment{{3, 8}, {7, 20}}}
 	b := good.encode()
 	var back state
@@ -135,7 +135,7 @@ func TestStateOfOtherShapeIsRefused(t *testing.T) {
 	}
 }
 
-func TestEntryOfAPayloadFileOfOtherShapeIsRefused(t *testing.T) {
+func TestMalformedPayloadFileEntryIsRefused(t *testing.T) {
 	good := fileEntry{volume: vol1, segment: 3, blocks: 9, first: 100, last: 107, whole: 105}
 	b := good.encode()
 	var back fileEntry

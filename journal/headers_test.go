@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestHeadersAreReadOverSegmentsAndWithoutPayloads(t *testing.T) {
+func TestHeadersAreReadAcrossSegmentsWithoutPayloads(t *testing.T) {
 	fs := vfs.NewMem()
 	l := mustLog(t, mustOpen(t, largeOptions(t, fs)), vol1)
 	recs := chain(vol1, record.Pos{}, headersAhead+50, 20)

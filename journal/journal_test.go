@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestRecordsAndMetaAreThereAfterReopen(t *testing.T) {
+func TestRecordsAndMetaSurviveReopen(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	l := mustLog(t, j, vol1)
@@ -40,7 +40,7 @@ func TestRecordsAndMetaAreThereAfterReopen(t *testing.T) {
 	}
 }
 
-func TestManyVolumesDoNotSeeEachOther(t *testing.T) {
+func TestVolumesAreIsolated(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	var vols []record.VolumeID
@@ -91,7 +91,7 @@ func TestOneProcessAtATime(t *testing.T) {
 	}
 }
 
-func TestReadOnlyLooksAndDoesNotTouch(t *testing.T) {
+func TestReadOnlyOpenChangesNothing(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	if _, err := OpenReadOnly(o); err == nil {
 		t.Error("OpenReadOnly made a journal")
@@ -219,7 +219,7 @@ func TestLargestRecordsAndBatchesAreKept(t *testing.T) {
 	}
 }
 
-func TestEmptyBatchWaitsForAllBefore(t *testing.T) {
+func TestEmptyBatchWaitsForEarlierBatches(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := options(t, fs)
 	l := mustLog(t, mustOpen(t, o), vol1)

@@ -172,7 +172,7 @@ func TestBarePayloadIsVerified(t *testing.T) {
 	checkHolds(t, l, record.Pos{}, recs[:2])
 }
 
-func TestBarePayloadsAreLaidOutAsEver(t *testing.T) {
+func TestBarePayloadLayoutIsStable(t *testing.T) {
 	mem := vfs.NewMem()
 	o := largeOptions(t, mem)
 	j := mustOpen(t, o)

@@ -35,7 +35,7 @@ func diskBytes(t *testing.T, dir string) (sum int64) {
 
 // Bug: each log was allocated for a whole memtable, 70 MiB, and old ones were kept: 24 MiB of
 // records, all trimmed, took 350 MiB of a small disk, and clients were refused for it.
-func TestLogsTakeLittleMoreThanTheyHold(t *testing.T) {
+func TestLogFilesHaveLittleOverhead(t *testing.T) {
 	const total = 24 << 20
 	o := options(t, nil)
 	o.Dir, o.MemTableBytes, o.LargeBytes = t.TempDir(), 64<<20, -1
@@ -52,7 +52,7 @@ func TestLogsTakeLittleMoreThanTheyHold(t *testing.T) {
 	}
 }
 
-func TestOldLogsAreWrittenAgainWhileThereIsRoom(t *testing.T) {
+func TestOldLogsAreReusedWhileThereIsSpace(t *testing.T) {
 	mem, tight := vfs.NewMem(), false
 	l := newLogFiles(mem, "", func() bool { return tight })
 	write := func(name string, n int) {
@@ -93,7 +93,7 @@ func TestOldLogsAreWrittenAgainWhileThereIsRoom(t *testing.T) {
 }
 
 // A log that is synced often has zeroes behind its end. A crash leaves them there.
-func TestZeroesBehindTheLogAreItsEndAfterACrash(t *testing.T) {
+func TestTrailingZeroesEndTheLogAfterACrash(t *testing.T) {
 	o := options(t, nil)
 	o.Dir = t.TempDir()
 	j := mustOpen(t, o)
@@ -149,7 +149,7 @@ func TestZeroesNeverOverwriteData(t *testing.T) {
 
 // Zeroes spare many small syncs the commits of the file system's journal. Few large ones would
 // only write everything twice.
-func TestLogIsFilledAheadOnlyWhereItIsSyncedOften(t *testing.T) {
+func TestLogIsPrefilledOnlyIfSyncedOften(t *testing.T) {
 	for _, c := range []struct {
 		syncEvery int // KiB
 		filled    bool

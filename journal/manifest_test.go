@@ -13,7 +13,7 @@ import (
 
 // A flipped bit in pebble's list of tables was taken for the end that a crash leaves:
 // records and meta values of newer tables were gone without a word, and the tables deleted.
-func TestDamagedListOfTablesIsRefusedAndCostsNoTable(t *testing.T) {
+func TestDamagedManifestIsRefusedAndLosesNoTable(t *testing.T) {
 	fs := vfs.NewMem()
 	o := options(t, fs)
 	j := mustOpen(t, o)

@@ -79,7 +79,7 @@ func spoilPayload(t testing.TB, f vfs.FS, l *Log, seq record.Seq) {
 
 // A journal can be downgraded to the first version if it never held a large record, or holds none at a clean
 // shutdown.
-func TestFormatIsTheFirstWhileThereAreNoPayloadFiles(t *testing.T) {
+func TestFormatStaysAtVersion1WithoutPayloadFiles(t *testing.T) {
 	mem := vfs.NewMem()
 	o := largeOptions(t, mem)
 	j := mustOpen(t, o)
@@ -121,7 +121,7 @@ func TestFormatIsTheFirstWhileThereAreNoPayloadFiles(t *testing.T) {
 }
 
 // A healthy volume writes the same few files again and again.
-func TestPayloadFilesAreWrittenAgain(t *testing.T) {
+func TestPayloadFilesAreReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMem()
 		o := largeOptions(t, mem)
@@ -262,7 +262,7 @@ func TestDamagedPayloadIsRefusedAndReplaced(t *testing.T) {
 	}
 }
 
-func TestMissingPayloadFileIsDamageOfItsRecords(t *testing.T) {
+func TestMissingPayloadFileMarksItsRecordsDamaged(t *testing.T) {
 	mem := vfs.NewMem()
 	o := largeOptions(t, mem)
 	o.Logger = nil
@@ -320,7 +320,7 @@ func TestQuarantineKeepsPayloadFiles(t *testing.T) {
 }
 
 // An entry that is damaged hides whose a file is: no file may be taken for free then.
-func TestPayloadFilesStayWhereTheirEntriesAreDamaged(t *testing.T) {
+func TestPayloadFilesWithDamagedEntriesAreKept(t *testing.T) {
 	mem := vfs.NewMem()
 	o := largeOptions(t, mem)
 	o.Logger = nil
@@ -340,7 +340,7 @@ func TestPayloadFilesStayWhereTheirEntriesAreDamaged(t *testing.T) {
 	}
 }
 
-func TestPayloadFilesGoWhenRoomIsShort(t *testing.T) {
+func TestPayloadFilesAreDeletedWhenSpaceIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)

@@ -293,7 +293,7 @@ func TestDamagedStateBesideABadBlockIsLeftAlone(t *testing.T) {
 }
 
 // The same with damage in the middle, where the listing is incomplete.
-func TestDamagedStateBesideABadBlockBelowIsLeftAlone(t *testing.T) {
+func TestDamagedStateWithABadBlockMidLogIsLeftAlone(t *testing.T) {
 	fs := vfs.NewMem()
 	o := options(t, fs)
 	o.Logger = nil

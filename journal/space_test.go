@@ -58,7 +58,7 @@ func TestFullDiskRefusesClientsFirstAndRecovers(t *testing.T) {
 }
 
 // A table that finds no room is tried again later; nothing fails and nothing is lost.
-func TestFlushOntoAFullDiskIsTriedAgain(t *testing.T) {
+func TestFlushToAFullDiskIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var refuse atomic.Int64
 		mem := vfs.NewMem()
@@ -91,7 +91,7 @@ func TestFlushOntoAFullDiskIsTriedAgain(t *testing.T) {
 
 // Bug: a volume's trimmed records stayed in tables until they reached a memtable's size. With many volumes, a
 // disk stayed full of garbage until a restart.
-func TestFullDiskIsFreedOfTheLittleThatEachVolumeTrims(t *testing.T) {
+func TestFullDiskReclaimsSmallTrimsOfManyVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const volumes, each = 6, 2 << 20
 		o := options(t, vfs.NewMem())

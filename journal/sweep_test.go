@@ -65,7 +65,7 @@ func TestResetOfADamagedLogSparesTheNewRecords(t *testing.T) {
 
 // A volume that was dropped and came again lost the records that it wrote before the janitor
 // had freed the old records.
-func TestDroppedVolumeMayComeAgainAtOnce(t *testing.T) {
+func TestDroppedVolumeCanBeRecreatedAtOnce(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	mustWrite(t, mustLog(t, j, vol1), Batch{Records: chain(vol1, record.Pos{}, 50, 1000)})
 	j.janitor.stop() // it comes late

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestTrimmedRecordsStayAwayAfterReopen(t *testing.T) {
+func TestTrimmedRecordsStayGoneAfterReopen(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)
 	l := mustLog(t, j, vol1)
@@ -49,7 +49,7 @@ func TestTrimmedRecordsStayAwayAfterReopen(t *testing.T) {
 // Each flush makes a table of each volume that wrote since the one before. Those of a
 // volume that writes little beside busy ones were only freed once they were 64 MiB: ten
 // thousands of files for each such volume, in the directory and in memory.
-func TestTrimmedTablesOfAVolumeThatWritesLittleAreFreed(t *testing.T) {
+func TestTrimmedTablesOfAQuietVolumeAreFreed(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	o.MemTableBytes = 4 << 20
 	j := mustOpen(t, o)
@@ -72,7 +72,7 @@ func TestTrimmedTablesOfAVolumeThatWritesLittleAreFreed(t *testing.T) {
 	checkHolds(t, l, l.Last(), nil)
 }
 
-func TestTrimPointKeepsTheBytesAskedFor(t *testing.T) {
+func TestTrimPointKeepsTheRequestedBytes(t *testing.T) {
 	l := mustLog(t, mustOpen(t, options(t, vfs.NewMem())), vol1)
 	recs := chain(vol1, record.Pos{}, 300, 872) // 1000 bytes each
 	mustWrite(t, l, Batch{Records: recs})

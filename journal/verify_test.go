@@ -33,7 +33,7 @@ func TestVerifyStopsWithItsContext(t *testing.T) {
 
 // An fn that takes its time, as an asker's network may, holds nothing of the database:
 // it can be closed, and later reads are refused. Pebble panicked.
-func TestCloseWaitsForNoReader(t *testing.T) {
+func TestCloseDoesNotWaitForReaders(t *testing.T) {
 	for name, read := range map[string]func(*Log, func(*record.Record) error) error{
 		"read": func(l *Log, fn func(*record.Record) error) error {
 			_, err := l.Read(1, 64, 64<<20, fn)

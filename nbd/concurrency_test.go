@@ -44,7 +44,7 @@ func TestRequestsAreAnsweredInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestReadThatMustWaitIsOvertakenByReadsThatNeedNot(t *testing.T) {
+func TestFastReadsOvertakeABlockedRead(t *testing.T) {
 	d := memDisk()
 	release := make(chan struct{})
 	fault, arrived := nbdtest.Hold("read", release)

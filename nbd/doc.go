@@ -37,18 +37,18 @@
 //	  NBD_OPT_ABORT                       yes         TestAbortIsAcknowledged
 //	  NBD_OPT_LIST                        yes         TestListShowsOnlyPermittedExports
 //	  NBD_OPT_STARTTLS                    yes         TestTLSCarriesASessionAndNamesTheClient
-//	  NOTLS, SELECTIVETLS, FORCEDTLS      yes         TestTLSOffRefusesStartTLS, TestAllowedTLSIsTheClientsChoice, TestRequiredTLSRevealsNothingBefore
+//	  NOTLS, SELECTIVETLS, FORCEDTLS      yes         TestTLSOffRefusesStartTLS, TestAllowedTLSIsTheClientsChoice, TestRequiredTLSRevealsNothingBeforeTheHandshake
 //	  NBD_OPT_INFO                        yes         TestInfoAnswersWithoutOpeningTheExport
 //	  NBD_OPT_GO                          yes         TestGoAfterRefusedGo
 //	  NBD_INFO_NAME, _DESCRIPTION         yes         TestInfoAnswersWithoutOpeningTheExport
 //	  NBD_INFO_BLOCK_SIZE                 yes         TestNonDefaultBlockSizesAreSentUnasked
-//	  NBD_OPT_STRUCTURED_REPLY            yes         TestFlagsAreThoseThatAreTrue
+//	  NBD_OPT_STRUCTURED_REPLY            yes         TestTransmissionFlagsMatchTheExport
 //	  NBD_OPT_LIST_META_CONTEXT           yes         TestMetaContextQueries
 //	  NBD_OPT_SET_META_CONTEXT            yes         TestMetaContextSelectionIsForOneExport
 //	  base:allocation                     yes         TestBlockStatusReportsHolesAndData
 //	  other metadata contexts             by Exports  TestExportsAddMetadataContexts
 //	  NBD_OPT_EXTENDED_HEADERS            no          TestUnknownOptionIsUnsupported
-//	  the default export (empty name)     by Exports  TestEmptyNameIsTheOnlyExport
+//	  the default export (empty name)     by Exports  TestEmptyNameSelectsTheOnlyExport
 //	Transmission
 //	  NBD_CMD_READ, simple reply          yes         TestReadReturnsTheWrittenData
 //	  NBD_CMD_READ, structured reply      yes         TestReadReturnsTheWrittenData
@@ -57,18 +57,18 @@
 //	  NBD_FLAG_SEND_DF                    yes         TestDFReadIsOneChunkWithoutHoles
 //	  NBD_CMD_WRITE                       yes         TestByteWriteKeepsItsNeighbours
 //	  NBD_CMD_DISC                        yes         TestDisconnectAnswersRequestsInFlight
-//	  NBD_FLAG_SEND_FLUSH                 yes         TestFlagsOfChangesReachTheDisk
-//	  NBD_FLAG_SEND_FUA                   yes         TestFlagsOfChangesReachTheDisk
+//	  NBD_FLAG_SEND_FLUSH                 yes         TestWriteFlagsReachTheDisk
+//	  NBD_FLAG_SEND_FUA                   yes         TestWriteFlagsReachTheDisk
 //	  NBD_FLAG_SEND_TRIM                  yes         TestZeroesAndTrimReadBackAsZeroes
 //	  NBD_FLAG_SEND_WRITE_ZEROES          yes         TestZeroesAndTrimReadBackAsZeroes
 //	  a whole device in one of these      yes         TestZeroOfWholeDeviceIsOneRequest
-//	  NBD_CMD_FLAG_NO_HOLE                yes         TestFlagsOfChangesReachTheDisk
-//	  NBD_FLAG_SEND_FAST_ZERO             by Info     TestErrorsOfTheDiskAreAnswered
-//	  NBD_FLAG_SEND_CACHE                 yes         TestFlagsOfChangesReachTheDisk
+//	  NBD_CMD_FLAG_NO_HOLE                yes         TestWriteFlagsReachTheDisk
+//	  NBD_FLAG_SEND_FAST_ZERO             by Info     TestDiskErrorsReachTheClient
+//	  NBD_FLAG_SEND_CACHE                 yes         TestWriteFlagsReachTheDisk
 //	  NBD_CMD_BLOCK_STATUS, REQ_ONE       yes         TestBlockStatusReportsHolesAndData
 //	  NBD_FLAG_CAN_MULTI_CONN             by Info     TestMultiConnFlushCoversAllConnections
 //	  NBD_FLAG_READ_ONLY                  by Info     TestReadOnlyExportRefusesChanges
-//	  NBD_FLAG_ROTATIONAL                 by Info     TestFlagsAreThoseThatAreTrue
+//	  NBD_FLAG_ROTATIONAL                 by Info     TestTransmissionFlagsMatchTheExport
 //	  NBD_FLAG_SEND_RESIZE                no          experimental in the specification
 //	  payloads up to 32 MiB               yes         TestLargestPayload
 //	  byte-granular requests              yes         TestReadReturnsTheWrittenData
@@ -76,8 +76,8 @@
 //	  a minimum block size                by Info     TestMinimumBlockSizeIsEnforced
 //	  replies in any order                yes         TestRequestsAreAnsweredInAnyOrder
 //	  the errnos of the specification     yes         TestRefusedRequestsLeaveTheConnectionAlive
-//	  a connection across a restart       by Disk     TestSuspendedConnectionGoesOnInAnotherServer
-//	  NBD_ESHUTDOWN, _REP_ERR_SHUTDOWN    never sent  TestShutdownThatMayNotWaitDropsWithoutReply
+//	  a connection across a restart       by Disk     TestSuspendedConnectionResumesInAnotherServer
+//	  NBD_ESHUTDOWN, _REP_ERR_SHUTDOWN    never sent  TestImmediateShutdownDropsRequestsWithoutReply
 //
 // A request of length 0 is answered with EINVAL (the specification leaves it open). A READ longer than the maximum payload
 // is answered with EOVERFLOW if structured replies are negotiated, else with EINVAL. FUA is accepted on every command, as

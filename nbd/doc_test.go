@@ -9,7 +9,7 @@ import (
 )
 
 // The support table is a promise: a line without a test, or an advertised flag without a line, is none.
-func TestSupportTableIsProved(t *testing.T) {
+func TestSupportTableIsBackedByTests(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)

@@ -98,7 +98,7 @@ func TestMinimumBlockSizeIsEnforced(t *testing.T) {
 	write(t, c, 512, pattern(512, 1))
 }
 
-func TestDiskErrorsBecomeTheErrnosOfTheSpecification(t *testing.T) {
+func TestDiskErrorsMapToTheSpecifiedErrnos(t *testing.T) {
 	for _, tc := range []struct {
 		err  error
 		want uint32
@@ -119,7 +119,7 @@ func TestDiskErrorsBecomeTheErrnosOfTheSpecification(t *testing.T) {
 	}
 }
 
-func TestErrorsOfTheDiskAreAnswered(t *testing.T) {
+func TestDiskErrorsReachTheClient(t *testing.T) {
 	eachSession(t, func(t *testing.T, c *nbdtest.Client, d *nbdtest.MemDisk) {
 		for _, tc := range []struct {
 			op   string

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
 
-func TestFileDiskIsTheFile(t *testing.T) {
+func TestFileDiskMirrorsItsFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "disk")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)

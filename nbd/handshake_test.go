@@ -71,7 +71,7 @@ func TestExportNameOpensForOldClients(t *testing.T) {
 	}
 }
 
-func TestExportNameOfNothingCloses(t *testing.T) {
+func TestUnknownExportNameClosesTheConnection(t *testing.T) {
 	c := greeted(t, pipe(t, serveDisk(t, memDisk()), false))
 	if err := c.SendOption(proto.OptExportName, []byte("nope")); err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestOnlyExportNameWithoutFixedNewstyle(t *testing.T) {
 	wantClosed(t, c)
 }
 
-func TestUnknownClientFlagCloses(t *testing.T) {
+func TestUnknownClientFlagClosesTheConnection(t *testing.T) {
 	c, err := nbdtest.NewClient(pipe(t, serveDisk(t, memDisk()), false), 1<<7)
 	if err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestListShowsOnlyPermittedExports(t *testing.T) {
 	}
 }
 
-func TestEmptyNameIsTheOnlyExport(t *testing.T) {
+func TestEmptyNameSelectsTheOnlyExport(t *testing.T) {
 	c := greeted(t, pipe(t, serveDisk(t, memDisk()), false))
 	if err := c.Go("", proto.InfoName); err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func TestGoAfterRefusedGo(t *testing.T) {
 	}
 }
 
-func TestFlagsAreThoseThatAreTrue(t *testing.T) {
+func TestTransmissionFlagsMatchTheExport(t *testing.T) {
 	const always = proto.FlagHasFlags | proto.FlagSendFlush | proto.FlagSendFUA | proto.FlagSendCache
 	const writable = proto.FlagSendTrim | proto.FlagSendWriteZeroes
 	for _, tc := range []struct {
@@ -353,7 +353,7 @@ func (p policy) Open(context.Context, *nbd.Client, string) (nbd.Disk, nbd.Info, 
 	return nil, nbd.Info{}, p.err
 }
 
-func TestRefusalsOfExportsReachTheClient(t *testing.T) {
+func TestExportRefusalsReachTheClient(t *testing.T) {
 	for _, tc := range []struct {
 		err  error
 		typ  uint32
@@ -383,7 +383,7 @@ func TestHangClosesNegotiationWithoutReply(t *testing.T) {
 	}
 }
 
-func TestUnsoundInfoIsRefusedAndItsDiskClosed(t *testing.T) {
+func TestInvalidInfoIsRefusedAndItsDiskClosed(t *testing.T) {
 	for _, info := range []nbd.Info{{Size: -1}, {Size: 4096, MinBlock: 3}, {Size: 4096, PreferredBlock: 5000}, {Size: 4096, MinBlock: 1 << 17}} {
 		d := nbdtest.NewMemDisk(info)
 		c := greeted(t, pipe(t, serveDisk(t, d), false))

@@ -43,7 +43,7 @@ func TestEndlessOptionsAreCutOff(t *testing.T) {
 	}
 }
 
-func TestWrongMagicCloses(t *testing.T) {
+func TestWrongMagicClosesTheConnection(t *testing.T) {
 	c := greeted(t, pipe(t, serveDisk(t, memDisk()), true))
 	if _, err := c.Conn.Write(make([]byte, proto.OptionLen)); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestWrongMagicCloses(t *testing.T) {
 	await(t, "the disk is closed", func() bool { return d.Closed() == 1 })
 }
 
-func TestAWriteCutInTheMiddleIsNotDone(t *testing.T) {
+func TestTruncatedWriteIsNotExecuted(t *testing.T) {
 	for _, socket := range []bool{false, true} {
 		for _, sent := range []int{0, 1, 4096, 99_999} {
 			d := memDisk()

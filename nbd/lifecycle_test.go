@@ -119,7 +119,7 @@ func newPipe(t testing.TB) net.Conn {
 	return b
 }
 
-func TestShutdownThatMayNotWaitDropsWithoutReply(t *testing.T) {
+func TestImmediateShutdownDropsRequestsWithoutReply(t *testing.T) {
 	d := memDisk()
 	s := serveDisk(t, d)
 	c := attach(t, pipe(t, s, true), true)
@@ -266,7 +266,7 @@ func TestWaitingRequestsEndWhenTheClientLeaves(t *testing.T) {
 }
 
 // A connection at its limit is not being read, so its close must be detected in another way.
-func TestAClientThatLeavesAtItsBoundIsNoticed(t *testing.T) {
+func TestDisconnectAtTheRequestLimitIsDetected(t *testing.T) {
 	d := memDisk()
 	arrived, _ := hold(d, "read")
 	s := serve(t, nbd.Options{Exports: nbdtest.Exports{"disk": d}, Limits: nbd.Limits{MaxRequests: 2}})
@@ -281,7 +281,7 @@ func TestAClientThatLeavesAtItsBoundIsNoticed(t *testing.T) {
 	await(t, "the disk is closed", func() bool { return d.Closed() == 1 })
 }
 
-func TestAClientThatLeavesWhileOpeningIsNoticed(t *testing.T) {
+func TestDisconnectDuringOpenIsDetected(t *testing.T) {
 	m := meeting(memDisk())
 	m.wait = make(chan struct{})
 	conn := pipe(t, serve(t, nbd.Options{Exports: m}), true)

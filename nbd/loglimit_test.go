@@ -16,7 +16,7 @@ import (
 )
 
 // Clients that come and go cost a line each second; now it is one each ten seconds.
-func TestThousandReconnectsAMinuteAreAFewLogLines(t *testing.T) {
+func TestReconnectFloodLogsOnlyAFewLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logLines
 		s := serve(t, nbd.Options{Exports: nbdtest.Exports{"disk": memDisk()}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -45,7 +45,7 @@ func TestThousandReconnectsAMinuteAreAFewLogLines(t *testing.T) {
 }
 
 // Bug: port probes, which are not logged at this level, used up the log budget of real clients.
-func TestProbesTakeNoRoomInTheLogFromClients(t *testing.T) {
+func TestProbesDoNotUseUpTheLogBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logLines
 		s := serve(t, nbd.Options{Exports: nbdtest.Exports{"disk": memDisk()}, Logger: slog.New(slog.NewTextHandler(&log, nil))})

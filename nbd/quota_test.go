@@ -70,7 +70,7 @@ func TestQuotaAndBudgetAreRestoredAfterAnyUse(t *testing.T) {
 	}
 }
 
-func TestBudgetIsGivenInOrder(t *testing.T) {
+func TestBudgetIsGrantedInOrder(t *testing.T) {
 	b, s := &budget{free: 10}, &share{}
 	if !b.tryTake(s, 8) {
 		t.Fatal("8 of 10 are not free")
@@ -105,7 +105,7 @@ func (b *budget) awaitWaiters(n int) {
 	}
 }
 
-func TestExportHoldsNoMoreOfTheBudgetThanItLeaves(t *testing.T) {
+func TestExportCannotMonopolizeTheBudget(t *testing.T) {
 	b := &budget{free: 100}
 	hog := b.open("hog")
 	for i := range 60 {
@@ -140,7 +140,7 @@ func TestExportHoldsNoMoreOfTheBudgetThanItLeaves(t *testing.T) {
 	}
 }
 
-func TestLimitsThatCannotWorkAreRefused(t *testing.T) {
+func TestUnworkableLimitsAreRefused(t *testing.T) {
 	for _, l := range []Limits{{MaxBytes: 1}, {MaxConnBytes: 1}, {MaxClients: -1}, {StallTimeout: -1}} {
 		if _, err := l.withDefaults(); err == nil {
 			t.Errorf("%+v: accepted", l)

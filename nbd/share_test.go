@@ -11,7 +11,7 @@ import (
 
 // A volume whose writes wait for another server is common. Its clients' requests, a few with 64 MiB each, held all buffers
 // of the server, and every request of more than 512 KiB to any other volume waited with them.
-func TestExportThatHangsLeavesBuffersToTheOthers(t *testing.T) {
+func TestHungExportDoesNotStarveOthersOfBuffers(t *testing.T) {
 	const size = 64 << 20
 	d, well := nbdtest.NewMemDisk(nbd.Info{Size: size}), nbdtest.NewMemDisk(nbd.Info{Size: size})
 	release := make(chan struct{})

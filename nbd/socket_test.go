@@ -47,7 +47,7 @@ func TestConnectionWithinTheHostIsNotPaced(t *testing.T) {
 
 // Keep-alive asks nothing while data waits for an acknowledgement: a client whose host lost its power in the middle of
 // a reply kept its connection, and what it held, for the kernel's quarter of an hour.
-func TestVanishedPeerThatOwesAnAcknowledgementIsGivenUpToo(t *testing.T) {
+func TestVanishedPeerWithUnacknowledgedDataTimesOut(t *testing.T) {
 	conn := tuned(t, 42*time.Second)
 	var got int
 	var err error

@@ -57,7 +57,7 @@ func (c *splitConn) rest() {
 	c.keep = 0
 }
 
-func TestSuspendedConnectionGoesOnInAnotherServer(t *testing.T) {
+func TestSuspendedConnectionResumesInAnotherServer(t *testing.T) {
 	data := pattern(4096, 1)
 	for where, keep := range map[string]int{"between requests": 0, "in a payload": 100, "in a header": len(data) + 10} {
 		t.Run(where, func(t *testing.T) {

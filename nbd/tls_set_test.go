@@ -24,7 +24,7 @@ func with(from, to *tls.Config) *tls.Config {
 	return &tls.Config{Certificates: from.Certificates, RootCAs: to.RootCAs, ServerName: "localhost"}
 }
 
-func TestSetTLSChangesHandshakesThatBeginAndNoConnectionThatIsOpen(t *testing.T) {
+func TestSetTLSAffectsOnlyNewHandshakes(t *testing.T) {
 	before, after := newAuthority(t), newAuthority(t)
 	s, w := serveTLS(t, nbd.TLSRequire, before)
 	old, renewed := before.client(t, "db1"), after.client(t, "db2")
@@ -59,7 +59,7 @@ func TestSetTLSChangesHandshakesThatBeginAndNoConnectionThatIsOpen(t *testing.T)
 	}
 }
 
-func TestSetTLSDecidesAnewWhetherClientsHaveNames(t *testing.T) {
+func TestSetTLSUpdatesWhetherClientsAreNamed(t *testing.T) {
 	a := newAuthority(t)
 	s, w := serveTLS(t, nbd.TLSAllow, a)
 	open := a.server(t)
@@ -80,7 +80,7 @@ func TestSetTLSDecidesAnewWhetherClientsHaveNames(t *testing.T) {
 	}
 }
 
-func TestSetTLSThatFailsChangesNothing(t *testing.T) {
+func TestFailedSetTLSChangesNothing(t *testing.T) {
 	a := newAuthority(t)
 	s, _ := serveTLS(t, nbd.TLSRequire, a)
 	if err := s.SetTLS(nil); err == nil {

@@ -127,7 +127,7 @@ func TestTLSCarriesASessionAndNamesTheClient(t *testing.T) {
 	}
 }
 
-func TestRequiredTLSRevealsNothingBefore(t *testing.T) {
+func TestRequiredTLSRevealsNothingBeforeTheHandshake(t *testing.T) {
 	s, _ := serveTLS(t, nbd.TLSRequire, newAuthority(t))
 	c := greeted(t, pipe(t, s, true))
 	for _, opt := range []uint32{proto.OptList, proto.OptInfo, proto.OptGo, proto.OptStructuredReply, proto.OptListMetaContext, proto.OptSetMetaContext, 77} {
@@ -259,7 +259,7 @@ func TestStartTLSResetsNegotiation(t *testing.T) {
 }
 
 // CVE-2021-3716: options that were injected in plain text after STARTTLS must not run inside TLS.
-func TestPlaintextBehindStartTLSIsNotExecuted(t *testing.T) {
+func TestPlaintextAfterStartTLSIsNotExecuted(t *testing.T) {
 	a := newAuthority(t)
 	for _, injected := range [][]byte{option(proto.OptList, nil), {0}, option(proto.OptGo, nbdtest.GoData("disk"))} {
 		s, w := serveTLS(t, nbd.TLSRequire, a)
@@ -285,7 +285,7 @@ func option(opt uint32, data []byte) []byte {
 	return append(b, data...)
 }
 
-func TestTLSGarbageCostsOnlyItsConnection(t *testing.T) {
+func TestTLSGarbageClosesOnlyItsConnection(t *testing.T) {
 	a := newAuthority(t)
 	s, _ := serveTLS(t, nbd.TLSRequire, a)
 	for _, garbage := range []string{"GET / HTTP/1.1\r\n\r\n", "\x16\x03\x01\xff\xff", "\x16\x03\x03\x00\x05hello", string(make([]byte, 70_000))} {

@@ -105,7 +105,7 @@ func calls(d *nbdtest.MemDisk) <-chan nbdtest.Call {
 	return ch
 }
 
-func TestFlagsOfChangesReachTheDisk(t *testing.T) {
+func TestWriteFlagsReachTheDisk(t *testing.T) {
 	eachSession(t, func(t *testing.T, c *nbdtest.Client, d *nbdtest.MemDisk) {
 		got := calls(d)
 		for _, tc := range []struct {
@@ -208,7 +208,7 @@ func (d extentsDisk) Extents(context.Context, int64, int64, int) ([]nbd.Extent, 
 	return d.exts, nil
 }
 
-func TestBlockStatusIsBroughtIntoForm(t *testing.T) {
+func TestBlockStatusIsNormalized(t *testing.T) {
 	long := make([]nbd.Extent, 5000)
 	for i := range long {
 		long[i] = nbd.Extent{Len: 512, Hole: i%2 == 0}
@@ -267,7 +267,7 @@ func TestDisconnectAnswersRequestsInFlight(t *testing.T) {
 	}
 }
 
-func TestNothingAfterDisconnectIsDone(t *testing.T) {
+func TestRequestsAfterDisconnectAreIgnored(t *testing.T) {
 	d := memDisk()
 	c := attach(t, pipe(t, serveDisk(t, d), true), false)
 	b := nbdtest.AppendRequest(nil, 1, nbdtest.Request{Cmd: proto.CmdDisc})

@@ -84,7 +84,7 @@ func best(s *ClusterStatus, leads map[string]int, volumes []ClusterVolume) int {
 	return least
 }
 
-func TestNoOtherMovesSpreadMastersBetter(t *testing.T) {
+func TestMovesSpreadMastersOptimally(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -112,7 +112,7 @@ func TestNoOtherMovesSpreadMastersBetter(t *testing.T) {
 	}
 }
 
-func TestMoveStopsAtASurprise(t *testing.T) {
+func TestMoveStopsOnUnexpectedState(t *testing.T) {
 	m := Move{Volume: "v0", From: "a", To: "b"}
 	for name, c := range map[string]struct {
 		report PromoteReport

@@ -17,7 +17,7 @@ import (
 )
 
 // A program that asks for a status, or opens a volume, must not link a server.
-func TestNothingOfAServerIsImported(t *testing.T) {
+func TestClientImportsNoServerCode(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}", ".").CombinedOutput()
 	if err != nil {
 		t.Fatalf("go list: %v: %s", err, out)

@@ -287,7 +287,7 @@ func TestBrokenConnectionsLoseNothing(t *testing.T) {
 }
 
 // A hung server keeps its connection and the requests on it.
-func TestSilentServerIsLeft(t *testing.T) {
+func TestDiskLeavesASilentServer(t *testing.T) {
 	mute, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	if err != nil {
 		t.Fatal(err)
@@ -307,7 +307,7 @@ func TestSilentServerIsLeft(t *testing.T) {
 
 // A master that was stopped, or cut off, was left after Opener.Silence only, though others served the
 // volume long before. One that is slow is not left for them.
-func TestHungServerIsLeftForOneThatServes(t *testing.T) {
+func TestDiskFailsOverFromAHungServer(t *testing.T) {
 	mute, err := net.Listen("tcp", "127.0.0.1:0") // as a stopped process: connections are taken, and hang
 	if err != nil {
 		t.Fatal(err)
@@ -342,7 +342,7 @@ func TestHungServerIsLeftForOneThatServes(t *testing.T) {
 
 // Without a master every server greets, and none reads. A client that took the next one's welcome for an
 // answer went round among them.
-func TestServerWithoutAMasterIsNotLeftForAnother(t *testing.T) {
+func TestDiskDoesNotCycleServersWithoutAMaster(t *testing.T) {
 	s := newStore()
 	at, other := newDoor(t, s), newDoor(t, s)
 	at.masterless.Store(true)
@@ -395,7 +395,7 @@ func TestEachConnectionHasANewerToken(t *testing.T) {
 	}
 }
 
-func TestEndedContextEndsACallAndNothingElse(t *testing.T) {
+func TestCanceledContextEndsOnlyItsCall(t *testing.T) {
 	a := newDoor(t, newStore())
 	d := open(t, client.Opener{}, a.addr)
 	release := make(chan struct{})
@@ -477,7 +477,7 @@ func TestDiskGrowsWithItsVolume(t *testing.T) {
 }
 
 // The program that opened the volume last writes, and the other one does not take it back.
-func TestOlderProgramOfTheSameNameEnds(t *testing.T) {
+func TestNewerDiskDisplacesOlderWithSameIdentity(t *testing.T) {
 	a := newDoor(t, newStore())
 	var newest atomic.Uint64
 	a.refuse = func(name string) (bool, error) {

@@ -61,7 +61,7 @@ func TestServerWithAReasonTakesPrecedence(t *testing.T) {
 	}
 }
 
-func TestEventQueryComesThroughAnAddress(t *testing.T) {
+func TestEventQueryRoundTripsThroughAURL(t *testing.T) {
 	q := EventQuery{Volume: "vol 0&x", Since: at(1), After: map[string]int64{"a": 12, "b": 1 << 60}}
 	if got, err := ParseEventQuery(q.Values()); err != nil || !reflect.DeepEqual(got, q) {
 		t.Errorf("got %+v, %v, want %+v", got, err, q)

@@ -11,7 +11,7 @@ var errAway = errors.New("connection refused")
 
 func threeServers() failover { return newFailover([]Addr{"a:1", "b:1", "c:1"}, 0, time.Second) }
 
-func TestNextServerIsAskedAtOnceAndAllAfterAPause(t *testing.T) {
+func TestEveryServerIsTriedBeforeAPause(t *testing.T) {
 	c := threeServers()
 	want := pauseFirst
 	for round := range 10 {
@@ -55,7 +55,7 @@ func TestTimeoutGrowsWhileNoServerAdmitsTheDisk(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreFinalWhenTheyLast(t *testing.T) {
+func TestPersistentRefusalsAreFinal(t *testing.T) {
 	noVolume, noClient := refusedError{ErrNoVolume, false}, refusedError{errors.New("too many clients"), true}
 	for _, tt := range []struct {
 		name string

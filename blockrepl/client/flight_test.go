@@ -14,7 +14,7 @@ func piece(cmd nbdclient.Cmd, off int64) *request {
 
 // NBD has no order between requests under way, and a lost answer has a change done twice: one that
 // overtook it would be lost.
-func TestChangesToOnePlaceFollowEachOther(t *testing.T) {
+func TestOverlappingChangesAreSerialized(t *testing.T) {
 	first, across, behind, beside, read := piece(nbdclient.Write, 0), piece(nbdclient.Zero, 9), piece(nbdclient.Write, 18), piece(nbdclient.Write, 30), piece(nbdclient.Read, 0)
 	f := flight{unsent: []*request{first, across, behind, beside, read}}
 	now := time.Now()

@@ -66,7 +66,7 @@ func TestRosterIsReportedOnceForAllMasters(t *testing.T) {
 }
 
 // With on_degraded = "majority" writes wait for milliseconds.
-func TestSilentServerThatIsExcludedAtOnceIsOneEvent(t *testing.T) {
+func TestSilenceAndImmediateExclusionAreOneEvent(t *testing.T) {
 	silent := StateChange{Time: at(0), Volume: "v0", Kind: EventSilent, Args: map[string]string{"member": "c"}}
 	excluded := StateChange{Time: at(0), Volume: "v0", Kind: EventExcluded, Args: silent.Args}
 	if got := Gather([]StateChange{silent, excluded}); len(got) != 1 || got[0].Kind != EventExcluded {
@@ -96,7 +96,7 @@ func TestReportedActorAppliesToAllVolumes(t *testing.T) {
 	}
 }
 
-func TestVolumesCreatedOneAfterTheOtherAreTheirOwnEvents(t *testing.T) {
+func TestSuccessiveCreationsAreSeparateEvents(t *testing.T) {
 	created := func(second int, volume string) StateChange {
 		return StateChange{Time: at(second), Volume: volume, Kind: EventCreated, Text: "the volume is created"}
 	}

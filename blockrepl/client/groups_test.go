@@ -62,7 +62,7 @@ func TestNamesSortInNaturalOrder(t *testing.T) {
 	}
 }
 
-func TestRatesAreOfServersThatWereThereBefore(t *testing.T) {
+func TestRatesCountOnlyPreviouslySeenServers(t *testing.T) {
 	at := func(served ...ServedStatus) *ClusterStatus {
 		return &ClusterStatus{ClusterVolumes: []ClusterVolume{{Name: "vol0", Served: served}}}
 	}

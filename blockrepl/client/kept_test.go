@@ -8,7 +8,7 @@ import (
 )
 
 // A slice in KeptVolume once kept programs that use == from compiling.
-func TestKeptVolumesOfEqualAnswersAreEqual(t *testing.T) {
+func TestKeptVolumeStaysComparable(t *testing.T) {
 	decode := func(text string) (v KeptVolume) {
 		t.Helper()
 		if err := json.Unmarshal([]byte(text), &v); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestNamesAreFileNames(t *testing.T) {
+func TestValidNamesAreSafeFileNames(t *testing.T) {
 	for name, want := range map[string]bool{
 		"vol0": true, "0": true, "a.b_c-D": true, strings.Repeat("a", 64): true,
 		"": false, strings.Repeat("a", 65): false, ".": false, "-a": false, "_a": false, "a/b": false, "a b": false, "ä": false, "a\n": false,
@@ -18,7 +18,7 @@ func TestNamesAreFileNames(t *testing.T) {
 	}
 }
 
-func TestIPv6AddressesWithoutBracketsAreShownWithThem(t *testing.T) {
+func TestBareIPv6AddressesAreShownWithBrackets(t *testing.T) {
 	for addr, want := range map[client.Addr]string{
 		"[::1]:10810": "", "[2001:db8::1]:10810": "", "[fe80::1%eth0]:10810": "", "[::]:0": "", "127.0.0.1:1": "", "host:1": "", ":10809": "",
 		"::1": "[::1]:PORT", "[::1]": "[::1]:PORT", "2001:db8::1": "[2001:db8::1]:PORT", "2001:db8:0:0:0:0:0:1": "[2001:db8:0:0:0:0:0:1]:PORT", "::": "[::]:PORT",

@@ -7,7 +7,7 @@ import (
 
 // A probe costs a connection, so there are none while requests are answered, and ever fewer while a live
 // server keeps them waiting for hours.
-func TestSilentServerIsAskedLessAndLessOften(t *testing.T) {
+func TestSilentServerIsProbedWithBackoff(t *testing.T) {
 	const look = 250 * time.Millisecond
 	begin := time.Unix(1000, 0)
 	for _, tt := range []struct {
@@ -62,7 +62,7 @@ func TestOnlyASilentServerIsAbandoned(t *testing.T) {
 	}
 }
 
-func TestServerThatServesIsTriedNext(t *testing.T) {
+func TestServingServerIsTriedNext(t *testing.T) {
 	c := threeServers()
 	c.prefer = "c:1"
 	for _, want := range []Addr{"c:1", "a:1", "b:1"} {

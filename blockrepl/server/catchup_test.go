@@ -12,7 +12,7 @@ import (
 
 // A slave that clients waited for was slowed down like one that catches up, when their
 // requests were so large that the first ones had left the ring.
-func TestOnlyCommittedRecordsWaitForClientsWork(t *testing.T) {
+func TestOnlyCommittedRecordsYieldToClientIO(t *testing.T) {
 	v := &Volume{s: &Server{opt: Options{Clock: func() replica.Time { return 1 }}}, activity: activity{catchUp: peer.NewCatchUpLimit()}}
 	v.ring.Budget = apply.NewBudget(1<<20, 1)
 	v.activity.lastWriteAt.Store(1)

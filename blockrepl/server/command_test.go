@@ -104,7 +104,7 @@ func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 }
 
 // Scripts type one command right after the other: the first one's change of the roster may still be under way.
-func TestCommandWaitsForTheChangeBeforeIt(t *testing.T) {
+func TestCommandWaitsForThePreviousChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.start(0, 1, 2)

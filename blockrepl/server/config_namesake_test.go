@@ -11,7 +11,7 @@ import (
 )
 
 // The table of a new machine has a name that another volume has by now. It served that one's data by it.
-func TestNewMachineWithAnOldTableServesNoVolumeByAnothersName(t *testing.T) {
+func TestStaleConfigDoesNotServeVolumeUnderReusedName(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newDiskCluster(t, 3, nil)
@@ -55,7 +55,7 @@ func TestNewMachineWithAnOldTableServesNoVolumeByAnothersName(t *testing.T) {
 }
 
 // c was away while the volume was removed, and the others' tables made another one of its name.
-func TestRemovedVolumeDoesNotComeBackByTheTableOfALaterOne(t *testing.T) {
+func TestReusedNameInConfigDoesNotReviveRemovedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.volume.OnDegraded = roster.Majority

@@ -12,7 +12,7 @@ import (
 
 // A read that found readsMax others waiting for a master had no io timeout: its client
 // did not look for another server.
-func TestReadBehindTooManyOthersSendsItsClientAway(t *testing.T) {
+func TestReadWaitingForASlotTimesOutAndDisconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Options{}
 		o.setDefaults()
@@ -37,7 +37,7 @@ func TestReadBehindTooManyOthersSendsItsClientAway(t *testing.T) {
 
 // A read that an image's disk had not answered had no io timeout, either: its client waited
 // for ever, beside other servers that could have answered.
-func TestReadOfAHangingImageSendsItsClientAway(t *testing.T) {
+func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, master := range []bool{true, false} {
 			o := Options{}

@@ -94,7 +94,7 @@ func TestAnotherIdentityIsOfferedReadOnly(t *testing.T) {
 	})
 }
 
-func TestTakeoverSendsTheHolderAway(t *testing.T) {
+func TestTakeoverDisconnectsTheHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
@@ -152,7 +152,7 @@ func TestConnectionWithAnOlderTokenIsRefused(t *testing.T) {
 }
 
 // Requests that a connection sent before its client gave it up must not be numbered.
-func TestWritesOfAGoneClientAreDiscarded(t *testing.T) {
+func TestWritesOfADisconnectedClientAreDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
@@ -168,7 +168,7 @@ func TestWritesOfAGoneClientAreDiscarded(t *testing.T) {
 	})
 }
 
-func TestRequestsWaitForAMasterAndThenTheConnectionIsClosed(t *testing.T) {
+func TestWaitForAMasterTimesOutAndDisconnects(t *testing.T) {
 	short := func(o *Options) { o.IOTimeout = 1500 * time.Millisecond }
 	inBubble(t, 3, short, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
@@ -307,7 +307,7 @@ func TestWaitingWriteOfADepartedClientIsDroppedAfterASleep(t *testing.T) {
 }
 
 // A client receives only errors that have an errno, whatever the state machine returns.
-func TestErrorWithoutANumberIsNotReported(t *testing.T) {
+func TestErrorWithoutAnErrnoNeverReachesTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
@@ -326,7 +326,7 @@ func TestErrorWithoutANumberIsNotReported(t *testing.T) {
 }
 
 // A loop that waited for its disk did not send its clients away either.
-func TestClientsOfAHungServerAreSentAway(t *testing.T) {
+func TestHungServerDisconnectsItsClients(t *testing.T) {
 	short := func(o *Options) { o.IOTimeout = 100 * time.Millisecond }
 	inBubble(t, 1, short, func(t *testing.T, c *cluster) {
 		c.start(0)
@@ -350,7 +350,7 @@ func TestClientsOfAHungServerAreSentAway(t *testing.T) {
 
 // A connection that was let go of in the very moment it was made ended before it began:
 // its attachment held the volume until the server was restarted.
-func TestConnectionBeginsBeforeItEnds(t *testing.T) {
+func TestConnectionOpenAlwaysPrecedesClose(t *testing.T) {
 	v := &Volume{in: newInbox()}
 	v.clients.init(v)
 	for n := range 100_000 {
@@ -378,7 +378,7 @@ func TestConnectionBeginsBeforeItEnds(t *testing.T) {
 
 // Requests that a dead master left unanswered are resent only after a server has admitted the client. Others
 // wait for a master, as long as one may come, for the size of after a resize.
-func TestClientThatComesAgainNeedNotWaitForAMaster(t *testing.T) {
+func TestReconnectingClientDoesNotWaitForAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestUsersAreThoseThatLiveOrMayLive(t *testing.T) {
+func TestUsersIncludeLiveAndPossiblyLiveClients(t *testing.T) {
 	up := func(seconds float64) map[string]float64 { return map[string]float64{"a": 900, "b": seconds} }
 	wrote := []writers.Entry{{Identity: "db1", Server: mustID("b"), Attached: true}}
 	for name, c := range map[string]struct {
@@ -38,7 +38,7 @@ func TestUsersAreThoseThatLiveOrMayLive(t *testing.T) {
 }
 
 // Bug: a client that ended while its server was dead stood in the way of every rollback.
-func TestClientThatEndedWithItsServerIsNotAttached(t *testing.T) {
+func TestClientOfADeadServerIsNotAttached(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
 		c.connect(1, "db1").write(0, []byte("old"))

@@ -63,7 +63,7 @@ func TestEachServerReportsMasterAndExclusions(t *testing.T) {
 }
 
 // Under the suspend policy, a slave's death does not change the roster.
-func TestWritesThatWaitAreReported(t *testing.T) {
+func TestBlockedWritesAreReported(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
 		c.awaitHealthy(0)
@@ -87,7 +87,7 @@ func TestWritesThatWaitAreReported(t *testing.T) {
 	})
 }
 
-func TestDiskIsReportedFullOnceAndOnceToHaveRoom(t *testing.T) {
+func TestFullDiskAndRecoveryAreEachReportedOnce(t *testing.T) {
 	inBubble(t, 1, nil, toldFull) // where no look at the true disk comes between
 }
 
@@ -115,7 +115,7 @@ func toldFull(t *testing.T, c *cluster) {
 	}
 }
 
-func TestOrderlyStopIsReportedAndACrashToo(t *testing.T) {
+func TestGracefulStopAndCrashAreBothReported(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	last := func() client.StateChange {
 		list, _ := c.servers[0].log.Read(&client.EventQuery{})

@@ -178,7 +178,7 @@ func TestSilentSlaveSuspendsWritesUntilForgotten(t *testing.T) {
 
 // The options of a volume could not be changed once it existed, whatever the
 // configuration said.
-func TestOptionsOfAVolumeChangeOnAllServersAndStay(t *testing.T) {
+func TestVolumeOptionsReachAllServersAndPersist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		r := seeded(t)

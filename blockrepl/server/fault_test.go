@@ -44,7 +44,7 @@ func (f *failing) MaybeError(op errorfs.Op) error {
 	return nil
 }
 
-func TestServerWithAFailedJournalLeavesAndSendsItsClientsAway(t *testing.T) {
+func TestFailedJournalExcludesServerAndDisconnectsClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := &failing{}
 		c := newMemCluster(t, 3, nil)
@@ -130,7 +130,7 @@ func TestFailedServerDropsReadersAndAdmitsNoClient(t *testing.T) {
 
 // The operator's command waited for a minute when the disk failed under it, and then said
 // only that it has no outcome.
-func TestCommandUnderWayIsAnsweredWhenTheVolumeFails(t *testing.T) {
+func TestPendingCommandIsAnsweredWhenTheVolumeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := &failing{}
 		c := newMemCluster(t, 1, nil)
@@ -229,7 +229,7 @@ func TestServerWithAFailedImageLeavesTheSet(t *testing.T) {
 	}
 }
 
-func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
+func TestWritesWaitForSpaceOnEveryInSyncServer(t *testing.T) {
 	for i, name := range []string{"master", "slave"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -281,7 +281,7 @@ func TestWritesWaitForRoomOnAnyServerInSync(t *testing.T) {
 
 // A client that has waited for the io timeout may find a server that it reaches better, or
 // ask again here.
-func TestWriteThatWaitsForRoomIsNotAnsweredInTheEnd(t *testing.T) {
+func TestWriteWaitingForSpaceTimesOutWithoutAReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)
@@ -383,7 +383,7 @@ func (f *readErrors) ReadAt(p []byte, off int64) (int, error) {
 }
 
 // An error reply ends the client's file system; the other servers have the bytes.
-func TestReadThatTheImageFailsIsNotAnswered(t *testing.T) {
+func TestFailedImageReadGetsNoReply(t *testing.T) {
 	for _, servers := range []int{1, 2} {
 		t.Run(fmt.Sprintf("%d servers", servers), func(t *testing.T) {
 			var on atomic.Bool
@@ -426,7 +426,7 @@ func TestReadThatTheImageFailsIsNotAnswered(t *testing.T) {
 }
 
 // The mark of a resync says which extents the image has. They are gone with it.
-func TestImageLostInTheMiddleOfAResyncIsCopiedWhole(t *testing.T) {
+func TestImageLostDuringAResyncIsCopiedInFull(t *testing.T) {
 	for name, found := range map[string]int{"empty": 0, "another one": testSize} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { loseCopied(t, noise(seeded(t), found)) })

@@ -131,7 +131,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 
 // A server that was asked to add a volume, and whose others never were: its own crash changes
 // nothing of that.
-func TestVolumeThatDoesNotComeIntoBeingGoesByItself(t *testing.T) {
+func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
 			c.start(0, 1)
@@ -279,7 +279,7 @@ func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
 }
 
 // A volume that no table names gets another server without one.
-func TestServerJoinsAVolumeThatACommandHasCreated(t *testing.T) {
+func TestServerJoinsAVolumeCreatedByCommand(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.start(0, 1, 2)
 	c.awaitHealthy(0, 1, 2)
@@ -301,7 +301,7 @@ func TestServerJoinsAVolumeThatACommandHasCreated(t *testing.T) {
 
 // All is typed on the server that comes and goes: it is asked for a volume that it does not have, or from which
 // it was taken out. Its copy was not found again once that had been removed.
-func TestServerComesAndGoesByItsOwnCommands(t *testing.T) {
+func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.start(0, 1, 2)
 	c.awaitHealthy(0, 1, 2)
@@ -334,7 +334,7 @@ func TestServerComesAndGoesByItsOwnCommands(t *testing.T) {
 }
 
 // The copy of vol1 that c gave up was listed in the place of vol1, and "volume restore" brought it back.
-func TestFormerCopyIsNotTheVolume(t *testing.T) {
+func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.start(0, 1, 2)
@@ -395,7 +395,7 @@ func TestFormerCopyIsNotTheVolume(t *testing.T) {
 
 // Its table was taken out of the configuration after "member remove". "member add" was refused for the image that
 // was left; without that, for the image that was missing.
-func TestServerComesBackToAVolumeWhoseTableIsGone(t *testing.T) {
+func TestServerRejoinsAVolumeMissingFromItsConfig(t *testing.T) {
 	taken := false
 	c := newCluster(t, 3, func(o *Options) {
 		if taken && o.ID == mustID("c") {
@@ -451,7 +451,7 @@ func TestServerWithAnEmptyDataDirectoryGetsCreatedVolumesBack(t *testing.T) {
 }
 
 // A table that is new in the files of all servers makes its volume without a restart.
-func TestTablesMakeVolumesWhenTheyAreReadAgain(t *testing.T) {
+func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.start(0, 1, 2)
 	c.awaitHealthy(0, 1, 2)
@@ -493,7 +493,7 @@ func TestTablesMakeVolumesWhenTheyAreReadAgain(t *testing.T) {
 }
 
 // The file of c has the table as the others have it, without c.
-func TestServerWhoseTableLacksItBecomesAMember(t *testing.T) {
+func TestServerUnlistedInItsConfigBecomesAMember(t *testing.T) {
 	own := filepath.Join(t.TempDir(), "own.img")
 	c := newCluster(t, 3, func(o *Options) {
 		o.Volumes[0].Servers = o.Volumes[0].Servers[:2]

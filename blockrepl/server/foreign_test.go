@@ -72,7 +72,7 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 }
 
 // A volume that two of three servers have is no business of the third.
-func TestServerThatIsNotCountedOnStaysSilent(t *testing.T) {
+func TestNonMemberDoesNotReportAMissingVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reported atomic.Int64
 		c := newMemCluster(t, 3, nil)
@@ -99,7 +99,7 @@ func TestServerThatIsNotCountedOnStaysSilent(t *testing.T) {
 }
 
 // Different volumes with the same name, as after recreating a cluster, exchange no data.
-func TestAnotherVolumeOfTheNameIsNamedAndLeftAlone(t *testing.T) {
+func TestNamesakeVolumeIsReportedAndLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		dir, kept := c.options(1).DataDir, c.options(1).DataDir+".old"
@@ -155,7 +155,7 @@ func TestAnotherVolumeOfTheNameIsNamedAndLeftAlone(t *testing.T) {
 
 // The size in the configuration is that of the creation. Another one later changed
 // nothing, and nothing said so.
-func TestAnotherSizeInTheConfigurationIsReportedAndChangesNothing(t *testing.T) {
+func TestConfiguredSizeMismatchIsReportedAndIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reported atomic.Int64
 		c := newMemCluster(t, 2, nil)

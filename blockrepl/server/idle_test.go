@@ -16,7 +16,7 @@ import (
 const slotBytes = 64 << 10
 
 // Uploading an empty disk image was a record, and an fsync everywhere, for each 32 MiB of it.
-func TestZeroesWhereThereAreNoneButZeroesNeedNoRecord(t *testing.T) {
+func TestZeroingZeroesNeedsNoRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, patient)
 		c.start(0, 1, 2)
@@ -70,7 +70,7 @@ var slotModel = porcupine.Model{
 
 // Clients of all servers zero, write and read the same places at once: zeroes that get no
 // record must have their place in the order like those that get one.
-func TestZeroesWithoutARecordHaveTheirPlaceAmongWrites(t *testing.T) {
+func TestNoOpZeroesAreOrderedWithWrites(t *testing.T) {
 	const slots, workers, rounds = 6, 3, 400
 	c := newCluster(t, 3, patient)
 	c.volume.Shared = true

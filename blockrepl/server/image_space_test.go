@@ -10,7 +10,7 @@ import (
 
 // An image whose file system was full although the last look had found free space made its server
 // leave the volume until a restart.
-func TestChangesThatFindNoRoomInAnImageAreMadeAgain(t *testing.T) {
+func TestChangesAreRetriedAfterImageRunsOutOfSpace(t *testing.T) {
 	for i, name := range []string{"master", "slave"} {
 		t.Run(name, func(t *testing.T) {
 			full := &fullFileSystem{}
@@ -47,7 +47,7 @@ func TestChangesThatFindNoRoomInAnImageAreMadeAgain(t *testing.T) {
 }
 
 // So did one that was being filled by a resync.
-func TestResyncWaitsForRoomInTheImage(t *testing.T) {
+func TestResyncWaitsForSpaceInTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := &fullFileSystem{}
 		c := newDiskCluster(t, 2, nil)

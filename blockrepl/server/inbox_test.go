@@ -49,7 +49,7 @@ func (c *cluster) connectTo(i int, volume string) *testConn {
 
 // A volume whose loop hung stopped all others on the same link, once its inbox was
 // full.
-func TestHungVolumeLeavesTheOthersTheLink(t *testing.T) {
+func TestHungVolumeDoesNotBlockTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.two()
@@ -87,7 +87,7 @@ func TestHungVolumeLeavesTheOthersTheLink(t *testing.T) {
 
 // While the loop hung (a disk), a client's requests stayed in the inbox after the
 // client had gone and its share of opsBytesMax was given to the next one.
-func TestHungLoopHoldsNoMoreThanTheBoundOfOperations(t *testing.T) {
+func TestHungLoopBoundsQueuedOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

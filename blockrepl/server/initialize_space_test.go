@@ -14,7 +14,7 @@ import (
 
 // Once an init had found no free space, no later one worked: the image waited for the very
 // change that did not fit.
-func TestInitWorksAfterOneThatFoundNoRoom(t *testing.T) {
+func TestInitCanBeRetriedAfterRunningOutOfSpace(t *testing.T) {
 	c := newCluster(t, 2, nil) // the other one is not there: nobody creates the volume
 	full := &fullFileSystem{}
 	c.change = func(o *Options) { o.OpenImage = full.open }

@@ -143,7 +143,7 @@ func TestMissingImageAfterInitIsWaitedFor(t *testing.T) {
 
 // Nothing was noted of the image before the first write: another one in its place was
 // taken for it.
-func TestOtherImageAfterInitIsNoticed(t *testing.T) {
+func TestImageSwappedAfterInitIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {
@@ -202,7 +202,7 @@ func TestInitFillsAnUnwrittenVolume(t *testing.T) {
 	})
 }
 
-func TestInitFillsNoVolumeThatWasCreatedWithContent(t *testing.T) {
+func TestInitDoesNotFillAVolumeCreatedWithContent(t *testing.T) {
 	c, from := twoWithContent(t, nil)
 	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)

@@ -73,7 +73,7 @@ func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 }
 
 // Bug: a running server ignored the end of the requested range of a quarantine.
-func TestRangeOfAQuarantineIsGiven(t *testing.T) {
+func TestQuarantineListingHonorsItsRange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

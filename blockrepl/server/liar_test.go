@@ -12,7 +12,7 @@ import (
 
 // A lying peer is disconnected with a reason, and its messages have no effect. The lies use that peer's real
 // link; b is the slave of a.
-func TestServerThatLiesIsCutOffWithTheReason(t *testing.T) {
+func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 	const master, slave = 0, 1
 	next := func(v *Volume, rec *record.Record) *record.Record { // the record after the last one of all
 		pos := v.log.Load().Last()

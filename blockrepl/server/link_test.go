@@ -41,7 +41,7 @@ func (c *flakyConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-func TestLinksThatBreakLoseNothing(t *testing.T) {
+func TestBrokenLinksLoseNothing(t *testing.T) {
 	r := seeded(t)
 	c := newCluster(t, 3, nil)
 	c.change = func(o *Options) { o.Net = &breaking{} }

@@ -163,7 +163,7 @@ func TestDamagedOldKeysOfAJournalHarmNoVolume(t *testing.T) {
 
 // Nobody else has the records of an only server: they are found, for the operator to
 // decide on.
-func TestOnlyServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
+func TestSoleServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)
@@ -223,7 +223,7 @@ func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 // A volume that was removed from the journals of all its servers may come again under its
 // name, and knows nothing of the old one. The promises and memories from before the
 // old one existed kept the new one from coming into being.
-func TestRemovedVolumeMayComeAgain(t *testing.T) {
+func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.start(0, 1, 2)
@@ -262,7 +262,7 @@ func TestRemovedVolumeMayComeAgain(t *testing.T) {
 }
 
 // A volume that was taken out of a configuration by mistake was missing without a word.
-func TestVolumeThatIsNotConfiguredIsNamed(t *testing.T) {
+func TestUnconfiguredVolumeIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		var reported atomic.Int32

@@ -60,7 +60,7 @@ func TestServerWithAnOlderJournalIsDistrusted(t *testing.T) {
 }
 
 // A server alone has no peers that remember; its own marks do.
-func TestOnlyServerNoticesALostJournalEnd(t *testing.T) {
+func TestSoleServerDetectsALostJournalEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		r := seeded(t)
@@ -186,7 +186,7 @@ func TestMissingImageIsWaitedForAndAnEmptyOneIsFilled(t *testing.T) {
 	})
 }
 
-func TestImageWithContentIsNotABlankServer(t *testing.T) {
+func TestServerWithANonEmptyImageIsNotBlank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		dir := filepath.Join(c.options(0).DataDir, "images")
@@ -206,7 +206,7 @@ func TestImageWithContentIsNotABlankServer(t *testing.T) {
 
 // Bug: startup failed after recreating an empty image. The next start trusted that image, because its size
 // and the last written zeroes matched.
-func TestEmptyImageIsNotForgottenByAFailedStart(t *testing.T) {
+func TestRecreatedImageStaysDistrustedAfterAFailedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		r := seeded(t)
@@ -311,7 +311,7 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 
 // Each volume had two marks, one under its name from before it existed, and the file
 // has one slot: with more than 500 volumes some were left out.
-func TestVolumeHasOneMark(t *testing.T) {
+func TestVolumeHasOneHighWaterMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)

@@ -259,7 +259,7 @@ func TestDamagedJournalEndIsNoticedWithoutMarks(t *testing.T) {
 
 // Bug: a returning slave was compared by the sum of a record that was damaged along with the next one. The
 // master reported it as trimmed and resynced the slave, although a third server had both records.
-func TestDamagedPastOfAReturningSlaveIsFetchedFromAPeer(t *testing.T) {
+func TestDamagedMatchPointIsFetchedFromAPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
 		c.volume.OnDegraded = roster.Continue

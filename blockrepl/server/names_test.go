@@ -21,7 +21,7 @@ var namesSeed = flag.Uint64("names.seed", 0, "the first seed of the histories of
 
 // Commands and outdated configuration tables keep reusing names. A volume is identified by its id: after any
 // restart or reload, every live or restored volume holds its own data on all its servers.
-func TestNamesThatAreUsedAgainLoseNoVolume(t *testing.T) {
+func TestReusedNamesLoseNoVolume(t *testing.T) {
 	seed := *namesSeed
 	if seed == 0 {
 		seed = rand.Uint64()
@@ -257,7 +257,7 @@ func (h *history) wantRemoved() {
 
 // A table that was written for a volume of a command may say where it was moved, as the manual has it. It cannot take
 // the volume away from its image.
-func TestTableChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
+func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		image, dir := "", t.TempDir()
 		c := newDiskCluster(t, 1, func(o *Options) {
@@ -342,7 +342,7 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 
 // Bug: once no table named a server's only volume, status looked healthy and advised creating one. Such a
 // volume can also be removed for good, including the peer's copy.
-func TestServerReportsAVolumeThatNoTableNames(t *testing.T) {
+func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := false
 		c := newMemCluster(t, 2, func(o *Options) {
@@ -397,7 +397,7 @@ func TestServerReportsAVolumeThatNoTableNames(t *testing.T) {
 
 // A volume that one server's table has begun to create goes with that table, or by command, and frees its name: another
 // server's table would else bring it into being later, and its empty image kept a new volume away.
-func TestVolumeThatATableHasOnlyBegunLeavesItsNameFree(t *testing.T) {
+func TestHalfCreatedConfiguredVolumeReleasesItsName(t *testing.T) {
 	for _, how := range []string{"reload", "remove", "restart"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -62,7 +62,7 @@ func (c *cluster) takesPart(role string) {
 
 // The volume of a table came to a member only by its own file, or by "member add" while the server ran. A machine
 // that took the place of such a member never got it: a witness was missing, and no one took over any more.
-func TestMemberOfATablesVolumeGetsItWheneverItComes(t *testing.T) {
+func TestLateMemberReceivesAConfiguredVolume(t *testing.T) {
 	for _, role := range []string{"copy", "witness", "async"} {
 		t.Run(role, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestMemberOfATablesVolumeGetsItWheneverItComes(t *testing.T) {
 }
 
 // c's file has a table for a volume of its own, and none for vol0: nor do the others' tables name c.
-func TestMemberWithTablesOfItsOwnGetsTheVolumeBack(t *testing.T) {
+func TestMemberWithItsOwnConfiguredVolumesRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
 		table := c.change
@@ -126,7 +126,7 @@ func TestMemberWithTablesOfItsOwnGetsTheVolumeBack(t *testing.T) {
 }
 
 // It comes as soon as another server describes it.
-func TestVolumeThatCannotComeAtOnceComesLater(t *testing.T) {
+func TestFailedRejoinIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
 		c.start(0, 1)
@@ -148,7 +148,7 @@ func TestVolumeThatCannotComeAtOnceComesLater(t *testing.T) {
 }
 
 // A copy that the operator has removed does not come back either.
-func TestServerThatWasTakenOutOfAVolumeStaysOut(t *testing.T) {
+func TestRemovedMemberDoesNotRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
 		c.start(0, 1, 2)
@@ -171,7 +171,7 @@ func TestServerThatWasTakenOutOfAVolumeStaysOut(t *testing.T) {
 }
 
 // The image of a's table lies on a's host. c opened the same path on its own, and would have overwritten the file there.
-func TestMemberHasItsOwnPlaceForTheImage(t *testing.T) {
+func TestMemberUsesItsOwnImagePath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
 		table, disk := c.change, filepath.Join(t.TempDir(), "disk")

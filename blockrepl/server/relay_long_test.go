@@ -29,9 +29,9 @@ func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestServerRelaysCallsThatTakeHours: it ends when it is done, when nobody waits for it, and not with the
+// TestServerRelaysHoursLongCalls: it ends when it is done, when nobody waits for it, and not with the
 // link or a time.
-func TestServerRelaysCallsThatTakeHours(t *testing.T) {
+func TestServerRelaysHoursLongCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, patient)
 		c.start(0, 1)

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestServerPassesACommandOn(t *testing.T) {
+func TestServerForwardsACommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, patient)
 		c.start(0, 1)
@@ -53,7 +53,7 @@ func TestServerPassesACommandOn(t *testing.T) {
 }
 
 // Any server forwards a command to the master, so the operator need not know which one leads.
-func TestAnyServerTakesACommandForAnother(t *testing.T) {
+func TestAnyServerAcceptsACommandForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, patient)
 		c.start(0, 1, 2)

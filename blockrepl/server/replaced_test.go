@@ -44,7 +44,7 @@ func (c *cluster) replace(i int) {
 
 // Its table names one server, which made the volume. An empty machine in the place of that one made another
 // volume of the name.
-func TestOnlyServerOfATableIsReplaced(t *testing.T) {
+func TestSoleConfiguredServerIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, func(o *Options) {
 			o.Volumes[0].Servers = []record.ServerID{mustID("a")}
@@ -69,7 +69,7 @@ func TestOnlyServerOfATableIsReplaced(t *testing.T) {
 }
 
 // Its copy had been removed, and it was off when it was made a server of the volume again. It never took part.
-func TestServerThatIsAddedWhileItIsOffTakesPartWhenItStarts(t *testing.T) {
+func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 	for _, made := range []string{"by a table", "by a table that was taken out", "by a command"} {
 		t.Run(made, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -81,7 +81,7 @@ func (c *cluster) wantRefused(err error, words ...string) {
 
 // Only the asked server's image was looked at: a size that another server's cannot
 // have was numbered, and that server failed for good.
-func TestResizeThatAnotherServerCannotTakeIsRefused(t *testing.T) {
+func TestResizeIsRefusedIfAPeerCannotGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, patient)
 		c.useGrowableImages("ac", func() {})
@@ -149,7 +149,7 @@ func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 }
 
 // The master may have the link that a slave lacks, and so the better answer.
-func TestResizeAskedAtASlaveWithoutALinkIsTheMastersToAnswer(t *testing.T) {
+func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.volume.OnDegraded = roster.Continue
@@ -165,7 +165,7 @@ func TestResizeAskedAtASlaveWithoutALinkIsTheMastersToAnswer(t *testing.T) {
 	})
 }
 
-func TestResizeDoesNotWaitForAServerThatDoesNotAnswer(t *testing.T) {
+func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	var on atomic.Bool
 	held, let := make(chan struct{}, 1), make(chan struct{})
@@ -208,7 +208,7 @@ func TestResizeDoesNotWaitForAServerThatDoesNotAnswer(t *testing.T) {
 
 // Bug: a lagging slave offered new clients the size from before a resize. A connected client may use the new
 // size as soon as it learns it from any server.
-func TestClientOfASlaveThatIsBehindWaitsForTheSize(t *testing.T) {
+func TestClientOfALaggingSlaveWaitsForTheSize(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	var on atomic.Bool
 	held, let := make(chan struct{}, 1), make(chan struct{})

@@ -84,7 +84,7 @@ func TestOtherDiskIsNotMistakenForTheImage(t *testing.T) {
 }
 
 // The right image was put back as status said, and was not believed either.
-func TestRightImagePutBackIsTrustedAgain(t *testing.T) {
+func TestRestoredCorrectImageIsTrustedAgain(t *testing.T) {
 	for name, servers := range map[string][]int{"the only server": {0}, "a slave": {0, 1}} {
 		t.Run(name, func(t *testing.T) { putBackImage(t, servers) })
 	}
@@ -120,7 +120,7 @@ func putBackImage(t *testing.T, servers []int) {
 }
 
 // An image with content was refused for good, though another one was asked for.
-func TestEmptyImageInPlaceOfOneWithContentIsTaken(t *testing.T) {
+func TestEmptyImageMayReplaceANonEmptyOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {

@@ -65,7 +65,7 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 }
 
 // The one that was invited could not start with the address of another, and stayed in the cluster's status.
-func TestServerIsNotInvitedToTheAddressOfAnother(t *testing.T) {
+func TestInvitationRefusesAnAddressInUse(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1)
 		s, d, e := c.servers[0], mustID("d"), mustID("e")
@@ -89,7 +89,7 @@ func TestServerIsNotInvitedToTheAddressOfAnother(t *testing.T) {
 	})
 }
 
-func TestTableOfTheConfigurationCounts(t *testing.T) {
+func TestConfiguredAddressTakesPrecedence(t *testing.T) {
 	n := membership{tables: []ServerAddr{{ID: mustID("a"), Addr: "a:1"}, {ID: mustID("d"), Addr: "d:1"}}}
 	for _, j := range []datadir.Joined{{ID: mustID("d"), Addr: "d:2", Change: 1}, {ID: mustID("e"), Addr: "e:1", Change: 1}, {ID: mustID("f"), Addr: "f:1", Change: 2, Left: true}} {
 		n.put(j)

@@ -51,7 +51,7 @@ func TestOneServerKeepsWritesOverRestarts(t *testing.T) {
 	}
 }
 
-func TestThreeServersHoldTheSame(t *testing.T) {
+func TestThreeServersHoldTheSameData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		r := seeded(t)
@@ -195,7 +195,7 @@ func TestDataOfAnotherServerIsRefused(t *testing.T) {
 	})
 }
 
-func TestStopMayBeCalledAgainAndAtOnce(t *testing.T) {
+func TestStopIsIdempotentAndSafeConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.start(0, 1, 2)
@@ -231,7 +231,7 @@ func TestStopMayBeCalledAgainAndAtOnce(t *testing.T) {
 
 // Bug: the master's own records, such as changes of the in-sync set, counted as client writes and throttled a
 // resync.
-func TestOwnRecordsAreNoClientsWork(t *testing.T) {
+func TestInternalRecordsDoNotCountAsClientWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)

@@ -109,7 +109,7 @@ func (c *cluster) takeAway(i int, images ...string) (back func()) {
 // One image that could not be opened, as on a disk that did not come back after a boot,
 // kept a server from starting, with all its volumes; then its volume stayed away until a
 // restart, though the disk was there 3 s later.
-func TestImageThatComesLateLeavesTheOtherVolumesAloneAndIsOpened(t *testing.T) {
+func TestLateImageIsOpenedWithoutAffectingOtherVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.two()
@@ -143,7 +143,7 @@ func TestImageThatComesLateLeavesTheOtherVolumesAloneAndIsOpened(t *testing.T) {
 }
 
 // The master of a volume whose image comes late continues where it was, without a restart.
-func TestMasterWhoseImageComesLateLeadsAgain(t *testing.T) {
+func TestMasterWithALateImageLeadsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.two()
@@ -164,7 +164,7 @@ func TestMasterWhoseImageComesLateLeadsAgain(t *testing.T) {
 }
 
 // A server whose only disk was late ended, and systemd did not start it again.
-func TestServerStartsThoughAllItsImagesComeLate(t *testing.T) {
+func TestServerStartsEvenIfAllImagesAreLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.two()
@@ -219,7 +219,7 @@ func TestDamagedStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 }
 
 // A server with nothing to serve, now or later, says so by not starting.
-func TestServerOfWhichAllVolumesFailedDoesNotStart(t *testing.T) {
+func TestServerDoesNotStartIfAllVolumesFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)

@@ -11,7 +11,7 @@ import (
 
 // Bug: the lag in seconds was the time since the last contact. It showed 3 s both after an idle day and for a
 // slave that was an hour behind.
-func TestLagIsTheAgeOfTheOldestRecordThatAServerLacks(t *testing.T) {
+func TestLagIsTheAgeOfTheOldestMissingRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var later atomic.Int64
 		c := newMemCluster(t, 2, func(o *Options) {

@@ -37,7 +37,7 @@ func TestStatusShowsZeroingProgress(t *testing.T) {
 }
 
 // Bug: promoting the current master was refused, which broke scripts.
-func TestPromoteOfTheMasterIsAnsweredByTheReport(t *testing.T) {
+func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 	c := newCluster(t, 3, patient)
 	c.start(0, 1, 2)
 	c.connect(0, "client").write(0, []byte("x"))
@@ -73,7 +73,7 @@ func TestPromoteOfTheMasterIsAnsweredByTheReport(t *testing.T) {
 
 // A volume whose loop hangs, as on a disk that does not answer, kept commands without
 // any answer: even the timeout of one waited for the state to name the way out.
-func TestCommandsOfAHungVolumeAreAnswered(t *testing.T) {
+func TestHungVolumeStillAnswersCommands(t *testing.T) {
 	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
 		c.start(0)
 		c.awaitHealthy(0)

@@ -6,7 +6,7 @@ import (
 )
 
 // Two VMs of one host that had the same disk both wrote to it, and nothing said so.
-func TestTwoClientsOfOneAddressThatBothWriteAreNoticed(t *testing.T) {
+func TestTwoWritersAtOneAddressAreDetected(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	c.start(0)
 	connect := func(identity string, unnamed bool) *testConn {

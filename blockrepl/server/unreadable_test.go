@@ -36,7 +36,7 @@ func (s *sector) MaybeError(op errorfs.Op) error {
 // A sector of the master's journal that could not be read closed the link of the slave
 // that lacked it, again and again, and it was not resynced either, which the master's
 // image could do.
-func TestUnreadableSectorOfAJournalDoesNotKeepASlaveAway(t *testing.T) {
+func TestSlaveRejoinsDespiteAnUnreadableJournalSector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := &sector{}
 		c := newMemCluster(t, 2, nil)
@@ -104,7 +104,7 @@ func TestSlaveRejoinsDespiteAnIrreplaceableDamagedRecord(t *testing.T) {
 
 // A slave that had to apply a record which it could not read, and which nobody else had
 // any more, failed at every start, for good.
-func TestDamagedRecordThatASlavesImageLacksLeadsToAResync(t *testing.T) {
+func TestDamagedUnappliedRecordResyncsASlave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.start(0, 1)
@@ -132,7 +132,7 @@ func TestDamagedRecordThatASlavesImageLacksLeadsToAResync(t *testing.T) {
 }
 
 // The master fails as before, since a server with the record may return.
-func TestDamagedRecordThatTheOnlyImageLacksFailsTheServer(t *testing.T) {
+func TestDamagedUnappliedRecordFailsASoleServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)

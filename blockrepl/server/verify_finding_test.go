@@ -143,7 +143,7 @@ func TestResyncClearsVerifyFindings(t *testing.T) {
 
 // Bug: a flipped bit in the finding of verify, which is for status only, kept the server
 // out of the volume.
-func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
+func TestDamagedFindingIsReportedAndHarmless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		warned := make(chan struct{}, 10)
@@ -191,7 +191,7 @@ func TestDamagedFindingIsReportedAndCostsNothingElse(t *testing.T) {
 }
 
 // A verify has found that b's image differs: c goes before it, wherever one server is enough.
-func TestContentOfAnotherImageIsPreferredToThatOfADifferingOne(t *testing.T) {
+func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	inBubble(t, 3, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
 		c.volume.OnDegraded = roster.Majority

@@ -17,7 +17,7 @@ import (
 )
 
 // Repaired was said of bytes that a power cut could still take back.
-func TestVerifyCallsNothingRepairedThatIsNotOnDisk(t *testing.T) {
+func TestVerifyReportsOnlyDurableRepairs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool
 		c := newDiskCluster(t, 2, nil)

@@ -10,7 +10,7 @@ import (
 
 // Bug: every new device was reported as diverged and required an init. Only reading it shows that it is
 // blank.
-func TestImageThatReadsAsZeroesIsBlank(t *testing.T) {
+func TestAllZeroImageIsBlank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		zeroes := make([]byte, testSize) // allocated, like a device

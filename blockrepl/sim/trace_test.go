@@ -228,7 +228,7 @@ func (d *digest) value(v reflect.Value) {
 }
 
 // Any change to an effect or a view changes the sum.
-func TestDigestSeesEachChange(t *testing.T) {
+func TestDigestDetectsEveryChange(t *testing.T) {
 	sum := func(change func(e *replica.Effects, v *replica.View)) digest {
 		e := replica.Effects{Sends: []replica.Send{{Session: 1}}, Notes: []replica.Note{{Text: "note", Args: []any{"seq", uint64(1)}}}}
 		v := replica.View{Name: "vol", Reasons: []health.Reason{{Why: health.WhyShed}}, Counters: map[string]uint64{"a": 1}}

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-func TestArchiveHasEverythingOnlyIfItCanBeRestored(t *testing.T) {
+func TestArchiveIsCompleteOnlyIfRestorable(t *testing.T) {
 	at := time.Unix(1, 0)
 	for _, c := range []struct {
 		st       client.ArchiveStatus

@@ -15,7 +15,7 @@ import (
 )
 
 // The hint used to be "blockrepl attach vol1", which is not a valid command.
-func TestHintToAttachCanBeTyped(t *testing.T) {
+func TestAttachHintIsAValidCommand(t *testing.T) {
 	const servers = "\n[[server]]\nid = \"a\"\naddr = \"10.0.0.1:10810\"\n[[server]]\nid = \"b\"\naddr = \"[fd00::2]:10810\"\n"
 	for _, tt := range []struct {
 		config string

@@ -24,7 +24,7 @@ func makePKI(t *testing.T, cluster string, more ...string) string {
 	return dir
 }
 
-func TestServerCertificateNamesItsIdForPeersAndItsHostsForClients(t *testing.T) {
+func TestServerCertificateNamesItsIDAndHosts(t *testing.T) {
 	dir := makePKI(t, "lab", "--server", "a=host-a,10.0.0.1")
 	cfg := cmdtest.PeerTLS(t, dir, client.HolderServer, "a", "lab")
 	leaf := cfg.Certificates[0].Leaf
@@ -38,7 +38,7 @@ func TestServerCertificateNamesItsIdForPeersAndItsHostsForClients(t *testing.T) 
 	}
 }
 
-func TestCertificatesThatEndSoonAreNamed(t *testing.T) {
+func TestExpiringCertificatesAreReported(t *testing.T) {
 	dir := makePKI(t, "lab", "--server", "a=h", "--valid", "480h") // and the CA twice as long
 	certFile, key, ca := cert.ServerFiles(filepath.Join(dir, "server-a"))
 	cfg := config.Config{NBDTLS: config.NBDTLS{Mode: "require", Cert: certFile, Key: key, CA: ca}, PeerTLS: config.PeerTLS{Cert: certFile, Key: key, CA: ca}}
@@ -58,7 +58,7 @@ func TestCertificatesThatEndSoonAreNamed(t *testing.T) {
 }
 
 // The metrics report the earliest expiry, even if it is the CA's.
-func TestDoorsNameTheCertificateThatEndsFirst(t *testing.T) {
+func TestMetricsReportTheEarliestCertificateExpiry(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct{ name, valid string }{{"long", "9000h"}, {"short", "90h"}} { // a CA's are twice as long
 		if code, _, errs := runHere(t, "cert", "--dir", filepath.Join(dir, c.name), "--cluster", "lab", "--server", "a=127.0.0.1", "--valid", c.valid); code != term.ExitOK {

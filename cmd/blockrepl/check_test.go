@@ -16,7 +16,7 @@ import (
 )
 
 // A device that is not there was taken for a file that can be made.
-func TestCheckRefusesADeviceThatIsNotThere(t *testing.T) {
+func TestCheckRefusesAMissingDevice(t *testing.T) {
 	code, out, errs := runHere(t, "check", "--cluster", "lab", "--id", "a", "--data", t.TempDir(),
 		"--volume", "vol0 size=64MiB servers=a image=/dev/blockrepl-no-such-device")
 	if code != term.ExitUsage || !strings.Contains(errs, "attach or activate the device") {
@@ -37,7 +37,7 @@ func TestCheckRefusesAnImageWhoseDirectoryIsMissing(t *testing.T) {
 
 // A volume went out of service at the next start where the servers in the file lacked the
 // host's own id, since `member add` had changed them, and check called the file good.
-func TestOutdatedServersInTheFileTakeNoCopyOutOfService(t *testing.T) {
+func TestOutdatedServerListDisablesNoCopy(t *testing.T) {
 	data, _ := cmdtest.TwoVolumes(t)
 	dir := t.TempDir()
 	b, err := net.Listen("tcp", "127.0.0.1:0") // never responds
@@ -97,7 +97,7 @@ func checkOf(t *testing.T, data, vol1 string, want ...string) {
 }
 
 // check used to accept an image smaller than its volume, which then failed.
-func TestCheckSeesAnImageThatIsTooSmall(t *testing.T) {
+func TestCheckDetectsAnUndersizedImage(t *testing.T) {
 	data, _ := cmdtest.TwoVolumes(t)
 	image := filepath.Join(data, "images", "vol1.img")
 	checkOf(t, data, "size=2MiB") // it counts at the creation only
@@ -118,7 +118,7 @@ func TestCheckSeesAnImageThatIsTooSmall(t *testing.T) {
 }
 
 // The server does not recreate a missing image that had content, and check did not report it.
-func TestCheckSeesAnImageThatIsMissing(t *testing.T) {
+func TestCheckDetectsAMissingImage(t *testing.T) {
 	checkpointed := func(s *server.Server) error { return s.Stop(t.Context(), false) }
 	data, _ := cmdtest.TwoVolumesWith(t, checkpointed)
 	image := filepath.Join(data, "images", "vol1.img")
@@ -147,7 +147,7 @@ func TestCheckFindsDamageInKeptRecords(t *testing.T) {
 }
 
 // check used to accept another server's data directory, which serve rejects.
-func TestCheckSeesADataDirectoryOfAnotherServer(t *testing.T) {
+func TestCheckDetectsAnotherServersDataDirectory(t *testing.T) {
 	data, _ := cmdtest.TwoVolumes(t)
 	checkOf(t, data, "size=1MiB")
 	code, _, errs := runHere(t, "check", "--cluster", "lab", "--id", "b", "--data", data, "--volume", "vol0 size=1MiB servers=b")
@@ -158,7 +158,7 @@ func TestCheckSeesADataDirectoryOfAnotherServer(t *testing.T) {
 
 // A server that had started once under a misspelt name was refused under the right one, without a word of what
 // to do.
-func TestWayOutOfADataDirectoryWithAnotherName(t *testing.T) {
+func TestMisnamedDataDirectoryGivesAdvice(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	o := server.Options{Cluster: "typo", ID: a, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
 		Servers: []server.ServerAddr{{ID: a, Addr: "127.0.0.1:0"}, {ID: b, Addr: "127.0.0.1:1"}},

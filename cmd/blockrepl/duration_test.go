@@ -45,7 +45,7 @@ func TestEveryDurationOptionDescribesItsFormat(t *testing.T) {
 	}
 }
 
-func TestDurationOfAnOptionWinsOverTheEnvironments(t *testing.T) {
+func TestDurationOptionOverridesTheEnvironment(t *testing.T) {
 	t.Setenv("BLOCKREPL_PEER_TIMEOUT", "20ms")
 	for option, want := range map[string]string{"": "peer_timeout 20ms: want 100ms to 10m", "--peer-timeout=30ms": "peer_timeout 30ms: want"} {
 		args := strings.Fields("check --cluster lab --id a " + option)

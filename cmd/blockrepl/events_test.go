@@ -30,7 +30,7 @@ func TestSinceAcceptsCommonFormats(t *testing.T) {
 }
 
 // An event log without events of a volume printed nothing, also when there is no such volume.
-func TestEventsOfAnUnknownVolumeNameTheVolumes(t *testing.T) {
+func TestEventsForAnUnknownVolumeListTheKnownOnes(t *testing.T) {
 	addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/events/log" {
 			answering(client.EventLog{})(w, r)

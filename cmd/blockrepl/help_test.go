@@ -80,7 +80,7 @@ func TestEveryCommandHasADescriptionAndExitStatus(t *testing.T) {
 	}
 }
 
-func TestHelpIsPrintedWhereverItIsAskedFor(t *testing.T) {
+func TestHelpFlagWorksInAnyPosition(t *testing.T) {
 	t.Setenv("BLOCKREPL_PEER_TIMEOUT", "2") // refused; the message names the help
 	walk(newApp(&bytes.Buffer{}, &bytes.Buffer{}).Commands, nil, func(words []string, c *cli.Command) {
 		_, want, _ := runHere(t, append(slices.Clone(words), "--help")...)

@@ -72,7 +72,7 @@ func TestTokenIsShownToItsClusterOnly(t *testing.T) {
 }
 
 // A cluster of one server grows without a restart.
-func TestServerJoinsALoneOne(t *testing.T) {
+func TestServerJoinsASingleServer(t *testing.T) {
 	pki, other, dir := makePKI(t, "lab", "--server", "a=h"), makePKI(t, "lab", "--server", "a=h"), t.TempDir()
 	var addrs []string
 	for range 2 {

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-func TestNothingNewIsCalledLikeAWordOfTheCommandLine(t *testing.T) {
+func TestNewNamesCannotBeCommandWords(t *testing.T) {
 	dir := t.TempDir()
 	nobody := "--admin unix:" + filepath.Join(dir, "none") + " "
 	for _, line := range []string{
@@ -30,7 +30,7 @@ func TestNothingNewIsCalledLikeAWordOfTheCommandLine(t *testing.T) {
 }
 
 // Versions that knew no bookmarks allowed such names, and so does the configuration.
-func TestVolumesCalledLikeWordsOfTheCommandLineHaveBookmarks(t *testing.T) {
+func TestVolumesNamedAfterCommandWordsHaveBookmarks(t *testing.T) {
 	dir := t.TempDir()
 	notify, next := cmdtest.NotifySocket(t)
 	admin := "unix:" + filepath.Join(dir, "admin")

@@ -11,7 +11,7 @@ import (
 
 // Prometheus itself reads the alerts, and the dashboard's queries as if they were rules. Then it
 // plays the scenarios of testdata/alerts.yaml.
-func TestPromtoolTakesAlertsAndDashboard(t *testing.T) {
+func TestPromtoolAcceptsAlertsAndDashboard(t *testing.T) {
 	promtool := os.Getenv("BLOCKREPL_PROMTOOL")
 	if promtool == "" {
 		t.Skip("downloads a package; `make alerts` runs it")

@@ -305,7 +305,7 @@ func TestInvalidReloadChangesNothingAndNamesTheCause(t *testing.T) {
 }
 
 // A missing image used to block every reload, and with it new certificates and permissions.
-func TestReloadIsNotRefusedForAnImageThatWasMissingBefore(t *testing.T) {
+func TestReloadToleratesAnAlreadyMissingImage(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h", "--client", "db1", "--client", "db2")
 	const missing = "[[volume]]\nname = \"vol2\"\nsize = \"1MiB\"\nimage = \"/dev/blockrepl/missing\"\n"
 	s := startReloadable(t, pki, missing+"[[nbd_tls.client]]\nname = \"db1\"\n")

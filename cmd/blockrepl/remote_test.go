@@ -101,7 +101,7 @@ func TestServerThatRefusesACertificateIsNamed(t *testing.T) {
 	}
 }
 
-func TestExpiredCertificateIsNamedBeforeAnybodyIsAsked(t *testing.T) {
+func TestExpiredCertificateIsReportedBeforeConnecting(t *testing.T) {
 	pki := makePKI(t, "lab", "--server", "a=h")
 	ca, err := cert.OpenCA(filepath.Join(pki, "ca", "ca-cert.pem"), filepath.Join(pki, "ca", "ca-key.pem"))
 	if err != nil {

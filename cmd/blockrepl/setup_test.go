@@ -159,7 +159,7 @@ func TestSetupRefusesUnworkableInput(t *testing.T) {
 	}
 }
 
-func TestSetupAsksAgainUntilTheAnswerIsGood(t *testing.T) {
+func TestSetupRepeatsAQuestionUntilTheAnswerIsValid(t *testing.T) {
 	var out bytes.Buffer
 	q := term.NewPrompt(strings.NewReader("much\n\n 2GiB \n"), &out)
 	if got := q.Ask("Size?", checkSetupSize); got != "2GiB" || q.Err != nil {

@@ -52,7 +52,7 @@ func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 	}
 }
 
-func TestTroubleComesFirstAndOnce(t *testing.T) {
+func TestProblemsAreListedFirstAndOnce(t *testing.T) {
 	s := &statusView{ClusterStatus: *clusterOf(20, true)}
 	s.ClusterVolumes[7] = clusterOf(8, false).ClusterVolumes[7]
 	s.ClusterVolumes[9].State, s.ClusterVolumes[9].Reason, s.ClusterVolumes[9].Next = client.StateSuspended, "writes are blocked", "start b"
@@ -74,7 +74,7 @@ func TestTroubleComesFirstAndOnce(t *testing.T) {
 }
 
 // Without TLS, servers do not query each other, but they are still running.
-func TestServerThatMustNotBeAskedIsNotAway(t *testing.T) {
+func TestUnqueriedServerIsNotShownAsAway(t *testing.T) {
 	s := &statusView{ClusterStatus: *clusterOf(1, false)}
 	s.Servers[1] = client.ServerStatus{Server: "b", Linked: true, Reason: "server b takes no command over a link without TLS", Next: "configure [peer_tls]"}
 	text := strings.Join(s.lines(new(page)), "\n")
@@ -85,7 +85,7 @@ func TestServerThatMustNotBeAskedIsNotAway(t *testing.T) {
 	}
 }
 
-func TestStatusOfTheClusterDecidesTheExit(t *testing.T) {
+func TestClusterStatusSetsTheExitCode(t *testing.T) {
 	split := clusterOf(3, false)
 	split.ClusterVolumes[2].State = client.StateSplitBrain
 	detail := clusterOf(3, false)

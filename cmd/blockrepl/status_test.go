@@ -213,7 +213,7 @@ func TestPromotionsReportExcludedServers(t *testing.T) {
 }
 
 // Bug: promoting the current master failed, which broke retries and scripts.
-func TestPromoteOfTheMasterIsDone(t *testing.T) {
+func TestPromotingTheMasterSucceeds(t *testing.T) {
 	done := client.PromoteReport{Volume: "vol0", Candidate: "b", Already: true, Allowed: true, Epoch: "4.b", InSync: []string{"b", "c"}, Warning: "a must not"}
 	waits := client.PromoteReport{Volume: "vol0", Candidate: "b", Reason: "the volume is suspended"}
 	split := client.PromoteReport{Volume: "vol0", Candidate: "b", Reason: "split brain with c", Split: true}
@@ -267,7 +267,7 @@ func TestLagUsesThePeersCurrentPosition(t *testing.T) {
 	}
 }
 
-func TestLagOfAPeerUnseenByANewMasterIsABound(t *testing.T) {
+func TestLagOfAnUnseenPeerIsShownAsABound(t *testing.T) {
 	v := &client.VolumeStatus{Role: "master"}
 	if got := lagText(v, &client.PeerStatus{Server: "a", State: "down", LagRecords: 261, LagBytes: 504, LagSeconds: 3}); got != "behind at most 261 records" {
 		t.Errorf("got %q", got)

@@ -38,7 +38,7 @@ func terminal(t *testing.T, columns, rows uint16) (screen, tty *os.File) {
 	return screen, tty
 }
 
-func TestLiveStatusGivesTheTerminalBack(t *testing.T) {
+func TestLiveStatusRestoresTheTerminal(t *testing.T) {
 	const (
 		screenOpen, screenClose = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 		frameBegin, frameEnd    = "\x1b[?2026h\x1b[H", "\x1b[J\x1b[?2026l"

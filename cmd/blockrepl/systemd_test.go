@@ -230,7 +230,7 @@ func (s *systemd) dial() error {
 
 // While an image was copied the next client's connection started the server again. A crash,
 // and keys that were not there yet, left it down.
-func TestUnitsStartAndStopTheServerAsTheOperatorMeans(t *testing.T) {
+func TestUnitsStartAndStopTheServerAsIntended(t *testing.T) {
 	s := startSystemd(t)
 	s.configure("")
 	s.do("start", "blockrepl.service")

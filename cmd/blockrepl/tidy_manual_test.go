@@ -43,7 +43,7 @@ func anchors(text string) []string {
 	return names
 }
 
-func TestTidyLinksOfPagesLeadSomewhere(t *testing.T) {
+func TestTidyPageLinksResolve(t *testing.T) {
 	found := 0
 	for _, doc := range append(manual(t), "ARCHITECTURE.md", "CHANGES.md", "blockrepl/sim/README.md") {
 		for _, m := range link.FindAllStringSubmatch(readDoc(t, doc), -1) {
@@ -69,7 +69,7 @@ func TestTidyLinksOfPagesLeadSomewhere(t *testing.T) {
 }
 
 // The manual's example configuration must be valid.
-func TestTidyConfigurationInTheManualIsGood(t *testing.T) {
+func TestTidyConfigurationInTheManualIsValid(t *testing.T) {
 	_, text, found := strings.Cut(readDoc(t, "docs/setup.md"), "\n       cluster = ")
 	if !found {
 		t.Fatal("docs/setup.md has no configuration")
@@ -117,7 +117,7 @@ func TestTidyPagesNameKeysThatExist(t *testing.T) {
 
 // The reasons in the first column of the page's tables must occur in the source, so that operators can search
 // for them.
-func TestTidyOperationQuotesReasonsThatServersGive(t *testing.T) {
+func TestTidyOperationQuotesRealReasons(t *testing.T) {
 	var source strings.Builder
 	err := filepath.WalkDir(filepath.Join(repository, "blockrepl"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") || strings.Contains(path, "/sim/") {

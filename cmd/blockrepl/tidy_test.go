@@ -291,7 +291,7 @@ func codeLines(text string) []string {
 	return lines
 }
 
-func TestTidyExamplesAreGood(t *testing.T) {
+func TestTidyExamplesAreValid(t *testing.T) {
 	paths, err := filepath.Glob(filepath.Join(repository, "deploy/examples/*.toml"))
 	if err != nil || len(paths) < 4 {
 		t.Fatalf("found %d examples, %v", len(paths), err)

@@ -9,7 +9,7 @@ import (
 )
 
 // The threshold is ten times what systemd-analyze calls the exposure of a unit.
-func TestUnitsMayTouchLittle(t *testing.T) {
+func TestUnitsAreSandboxed(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		if os.Getenv("CI") != "" {
 			t.Fatal("needs systemd-analyze, of the package systemd")

@@ -188,7 +188,7 @@ func TestRestoreWorksWithAnyWitness(t *testing.T) {
 	}
 }
 
-func TestIDsAreNotConfusedWhenNamesReturn(t *testing.T) {
+func TestIDsAreNotConfusedWhenNamesAreReused(t *testing.T) {
 	t.Parallel()
 	r := startRig(t, "abc", time.Minute)
 	d := r.startController("c")

@@ -23,7 +23,7 @@ func TestIncompressiblePayloadOfAllocIsNotCopied(t *testing.T) {
 	}
 }
 
-func TestForeignOrCutBuffersAreCopiedAndNeverPooled(t *testing.T) {
+func TestForeignOrSlicedBuffersAreCopiedAndNeverPooled(t *testing.T) {
 	whole := Alloc(8192)
 	copy(whole, random(2, 8192))
 	for name, p := range map[string][]byte{

@@ -104,7 +104,7 @@ func goldens(t *testing.T) map[string]struct {
 
 // The layout exists on users' disks. A file of testdata is never regenerated: a change
 // of the format gets a new version and new files, and the old ones still decode.
-func TestGoldenRecordsAreEncodedAndDecodedAsEver(t *testing.T) {
+func TestRecordsMatchTheGoldenFiles(t *testing.T) {
 	for name, g := range goldens(t) {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join("testdata", name+".hex")

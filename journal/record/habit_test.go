@@ -7,7 +7,7 @@ import (
 )
 
 // Incompressible data soon skips compression, and compressible data is still detected.
-func TestHabitFollowsTheData(t *testing.T) {
+func TestCompressionAdaptsToTheData(t *testing.T) {
 	rng := rand.NewChaCha8([32]byte{1})
 	var h Habit
 	write := func(data []byte) *Record {

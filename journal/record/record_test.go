@@ -98,7 +98,7 @@ func TestEveryKindSurvivesEncodeAndDecode(t *testing.T) {
 	}
 }
 
-func TestDecodeNextWalksRecordsInARow(t *testing.T) {
+func TestDecodeNextWalksConsecutiveRecords(t *testing.T) {
 	var all []byte
 	prev := Pos{}
 	for i := range 5 {
@@ -175,7 +175,7 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 }
 
 // A header with right sums is still refused when a field has no meaning: a peer may lie.
-func TestFieldsWithoutMeaningAreRefused(t *testing.T) {
+func TestMeaninglessRecordFieldsAreRefused(t *testing.T) {
 	cases := map[string]func(h *Header){
 		"number zero":                 func(h *Header) { h.Seq = 0 },
 		"no epoch":                    func(h *Header) { h.Epoch = Epoch{} },
@@ -216,7 +216,7 @@ func TestFieldsWithoutMeaningAreRefused(t *testing.T) {
 	}
 }
 
-func TestPayloadThatClaimsAnotherLengthIsRefused(t *testing.T) {
+func TestPayloadLengthMismatchIsRefused(t *testing.T) {
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		t.Fatal(err)

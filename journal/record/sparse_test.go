@@ -52,7 +52,7 @@ func TestSparsePayloadIsPackedWithoutItsZeroes(t *testing.T) {
 }
 
 // Data that s2 compresses better is left to s2.
-func TestOnlyZeroesAreLeftOutWhereNothingElseCompresses(t *testing.T) {
+func TestIncompressiblePayloadDropsOnlyItsZeroes(t *testing.T) {
 	const n = 1 << 20
 	page := func(seed uint64, fill []byte) []byte { return append(fill, make([]byte, 4096-len(fill))...) }
 	pages := func(fill func(i int) []byte) []byte {

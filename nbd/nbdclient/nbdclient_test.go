@@ -137,7 +137,7 @@ var (
 		words(proto.MagicOptReply, proto.OptGo, proto.RepAck, uint32(0))...)
 )
 
-func TestUnsoundNegotiationIsRefused(t *testing.T) {
+func TestInvalidNegotiationIsRefused(t *testing.T) {
 	reply := func(kind, n uint32) []byte { return words(proto.MagicOptReply, proto.OptGo, kind, n) }
 	for name, script := range map[string][]byte{
 		"another protocol": []byte("HTTP/1.1 400 Bad Request\r\n\r\n"),
@@ -159,7 +159,7 @@ func TestUnsoundNegotiationIsRefused(t *testing.T) {
 	}
 }
 
-func TestUnsoundRepliesAreRefused(t *testing.T) {
+func TestInvalidRepliesAreRefused(t *testing.T) {
 	const done = proto.ChunkFlagDone
 	chunk := func(flags, kind uint16, cookie uint64, n uint32, rest ...any) []byte {
 		return append(words(proto.MagicStructured, flags, kind, cookie, n), words(rest...)...)

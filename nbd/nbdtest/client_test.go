@@ -31,7 +31,7 @@ func at(off uint64, rest ...byte) []byte {
 }
 
 // A test that passes proves nothing if its client takes whatever comes.
-func TestStrictClientRefusesUnsoundReplies(t *testing.T) {
+func TestStrictClientRefusesInvalidReplies(t *testing.T) {
 	read := Request{Cmd: proto.CmdRead, Off: 512, Length: 4}
 	status := Request{Cmd: proto.CmdBlockStatus, Length: 512}
 	const done = proto.ChunkFlagDone

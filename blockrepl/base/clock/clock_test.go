@@ -40,7 +40,7 @@ func TestClockCountsASuspendWithoutExtraSystemCalls(t *testing.T) {
 }
 
 // A thread that is preempted between the readings must not cache a wrong offset.
-func TestClockKeepsNoDifferenceThatWasReadSlowly(t *testing.T) {
+func TestClockDiscardsOffsetReadDuringPreemption(t *testing.T) {
 	var wall, mono, slow int64 = 1e12, 0, 50 * int64(time.Millisecond)
 	c := &Clock{
 		now:  func() (int64, int64) { return wall, mono },
@@ -89,7 +89,7 @@ func BenchmarkClock(b *testing.B) {
 	})
 }
 
-func TestClockTakesTheCheaperWay(t *testing.T) {
+func TestClockChoosesTheCheaperSource(t *testing.T) {
 	for _, tc := range []struct {
 		name       string
 		both, boot int64 // the costs of reading two clocks and the boot-time clock

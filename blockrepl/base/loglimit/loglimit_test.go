@@ -21,7 +21,7 @@ func callAll(writes []func()) {
 	}
 }
 
-func TestLinesThatComeAgainAndAgainAreLeftOutButTheNewest(t *testing.T) {
+func TestRepeatedLinesAreDroppedExceptTheNewest(t *testing.T) {
 	var l Lines
 	var got []string
 	say := func(at time.Duration, key, text string) {
@@ -70,7 +70,7 @@ func TestLinesThatComeAgainAndAgainAreLeftOutButTheNewest(t *testing.T) {
 }
 
 // Names that another one makes up must not fill the log, nor the memory.
-func TestKindsBeyondTheBoundAreOne(t *testing.T) {
+func TestExcessKindsShareOneLimit(t *testing.T) {
 	var l Lines
 	n := 0
 	for i := range 2 * kinds {
@@ -83,7 +83,7 @@ func TestKindsBeyondTheBoundAreOne(t *testing.T) {
 	}
 }
 
-func TestOnceIsForever(t *testing.T) {
+func TestOnceLogsALineOnlyOnce(t *testing.T) {
 	l := Lines{Burst: 1, Every: Forever}
 	for i, want := range []bool{true, false, false} {
 		if _, ok := l.Pass(replica.Time(i)*replica.Time(100*365*24*time.Hour/2), "a"); ok != want {
@@ -97,7 +97,7 @@ func TestOnceIsForever(t *testing.T) {
 }
 
 // Lines of several kinds that waited came out in any order.
-func TestLateLinesComeInTheirOrder(t *testing.T) {
+func TestDeferredLinesKeepTheirOrder(t *testing.T) {
 	for range 20 {
 		var l Lines
 		var got []int

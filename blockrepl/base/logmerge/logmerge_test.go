@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestWarningOfManyVolumesIsTwoLines(t *testing.T) {
+func TestWarningForManyVolumesTakesTwoLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := make(chan string, 16)
 		text := slog.NewTextHandler(lineSink(logged), &slog.HandlerOptions{ReplaceAttr: func(_ []string, at slog.Attr) slog.Attr {

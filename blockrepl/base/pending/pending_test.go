@@ -48,7 +48,7 @@ func TestDroppedRequestHasNoWaiter(t *testing.T) {
 	}
 }
 
-func TestAnswersToSeveralQuestionsComeOnOneChannel(t *testing.T) {
+func TestRepliesToSeveralRequestsShareAChannel(t *testing.T) {
 	var a Answers[string]
 	answers := make(chan string, 2)
 	one, two, three := a.AskInto(answers), a.AskInto(answers), a.AskInto(answers)
@@ -60,7 +60,7 @@ func TestAnswersToSeveralQuestionsComeOnOneChannel(t *testing.T) {
 	want(t, "third answer", answers, "")
 }
 
-func TestQuestionWithANumberOfItsOwn(t *testing.T) {
+func TestCallerMayChooseTheRequestID(t *testing.T) {
 	var a Answers[string]
 	answer := a.AskFor(42)
 	a.Deliver(41, "other")
@@ -68,7 +68,7 @@ func TestQuestionWithANumberOfItsOwn(t *testing.T) {
 	want(t, "question 42", answer, "this")
 }
 
-func TestCloseAnswersAllThatWaitOrWill(t *testing.T) {
+func TestCloseAnswersCurrentAndFutureWaiters(t *testing.T) {
 	var a Answers[string]
 	_, before := a.Ask()
 	a.DeliverAll("failed")

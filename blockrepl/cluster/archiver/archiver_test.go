@@ -118,7 +118,7 @@ func TestVolumeIsRestoredOnAClusterThatLostEverything(t *testing.T) {
 }
 
 // A failed first base is retried soon, because nothing is restorable without it.
-func TestFirstBaseComesSoonAfterTheArchiveIsBack(t *testing.T) {
+func TestFirstBaseIsMadeSoonAfterAnOutage(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	servertest.InBubble(t, 1, func(o *server.Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *servertest.Cluster) {
 		store.Full.Store(true)

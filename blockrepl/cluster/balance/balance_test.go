@@ -91,7 +91,7 @@ func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, lo
 	})
 }
 
-func TestReturnedServerGetsMastersOnceAllIsWellForAWhile(t *testing.T) {
+func TestReturnedServerGetsMastersAfterAHealthyPeriod(t *testing.T) {
 	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
 		time.Sleep(2 * calm)
 		if c.moved != 2 || c.leads("a") != 2 {
@@ -123,7 +123,7 @@ func TestReturnedServerGetsMastersOnceAllIsWellForAWhile(t *testing.T) {
 	})
 }
 
-func TestServerThatComesAndGoesGetsMastersRarely(t *testing.T) {
+func TestFlappingServerRarelyGetsMasters(t *testing.T) {
 	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
 		for range 100 { // it is away for a moment every five minutes, between two looks
 			c.up["b"] = time.Now()
@@ -156,7 +156,7 @@ func TestOnlyTheLowestServerActsAndOnlyWhenEnabled(t *testing.T) {
 	})
 }
 
-func TestSurpriseEndsTheMoves(t *testing.T) {
+func TestUnexpectedStateEndsTheMoves(t *testing.T) {
 	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, log *bytes.Buffer) {
 		c.err = errors.New("no link")
 		time.Sleep(time.Hour)

@@ -48,7 +48,7 @@ func healerOn(host Host, dir string, now *time.Duration) *Healer {
 		Clock: func() time.Duration { return *now }, Logger: slog.New(slog.DiscardHandler)}, Settings{})
 }
 
-func TestReservationsHoldRoomAndTurnsForAMinute(t *testing.T) {
+func TestReservationsHoldSpaceAndSlotsForAMinute(t *testing.T) {
 	var now time.Duration
 	h := healerIn(t.TempDir(), &now)
 	reserve := func(volume byte, bytes int64, unfit string, busy bool) {
@@ -72,7 +72,7 @@ func TestReservationsHoldRoomAndTurnsForAMinute(t *testing.T) {
 	reserve(4, 0, "only a door", false)
 }
 
-func TestFleetFileIsAsItWas(t *testing.T) {
+func TestFleetFileFormatIsStable(t *testing.T) {
 	dir, now := t.TempDir(), new(time.Duration)
 	h := healerIn(dir, now)
 	for _, q := range []Request{
@@ -111,7 +111,7 @@ func (v namedVolume) Name() string        { return v.name }
 func (v namedVolume) ID() record.VolumeID { return record.VolumeID{v.name[0]} }
 
 // Bug: each retry of a heal that kept failing held back all drains of the cluster.
-func TestFailingHealHoldsBackNoDrain(t *testing.T) {
+func TestFailingHealDoesNotBlockADrain(t *testing.T) {
 	for failures, want := range map[int]int{0: 0, 1: 0, 2: 1} {
 		h, s := healerIn(t.TempDir(), new(time.Duration)), slots{lease: time.Minute}
 		heal := &ledVolume{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, failures: failures}

@@ -199,7 +199,7 @@ func TestRenameNeedsAllServers(t *testing.T) {
 
 // A server may crash at any operation. The volumes must then be complete and equal everywhere, and removable
 // without a trace.
-func TestCommandsThatAreCutOffAreFinishedOrUndone(t *testing.T) {
+func TestInterruptedCommandsAreFinishedOrUndone(t *testing.T) {
 	seed := rand.Uint64()
 	for n := range uint64(150) {
 		inWorld(t, seed+n, 3, func(t *testing.T, w *world) {
@@ -257,7 +257,7 @@ func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 	}
 }
 
-func TestPathOfARenamedVolumesImage(t *testing.T) {
+func TestImagePathAfterRename(t *testing.T) {
 	e := datadir.Entry{Name: "a"}
 	before := e.Path("/d")
 	e.Rename("b")
@@ -268,7 +268,7 @@ func TestPathOfARenamedVolumesImage(t *testing.T) {
 }
 
 // Server c confirmed that the name was free, then created a volume with it before the rename arrived.
-func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
+func TestRenameIsUndoneIfNameIsTakenConcurrently(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()
 		if err := w.create(ctx, 0, "vol0"); err != nil {
@@ -302,7 +302,7 @@ func TestNameThatIsTakenMeanwhileIsGivenBack(t *testing.T) {
 }
 
 // A full disk needs the space of removed volumes before their seven days are over.
-func TestRemovedVolumeIsDeletedForGoodByItsOwnName(t *testing.T) {
+func TestRemovedVolumeCanBePurgedByName(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()
 		for range 2 {
@@ -336,7 +336,7 @@ func TestRemovedVolumeIsDeletedForGoodByItsOwnName(t *testing.T) {
 }
 
 // Bug: writes between the check for a blank volume and its shutdown were dropped.
-func TestVolumeThatComesIntoBeingWhileItIsRemovedIsKept(t *testing.T) {
+func TestVolumeCreatedDuringRemovalIsKept(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		l, e := w.at(0).manager(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
 		if _, err := l.Part(t.Context(), e.Name, &Request{Do: partAdd, Entry: e}); err != nil {
@@ -354,7 +354,7 @@ func TestVolumeThatComesIntoBeingWhileItIsRemovedIsKept(t *testing.T) {
 }
 
 // Bug: server c crashed during a refused creation, missed the withdrawal, and kept the name.
-func TestPartOfARefusedCreationIsNotInTheWay(t *testing.T) {
+func TestLeftoverOfRefusedCreationBlocksNothing(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
 		if _, err := w.at(2).manager().Part(t.Context(), e.Name, &Request{Do: partAdd, Entry: e}); err != nil {

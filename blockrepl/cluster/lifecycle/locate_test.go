@@ -17,7 +17,7 @@ func (w *world) createAt(first int) (datadir.Entry, error) {
 	return e, w.at(first).manager().Create(w.t.Context(), e, false)
 }
 
-func TestLocateWaitsForNoHungServerAndThenAsksOnlyMembers(t *testing.T) {
+func TestLocateSkipsHungServersThenAsksOnlyMembers(t *testing.T) {
 	inWorld(t, 1, 12, func(t *testing.T, w *world) {
 		e, err := w.createAt(8)
 		if err != nil {

@@ -75,7 +75,7 @@ func TestBookmarkIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 
 // A resynced server loses its bookmarks: its image was changed by other means than records. It takes
 // the next bookmark as the others do.
-func TestResyncedServerHasNoPastBeforeIt(t *testing.T) {
+func TestResyncedServerHasNoEarlierPast(t *testing.T) {
 	servertest.InBubble(t, 3, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Keep = 1 << 20
 		r := servertest.Seeded(t)
@@ -110,7 +110,7 @@ func TestResyncedServerHasNoPastBeforeIt(t *testing.T) {
 }
 
 // An older program changes the image and keeps nothing. The state that it stores reveals that.
-func TestBookmarksGoWhenAnOlderVersionChangedTheImage(t *testing.T) {
+func TestBookmarksAreDroppedIfAnOlderVersionChangedTheImage(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		r := servertest.Seeded(t)
 		c.Start(0)

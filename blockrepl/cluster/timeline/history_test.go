@@ -18,7 +18,7 @@ import (
 )
 
 // The servers take automatic bookmarks and retain the records between them. The next master continues.
-func TestHistoryShowsEachMomentOfItsTime(t *testing.T) {
+func TestHistoryShowsEveryMomentInItsWindow(t *testing.T) {
 	servertest.InBubble(t, 3, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.History = 20 * time.Minute
 		r := servertest.Seeded(t)
@@ -74,7 +74,7 @@ func TestHistoryShowsEachMomentOfItsTime(t *testing.T) {
 }
 
 // Bug: after a short lack of space one could go back to no moment until the next automatic bookmark was due.
-func TestHistoryResumesWhenThereIsRoomAgain(t *testing.T) {
+func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 2, nil)
 		const reserve = 1 << 20
@@ -116,7 +116,7 @@ func TestHistoryResumesWhenThereIsRoomAgain(t *testing.T) {
 
 // The state machine counts the records that a start finds as kept for servers that are away: a long history
 // must not look as if one of them lacked all of it.
-func TestRestartCountsHistoryForNoOtherServer(t *testing.T) {
+func TestRestartDoesNotCountHistoryAsPeerBacklog(t *testing.T) {
 	servertest.InBubble(t, 2, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Keep, c.Volume.History = 1<<20, time.Hour
 		r := servertest.Seeded(t)

@@ -180,7 +180,7 @@ func TestLevelConverges(t *testing.T) {
 	}
 }
 
-func TestPlansRespectRoomTagsAndFixedMembers(t *testing.T) {
+func TestPlansRespectSpaceTagsAndFixedMembers(t *testing.T) {
 	volumes := slices.Repeat([]Volume{{SizeBytes: 60, DataBytes: 60, Copies: []string{"a"}, Tags: []string{"ssd"}}}, 3)
 	volumes[0].Fixed = map[string]string{"a": "pinned"}
 	servers := parse("a; b ssd; c")

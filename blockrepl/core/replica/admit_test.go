@@ -56,7 +56,7 @@ func TestSlaveGreetsWhileManyRecordsAreNotDurable(t *testing.T) {
 
 // Regression: writes waited forever for a slave whose disk hung just before its admission, and no command
 // released them.
-func TestSlaveThatHangsWhileItIsAdmittedIsNotWaitedFor(t *testing.T) {
+func TestWritesDoNotWaitForSlaveHungDuringAdmission(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)

@@ -12,7 +12,7 @@ import (
 
 // Regression: a new master treated the holder's server as away before any contact, so another client took the
 // volume within milliseconds of a restart.
-func TestServerNotYetSeenIsNotAway(t *testing.T) {
+func TestUnseenServerDoesNotCountAsAway(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, cc := c.node("a"), c.node("c")
 	cc.mustComplete(cc.write(cc.open("db1", 0), 0, "mine"))
@@ -65,7 +65,7 @@ func TestNewerGenerationDiscardsAStalledForward(t *testing.T) {
 }
 
 // A code of a newer program became an I/O error, which ends a client's file system.
-func TestRefusalForAnUnknownReasonSendsTheClientAway(t *testing.T) {
+func TestUnknownRefusalDisconnectsTheClient(t *testing.T) {
 	c := three(t, roster.Suspend)
 	b := c.node("b")
 	conn := b.open("db1", 0)

@@ -13,7 +13,7 @@ import (
 // Case 1 of the reference system: a slave that receives a number while younger
 // ones are missing holds the record back, requests the missing ones, and
 // processes all in order.
-func TestLostDoubledAndReorderedRecordsEndEqual(t *testing.T) {
+func TestJournalsConvergeDespiteLossDuplicatesAndReordering(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -76,7 +76,7 @@ func TestLostDoubledAndReorderedRecordsEndEqual(t *testing.T) {
 
 // A server that has promised a newer epoch rejects records from a master unaware of that. The simulator never
 // shows a loss from this, because the old master also needs the candidate to commit.
-func TestNothingOfAnOlderEpochIsTakenAfterAPromise(t *testing.T) {
+func TestOlderEpochIsRejectedAfterAPromise(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -111,7 +111,7 @@ func TestNothingOfAnOlderEpochIsTakenAfterAPromise(t *testing.T) {
 // A master whose Join called more committed than it has was followed, and each record
 // that it sent from then on went to the image at once, committed or not. One that did not
 // count itself among the members ended the slave's process.
-func TestLiesInAJoinEndTheLink(t *testing.T) {
+func TestInconsistentJoinClosesTheLink(t *testing.T) {
 	for name, lie := range map[string]func(*wire.Join){
 		"committed above its last": func(j *wire.Join) { j.Commit = j.Last + 9 },
 		"no member itself": func(j *wire.Join) {

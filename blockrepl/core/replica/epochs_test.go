@@ -14,7 +14,7 @@ import (
 
 // The epoch list grew for ever, until the saved state no longer fitted the journal
 // and the volume failed.
-func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
+func TestOldEpochsArePrunedWhenEveryMemberIsInSync(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
 		n.cfg.EpochsKept = 3
@@ -65,7 +65,7 @@ func TestOldEpochsGoWhenEveryMemberIsInSync(t *testing.T) {
 }
 
 // A server whose epoch predates the whole epoch list is an old copy.
-func TestOldCopyFromBeforeAllLinesIsNotASplitBrain(t *testing.T) {
+func TestCopyOlderThanAllEpochsIsNotASplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Continue)
 	for _, n := range c.nodes {
 		n.cfg.EpochsKept = 1
@@ -154,7 +154,7 @@ func TestOldCopyFromBeforeALossIsNotASplitBrain(t *testing.T) {
 	}
 }
 
-func TestFullHistoryIsARefusal(t *testing.T) {
+func TestFullEpochListRefusesPromotion(t *testing.T) {
 	c := newCluster(t, 1, roster.Suspend)
 	c.start("a")
 	c.pass(time.Second)

@@ -28,7 +28,7 @@ func TestStatusNamesAHungDiskDuringASplitBrain(t *testing.T) {
 }
 
 // A slow slave that makes progress does not count as hung.
-func TestSlowSlaveDoesNotHang(t *testing.T) {
+func TestSlowSlaveDoesNotCountAsHung(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -50,7 +50,7 @@ func TestSlowSlaveDoesNotHang(t *testing.T) {
 }
 
 // An epoch that does not begin because a slave's disk hangs: nothing was named to do.
-func TestStatusOfAnEpochThatWaitsForADiskNamesIt(t *testing.T) {
+func TestStatusNamesTheDiskThatBlocksAnEpoch(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -72,7 +72,7 @@ func TestStatusOfAnEpochThatWaitsForADiskNamesIt(t *testing.T) {
 
 // A responsive master that did not hand over may still serve reads, so its lease must expire whatever the
 // operator asserts.
-func TestReadsOfAMasterThatDidNotHandOverHaveEnded(t *testing.T) {
+func TestPromotionWaitsForLeaseAfterFailedHandover(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	conn := a.open("db1", 0)
@@ -117,7 +117,7 @@ func TestReadsOfAMasterThatDidNotHandOverHaveEnded(t *testing.T) {
 
 // Regression: a candidate hides its promise until it is durable. While its disk hung, the old master sent
 // Join, got a refusal and an unchanged greeting, and retried in a tight loop.
-func TestCandidateWhoseDiskHangsIsNotAskedToJoinWithoutPause(t *testing.T) {
+func TestJoinsToAHungCandidateArePaced(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	c.unlink(a, b)

@@ -93,7 +93,7 @@ func TestTrimOnASlaveIsNumberedUnlessTheMasterAgrees(t *testing.T) {
 	}
 }
 
-func TestTrimIsNumberedUnlessItSurelyChangesNothing(t *testing.T) {
+func TestTrimIsNumberedUnlessProvablyANoOp(t *testing.T) {
 	write := func(a *node, conn uint64, off int64) record.Seq {
 		at := a.r.last.Seq
 		a.mustComplete(a.write(conn, off, "x"))
@@ -149,7 +149,7 @@ func TestTrimIsNumberedUnlessItSurelyChangesNothing(t *testing.T) {
 }
 
 // A trim waited for a master, and the next one has different records.
-func TestLookAtAHoleIsForgottenWhenATrimMustWait(t *testing.T) {
+func TestQueuedTrimDiscardsItsHoleCheck(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	conn := b.open("db1", 0)

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestHeldCountsWorkInFlightAndReturnsToZero(t *testing.T) {
+func TestInFlightCountsWorkAndReturnsToZero(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	b.frozen = true

@@ -71,7 +71,7 @@ func TestResyncWaitsForTheEndOfAnInit(t *testing.T) {
 	}
 }
 
-func TestResyncBeginsWhenAnInitWasCalledOff(t *testing.T) {
+func TestResyncBeginsAfterACanceledInit(t *testing.T) {
 	c := begunInit(t)
 	b := c.node("b")
 	c.node("a").mustInit()
@@ -89,7 +89,7 @@ func TestResyncBeginsWhenAnInitWasCalledOff(t *testing.T) {
 // Where the creator's peer_timeout is much longer, a promise that it counted on was taken
 // back for an init before it had all: the volume began with a server whose image was
 // being filled, and waited for it until the operator forgot it.
-func TestVolumeIsNotCreatedWithAServerWhoseInitHasBegun(t *testing.T) {
+func TestRunningInitBlocksAutomaticCreation(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	a, b, s := c.node("a"), c.node("b"), c.node("c")
 	a.cfg.PeerTimeout = time.Minute // b and c: 2 s
@@ -119,7 +119,7 @@ func TestVolumeIsNotCreatedWithAServerWhoseInitHasBegun(t *testing.T) {
 }
 
 // A crash ends the init, but the image stays marked as having unknown content.
-func TestResyncBeginsAfterACrashInTheMiddleOfAnInit(t *testing.T) {
+func TestResyncBeginsAfterACrashDuringInit(t *testing.T) {
 	c := begunInit(t)
 	b := c.node("b")
 	c.node("a").mustInit()

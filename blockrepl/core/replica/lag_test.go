@@ -82,7 +82,7 @@ func TestRepliesWaitForCompressibleWritesToBeApplied(t *testing.T) {
 
 // Regression: image space was charged in compressed bytes, so far more was numbered than the image could
 // hold.
-func TestWritesWaitForAnImageThatTheyMightFill(t *testing.T) {
+func TestWritesWaitIfTheyMightFillAnImage(t *testing.T) {
 	for _, who := range []string{"a", "b"} {
 		c := three(t, roster.Suspend)
 		a, n := c.node("a"), c.node(who)
@@ -122,7 +122,7 @@ func TestWritesWaitForAnImageThatTheyMightFill(t *testing.T) {
 }
 
 // A slave's frame may hold many writes: it is no way around the bound, and none is lost.
-func TestForwardIsNumberedAsFarAsTheImagesHaveRoom(t *testing.T) {
+func TestForwardsAreNumberedWhileImagesHaveSpace(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	conn := b.open("db1", 0)
@@ -152,7 +152,7 @@ func TestForwardIsNumberedAsFarAsTheImagesHaveRoom(t *testing.T) {
 }
 
 // A client that connects while there is no master gets Size at once if it is known to be current.
-func TestSizeStandsOnlyWhereEveryResizeIsApplied(t *testing.T) {
+func TestSizeIsFinalOnlyAfterEveryResizeIsApplied(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
 	stands := func(want bool, when string) {

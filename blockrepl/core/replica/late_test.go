@@ -14,7 +14,7 @@ import (
 
 // Regression: a late greeting revealed a slave's data loss after it had joined. Its master never found out
 // and kept it in sync.
-func TestSlaveThatLearnsLateThatItForgotIsResynced(t *testing.T) {
+func TestSlaveIsResyncedAfterLateDiscoveryOfDataLoss(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -41,7 +41,7 @@ func TestSlaveThatLearnsLateThatItForgotIsResynced(t *testing.T) {
 }
 
 // Records that another master began without do not count as lost by this journal.
-func TestRecordsThatAnotherMasterGaveUpAreNotForgotten(t *testing.T) {
+func TestAbandonedRecordsDoNotCountAsDataLoss(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -94,7 +94,7 @@ func TestResyncRestartsAfterItsCopiedDataWasDiscarded(t *testing.T) {
 
 // Regression: an in-sync server lost its tail in a blackout, and the master had trimmed those records. The
 // epoch and the resync waited for each other, and status did not advise forget.
-func TestStatusPointsToForgetWhereTrimmedRecordsAreMissed(t *testing.T) {
+func TestStatusAdvisesForgetWhenNeededRecordsAreTrimmed(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	c.pass(time.Second)
@@ -130,7 +130,7 @@ func TestStatusPointsToForgetWhereTrimmedRecordsAreMissed(t *testing.T) {
 
 // A server dies after it has applied records beyond its resync's target, but before it has cleared the mark.
 // Bug: when those records were abandoned, it resumed from the mark with an image that held them.
-func TestResyncBeginsAnewWhereMoreThanItsEndWasApplied(t *testing.T) {
+func TestResyncRestartsIfImageIsPastItsTarget(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)
@@ -216,7 +216,7 @@ func TestForwardBeforeJoinedIsNumberedWhenTheMasterServes(t *testing.T) {
 
 // A slave that looked up the sum for a Join while its old master still sent it records
 // dropped the Join without an answer, and the new master waited for that for ever.
-func TestJoinIsAnsweredAlthoughTheJournalGrewMeanwhile(t *testing.T) {
+func TestJoinIsAnsweredIfJournalGrowsDuringLookup(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)

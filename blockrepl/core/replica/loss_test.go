@@ -14,7 +14,7 @@ import (
 
 // Regression: a server started with the wrong image stayed distrusted even after the right one was restored,
 // as status advised.
-func TestRightImagePutBackIsTrustedAgain(t *testing.T) {
+func TestRestoredCorrectImageIsTrustedAgain(t *testing.T) {
 	c := newCluster(t, 1, roster.Suspend)
 	c.start("a")
 	c.pass(time.Second)
@@ -46,7 +46,7 @@ func TestRightImagePutBackIsTrustedAgain(t *testing.T) {
 
 // That the image is another one does not hide that the journal lost its end: this is
 // noted for good.
-func TestLossIsNotedBesideAnotherImage(t *testing.T) {
+func TestWrongImageDoesNotHideJournalLoss(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)

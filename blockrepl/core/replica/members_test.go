@@ -12,7 +12,7 @@ import (
 
 // A slave that lacked few records of many bytes was waited for: one write took as long
 // as hundreds of megabytes to it.
-func TestSlaveThatLacksManyBytesIsNotWaitedFor(t *testing.T) {
+func TestWritesDoNotWaitForSlaveWithLargeBacklog(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
 		n.cfg.Create.Size = 1 << 30

@@ -46,7 +46,7 @@ func TestPromotionNamesTheExcludedServers(t *testing.T) {
 
 // Regression: promoting the current master returned an error, which broke scripts that retry after a lost
 // reply.
-func TestPromoteOfTheMasterIsDoneAlready(t *testing.T) {
+func TestPromotingTheMasterIsANoOp(t *testing.T) {
 	for _, tc := range []struct {
 		what  string
 		begin func(c *cluster, a, b *node)

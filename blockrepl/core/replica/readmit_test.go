@@ -14,7 +14,7 @@ import (
 
 // Large packets were lost on the path to one server. All writes stopped for peer_timeout each time
 // that its link came up, though it had taken nothing over it.
-func TestServerThatTakesNoRecordStopsWritesOnce(t *testing.T) {
+func TestStalledServerBlocksWritesOnlyOnce(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Majority, roster.Continue} {
 		c := three(t, policy)
 		a, s := c.node("a"), c.node("c")
@@ -52,7 +52,7 @@ func TestServerThatTakesNoRecordStopsWritesOnce(t *testing.T) {
 
 // A slow server that an operator had forgotten was in sync again within a second, and all writes
 // were slow again.
-func TestSlowServerThatWasForgottenStaysOut(t *testing.T) {
+func TestForgottenSlowServerStaysExcluded(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, s := c.node("a"), c.node("c")
 	conn := a.open("db1", 0)
@@ -130,7 +130,7 @@ func TestDepartingServerIsExcludedAtOnce(t *testing.T) {
 
 // Clients that saturate the disks keep a slave slightly behind. It must still be readmitted, or the volume
 // would be a copy short for as long as they write.
-func TestServerThatGetsNoNearerIsTakenBack(t *testing.T) {
+func TestServerWithSteadyLagIsReadmitted(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, s := c.node("a"), c.node("c")
 	conn := a.open("db1", 0)
@@ -177,7 +177,7 @@ func TestServerThatGetsNoNearerIsTakenBack(t *testing.T) {
 
 // Clients write faster than the link carries as long as they do not wait for it, so the slave would fall ever
 // further behind. It is readmitted with the first record that it acknowledges.
-func TestServerBehindASlowLinkIsTakenBack(t *testing.T) {
+func TestServerOnASlowLinkIsReadmitted(t *testing.T) {
 	const each = 10 * time.Millisecond // a record's time on the link
 	c := newCluster(t, 2, roster.Majority)
 	c.nodes[0].cfg.Create.OnDegraded = roster.Continue

@@ -114,7 +114,7 @@ func TestLeaseLastsNoLongerThanItWasGranted(t *testing.T) {
 
 // A slave that was restarted with a shorter peer_timeout waited for that time only: a
 // lease that it had granted before lasted longer.
-func TestRestartWaitsForTheLeasesOfTheRunBefore(t *testing.T) {
+func TestRestartWaitsForThePreviousRunsLeases(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	a, b, s := c.node("a"), c.node("b"), c.node("c")
 	for _, n := range c.nodes {
@@ -137,7 +137,7 @@ func TestRestartWaitsForTheLeasesOfTheRunBefore(t *testing.T) {
 }
 
 // A longer lease from an earlier run is honored until it expires, and no longer.
-func TestLongLeasesAreForgottenOnceTheyRanOut(t *testing.T) {
+func TestLongLeasesAreForgottenOnceExpired(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
 		n.cfg.PeerTimeout = 10 * time.Second
@@ -219,7 +219,7 @@ func TestReadWithoutALeaseAsksForOne(t *testing.T) {
 
 // Regression: a restarted server waited for a commit number that the next master abandoned by accepting loss.
 // Reads with stale=ok blocked until new writes reached that number.
-func TestRedoEndsWhereTheNextMastershipsNumbersDo(t *testing.T) {
+func TestRedoEndsAtTheNewEpochsCommitNumber(t *testing.T) {
 	c := three(t, roster.Suspend)
 	b, s := c.node("b"), c.node("c")
 	// As after a restart, the journal is far behind the master's commit number.

@@ -26,7 +26,7 @@ func copying(t *testing.T) (c *cluster, a, b *node) {
 
 // Regression: a slave that was silent at the start of its resync was marked Down, then mistaken for catching
 // up, and admitted with nothing copied.
-func TestSlaveThatIsSilentWhenItsResyncBeginsIsNotInSync(t *testing.T) {
+func TestSlaveSilentAtResyncStartIsNotAdmitted(t *testing.T) {
 	c, a, b := copying(t)
 	silent := false
 	var late []wire.Message
@@ -87,7 +87,7 @@ func TestEndOfAResyncIsAnnouncedOnlyWhenDurable(t *testing.T) {
 
 // A server promised an epoch, and came back as an old copy of itself in the middle of a
 // resync: the epoch waited for it, its resync for the epoch, and status named nothing.
-func TestStatusPointsToForgetWhereAnEpochWaitsForAResync(t *testing.T) {
+func TestStatusAdvisesForgetWhenAnEpochWaitsForAResync(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	c.pass(time.Second)

@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
-func TestMasterNamesTheServerThatHoldsWritesUp(t *testing.T) {
+func TestMasterNamesTheServerThatDelaysWrites(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, slow := c.node("a"), c.node("c")
 	conn := a.open("db1", 0)

@@ -11,7 +11,7 @@ import (
 )
 
 // A change that its client abandoned while it waited for space is not numbered when space is freed.
-func TestChangeThatWaitedForRoomIsDroppedWithItsGeneration(t *testing.T) {
+func TestChangeWaitingForSpaceIsDroppedWithItsGeneration(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	c.pass(time.Second)
@@ -41,7 +41,7 @@ func TestChangeThatWaitedForRoomIsDroppedWithItsGeneration(t *testing.T) {
 
 // A client resends over a new connection. The first copy, still waiting for space on the master, must not be
 // ordered after the client's later writes.
-func TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes(t *testing.T) {
+func TestSmallChangeDoesNotOvertakeAnOverlappingLargeOne(t *testing.T) {
 	large := make([]byte, 64<<10)
 	for i := range large {
 		large[i] = byte(i*i>>7 ^ i*31)
@@ -76,7 +76,7 @@ func TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes(t *testing.T) {
 
 // The free space suffices for small changes but not for a large one. Bug: that change waited for seconds while
 // the status was healthy.
-func TestStatusNamesTheRoomThatALargeChangeWaitsFor(t *testing.T) {
+func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 	large := make([]byte, 64<<10)
 	for i := range large {
 		large[i] = byte(i*i>>7 ^ i*31)

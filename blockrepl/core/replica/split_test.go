@@ -11,7 +11,7 @@ import (
 
 // Regression: a slave kept reporting a resolved split brain, because the server from the other side joined
 // without greeting it again.
-func TestSlaveForgetsASplitBrainByAChangeOfTheSet(t *testing.T) {
+func TestInSyncChangeClearsASlavesSplitBrain(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)

@@ -10,7 +10,7 @@ import (
 
 // While a volume was suspended its master numbered all that clients sent, and
 // sent again after each time-out, until the journals were full.
-func TestSuspendedVolumeNumbersOnlySoMuch(t *testing.T) {
+func TestSuspendedVolumeBoundsItsUncommittedTail(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	for _, n := range c.nodes {
 		n.cfg.Create.Size = 1 << 30

@@ -12,7 +12,7 @@ import (
 
 // A promise made before a configuration mismatch was known must not allow creating the volume with another
 // server's member list.
-func TestPromiseForAnotherListOfServersIsRefused(t *testing.T) {
+func TestPromiseIsRefusedForADifferentServerList(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("b")
 	b, a := c.node("b"), c.node("a")

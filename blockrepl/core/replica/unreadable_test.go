@@ -79,7 +79,7 @@ func damagedPast(t *testing.T, applied bool) (c *cluster, a, b *node) {
 	return c, a, b
 }
 
-func TestUnknownPastIsResynced(t *testing.T) {
+func TestUnreadableMatchPointCausesAResync(t *testing.T) {
 	c, a, b := damagedPast(t, true)
 	said := peerReasons(c, a)
 	c.start("a", "b")
@@ -96,7 +96,7 @@ func TestUnknownPastIsResynced(t *testing.T) {
 
 // Regression: a master whose own image lacked a damaged record blamed the slave and advised excluding it,
 // although it might hold the last copy.
-func TestOwnDamageIsNotTheSlaves(t *testing.T) {
+func TestMasterDoesNotBlameSlaveForItsOwnDamage(t *testing.T) {
 	c, a, b := damagedPast(t, false)
 	said := peerReasons(c, a)
 	a.still = true // asks others for the record
@@ -120,7 +120,7 @@ func TestOwnDamageIsNotTheSlaves(t *testing.T) {
 
 // The same with the slave waited for, and the damage just above the image: status asked
 // to forget the slave, and the master could apply nothing from then on.
-func TestOwnDamageAboveTheImageIsTheOldMastersEnd(t *testing.T) {
+func TestUnappliedDamageEndsTheMastership(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	a, b := c.node("a"), c.node("b")
@@ -199,7 +199,7 @@ func TestServerThatCannotApplyItsJournalIsNotPromoted(t *testing.T) {
 
 // Regression: the only copy of the master's last record rotted. During the repair attempt status advised
 // excluding the only other copy, which left a master that could never apply the record.
-func TestNoCopyIsForgottenWhileTheOthersAreAskedForARecord(t *testing.T) {
+func TestNoExclusionIsAdvisedDuringARecordRepair(t *testing.T) {
 	c, a, b := rottenEnd(t, roster.Suspend, 20*time.Second)
 	c.pass(10 * time.Second)
 	if v := a.r.View(c.now); v.State != health.Suspended || steps(v.Next) != "wait" {

@@ -54,7 +54,7 @@ func cutOffFromForced(t *testing.T, policy roster.OnDegraded, noted bool) (c *cl
 
 // Regression: the old master still assumed the previous policy, with manual promotion only, after its peer
 // had accepted the new one.
-func TestForgetOfAReplacedSuccessorNeedsForceWhileThePolicyChanges(t *testing.T) {
+func TestForgettingReplacedSuccessorNeedsForceDuringPolicyChange(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c, a, b := cutOffFromForced(t, policy, false)
 		c.startApart([]string{"b"}, "c")
@@ -69,7 +69,7 @@ func TestForgetOfAReplacedSuccessorNeedsForceWhileThePolicyChanges(t *testing.T)
 
 // Bug: c was once excluded with --force. When b was later forgotten without a flag, a restarted old master
 // took the earlier --force as permission to lead without asking any peer.
-func TestRestartWithoutAReplacedSuccessorAsksAMajority(t *testing.T) {
+func TestRestartNeedsAMajorityDespiteAnEarlierForce(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		c, a, b := cutOffFromForced(t, policy, true)
 		c.kill("a")
@@ -89,7 +89,7 @@ func TestRestartWithoutAReplacedSuccessorAsksAMajority(t *testing.T) {
 // Regression: a restored data directory also forgets promises and rosters. A copy older than the epoch or the
 // volume formed a majority with a server that lacked completed writes, while the peers that remembered it
 // were away.
-func TestServerFromAnOlderCopyMakesNoMajority(t *testing.T) {
+func TestRestoredOldCopyDoesNotCountTowardAMajority(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Suspend, roster.Majority} {
 		for _, blank := range []bool{true, false} {
 			c := newCluster(t, 3, policy)

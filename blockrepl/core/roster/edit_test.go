@@ -9,7 +9,7 @@ import (
 )
 
 // A roster is copied by copying the struct, so that no edit may change the one that it begins with.
-func TestEditsLeaveTheRosterBeforeAsItWas(t *testing.T) {
+func TestEditsDoNotModifyTheOriginalRoster(t *testing.T) {
 	server := func(id string) Server { return Server{ID: record.MustServerID(id)} }
 	a, b, c := server("a"), server("b"), server("c")
 	make3 := func() Roster {

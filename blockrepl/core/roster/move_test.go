@@ -70,7 +70,7 @@ func TestOnlyACopyOutOfSyncSwapsWithTheWitness(t *testing.T) {
 	}
 }
 
-func TestOnlyAReplacedCopyOfTheSameHistoryIsEvicted(t *testing.T) {
+func TestOnlyAnUnforkedReplacedCopyIsEvicted(t *testing.T) {
 	c := nth(2)
 	own := Roster{Number: 1}.Admit(nth(0)).Admit(nth(1)).Admit(c)
 	moved, newer := own.evict(c.ID), own

@@ -68,7 +68,7 @@ func TestChangeIsInForceWhenAllInSyncHaveAcceptedIt(t *testing.T) {
 
 // Regression: a server was removed, and the others forked and pruned their older forks. When it was added
 // again, it reported a false split brain.
-func TestServerThatWasRemovedBeforeAForkFollows(t *testing.T) {
+func TestServerRemovedBeforeAForkCanFollow(t *testing.T) {
 	a, b := Server{record.MustServerID("a"), record.Incarnation{1}}, Server{record.MustServerID("b"), record.Incarnation{1}}
 	epoch := func(n uint64, s Server) record.Epoch { return record.Epoch{Counter: n, Server: s.ID} }
 	first := Roster{Epoch: epoch(1, a), Number: 1, Members: []Member{{a, Copy, true}, {b, Copy, true}}, InSync: []Server{a, b}}

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestEveryMessageComesBackAsItWas(t *testing.T) {
+func TestEveryMessageRoundTrips(t *testing.T) {
 	for _, typ := range allTypes() {
 		t.Run(typ.String(), rapid.MakeCheck(func(t *rapid.T) {
 			want := drawn(t).message(typ)
@@ -85,7 +85,7 @@ func put(t *testing.T, m Message, off int, p ...byte) []byte {
 	return b
 }
 
-func TestMeaninglessFieldsAreRefused(t *testing.T) {
+func TestInvalidFieldsAreRefused(t *testing.T) {
 	ff := []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 	for _, c := range []struct {
 		what string
@@ -134,7 +134,7 @@ func TestFlippedBitsInRecordsAreFound(t *testing.T) {
 	}
 }
 
-func TestMessagesAboveABoundAreNotEncoded(t *testing.T) {
+func TestOversizedMessagesAreNotEncoded(t *testing.T) {
 	many := make([]*record.Record, MaxRecords+1)
 	for _, m := range []Message{
 		&Append{Records: many},

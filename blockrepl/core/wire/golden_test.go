@@ -80,7 +80,7 @@ func golden(typ Type) string {
 	return filepath.Join("testdata", fmt.Sprint(Version), typ.String()+".hex")
 }
 
-func TestFramesAreAsTheyWere(t *testing.T) {
+func TestFramesMatchTheGoldenFiles(t *testing.T) {
 	for _, typ := range allTypes() {
 		m := counted().message(typ)
 		file := golden(typ)

@@ -132,7 +132,7 @@ func said(t *testing.T, b *Side) []byte {
 	return out.Bytes()
 }
 
-func TestHandshakeReadsNoByteBeyondItself(t *testing.T) {
+func TestHandshakeDoesNotReadAhead(t *testing.T) {
 	for name, run := range map[string]func(io.ReadWriter, *Side) (Hello, uint16, error){"dial": Dial, "accept": Accept} {
 		l := &talk{in: bytes.NewReader(append(said(t, side("b")), "frames"...))}
 		if _, v, err := run(l, side("a")); err != nil || v != 4 {

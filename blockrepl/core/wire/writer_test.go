@@ -29,7 +29,7 @@ func stream(t testing.TB, ms ...Message) []byte {
 	return w.AppendTo(nil)
 }
 
-func TestFramesComeBackInOrder(t *testing.T) {
+func TestFramesAreReadInOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var w Writer
 		var want []Frame
@@ -170,7 +170,7 @@ func TestAFlippedBitInAnyByteIsFound(t *testing.T) {
 	}
 }
 
-func TestEndWithinAFrameIsUnexpected(t *testing.T) {
+func TestTruncatedFrameIsUnexpectedEOF(t *testing.T) {
 	whole := stream(t, &Query{5})
 	for _, typ := range allTypes() {
 		b := append(bytes.Clone(whole), stream(t, counted().message(typ))...)
@@ -186,7 +186,7 @@ func TestEndWithinAFrameIsUnexpected(t *testing.T) {
 	}
 }
 
-func TestReaderGivesTheLinksErrorAndKeepsIt(t *testing.T) {
+func TestReaderErrorIsSticky(t *testing.T) {
 	broken := errors.New("cable cut")
 	b := stream(t, &Query{5}, counted().message(TypeAppend))
 	for n := 41; n < len(b); n++ {
@@ -202,7 +202,7 @@ func TestReaderGivesTheLinksErrorAndKeepsIt(t *testing.T) {
 	}
 }
 
-func TestHeadersThatLieAreRefused(t *testing.T) {
+func TestInconsistentHeadersAreRefused(t *testing.T) {
 	body, err := Encode(nil, counted().message(TypeAppend))
 	if err != nil {
 		t.Fatal(err)

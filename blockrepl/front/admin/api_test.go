@@ -62,7 +62,7 @@ func TestStatusShowsVerifyProgress(t *testing.T) {
 	}
 }
 
-func TestCommandsAreAnsweredOrRefusedWithTheWayOut(t *testing.T) {
+func TestCommandsAreAnsweredOrRefusedWithAdvice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// A promotion leaves out a server that does not answer in time, but waits for its lease.
 		c := servertest.NewMemCluster(t, 3, func(o *server.Options) { o.PeerTimeout = 4 * time.Second })

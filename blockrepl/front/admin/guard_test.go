@@ -40,7 +40,7 @@ func TestAdminAPIRefusesBrowserRequests(t *testing.T) {
 	}
 }
 
-func TestMetricsDoorChangesNothing(t *testing.T) {
+func TestMetricsListenerIsReadOnly(t *testing.T) {
 	var seen []string
 	door := NewMetricsServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		seen = append(seen, r.Method+" "+r.URL.Path)
@@ -56,7 +56,7 @@ func TestMetricsDoorChangesNothing(t *testing.T) {
 }
 
 // Connections to the metrics address were not bounded: they could take the file descriptors that the journal needs.
-func TestMetricsDoorClosesTheOldestConnectionOfTooMany(t *testing.T) {
+func TestMetricsListenerEvictsTheOldestConnection(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

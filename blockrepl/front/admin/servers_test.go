@@ -8,7 +8,7 @@ import (
 )
 
 // Of two servers that were gone for good neither could be taken out, since the other one did not answer.
-func TestServersThatAreGoneCanBeTakenOut(t *testing.T) {
+func TestDeadServersCanBeRemoved(t *testing.T) {
 	d := record.MustServerID("d")
 	for _, tt := range []struct {
 		name   string

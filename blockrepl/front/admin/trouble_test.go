@@ -35,7 +35,7 @@ func TestStuckRollbackGivesAdvice(t *testing.T) {
 
 // Local problems are shown on every server. The text must name the server elsewhere, and say "this server"
 // locally.
-func TestTroublesNameTheServerElsewhere(t *testing.T) {
+func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 	self := record.MustServerID("zeta")
 	unseen := &replica.View{State: health.Diverged, Reasons: []health.Reason{{Why: health.WhyNotBelieved, Text: "content"}}}
 	becoming := &replica.View{State: health.Suspended, Reasons: []health.Reason{{Why: health.WhyBecoming}, {Why: health.WhyAwaitsDisk}}}

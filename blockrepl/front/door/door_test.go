@@ -206,7 +206,7 @@ func TestDiskLeavesAFrozenMemberButNotASlowOne(t *testing.T) {
 	}
 }
 
-func TestWriteOfAClientThatLeftWhileTheDoorAttachedIsDropped(t *testing.T) {
+func TestWriteIsDroppedIfClientLeavesDuringAttach(t *testing.T) {
 	for _, self := range []record.ServerID{idDoor, idA} {
 		inWorld(t, self, func(t *testing.T, w *world) {
 			c := w.open(true)
@@ -293,7 +293,7 @@ func TestCertificateNameCountsOnlyFromACertifiedDoor(t *testing.T) {
 	})
 }
 
-func TestHeaderKeepsItsLayout(t *testing.T) {
+func TestHeaderLayoutIsStable(t *testing.T) {
 	h := header{op: opZero, status: 2, flags: flagNoHole, size: 3, id: 4, off: 5, n: 6, at: epochs.Point{Epoch: record.Epoch{Counter: 7, Server: idA}, Seq: 8}}
 	const want = "0108020103000000" + "040000000000000005000000000000000600000000000000" + "070000000000000061000000000000000800000000000000"
 	b := h.append(nil)
@@ -320,7 +320,7 @@ func TestMalformedRequestClosesTheTunnel(t *testing.T) {
 	})
 }
 
-func TestLostAttachRequestExcusesNoAttachmentOfARemoteClient(t *testing.T) {
+func TestLostAttachDoesNotHideARemoteClientsAttachment(t *testing.T) {
 	for _, patient := range []bool{true, false} {
 		inWorld(t, idDoor, func(t *testing.T, w *world) {
 			w.lose = 1
@@ -380,7 +380,7 @@ func TestFreezeBeforeAFirstAttachCountsAsAStall(t *testing.T) {
 }
 
 // A thawed process ticks at once, and perhaps twice, before it reads the client's socket.
-func TestTickAfterAPauseProvesNothing(t *testing.T) {
+func TestTicksAroundAPauseAreNotConsecutive(t *testing.T) {
 	var last moment
 	for gap, want := range map[time.Duration]bool{time.Millisecond: false, watchEvery: true, time.Second: false} {
 		if got := (&moment{time: last.time.Add(gap)}).follows(&last); got != want {

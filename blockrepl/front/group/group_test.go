@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-func TestGroupBookmarkFollowsAVolumeWhoseNamePassesOn(t *testing.T) {
+func TestGroupBookmarkFollowsAVolumeWhoseNameIsReused(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Must(c.Operator(0).Create(t.Context(), "log", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a"}}))

@@ -43,7 +43,7 @@ func TestFirstOfTwoRacingJobsOwnsTheVolume(t *testing.T) {
 	}
 }
 
-func TestWhichJobMayFollowWhich(t *testing.T) {
+func TestJobSuccessionRules(t *testing.T) {
 	job := func(kind string, source byte, seq uint64, at string) Job {
 		return Job{Kind: kind, Source: record.VolumeID{source}, Seq: seq, At: at}
 	}

@@ -100,7 +100,7 @@ func TestCloneThatWasTakenOverStops(t *testing.T) {
 }
 
 // Both sources have a bookmark at the same number. Server c reads from its peers.
-func TestCloneFollowsItsSourceWhenTheNamePassesOn(t *testing.T) {
+func TestCloneFollowsItsSourceWhenTheNameIsReused(t *testing.T) {
 	for _, servers := range [][]string{{"a"}, {"c"}} {
 		servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 			c.Start(0, 1, 2)
@@ -214,7 +214,7 @@ func TestDrillRemovesItsOwnScratchVolumeOnly(t *testing.T) {
 	})
 }
 
-func TestDrillWaitsForThatOfAFormerMaster(t *testing.T) {
+func TestDrillWaitsForAFormerMastersDrill(t *testing.T) {
 	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
 		done := startSlowDrill(c, t.Context(), b)
 		c.Must(c.Promote(1, replica.Promote{}))

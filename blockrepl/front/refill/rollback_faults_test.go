@@ -221,7 +221,7 @@ func TestRollbackToAMomentThatTheMasterCannotShow(t *testing.T) {
 
 // Servers die and are replaced in the middle of a rollback, in any order. It ends by itself when they are back, and
 // nobody is let in to a mixture.
-func TestRollbackOutlivesAnyServers(t *testing.T) {
+func TestRollbackSurvivesAnyServerFailure(t *testing.T) {
 	for range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			c := servertest.NewDiskCluster(t, 3, nil)

@@ -41,7 +41,7 @@ func spoilVolume(c *servertest.Cluster, r *rand.Rand, held []byte) []byte {
 	return now
 }
 
-func TestRollbackBringsABookmarkBackAndCanBeUndone(t *testing.T) {
+func TestRollbackRestoresABookmarkAndCanBeUndone(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Size = 8 << 20
 		r := servertest.Seeded(t)
@@ -135,7 +135,7 @@ func TestRollbackOutlivesTheMaster(t *testing.T) {
 }
 
 // Bug: a rollback began on a disk without free space for its undo data, and no client was admitted until space was freed.
-func TestRollbackIsRefusedWhereAServerLacksRoom(t *testing.T) {
+func TestRollbackIsRefusedIfAServerLacksSpace(t *testing.T) {
 	servertest.InBubble(t, 2, nil, func(t *testing.T, c *servertest.Cluster) {
 		var free atomic.Int64 // on b's disk
 		free.Store(1 << 40)

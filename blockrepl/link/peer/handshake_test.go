@@ -59,7 +59,7 @@ func TestCertificateOfAnotherServerIsRefused(t *testing.T) {
 
 // A clock that is behind rejects new certificates. Bug: the dialled server logged nothing, and the dialler
 // only "bad certificate".
-func TestClockBehindCertificatesIsNamed(t *testing.T) {
+func TestNotYetValidCertificateBlamesTheClock(t *testing.T) {
 	for _, wrong := range []string{"a", "b"} { // a dials
 		inBubble(t, func(t *testing.T, n *peertest.Net) {
 			keys := newTestKeys(t)
@@ -101,7 +101,7 @@ func TestDuplicateIDIsRefused(t *testing.T) {
 }
 
 // Once it took the place of a vanished link without a word.
-func TestOtherDataDirectoryOfAServerIsNamed(t *testing.T) {
+func TestChangedDataDirectoryIsReported(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a := newSide(t, n, "a", nil).start()
 		for _, inc := range []byte{1, 1, 2} { // a restart, then another data directory
@@ -136,7 +136,7 @@ func TestForeignClusterIsRefused(t *testing.T) {
 
 // A server of the next release speaks this one's version, too; one of the release after
 // that does not.
-func TestNewerServerIsTakenByTheCommonVersionOrRefusedForIt(t *testing.T) {
+func TestNewerServerNeedsACommonVersion(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		b := newSide(t, n, "b", nil).start()
 		conn, version, err := dialAs(t, n, "a", wire.Version, wire.Version+1)
@@ -156,7 +156,7 @@ func TestNewerServerIsTakenByTheCommonVersionOrRefusedForIt(t *testing.T) {
 }
 
 // A server that came back was not noticed before the other one's next attempt.
-func TestStartedServerDialsThoseThatDialIt(t *testing.T) {
+func TestStartingServerAlsoDialsItsDialers(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a := newSide(t, n, "a", func(c *Config) { c.Net = deafNet{n} }).start()
 		newSide(t, n, "b", nil).start()
@@ -165,7 +165,7 @@ func TestStartedServerDialsThoseThatDialIt(t *testing.T) {
 }
 
 // Bug: idle connections kept servers apart. 32 of them occupied all handshake slots for five seconds.
-func TestSilentConnectionsDoNotKeepServersApart(t *testing.T) {
+func TestSilentConnectionsDoNotBlockLinks(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		b := newSide(t, n, "b", nil).start()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -143,7 +143,7 @@ func TestGarbageClosesTheLinkWithTheReason(t *testing.T) {
 
 // Bug: a volume that could not work with a peer closed the link every two seconds, indefinitely, which
 // disrupted all other volumes.
-func TestVolumeThatClosesTheLinkAgainAndAgainWaits(t *testing.T) {
+func TestVolumeThatKeepsClosingTheLinkBacksOff(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, _, _ := pair(t, n)
 		ups := func(v *fakeVolume) (n int) {

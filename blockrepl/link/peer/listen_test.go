@@ -19,7 +19,7 @@ func TestListenTCPBindsTheGivenAddress(t *testing.T) {
 	}
 }
 
-func TestListenBesideTakesThePortOver(t *testing.T) {
+func TestListenBesideTakesOverThePort(t *testing.T) {
 	old, err := ListenTCP(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

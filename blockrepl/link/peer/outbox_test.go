@@ -15,7 +15,7 @@ import (
 
 // Bug: each batch of client writes released a peer that was waiting for the catch-up limit, and the resulting
 // debt stalled it once the clients were idle.
-func TestClientsWritesDoNotEndTheWaitOfAServerThatCatchesUp(t *testing.T) {
+func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &fakeVolume{}
 		var o outbox
@@ -66,7 +66,7 @@ func TestClientsWritesDoNotEndTheWaitOfAServerThatCatchesUp(t *testing.T) {
 }
 
 // The limit alone would never let a server catch up with clients that write more.
-func TestAServerThatCatchesUpGainsOnItsClients(t *testing.T) {
+func TestCatchUpOutpacesClientWrites(t *testing.T) {
 	l := CatchUpLimit{steady: rate.NewLimiter(1, FrameBytes)}
 	now := time.Now()
 	l.Delay(now)

@@ -63,7 +63,7 @@ func TestAlternatingProblemsAreReportedOnceAMinute(t *testing.T) {
 
 // Bug: a failure that returned within a minute, after a different one, was never logged again, so the log
 // ended with the wrong one.
-func TestTroubleThatLastsIsTheLogsLastWord(t *testing.T) {
+func TestPersistentProblemIsLoggedLast(t *testing.T) {
 	var log bytes.Buffer
 	now := replica.Time(time.Hour)
 	ls := &Links{ctx: t.Context(), cfg: Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), Clock: func() replica.Time { return now }}}

@@ -29,7 +29,7 @@ func TestSilentLinkIsClosed(t *testing.T) {
 }
 
 // Heartbeats keep an idle link from looking dead.
-func TestIdleLinkStays(t *testing.T) {
+func TestIdleLinkStaysOpen(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, _, l := pair(t, n)
 		time.Sleep(time.Hour)

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestCallTellsAnswersRefusalsAndMissingRoutesApart(t *testing.T) {
+func TestCallDistinguishesAnswersRefusalsAndMissingRoutes(t *testing.T) {
 	self := record.MustServerID("a")
 	r, mux := New(Config{Self: self}), http.NewServeMux()
 	r.SetHandler(mux)

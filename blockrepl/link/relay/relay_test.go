@@ -7,7 +7,7 @@ import (
 )
 
 // An answer that would not fit into memory, or into a frame, is an error and no half of it.
-func TestAnswerThatIsTooLongIsRefused(t *testing.T) {
+func TestOversizedAnswerIsRefused(t *testing.T) {
 	w := &answerWriter{header: http.Header{}}
 	part := make([]byte, answerMax/2+1)
 	for i, want := range []bool{true, true, false} {

@@ -59,7 +59,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 
 // While clients wrote, the holes of a sparse image cost a resync as much of its budget
 // as data: a terabyte of them four and a half hours.
-func TestHolesCostAResyncNothing(t *testing.T) {
+func TestResyncTransfersNoHoles(t *testing.T) {
 	im := openImage(t, windowBytes)
 	apply(t, im, image.Change{Kind: record.KindWrite, Off: chunkBytes, Len: 512, Data: make([]byte, 512)})
 	read, err := newAnswerer(t, &source{}, im).compare(queryOf(t, im, windowBytes), &wire.ExtentData{})
@@ -70,7 +70,7 @@ func TestHolesCostAResyncNothing(t *testing.T) {
 
 // While clients write a resync or a verify reads no more of the image than its budget;
 // else as much as it can.
-func TestClientsWorkGoesBeforeAnswersToAResync(t *testing.T) {
+func TestClientIOTakesPriorityOverResync(t *testing.T) {
 	const answers = 36
 	im := openImage(t, windowBytes)
 	apply(t, im, image.Change{Kind: record.KindWrite, Len: windowBytes, Data: bytes.Repeat([]byte("x"), windowBytes)})
@@ -96,7 +96,7 @@ func TestClientsWorkGoesBeforeAnswersToAResync(t *testing.T) {
 
 // A master that was replaced while it answered gave bytes of another past, or of an
 // image that was just being replaced, in the name of its own epoch.
-func TestAMasterThatIsReplacedMeanwhileGivesNoAnswer(t *testing.T) {
+func TestReplacedMasterDoesNotAnswer(t *testing.T) {
 	im := openImage(t, Block)
 	q := queryOf(t, im, Block)
 	q.Epoch = masters
@@ -111,7 +111,7 @@ func TestAMasterThatIsReplacedMeanwhileGivesNoAnswer(t *testing.T) {
 	}
 }
 
-func TestHashQueryOfAnotherShapeClosesTheLink(t *testing.T) {
+func TestMalformedHashQueryClosesTheLink(t *testing.T) {
 	im := openImage(t, windowBytes)
 	for what, spoil := range map[string]func(*wire.HashQuery){
 		"other blocks":    func(q *wire.HashQuery) { q.Block = 4096 },
@@ -145,7 +145,7 @@ func (f *badFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 // An operator who gives up a bad sector must know how much to overwrite.
-func TestQueryThatCannotBeAnsweredIsNamedUntilItCan(t *testing.T) {
+func TestUnanswerableQueryIsReportedUntilItSucceeds(t *testing.T) {
 	f := &badFile{lo: 40 << 10}
 	im, err := image.Open(image.Options{Path: "image", Size: Block, Create: true, OpenFile: func() (image.File, error) {
 		file, err := vfs.NewMem().Create("image", vfs.WriteCategoryUnspecified)

@@ -71,7 +71,7 @@ func newCopier(t *testing.T, v *target, answers *Answers, turns Turns) *Copier {
 }
 
 // A master drops queries when it has too many, and its volume may have another size.
-func TestCopyIsEqualThoughQueriesAreLost(t *testing.T) {
+func TestCopySurvivesLostQueries(t *testing.T) {
 	rnd := seeded(t)
 	size := int64(10*windowBytes + 512*rnd.IntN(1000))
 	ours, theirs := sparseImage(t, rnd, size), sparseImage(t, rnd, size/512/2*512)
@@ -162,7 +162,7 @@ func TestCopyingRefusesUnrequestedData(t *testing.T) {
 
 // Only copiesMax volumes resync at once. Each copy that ends frees its slot, even one cancelled before its
 // turn.
-func TestFewVolumesAreCopiedAtOnce(t *testing.T) {
+func TestConcurrentCopiesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
 		turns := NewTurns()
@@ -201,7 +201,7 @@ func TestFewVolumesAreCopiedAtOnce(t *testing.T) {
 // A server whose image hung was given more answers than it had room for, since it had asked
 // again and again. It read nothing more from the link then, for all volumes, and could not
 // even stop.
-func TestCopyingThatHangsLeavesTheOthersTheLink(t *testing.T) {
+func TestHungCopyDoesNotBlockTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
 		v, hangs := newTarget(openImage(t, 100*windowBytes)), make(chan struct{})

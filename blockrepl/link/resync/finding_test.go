@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestFindingStaysUntilTheWholeImageWasSeen(t *testing.T) {
+func TestFindingStaysUntilTheWholeImageIsVerified(t *testing.T) {
 	kept, waited := []*client.VerifyFinding{}, 0
 	f := Findings{Keep: func(x *client.VerifyFinding) func() {
 		kept = append(kept, x)

@@ -169,7 +169,7 @@ func TestWrongMapIsRefused(t *testing.T) {
 	}
 }
 
-func TestVerifySkipsOnlyHolesOfBoth(t *testing.T) {
+func TestVerifySkipsOnlyCommonHoles(t *testing.T) {
 	master, s := thinImage(t, "data", 1<<40, 2<<40), newSlave(thinImage(t, "data", 1<<40, 3<<40))
 	s.holes = true
 	asked, answer := 0, by(t, newAnswerer(t, &source{}, master))

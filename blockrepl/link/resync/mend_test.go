@@ -192,7 +192,7 @@ func TestOnlyTheRecordThatFitsTheChainRepairsAJournal(t *testing.T) {
 
 // Two readers that met one run of damaged records asked for the same ones: the second gave
 // up after its tries, and the server failed, while the first was still fetching.
-func TestOneRunOfDamagedRecordsIsFetchedAtATime(t *testing.T) {
+func TestDamagedRunsAreFetchedOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDamaged(t, 5, 6)
 		answer := make(chan struct{})

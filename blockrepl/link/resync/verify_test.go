@@ -148,7 +148,7 @@ func TestVerifyRechecksConcurrentlyWrittenRanges(t *testing.T) {
 }
 
 // Bug: a chunk outside the requested range made the server panic.
-func TestVerifyRefusesChunksOutsideOfItsQuestion(t *testing.T) {
+func TestVerifyRefusesUnrequestedChunks(t *testing.T) {
 	s := newSlave(openImage(t, windowBytes))
 	apply(t, s.img, image.Change{Kind: record.KindWrite, Len: 4, Data: []byte("ours")})
 	for _, outside := range []wire.Chunk{
@@ -170,7 +170,7 @@ func TestVerifyRefusesChunksOutsideOfItsQuestion(t *testing.T) {
 
 // Bug: a response from before a resync was compared with the image after it, and the repair wrote old bytes
 // into the new image. The same happened after a new epoch had discarded the record behind the master's bytes.
-func TestVerifyDecidesNothingAcrossAnotherPast(t *testing.T) {
+func TestVerifyFailsIfTheJournalIsCutOrReset(t *testing.T) {
 	for what, meanwhile := range map[string]func(*slave){
 		"a resync":      func(s *slave) { s.at.Resets++ },
 		"another epoch": func(s *slave) { s.epoch.Store(&record.Epoch{Counter: 6, Server: masters.Server}) },

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestLastWorkIsShownWithTheTimeLeft(t *testing.T) {
+func TestLatestWorkShowsRemainingTime(t *testing.T) {
 	var clock replica.Time
 	s := Works{Clock: func() replica.Time { return clock }}
 	want := func(want Progress) {

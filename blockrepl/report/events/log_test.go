@@ -121,7 +121,7 @@ func TestFullDiskBlocksNothingAndIsRetried(t *testing.T) {
 	})
 }
 
-func TestHangingDiskHoldsUpNoStop(t *testing.T) {
+func TestHungDiskDoesNotBlockStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full, hang := false, make(chan struct{})
 		l := open(t.TempDir(), fullFiles{full: &full, hang: hang}, new(bytes.Buffer))

@@ -14,7 +14,7 @@ import (
 )
 
 // Every new note must be classified as an event kind or a detail.
-func TestEveryNoteHasAKindOrIsDeliberatelyNone(t *testing.T) {
+func TestEveryNoteHasAKindOrIsExempt(t *testing.T) {
 	found := map[string]bool{}
 	var sources strings.Builder
 	for _, dir := range []string{"../../core/replica", "../../front/refill", "../../server"} {

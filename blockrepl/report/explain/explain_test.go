@@ -100,7 +100,7 @@ func TestAdviceEndsWithTheCommand(t *testing.T) {
 }
 
 // A command is typed at any server where this one passes it on: status names no other host then.
-func TestAdviceNamesAHostWhereACommandIsNotPassedOn(t *testing.T) {
+func TestAdviceNamesTheHostOfUnforwardedCommands(t *testing.T) {
 	linked := speaker
 	linked.Passes = func(id record.ServerID) bool { return id.String() != "b" }
 	for _, x := range []struct {
@@ -162,7 +162,7 @@ func TestRefusalGivesReasonAndAdvice(t *testing.T) {
 }
 
 // The cluster status shows one server's messages on another.
-func TestNoSentenceSpeaksOfThisServerElsewhere(t *testing.T) {
+func TestRemoteSentencesNeverSayThisServer(t *testing.T) {
 	away := speaker
 	away.Away = true
 	for _, table := range []map[health.Do]string{commands, acts} {

@@ -117,7 +117,7 @@ func TestProgramThatHangsIsKilledWithItsChildren(t *testing.T) {
 	}
 }
 
-func TestNothingIsLeftInTheBackground(t *testing.T) {
+func TestNoBackgroundProcessSurvives(t *testing.T) {
 	r, dir, log := script(t, "sleep 1000 & echo $! >DIR/child", Options{})
 	began := time.Now()
 	r.Enqueue(client.StateChange{})
@@ -201,7 +201,7 @@ func TestProgramRunsOnceForAnEventOfManyVolumes(t *testing.T) {
 	}
 }
 
-func TestRepeatsAreHeldBackLonger(t *testing.T) {
+func TestRepeatsBackOff(t *testing.T) {
 	h := held{events: client.Gathering{Gap: holdMost}}
 	now, reported := time.Now(), []int{}
 	second := func() {

@@ -115,7 +115,7 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 }
 
 // An older server words its reason for a local reader, and does not split it into parts.
-func TestWordsOfAnOlderServerNameIt(t *testing.T) {
+func TestOlderServersReasonIsAttributedToIt(t *testing.T) {
 	list := reports(t, "a master 3.a healthy a,b\nb failed 3.a failed a,b")
 	w := &list[1].Volumes[0]
 	w.Away, w.Reason, w.Next = nil, "fsync: input/output error", "repair the disk"
@@ -168,7 +168,7 @@ func TestMissingLinkIsReportedOnce(t *testing.T) {
 	}
 }
 
-func TestSlowestServerIsTheMastersToSay(t *testing.T) {
+func TestSlowestServerComesFromTheMaster(t *testing.T) {
 	st := &client.Status{Server: "a", Volumes: []client.VolumeStatus{{Name: "vol0", Role: "master", Waits: &client.WaitStatus{MedianMilli: 1},
 		Peers: []client.PeerStatus{{Server: "b", Waits: &client.WaitStatus{MedianMilli: 9}}, {Server: "c"}}}}}
 	r := Of(st)

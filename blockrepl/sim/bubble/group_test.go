@@ -277,7 +277,7 @@ func TestGroupBookmarkOutlivesItsCoordinator(t *testing.T) {
 	})
 }
 
-func TestHungCoordinatorHoldsWritesForASecond(t *testing.T) {
+func TestHungCoordinatorBlocksWritesForASecond(t *testing.T) {
 	inChain(t, func(c *chain) {
 		c.once("a", "freeze", func() bool { return c.host("d").process().pause(3 * time.Second) })
 		var command sync.WaitGroup

@@ -38,7 +38,7 @@ func TestLostWritesAreSkippedAndLaterOnesJudged(t *testing.T) {
 
 // Of three copies sent at once the checker counted two, and called a history broken in
 // which all were done, one after each other write.
-func TestEachCopyMayBeDoneAtATimeOfItsOwn(t *testing.T) {
+func TestResentCopiesMayApplyAtDifferentTimes(t *testing.T) {
 	h := &history{}
 	write := func(client int) *operation {
 		o := &operation{client: client, n: 1}

@@ -130,7 +130,7 @@ func TestSlaveWithAFailedDiskLeavesWithAReason(t *testing.T) {
 	}
 }
 
-func TestMasterWithAFailedDiskSendsItsClientsAway(t *testing.T) {
+func TestMasterWithAFailedDiskDisconnectsItsClients(t *testing.T) {
 	for _, f := range failing {
 		t.Run(f.name, func(t *testing.T) {
 			row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
@@ -158,7 +158,7 @@ func TestMasterWithAFailedDiskSendsItsClientsAway(t *testing.T) {
 }
 
 // Every call of the journal and of the image fails once, in turn.
-func TestEachCallOfADiskMayFail(t *testing.T) {
+func TestAnyDiskCallMayFail(t *testing.T) {
 	for _, place := range []string{"journal", "images", "other"} {
 		for _, n := range some(40) {
 			t.Run(fmt.Sprintf("%s %d", place, n), func(t *testing.T) {

@@ -25,7 +25,7 @@ func (w *world) linesOf(m *machine) int { return w.logged(m.name, "") }
 
 // A link is reset as soon as it is up, 1,000 times. It is retried with back-off, writes continue, and the log
 // mentions it only occasionally. Bug: it logged some 1,500 lines a minute.
-func TestLinkThatBreaksAThousandTimesIsAFewLogLines(t *testing.T) {
+func TestFlappingLinkLogsOnlyAFewLines(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		const times = 1000
 		before := map[*machine]int{}

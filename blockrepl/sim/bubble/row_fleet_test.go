@@ -97,7 +97,7 @@ func TestNextMasterResumesAMove(t *testing.T) {
 }
 
 // The return of c would cancel the move, but the operator has claimed its new member.
-func TestMemberThatTheOperatorAddsStays(t *testing.T) {
+func TestManuallyAddedMemberStays(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		f.create("v", on("a b c"))
 		f.host("c").crash(0)
@@ -113,7 +113,7 @@ func TestMemberThatTheOperatorAddsStays(t *testing.T) {
 }
 
 // c returns when none of the members that it knows has the volume any more.
-func TestLateReturnerSetsItsCopyAside(t *testing.T) {
+func TestReplacedServerSetsItsCopyAsideOnReturn(t *testing.T) {
 	inFleet(t, seedOf(), 6, 2, func(f *fleet) {
 		f.create("v", on("a b c"))
 		f.settle()
@@ -172,7 +172,7 @@ func TestFailedAndFullDisksAreReplaced(t *testing.T) {
 	})
 }
 
-func TestHealingOffMovesNothingUnasked(t *testing.T) {
+func TestDisabledHealingMovesOnlyOnRequest(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		f.create("v", on("a b c"))
 		f.must("/v1/volumes/v/set", client.SetRequest{HealAfterSeconds: new(int64)})
@@ -199,7 +199,7 @@ func TestDrainKeepsTheLastContentOfABookmark(t *testing.T) {
 }
 
 // More servers have had the volume than it may have members, and some of them get it a second time.
-func TestVolumeMovesAgainAndAgain(t *testing.T) {
+func TestVolumeMovesRepeatedly(t *testing.T) {
 	inFleet(t, seedOf(), 9, 2, func(f *fleet) {
 		f.create("v", client.CreateRequest{Copies: 2})
 		for i := range 12 {
@@ -258,7 +258,7 @@ func (f *fleet) movesOff(m *machine) []client.CopyMove {
 }
 
 // Bug: the former member waited for ever for a master to confirm that it had been replaced.
-func TestCopyOfAVolumeThatWasRemovedAfterItsMoveIsSetAside(t *testing.T) {
+func TestOldCopyOfAMovedAndRemovedVolumeIsSetAside(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		f.create("v", on("a b c"))
 		f.settle()
@@ -368,7 +368,7 @@ func TestVolumeHealsAfterItsLostServerWasRetired(t *testing.T) {
 }
 
 // Bug: the new members took the removal of c's copy for the volume's, and set theirs aside during an outage.
-func TestRemovalAtAStaleServerCostsNoLiveCopy(t *testing.T) {
+func TestRemovalAtAStaleServerKeepsLiveCopies(t *testing.T) {
 	inFleet(t, seedOf(), 6, 2, func(f *fleet) {
 		c, q := f.host("c"), on("a b c")
 		q.HealAfterSeconds = new(int64(0))

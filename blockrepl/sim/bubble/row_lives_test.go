@@ -21,7 +21,7 @@ import (
 
 // Power fails while volumes are created, renamed and removed. Each command is finished or undone, equally on
 // all servers, and a volume removed at the end leaves nothing in images, catalogs and journals.
-func TestVolumesThatComeAndGoUnderPowerCutsLeaveNoTrace(t *testing.T) {
+func TestCreateAndRemoveUnderPowerCutsLeaveNoTrace(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {
 		w.bootAll()
 		w.awaitHealthy()

@@ -44,7 +44,7 @@ func TestHungSlaveSuspendsWritesUntilForgottenAndComesBack(t *testing.T) {
 	})
 }
 
-func TestContinueDropsAHungSlaveByItself(t *testing.T) {
+func TestContinuePolicyExcludesAHungSlave(t *testing.T) {
 	inBubble(t, seedOf(), 2, func(w *world) {
 		w.volume.OnDegraded = roster.Continue
 		w.bootAll()
@@ -67,7 +67,7 @@ func TestContinueDropsAHungSlaveByItself(t *testing.T) {
 }
 
 // A server whose process has ended need not be waited for as one that may only be silent.
-func TestKilledMasterIsReplacedBeforeItsSilenceWouldShow(t *testing.T) {
+func TestKilledMasterIsReplacedBeforePeerTimeout(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {
 		w.volume.OnDegraded = roster.Majority
 		w.bootAll()
@@ -317,7 +317,7 @@ func TestReconnectingForAMinuteIsOneLogLine(t *testing.T) {
 	})
 }
 
-func TestAThousandConnectsAMinuteFromAStrangerCostNoLogLine(t *testing.T) {
+func TestConnectionFloodFromAStrangerDoesNotFloodTheLog(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		stranger := w.net.port("z")
 		all := func() (n int) {

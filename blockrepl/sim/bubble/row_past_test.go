@@ -69,7 +69,7 @@ func TestRestoredOldCopyIsDistrusted(t *testing.T) {
 // The whole data directory, or only the journal, is deleted; or the image is lost, and an
 // empty file in its place. The server is not believed before it was forgotten and
 // resynced: neither promoted nor waited for in vain, and what it has not is not read.
-func TestServerWithoutItsPastIsResynced(t *testing.T) {
+func TestServerThatLostItsDataIsResynced(t *testing.T) {
 	for _, lost := range []struct {
 		what   string
 		itself client.VolumeState // b's own report
@@ -177,7 +177,7 @@ func TestBitRotInAJournalNeverReachesAnImage(t *testing.T) {
 	}
 }
 
-func TestMarksThatRotAreNoReasonToForget(t *testing.T) {
+func TestDamagedMarksDoNotCauseDistrust(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		b.crash(100)
 		f, err := b.mem.OpenReadWrite(dataDir+"/marks", vfs.WriteCategoryUnspecified)
@@ -203,7 +203,7 @@ func TestMarksThatRotAreNoReasonToForget(t *testing.T) {
 	})
 }
 
-func TestWallClockAYearWrongDecidesNothing(t *testing.T) {
+func TestWrongWallClockAffectsNoDecision(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	inBubble(t, seedOf(), 3, func(w *world) {
 		for i, wrong := range []time.Duration{-year, 0, year} {
@@ -268,7 +268,7 @@ func (w *world) lines(name, level, text string) (n int) {
 }
 
 // Two machines run with one id. Each peer rejects the second while the first is linked, and logs that once.
-func TestTwoServersWithOneIDAreNamed(t *testing.T) {
+func TestDuplicateServerIDIsReported(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		twin := &machine{w: w, i: 3, id: a.id, name: "a2", mem: vfs.NewCrashableMem()}
 		w.change = func(m *machine, o *server.Options) {
@@ -302,7 +302,7 @@ func TestTwoServersWithOneIDAreNamed(t *testing.T) {
 
 // A bit flips near the end of a live log: pebble takes it for a torn tail and says
 // nothing. The marks beside the journal remember, on the only server of a volume, too.
-func TestTailThatVanishedSilentlyIsFoundOut(t *testing.T) {
+func TestSilentlyLostTailIsDetected(t *testing.T) {
 	for _, n := range []int{1, 2, 3} {
 		t.Run(string(rune('0'+n))+" servers", func(t *testing.T) {
 			inBubble(t, seedOf(), n, func(w *world) {

@@ -8,7 +8,7 @@ import (
 )
 
 // A server that is far behind catches up over a link slower than the clients' writes, without stopping them.
-func TestServerBehindANarrowLinkComesBackWhileClientsWrite(t *testing.T) {
+func TestServerOnASlowLinkRejoinsUnderLoad(t *testing.T) {
 	inBubble(t, seedOf(), 2, func(w *world) {
 		w.memTable = 256 << 10 // each fsync in memory copies the whole log, which is about this long
 		w.volume.OnDegraded = roster.Continue

@@ -20,7 +20,7 @@ var image = area{"blockrepl/store/image", []mutation{
 	{"sort changes that overlap", bubble(0), edits{
 		{"overlaps = overlaps || c.Off < end", "overlaps = false"},
 	}},
-	{"drop a change that an earlier one covers", test("TestRunsHaveTheResultOfTheirChanges"), edits{
+	{"drop a change that an earlier one covers", test("TestMergedRunsEqualTheirChanges"), edits{
 		{"if c.Off+c.Len <= end && c.turn < far.turn {", "if c.Off+c.Len <= end && far.Len > 0 {"},
 	}},
 	{"change the image beside its readers", test("TestReadsSeeSomePrefixWhileChangesAreApplied"), edits{

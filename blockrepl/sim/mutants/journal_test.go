@@ -7,7 +7,7 @@ var journal = area{"journal", []mutation{
 		{"if !p.j.o.syncEach {\n\t\terr = b.SyncWait()", "if false {\n\t\terr = b.SyncWait()"},
 		{"case !sync:", "case true:"},
 	}},
-	{"call a failed sync of the journal done", test("TestFailedSyncIsFinalForAllThatFollow"), edits{
+	{"call a failed sync of the journal done", test("TestFailedSyncFailsAllLaterWrites"), edits{
 		{"p.err = p.j.Err()\n\treturn", "return"},
 	}},
 	{"cut the journal in memory only", test("TestCutTailIsQuarantinedAndTheLogContinues"), edits{
@@ -54,7 +54,7 @@ var journal = area{"journal", []mutation{
 	{"append a record of another past", test("TestOutOfSequenceInputIsRefusedWithoutATrace"), edits{
 		{"|| r.Prev != last.Sum {", "{"},
 	}},
-	{"read records that do not follow each other", test("TestRecordOfAnotherPastIsNotReadInTheMiddle"), edits{
+	{"read records that do not follow each other", test("TestRecordFromAnotherChainIsRefused"), edits{
 		{"if c.prev != nil && rec.Prev != c.prev.Sum {", "if false {"},
 	}},
 	{"replace a record by any other", test("TestDamagedRecordIsRefusedAndReplaced"), edits{

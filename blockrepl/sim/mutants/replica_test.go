@@ -53,7 +53,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"believe that a lease lasts as long as ours", model(3299), edits{
 		{"p.leaseLength = min(max(0, time.Duration(m.Lease)), r.cfg.PeerTimeout)", "p.leaseLength = r.cfg.PeerTimeout"},
 	}},
-	{"forget the leases of an earlier run", test("TestRestartWaitsForTheLeasesOfTheRunBefore"), edits{
+	{"forget the leases of an earlier run", test("TestRestartWaitsForThePreviousRunsLeases"), edits{
 		{"max(cfg.PeerTimeout, r.hard.Lease)", "cfg.PeerTimeout"},
 	}},
 
@@ -67,13 +67,13 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"shrink by a late resize", model(425), edits{
 		{"if rec.Length < r.tables.Numbered.Size {", "if false {"},
 	}},
-	{"overtake what waits for space", test("TestSmallChangeDoesNotOvertakeALargeOneOfTheSameBytes"), edits{
+	{"overtake what waits for space", test("TestSmallChangeDoesNotOvertakeAnOverlappingLargeOne"), edits{
 		{"func (r *Replica) overtakes(rec *record.Record) bool {", "func (r *Replica) overtakes(rec *record.Record) bool {\nreturn false"},
 	}},
 	{"believe an old look at zeroes", model(0), edits{
 		{"func (c *Recent) Spare(x record.Extent, seq record.Seq) bool {", "func (c *Recent) Spare(x record.Extent, seq record.Seq) bool {\nreturn true"},
 	}},
-	{"leave a change out without a lease", test("TestTrimIsNumberedUnlessItSurelyChangesNothing"), edits{
+	{"leave a change out without a lease", test("TestTrimIsNumberedUnlessProvablyANoOp"), edits{
 		{"seen) && r.leased()", "seen)"},
 	}},
 
@@ -86,7 +86,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"promise before it is fsynced", test("replica.TestScripts/rule02_epoch"), edits{
 		{"if r.stable.Promised == q.Epoch && len(r.storing) == 0 {", "if true {"},
 	}},
-	{"accept records after a newer promise", test("TestNothingOfAnOlderEpochIsTakenAfterAPromise"), edits{
+	{"accept records after a newer promise", test("TestOlderEpochIsRejectedAfterAPromise"), edits{
 		{"r.leaveMaster()\n\t\tr.promise(q.Epoch)", "r.promise(q.Epoch)"},
 		{"|| !r.takes(a.Epoch) ||", "||"},
 	}},
@@ -131,10 +131,10 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"see no split brain", model(30), edits{
 		{"|| !b.State.Overruled.Less(a.State.Epoch) {", "|| true {"},
 	}},
-	{"count a journal against the side that it has yet to follow", test("TestServerWithItsSidesRosterButAnOldJournalIsNotAnotherSide"), edits{
+	{"count a journal against the side that it has yet to follow", test("TestCurrentRosterWithOldJournalIsNotASplitBrain"), edits{
 		{"behind := b.Following.Less(a.Following)", "behind := false"},
 	}},
-	{"offer the size of before a resize", test("TestSizeStandsOnlyWhereEveryResizeIsApplied"), edits{
+	{"offer the size of before a resize", test("TestSizeIsFinalOnlyAfterEveryResizeIsApplied"), edits{
 		{"&& r.tables.Numbered.Size == r.tables.Applied.Size", ""},
 	}},
 	{"believe a witness that has an older copy", test("replica.TestScripts/witness_restored"), edits{
@@ -188,7 +188,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"believe the roster of an old copy", test("TestOldCopyWithANewRosterIsNotASplitBrain"), edits{
 		{"BeforeAll(b.Journal.Epochs, a.Following)", "BeforeAll(b.Journal.Epochs, a.State.Epoch)"},
 	}},
-	{"take a witness for an old copy", test("TestWitnessStaysPartedWhenTheHistoryIsShortened"), edits{
+	{"take a witness for an old copy", test("TestWitnessStaysSplitAfterEpochsArePruned"), edits{
 		{"m.Role != roster.Witness && BeforeAll(", "(m.Role != roster.Witness || true) && BeforeAll("},
 	}},
 	{"stop without leaving the set", model(0), edits{

@@ -21,7 +21,7 @@ var roster = area{"blockrepl/core/roster", []mutation{
 	{"begin under a lease", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"if leased {", "if false {"},
 	}},
-	{"forget the forks that a removed server may need", test("TestServerThatWasRemovedBeforeAForkFollows"), edits{
+	{"forget the forks that a removed server may need", test("TestServerRemovedBeforeAForkCanFollow"), edits{
 		{"if len(r.Forks) > forksKept && l.agreed() {\n\t\tr.Forks = r.Forks[len(r.Forks)-forksKept:]", "if len(r.Forks) > 1 && l.agreed() {\n\t\tr.Forks = r.Forks[len(r.Forks)-1:]"},
 	}},
 	{"leave a fork", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{

@@ -40,7 +40,7 @@ var shell = area{"blockrepl", []mutation{
 	{"apply no zeroes", bubble(0), edits{
 		{"c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindZero { continue }; c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}"},
 	}},
-	{"apply on over a reset", test("TestServerWithoutItsPastIsResynced"), edits{
+	{"apply on over a reset", test("TestServerThatLostItsDataIsResynced"), edits{
 		{"v.applier.Reset(s.Reset.Seq)", ""},
 	}},
 	{"store the small state without its records", bubble(0), edits{
@@ -48,7 +48,7 @@ var shell = area{"blockrepl", []mutation{
 	}},
 
 	// A stale write never wins.
-	{"number what a closed connection had sent", test("TestWritesOfAGoneClientAreDiscarded"), edits{
+	{"number what a closed connection had sent", test("TestWritesOfADisconnectedClientAreDiscarded"), edits{
 		{"if c.info.Gone() {", "if false {"},
 	}},
 

@@ -148,7 +148,7 @@ func baseGoesOn(t *testing.T, grows bool) {
 	}
 }
 
-func TestWrongClocksCostNoBases(t *testing.T) {
+func TestWrongClocksLoseNoBases(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 	daily := func(wrong map[int]time.Duration) (list []BaseName) {
@@ -213,7 +213,7 @@ func TestRetriesHonorRetryAfter(t *testing.T) {
 }
 
 // A hung call times out.
-func TestCallsThatHangEnd(t *testing.T) {
+func TestHungCallsTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s stuck
 		free := make(chan struct{})

@@ -90,7 +90,7 @@ func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 
 // A slow sender's part lands after another server has declared a gap. The sender reports it as archived, so it
 // must be restorable.
-func TestPartThatLandsInAGapIsRestorable(t *testing.T) {
+func TestPartInsideAGapIsRestorable(t *testing.T) {
 	w, _, _ := gapWorld(t)
 	a, end := w.up[0].Archive, w.spans()[0][1]
 	if _, err := a.PutRecords(t.Context(), w.recs[end-1].Pos(), w.recs[end:end+1]); err != nil {

@@ -56,7 +56,7 @@ func gateway(t *testing.T) string {
 	}
 }
 
-func TestLongListsAreWhole(t *testing.T) {
+func TestLongListingsAreComplete(t *testing.T) {
 	for name, address := range map[string]func(*testing.T) string{"s3": s3Server, "versitygw": gateway} {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, address(t))

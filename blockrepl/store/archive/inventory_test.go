@@ -108,7 +108,7 @@ func TestOldHeadLosesNothing(t *testing.T) {
 }
 
 // A declared gap closes when its records turn up. A real gap stays, even with a stale head.
-func TestGapsAreThoseOfTheRecords(t *testing.T) {
+func TestGapsAreDerivedFromTheRecords(t *testing.T) {
 	m := newMemoryStore()
 	m.unconditional = true
 	w := newWorld(t, 1, nil, m)

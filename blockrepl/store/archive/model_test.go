@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-var seedFlag = flag.Uint64("archive-seed", 0, "play one history of TestRestoreIsTheVolumeAtEachNumber")
+var seedFlag = flag.Uint64("archive-seed", 0, "play one history of TestRestoreMatchesTheVolumeAtEveryNumber")
 
 // short picks the smaller amount with -short.
 func short(long, short int) int {
@@ -392,7 +392,7 @@ func (w *world) play(steps int) {
 
 // A restore matches the volume byte for byte despite faults of the store, journals and masters, and never
 // includes a lost master's abandoned records.
-func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
+func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
 	seeds := []uint64{*seedFlag}
 	if *seedFlag == 0 {
 		seeds = nil
@@ -431,7 +431,7 @@ func TestRestoreIsTheVolumeAtEachNumber(t *testing.T) {
 }
 
 // Records lost right after the first base, at the start of a line, are detected like any others.
-func TestLostRecordsBehindTheFirstBaseAreNotPassedOver(t *testing.T) {
+func TestLostRecordsAfterTheFirstBaseAreNotSkipped(t *testing.T) {
 	w := newWorld(t, rand.Uint64(), nil, newMemoryStore())
 	w.busy = 0
 	grow := func() {

@@ -11,7 +11,7 @@ import (
 )
 
 // Amazon rejects one profile's keys combined with another's session token.
-func TestCredentialsAreThoseOfOneProfile(t *testing.T) {
+func TestCredentialsComeFromOneProfile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "credentials")
 	const two = "# of 2026\r\n[temporary]\naws_access_key_id = ASIA\naws_secret_access_key = two\naws_session_token = token\n" +
 		"[default]\naws_access_key_id = AKIA\naws_secret_access_key = o#n=e\n[profile empty]\nregion = x\n"
@@ -40,7 +40,7 @@ func TestCredentialsAreThoseOfOneProfile(t *testing.T) {
 }
 
 // Characters such as # are literal in an address.
-func TestAddressesAreTakenAsTheyAreWritten(t *testing.T) {
+func TestAddressesAreTakenLiterally(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"lab#2", "a+b", "über uns", "a&b;c=d"} {
 		s, err := Open("file://" + dir + "/" + name)
@@ -55,7 +55,7 @@ func TestAddressesAreTakenAsTheyAreWritten(t *testing.T) {
 }
 
 // Garage and other stores require their own region and name it in the error.
-func TestRefusalNamesTheRegionToWrite(t *testing.T) {
+func TestRefusalNamesTheRequiredRegion(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/xml")
 		w.WriteHeader(http.StatusBadRequest)

@@ -141,7 +141,7 @@ func TestVolumeIsRestoredFromABucket(t *testing.T) {
 	}
 }
 
-func TestDirectoryThatIsNotThereGetsNoArchive(t *testing.T) {
+func TestMissingDirectoryGetsNoArchive(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "mounted-later")
 	s := open(t, "file://"+dir)
 	if err := s.Put(t.Context(), "heads/x", []byte("x"), false); err == nil {
@@ -187,7 +187,7 @@ func TestDirectoryPermissionsApplyBelowIt(t *testing.T) {
 	}
 }
 
-func TestAddressesThatAreRefused(t *testing.T) {
+func TestInvalidAddressesAreRefused(t *testing.T) {
 	for address, says := range map[string]string{
 		"backups":                              "file:///path",
 		"file://host/path":                     "file:///path",
@@ -231,7 +231,7 @@ func TestSecretsComeFromAFileOrTheEnvironment(t *testing.T) {
 	}
 }
 
-func TestObjectsAreReadAsTheyWereWrittenOrNotAtAll(t *testing.T) {
+func TestObjectsAreReadIntactOrRefused(t *testing.T) {
 	key, other := Key(bytes.Repeat([]byte{1}, KeyBytes)), Key(bytes.Repeat([]byte{2}, KeyBytes))
 	content := []byte("what the volume held")
 	for _, k := range []Key{nil, key} {

@@ -11,8 +11,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden file anew; never that of a released version")
 
-// TestFileOfAVolumeIsReadAsItWas reads a file of the first version that had such files.
-func TestFileOfAVolumeIsReadAsItWas(t *testing.T) {
+// TestVolumeFileFormatIsStable reads a file of the first version that had such files.
+func TestVolumeFileFormatIsStable(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	want := Entry{
 		Version: 1, Name: "vol1", UUID: record.VolumeID{1, 2, 3}, Size: 10 << 30, Servers: []record.ServerID{a, b},

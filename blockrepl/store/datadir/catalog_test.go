@@ -87,7 +87,7 @@ func TestPartialEntryIsRemovedAfterACrash(t *testing.T) {
 	}
 }
 
-func TestDamagedFileOfAVolumeHarmsNoOther(t *testing.T) {
+func TestDamagedVolumeFileAffectsNoOtherVolume(t *testing.T) {
 	files := memFiles{vfs.NewMem()}
 	c := OpenCatalog("/data", files)
 	if got, damaged := names(t, c); len(got)+len(damaged) > 0 {

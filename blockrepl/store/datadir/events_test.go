@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestEventFileIsReadAsItWas(t *testing.T) {
+func TestEventFileFormatIsStable(t *testing.T) {
 	_, lines, err := OpenEventFile("testdata", OSFiles{})
 	if got := string(bytes.Join(lines, []byte("|"))); err != nil || got != `{"text":"one"}|{"text":"two"}|{"text":"four"}` {
 		t.Errorf("got %s, %v", got, err)

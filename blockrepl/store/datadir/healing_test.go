@@ -13,7 +13,7 @@ import (
 )
 
 // Healing is one optional key of the saved state. Older versions ignore it, and their states lack it.
-func TestSavedHealingIsAsItWas(t *testing.T) {
+func TestSavedHealingFormatIsStable(t *testing.T) {
 	var got, want saved.Hard
 	if b := encodeMeta(keyHard, &want); bytes.Contains(b, []byte("Heal")) {
 		t.Errorf("a state without healing is stored as %q", b)

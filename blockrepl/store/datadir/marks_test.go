@@ -58,7 +58,7 @@ func FuzzDecodeMarks(f *testing.F) {
 	})
 }
 
-func TestForgot(t *testing.T) {
+func TestMarksDetectJournalLoss(t *testing.T) {
 	e := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: record.MustServerID("a")} }
 	k := HighWaterMark{Durable: record.Pos{Seq: 10, Sum: 100}, Following: e(3), Promised: e(4)}
 	sum := func(record.Seq) (uint64, bool) { return 100, true }
@@ -152,7 +152,7 @@ func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
 // The marks file has room for a thousand volumes, and nothing took out those that the
 // configuration no longer names. From the thousand and first on it lost marks by the
 // order of their ids, without a word: also those of volumes in use.
-func TestMarksOfVolumesThatAreGoneMakeRoom(t *testing.T) {
+func TestMarksOfRemovedVolumesAreEvicted(t *testing.T) {
 	o := Options{Dir: t.TempDir(), Files: OSFiles{}, Logger: slog.New(slog.DiscardHandler)}
 	m, err := openMarks(&o)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 // The saved state of a volume whose history is full must fit a value of the journal.
-func TestFullHistoryFitsTheJournal(t *testing.T) {
+func TestFullEpochListFitsTheJournal(t *testing.T) {
 	e := record.Epoch{Counter: 1<<64 - 1, Server: record.MustServerID("server-7")}
 	m := roster.Server{ID: e.Server, Incarnation: record.Incarnation{1, 2, 3}}
 	h := saved.Hard{Promised: e, Following: e, State: wire.State{Roster: roster.Roster{Epoch: e}, Name: strings.Repeat("n", 64)}}
@@ -40,7 +40,7 @@ func TestFullHistoryFitsTheJournal(t *testing.T) {
 	}
 }
 
-func TestRecordsThatTouchASampleSilenceIt(t *testing.T) {
+func TestOverlappingRecordsInvalidateASample(t *testing.T) {
 	x := []saved.Sample{{Off: 4096, Len: 4096}}
 	for _, tc := range []struct {
 		rec  *record.Record
@@ -62,7 +62,7 @@ func TestRecordsThatTouchASampleSilenceIt(t *testing.T) {
 
 // Of damaged neighbours the sum was taken to be 0: a mark in the marks file or an
 // acknowledgement of that number then spoke of another past.
-func TestSumOfADamagedRecordIsTheTrueOneOrUnknown(t *testing.T) {
+func TestSumOfADamagedRecordIsCorrectOrUnknown(t *testing.T) {
 	mem, vol := vfs.NewMem(), record.VolumeID{1}
 	open := func() (*journal.Journal, *journal.Log) {
 		t.Helper()

@@ -151,7 +151,7 @@ func TestMoveKeepsAJournalThatAServerHasUsed(t *testing.T) {
 	}
 }
 
-func TestPlaceOfVersion1IsRead(t *testing.T) {
+func TestPlaceFileOfVersion1IsRead(t *testing.T) {
 	p, err := readPlace(OSFiles{}, "testdata/journal-place-1.json")
 	if err != nil || p == nil || p.Dir != "/mnt/nvme/journal" || p.ID != (record.Incarnation{1}) || p.Mover != (record.Incarnation{2}) {
 		t.Errorf("got %+v, %v", p, err)
@@ -203,7 +203,7 @@ func TestFirstStartWithAJournalDirectoryOutlivesCrashes(t *testing.T) {
 	}
 }
 
-func TestMoveOfTheJournalOutlivesCrashes(t *testing.T) {
+func TestJournalMoveSurvivesCrashes(t *testing.T) {
 	for _, way := range [][2]string{{"", "/one"}, {"/one", "/two"}, {"/one", ""}} {
 		from, to := way[0], way[1]
 		base := twoDisks(t)

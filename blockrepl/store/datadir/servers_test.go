@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestListOfJoinedServersIsReadAsItWas reads the file of the first version that had one.
-func TestListOfJoinedServersIsReadAsItWas(t *testing.T) {
+// TestJoinedServerListFormatIsStable reads the file of the first version that had one.
+func TestJoinedServerListFormatIsStable(t *testing.T) {
 	want := []Joined{{ID: record.MustServerID("d"), Addr: "10.0.0.4:10810", Change: 1}, {ID: record.MustServerID("e"), Addr: "host-e:1", Change: 3, Left: true}}
 	if *rewrite {
 		if err := KeepJoined("testdata", OSFiles{}, want); err != nil {
@@ -24,7 +24,7 @@ func TestListOfJoinedServersIsReadAsItWas(t *testing.T) {
 	}
 }
 
-func TestDamagedListOfJoinedServersIsNamed(t *testing.T) {
+func TestDamagedJoinedServerListIsReported(t *testing.T) {
 	if got, err := LoadJoined("/none", memFiles{vfs.NewMem()}); err != nil || got != nil {
 		t.Errorf("a new data directory has %v, %v", got, err)
 	}

@@ -176,7 +176,7 @@ func TestNeighboursBecomeOneRun(t *testing.T) {
 	}
 }
 
-func TestRunsHaveTheResultOfTheirChanges(t *testing.T) {
+func TestMergedRunsEqualTheirChanges(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -451,7 +451,7 @@ func TestZeroStaysAllocatedAndTrimFrees(t *testing.T) {
 	}
 }
 
-func TestFullFileSystemHoldsReadsUntilTheChangesFit(t *testing.T) {
+func TestFullFileSystemBlocksReadsUntilTheChangesFit(t *testing.T) {
 	dir := tmpfs(t, 4<<20)
 	ballast := at(t, Options{Path: dir + "/ballast", Size: 3 << 20, Create: true})
 	if err := ballast.Apply([]Change{write(0, fill(3<<20, 1))}); err != nil {

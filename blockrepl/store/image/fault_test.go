@@ -130,7 +130,7 @@ func TestFileFaultIsReportedAndFinalAfterAWrite(t *testing.T) {
 	}
 }
 
-func TestNoSpaceAtAnyCallIsHealedByTheSameChanges(t *testing.T) {
+func TestRetryRepairsNoSpaceAtAnyCall(t *testing.T) {
 	const size = 64 << 10
 	batch := []Change{
 		write(0, fill(1024, 1)), write(512, fill(1024, 2)), zero(0, 700), write(9000, fill(100, 3)), write(8192, fill(4096, 4)),
@@ -204,7 +204,7 @@ func TestAFailedSyncWhileTornStaysFinal(t *testing.T) {
 	refuses(t, im, ErrFailed)
 }
 
-func TestClosedImageRefuses(t *testing.T) {
+func TestClosedImageRefusesCalls(t *testing.T) {
 	f := &memFile{}
 	im := mem(t, f, 4096)
 	opened := f.calls
@@ -219,7 +219,7 @@ func TestClosedImageRefuses(t *testing.T) {
 	}
 }
 
-func TestExtentsOutsideAreRefusedBeforeAnythingIsDone(t *testing.T) {
+func TestOutOfRangeExtentsAreRefusedUpFront(t *testing.T) {
 	const size = 1 << 20
 	kinds(t, size, func(t *testing.T, open func(testing.TB) *Image) {
 		im := open(t)
@@ -305,7 +305,7 @@ func TestGrownDeviceIsZeroedDurablyWhileReadsContinue(t *testing.T) {
 
 // The same for a file that is longer than its volume: it lost its end in the page cache
 // only, and a redo after a power cut found the new size there, with the old bytes.
-func TestFileLosesItsEndDurablyBeforeItsVolumeGrows(t *testing.T) {
+func TestFileIsTruncatedDurablyBeforeItsVolumeGrows(t *testing.T) {
 	const small, size = 1 << 20, 4 << 20
 	path := filepath.Join(t.TempDir(), "image")
 	if err := os.WriteFile(path, fill(size, 7), 0o600); err != nil {
@@ -390,7 +390,7 @@ func TestADeviceDoesNotGrow(t *testing.T) {
 	}
 }
 
-func TestHoldsChangesNothing(t *testing.T) {
+func TestHoldsDoesNotModifyTheImage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "image")
 	im := at(t, Options{Path: path, Size: 1 << 20, Create: true})
 	for _, n := range []int64{1 << 20, 2 << 20} {
@@ -417,7 +417,7 @@ func (f *lazyFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.memFile.WriteAt(p[:len(p)/2], off)
 }
 
-func TestShortCallsWithoutAnErrorAreErrors(t *testing.T) {
+func TestSilentShortIOIsAnError(t *testing.T) {
 	f := &lazyFile{}
 	im := at(t, Options{Path: "lazy", Size: 4096, OpenFile: func() (File, error) { return f, nil }})
 	if err := im.Apply([]Change{write(0, fill(512, 1))}); !errors.Is(err, io.ErrShortWrite) || !errors.Is(err, ErrFailed) {
@@ -443,7 +443,7 @@ func (f *racing) WriteAt(p []byte, off int64) (int, error) {
 
 // Bug: an fsync that failed while changes were out of space was forgotten once they fitted, and the next
 // fsync was trusted.
-func TestAFailedSyncWhileTheSpaceEndsStaysFinal(t *testing.T) {
+func TestFailedSyncOnAFullDiskStaysFinal(t *testing.T) {
 	f := &racing{}
 	im := at(t, Options{Path: "racing", Size: 4096, OpenFile: func() (File, error) { return f, nil }})
 	f.im, f.full = im, true

@@ -147,7 +147,7 @@ func TestAnImageInUseNamesItsHolder(t *testing.T) {
 	})
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRefusesUnusableImages(t *testing.T) {
 	dir := t.TempDir()
 	small := filepath.Join(dir, "small")
 	if err := os.WriteFile(small, fill(4096, 7), 0o600); err != nil {
@@ -294,7 +294,7 @@ func TestZeroAll(t *testing.T) {
 
 // A crash between the making of a file and its first size left an empty one, and the
 // server did not start any more.
-func TestEmptyFileIsAMissingOne(t *testing.T) {
+func TestEmptyFileCountsAsMissing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "image")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -351,7 +351,7 @@ func TestCallbackRunsBeforeAFileIsCreated(t *testing.T) {
 // A device that is not there (not attached, not activated yet, or mistyped) was made: a
 // file in the memory of the host, under the device's name. Everything was healthy, the
 // records were trimmed behind its fsync, and the next boot had none of it.
-func TestMissingDeviceIsNotMadeAFile(t *testing.T) {
+func TestMissingDeviceIsNotCreatedAsAFile(t *testing.T) {
 	name := fmt.Sprintf("blockrepl-test-%d", os.Getpid())
 	path := filepath.Join("/dev", name)
 	f, err := os.Create(path)
@@ -389,7 +389,7 @@ func TestMissingDeviceIsNotMadeAFile(t *testing.T) {
 	}
 }
 
-func TestFileOfAMemoryFileSystemBelowDevIsMade(t *testing.T) {
+func TestFileOnTmpfsUnderDevIsCreated(t *testing.T) {
 	var dev, shm unix.Stat_t
 	if unix.Stat("/dev", &dev) != nil || unix.Stat("/dev/shm", &shm) != nil || dev.Dev == shm.Dev {
 		t.Skip("needs /dev/shm as a file system of its own")

@@ -90,7 +90,7 @@ func applyAndCompare(t *testing.T, im *Image, model []byte, changes ...Change) {
 	}
 }
 
-func TestFailedCloneIsCopied(t *testing.T) {
+func TestFailedCloneFallsBackToCopying(t *testing.T) {
 	const size = 64 << 10
 	for refuse, final := range map[error]bool{unix.ENOSPC: false, unix.EIO: false, unix.EXDEV: true, unix.EOPNOTSUPP: true, unix.EINVAL: true} {
 		f, from, warned := &cloneFile{refuse: refuse}, newLender(t, t.TempDir()), 0

@@ -69,7 +69,7 @@ func TestApplyScatters(t *testing.T) {
 	}
 }
 
-func TestWritesGoOnWhileAllQueuesAreTaken(t *testing.T) {
+func TestWritesContinueWhileAllQueuesAreBusy(t *testing.T) {
 	for q := queues.take(); q != nil; q = queues.take() {
 		defer queues.put(q)
 	}

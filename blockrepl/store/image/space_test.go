@@ -32,7 +32,7 @@ func left(t *testing.T, im *Image) int64 {
 	return r.Left
 }
 
-func TestRoomEqualsUnallocatedSpace(t *testing.T) {
+func TestSpaceNeedEqualsUnallocatedSpace(t *testing.T) {
 	const size = 8 << 20
 	im := sparse(t, size)
 	if got := left(t, im); got != size {
@@ -56,7 +56,7 @@ func TestRoomEqualsUnallocatedSpace(t *testing.T) {
 	}
 }
 
-func TestRoomDoesNotWaitForTheApplier(t *testing.T) {
+func TestSpaceNeedDoesNotWaitForTheApplier(t *testing.T) {
 	im := sparse(t, 1<<20)
 	im.locks.lock(1)
 	if r, ok := im.SpaceNeed(); ok {
@@ -68,7 +68,7 @@ func TestRoomDoesNotWaitForTheApplier(t *testing.T) {
 	}
 }
 
-func TestBlocksAreKeptWhereTheyShallBe(t *testing.T) {
+func TestKeepBlocksPreventsDeallocation(t *testing.T) {
 	const size = 4 << 20
 	for name, dir := range map[string]func() string{
 		"file":  t.TempDir,

@@ -208,7 +208,7 @@ func TestThinImageReadsBackOnlyWhatMayHoldData(t *testing.T) {
 	}
 }
 
-func TestThinImageHasAHoleBehindItsLastChunk(t *testing.T) {
+func TestThinImageHasAHoleAfterItsLastChunk(t *testing.T) {
 	im, p := openThin(t, 8*testChunk, 8*testChunk)
 	check := func(chunks int64) {
 		t.Helper()

@@ -21,7 +21,7 @@ func (s *slow) zero(off, n int64, hole bool) error {
 // A group is bounded by the bytes that are written. Zeroes counted nothing, although a
 // device, or a file system without holes, writes them: 512 trims of 4 GiB, as mkfs
 // sends them, were one group, and reads of all stripes waited for its end.
-func TestReadsComeBetweenTrimsOfADiskWithoutHoles(t *testing.T) {
+func TestReadsInterleaveWithTrimsOnADiskWithoutHoles(t *testing.T) {
 	const each, n = 8 << 20, 8 // on the NBD door one may have 4 GiB
 	im, err := Open(Options{Path: "mem", Size: each * n, OpenFile: func() (File, error) { return new(memFile), nil }})
 	if err != nil {

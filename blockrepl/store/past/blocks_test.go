@@ -7,7 +7,7 @@ import (
 )
 
 // The set of blocks against a plain map.
-func TestBlocksAreThoseThatWereAdded(t *testing.T) {
+func TestBlockSetHoldsExactlyTheAddedBlocks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const size = 3*pageBlocks + 100
 		var b blocks

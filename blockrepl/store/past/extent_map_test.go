@@ -12,7 +12,7 @@ import (
 )
 
 // Of each byte the first piece that was added answers, however many there are, in memory and in files.
-func TestFirstPieceAnswers(t *testing.T) {
+func TestEarliestPieceWins(t *testing.T) {
 	const size = 4000
 	check := func(t rapid.TB, inMemory, pieces int, at int64) (merged int) {
 		a := extentMap{scratch: scratch, most: inMemory}
@@ -75,7 +75,7 @@ func TestFirstPieceAnswers(t *testing.T) {
 }
 
 // Without space for a file the answers stay in memory, in their order of age.
-func TestAnswersStayInMemoryWithoutRoom(t *testing.T) {
+func TestExtentMapStaysInMemoryWithoutSpace(t *testing.T) {
 	full := errors.New("disk full")
 	a := extentMap{scratch: func() (Scratch, error) { return nil, full }, most: 2}
 	defer a.close()

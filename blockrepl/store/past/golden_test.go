@@ -11,7 +11,7 @@ import (
 )
 
 // Later versions must be able to read stored bookmarks. The files are never regenerated.
-func TestFormatStays(t *testing.T) {
+func TestFormatIsStable(t *testing.T) {
 	marks := bookmarks{Version: 1, Passed: 70, Lists: 5, List: []Bookmark{
 		{Name: "before-upgrade", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3},
 		{Name: "nightly", Seq: 70, Time: 1766234736000000000, Size: 1 << 31, Left: 7 * 24 * time.Hour, After: 9},

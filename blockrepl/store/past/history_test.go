@@ -66,7 +66,7 @@ func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 }
 
 // When space is short, the records between bookmarks are dropped first, oldest first, and then the bookmarks.
-func TestRecordsOfHistoryGoBeforeItsBookmarks(t *testing.T) {
+func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	for minute := 0; minute < 30; minute += 10 {
 		r.auto(minute, time.Hour)

@@ -154,7 +154,7 @@ func TestNothingIsKeptWithoutABookmark(t *testing.T) {
 }
 
 // A reader that runs concurrently with the writer sees exactly the bookmark's content.
-func TestViewStaysAsItWasWhileTheVolumeIsWritten(t *testing.T) {
+func TestViewIsStableWhileTheVolumeIsWritten(t *testing.T) {
 	const size = 1 << 20
 	r := fileRig(t, size)
 	r.write(0, size, 1)
@@ -220,7 +220,7 @@ func TestOldestBookmarkIsDroppedWhenSpaceRunsOut(t *testing.T) {
 }
 
 // Until a resync has applied all that came while it copied, the image is the state after no number.
-func TestNoBookmarkIsTakenOfAMixedImage(t *testing.T) {
+func TestInconsistentImageIsNotBookmarked(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.copy = 2
 	r.take("a")
@@ -231,7 +231,7 @@ func TestNoBookmarkIsTakenOfAMixedImage(t *testing.T) {
 	}
 }
 
-func TestBookmarkIsRefusedWhereThereIsNoRoom(t *testing.T) {
+func TestBookmarkIsRefusedWithoutSpace(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.free.Store(-1)
 	r.take("a")
@@ -240,7 +240,7 @@ func TestBookmarkIsRefusedWhereThereIsNoRoom(t *testing.T) {
 	}
 }
 
-func TestBookmarkGoesWhenItsTimeIsOver(t *testing.T) {
+func TestBookmarkExpires(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.seq = 2
 	for i, left := range []time.Duration{time.Hour, 0} {
@@ -307,7 +307,7 @@ func (s *spoiled) ReadAt(p []byte, off int64) (int, error) {
 }
 
 // An unreadable block is missing from the bookmark, but the rest is intact, and the write heals the image.
-func TestUnreadableBlockIsMissingAlone(t *testing.T) {
+func TestOnlyTheUnreadableBlockIsMissing(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "image"))
 	if err != nil {
 		t.Fatal(err)

@@ -51,7 +51,7 @@ func watched(free *int64, disks ...*disk) (*Watch, []*Account) {
 
 // Each of several volumes with images on one file system promised all that was free there:
 // together they filled it.
-func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
+func TestImagesShareAFileSystemsFreeSpace(t *testing.T) {
 	free := int64(900 * mib)
 	thin := func() *disk { return &disk{still: image.SpaceNeed{Left: 1 << 40}} }
 	one := thin()
@@ -79,7 +79,7 @@ func TestImagesShareTheRoomOfAFileSystem(t *testing.T) {
 }
 
 // A fully allocated image needs no space, and keeps its blocks when space is short.
-func TestAllocatedImageNeedsNoRoom(t *testing.T) {
+func TestAllocatedImageNeedsNoSpace(t *testing.T) {
 	free := int64(20 * mib)
 	d := &disk{}
 	w, _ := watched(&free, d)
@@ -95,7 +95,7 @@ func TestAllocatedImageNeedsNoRoom(t *testing.T) {
 }
 
 // A write that runs out of space is reported to the state machine at once, and to the operator only once.
-func TestWriteWithoutRoomIsReportedAtOnceAndRetried(t *testing.T) {
+func TestWriteWithoutSpaceIsReportedAtOnceAndRetried(t *testing.T) {
 	free := int64(900 * mib)
 	d := &disk{still: image.SpaceNeed{Left: 1 << 40}}
 	w, accounts := watched(&free, d)
@@ -124,7 +124,7 @@ func TestWriteWithoutRoomIsReportedAtOnceAndRetried(t *testing.T) {
 
 // An image under a symbolic link was taken to lie on the link's file system: the one that
 // fills up was not looked at.
-func TestFreeSpaceIsThatOfTheImageNotOfALinkToIt(t *testing.T) {
+func TestFreeSpaceFollowsAnImageSymlink(t *testing.T) {
 	far, link := t.TempDir(), filepath.Join(t.TempDir(), "vol0.img")
 	if err := errors.Join(os.WriteFile(filepath.Join(far, "vol0"), nil, 0o600), os.Symlink(filepath.Join(far, "vol0"), link)); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestUsersOfADeviceAreFoundAndNamed(t *testing.T) {
+func TestDeviceUsersAreListed(t *testing.T) {
 	k := newFakeKernel(t)
 	d := k.device()
 	d.path = "/dev/nbd0"
@@ -44,7 +44,7 @@ func TestUsersOfADeviceAreFoundAndNamed(t *testing.T) {
 }
 
 // A database, or a virtual machine, opens the device by any name, and holds it without a mount.
-func TestProgramsThatHaveADeviceOpenAreNamed(t *testing.T) {
+func TestProgramsHoldingADeviceOpenAreListed(t *testing.T) {
 	k := newFakeKernel(t)
 	node := filepath.Join(k.dir, "vda")
 	if err := unix.Mknod(node, unix.S_IFBLK|0o600, int(unix.Mkdev(43, 0))); err != nil {
@@ -66,7 +66,7 @@ func TestProgramsThatHaveADeviceOpenAreNamed(t *testing.T) {
 }
 
 // Growing a device whose requests hang hangs in the kernel, which then takes no connection.
-func TestDeviceWhoseRequestsHangIsNotGrown(t *testing.T) {
+func TestDeviceWithHungRequestsIsNotGrown(t *testing.T) {
 	k := newFakeKernel(t)
 	a := &attachment{device: k.device(), Options: Options{Volume: "vol0", Client: "db1", Out: io.Discard}, kernel: k.open(t.Context())}
 	k.others(func() { k.bound, k.mark, k.size = true, a.backend(), 1<<20 })
@@ -125,7 +125,7 @@ func TestAttachFindsTheHostsNetwork(t *testing.T) {
 }
 
 // TCP_USER_TIMEOUT disconnected a merely busy server every 6 to 9 s, after 80 MB each time.
-func TestOnlyQuestionsOfTheKernelEndAnIdleConnection(t *testing.T) {
+func TestOnlyKeepalivesEndAnIdleConnection(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -43,7 +43,7 @@ func TestFreeDeviceSkipsDevicesInUse(t *testing.T) {
 	}
 }
 
-func TestAttachNamesAFreeDeviceInPlaceOfATakenOne(t *testing.T) {
+func TestAttachSuggestsAFreeDeviceInsteadOfABusyOne(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
 	k.put("sys/nbd0/pid", "7")

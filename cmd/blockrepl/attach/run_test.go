@@ -17,7 +17,7 @@ import (
 
 // A restarted program named the volume's new size for a device that had the old one, and left
 // it so: the file system had to be unmounted.
-func TestAttachGrowsAMountedDeviceOnTheConnectionThatStands(t *testing.T) {
+func TestAttachGrowsAMountedDeviceWithoutReconnecting(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
 	p := k.attach(false, r.addr)
@@ -146,7 +146,7 @@ func TestAttachMovesToAnotherServerWhenAConnectionDies(t *testing.T) {
 }
 
 // A stopped server keeps its connections, and requests waited until the kernel's time-out for them.
-func TestAttachLeavesAServerThatHangs(t *testing.T) {
+func TestAttachLeavesAHungServer(t *testing.T) {
 	a, b := startServer(t), startServer(t)
 	k := newFakeKernel(t)
 	p := k.attach(false, a.addr, b.addr)
@@ -165,7 +165,7 @@ func TestAttachLeavesAServerThatHangs(t *testing.T) {
 }
 
 // Requests are resent only after --timeout, so it must be short without disconnecting slow servers.
-func TestKernelSendsAgainSoonAndLeavesNoSlowServer(t *testing.T) {
+func TestKernelResendsSoonAndKeepsSlowServers(t *testing.T) {
 	r := startServer(t)
 	k := newFakeKernel(t)
 	check := func(when string) {

@@ -58,7 +58,7 @@ func TestAttachSurvivesAClockThatWasAYearAhead(t *testing.T) {
 }
 
 // Two programs of one name took the volume from each other again and again.
-func TestAttachEndsWhenANewerOneOfItsNameWrites(t *testing.T) {
+func TestAttachEndsWhenANewerNamesakeWrites(t *testing.T) {
 	r := startServer(t)
 	var last *fakeKernel
 	var older *program
@@ -100,7 +100,7 @@ func (w *lineWaiter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestTokensThatNoClockGivesAreNotRaised(t *testing.T) {
+func TestImplausibleTokensAreNotRaised(t *testing.T) {
 	refusal := func(name string, newest uint64) string {
 		return fmt.Sprintf(client.OldTokenText+", with which client %q has written already", 5, newest, name)
 	}
@@ -130,7 +130,7 @@ func TestTokensThatNoClockGivesAreNotRaised(t *testing.T) {
 }
 
 // Each failed attempt used to raise the token of the probe, so a client that was cut off took the volume back.
-func TestAttachThatWasCutOffYieldsToANewerOne(t *testing.T) {
+func TestIsolatedAttachYieldsToANewerOne(t *testing.T) {
 	r := startServer(t)
 	older := r.program(io.Discard)
 	conn, err := older.dialAny(t.Context(), true)

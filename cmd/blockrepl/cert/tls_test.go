@@ -43,7 +43,7 @@ func TestPeersAcceptOnlyServersOfTheirCluster(t *testing.T) {
 }
 
 // Certificate validity is the only decision that depends on the wall clock.
-func TestClockThatIsWrongRefusesPeersCertificates(t *testing.T) {
+func TestWrongClockRejectsPeerCertificates(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	pki := cmdtest.PKI(t, "lab", "server-a", "server-b")
 	for _, c := range []struct {
@@ -144,9 +144,9 @@ func TestNewLinksUseRotatedKeys(t *testing.T) {
 	}
 }
 
-// TestAuthorityIsExchangedStepByStep walks the order of docs/maintenance.md: servers take each
+// TestAuthorityIsRotatedStepByStep walks the order of docs/maintenance.md: servers take each
 // step one after the other, and at no time do two of them refuse each other.
-func TestAuthorityIsExchangedStepByStep(t *testing.T) {
+func TestAuthorityIsRotatedStepByStep(t *testing.T) {
 	old := cmdtest.PKI(t, "lab", "server-a", "server-b")
 	renewed := cmdtest.PKI(t, "lab", "server-a", "server-b")
 	oldCA, newCA := cmdtest.ReadFile(t, filepath.Join(old, "ca/ca-cert.pem")), cmdtest.ReadFile(t, filepath.Join(renewed, "ca/ca-cert.pem"))

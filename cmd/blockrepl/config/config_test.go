@@ -46,7 +46,7 @@ func parsed(t *testing.T, text string) (*Config, error) {
 	return cfg, err
 }
 
-func TestConfigurationOfTheManualIsGood(t *testing.T) {
+func TestConfigurationInTheManualIsValid(t *testing.T) {
 	cfg, err := parsed(t, goodConfig)
 	if err != nil {
 		t.Fatal(err)
@@ -277,7 +277,7 @@ func TestVolumeFlag(t *testing.T) {
 	}
 }
 
-func TestHistoryIsReadAsItIsWritten(t *testing.T) {
+func TestHistorySettingRoundTrips(t *testing.T) {
 	for text, want := range map[string]time.Duration{"off": 0, "24h": 24 * time.Hour, "7d": 7 * 24 * time.Hour, "90m": 90 * time.Minute} {
 		h, err := ParseHistory(text)
 		again, err2 := ParseHistory(h.String())
@@ -292,7 +292,7 @@ func TestHistoryIsReadAsItIsWritten(t *testing.T) {
 	}
 }
 
-func TestTLSFilesThatAreWrongAreNamed(t *testing.T) {
+func TestInvalidTLSFilesAreReported(t *testing.T) {
 	dir := cmdtest.PKI(t, "lab", "server-a")
 	certFile, key, ca := cert.ServerFiles(filepath.Join(dir, "server-a"))
 	for name, cfg := range map[string]PeerTLS{

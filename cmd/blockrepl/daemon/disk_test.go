@@ -11,7 +11,7 @@ import (
 
 // Zeroes stayed allocated whatever the client allowed, and the part that had been read
 // was shown as data by block status.
-func TestZeroesBecomeAHoleWhereTheClientAllowsIt(t *testing.T) {
+func TestZeroesBecomeAHoleIfTheClientAllowsIt(t *testing.T) {
 	for _, tt := range []struct {
 		r    nbd.Write
 		want server.OpKind
@@ -29,7 +29,7 @@ func TestZeroesBecomeAHoleWhereTheClientAllowsIt(t *testing.T) {
 }
 
 // Bug: the loss of the peer that had a bookmark's dirty blocks reached the client as an I/O error.
-func TestLossOfAPeerIsNoErrorReply(t *testing.T) {
+func TestLostPeerCausesNoErrorReply(t *testing.T) {
 	for _, lost := range []error{new(relay.UnreachableError), new(relay.NoReplyError)} {
 		if err := clientError(errors.Join(lost)); !errors.Is(err, nbd.ErrHang) {
 			t.Errorf("%T is answered with an error", lost)

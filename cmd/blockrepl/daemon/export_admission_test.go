@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-func TestPermissionThatChangesWhileAnExportIsOpenedCounts(t *testing.T) {
+func TestPermissionChangeDuringOpenApplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rules := func(access string) permissions {
 			return newPermissions([]config.Permission{{Name: "db1", Access: access}})

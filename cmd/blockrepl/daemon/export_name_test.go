@@ -30,7 +30,7 @@ func TestExportNames(t *testing.T) {
 	}
 }
 
-func TestExportNamesOfClientsAreUnderstood(t *testing.T) {
+func TestClientExportNamesAreParsed(t *testing.T) {
 	for _, want := range []client.ExportName{
 		{}, {Volume: "vol0"}, {Volume: "vol0", Stale: true}, {Volume: "vol0", Client: "a&b=c d+e%?", Token: 1<<64 - 1, Takeover: true, ReadOnly: true},
 	} {
@@ -40,7 +40,7 @@ func TestExportNamesOfClientsAreUnderstood(t *testing.T) {
 	}
 }
 
-func TestExportNamesThatAreRefused(t *testing.T) {
+func TestInvalidExportNamesAreRefused(t *testing.T) {
 	for _, s := range []string{
 		"vol0?clinet=db1", "vol0?client=", "vol0?client=%zz", "vol0?client=a%00b", "vol0?token=0", "vol0?token=-1",
 		"vol0?token=x", "vol0?stale", "vol0?stale=yes", "vol0?takeover=maybe", "vol0?client=a&client=b", "vol0?a?b",
@@ -53,7 +53,7 @@ func TestExportNamesThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestCertificateNameIsTheIdentityBeforeAllOthers(t *testing.T) {
+func TestCertificateNameOverridesOtherIdentities(t *testing.T) {
 	named, plain := exportName{Client: "db1"}, exportName{}
 	for _, tt := range []struct {
 		n         exportName

@@ -90,7 +90,7 @@ func TestOnlyOneCopyOfAResentWritePasses(t *testing.T) {
 	}
 }
 
-func TestEarlyWritesGoBeforeAllLaterOnes(t *testing.T) {
+func TestEarlyWritesPrecedeAllLaterOnes(t *testing.T) {
 	for _, aborted := range []error{nil, nbd.ErrHang} {
 		withQueues(t, 2, func(r *queueRig) {
 			r.want(0, cookie(1, 1, 0), true) // while the second socket is being installed

@@ -11,7 +11,7 @@ import (
 )
 
 // NBD_OPT_INFO reported a held volume as writable, while NBD_OPT_GO opened it read-only.
-func TestDescriptionOfAHeldVolumeIsThatOfItsOpening(t *testing.T) {
+func TestInfoAndGoAgreeOnAHeldVolume(t *testing.T) {
 	cfg := config.Default()
 	cfg.Cluster, cfg.ID, cfg.Data = "lab", "a", t.TempDir()
 	cfg.Volumes = []config.Volume{{Name: "vol0", Size: 1 << 20}}
@@ -56,7 +56,7 @@ func TestDescriptionOfAHeldVolumeIsThatOfItsOpening(t *testing.T) {
 	}
 }
 
-func TestPermissionsGoByTheCertificatesName(t *testing.T) {
+func TestPermissionsFollowTheCertificateName(t *testing.T) {
 	p := newPermissions([]config.Permission{
 		{Name: "db1", Volumes: []string{"vol0"}, Access: config.AccessReadWrite},
 		{Name: "backup", Access: config.AccessReadOnly},

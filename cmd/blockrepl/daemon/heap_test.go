@@ -24,7 +24,7 @@ func TestHeapLimitFollowsTheLiveHeap(t *testing.T) {
 	}
 }
 
-func TestHeapIsBoundWhileAServerRuns(t *testing.T) {
+func TestHeapIsLimitedWhileAServerRuns(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "")
 	stop := boundHeap()
 	stop()

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-func TestInvitationWorksOnceAndInTime(t *testing.T) {
+func TestInvitationWorksOnceAndExpires(t *testing.T) {
 	now := time.Now()
 	var list invitations
 	invite := func(server, secret string) {

@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 )
 
-func TestAddressesThatAReloadKeeps(t *testing.T) {
+func TestReloadAppliesOnlySafeAddressChanges(t *testing.T) {
 	for _, tt := range []struct{ running, next, fixed, servers string }{
 		{"a=h:1 b=h:2", "a=h:1 b=h:2", "[]", "[]"},
 		{"a=h:1 b=h:2", "a=h:1 b=h:2 c=h:3", "[]", "[{c h:3}]"},
@@ -50,7 +50,7 @@ func TestAddressesThatAReloadKeeps(t *testing.T) {
 	}
 }
 
-func TestReloadTakesNoPeerForItsNewClusterBeforeARestart(t *testing.T) {
+func TestNewClusterNameNeedsARestart(t *testing.T) {
 	pki := cmdtest.PKI(t, "lab", "server-a", "server-b")
 	foreign := cmdtest.PKI(t, "lib", "server-a", "server-b")
 	makeConfig := func(cluster, pki string) (*config.Config, error) {
@@ -81,9 +81,9 @@ func TestReloadTakesNoPeerForItsNewClusterBeforeARestart(t *testing.T) {
 	}
 }
 
-// TestSignalsDuringAReloadAreOneMore: signals come as signal.Notify sends them, into
+// TestSignalsDuringAReloadCoalesce: signals come as signal.Notify sends them, into
 // a channel with room for one.
-func TestSignalsDuringAReloadAreOneMore(t *testing.T) {
+func TestSignalsDuringAReloadCoalesce(t *testing.T) {
 	hups := make(chan os.Signal, 1)
 	hup := func() {
 		select {

@@ -140,7 +140,7 @@ func content(t *testing.T, o Options, volume string) []byte {
 	return data
 }
 
-func TestHostsThatCreateAtOnceGetOneSoundVolume(t *testing.T) {
+func TestConcurrentCreationsYieldOneIntactVolume(t *testing.T) {
 	o := startServer(t)
 	hosts := []*plugin{newHost(t, o), newHost(t, o), newHost(t, o)}
 	_, err := o.Admin.Create(t.Context(), "docker-"+hosts[0].state.id+".data", client.CreateRequest{SizeBytes: 1 << 20}) // left by a crash
@@ -207,7 +207,7 @@ func TestBadRequestsLeaveNothingBehind(t *testing.T) {
 	wantError(t, create(p, "data", "size=16MiB"), "systemctl status blockrepl")
 }
 
-func TestVolumeThatADeadServerMayHaveIsNotCreatedAgain(t *testing.T) {
+func TestVolumePossiblyOnADeadServerIsNotRecreated(t *testing.T) {
 	var servers []string
 	for _, id := range []string{"a", "b", "c"} {
 		mute, err := net.Listen("tcp", "127.0.0.1:0")
@@ -219,7 +219,7 @@ func TestVolumeThatADeadServerMayHaveIsNotCreatedAgain(t *testing.T) {
 	wantError(t, create(p, "data", "size=16MiB", "copies=1"), "start or retire these: b, c")
 }
 
-func TestVolumeWithOtherContentIsNeitherFormattedNorTaken(t *testing.T) {
+func TestForeignVolumeIsNeitherFormattedNorClaimed(t *testing.T) {
 	o := startServer(t)
 	p := newHost(t, o)
 	_, err := o.Admin.Create(t.Context(), "docker.data", client.CreateRequest{SizeBytes: sizeMin})

@@ -48,8 +48,8 @@ func volumeFile(t *testing.T, dir string) string {
 	return path
 }
 
-// TestClientsOfOthers runs common NBD clients against the master and a slave.
-func TestClientsOfOthers(t *testing.T) {
+// TestThirdPartyClients runs common NBD clients against the master and a slave.
+func TestThirdPartyClients(t *testing.T) {
 	need(t, "nbdinfo", "nbdcopy", "qemu-img", "qemu-io", "fio", "dd", "cmp")
 	c := startCluster(t, setup{size: "64MiB"})
 	m := c.master()

@@ -190,7 +190,7 @@ func TestWriteInAFrozenDoorNeverWins(t *testing.T) {
 	}
 }
 
-func TestDoorOffersWhatACopyDoes(t *testing.T) {
+func TestDoorOffersTheSameFeaturesAsACopy(t *testing.T) {
 	t.Parallel()
 	need(t, "nbdinfo", "nbdcopy")
 	c := startDoors(t, setup{doors: []string{"d"}, onDegraded: "majority"})
@@ -307,7 +307,7 @@ func TestDoorFollowsTheIDAndNotTheName(t *testing.T) {
 	mustDial(t, d, "").expect(t, 0, "\x00\x00\x00")
 }
 
-func TestDoorEndsAClientAfterARollback(t *testing.T) {
+func TestDoorDisconnectsAClientAfterARollback(t *testing.T) {
 	t.Parallel()
 	c := startDoors(t, setup{servers: []string{"a"}, doors: []string{"d"}, shared: true})
 	a, conn := c.servers[0], mustDial(t, c.doors[0], "client=vm1")

@@ -122,7 +122,7 @@ func differAt(a, b string) (int64, error) {
 }
 
 // The image comparison must find a byte between holes, and treat a hole as zeroes.
-func TestImagesAreComparedBehindHoles(t *testing.T) {
+func TestImagesAreComparedAcrossHoles(t *testing.T) {
 	const size, at = 8 << 20, 5<<20 + 3
 	image := func(name string, off int64, p ...byte) string {
 		path := filepath.Join(t.TempDir(), name)

@@ -44,7 +44,7 @@ func unitCapabilities(t *testing.T, unit string) string {
 	return "-all" + strings.NewReplacer("cap_", ",+", " ", "").Replace(strings.ToLower(line[1]))
 }
 
-func TestUnitsThatAttachMayForceASendBuffer(t *testing.T) {
+func TestUnitsAllowAttachToForceASendBuffer(t *testing.T) {
 	for _, unit := range []string{"blockrepl-attach@.service", "blockrepl-docker.service"} {
 		if caps := unitCapabilities(t, unit); !strings.Contains(caps, "+net_admin") {
 			t.Errorf("%s lacks CAP_NET_ADMIN: %s", unit, caps)

@@ -44,9 +44,9 @@ func TestTwoCopiesAndAWitnessFailOver(t *testing.T) {
 		upset{"hangs", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }})
 }
 
-// TestTwoCopiesAndAWitnessOutliveAnIsolatedOne: nor do clients wait for a command when one of
+// TestTwoCopiesAndAWitnessSurviveOneIsolation: nor do clients wait for a command when one of
 // the three is cut off from the others and from them.
-func TestTwoCopiesAndAWitnessOutliveAnIsolatedOne(t *testing.T) {
+func TestTwoCopiesAndAWitnessSurviveOneIsolation(t *testing.T) {
 	n := newNetwork(t, "a", "b", "w")
 	c := startCluster(t, setup{servers: []string{"a", "b"}, witness: "w", size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond,
 		host: n.host, prefix: n.prefix, top: func(*server) string { return "insecure = true\n" }})

@@ -169,9 +169,9 @@ func (o *output) String() string {
 	return o.b.String()
 }
 
-// TestDevIsACluster follows what `blockrepl dev` prints: attach, look, kill the
+// TestDevStartsACluster follows what `blockrepl dev` prints: attach, look, kill the
 // master, see another server take over, Ctrl-C.
-func TestDevIsACluster(t *testing.T) {
+func TestDevStartsACluster(t *testing.T) {
 	need(t, "nbdinfo", "qemu-io")
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

@@ -70,9 +70,9 @@ func (c *cluster) ended(l *load) {
 	}
 }
 
-// TestSwitchoverLosesNothingAndAnswersNoError moves mastership around while a
+// TestSwitchoverLosesNothingAndReturnsNoError moves mastership around while a
 // client writes. A dry run before each changes nothing.
-func TestSwitchoverLosesNothingAndAnswersNoError(t *testing.T) {
+func TestSwitchoverLosesNothingAndReturnsNoError(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	l := alone(t, c)

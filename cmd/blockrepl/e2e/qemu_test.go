@@ -89,7 +89,7 @@ func (q *qemuClient) outlives(fault, end func()) {
 	q.done("read 4096/4096 bytes at offset 4096")
 }
 
-func TestQEMUOutlivesAServerThatIsKilled(t *testing.T) {
+func TestQEMUOutlivesAKilledServer(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB"})
 	m := c.master()

@@ -41,7 +41,7 @@ func (c *cluster) reload(s *server) {
 }
 
 // Existing links stay up, and new ones use the new keys in both directions.
-func TestKeysOfPeersRotateWithoutARestart(t *testing.T) {
+func TestPeerKeysRotateWithoutARestart(t *testing.T) {
 	t.Parallel()
 	pki := t.TempDir()
 	// A server that is paused on a busy machine must not cost the link that is to last.

@@ -8,7 +8,7 @@ import (
 
 // A workstation needs only a certificate. Every server shows the same cluster, including a dead server, and a
 // view certificate cannot change anything.
-func TestClusterIsSeenAndCommandedFromAWorkstation(t *testing.T) {
+func TestClusterIsManagedFromAWorkstation(t *testing.T) {
 	t.Parallel()
 	need(t, "nbdinfo")
 	c, pki := startTLSCluster(t)

@@ -111,7 +111,7 @@ func TestClientThatNeverReconnectsSurvivesRestartsOfItsServer(t *testing.T) {
 	c.finish()
 }
 
-func TestKeptClientIsDisconnectedWhereGoingOnWouldHarm(t *testing.T) {
+func TestKeptClientIsDisconnectedIfResumingIsUnsafe(t *testing.T) {
 	t.Parallel()
 	c := startDoors(t, setup{doors: []string{"d"}})
 	d := c.doors[0]

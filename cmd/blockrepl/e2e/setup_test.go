@@ -156,9 +156,9 @@ func section(t *testing.T, page, heading string) []string {
 	return lines
 }
 
-// TestPageSetsUpThreeBareHosts runs the commands of the page, and those that they print, on three empty
+// TestManualSetsUpThreeBareHosts runs the commands of the page, and those that they print, on three empty
 // hosts and a door. It mounts the volume at the door, kills the master, and keeps using the mount.
-func TestPageSetsUpThreeBareHosts(t *testing.T) {
+func TestManualSetsUpThreeBareHosts(t *testing.T) {
 	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/fuse", "/dev/loop-control"), "root, /dev/fuse and /dev/loop-control")
 	need(t, "nbdfuse", "losetup", "mount", "fusermount3", "mkfs.ext4")
 	n := newNetwork(t, "a", "b", "c", "d")

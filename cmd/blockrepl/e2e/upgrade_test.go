@@ -72,7 +72,7 @@ func TestKeepDataDirectories(t *testing.T) {
 	tool(t, "tar", "-C", dir, "--sparse", "--exclude=BALLAST", "-caf", out, "a", "b", "c", "want") // without it a start makes another one
 }
 
-func TestDataOfReleasedVersionsOpensWhole(t *testing.T) {
+func TestDataOfReleasedVersionsOpensIntact(t *testing.T) {
 	need(t, "tar", "xz")
 	files, err := filepath.Glob(releasedData)
 	if err != nil || len(files) == 0 {

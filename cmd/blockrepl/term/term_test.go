@@ -31,7 +31,7 @@ func TestTimesAreRoundedForReading(t *testing.T) {
 	}
 }
 
-func TestNearestKeyIsNamedOnlyWhenItIsNear(t *testing.T) {
+func TestOnlyASimilarKeyIsSuggested(t *testing.T) {
 	names := []string{"admin", "peers", "cluster", "on_degraded"}
 	for word, want := range map[string]string{
 		"amdin": "admin", "peer": "peers", "clutser": "cluster", "ondegraded": "on_degraded", "frobnicate": "", "x": "",
@@ -42,7 +42,7 @@ func TestNearestKeyIsNamedOnlyWhenItIsNear(t *testing.T) {
 	}
 }
 
-func TestLinesAreCutAndBroken(t *testing.T) {
+func TestLinesAreTruncatedAndWrapped(t *testing.T) {
 	for _, tt := range []struct{ line, want string }{
 		{"short", "short"},
 		{"exactly 12 c", "exactly 12 c"},

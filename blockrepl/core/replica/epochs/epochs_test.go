@@ -66,7 +66,7 @@ func TestSplitBrainNeedsARecordThatTheOtherSideLacks(t *testing.T) {
 
 // Regression: a server accepted the roster that overruled its writes, and met the next master before it had
 // followed the first. It then refused both forever.
-func TestSideThatWasGivenUpIsNoneWithANewerRosterEither(t *testing.T) {
+func TestOverruledSideWithNewerRosterIsNotASplitBrain(t *testing.T) {
 	a, b := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}
 	epoch := func(n uint64, s roster.Server) record.Epoch { return record.Epoch{Counter: n, Server: s.ID} }
 	line := func(e record.Epoch, first record.Seq) wire.EpochStart {
@@ -108,7 +108,7 @@ func TestOldCopyWithANewRosterIsNotASplitBrain(t *testing.T) {
 	}
 }
 
-func TestServerWithItsSidesRosterButAnOldJournalIsNotAnotherSide(t *testing.T) {
+func TestCurrentRosterWithOldJournalIsNotASplitBrain(t *testing.T) {
 	a, b, c := roster.Server{ID: record.MustServerID("a")}, roster.Server{ID: record.MustServerID("b")}, roster.Server{ID: record.MustServerID("c")}
 	epoch := func(n uint64, s roster.Server) record.Epoch { return record.Epoch{Counter: n, Server: s.ID} }
 	line := func(e record.Epoch, first record.Seq) wire.EpochStart {
@@ -131,7 +131,7 @@ func TestServerWithItsSidesRosterButAnOldJournalIsNotAnotherSide(t *testing.T) {
 
 // A master that had pruned its epoch list took such a witness for an old copy and refused `resolve`, while the
 // witness still rejected its roster.
-func TestWitnessStaysPartedWhenTheHistoryIsShortened(t *testing.T) {
+func TestWitnessStaysSplitAfterEpochsArePruned(t *testing.T) {
 	server := func(id string) roster.Server { return roster.Server{ID: record.MustServerID(id)} }
 	a, b, c := server("a"), server("b"), server("c")
 	both := roster.Roster{Epoch: record.Epoch{Counter: 1, Server: a.ID}, Number: 1, InSync: []roster.Server{a, b}, Members: []roster.Member{

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestWaitsAreThoseOfTheLastMinute(t *testing.T) {
+func TestWaitsCoverTheLastMinute(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	dice := rand.New(rand.NewPCG(seed, 0))
@@ -44,7 +44,7 @@ func TestWaitsAreThoseOfTheLastMinute(t *testing.T) {
 	}
 }
 
-func TestUncommittedMarksAreBounded(t *testing.T) {
+func TestUncommittedTimestampsAreBounded(t *testing.T) {
 	var k Meter
 	b := record.MustServerID("b")
 	now := time.Hour

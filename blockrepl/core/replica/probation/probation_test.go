@@ -45,7 +45,7 @@ func TestProbationGrowsForAFlappingServer(t *testing.T) {
 	}
 }
 
-func TestForgottenServerIsNotTakenBackSoon(t *testing.T) {
+func TestForgottenServerHasALongProbation(t *testing.T) {
 	var a Account
 	a.Hold(time.Hour, timeout)
 	if d := keepUp(t, &a, time.Hour); d < forgotten*timeout {
@@ -59,7 +59,7 @@ func TestForgottenServerIsNotTakenBackSoon(t *testing.T) {
 }
 
 // Writes wait for it by then, so it must make progress at once.
-func TestAwaitedServerThatStopsToTakeRecordsFails(t *testing.T) {
+func TestAwaitedServerFailsProbationIfItStalls(t *testing.T) {
 	a := Account{At: Awaited}
 	s := Seen{Now: time.Hour, Timeout: timeout, Durable: 9, Last: 10}
 	if a.Try(&s, true) {

@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestReadsGoWhenTheirNumberIsApplied(t *testing.T) {
+func TestReadsAreReleasedWhenTheirNumberIsApplied(t *testing.T) {
 	var q Queue
 	q.Add(1)
 	q.Ask(0)

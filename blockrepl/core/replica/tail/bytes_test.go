@@ -7,7 +7,7 @@ import (
 )
 
 // Bug: a budget that ended after the last sample kept every record.
-func TestKeptBytesBelowTheLastSample(t *testing.T) {
+func TestBudgetEndingAfterTheLastSampleTrimsRecords(t *testing.T) {
 	var k Bytes
 	k.Reset(0)
 	for seq := record.Seq(1); seq <= 160; seq++ {
@@ -29,7 +29,7 @@ func TestKeptBytesBelowTheLastSample(t *testing.T) {
 
 // "Never too few": a cut below the journal's end at the start made the bytes of a
 // whole journal be none, so that a slave which lacks all of them counts as near.
-func TestKeptBytesAreNeverTooFewAfterACut(t *testing.T) {
+func TestKeptBytesAreNeverUndercountedAfterACut(t *testing.T) {
 	var k Bytes
 	k.Reset(0)
 	k.Found(100, 500<<20)

@@ -6,7 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestWindowIsBoundedAndGivesRecordsInOrder(t *testing.T) {
+func TestWindowIsBoundedAndReturnsRecordsInOrder(t *testing.T) {
 	for name, c := range map[string]struct{ size, want int }{
 		"small": {100, recordsMax}, "large": {1 << 20, bytesMax >> 20}, "huge": {bytesMax + 1, 1},
 	} {

@@ -51,7 +51,7 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 }
 
 // Regression: a client that wrote on the other side and detached was admitted here, without its last writes.
-func TestClientThatLeftTheOtherSideWasThere(t *testing.T) {
+func TestSplitBrainRemembersDetachedWriter(t *testing.T) {
 	b := record.MustServerID("b")
 	ours := &Table{Entries: []Entry{{Identity: "db", Gen: 3, Server: b}}}
 	was := &Table{Entries: []Entry{{Identity: "db", Gen: 3, Server: b, Attached: true}}}

@@ -63,7 +63,7 @@ func TestTableIsBoundedAsJSON(t *testing.T) {
 
 // A client from before a rollback must not resume with its cached state. It reconnects with its last token,
 // whereas a restarted client has a newer one.
-func TestRollbackEndsEachAttachmentForGood(t *testing.T) {
+func TestRollbackEndsEveryAttachmentPermanently(t *testing.T) {
 	const hour = 3600 * uint64(1e9)
 	now := uint64(1800000000) * 1e9
 	tab := Table{Entries: []Entry{

@@ -198,7 +198,7 @@ func TestBadInputReturnsToTheForm(t *testing.T) {
 	})
 }
 
-func TestShellReadsTheCommandAsItWasBuilt(t *testing.T) {
+func TestDisplayedCommandIsQuotedForTheShell(t *testing.T) {
 	args := []string{"-c", "", "a b", "it's", `"$HOME"`, "`echo x`", "*", "~", "a;b", "{a,b}", `\`, "#", "vol0@41"}
 	line := (&input{admin: "[::1]:10811"}).command("server drain", args...)
 	out, err := exec.Command("sh", "-c", `blockrepl() { printf '%s|' "$@"; }; `+line).Output()

@@ -74,7 +74,7 @@ func get(h http.Handler, path string) *httptest.ResponseRecorder {
 	return w
 }
 
-func TestPageHasTroubleFirstAndNamesStayText(t *testing.T) {
+func TestPageShowsProblemsFirstAndEscapesNames(t *testing.T) {
 	w := get(New(unhealthy()), "/")
 	text := w.Body.String()
 	at := 0
@@ -168,7 +168,7 @@ func TestWatchersShareOneSurvey(t *testing.T) {
 	})
 }
 
-func TestNewsComesAsTheClusterChanges(t *testing.T) {
+func TestUpdatesAreStreamedAsTheClusterChanges(t *testing.T) {
 	s := httptest.NewServer(New(unhealthy()))
 	defer s.Close()
 	res, err := http.Get(s.URL + Path + "news")
@@ -186,7 +186,7 @@ func TestNewsComesAsTheClusterChanges(t *testing.T) {
 	}
 }
 
-func TestOneBrowserTooManyIsRefused(t *testing.T) {
+func TestBrowserOverTheLimitIsRefused(t *testing.T) {
 	p := &pages{watch: newWatch(unhealthy()), watchers: make(chan struct{}, 1)}
 	p.watchers <- struct{}{}
 	w := httptest.NewRecorder()
@@ -226,7 +226,7 @@ func fleet(down int) *fakeCluster {
 	return f
 }
 
-func TestAddressSelectsAndSortsRows(t *testing.T) {
+func TestURLSelectsAndSortsRows(t *testing.T) {
 	h := New(fleet(1))
 	rowName := regexp.MustCompile(`<th scope="row"><a [^>]*>(\w+)`)
 	for _, tt := range []struct {
@@ -337,7 +337,7 @@ func TestDetailsAreSharedAndBounded(t *testing.T) {
 	}
 }
 
-func TestAsynchronousCopyIsWellUnlessItsServerIsAway(t *testing.T) {
+func TestAsynchronousCopyIsHealthyUnlessItsServerIsAway(t *testing.T) {
 	now := &view{servers: map[string]*client.ServerStatus{"e": {}}}
 	r := newRow(now, &client.ClusterVolume{Master: "a", Lags: []client.ServerLag{{Server: "d", Seconds: 6.2}}, Roster: []client.MemberStatus{
 		{Server: "e", Role: client.RoleAsync}, {Server: "d", Role: client.RoleAsync}, {Server: "c", Role: client.RoleAsync}, {Server: "b", Role: client.RoleCopy}}})
