@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 // fake is a cluster of a, b and c with four volumes.
 type fake struct {
+	mu      sync.Mutex           // guards all fields; the test holds it except in pass
 	up      map[string]time.Time // since when; zero: it is away
 	state   client.VolumeState
 	masters []string
@@ -27,7 +29,21 @@ func newFake() *fake {
 	return &fake{up: map[string]time.Time{"b": now, "c": now}, state: client.StateHealthy, masters: []string{"a", "a", "a", "a"}}
 }
 
-func (f *fake) Links() (links []client.LinkStatus) {
+// pass lets the Keeper work for a while of virtual time.
+func (f *fake) pass(d time.Duration) {
+	f.mu.Unlock()
+	defer f.mu.Lock()
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func (f *fake) Links() []client.LinkStatus {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.linksLocked()
+}
+
+func (f *fake) linksLocked() (links []client.LinkStatus) {
 	for _, id := range []string{"b", "c"} {
 		if at := f.up[id]; at.IsZero() {
 			links = append(links, client.LinkStatus{Server: id})
@@ -41,8 +57,10 @@ func (f *fake) Links() (links []client.LinkStatus) {
 func name(i int) string { return string(rune('0' + i)) }
 
 func (f *fake) Survey(context.Context) (st client.ClusterStatus) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	st.Servers = []client.ServerStatus{{Server: "a", Answers: true}}
-	for _, l := range f.Links() {
+	for _, l := range f.linksLocked() {
 		st.Servers = append(st.Servers, client.ServerStatus{Server: l.Server, Answers: l.Up})
 	}
 	for i, m := range f.masters {
@@ -56,6 +74,8 @@ func (f *fake) Survey(context.Context) (st client.ClusterStatus) {
 }
 
 func (f *fake) Promote(_ context.Context, server, volume string, q client.PromoteRequest) (client.PromoteReport, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if f.err != nil {
 		return client.PromoteReport{}, f.err
 	}
@@ -84,39 +104,41 @@ func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, lo
 		c, log := newFake(), new(bytes.Buffer)
 		k := New(self, c, calm, slog.New(slog.NewTextHandler(log, nil)))
 		k.Set(true)
+		defer synctest.Wait()
+		defer cancel()
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		go k.Run(ctx)
 		f(t, c, k, log)
-		cancel()
-		synctest.Wait()
 	})
 }
 
 func TestReturnedServerGetsMastersAfterAHealthyPeriod(t *testing.T) {
 	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
-		time.Sleep(2 * calm)
+		c.pass(2 * calm)
 		if c.moved != 2 || c.leads("a") != 2 {
 			t.Fatalf("after the start: %v", c.masters)
 		}
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		// Masters that the operator has moved stay where they are.
 		c.masters = []string{"a", "a", "a", "a"}
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		if c.moved != 2 {
 			t.Fatalf("what people moved is moved back: %v", c.masters)
 		}
 		c.up["b"] = time.Time{}
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		c.up["b"], c.state = time.Now(), client.StateCatchingUp
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		if c.moved != 2 {
 			t.Fatalf("moved while volumes catch up: %v", c.masters)
 		}
 		c.state = client.StateHealthy
-		time.Sleep(calm / 2)
+		c.pass(calm / 2)
 		if c.moved != 2 {
 			t.Fatalf("moved at once: %v", c.masters)
 		}
-		time.Sleep(calm)
+		c.pass(calm)
 		if c.moved != 4 || c.leads("b") != 1 {
 			t.Fatalf("after the return: %v", c.masters)
 		}
@@ -132,7 +154,7 @@ func TestFlappingServerRarelyGetsMasters(t *testing.T) {
 					c.masters[i] = "a"
 				}
 			}
-			time.Sleep(5 * time.Minute)
+			c.pass(5 * time.Minute)
 		}
 		if c.moved < 2 || c.moved > 12 {
 			t.Errorf("moved %d times", c.moved)
@@ -142,14 +164,14 @@ func TestFlappingServerRarelyGetsMasters(t *testing.T) {
 
 func TestOnlyTheLowestServerActsAndOnlyWhenEnabled(t *testing.T) {
 	keep(t, "c", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) { // there is b
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		if c.moved != 0 {
 			t.Errorf("moved %v", c.masters)
 		}
 	})
 	keep(t, "a", func(t *testing.T, c *fake, k *Keeper, _ *bytes.Buffer) {
 		k.Set(false)
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		if c.moved != 0 {
 			t.Errorf("moved %v", c.masters)
 		}
@@ -159,9 +181,9 @@ func TestOnlyTheLowestServerActsAndOnlyWhenEnabled(t *testing.T) {
 func TestUnexpectedStateEndsTheMoves(t *testing.T) {
 	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, log *bytes.Buffer) {
 		c.err = errors.New("no link")
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		c.err = nil
-		time.Sleep(time.Hour)
+		c.pass(time.Hour)
 		if c.moved != 0 || strings.Count(log.String(), "\n") != 1 {
 			t.Errorf("moved %d, log: %s", c.moved, log)
 		}

@@ -93,6 +93,7 @@ func (w *world) wantNoTrace() {
 		w.nodes[id].manager().Expire(w.t.Context(), RemovedKept)
 	}
 	time.Sleep(10 * time.Second) // for pending notifications
+	synctest.Wait()
 	for _, id := range w.ids() {
 		n := w.nodes[id]
 		for path := range n.files {
