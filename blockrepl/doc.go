@@ -14,6 +14,7 @@
 //
 // # Packages for other programs
 //
-// Packages nbd, journal and blockrepl/client, with those below them, keep their import paths and their
-// exported names from release to release. All other packages belong to the program and may move.
+// Packages nbd, journal and blockrepl/client, with nbd/nbdclient, nbd/nbdtest and journal/record, keep their
+// import paths and their exported names from release to release. All other packages belong to the program and
+// may move.
 package blockrepl
