@@ -158,10 +158,10 @@ func TestCopyIsSparedWhileItsResyncAdvances(t *testing.T) {
 		return d
 	}
 	s.run(5*time.Hour, time.Hour) // it runs an older version, and cannot tell
-	s.want(advance(10), Rest, 0)
+	s.want(advance(10), Block, 0)
 	s.want(s.run(time.Minute, time.Second), Wait, 2*time.Minute)
 	s.want(s.run(2*time.Minute, time.Second), Start, 0)
-	s.want(advance(2), Rest, 0)
+	s.want(advance(2), Block, 0)
 	for session := range uint64(relapsesMax) {
 		s.links[id("c")] = LinkState{Session: 2 + session}
 		advance(2)

@@ -43,6 +43,7 @@ type MemberCondition struct {
 	Trouble  Trouble
 	For      time.Duration // how long it has been absent; see absence.go
 	Stalled  time.Duration // the part of For since it last made progress
+	Slow     bool          // it makes progress, but has been catching up for slowAfter
 	Avoided  bool          // it is a move's new member, although an earlier move to its server has failed
 	Draining bool
 	Outage   string        // the mass outage that it is part of, or ""
@@ -182,6 +183,10 @@ func (f *Facts) due(m roster.Member) Decision {
 func (f *Facts) lost(m roster.Member) Decision {
 	c, after := f.Members[m.ID], f.Roster.HealAfter
 	expected := m.Incarnation.IsZero() && !m.Votes // the operator added it ahead of its first start
+	if c.Slow && m.Role == roster.Copy && after != 0 && c.For >= after {
+		why := fmt.Sprintf("%s is still catching up, and is kept while it makes progress", m.ID)
+		return Decision{Action: Block, Move: roster.Move{From: m.ID, Cause: roster.Heal}, Why: why, Next: "wait, or replace it: " + byHand(f.Name, m.ID)}
+	}
 	if c.Trouble == "" || m.Role == roster.Async || after == 0 && c.Order != OrderAll || expected && c.Order == 0 {
 		return Decision{}
 	}
@@ -264,6 +269,8 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Action = Continue
 		if d.Why, d.Next = f.absentVoter(move.From); to.Trouble != "" {
 			d.Why, d.Next = f.stall(move.To), ""
+		} else if to.Slow && d.Why == "" {
+			d.Why = fmt.Sprintf("%s has been copying for %v", move.To, to.For.Round(time.Minute))
 		}
 	}
 	return d

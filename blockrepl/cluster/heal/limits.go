@@ -22,6 +22,8 @@ const (
 	avoidTime = 10 * time.Minute
 	// relapsesMax is how often an absent member may return and leave again before its returns stop counting.
 	relapsesMax = 2
+	// slowAfter is how long a connected member may catch up before the status names it.
+	slowAfter = 10 * time.Minute
 	// saveEveryMax caps the interval at which running absences are saved, and so the time that a crash forgets.
 	// The interval is an eighth of the uptime, so a server that crashes often forgets little.
 	saveEveryMax = time.Minute

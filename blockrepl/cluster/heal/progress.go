@@ -18,7 +18,7 @@ import (
 // progress is the master's record of an absent member.
 type progress struct {
 	at       time.Duration // when it last advanced
-	position record.Seq    // durable plus applied while it catches up, otherwise 0
+	leastLag int64         // in its present catch-up, in records to store plus records to apply; -1: not known yet
 	copied   int64         // the furthest offset of its resync; -1: not known yet
 }
 
@@ -46,6 +46,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 			if m.Trouble == "" && m.Stalled >= f.MinGrace {
 				m.Trouble = Behind
 			}
+			m.Slow = m.Trouble == "" && p.Role != roster.Witness && now-max(a.since, server.since) >= slowAfter
 		}
 		if m.Trouble != "" && server.Session == 0 {
 			m.Outage, m.Order = server.outage, h.stored.Orders[p.Server]
@@ -73,21 +74,20 @@ func troubleOf(p *replica.PeerView) Trouble {
 // advancedLocked updates the progress of an absent member, and returns when it last advanced.
 func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.PeerView, server *peer, patience time.Duration) time.Duration {
 	a, incoming := h.absent[l.ID()][p.Server], l.view.Config.Move.To == p.Server
-	if a.looping() && !incoming {
-		return a.since
-	}
+	looping := a.looping() && (p.Role == roster.Witness || !h.outlivesLoop(now, server))
 	g := l.progress[p.Server]
 	if g == nil {
-		g = &progress{at: a.since, copied: -1}
+		g = &progress{at: a.since, leastLag: -1, copied: -1}
 		if l.progress[p.Server] = g; incoming || server.Session != 0 { // a new master takes a moment to see progress
 			g.at = max(g.at, now-patience+firstLookTimeouts*h.PeerTimeout)
 		}
 	}
-	var position record.Seq
-	further := false
+	closer, further, least := false, false, int64(-1)
 	switch p.State {
-	case health.CatchUp:
-		position = p.Durable + p.Applied
+	case health.CatchUp: // a member that advances more slowly than the clients write never arrives
+		if least = max(0, 2*int64(l.view.Last)-int64(p.Durable+p.Applied)); g.leastLag >= 0 {
+			closer, least = least < g.leastLag, min(least, g.leastLag)
+		}
 	case health.Resync:
 		if offset, ok := server.resyncs.Offsets[l.ID()]; ok {
 			further, g.copied = g.copied >= 0 && offset > g.copied, max(g.copied, offset)
@@ -96,18 +96,27 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	switch member, _ := l.view.Config.Member(p.Server); {
 	case further, l.unreadableFor == p.Server, incoming && p.State == health.Live && l.moveAwaitsVoter():
 		g.at = now
-	case a.looping(): // it repeats the steps below in each of its lives
-	case g.position != 0 && position > g.position, member.Role == roster.Witness && member.Votes && p.State == health.Live:
+	case looping: // it repeats the steps below in each of its lives
+	case closer, member.Role == roster.Witness && member.Votes && p.State == health.Live:
 		g.at = now
 	case p.State == health.Resync && server.Mute != "": // it cannot be asked
 		g.at = now
 	case p.State == health.Resync:
 		g.at = max(g.at, server.worked)
 	}
-	if g.position = position; server.returned && !a.looping() {
+	if g.leastLag = least; server.returned && !a.looping() {
 		g.at = max(g.at, server.since)
 	}
+	if looping && !incoming {
+		return a.since
+	}
 	return g.at
+}
+
+// outlivesLoop reports whether a server's link has lasted so long that its crash loop seems to be over. The
+// relapses are not forgotten: a loop with long lives is given up at its next crash.
+func (h *Healer) outlivesLoop(now time.Duration, server *peer) bool {
+	return server.Session != 0 && now-server.since >= max(min(3*server.lasted, patienceMax), minGraceTimeouts*h.PeerTimeout)
 }
 
 // moveAwaitsVoter reports whether the move may be waiting for a member other than its new one.

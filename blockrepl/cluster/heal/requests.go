@@ -35,7 +35,7 @@ type Request struct {
 const (
 	doAnnounce = "announce" // Profile, Absences
 	doLoad     = "load"     // Reservation.Volume, Resyncs → Profile, Load, Unfit, Resyncs
-	doReserve  = "reserve"  // Reservation → as doLoad
+	doReserve  = "reserve"  // Reservation → as doLoad, and Swaps
 	doRelease  = "release"  // Reservation
 	doSlots    = "claim"    // SlotRequest → Granted
 	doRosters  = "rosters"  // Volumes → Rosters, Removed
@@ -50,6 +50,7 @@ type Reply struct {
 	Profile Profile                           `json:"profile,omitzero"`
 	Load    placement.Load                    `json:"load,omitzero"`
 	Unfit   string                            `json:"unfit,omitempty"`
+	Swaps   bool                              `json:"swaps,omitempty"` // the server knows Reservation.Witness
 	Resyncs *Resyncs                          `json:"resyncs,omitempty"`
 	Granted []record.VolumeID                 `json:"granted,omitempty"`
 	Rosters map[record.VolumeID]roster.Roster `json:"rosters,omitempty"`

@@ -67,6 +67,7 @@ func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[reco
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.makeWay(ctx, want))
 	r.Load, r.Unfit = h.Host.Load(want.Volume)
+	r.Swaps = true
 	arrived := h.arrived()
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -170,6 +170,9 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, bytes 
 	reply, err := h.ask(ctx, m.To, Request{Do: doReserve, Reservation: want})
 	switch {
 	case err != nil:
+	case witness && !reply.Swaps:
+		h.release(ctx, l, m.To)
+		return errors.New("older version, whose witness cannot become a copy: upgrade it")
 	case reply.Unfit != "":
 		return errors.New(reply.Unfit)
 	case reply.Load.Busy:

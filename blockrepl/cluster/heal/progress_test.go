@@ -1,0 +1,84 @@
+package heal
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// resync lets the resync of c advance for d, and returns the last decision.
+func (s *stage) resync(d time.Duration) (last Decision) {
+	s.view.Peers[1].State = health.Resync
+	for end := s.now + d; s.now < end; {
+		s.reply.Resyncs = &Resyncs{Work: int64(s.now)}
+		last = s.run(time.Second, time.Second)
+	}
+	return last
+}
+
+func (s *stage) reconnect(name string) {
+	s.links[id(name)] = LinkState{Session: s.links[id(name)].Session + 1}
+}
+
+func TestCatchUpIsProgressOnlyWhileTheLagShrinks(t *testing.T) {
+	for written, replaced := range map[record.Seq]bool{9: false, 10: true, 11: true} {
+		s := newStage(t)
+		c := &s.view.Peers[1]
+		c.State, s.view.Last = health.CatchUp, 1e6
+		var d Decision
+		for s.now < time.Hour {
+			s.view.Last, c.Durable, c.Applied = s.view.Last+written, c.Durable+10, c.Applied+10
+			s.now += time.Minute
+			d = s.run(0, 0)
+		}
+		if s.now += time.Minute; (s.run(0, 0).Action == Start) != replaced {
+			t.Errorf("%d records written for each 10 received: got %+v, want replaced = %v", written, d, replaced)
+		}
+	}
+}
+
+func TestStatusNamesAResyncThatOutlastsHealAfter(t *testing.T) {
+	s := newStage(t)
+	s.want(s.resync(59*time.Minute), Rest, 0)
+	s.resync(2 * time.Minute)
+	if m := s.h.led[s.ID()].status(); m == nil || m.State != client.MoveBlocked || !strings.Contains(m.Reason, "c is still catching up") || m.Next == "" {
+		t.Errorf("the status has %+v", m)
+	}
+}
+
+func TestStatusNamesASlowNewMember(t *testing.T) {
+	s := newStage(t)
+	s.view.Config.Move = roster.Move{From: id("b"), To: id("c"), Cause: roster.Balance}
+	if d := s.resync(slowAfter + time.Minute); d.Action != Continue || !strings.Contains(d.Why, "c has been copying for 11m") {
+		t.Errorf("got %+v", d)
+	}
+}
+
+func TestSteadyResyncIsSparedAfterEarlierReboots(t *testing.T) {
+	s := newStage(t)
+	for range relapsesMax {
+		s.resync(10 * time.Minute)
+		s.reconnect("c")
+	}
+	if d := s.resync(45 * time.Minute); d.Action == Start {
+		t.Errorf("a steady resync is given up: %+v", d)
+	}
+	s.reconnect("c") // so it is a crash loop after all, with long lives
+	s.want(s.resync(time.Minute), Start, 0)
+}
+
+func TestOlderWitnessIsNamedAsTheObstacleToASwap(t *testing.T) {
+	s := newStage(t)
+	s.run(0, 0)
+	s.reply = Reply{Unfit: "has a former copy"}
+	err := s.h.invite(context.Background(), s.h.led[s.ID()], roster.Move{From: id("c"), To: id("b"), Cause: roster.Heal}, 0)
+	if err == nil || !strings.Contains(err.Error(), "upgrade it") {
+		t.Errorf("got %v", err)
+	}
+}
