@@ -254,6 +254,10 @@ func (v *Volume) inDataDir() bool {
 	return filepath.Dir(v.opt.Image) == v.s.opt.imageDir()
 }
 
+func (v healVolume) Invite(ctx context.Context, id record.ServerID, role roster.Role) error {
+	return v.invite(ctx, id, role, false)
+}
+
 func (v healVolume) Move(ctx context.Context, m replica.Move) error {
 	_, err := v.ask(ctx, func(id uint64) replica.Event {
 		m.ID = id

@@ -257,7 +257,7 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 
 func (h lifecycleServer) ImageOf(path string) string {
 	for _, v := range h.s.all() {
-		if v.opt.Image == path && !v.witness {
+		if v.opt.Image == path && (!v.witness || v.inDataDir()) { // a witness may become a copy; a device may serve another volume until then
 			return v.Name()
 		}
 	}
@@ -431,8 +431,12 @@ func (s *Server) lastRoster(id record.VolumeID) *roster.Roster {
 }
 
 // Invite asks a peer to add this volume so that it can become a member. The peer drops the volume again if it
-// does not become one.
+// does not become one. A witness that is to hold data must be able to open an image.
 func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Role) error {
+	return v.invite(ctx, id, role, true)
+}
+
+func (v *Volume) invite(ctx context.Context, id record.ServerID, role roster.Role, byOperator bool) error {
 	view, err := v.ViewSoon(ctx)
 	if err != nil {
 		return err
@@ -440,6 +444,13 @@ func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Rol
 	e := lifecycleVolume{v}.Entry()
 	if v.inDataDir() {
 		e.Image = "" // after a rename, Image is a path in this server's data directory
+	}
+	if m, _ := view.Config.Member(id); m.Role == roster.Witness && role != roster.Witness {
+		sized := e
+		sized.Size = max(view.Size, view.Config.Size)
+		if err := v.s.lifecycle.CheckWitness(ctx, sized, id, byOperator); err != nil {
+			return err
+		}
 	}
 	return v.s.lifecycle.Invite(ctx, e, &view.Config.Roster, id, role)
 }

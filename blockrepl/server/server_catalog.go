@@ -74,6 +74,9 @@ func (s *Server) openCatalog() error {
 	if err := s.joinTables(list, living, len(damaged) > 0); err != nil {
 		return err
 	}
+	if err := s.separateWitnesses(list); err != nil {
+		return err
+	}
 	for i := range list {
 		if err := s.finishInterrupted(&list[i]); err != nil {
 			return fmt.Errorf("volume %s: %w", list[i].Name, err)

@@ -161,7 +161,8 @@ func soleBookmark(all *client.BookmarkList, from record.ServerID) *obstacle {
 	return nil
 }
 
-// invite reserves space on the move's new server, and has it add the volume. A server that fails to is avoided.
+// invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an
+// image. A server that fails to is avoided.
 func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, bytes int64) error {
 	r := &l.view.Config
 	from, _ := r.Member(m.From)
@@ -177,7 +178,7 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, bytes 
 		return errors.New(reply.Unfit)
 	case reply.Load.Busy:
 		return placement.ErrBusy
-	case !witness:
+	default:
 		adding, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
 		defer cancel()
 		if err = l.Invite(adding, m.To, from.Role); err != nil {

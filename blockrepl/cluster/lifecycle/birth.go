@@ -79,12 +79,12 @@ func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 }
 
 // mayAdd returns an error if the volume cannot be added. It picks another image path if a renamed volume
-// occupies the default one.
+// occupies the default one, even as a witness, which has no file there yet.
 func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
 		return err
 	}
-	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.IsThere(path) && l.holder(path) != "" {
+	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.holder(path) != "" {
 		e.Image = filepath.Base(e.Aside(path))
 	}
 	return l.Server.MayAdd(e, again)

@@ -30,6 +30,7 @@ const (
 	partAwait    = "await"    // answer when clients can use it
 	partWithdraw = "withdraw" // abort its creation, unless committed
 	partHas      = "has"      // is it there?
+	partImage    = "image"    // could the witness open an image?
 	partUnused   = "unused"   // refuse while clients are attached
 	partNotify   = "hear"     // it was removed, restored or renamed
 	partRename   = "rename"   // have all its servers rename it
@@ -50,8 +51,9 @@ type Answer struct {
 	Taken     bool           `json:"taken,omitempty"`   // another volume or command here has the name
 	Uses      []string       `json:"uses,omitempty"`    // old names
 	Entry     *datadir.Entry `json:"entry,omitempty"`
-	Stopped   bool           `json:"stopped,omitempty"` // the volume with the uuid is here, but does not run
-	Deleted   bool           `json:"deleted,omitempty"` // it was removed while this server was a member
+	Stopped   bool           `json:"stopped,omitempty"`  // the volume with the uuid is here, but does not run
+	Deleted   bool           `json:"deleted,omitempty"`  // it was removed while this server was a member
+	NoImage   string         `json:"no_image,omitempty"` // why the witness could not open one
 	Location  Location       `json:"location,omitzero"`
 }
 
@@ -113,6 +115,8 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 			own, ok = v.Entry(), true
 		}
 		a.Has, a.Entry = ok && !own.IsRemoved(), &own
+	case partImage:
+		a.NoImage, err = l.tryImage(ctx, e, q.Force)
 	case partUnused:
 		if v := l.Server.ByID(e.UUID); v != nil {
 			err = inUse(e.Name, v.Clients())

@@ -176,6 +176,32 @@ func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 	return err
 }
 
+// CheckWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
+// existing image, and may choose a witness that cannot be asked.
+func (l *Volumes) CheckWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
+	a, err := l.ask(ctx, id, Request{Do: partImage, Entry: e, Force: byOperator})
+	switch {
+	case a.NoImage != "":
+		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, a.NoImage)
+	case byOperator && !errors.Is(err, context.DeadlineExceeded):
+		return nil // it is down, runs an older version, or rejects the request on this link
+	}
+	return err
+}
+
+// tryImage is the witness's part in CheckWitness.
+func (l *Volumes) tryImage(ctx context.Context, e *datadir.Entry, overwrite bool) (why string, err error) {
+	done, err := l.lockNames(ctx, "~trial") // no volume has that name
+	if err != nil {
+		return "", err
+	}
+	defer done()
+	if err := l.Server.TryImage(e, overwrite); err != nil {
+		return err.Error(), nil
+	}
+	return "", nil
+}
+
 // asCreated returns the fields of a peer's entry that are valid on every server. It omits a table's image
 // path, which may hold something else on another host.
 func asCreated(e *datadir.Entry) datadir.Entry {

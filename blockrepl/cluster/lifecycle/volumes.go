@@ -51,6 +51,9 @@ type Server interface {
 	FreeSpace(e *datadir.Entry) (int64, error)
 	// ImageOf returns the name of the running volume whose image is at path, or "".
 	ImageOf(path string) string
+	// TryImage returns an error unless a witness could open an image of e's size. Without overwrite, the image
+	// must have no content. Calls do not overlap.
+	TryImage(e *datadir.Entry, overwrite bool) error
 	// Leads counts the volumes of which this server is master.
 	Leads() int
 

@@ -3,6 +3,7 @@ package bubble
 import (
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
 // One test for each obstacle that healing must get around or name. The oracle watches the deadline.
@@ -260,5 +262,30 @@ func TestDrainWaitsForAVolumeWhoseTableIsGone(t *testing.T) {
 		if r, err := a.process().srv.Healer().Moves(a.process().ctx, "a"); err != nil || len(r.Moves) != 1 || r.Moves[0].Volume != volumeName {
 			w.errorf("the drain waits for %+v, %v; want %s", r.Moves, err, volumeName)
 		}
+	})
+}
+
+// Bug: the witness stopped voting when it failed to open its image, which left the master without a majority.
+func TestWitnessThatCannotMakeAnImageStaysAWitness(t *testing.T) {
+	inFleetOfTwoSSDs(t, 3, func(f *fleet) {
+		b := f.host("b")
+		configure := f.change
+		f.change = func(m *machine, o *server.Options) {
+			if configure(m, o); m == b {
+				o.OpenImage = func(image.Options) (*image.Image, error) { return nil, syscall.EFBIG }
+			}
+		}
+		b.crash(100)
+		f.restart(b)
+		f.settle()
+		f.judged.Store(false) // the oracle takes b for fit
+		f.host("c").crash(100)
+		time.Sleep(fleetHealWithin)
+		view := f.lead("v")
+		if m, _ := view.Config.Member(b.id); m.Role != roster.Witness || view.Votes < view.Needed {
+			f.errorf("b has the role %v, and %d of %d needed votes answer", m.Role, view.Votes, view.Needed)
+		}
+		f.restart(f.host("c"))
+		f.settle()
 	})
 }

@@ -1,0 +1,98 @@
+package server
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// withWitness returns a cluster in which db has copies on a and b, and the witness c.
+func withWitness(t *testing.T, change func(*Options)) *cluster {
+	c := newCluster(t, 3, change)
+	c.start(0, 1, 2)
+	c.awaitHealthy(0, 1, 2)
+	if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}}); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestNewVolumeDoesNotShareTheImageOfARenamedWitness(t *testing.T) {
+	c := withWitness(t, nil)
+	if _, err := c.servers[0].RenameVolume(t.Context(), "db", "old"); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "c"}}); err != nil {
+		t.Fatal(err)
+	}
+	path := c.has(2, "db").opt.Image
+	if c.has(2, "old").opt.Image == path {
+		t.Errorf("both volumes have the image %s", path)
+	}
+
+	// The catalog of an earlier release may have them share it.
+	e, _ := c.servers[2].lifecycle.Entry(healVolume{c.has(2, "old")}.ID())
+	e.Image = filepath.Base(path)
+	if err := c.servers[2].lifecycle.Keep(e); err != nil {
+		t.Fatal(err)
+	}
+	c.stop(2, false)
+	c.start(2)
+	if db, old := c.has(2, "db").opt.Image, c.has(2, "old").opt.Image; db != path || old == path {
+		t.Errorf("after a restart db has the image %s, and old has %s; want %s for db alone", db, old, path)
+	}
+}
+
+func TestWitnessBecomesACopyOnlyIfItCanHaveAnImage(t *testing.T) {
+	var broken atomic.Bool
+	c := withWitness(t, func(o *Options) {
+		o.OpenImage = func(o image.Options) (*image.Image, error) {
+			if broken.Load() {
+				return nil, errors.New("file too large")
+			}
+			return image.Open(o)
+		}
+	})
+	db, path := c.has(0, "db"), datadir.ImageFile(c.options(2).DataDir, "db")
+	want := func(when, fromHeal, fromOperator string) {
+		t.Helper()
+		before, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*"))
+		for i, err := range []error{healVolume{db}.Invite(t.Context(), mustID("c"), roster.Copy), db.Invite(t.Context(), mustID("c"), roster.Copy)} {
+			if text := []string{fromHeal, fromOperator}[i]; (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {
+				t.Errorf("%s, invitation %d: got %v, want %q", when, i, err, text)
+			}
+		}
+		if after, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*")); !slices.Equal(before, after) {
+			t.Errorf("%s: the files were %v, and are %v", when, before, after)
+		}
+	}
+	want("in good order", "", "")
+	broken.Store(true)
+	want("no image can be made", "file too large", "file too large")
+	broken.Store(false)
+
+	for _, file := range []struct {
+		size                   int
+		fromHeal, fromOperator string
+	}{{0, "", ""}, {512, "512 bytes", "512 bytes"}, {1 << 20, "has content", ""}} {
+		if err := os.WriteFile(path, []byte(strings.Repeat("x", file.size)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		want("a file is in its place", file.fromHeal, file.fromOperator)
+	}
+	user, err := image.Open(image.Options{Path: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer user.Close()
+	want("the file is in use", "in use", "in use")
+}
