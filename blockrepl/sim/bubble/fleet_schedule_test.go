@@ -142,7 +142,7 @@ func (s *fleetSchedule) aggravate(lost *machine) {
 
 // disturbMove strikes in the middle of a move: the new member hangs or fills up, or it or the master loses power.
 func (s *fleetSchedule) disturbMove(lost *machine) {
-	name, move := s.nextMove(2 * fleetHealAfter)
+	name, move := s.nextMove(2*fleetHealAfter, peerTimeout/20)
 	if name == "" {
 		return
 	}
@@ -170,9 +170,9 @@ func (f *fleet) restart(m *machine) {
 }
 
 // nextMove waits for a move to start, and returns "" if none does in time.
-func (f *fleet) nextMove(within time.Duration) (volume string, move roster.Move) {
+func (f *fleet) nextMove(within, poll time.Duration) (volume string, move roster.Move) {
 	seen := len(f.eventsOf(client.EventMove))
-	for began := time.Now(); time.Since(began) < within; time.Sleep(peerTimeout / 20) {
+	for began := time.Now(); time.Since(began) < within; time.Sleep(poll) {
 		if list := f.eventsOf(client.EventMove); len(list) > seen {
 			e := list[seen]
 			return e.Volume, roster.Move{From: f.host(e.Args["from"]).id, To: f.host(e.Args["to"]).id}

@@ -39,7 +39,7 @@ func (f *fleet) awaitBlocked(name, reason string) {
 
 // holdMove waits for the next move, and keeps its new member from catching up until the network heals.
 func (f *fleet) holdMove(master string) {
-	name, move := f.nextMove(fleetSettleMax)
+	name, move := f.nextMove(fleetSettleMax, time.Millisecond) // a move may take only a few
 	if name == "" {
 		f.fatalf("no move has started")
 	}
