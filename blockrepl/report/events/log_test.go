@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,10 +20,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
-// fullFiles has no room while full is set, and hangs while hang is open.
+// fullFiles has no space while full is set, and hangs while hang is open.
 type fullFiles struct {
 	datadir.OSFiles
-	full *bool
+	full *atomic.Bool
 	hang chan struct{}
 }
 
@@ -30,7 +31,7 @@ func (f fullFiles) Create(path string) (datadir.File, error) {
 	if f.hang != nil {
 		<-f.hang
 	}
-	if *f.full {
+	if f.full.Load() {
 		return nil, errors.New("no space left on device")
 	}
 	return f.OSFiles.Create(path)
@@ -101,16 +102,18 @@ func TestEventsOutliveARestart(t *testing.T) {
 
 func TestFullDiskBlocksNothingAndIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, log, full := t.TempDir(), new(bytes.Buffer), true
-		l := open(dir, fullFiles{full: &full}, log)
+		dir, log, full := t.TempDir(), new(bytes.Buffer), new(atomic.Bool)
+		full.Store(true)
+		l := open(dir, fullFiles{full: full}, log)
 		for i := range 5 {
 			l.Add(client.StateChange{Kind: client.EventDiskFull, Text: fmt.Sprint(i)})
 			time.Sleep(time.Minute)
 		}
+		synctest.Wait()
 		if n := strings.Count(log.String(), "\n"); n != 1 {
 			t.Errorf("%d lines in the log, want one: %s", n, log)
 		}
-		full = false
+		full.Store(false)
 		time.Sleep(time.Minute)
 		again := open(dir, datadir.OSFiles{}, log)
 		defer again.Close()
@@ -123,8 +126,8 @@ func TestFullDiskBlocksNothingAndIsRetried(t *testing.T) {
 
 func TestHungDiskDoesNotBlockStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		full, hang := false, make(chan struct{})
-		l := open(t.TempDir(), fullFiles{full: &full, hang: hang}, new(bytes.Buffer))
+		hang := make(chan struct{})
+		l := open(t.TempDir(), fullFiles{full: new(atomic.Bool), hang: hang}, new(bytes.Buffer))
 		l.Add(client.StateChange{Text: "one"})
 		time.Sleep(time.Second)
 		began := time.Now()

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -17,7 +18,7 @@ import (
 func TestEveryNoteHasAKindOrIsExempt(t *testing.T) {
 	found := map[string]bool{}
 	var sources strings.Builder
-	for _, dir := range []string{"../../core/replica", "../../front/refill", "../../server"} {
+	for _, dir := range []string{"../../core/replica", "../../front/refill", "../../server", "../../cluster/archiver", "../../cluster/timeline"} {
 		paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)
@@ -55,8 +56,22 @@ func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *str
 	if err != nil {
 		t.Fatal(err)
 	}
-	named := map[string][]string{} // the values of constants and variables
-	ast.Inspect(f, func(n ast.Node) bool {
+	global := map[string][]string{}
+	for _, d := range f.Decls {
+		if _, isFunc := d.(*ast.FuncDecl); !isFunc {
+			collectValues(d, global, found)
+		}
+	}
+	for _, d := range f.Decls {
+		named := maps.Clone(global)
+		collectValues(d, named, found)
+		collectNotes(d, named, found, strings.Contains(string(source), "replica.Note{Text: "))
+	}
+}
+
+// collectValues adds the texts of a declaration's constants and variables to named.
+func collectValues(d ast.Decl, named map[string][]string, found map[string]bool) {
+	ast.Inspect(d, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.ValueSpec:
 			for i, name := range n.Names {
@@ -78,7 +93,11 @@ func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *str
 		}
 		return true
 	})
-	ast.Inspect(f, func(n ast.Node) bool {
+}
+
+// collectNotes adds the texts of a declaration's notes to found. With fields, every field Text counts.
+func collectNotes(d ast.Decl, named map[string][]string, found map[string]bool, fields bool) {
+	ast.Inspect(d, func(n ast.Node) bool {
 		var text ast.Expr
 		switch n := n.(type) {
 		case *ast.CallExpr:
@@ -86,7 +105,7 @@ func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *str
 				text = n.Args[0]
 			}
 		case *ast.KeyValueExpr:
-			if name, ok := n.Key.(*ast.Ident); ok && name.Name == "Text" && strings.Contains(string(source), "replica.Note{Text: ") {
+			if name, ok := n.Key.(*ast.Ident); ok && name.Name == "Text" && fields {
 				text = n.Value
 			}
 		}
