@@ -27,8 +27,8 @@ func restoreCommand() *cli.Command {
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
 
 It is refused once a client has written to the volume, if it is a clone, or while another restore
-fills it. To go back on a volume in use, see "blockrepl rollback"; to look at an old state, restore
-it under another name.
+fills it. To go back on a volume in use, see "blockrepl rollback"; to look at an old state,
+restore it under another name.
 
 The beginning of the volume is written last: after an interruption it does not look whole. Run
 the command again then.

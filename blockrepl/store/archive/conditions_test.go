@@ -48,7 +48,8 @@ func TestRejectedConditionIsRetriedByOneWrite(t *testing.T) {
 	if got := [3]bool{c.try(now), c.try(later), c.try(later)}; got != [3]bool{false, true, false} {
 		t.Errorf("tried at once, and twice after the pause: %v", got)
 	}
-	if c.learn(true, later); !c.try(later) || !c.try(later) {
+	c.learn(true, later)
+	if got := [2]bool{c.try(later), c.try(later)}; got != [2]bool{true, true} {
 		t.Error("a condition that works again is left out")
 	}
 }
