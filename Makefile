@@ -62,7 +62,7 @@ run: build
 ## Tests that lack root or a client are skipped and listed at the end; with CI=true they fail
 test: $(if $(CI),s3)
 	@.ci/deps install $(CLIENTS)
-	@.ci/test quick -short -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
+	@.ci/test quick -short -p 3 -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
 	echo 'These were the quick tests. All rounds, kernels and plugins: make test-all'; \
 	.ci/deps list $(CLIENTS) && exit $$status
 
