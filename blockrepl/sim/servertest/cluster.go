@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -152,6 +153,9 @@ func (c *Cluster) Start(which ...int) {
 		}
 		APIOf(s)
 		c.Servers[i] = s
+		if c.memory != nil {
+			synctest.Wait() // otherwise a command could find a link missing, or replaced by the peer's own dial
+		}
 	}
 }
 
