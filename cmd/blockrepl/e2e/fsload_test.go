@@ -28,7 +28,7 @@ const (
 	fsPace = 40 * time.Millisecond
 	// fsSteps show that a file system goes on.
 	fsSteps = 15
-	// fsRecovery bounds how long all loads may take to go on, and all volumes to be healthy, after a fault.
+	// fsRecovery bounds how long all loads may take to continue after a fault.
 	fsRecovery = 90 * time.Second
 )
 

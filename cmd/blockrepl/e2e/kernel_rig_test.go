@@ -101,7 +101,8 @@ func (r *rig) upset(u upset) {
 // awaitHealthy waits until every server calls every volume healthy.
 func (r *rig) awaitHealthy() {
 	r.t.Helper()
-	r.c.await(fsRecovery, "all volumes are healthy", func() (bool, string) {
+	const probationMax = 64 * 2 * time.Second // of a server that fails again and again, with the default peer_timeout
+	r.c.await(fsRecovery+probationMax, "all volumes are healthy", func() (bool, string) {
 		how := ""
 		for _, s := range r.c.servers {
 			st, err := s.status()
