@@ -25,7 +25,8 @@
 //	 6  reserve.go              d tests its disks and reserves space,
 //	    lifecycle/rejoin.go     and adds the volume, empty (Invite)
 //	 7  replica/move.go         a proposes a roster with d as a member without a vote
-//	 8  replica/join_resync.go  d joins, and gets the data by an ordinary resync, as after the loss of a disk
+//	 8  replica/join_resync.go  d joins, and gets the data by an ordinary resync, as after the loss of a disk:
+//	    resync/copying.go       d fetches the blocks from a
 //	 9  replica/readmit.go      d has caught up;
 //	    roster/move.go          further rosters remove c, and admit d to the in-sync set
 //	10  former.go               if c returns, it sets its copy aside for seven days
