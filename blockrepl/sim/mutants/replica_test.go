@@ -12,7 +12,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"commit before the epoch record", test("replica.TestScripts/rule06_begin"), edits{
 		{"if to < r.master.start || to <= r.commit {", "if to <= r.commit {"},
 	}},
-	{"count acknowledgements of an old epoch", model(1927), edits{
+	{"count acknowledgements of an old epoch", model(2463), edits{
 		{"p.ackEpoch, p.durable = record.Epoch{}, 0", "p.ackEpoch, p.durable = e, max(p.durable, first.Seq)"},
 	}},
 	{"keep a commit number that was given up", model(88), edits{
@@ -30,7 +30,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"redo past the commit number", model(0), edits{
 		{"r.commit, r.applied, r.applyTo = r.hard.Checkpoint,", "r.commit, r.applied, r.applyTo = r.last.Seq,"},
 	}},
-	{"end the redo at any commit number", model(2645), edits{
+	{"end the redo at any commit number", model(276), edits{
 		{"if !r.slave.joined || c < r.slave.epochStart {", "if !r.slave.joined {"},
 	}},
 	{"skip redo", model(0), edits{
@@ -105,7 +105,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"promote beside a master that another server hears", test("replica.TestScripts/split_voters"), edits{
 		{"leads := h.master != nil || c.Leads", "leads := h.master != nil"},
 	}},
-	{"promote a server that is not in sync", model(1005), edits{
+	{"promote a server that is not in sync", model(1017), edits{
 		{"case newer(st, &q.State) && !inSync(st, p.id):", "case false:"},
 		{"if errors.Is(err, roster.ErrNotInSync) {", "if false {"},
 		{"case !base.HasInSync(c.Self.ID):", "case false:"},
@@ -122,7 +122,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"break the vow of an orderly stop", test("TestReadsContinueAfterAGracefulStop"), edits{
 		{"case !c.Vow.IsZero() && c.Vow == base.Epoch:", "case false:"},
 	}},
-	{"begin without the longest tail", model(3206), edits{
+	{"begin without the longest tail", model(2938), edits{
 		{"if c.ownTail {", "if true {"},
 	}},
 	{"miss only what is longer", test("replica.TestScripts/loss_numbers"), edits{
@@ -196,7 +196,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	}},
 
 	// Servers whose past is lost, or another one.
-	{"believe another incarnation", model(3603), edits{
+	{"believe another incarnation", model(11604), edits{
 		{"func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {", "func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {\nreturn health.Reason{}"},
 		{"m.Incarnation == g.Incarnation &&", "(m.Incarnation == g.Incarnation || true) &&"},
 		{"ok && m.Incarnation != g.Incarnation {", "ok && m.Incarnation != g.Incarnation && false {"},
@@ -211,7 +211,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	}},
 
 	// Resyncs.
-	{"resync behind the journal's end", model(0), edits{
+	{"resync behind the journal's end", model(9), edits{
 		{"begin := r.applied", "begin := r.last.Seq"},
 		{"if !ok || base.Seq != r.tables.Applied.AsOf {", "if !ok {"},
 	}},
@@ -221,7 +221,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"end a resync before that is durable", test("TestEndOfAResyncIsAnnouncedOnlyWhenDurable"), edits{
 		{"return r.hard.Resync != nil || r.resync.saving", "return r.hard.Resync != nil"},
 	}},
-	{"copy on after a restart", model(1093), edits{
+	{"copy on after a restart", model(1134), edits{
 		{"m != nil && m.Target == 0 {\n\t\tagain", "false {\n\t\tagain"},
 	}},
 	{"drop a tail at a resync", model(30), edits{
@@ -236,7 +236,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"if g := p.greeting; g == nil || !g.UUID.IsZero() ||", "if p.greeting == nil { continue }\nif g := p.greeting; g == nil || !g.UUID.IsZero() ||"},
 		{"if r.candidate.alone {\n\t\t\tcontinue", "if r.candidate.alone || g == nil {\n\t\t\tcontinue"},
 	}},
-	{"create while an init fills an image", model(4226), edits{
+	{"create while an init fills an image", model(806), edits{
 		{`r.distrustReason, r.imageMismatch = r.cfg.Say(health.Fact(health.WhyInitWrites)), false`, ""},
 	}},
 	{"join while an init fills an image", model(120), edits{
