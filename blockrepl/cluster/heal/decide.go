@@ -286,9 +286,11 @@ func (f *Facts) stall(id record.ServerID) string {
 }
 
 // patience returns how long an absent member may make no progress. A new member on an avoided server gets the
-// maximum: there is no better one, and a short heal_after must not cancel a slow copy again and again.
+// maximum: there is no better one, and a short heal_after must not cancel a slow copy again and again. One that
+// is full, failed or away is not slow, and a better server may have become available.
 func (f *Facts) patience(m MemberCondition) time.Duration {
-	if m.Avoided || f.Roster.HealAfter == 0 {
+	maybeSlow := m.Trouble == "" || m.Trouble == Behind
+	if m.Avoided && maybeSlow || f.Roster.HealAfter == 0 {
 		return max(patienceMax, f.MinGrace)
 	}
 	return max(min(f.Roster.HealAfter, patienceMax), f.MinGrace)

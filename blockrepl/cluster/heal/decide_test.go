@@ -114,6 +114,7 @@ func TestDecide(t *testing.T) {
 		{"c away 2h, c heal d, d away 1h, d stalled 1m", "continue"},
 		{"v after 10s, c away 2h, c heal d, d hung 10s", "cancel: d has made no progress for 10s"},
 		{"v after 10s, c away 2h, c heal d, d hung 10s, d avoided", "continue"},
+		{"v after 10s, c away 2h, c heal d, d full 10s, d avoided", "cancel: d has had a full disk for 10s"},
 		{"c away 2h, c heal d, d full 10m", "cancel: d has had a full disk for 10m0s"},
 		{"c away 2h, c heal d, d draining", "cancel: d is being drained"},
 		{"c draining, c drain d, d synced, d away 1s", "cancel: d has been away for 1s"},
