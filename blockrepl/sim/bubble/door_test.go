@@ -151,7 +151,29 @@ type socket struct {
 	disk   *door.Disk
 	ctx    context.Context // ends when the door has closed the connection, or has seen that the client did
 	hangUp context.CancelCauseFunc
+
+	mu     sync.Mutex // guards closed, and so keeps flying from growing during drain
+	closed bool
 	flying sync.WaitGroup // requests
+}
+
+// admit counts a new request, unless the connection has ended.
+func (s *socket) admit() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || s.Gone() {
+		return false
+	}
+	s.flying.Add(1)
+	return true
+}
+
+// drain admits no more requests, and waits for the others.
+func (s *socket) drain() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.flying.Wait()
 }
 
 func (s *socket) Gone() bool      { return s.ctx.Err() != nil }
@@ -172,7 +194,7 @@ func (d *doorWorld) connect(m *machine, export client.ExportName, local bool) *s
 			d.tracef("%s opens at %s: %v", export, m.name, err)
 			if opened <- err == nil; err == nil {
 				<-s.ctx.Done()
-				s.flying.Wait()
+				s.drain()
 				s.disk.Close()
 			}
 		})
@@ -188,11 +210,10 @@ func (d *doorWorld) connect(m *machine, export client.ExportName, local bool) *s
 // that has ended gives nbd.ErrHang, which package nbd turns into a close without a reply.
 func (s *socket) send(write bool, at int, data []byte) <-chan error {
 	reply := make(chan error, 1)
-	if s.Gone() {
+	if !s.admit() {
 		reply <- nbd.ErrHang
 		return reply
 	}
-	s.flying.Add(1)
 	done := func(err error) {
 		defer s.flying.Done()
 		s.p.whenAwake(func() {

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -65,10 +66,13 @@ type machine struct {
 	steps []step   // number 1 is steps[0]
 	held  [][]byte // the volume's content after each number, 0 included
 
-	mem        *vfs.MemFS
+	mem     *vfs.MemFS
+	applied record.Seq
+
+	power      sync.Mutex // guards the fields below while the machine runs: the journal has goroutines of its own
+	dice       *rand.Rand // for what a power cut leaves
 	checkpoint record.Seq // fsynced in the image
-	applied    record.Seq
-	cut        int // calls until the power is cut; 0: it is not
+	cut        int        // calls until the power is cut; 0: it is not
 	after      *vfs.MemFS
 	from       record.Seq // checkpoint at the cut
 
@@ -164,14 +168,29 @@ func (m *machine) draw(n int) {
 
 // inject counts the calls that change the disk, and notes what a power cut would leave.
 func (m *machine) inject(op errorfs.Op) error {
+	m.power.Lock()
+	defer m.power.Unlock()
 	if op.Kind.ReadOrWrite() == errorfs.OpIsRead || m.cut == 0 {
 		return nil
 	}
 	if m.cut--; m.cut == 0 {
-		m.after = m.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: m.rng.IntN(101), RNG: m.rng})
+		m.after = m.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: m.dice.IntN(101), RNG: m.dice})
 		m.from = m.checkpoint
 	}
 	return nil
+}
+
+// cutAfter cuts the power after so many calls; 0 keeps it on.
+func (m *machine) cutAfter(calls int) {
+	m.power.Lock()
+	defer m.power.Unlock()
+	m.cut = calls
+}
+
+func (m *machine) powered() bool {
+	m.power.Lock()
+	defer m.power.Unlock()
+	return m.after == nil
 }
 
 func (m *machine) must(err error) {
@@ -184,6 +203,7 @@ func (m *machine) must(err error) {
 // boot starts on the disk as it is; cut is after how many of its calls the power goes.
 func (m *machine) boot(cut int) {
 	m.cut, m.after, m.applied = 0, nil, m.checkpoint
+	m.dice = rand.New(rand.NewPCG(m.rng.Uint64(), 0))
 	fs := errorfs.Wrap(m.mem, errorfs.InjectorFunc(m.inject))
 	var err error
 	m.j, err = journal.Open(journal.Options{Dir: "/journal", FS: fs, ReserveBytes: -1, MemTableBytes: 1 << 20, LargeBytes: 8 << 10})
@@ -211,7 +231,7 @@ func (m *machine) boot(cut int) {
 	l, err := log()
 	m.must(err)
 	m.must(m.past.Load(l, 0, ""))
-	m.cut = cut
+	m.cutAfter(cut)
 }
 
 // write has the records through seq durable in the volume's journal, as they are before they are applied.
@@ -239,7 +259,7 @@ func (m *machine) trim(upto record.Seq) {
 // run applies the rest of the history, as an applier does, until the power is cut.
 func (m *machine) run() {
 	var views []*View
-	for m.after == nil && int(m.applied) < len(m.steps) {
+	for m.powered() && int(m.applied) < len(m.steps) {
 		first := m.applied + 1
 		m.write(min(first+8, record.Seq(len(m.steps))))
 		var changes []image.Change
@@ -269,7 +289,9 @@ func (m *machine) run() {
 		if m.rng.IntN(5) == 0 {
 			at := m.applied
 			m.must(m.img.Sync())
+			m.power.Lock()
 			m.checkpoint = at
+			m.power.Unlock()
 			if m.rng.IntN(4) == 0 {
 				m.trim(at)
 			}
@@ -329,7 +351,7 @@ func (m *machine) crash() {
 }
 
 func (m *machine) off() {
-	m.cut = 0
+	m.cutAfter(0)
 	m.past.Close()
 	m.must(m.j.Close())
 	if m.after == nil {
