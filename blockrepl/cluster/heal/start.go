@@ -113,7 +113,7 @@ func (h *Healer) keepBookmarks(ctx context.Context, l *ledVolume) error {
 	ctx, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
 	defer cancel()
 	bookmarks, _ := l.AllBookmarks(ctx)
-	if heals && l.trouble == Behind {
+	if heals && (l.trouble == Behind || l.failures >= silentTries) {
 		bookmarks.Silent = nil // it hangs or crashes, and may never answer
 	}
 	sole := soleBookmark(&bookmarks, from)
