@@ -149,7 +149,9 @@ func (d *doorWorld) masterOf(c *doorClient) (master *machine) {
 }
 
 func (d *doorWorld) freeze(m *machine, wait time.Duration) {
-	if p := m.process(); p != nil && p.pause(wait) {
+	// The disk keeps working. If it hung while one volume holds the journal's lock, another would wait for that
+	// mutex, and virtual time would stop for good.
+	if p := m.process(); p != nil && p.pause(0) {
 		d.tracef("%s freezes for %v", m.name, wait)
 		d.after(wait, p.resume)
 	}
