@@ -94,6 +94,7 @@ func TestServerJoinsASingleServer(t *testing.T) {
 			"--peers", addrs[0], "--peer-timeout", "3s", "--volume", "vol0 size=1MiB", "--peer-tls-certificates", filepath.Join(pki, "server-a")}, io.Discard, io.Discard)
 	}()
 	defer func() { stop(); <-ended }()
+	awaitAdmin(t, admin)
 	runUntil(t, "healthy", "status", "--admin", admin)
 	etc := filepath.Join(dir, "etc")
 	do := func(want int, text string, args ...string) string {

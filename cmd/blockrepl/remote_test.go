@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -36,8 +37,26 @@ func commandServer(t *testing.T, pki, cluster string) string {
 			t.Errorf("serve: exit %d", code)
 		}
 	})
+	awaitAdmin(t, admin)
 	runUntil(t, "healthy", "status", "--admin", admin)
 	return peers
+}
+
+// awaitAdmin waits until a server in this process answers. A command must not start earlier: both would parse their
+// arguments at once, and package cli keeps its help flag in a global.
+func awaitAdmin(t *testing.T, admin string) {
+	t.Helper()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(cmdtest.Timeout); ; <-tick.C {
+		_, err := client.New(client.Addr(admin)).Volumes(t.Context())
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
 }
 
 func TestCommandsFromAnotherHost(t *testing.T) {
