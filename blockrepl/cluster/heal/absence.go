@@ -57,8 +57,10 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 		for j := range o.view.Peers {
 			p := &o.view.Peers[j]
 			a, was := h.absent[o.ID()][p.Server]
-			// A witness is back the moment it connects, so it must stay for a while to end its absence.
-			if !o.isAbsent(p) && !(was && p.Role == roster.Witness && p.For < stay) {
+			// A witness is back the moment it connects, even between two rounds, so it must stay for a while to end
+			// its absence.
+			unsettled := p.Role == roster.Witness && p.For < stay && (was || h.justReconnectedLocked(now, p.Server))
+			if !o.isAbsent(p) && !unsettled {
 				continue
 			}
 			if !was || p.Admissions > a.admissions { // it was in sync between two rounds
@@ -81,6 +83,12 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 		}
 		maps.DeleteFunc(h.absent, func(id record.VolumeID, _ map[record.ServerID]absence) bool { return !running[id] })
 	}
+}
+
+// justReconnectedLocked reports whether a server's link is new, and has replaced an earlier one.
+func (h *Healer) justReconnectedLocked(now time.Duration, id record.ServerID) bool {
+	p := h.peers[id]
+	return p != nil && p.lasted != 0 && now-p.since < h.PeerTimeout
 }
 
 // isAbsent reports whether a member is out of service. Only the master judges a copy by its link.

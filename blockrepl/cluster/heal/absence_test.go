@@ -212,3 +212,30 @@ func TestFirstArbiterWarmsUpFromItsStart(t *testing.T) {
 		}
 	}
 }
+
+// The master never sees this witness down, because it restarts between two rounds.
+func TestWitnessThatKeepsRestartingAtOnceIsReplaced(t *testing.T) {
+	for restarts, want := range map[int]Action{1: Rest, 400: Start} {
+		s := newStage(t)
+		r := &s.view.Config.Roster
+		for i := range r.Members {
+			if r.Members[i].ID == id("c") {
+				r.Members[i].Role = roster.Witness
+			}
+		}
+		c := &s.view.Peers[1]
+		*c = replica.PeerView{Server: id("c"), Role: roster.Witness, State: health.Live, For: time.Hour}
+		d := s.run(time.Minute, time.Second)
+		for life := range 400 {
+			if c.For += 10 * time.Second; life < restarts {
+				l := s.links[id("c")]
+				l.Session++
+				s.links[id("c")], c.For = l, 0
+			}
+			d = s.run(10*time.Second, 5*time.Second)
+		}
+		if d.Action != want {
+			t.Errorf("after %d restarts: %+v, want action %d", restarts, d, want)
+		}
+	}
+}
