@@ -68,7 +68,10 @@ func TestOnlySpareWithAHangingDiskIsNamed(t *testing.T) {
 func TestSpareThatFailsDuringAMoveIsReplaced(t *testing.T) {
 	for name, fail := range map[string]func(*fleet, *machine){
 		"hangs": func(f *fleet, m *machine) { f.hangDisk(m) },
-		"fills": func(f *fleet, m *machine) { f.fillDisk(m) },
+		"fills": func(f *fleet, m *machine) {
+			f.fillDisk(m)
+			time.Sleep(2 * peerTimeout) // it must notice that before the move can finish
+		},
 		"loops": func(f *fleet, m *machine) { f.crashLoop(m, 2*peerTimeout, peerTimeout/10) },
 	} {
 		t.Run(name, func(t *testing.T) {

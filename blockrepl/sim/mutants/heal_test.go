@@ -19,7 +19,7 @@ var healing = area{"blockrepl", []mutation{
 		{"p.since = min(p.since, now-d)", "_ = d"},
 	}},
 	{"end a witness's absence at once", test("TestMemberInACrashLoopIsReplaced/witness"), edits{
-		{"was && p.Role == roster.Witness &&", "false &&"},
+		{"p.Role == roster.Witness && p.For < stay &&", "false && p.For < stay &&"},
 	}},
 	{"miss a moment in sync", test("TestMomentInSyncEndsAnAbsence"), edits{
 		{"|| p.Admissions > a.admissions", ""},
