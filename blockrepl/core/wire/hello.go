@@ -12,10 +12,10 @@ import (
 )
 
 // The range of protocol versions that this program speaks. Version 4 adds Clients, with which the
-// sides of a split brain list their clients. A peer is never sent a message that its version
-// lacks (Type.Since).
+// sides of a split brain list their clients. Version 5 adds a volume's settings to the roster.
+// A peer is never sent a message that its version lacks (Type.Since).
 const (
-	Version       = 4
+	Version       = 5
 	OldestVersion = 3
 )
 
