@@ -115,6 +115,17 @@ type SetRequest struct {
 	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
 	Tags             *[]string `json:"tags,omitzero"`
 	Apart            *string   `json:"apart,omitempty"`
+	// The options of Settings. nil leaves one unchanged; a pointer to 0 or "" turns it off.
+	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"`
+	Bookmarks         *string `json:"bookmarks,omitempty"`
+}
+
+// Settings holds the options of a volume's periodic work.
+type Settings struct {
+	// ScrubEverySeconds is the time in which each copy reads all its data once; 0 is off. The default is 30 days.
+	ScrubEverySeconds int64 `json:"scrub_every_seconds"`
+	// Bookmarks is the schedule of bookmarks, such as "hourly:24,daily:7"; "" is off.
+	Bookmarks string `json:"bookmarks,omitempty"`
 }
 
 // SetReport holds the options now in force. If reading them timed out, the unchanged ones are zero.
@@ -125,6 +136,7 @@ type SetReport struct {
 	// HistorySeconds is set if history is enabled or was just changed.
 	HistorySeconds *int64     `json:"history_seconds,omitempty"`
 	Placement      *Placement `json:"placement,omitempty"` // nil if none of its options is set
+	Settings       *Settings  `json:"settings,omitempty"`  // nil if all have their defaults
 }
 
 // Set changes the options of a volume that exists.

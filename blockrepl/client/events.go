@@ -72,6 +72,9 @@ const (
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 
+	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks).
+	EventSettings EventKind = "settings"
+
 	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)
 	EventMove         EventKind = "move"          // a server began to replace a member (from, to, cause, reason)
 	EventMoveCanceled EventKind = "move-canceled" // the replacement was canceled (from, to, cause, reason)
@@ -87,6 +90,7 @@ var EventKinds = []EventKind{
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventRolledBack, EventBookmarkGone, EventArchiveGap,
+	EventSettings,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 }
 

@@ -101,6 +101,7 @@ type VolumeStatus struct {
 	Peers    []PeerStatus      `json:"peers"`
 
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
+	Settings  *Settings  `json:"settings,omitempty"`  // nil if all have their defaults
 	Move      *CopyMove  `json:"move,omitempty"`      // the replacement of a member that is due or under way
 }
 

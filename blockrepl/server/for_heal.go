@@ -76,6 +76,16 @@ func (s *Server) CheckPlacement(p roster.Placement, members []record.ServerID) e
 	return nil
 }
 
+// CheckSettings returns an error if one of the members could not keep the settings.
+func (s *Server) CheckSettings(settings roster.Settings, members []record.ServerID) error {
+	for _, id := range members {
+		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && settings != "" {
+			return fmt.Errorf("%w: server %s runs an older version, which has neither scrub_every nor bookmarks; upgrade it first", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}
+
 // healHost implements heal.Host.
 type healHost struct{ s *Server }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -34,6 +36,10 @@ configuration count only when a volume is created.
 
   history      for how long one can go back to any moment, such as 24h or 7d; off: not at all,
                and what was kept for it goes. See docs/bookmarks.md for what it costs
+  bookmarks    which bookmarks are taken by the clock, and how many of each are kept, such as
+               hourly:24,daily:7,weekly:4,monthly:12, or off
+  scrub_every  the time in which each copy reads and checks all its data, such as 7d, or off
+               (default: 30d)
 
   heal_after   how long a member may be away or out of sync before it is replaced, such as 1h,
                or off. See docs/fleet.md
@@ -48,6 +54,7 @@ EXAMPLES:
    blockrepl set vol0 on_degraded=majority
    blockrepl set vol0 keep=32GiB --admin 127.0.0.1:10821
    blockrepl set vol0 history=24h
+   blockrepl set vol0 bookmarks=hourly:24,daily:7,weekly:4
    blockrepl set vol0 heal_after=30m apart=zone
 
 EXIT STATUS:
@@ -57,7 +64,7 @@ EXIT STATUS:
 	}
 }
 
-var setKeys = []string{"on_degraded", "keep", "history", "heal_after", "tags", "apart"}
+var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "heal_after", "tags", "apart"}
 
 func set(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
@@ -82,6 +89,9 @@ func set(c *cli.Context) error {
 		}
 		if r.HistorySeconds != nil {
 			now = append(now, "history "+config.HistoryOf(*r.HistorySeconds).String())
+		}
+		if r.Settings != nil || request.ScrubEverySeconds != nil || request.Bookmarks != nil {
+			now = append(now, settingsText(r.Settings))
 		}
 		if r.Placement != nil || request.HealAfterSeconds != nil {
 			now = append(now, placementText(r.Placement))
@@ -125,6 +135,10 @@ func parseSet(words []string) (client.SetRequest, error) {
 			}
 			seconds := int64(time.Duration(h).Seconds())
 			q.HistorySeconds = &seconds
+		case "bookmarks", "scrub_every":
+			if err := setSetting(&q, key, value); err != nil {
+				return q, term.Usagef("set: %w", err)
+			}
 		case "heal_after", "tags", "apart":
 			if err := setPlacement(&q, key, value); err != nil {
 				return q, term.Usagef("set: %w", err)
@@ -134,6 +148,31 @@ func parseSet(words []string) (client.SetRequest, error) {
 		}
 	}
 	return q, nil
+}
+
+func setSetting(q *client.SetRequest, key, value string) error {
+	if key == "bookmarks" {
+		plan, err := schedule.Parse(value)
+		if value == "" {
+			err = errors.New("bookmarks: want a schedule such as hourly:24,daily:7, or off")
+		}
+		q.Bookmarks = new(plan.String())
+		return err
+	}
+	every, err := config.ParseDays(value)
+	if value == "off" {
+		every = 0
+	} else if err != nil || every < time.Second || every > 366*24*time.Hour {
+		return fmt.Errorf("scrub_every %q: want a time of at most 366d, such as 7d, or off", value)
+	}
+	q.ScrubEverySeconds = new(int64(every.Seconds()))
+	return nil
+}
+
+// settingsText formats a volume's settings. s may be nil.
+func settingsText(s *client.Settings) string {
+	s = cmp.Or(s, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
+	return "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String()
 }
 
 func setPlacement(q *client.SetRequest, key, value string) (err error) {

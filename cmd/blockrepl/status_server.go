@@ -65,6 +65,9 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	if v.Placement != nil {
 		line("  ", "placement: "+placementText(v.Placement), "")
 	}
+	if v.Settings != nil {
+		line("  ", "settings: "+settingsText(v.Settings), "")
+	}
 	if v.History != nil {
 		line("  ", "history: "+historyText(v.History), "")
 	}

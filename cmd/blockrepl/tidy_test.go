@@ -66,6 +66,7 @@ var layers = map[string][]string{
 	"deploy":                    {},
 
 	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
+	"blockrepl/core/schedule":             {},
 	"blockrepl/core/placement":            {},
 	"blockrepl/base/atomicfile":           {},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},

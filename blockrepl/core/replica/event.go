@@ -202,6 +202,7 @@ type SetOptions struct {
 	// The fields of roster.Placement; nil leaves one unchanged.
 	HealAfter   *time.Duration
 	Tags, Apart *string
+	Settings    roster.Settings // changes, for Settings.Apply
 }
 
 // Move starts replacing a member or, if Start is zero, cancels the replacement in progress.

@@ -30,6 +30,7 @@ func (r *Replica) setOptions(ev SetOptions) {
 	next.OnDegraded, next.Keep = cmp.Or(ev.OnDegraded, next.OnDegraded), cmp.Or(ev.Keep, next.Keep)
 	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
 	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
+	next.Settings = next.Settings.Apply(ev.Settings)
 	if next.Options == r.hard.State.Options && next.Placement == r.hard.State.Placement {
 		r.result(Result{ID: ev.ID})
 		return

@@ -27,6 +27,7 @@ type coder struct {
 	err error
 
 	version3 bool // encoding: omit the fields that version 4 added
+	version4 bool // encoding: omit the fields that version 5 added
 
 	// head is where the fields end and the records begin.
 	head int

@@ -62,7 +62,7 @@
 //	state    epoch, u64 number, list(life, enum role, flag votes) members,
 //	         list(life) in-sync, list(u64 id, life, epoch, u64 number) forks, epoch overruled,
 //	         enum on-degraded, size keep, uuid volume, text name, size,
-//	         u8 (1: shared; 2, since version 4: healing follows)
+//	         u8 (1: shared; 2, since version 4: healing follows; 4, since version 5: text settings follows)
 //	healing  i64 heal-after, text tags, text apart, server from, server to, enum cause,
 //	         list(server) evicted
 //	start    epoch, pos first, flag forced, flag loss               (34 bytes)

@@ -28,6 +28,8 @@ type filler struct {
 	n    func(name string, max int) int // of a list, or one of max choices
 	// version3 leaves the fields zero that version 4 added.
 	version3 bool
+	// version4 leaves the fields zero that version 5 added.
+	version4 bool
 }
 
 func (f *filler) message(t Type) Message {
@@ -58,6 +60,10 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 		return
 	case *roster.Healing:
 		if f.version3 {
+			return
+		}
+	case *roster.Settings:
+		if f.version3 || f.version4 {
 			return
 		}
 	case *Role:

@@ -44,18 +44,27 @@ func (s *State) fields(c *coder) {
 	if !s.Healing.IsZero() && !c.version3 {
 		bits |= stateHealing
 	}
-	if c.enum("shared", &bits, stateShared|stateHealing); !c.enc {
+	if s.Settings != "" && !c.version4 {
+		bits |= stateSettings
+	}
+	if c.enum("shared", &bits, stateShared|stateHealing|stateSettings); !c.enc {
 		s.Shared = bits&stateShared != 0
 	}
 	if bits&stateHealing != 0 {
 		healing(c, &s.Healing)
 	}
+	if bits&stateSettings != 0 {
+		if c.text("settings", (*string)(&s.Settings), roster.SettingsMax); s.Settings == "" {
+			c.fail("settings", "are announced but empty")
+		}
+	}
 }
 
 // The bits of the byte that is the flag "shared" in version 3.
 const (
-	stateShared  = 1
-	stateHealing = 2 // a roster.Healing follows
+	stateShared   = 1
+	stateHealing  = 2 // a roster.Healing follows
+	stateSettings = 4 // roster.Settings follow
 )
 
 func healing(c *coder, h *roster.Healing) {

@@ -54,5 +54,8 @@ const (
 // HealingSince is the first protocol version that carries roster.Healing.
 const HealingSince = 4
 
+// SettingsSince is the first protocol version that carries roster.Settings.
+const SettingsSince = 5
+
 // HolesSince is the first protocol version in which a HashQuery may ask for holes.
 const HolesSince = 4

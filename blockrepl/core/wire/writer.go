@@ -37,7 +37,7 @@ func (w *Writer) Add(tag uint64, m Message) error {
 	if data, ok := m.(*ExtentData); ok {
 		w.grow(HeaderSize + data.maxBytes()) // avoids repeated doubling
 	}
-	*c = coder{enc: true, version3: w.Version == 3, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
+	*c = coder{enc: true, version3: w.Version == 3, version4: w.Version == 3 || w.Version == 4, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
 	defer func() { clear(c.raws) }()
 	if err := c.encode(m); err != nil {
 		return err

@@ -133,6 +133,9 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 	if err := d.setPlacement(ctx, v, &change, &q); err != nil {
 		return out, err
 	}
+	if change.Settings, err = d.settingsChanges(ctx, v, &q); err != nil {
+		return out, err
+	}
 	if q.HistorySeconds == nil || change != (replica.SetOptions{}) {
 		if _, err = v.Command(ctx, func(id uint64) replica.Event {
 			change.ID = id
@@ -149,7 +152,7 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the view times out
 	if view, err := v.ViewSoon(ctx); err == nil {
 		out.OnDegraded, out.KeepBytes = view.Config.OnDegraded.String(), view.Config.Keep
-		out.Placement = placementOf(view.Config.Placement)
+		out.Placement, out.Settings = placementOf(view.Config.Placement), settingsOf(view.Config.Settings)
 	}
 	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {
 		if h := v.Timeline().History(); h != nil {

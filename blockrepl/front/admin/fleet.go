@@ -130,7 +130,8 @@ func (d *API) checkNewMember(ctx context.Context, v *server.Volume, id record.Se
 	if _, member := view.Config.Member(id); member || err != nil {
 		return err
 	}
-	return cmp.Or(d.checkNotDraining(id), d.server.CheckPlacement(view.Config.Placement, []record.ServerID{id}))
+	ids := []record.ServerID{id}
+	return cmp.Or(d.checkNotDraining(id), d.server.CheckPlacement(view.Config.Placement, ids), d.server.CheckSettings(view.Config.Settings, ids))
 }
 
 func (d *API) checkNotDraining(ids ...record.ServerID) error {

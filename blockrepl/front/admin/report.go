@@ -149,6 +149,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 		st.Resync = v.Resyncing()
 	}
 	st.Archive = v.Archived()
+	st.Settings = settingsOf(view.Config.Settings)
 	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
 	there := st
 	words := diagnose(&there, &here, &view, away)

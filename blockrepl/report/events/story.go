@@ -116,7 +116,11 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 			add(client.EventPlacement, false, "placement", fmt.Sprint(p), placementText(p),
 				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
 		}
-		if old.Options != st.Options {
+		if old.Settings != st.Settings {
+			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeyBookmarks)
+			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan)
+		}
+		if old.OnDegraded != st.OnDegraded || old.Keep != st.Keep {
 			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)
 			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, units.BytesInText(st.Keep)),
 				"on_degraded", policy, "keep_bytes", keep)
@@ -223,4 +227,12 @@ func placementText(p roster.Placement) string {
 		after = p.HealAfter.String()
 	}
 	return fmt.Sprintf("heal_after is %s, tags are %s, apart is %s", after, cmp.Or(p.Tags, "off"), cmp.Or(p.Apart, "off"))
+}
+
+func settingsText(s roster.Settings) string {
+	every := "off"
+	if s.ScrubEvery() != 0 {
+		every = s.ScrubEvery().String()
+	}
+	return fmt.Sprintf("scrub_every is %s, bookmarks are %s", every, cmp.Or(s.Get(roster.KeyBookmarks), "off"))
 }

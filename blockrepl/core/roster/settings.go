@@ -1,0 +1,61 @@
+package roster
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Settings holds the options of a volume that the roster only carries: no rule of this package depends on
+// them. It is a list of KEY=VALUE words, sorted by key and separated by spaces. A server keeps the keys that it
+// does not know, so a new key needs no new version of the wire or of the saved state.
+type Settings string
+
+// SettingsMax bounds the length of Settings, in bytes.
+const SettingsMax = 1024
+
+// The keys of Settings.
+const (
+	KeyScrubEvery = "scrub_every" // a time.Duration; 0s is off
+	KeyBookmarks  = "bookmarks"   // a schedule.Plan
+)
+
+// DefaultScrubEvery applies to a volume without the key scrub_every.
+const DefaultScrubEvery = 30 * 24 * time.Hour
+
+// Get returns the value of a key, or "".
+func (s Settings) Get(key string) string {
+	for word := range strings.FieldsSeq(string(s)) {
+		if value, ok := strings.CutPrefix(word, key+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// With sets a key to a value without spaces. The value "" is written too, and removes the key in Apply.
+func (s Settings) With(key, value string) Settings {
+	words := slices.DeleteFunc(strings.Fields(string(s)), func(word string) bool { return strings.HasPrefix(word, key+"=") })
+	words = append(words, key+"="+value)
+	slices.Sort(words)
+	return Settings(strings.Join(words, " "))
+}
+
+// Apply returns s with the keys of changes set, and without those whose value is "".
+func (s Settings) Apply(changes Settings) Settings {
+	for word := range strings.FieldsSeq(string(changes)) {
+		key, value, _ := strings.Cut(word, "=")
+		s = s.With(key, value)
+	}
+	words := slices.DeleteFunc(strings.Fields(string(s)), func(word string) bool { return strings.HasSuffix(word, "=") })
+	return Settings(strings.Join(words, " "))
+}
+
+// ScrubEvery returns the time in which each copy reads all its data once, or 0 if scrubbing is off.
+func (s Settings) ScrubEvery() time.Duration {
+	every, err := time.ParseDuration(s.Get(KeyScrubEvery))
+	if err != nil {
+		return DefaultScrubEvery
+	}
+	return every
+}

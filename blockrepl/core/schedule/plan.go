@@ -1,0 +1,82 @@
+// Package schedule decides when a volume's scheduled bookmarks are taken and removed. It is pure.
+package schedule
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Period is one kind of scheduled bookmark.
+type Period int
+
+// The periods, shortest first.
+const (
+	Hourly Period = iota
+	Daily
+	Weekly
+	Monthly
+	periods
+)
+
+var periodNames = [periods]string{"hourly", "daily", "weekly", "monthly"}
+
+func (p Period) String() string { return periodNames[p] }
+
+// shortest returns the least time between the starts of two periods.
+func (p Period) shortest() time.Duration {
+	const day = 24 * time.Hour
+	return [periods]time.Duration{time.Hour, day, 7 * day, 28 * day}[p]
+}
+
+// start returns the beginning of the period that contains t, in UTC. Weeks begin on Monday.
+func (p Period) start(t time.Time) time.Time {
+	t = t.UTC()
+	if p == Monthly {
+		return time.Date(t.Year(), t.Month(), 1, 0, 0, 0, 0, time.UTC)
+	}
+	return t.Truncate(p.shortest()) // the zero time is the midnight before a Monday
+}
+
+// Plan says how many bookmarks of each period are kept. The zero value takes none.
+type Plan [periods]int
+
+// KeptMax bounds the sum of a Plan, so that scheduled bookmarks leave space in a volume's list for others.
+const KeptMax = 500
+
+// Parse reads a plan such as "hourly:24,daily:7". "" and "off" are the zero plan.
+func Parse(text string) (Plan, error) {
+	var plan Plan
+	if text == "" || text == "off" {
+		return plan, nil
+	}
+	sum := 0
+	for word := range strings.SplitSeq(text, ",") {
+		name, count, _ := strings.Cut(word, ":")
+		p := slices.Index(periodNames[:], name)
+		n, err := strconv.Atoi(count)
+		switch {
+		case p < 0:
+			return Plan{}, fmt.Errorf("bookmarks %q: %q is no period; use hourly, daily, weekly or monthly, as in hourly:24,daily:7, or off", text, name)
+		case err != nil || n < 1 || n > KeptMax-sum:
+			return Plan{}, fmt.Errorf("bookmarks %q: each period needs the number to keep, as in %s:7; together at most %d", text, name, KeptMax)
+		case plan[p] != 0:
+			return Plan{}, fmt.Errorf("bookmarks %q: %s is given twice", text, name)
+		}
+		plan[p], sum = n, sum+n
+	}
+	return plan, nil
+}
+
+// String returns the text that Parse reads, or "" for the zero plan.
+func (plan Plan) String() string {
+	var words []string
+	for p, n := range plan {
+		if n > 0 {
+			words = append(words, fmt.Sprintf("%v:%d", Period(p), n))
+		}
+	}
+	return strings.Join(words, ",")
+}

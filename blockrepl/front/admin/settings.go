@@ -1,0 +1,65 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: set and volume create. Does: converts between the typed options of requests and reports, and
+// roster.Settings. Goes to: replica.SetOptions.
+
+// scrubEveryMin and scrubEveryMax bound scrub_every.
+const (
+	scrubEveryMin = time.Second
+	scrubEveryMax = 366 * 24 * time.Hour
+)
+
+// parseSettings validates the settings of a request, and returns them as changes for Settings.Apply.
+func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
+	if q.ScrubEverySeconds != nil {
+		seconds := *q.ScrubEverySeconds
+		if seconds != 0 && (seconds < int64(scrubEveryMin.Seconds()) || seconds > int64(scrubEveryMax.Seconds())) {
+			return "", fmt.Errorf("%w: scrub_every of %d seconds: want at most a year, or off", server.ErrBadRequest, seconds)
+		}
+		value := ""
+		if every := time.Duration(seconds) * time.Second; every != roster.DefaultScrubEvery {
+			value = every.String()
+		}
+		changes = changes.With(roster.KeyScrubEvery, value)
+	}
+	if q.Bookmarks != nil {
+		plan, err := schedule.Parse(*q.Bookmarks)
+		if err != nil {
+			return "", fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		changes = changes.With(roster.KeyBookmarks, plan.String())
+	}
+	return changes, nil
+}
+
+// settingsChanges is like parseSettings, and also checks that every member can keep the settings.
+func (d *API) settingsChanges(ctx context.Context, v *server.Volume, q *client.SetRequest) (roster.Settings, error) {
+	changes, err := parseSettings(q)
+	if err != nil || changes == "" {
+		return "", err
+	}
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return "", err
+	}
+	return changes, d.server.CheckSettings(view.Config.Settings.Apply(changes), view.Config.MemberIDs())
+}
+
+// settingsOf returns nil if all settings have their defaults.
+func settingsOf(s roster.Settings) *client.Settings {
+	if s == "" {
+		return nil
+	}
+	return &client.Settings{ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks)}
+}
