@@ -14,6 +14,8 @@ CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 
 PACKAGES    := $(CLIENTS) qemu-system-x86 perl kmod iproute2 iptables xz-utils chromium
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
+# servers of the campaign's fleet, with TLS and ten volumes each; a server takes 200 MiB of disk
+FLEET       ?= 100
 BUBBLETIME  ?= 1m
 CHAOSTIME   ?= 2m
 KERNEL      ?= new
@@ -89,6 +91,7 @@ campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestDoorsAndFences -doors 300
 	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestClonedWrites'
+	go run ./bench -fleet $(FLEET) -fleet-timeout 4s -out "$$(mktemp -d)"
 	$(MAKE) kernel
 	$(MAKE) chart
 

@@ -78,6 +78,17 @@ func (c cluster) configure(volumes ...volume) {
 	}
 }
 
+// useTLS gives each server a certificate for its links.
+func (c cluster) useTLS() {
+	pki := subdir(c[0].b.tmp) + "/pki"
+	for _, s := range c {
+		host, _, _ := strings.Cut(s.peer, ":")
+		s.b.exec(*binary, "cert", "--dir", pki, "--cluster", "bench", "--server", s.id+"="+host)
+		dir := pki + "/server-" + s.id
+		s.keys += fmt.Sprintf("\npeer_tls = {cert = %q, key = %q, ca = %q}", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
+	}
+}
+
 // up configures and starts all servers, and waits until the members are healthy.
 func (c cluster) up(volumes ...volume) {
 	c.configure(volumes...)

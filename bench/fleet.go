@@ -14,7 +14,7 @@ import (
 
 // The fleet run: many servers on this host with ten volumes for each, and a door without copies. It kills and
 // drains servers while fleet_check.go watches the promises. Each server takes 200 MiB of disk for its journal's
-// ballast. There is no TLS: 100 servers begin 10,000 handshakes at once, and on two cores those time out.
+// ballast.
 
 const (
 	fleetZones      = 5
@@ -49,6 +49,9 @@ func (b *bench) runFleet(size int) {
 		f.add(i)
 	}
 	defer f.servers.remove()
+	if *fleetTLS {
+		f.servers.useTLS()
+	}
 	f.servers.configure()
 	f.step("first start", f.servers.start)
 	f.create()

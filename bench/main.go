@@ -41,6 +41,7 @@ var (
 	binary       = flag.String("binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
 	profileDir   = flag.String("profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
 	fleetSize    = flag.Int("fleet", 0, "instead of the jobs, run `N` servers with ten times as many volumes, and kill and drain some")
+	fleetTLS     = flag.Bool("fleet-tls", true, "those servers use TLS between them")
 	fleetTimeout = flag.Duration("fleet-timeout", 2*time.Second, "peer_timeout of those servers")
 )
 

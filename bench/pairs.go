@@ -36,15 +36,11 @@ func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) 
 // door measures a client on the unix socket of a server without a copy, beside one connected to the master. The
 // servers speak TLS, so the cost includes encrypting the client's data.
 func (b *bench) door() {
-	c, pki, socket := b.newCluster(4), subdir(b.tmp)+"/pki", subdir(b.tmp)+"/door.sock"
+	c, socket := b.newCluster(4), subdir(b.tmp)+"/door.sock"
 	defer c.remove()
 	master, door := c[0], c[3]
 	door.guest, door.nbd = true, "unix:"+socket
-	for _, s := range c {
-		b.exec(*binary, "cert", "--dir", pki, "--cluster", "bench", "--server", s.id+"=127.0.0.1")
-		dir := pki + "/server-" + s.id
-		s.keys = fmt.Sprintf("peer_tls = {cert = %q, key = %q, ca = %q}", dir+"/server-cert.pem", dir+"/server-key.pem", dir+"/ca-cert.pem")
-	}
+	c.useTLS()
 	c.up(volume{})
 	b.preload(&peer{cluster: c[:3]}, master.uri())
 	for _, load := range []string{

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -115,15 +114,18 @@ func (e dialError) Error() string {
 
 // dial opens a link and blocks until it closes.
 func (ls *Links) dial(p *server) error {
-	ctx, cancel := context.WithTimeout(ls.ctx, dialTimeout)
 	addr := p.addr()
-	conn, err := ls.cfg.Net.Dial(ctx, addr)
-	cancel()
+	conn, endTurn, err := ls.connectInTurn(p, addr)
+	if errors.Is(err, errNeedless) {
+		return nil
+	}
 	if err != nil {
 		p.tried.Add(1)
 		return fmt.Errorf("dial server %s at %s: %w", p.id, addr, dialError{err})
 	}
 	l, err := ls.handshake(conn, p)
+	endTurn()
+	p.stalled.Store(timedOut(err))
 	if err != nil {
 		conn.Close()
 		p.tried.Add(1) // another server may have taken over the address

@@ -30,6 +30,11 @@ const (
 	// handshakesMax bounds concurrent incoming handshakes. Beyond it the oldest is closed. All peers
 	// of the largest cluster may dial a starting server at once.
 	handshakesMax = 320
+	// turnsMax bounds the handshakes that a server with more than unpacedPeers peers starts at once. Further dials
+	// wait. A handshake counts for at most turnLife, since its peer may be frozen.
+	turnsMax     = 4
+	unpacedPeers = 16
+	turnLife     = 2 * time.Second
 	// backoffMin and backoffMax bound the exponential backoff between dials. Jitter shortens each wait by up
 	// to half.
 	backoffMin = 50 * time.Millisecond

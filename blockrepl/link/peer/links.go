@@ -3,6 +3,7 @@
 //
 //	listen.go            the address for other servers
 //	dial.go, accept.go   open a link, from either side
+//	pace.go              the servers of a large cluster open a few links at a time
 //	handshake.go         both servers identify themselves; TLS
 //	tunnel.go            further connections to a peer, for the clients of a door
 //	server.go            peer state that outlasts a link
@@ -101,6 +102,8 @@ type Links struct {
 	seeking    bool                         // see Seek; guarded by configMu
 	handshakes handshakes
 	expired    loglimit.Lines // limits warnings about expired certificates, which anyone can present
+	// turns and stalledTurns pace the dials of a large cluster; see pace.go.
+	turns, stalledTurns turns
 	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
 	notifyMu sync.Mutex
 	ctx      context.Context // ends with Stop
@@ -115,6 +118,7 @@ func New(cfg Config) *Links {
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	ls.at = cfg.Listen
+	ls.turns, ls.stalledTurns = newTurns(), newTurns()
 	servers := map[record.ServerID]*server{}
 	for id, at := range byServer(cfg.Servers) {
 		if id != cfg.Self {

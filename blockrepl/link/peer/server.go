@@ -23,6 +23,8 @@ type server struct {
 	gone  context.Context          // ends when the peer leaves the cluster
 	leave context.CancelFunc
 
+	stalled atomic.Bool // the last handshake that this server started timed out
+
 	installing sync.Mutex // serializes replacing the link
 
 	swaps  loglimit.Lines // limits warnings about a changed data directory: duplicate ids may alternate

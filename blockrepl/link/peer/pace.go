@@ -1,0 +1,91 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"sync"
+	"time"
+)
+
+// When a large cluster starts, every server dials all others. If all those handshakes ran at once they would
+// time out together and be repeated, and no link would come up. So a server of a large cluster takes turns: it
+// starts a handshake when an earlier one has ended, at whatever rate the processors allow.
+
+// turns limits the concurrent handshakes that this server starts.
+type turns chan struct{}
+
+func newTurns() turns { return make(turns, turnsMax) }
+
+// try takes a turn if one is free.
+func (t turns) try() bool {
+	select {
+	case t <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+// wait takes a turn, unless ctx ends first.
+func (t turns) wait(ctx context.Context) bool {
+	select {
+	case t <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// hold keeps a turn until end is called, or for turnLife.
+func (t turns) hold() (end func()) {
+	free := sync.OnceFunc(func() { <-t })
+	timer := time.AfterFunc(turnLife, free)
+	return func() {
+		timer.Stop()
+		free()
+	}
+}
+
+// errNeedless means that the peer linked, or left, while this server waited for its turn.
+var errNeedless = errors.New("no dial is needed")
+
+// connectInTurn connects to p when it is this server's turn to start a handshake. The caller calls end after it.
+func (ls *Links) connectInTurn(p *server, addr string) (_ net.Conn, end func(), _ error) {
+	// Connecting comes first, so that hosts that are down take no turns.
+	conn, err := ls.connect(addr)
+	if err != nil || len(ls.others()) <= unpacedPeers {
+		return conn, func() {}, err
+	}
+	t := ls.turns
+	if p.stalled.Load() { // frozen peers wait only for each other
+		t = ls.stalledTurns
+	}
+	if t.try() {
+		return conn, t.hold(), nil
+	}
+	conn.Close() // the peer would give up on it
+	if !t.wait(ls.ctx) {
+		return nil, nil, errNeedless
+	}
+	end, err = t.hold(), errNeedless
+	if p.link.Load() == nil && p.gone.Err() == nil {
+		conn, err = ls.connect(addr)
+	}
+	if err != nil {
+		end()
+		return nil, nil, err
+	}
+	return conn, end, nil
+}
+
+func (ls *Links) connect(addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ls.ctx, dialTimeout)
+	defer cancel()
+	return ls.cfg.Net.Dial(ctx, addr)
+}
+
+func timedOut(err error) bool {
+	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
+}
