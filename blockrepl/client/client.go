@@ -60,6 +60,13 @@ func NewWithTransport(addr Addr, t http.RoundTripper) *Client {
 	return &Client{addr: addr, http: &http.Client{Transport: t}}
 }
 
+// ByID returns a copy of c with UUID set. The two share their connections.
+func (c *Client) ByID(uuid string) *Client {
+	by := *c
+	by.UUID = uuid
+	return &by
+}
+
 // Addr returns the server's address.
 func (c *Client) Addr() Addr { return c.addr }
 

@@ -78,7 +78,7 @@ func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text strin
 	if v, err = c.lookUp(ctx, s, id.volume); err != nil {
 		return nil, b, err
 	}
-	list, err := c.admin.Bookmarks(ctx, v.Name)
+	list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 	switch i := slices.IndexFunc(list.Bookmarks, id.matches); {
 	case err != nil:
 		return nil, b, rpcError(err, codes.Unavailable)

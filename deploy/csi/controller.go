@@ -64,7 +64,7 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 // DeleteVolume refuses while the volume has snapshots, since they would go with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
-		list, err := c.admin.Bookmarks(ctx, v.Name)
+		list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 		if err != nil {
 			return rpcError(err, codes.Unavailable)
 		}
@@ -74,7 +74,7 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 		if c.jobs.reads(v.UUID) {
 			return status.Errorf(codes.FailedPrecondition, "volume %s is being cloned", v.Name)
 		}
-		_, err = c.admin.Remove(ctx, v.Name, client.RemoveRequest{})
+		_, err = c.admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{})
 		return rpcError(err, codes.FailedPrecondition)
 	}))
 	if err == nil && c.purge {
@@ -107,7 +107,7 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, q *csi.Controll
 		if out.CapacityBytes, err = chooseSize(r, v.SizeBytes); err != nil {
 			return err
 		}
-		_, err = c.admin.Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: out.CapacityBytes})
+		_, err = c.admin.ByID(v.UUID).Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: out.CapacityBytes})
 		return rpcError(err, codes.Unavailable)
 	})
 }
@@ -118,7 +118,7 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.Controll
 		if err != nil || p.settings == (client.SetRequest{}) {
 			return err
 		}
-		_, err = c.admin.Set(ctx, v.Name, p.settings)
+		_, err = c.admin.ByID(v.UUID).Set(ctx, v.Name, p.settings)
 		return rpcError(err, codes.Unavailable)
 	})
 }

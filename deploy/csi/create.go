@@ -147,7 +147,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	}
 	source, at, err := c.sourceBookmark(ctx, s)
 	if partial != nil && (notFound(err) || err == nil && (partial.SizeBytes != at.SizeBytes || partial.Shared != c.shared)) {
-		if _, err := c.admin.Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
+		if _, err := c.admin.ByID(partial.UUID).Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
 			return nil, rpcError(err, codes.Unavailable)
 		}
 		partial = nil
@@ -165,7 +165,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 		}
 	}
 	q := client.CloneRequest{At: at.Name, To: c.name, HistorySeconds: cmp.Or(c.settings.HistorySeconds, new(int64))}
-	_, err = c.admin.Clone(ctx, source.Name, q, func(w client.WorkStatus) { c.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
+	_, err = c.admin.ByID(source.UUID).Clone(ctx, source.Name, q, func(w client.WorkStatus) { c.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
 	partial.Name = c.name
 	return partial, rpcError(err, codes.Unavailable)
 }
@@ -188,7 +188,7 @@ func (c *creation) sourceBookmark(ctx context.Context, s *clusterState) (*client
 func (c *creation) dropCloneBookmark(ctx context.Context, s *clusterState) {
 	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
 	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 && id != "" {
-		_, _ = c.admin.Bookmark(ctx, s.ClusterVolumes[i].Name, client.BookmarkRequest{Name: cloneBookmark(c.name), Remove: true})
+		_, _ = c.admin.ByID(s.ClusterVolumes[i].UUID).Bookmark(ctx, s.ClusterVolumes[i].Name, client.BookmarkRequest{Name: cloneBookmark(c.name), Remove: true})
 	}
 }
 
@@ -201,7 +201,7 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 	case v.SizeBytes > cmp.Or(r.GetLimitBytes(), sizeMax), v.SizeBytes < r.GetRequiredBytes() && !cloned:
 		return status.Errorf(codes.AlreadyExists, "volume %s exists with %d bytes", v.Name, v.SizeBytes)
 	case v.SizeBytes < r.GetRequiredBytes():
-		if _, err := c.admin.Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: c.size}); err != nil {
+		if _, err := c.admin.ByID(v.UUID).Resize(ctx, v.Name, client.ResizeRequest{SizeBytes: c.size}); err != nil {
 			return rpcError(err, codes.Unavailable)
 		}
 		v.SizeBytes = c.size
@@ -211,6 +211,6 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 		return nil
 	}
 	// A request that names the servers cannot carry these, and healing needs them.
-	_, err := c.admin.Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart})
+	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart})
 	return rpcError(err, codes.Unavailable)
 }

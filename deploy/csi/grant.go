@@ -142,16 +142,16 @@ func (c cluster) revoke(ctx context.Context, v *client.ClusterVolume, writer, no
 }
 
 func (c cluster) tokens(ctx context.Context, v *client.ClusterVolume, writer, node string) (tokens, error) {
-	o, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: owner(node)})
+	o, err := c.admin.ByID(v.UUID).Fence(ctx, v.Name, client.FenceRequest{Client: owner(node)})
 	if err != nil {
 		return tokens{}, rpcError(err, codes.Unavailable)
 	}
-	w, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: writer})
+	w, err := c.admin.ByID(v.UUID).Fence(ctx, v.Name, client.FenceRequest{Client: writer})
 	return tokens{writer: w.Token, owner: o.Token}, rpcError(err, codes.Unavailable)
 }
 
 func (c cluster) fence(ctx context.Context, v *client.ClusterVolume, name string, token uint64) error {
-	r, err := c.admin.Fence(ctx, v.Name, client.FenceRequest{Client: name, Token: token})
+	r, err := c.admin.ByID(v.UUID).Fence(ctx, v.Name, client.FenceRequest{Client: name, Token: token})
 	if err == nil && r.Token != token {
 		return status.Errorf(codes.Aborted, "another controller has changed the grant of volume %s", v.Name)
 	}

@@ -80,7 +80,7 @@ func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]
 	all.SetLimit(scanParallel)
 	for i := range volumes {
 		all.Go(func() error {
-			list, err := c.admin.Bookmarks(ctx, volumes[i].Name)
+			list, err := c.admin.ByID(volumes[i].UUID).Bookmarks(ctx, volumes[i].Name)
 			lists[i] = list.Bookmarks
 			return rpcError(err, codes.Unavailable)
 		})
@@ -93,13 +93,13 @@ func (c cluster) bookmark(ctx context.Context, v *client.ClusterVolume, q client
 	if b, ok, err := c.existing(ctx, v, q.Name); ok || err != nil {
 		return b, err
 	}
-	r, err := c.admin.Bookmark(ctx, v.Name, q)
+	r, err := c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, q)
 	return r.Bookmark, rpcError(err, codes.Unavailable)
 }
 
 // existing returns a volume's bookmark of a name. If there is none, it checks that one more displaces no other.
 func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name string) (_ client.Bookmark, ok bool, _ error) {
-	list, err := c.admin.Bookmarks(ctx, v.Name)
+	list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 	named := 0
 	for _, b := range list.Bookmarks {
 		if b.Name == name {
@@ -141,7 +141,7 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 			if err != nil {
 				return unlessGone(err)
 			}
-			_, err = c.admin.Bookmark(ctx, v.Name, client.BookmarkRequest{Name: b.Name, Remove: true})
+			_, err = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: b.Name, Remove: true})
 			return rpcError(err, codes.Unavailable)
 		})
 	}

@@ -155,7 +155,7 @@ sub run {
     return $report;
 }
 
-# Returns the storage's disks by name, each with its size and whether it is an unfinished clone.
+# Returns the storage's disks by name, each with its size, its UUIDs and whether it is an unfinished clone.
 sub disks {
     my ($scfg, $storeid, $pattern) = @_;
     my $prefix = prefix($scfg, $storeid);
@@ -163,7 +163,9 @@ sub disks {
     for my $v (@{ run($scfg, qw(volume list --name), $prefix . ($pattern // '') . '*')->{volumes} // [] }) {
         my ($name, undef, undef, $partial) = $v->{name} =~ /\A\Q$prefix\E($DISK)(\Q${\PARTIAL}\E)?\z/ or next;
         next if $partial && $disks{$name};
-        $disks{$name} = { size => 0 + checked('size', $v->{size_bytes}, '\d+'), partial => $partial };
+        my @uuids = $disks{$name} && !$disks{$name}{partial} ? @{ $disks{$name}{uuids} } : ();
+        push @uuids, checked('UUID', $v->{uuid}, '[0-9a-f-]+') if $v->{uuid};
+        $disks{$name} = { size => 0 + checked('size', $v->{size_bytes}, '\d+'), uuids => \@uuids, partial => $partial };
     }
     return \%disks;
 }
@@ -243,12 +245,16 @@ sub path {
     return wantarray ? ($path, owner($volname), 'images') : $path;
 }
 
+# QEMU reconnects for a day. With the UUID it never reaches another volume that has taken the name by then.
 sub qemu_blockdev_options {
     my ($class, $scfg, $storeid, $volname, $machine_version, $options) = @_;
+    my @uuids = @{ disk($scfg, $storeid, $volname)->{uuids} };
+    die "blockrepl: two volumes have the name " . volume($scfg, $storeid, $volname) . "; see: blockrepl status\n"
+        if @uuids > 1;
     return {
         driver => 'nbd',
         server => { type => 'unix', path => socket_path($scfg) },
-        export => export_name($scfg, $storeid, $volname, $options->{'snapshot-name'}) . '&reconnects',
+        export => export_name($scfg, $storeid, $volname, $options->{'snapshot-name'}) . join('&id=', '&reconnects', @uuids),
         'reconnect-delay' => RECONNECT_SECONDS,
     };
 }

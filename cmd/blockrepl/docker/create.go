@@ -114,12 +114,13 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 	if err := p.discard(ctx, draft); err != nil { // left by a crash
 		return err
 	}
-	if _, err := p.Admin.Create(ctx, draft, q); err != nil {
+	made, err := p.Admin.Create(ctx, draft, q)
+	if err != nil {
 		return err
 	}
-	err := p.format(ctx, draft, q.SizeBytes)
+	err = p.format(ctx, draft, q.SizeBytes)
 	if err == nil {
-		_, err = p.Admin.Rename(ctx, draft, client.RenameRequest{To: Prefix + name})
+		_, err = p.Admin.ByID(made.UUID).Rename(ctx, draft, client.RenameRequest{To: Prefix + name})
 	}
 	if err == nil {
 		p.Log.Info("volume created", "volume", Prefix+name, "size", units.Exact(q.SizeBytes))
@@ -137,8 +138,8 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 func (p *plugin) discard(ctx context.Context, draft string) error {
 	list, err := p.Admin.Volumes(ctx)
 	// A renamed volume answers to its old name for a while, so only the list is proof of a draft.
-	if err == nil && slices.ContainsFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == draft }) {
-		_, err = p.Admin.Remove(ctx, draft, client.RemoveRequest{Force: true})
+	if i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == draft }); err == nil && i >= 0 {
+		_, err = p.Admin.ByID(list.Volumes[i].UUID).Remove(ctx, draft, client.RemoveRequest{Force: true})
 	}
 	return err
 }

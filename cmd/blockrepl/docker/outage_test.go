@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -230,4 +231,46 @@ func TestUnmountSucceedsWhileAnotherRequestHangs(t *testing.T) {
 			t.Errorf("got %+v, %v after %v, want no users within Podman's five seconds", rec, err, time.Since(began))
 		}
 	})
+}
+
+func TestHostKeepsItsVolumeWhenAnotherHasTheSameName(t *testing.T) {
+	list := []client.VolumeLine{{Name: "docker.data", UUID: "other"}, {Name: "docker.data", UUID: "seen"}}
+	if v, err := named(list, "data", "seen"); v.UUID != "seen" {
+		t.Errorf("got %+v, %v, want the volume that the host has seen", v, err)
+	}
+	_, err := named(list, "data", "")
+	wantError(t, err, "two volumes have its name")
+}
+
+// meddler is a transport that calls before ahead of each request.
+type meddler struct {
+	http.Transport
+	before func(*http.Request)
+}
+
+func (m *meddler) RoundTrip(r *http.Request) (*http.Response, error) {
+	m.before(r)
+	return m.Transport.RoundTrip(r)
+}
+
+func TestRemoveSparesAVolumeThatTookTheNameMeanwhile(t *testing.T) {
+	direct := startServer(t)
+	other := newHost(t, direct)
+	newTarget(t, other, "data")
+	replace := sync.OnceFunc(func() {
+		must(t, removeData(t.Context(), other))
+		newTarget(t, other, "data")
+	})
+	o, m := direct, &meddler{before: func(r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/remove") {
+			replace()
+		}
+	}}
+	m.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", direct.Admin.Addr().Target())
+	}
+	o.Admin = client.NewWithTransport(direct.Admin.Addr(), m)
+	_ = removeData(t.Context(), newHost(t, o)) // its volume is gone either way
+	_, err := lookUp(t.Context(), direct.Admin, "data")
+	must(t, err)
 }

@@ -45,12 +45,28 @@ func volumes(ctx context.Context, admin *client.Client) ([]client.VolumeLine, er
 	return list.Volumes, err
 }
 
-// named returns the volume behind a Docker volume, or errNoVolume.
-func named(list []client.VolumeLine, name string) (client.VolumeLine, error) {
-	if i := slices.IndexFunc(list, func(v client.VolumeLine) bool { return v.Name == Prefix+name }); i >= 0 {
-		return list[i], nil
+// named returns the volume behind a Docker volume, or errNoVolume. Of several with that name it takes the one with
+// the uuid, which this host has seen before, and otherwise none.
+func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, error) {
+	found, twice := -1, false
+	for i, v := range list {
+		switch {
+		case v.Name != Prefix+name:
+		case uuid != "" && v.UUID == uuid:
+			return v, nil
+		case found < 0 || list[found].UUID == "": // a failed copy may not know its uuid
+			found = i
+		case v.UUID != "" && v.UUID != list[found].UUID:
+			twice = true
+		}
 	}
-	return client.VolumeLine{}, errNoVolume
+	switch {
+	case twice:
+		return client.VolumeLine{}, awayError{fmt.Errorf("two volumes have its name; see: blockrepl status %s", Prefix+name)}
+	case found < 0:
+		return client.VolumeLine{}, errNoVolume
+	}
+	return list[found], nil
 }
 
 // lookUp asks the servers that answer for a volume. Its errNoVolume does not prove that the volume is gone.
@@ -59,19 +75,21 @@ func lookUp(ctx context.Context, admin *client.Client, name string) (client.Volu
 	if err != nil {
 		return client.VolumeLine{}, err
 	}
-	return named(list, name)
+	return named(list, name, "")
 }
 
 // learn returns the volumes of the servers that answer, and remembers the plugin's.
 func (p *plugin) learn(ctx context.Context) ([]client.VolumeLine, error) {
 	list, err := volumes(ctx, p.Admin)
 	p.seen.change(func(uuids map[string]string) {
-		for _, v := range slices.Backward(list) { // of two namesakes the first wins, as in named
-			name, ok := strings.CutPrefix(v.Name, Prefix)
-			if !ok || checkName(name) != nil || strings.HasSuffix(name, client.PartialSuffix) {
-				continue
+		byName := map[string][]client.VolumeLine{}
+		for _, v := range list {
+			if name, ok := strings.CutPrefix(v.Name, Prefix); ok && checkName(name) == nil && !strings.HasSuffix(name, client.PartialSuffix) {
+				byName[name] = append(byName[name], v)
 			}
-			if uuids[name] == "" || v.State != client.StateFailed { // a failed copy may not know its uuid
+		}
+		for name, lines := range byName {
+			if v, err := named(lines, name, uuids[name]); uuids[name] == "" || err == nil && v.State != client.StateFailed {
 				uuids[name] = v.UUID
 			}
 		}
@@ -85,8 +103,9 @@ func (p *plugin) find(ctx context.Context, name string) (client.VolumeLine, erro
 	if err != nil {
 		return client.VolumeLine{}, err
 	}
-	v, err := named(list, name)
-	if uuid, ok := p.seen.uuid(name); ok && err != nil {
+	uuid, known := p.seen.uuid(name)
+	v, err := named(list, name, uuid)
+	if known && errors.Is(err, errNoVolume) {
 		err = p.whyMissing(ctx, list, name, uuid)
 	}
 	return v, err
@@ -171,7 +190,7 @@ func (p *plugin) survey(ctx context.Context) error {
 	var all errgroup.Group
 	all.SetLimit(surveyWidth)
 	for name, uuid := range p.seen.all() {
-		if _, err := named(list, name); err != nil {
+		if _, err := named(list, name, uuid); errors.Is(err, errNoVolume) {
 			all.Go(func() error { return p.whyMissing(ctx, list, name, uuid) })
 		}
 	}
@@ -279,7 +298,7 @@ func (p *plugin) remove(ctx context.Context, s *slot, name string) error {
 		return err
 	}
 	err = retryBriefly(ctx, func() (again bool, err error) {
-		_, err = p.Admin.Remove(ctx, v.Name, client.RemoveRequest{})
+		_, err = p.Admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{})
 		no, ok := errors.AsType[*client.CommandError](err)
 		return ok && no.Code == client.CodeRefused, err
 	})

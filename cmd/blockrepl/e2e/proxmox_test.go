@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,12 @@ func pveDisks(d, e *pveNode) {
 	disk := d.alloc(100, nil, 528) // an EFI disk, smaller than any volume
 	state := d.alloc(100, "vm-100-state-a", 2048)
 	wantSame(t, "disks on the other node", e.images(100), "br:vm-100-disk-0=1048576 br:vm-100-state-a=2097152")
+	seen, _ := adminOf(t, d.server).Volumes(t.Context())
+	if i := slices.IndexFunc(seen.Volumes, func(v client.VolumeLine) bool { return v.Name == "br."+disk }); i < 0 {
+		t.Errorf("got the volumes %+v, want the disk", seen)
+	} else if options := e.blockdev(disk)[3]; !strings.Contains(options, "id="+seen.Volumes[i].UUID) {
+		t.Errorf("got %s, want an export with the volume's uuid", options)
+	}
 	wantSame(t, "disks of another VM", e.images(10), "")
 	status, _ := e.try("status", storageID, e.scfg)
 	if len(status) != 4 || status[2] != float64(3<<20) || status[1].(float64) <= 0 {
