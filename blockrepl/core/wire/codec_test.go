@@ -37,7 +37,7 @@ func TestEveryMessageRoundTrips(t *testing.T) {
 
 func TestEveryTypeHasItsOwnMessage(t *testing.T) {
 	ts := allTypes()
-	if got, want := len(ts), int(TypeClients); got != want {
+	if got, want := len(ts), int(TypeScrub); got != want {
 		t.Errorf("%d types are known, want %d", got, want)
 	}
 	for _, typ := range ts {
@@ -234,4 +234,15 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("%+v: two encodings\n%x\n%x", m, b, again)
 		}
 	})
+}
+
+func TestChunkCarriesItsFlaw(t *testing.T) {
+	want := &ExtentData{Chunks: []Chunk{{Length: 1, Zero: true}, {Length: 2, Flaw: FlawLost}, {Length: 3, Flaw: FlawUnchecked}}}
+	b, err := Encode(nil, want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := Decode(TypeExtentData, b); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
+	}
 }

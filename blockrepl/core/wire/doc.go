@@ -100,7 +100,8 @@
 //	21 HashQuery      epoch, u64 id, size offset, size block, size length, list(u64) hashes;
 //	                  since version 4, block 0 without hashes asks for the holes
 //	22 ExtentData     epoch, u64 id, size offset, size length, u64 applied,
-//	                  list(size offset, size length, flag zero, enum codec, blob data) chunks
+//	                  list(size offset, size length, flag zero, enum codec, blob data) chunks;
+//	                  since version 5, zero also carries twice the flaw (1: lost, 2: unchecked)
 //	23 Leaving        text reason, flag failed, flag restart, epoch vow
 //	24 Fetch          u64 seq
 //	25 Fetched        u64 seq, u32 count; records
@@ -112,6 +113,7 @@
 //	31 Ask            u64 id, text method, text path, blob body
 //	32 Answer         u64 id, u16 status, blob body
 //	33 Clients        blob table
+//	34 Scrub          u64 id, flag reply, blob body
 //
 // Annotated examples of every frame are in testdata.
 package wire

@@ -66,6 +66,8 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 		if f.version3 || f.version4 {
 			return
 		}
+	case *Flaw:
+		return // it shares a byte with Zero; see TestChunkCarriesItsFlaw
 	case *Role:
 		*p = Role(f.n(name, int(RoleFailed)+1))
 		return

@@ -253,7 +253,13 @@ func (m *HashQuery) fields(c *coder) {
 func (k *Chunk) fields(c *coder) {
 	c.size("chunk offset", &k.Offset)
 	c.size("chunk length", &k.Length)
-	c.flag("zero", &k.Zero)
+	kind := 2 * uint8(k.Flaw)
+	if k.Zero {
+		kind++
+	}
+	if c.enum("zero", &kind, 2*uint8(FlawUnchecked)+1); !c.enc {
+		k.Zero, k.Flaw = kind%2 == 1, Flaw(kind/2)
+	}
 	c.enum("codec", (*uint8)(&k.Codec), uint8(record.CodecZstd))
 	c.part("data", &k.Data)
 }
@@ -328,3 +334,9 @@ func (m *Answer) fields(c *coder) {
 }
 
 func (m *Clients) fields(c *coder) { c.blob("table", &m.Table) }
+
+func (m *Scrub) fields(c *coder) {
+	c.u64("id", &m.ID)
+	c.flag("reply", &m.Reply)
+	c.blob("body", &m.Body)
+}

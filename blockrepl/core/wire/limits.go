@@ -59,3 +59,6 @@ const SettingsSince = 5
 
 // HolesSince is the first protocol version in which a HashQuery may ask for holes.
 const HolesSince = 4
+
+// SumsSince is the first protocol version with Scrub and Chunk.Flaw.
+const SumsSince = 5

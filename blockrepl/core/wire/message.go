@@ -80,6 +80,8 @@ func newMessage(t Type) coded {
 		return new(Answer)
 	case TypeClients:
 		return new(Clients)
+	case TypeScrub:
+		return new(Scrub)
 	}
 	return nil
 }

@@ -278,7 +278,18 @@ type Chunk struct {
 	Zero   bool         // reads as zeroes; Data is empty
 	Codec  record.Codec // of Data
 	Data   []byte
+	// Flaw makes the chunk a remark on an extent instead of its content. Such chunks come last.
+	Flaw Flaw
 }
+
+// Flaw is the reason why the source of a resync cannot vouch for an extent.
+type Flaw uint8
+
+// The flaws. Zero means none.
+const (
+	FlawLost      Flaw = 1 // no copy has the content
+	FlawUnchecked Flaw = 2 // the content has no sums, or the copies disagree on it
+)
 
 // ExtentData answers HashQuery with the extents that differ. Each byte is at least as new as the query, and
 // none is newer than record Applied.
@@ -373,4 +384,12 @@ type Answer struct {
 // Clients lists the writers on the sender's side of a split brain, so that the other side can reject them.
 type Clients struct {
 	Table []byte // as in Join
+}
+
+// Scrub is a request of package scrub to another copy, or the reply to the request with the same ID. Unlike Ask it
+// travels on every link, because a repair must not depend on TLS.
+type Scrub struct {
+	ID    uint64
+	Reply bool
+	Body  []byte // JSON
 }

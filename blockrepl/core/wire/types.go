@@ -38,6 +38,7 @@ const (
 	TypeAsk           Type = 31
 	TypeAnswer        Type = 32
 	TypeClients       Type = 33
+	TypeScrub         Type = 34
 )
 
 func (*Greeting) messageType() Type      { return TypeGreeting }
@@ -73,10 +74,14 @@ func (*Idle) messageType() Type          { return TypeIdle }
 func (*Ask) messageType() Type           { return TypeAsk }
 func (*Answer) messageType() Type        { return TypeAnswer }
 func (*Clients) messageType() Type       { return TypeClients }
+func (*Scrub) messageType() Type         { return TypeScrub }
 
 // Since returns the first protocol version with this message. An older server would treat it as corruption.
 func (t Type) Since() uint16 {
-	if t >= TypeClients {
+	switch {
+	case t >= TypeScrub:
+		return SumsSince
+	case t >= TypeClients:
 		return 4
 	}
 	return OldestVersion

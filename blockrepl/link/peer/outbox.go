@@ -85,6 +85,8 @@ func messageBytes(msg wire.Message) int64 {
 		}
 	case *wire.HashQuery:
 		n += int64(8 * len(m.Hashes))
+	case *wire.Scrub:
+		n += int64(len(m.Body))
 	case *wire.Ask:
 		n += int64(len(m.Body))
 	case *wire.Answer:
