@@ -14,6 +14,8 @@ type GroupBookmarkRequest struct {
 	Name    string   `json:"name"`
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
+	// Hold makes the bookmarks Held.
+	Hold bool `json:"hold,omitempty"`
 	// Remove removes the bookmark from the volumes that have it. The code is CodeNotFound if none has.
 	Remove bool `json:"remove,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing

@@ -25,6 +25,8 @@ type Bookmark struct {
 	Servers []string `json:"servers"`
 	// Automatic is set if the bookmark was taken for the volume's history, not by an operator.
 	Automatic bool `json:"automatic,omitempty"`
+	// Held is set if the bookmark is never dropped for space. A server counts as full instead.
+	Held bool `json:"held,omitempty"`
 	// BackTo is the target number of a rollback that started at this bookmark; 0 once it has finished.
 	BackTo uint64 `json:"back_to,omitempty"`
 }
@@ -41,6 +43,10 @@ type BookmarkRequest struct {
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
 	Remove      bool  `json:"remove,omitempty"` // remove the bookmark instead of taking it
+	// Hold makes the bookmark Held. With Existing, no bookmark is taken: that of this name is held, or released
+	// if Hold is false. Servers of 0.2.0 reject both.
+	Hold     bool `json:"hold,omitempty"`
+	Existing bool `json:"existing,omitempty"`
 	// DryRun runs the checks and changes nothing. Older servers reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }

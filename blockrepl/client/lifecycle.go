@@ -32,6 +32,8 @@ type CreateRequest struct {
 	Apart  string   `json:"apart,omitempty"`
 	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
+	// Bookmarks is as in Settings.
+	Bookmarks string `json:"bookmarks,omitempty"`
 	// DryRun runs the checks and changes nothing. Older servers reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }

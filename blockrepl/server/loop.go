@@ -287,6 +287,7 @@ func (v *Volume) follow(s *saved.Store) {
 	if s.Hard != nil {
 		v.published.epochs.Store(&s.Hard.Epochs)
 		v.timeline.NoteInSync(s.Hard.State.InSync)
+		v.timeline.NoteSettings(s.Hard.State.Settings)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
 		v.archiver.CancelTrim()

@@ -151,6 +151,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
 	v.timeline = v.newTimeline()
+	v.timeline.NoteSettings(saved.Hard.State.Settings)
 	epochs := slices.Clone(saved.Hard.Epochs)
 	v.published.epochs.Store(&epochs)
 	v.archiver = v.newArchiver()

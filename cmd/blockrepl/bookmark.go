@@ -23,7 +23,7 @@ func bookmarkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "bookmark",
 		Usage:     "name the present state of a volume, to look back at it",
-		UsageText: "blockrepl bookmark VOLUME… NAME [--keep TIME] | list VOLUME [--all] | remove VOLUME… NAME [options]",
+		UsageText: "blockrepl bookmark VOLUME… NAME | list VOLUME | remove VOLUME… NAME | hold|release VOLUME NAME",
 		Description: `Names what VOLUME holds now. Clients go on writing; every server that holds a copy takes the
 bookmark at the same moment. From then on the servers keep what is overwritten.
 
@@ -35,14 +35,18 @@ To look at the volume as it was while it stays in use, on a client:
    mount DEVICE /mnt
 
 "blockrepl set VOLUME history=24h" has the servers take bookmarks by themselves. The list has
-one line of these for each server; --all names them.
+one line of these for each server; --all names them. For named bookmarks by the clock, use
+"blockrepl set VOLUME bookmarks=hourly:24,daily:7".
 
-Old contents take room beside the journal. A bookmark goes when its --keep is over, such as
-12h or 7d, or earlier, the oldest first, where the disk gets full: no client waits for it.
+Old contents take space beside the journal. A bookmark goes when its --keep is over, such as
+12h or 7d. A server whose disk fills up drops history first, and named bookmarks last. It never
+drops a held one, and counts as full instead. Snapshots of Kubernetes and Proxmox are always held.
 
 EXAMPLES:
    blockrepl bookmark vol0 before-upgrade
    blockrepl bookmark vol0 monday --keep 7d
+   blockrepl bookmark vol0 year-end --hold
+   blockrepl bookmark hold vol0 monday
    blockrepl bookmark db-data db-log nightly
    blockrepl bookmark list vol0
    blockrepl bookmark remove vol0 before-upgrade
@@ -52,6 +56,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "keep", Usage: "remove it after `TIME`, such as 12h or 7d; without it, it stays until it is removed"},
+			&cli.BoolFlag{Name: "hold", Usage: "never drop it to free space"},
 			dryRunFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"},
 		),
@@ -63,6 +68,14 @@ EXIT STATUS:
 			switch c.Args().First() {
 			case "list":
 				return bookmarkList(c, a)
+			case "hold", "release":
+				if isVolume(c.Context, a, c.Args().First()) {
+					break
+				}
+				if err := term.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
+					return err
+				}
+				return changeBookmark(c, a, c.Args().Slice()[1:2], client.BookmarkRequest{Name: c.Args().Get(2), Existing: true, Hold: c.Args().First() == "hold"})
 			case "remove":
 				if c.NArg() == 2 && isVolume(c.Context, a, "remove") {
 					break
@@ -90,7 +103,7 @@ func takeBookmark(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds())})
+	return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
 }
 
 func splitLast(words []string) (rest []string, last string) {
@@ -100,12 +113,15 @@ func splitLast(words []string) (rest []string, last string) {
 func changeBookmark(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
 	q.DryRun = c.Bool("dry-run")
 	if len(volumes) > 1 {
-		return changeGroup(c, a, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, DryRun: q.DryRun})
+		return changeGroup(c, a, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold, DryRun: q.DryRun})
 	}
 	volume := volumes[0]
 	var r client.BookmarkReport
 	return command(c, a.Bookmark, volume, q, &r, func(w io.Writer) {
 		switch {
+		case q.Existing:
+			verb := map[bool]string{true: "would be", false: "is"}[q.DryRun]
+			fmt.Fprintf(w, "bookmark %s of %s %s %s\n", q.Name, volume, verb, map[bool]string{true: "held", false: "released"}[q.Hold])
 		case q.DryRun && q.Remove:
 			fmt.Fprintf(w, "bookmark %s of %s would be removed\n", q.Name, volume)
 		case q.DryRun:
@@ -177,6 +193,9 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 		kept := "until it is removed"
 		if b.LeftSeconds > 0 {
 			kept = "for " + term.Retention(b.LeftSeconds)
+		}
+		if b.Held {
+			kept += ", held"
 		}
 		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
 	}

@@ -40,7 +40,7 @@ var layers = map[string][]string{
 	"blockrepl/base/pending":    {},
 	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire"},
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/base/units"},
+	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units"},
 	"blockrepl/base/units":      {},
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":                 {},                                    // only the map of the floors

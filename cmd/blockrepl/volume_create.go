@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -51,6 +52,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "on-degraded", Usage: "what happens when a server is silent: `POLICY` suspend, continue or majority (default: majority where three servers vote, else suspend)"},
 			&cli.StringFlag{Name: "keep", Usage: "keep records for servers that are away up to `SIZE` (default: 4GiB)"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
+			&cli.StringFlag{Name: "bookmarks", Usage: "take and keep bookmarks by `SCHEDULE`, such as hourly:24,daily:7 (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
 			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory, or in each server's thin pool)"},
 			dryRunFlag(),
@@ -81,7 +83,8 @@ func volumeCreate(c *cli.Context) error {
 	if text := c.String("history"); err == nil && text != "" {
 		v.History, err = config.ParseHistory(text)
 	}
-	if err == nil && v.Image != "" && !filepath.IsAbs(v.Image) {
+	plan, badPlan := schedule.Parse(c.String("bookmarks"))
+	if err = cmp.Or(err, badPlan); err == nil && v.Image != "" && !filepath.IsAbs(v.Image) {
 		err = fmt.Errorf("image %q: want an absolute path", v.Image)
 	}
 	if err != nil {
@@ -95,6 +98,7 @@ func volumeCreate(c *cli.Context) error {
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async")),
 		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
 	}
+	q.Bookmarks = plan.String()
 	if err := placementFlags(c, &q); err != nil {
 		return term.Usagef("volume create: %w", err)
 	}

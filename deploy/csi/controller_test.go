@@ -130,7 +130,7 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	rand.Read(data)
 	r.write(source, data)
 	want := claim{name: "Copy of the source", mib: 32, clone: source.VolumeId, zone: "b", fs: raw, mode: many,
-		parameters: map[string]string{"copies": "2", "tags": "ssd", "apart": "zone", "history": "1h"}}
+		parameters: map[string]string{"copies": "2", "tags": "ssd", "apart": "zone", "history": "1h", "bookmarks": "daily:7"}}
 	impatient := func() { // the driver answers before the work is done
 		ctx, cancel := context.WithTimeout(t.Context(), answerEarly)
 		defer cancel()
@@ -164,7 +164,8 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	r.wantBookmarks(source, 0)
 	st := r.status(clone.name)
 	if p := st.Placement; clone.CapacityBytes != 32*mib || st.SizeBytes != 32*mib || !st.Shared || st.Master != "b" || len(st.InSync) != 2 || st.History == nil ||
-		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 {
+		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 ||
+		st.Settings == nil || st.Settings.Bookmarks != "daily:7" {
 		t.Errorf("the clone does not follow its request: %+v, %+v", st, p)
 	}
 }

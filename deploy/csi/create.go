@@ -207,10 +207,10 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 		v.SizeBytes = c.size
 	}
 	c.dropCloneBookmark(ctx, s)
-	if len(c.tags()) == 0 && c.apart() == "" {
+	if len(c.tags()) == 0 && c.apart() == "" && c.settings.Bookmarks == nil {
 		return nil
 	}
-	// A request that names the servers cannot carry these, and healing needs them.
-	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart})
+	// A request that names the servers cannot carry tags and apart, which healing needs. A clone has no schedule.
+	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart, Bookmarks: c.settings.Bookmarks})
 	return rpcError(err, codes.Unavailable)
 }

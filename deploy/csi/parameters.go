@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -85,9 +86,13 @@ func (p *parameters) set(key, value string) (err error) {
 		p.settings.HealAfterSeconds, err = parseSeconds(value)
 	case "history":
 		p.settings.HistorySeconds, err = parseSeconds(value)
+	case "bookmarks":
+		var plan schedule.Plan
+		plan, err = schedule.Parse(value)
+		p.settings.Bookmarks = new(plan.String())
 	default:
 		if !strings.HasPrefix(key, kubernetesPrefix) {
-			return errors.New("unknown; want copies, tags, apart, heal_after, history or encryption")
+			return errors.New("unknown; want copies, tags, apart, heal_after, history, bookmarks or encryption")
 		}
 	}
 	return err

@@ -67,6 +67,7 @@ my %PROPERTIES = (
     'blockrepl-tags' => ['\w[\w.,-]*', 'New disks go only to servers with all these tags.'],
     'blockrepl-apart' => ['\w[\w.-]*', 'No two copies of a new disk share this label, such as zone.'],
     'blockrepl-history' => ['\d\w*', 'New disks keep every moment of this time, such as 24h.'],
+    'blockrepl-bookmarks' => ['[a-z]+:\d+(?:,[a-z]+:\d+)*', 'New disks get bookmarks by this schedule, such as hourly:24,daily:7.'],
 );
 
 sub properties {
@@ -302,7 +303,7 @@ sub alloc_image {
     check_none_hidden($scfg) if !defined($name);
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
-    my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', history => '--history');
+    my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', history => '--history', bookmarks => '--bookmarks');
     my @flags = map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } sort keys %flags;
     run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
     return $name;
@@ -452,7 +453,12 @@ sub copy_clone {
     my $bookmark = clone_bookmark($name);
     my @args = ("$template\@$bookmark", volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
     my ($status, undef, $error) = attempt($scfg, qw(volume clone), @args);
-    remove_bookmark($scfg, $template, $bookmark) if !$status;
+    if (!$status) {
+        my $schedule = setting($scfg, 'bookmarks');
+        my ($failed, undef, $why) = $schedule ? attempt($scfg, 'set', $args[1], "bookmarks=$schedule") : ();
+        warn $why if $failed;
+        remove_bookmark($scfg, $template, $bookmark);
+    }
     return ($status, $error);
 }
 

@@ -6,6 +6,7 @@
 //	read.go       LookBack: reads such a state, here or from a peer
 //	diff.go       Changes: lists the extents that differ between two states
 //	history.go    takes the automatic bookmarks
+//	schedule.go   takes and removes the scheduled ones
 //
 // The package sees the running volume through Volume. It starts goroutines only from Sweep, through Volume.Go.
 package timeline
@@ -85,6 +86,7 @@ type Timeline struct {
 	o    Options
 	held heldViews
 
+	scheduler    scheduler
 	tidying      job
 	marking      job             // takes an automatic bookmark
 	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
@@ -105,6 +107,7 @@ func New(v Volume, o Options) *Timeline { return &Timeline{v: v, o: o} }
 // once a second. It never blocks on a disk.
 func (t *Timeline) Sweep() {
 	t.autoBookmark()
+	t.sweepSchedule()
 	now := t.o.Clock()
 	t.held.release(now)
 	passed := now.Sub(t.tidying.at)

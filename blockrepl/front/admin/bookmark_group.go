@@ -52,7 +52,7 @@ func (d *API) groupCommands() {
 }
 
 func groupBookmark(ctx context.Context, groups *group.Service, q *client.GroupBookmarkRequest) (none client.GroupBookmarkReport, err error) {
-	if err := checkBookmark(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove}); err != nil {
+	if err := checkBookmark(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold}); err != nil {
 		return none, err
 	}
 	if err := group.CheckVolumes(q.Volumes); err != nil {

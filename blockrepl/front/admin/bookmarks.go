@@ -32,8 +32,10 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	list, old := v.Timeline().AllBookmarks(ctx)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	switch {
-	case q.Remove && there < 0:
+	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no bookmark %q", server.ErrNotFound, v.Name(), q.Name)
+	case q.Existing:
+		return changeHold(ctx, v, q, list.Bookmarks[there])
 	case !q.Remove && there >= 0:
 		return out, fmt.Errorf("%w: there is a bookmark %q of %s; take another name; or, if nobody needs that bookmark, remove it first: blockrepl bookmark remove %s %s",
 			replica.ErrRefused, q.Name, list.Bookmarks[there].Time.Local().Format(time.DateTime), v.Name(), q.Name)
@@ -42,7 +44,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	}
 	if q.DryRun {
 		view, err := d.servingView(ctx, v)
-		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: view.Size, LeftSeconds: q.KeepSeconds}
+		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: view.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
 		for _, s := range view.Config.InSync {
 			b.Servers = append(b.Servers, s.ID.String())
 		}
@@ -51,7 +53,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
-	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove}
+	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, Hold: q.Hold}
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: order} }); err != nil {
 		return out, err
 	}
@@ -70,6 +72,18 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
 }
 
+// changeHold holds or releases b.
+func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest, b client.Bookmark) (out client.BookmarkReport, err error) {
+	if !q.Hold && past.AlwaysHeld(b.Name) {
+		return out, fmt.Errorf("%w: bookmark %s is a snapshot of Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, b.Name)
+	}
+	if !q.DryRun {
+		err = v.Timeline().CommitBookmark(ctx, writers.ChangeHold(b.Name, q.Hold))
+	}
+	b.Held = q.Hold
+	return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
+}
+
 // checkBookmark validates a bookmark's name and retention.
 func checkBookmark(q client.BookmarkRequest) error {
 	if !client.ValidBookmark(q.Name) {
@@ -77,6 +91,9 @@ func checkBookmark(q client.BookmarkRequest) error {
 	}
 	if past.IsAutomaticName(q.Name) && !q.Remove {
 		return fmt.Errorf("%w: bookmark %q: such names are for automatic ones", server.ErrBadRequest, q.Name)
+	}
+	if q.Remove && (q.Hold || q.Existing) || q.Existing && q.KeepSeconds != 0 {
+		return fmt.Errorf("%w: a request takes a bookmark, removes it or changes its hold, but only one of these", server.ErrBadRequest)
 	}
 	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
 		return fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", server.ErrBadRequest, q.KeepSeconds)

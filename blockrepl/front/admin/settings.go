@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
@@ -54,6 +56,18 @@ func (d *API) settingsChanges(ctx context.Context, v *server.Volume, q *client.S
 		return "", err
 	}
 	return changes, d.server.CheckSettings(view.Config.Settings.Apply(changes), view.Config.MemberIDs())
+}
+
+// startSchedule gives a new volume its schedule. The first server is the master, unless it is down.
+func (d *API) startSchedule(ctx context.Context, o *server.VolumeOptions, plan string) (first error) {
+	for _, id := range o.Servers {
+		_, err := relay.Post[client.SetReport](ctx, d.server.Relay, id, relay.VolumePath(o.Name, o.UUID, "set"), client.SetRequest{Bookmarks: &plan})
+		if err == nil {
+			return nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
 }
 
 // settingsOf returns nil if all settings have their defaults.

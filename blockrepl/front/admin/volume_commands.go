@@ -84,6 +84,9 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
 	}
+	if err == nil {
+		_, err = parseSettings(&client.SetRequest{Bookmarks: &q.Bookmarks})
+	}
 	if err == nil && q.DryRun {
 		o, err = d.server.PlanVolume(ctx, o, q.Force)
 		o.UUID = record.VolumeID{}
@@ -96,6 +99,11 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	if q.HistorySeconds != 0 && !q.DryRun {
 		if err := d.startHistory(ctx, &o, q.HistorySeconds); err != nil {
 			return out, fmt.Errorf("volume %s is created, but keeps no history: %w; try again: blockrepl set %s history=%v", name, err, name, time.Duration(q.HistorySeconds)*time.Second)
+		}
+	}
+	if q.Bookmarks != "" && !q.DryRun {
+		if err := d.startSchedule(ctx, &o, q.Bookmarks); err != nil {
+			return out, fmt.Errorf("volume %s is created, but has no schedule: %w; try again: blockrepl set %s bookmarks=%s", name, err, name, q.Bookmarks)
 		}
 	}
 	return client.CreateReport{

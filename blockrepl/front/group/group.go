@@ -43,7 +43,8 @@ type Attempt struct {
 	KeepSeconds int64    `json:"keep_seconds,omitempty"`
 	Volumes     []string `json:"volumes"`
 	// IDs holds the volumes that the names meant when the command began. It is empty from a server of 0.2.0.
-	IDs map[string]record.VolumeID `json:"ids,omitempty"`
+	IDs  map[string]record.VolumeID `json:"ids,omitempty"`
+	Hold bool                       `json:"hold,omitempty"`
 }
 
 // took reports whether b belongs to the attempt.
@@ -71,7 +72,7 @@ func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (cli
 	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
 		// The random part separates commands that read the same time.
 		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
-		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids}), q.DryRun)
+		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids, q.Hold}), q.DryRun)
 		f, failed := errors.AsType[*failure](err)
 		if !failed {
 			return report, err

@@ -114,7 +114,7 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no bookmarks", v.Name(), old), Next: "upgrade it first"}
 	}
 	view, err := v.ViewSoon(ctx)
-	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: view.Size, LeftSeconds: a.KeepSeconds}
+	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: view.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
 	for _, s := range view.Config.InSync {
 		plan.Servers = append(plan.Servers, s.ID.String())
 	}
@@ -151,7 +151,7 @@ func (a *Attempt) freeze(ctx context.Context, v *server.Volume) (Outcome, error)
 }
 
 func (a *Attempt) take(ctx context.Context, v *server.Volume) (Outcome, error) {
-	order := &writers.Bookmark{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second}
+	order := &writers.Bookmark{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
 	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Bookmark: order} })
 	if err == nil {
 		err = checkNoRollback(v) // one may have begun since the check

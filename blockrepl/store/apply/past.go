@@ -31,10 +31,12 @@ func (a *Applier) bookmark(rec *record.Record) *failure {
 		return pastFailed(a.past.Forgo(rec.Seq))
 	case b.Remove:
 		return pastFailed(a.past.Remove(b.Name, rec.Seq))
+	case b.Existing != "":
+		return pastFailed(a.past.SetHold(b.Existing, b.Hold, rec.Seq))
 	case b.Done:
 		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
 	}
-	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo}))
+	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold}))
 }
 
 func pastFailed(err error) *failure {

@@ -23,6 +23,8 @@ type Bookmark struct {
 	// Back is the target number while a rollback from this bookmark runs, and the volume holds a mix of both
 	// states. Data that the rollback needs is not evicted meanwhile.
 	Back record.Seq `json:"back,omitempty"`
+	// Hold is set by a command; see Held.
+	Hold bool `json:"hold,omitempty"`
 }
 
 // bookmarksMax bounds a volume's bookmarks. Beyond it one is evicted; see least.

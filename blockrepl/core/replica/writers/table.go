@@ -95,6 +95,16 @@ type Bookmark struct {
 	// sets Done or Remove.
 	RollbackTo record.Seq `json:"back,omitempty"`
 	Done       bool       `json:"done,omitempty"`
+	// Hold protects the bookmark from being dropped for space.
+	Hold bool `json:"hold,omitempty"`
+	// Existing names a bookmark that gets Hold; see ChangeHold.
+	Existing string `json:"existing,omitempty"`
+}
+
+// ChangeHold returns the Bookmark that holds or releases an existing one. It has no Name and is Done, so a
+// server that knows no holds does nothing.
+func ChangeHold(name string, hold bool) Bookmark {
+	return Bookmark{Existing: name, Hold: hold, Done: true}
 }
 
 // BookmarkOf returns the bookmark in a record, or nil.

@@ -45,6 +45,7 @@ var actions = map[string]*action{
 			{"name", "Name", "Letters, digits, dots, dashes and underscores.", true},
 			{"size", "Size", "Such as 10GiB or 1.5T.", true},
 			{"history", "History", "Keeps every moment of that period, such as 24h or 7d.", false},
+			{"bookmarks", "Bookmarks", "Takes and keeps them by the clock, such as hourly:24,daily:7,weekly:4.", false},
 			{"copies", "Copies", "Three by default. Two copies also get a witness.", false},
 			{"tag", "Tags", "Uses only servers with all of these tags, such as ssd.", false},
 			{"apart", "Apart", "Never puts two members in the same zone or rack, for example.", false},
@@ -65,6 +66,11 @@ var actions = map[string]*action{
 			{"keep", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
 		},
 		plan: planBookmark, timeout: commandWait,
+	},
+	"schedule": {
+		Verb: "Schedule", About: "Takes bookmarks by the clock, and removes those beyond the number to keep.", Subjects: []string{"volume"},
+		Fields: []field{{"bookmarks", "Bookmarks to keep", "Such as hourly:24,daily:7,weekly:4,monthly:12, or off.", true}},
+		plan:   planSchedule, timeout: commandWait,
 	},
 	"clone": {
 		Verb: "Clone", About: "Copies a past state into a new, independent volume.", Subjects: []string{"volume"},

@@ -139,6 +139,25 @@ func TestRiskyPromotionNeedsTheNameAndReportsALateRefusal(t *testing.T) {
 	})
 }
 
+func TestScheduleNamesTheBookmarksThatItRemoves(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		commands := o.api
+		o.api = func(r *http.Request) any {
+			if strings.HasSuffix(r.URL.Path, "/bookmarks") {
+				return client.BookmarkList{Bookmarks: []client.Bookmark{{Name: "daily.20260101-000000"}, {Name: "daily.20260102-000000"}}}
+			}
+			return commands(r)
+		}
+		o.result = client.SetReport{Volume: "fine", Settings: &client.Settings{Bookmarks: "daily:1"}}
+		wantPage(t, o.send("POST", "", "do=schedule&volume=fine&bookmarks=yearly:1"), 422, "is no period")
+		job := o.preview("do=schedule&volume=fine&bookmarks=daily:1")
+		wantPage(t, o.send("POST", job, ""), 422, "daily.20260101-000000", "blockrepl set fine ", "bookmarks=daily:1")
+		o.send("POST", job, "confirm=fine")
+		o.wantRan(`{"on_degraded":"","keep_bytes":0,"bookmarks":"daily:1"}`)
+		wantPage(t, o.send("GET", job, ""), 200, "has the schedule <code>daily:1</code>")
+	})
+}
+
 func TestOutdatedPreviewIsRejected(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		job := o.preview(bookmarkForm)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 )
 
 // Comes from: a submitted form. Does: builds the request and the equivalent command line from the same values,
@@ -144,7 +145,7 @@ func dryRun[Request, Report any](ctx context.Context, in *input, p *plan, send f
 func planCreate(ctx context.Context, in *input, p *plan) (err error) {
 	name := in.newName()
 	q := client.CreateRequest{SizeBytes: in.size(), HistorySeconds: in.seconds("history"), Servers: in.list("servers"),
-		Tags: in.list("tag"), Apart: in.option("apart"), Force: in.checked("force")}
+		Tags: in.list("tag"), Apart: in.option("apart"), Bookmarks: in.option("bookmarks"), Force: in.checked("force")}
 	if text := in.option("copies"); text != "" {
 		if q.Copies, err = strconv.Atoi(text); err != nil || q.Copies < 1 {
 			in.fail(fmt.Errorf("copies %q: want a number from 1", text))
@@ -169,6 +170,28 @@ func planBookmark(ctx context.Context, in *input, p *plan) error {
 	q := client.BookmarkRequest{Name: in.newName(), KeepSeconds: in.seconds("keep")}
 	p.Command = in.command("bookmark", in.Volume.Name, q.Name)
 	_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
+	return err
+}
+
+// planSchedule needs no dry run: the list of bookmarks shows what the schedule would remove.
+func planSchedule(ctx context.Context, in *input, p *plan) error {
+	wanted, err := schedule.Parse(in.text("bookmarks"))
+	if err != nil {
+		return err
+	}
+	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
+	var have []schedule.Bookmark
+	for _, b := range list.Bookmarks {
+		have = append(have, schedule.Bookmark{Name: b.Name, Time: b.Time, Held: b.Held})
+	}
+	if _, remove := new(schedule.Schedule).Due(wanted, have, schedule.Now{Wall: time.Now()}); len(remove) > 0 {
+		p.Danger = fmt.Sprintf("This removes %d scheduled bookmarks, beginning with %s.", len(remove), remove[0])
+	}
+	text := cmp.Or(wanted.String(), "off")
+	p.Report, p.Command = text, in.command("set", in.Volume.Name, "bookmarks="+text)
+	p.run = func(ctx context.Context, _ progressFunc) (any, error) {
+		return in.bound().Set(ctx, in.Volume.Name, client.SetRequest{Bookmarks: new(wanted.String())})
+	}
 	return err
 }
 

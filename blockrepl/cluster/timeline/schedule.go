@@ -1,0 +1,107 @@
+package timeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+)
+
+// Comes from: the sweep and the setting "bookmarks". Does: takes and removes the bookmarks that package schedule
+// names, on the master. Goes to: the replicated log.
+
+const (
+	// scheduleEvery is the interval between two looks at the schedule.
+	scheduleEvery = 10 * time.Second
+	// scheduleWait bounds one round of taking and removing.
+	scheduleWait = time.Minute
+)
+
+// scheduler runs a volume's schedule.
+type scheduler struct {
+	job
+	plan    atomic.Pointer[schedule.Plan]
+	changed atomic.Bool // the plan is new, so the next look is due at once
+
+	// Owned by the job.
+	state   schedule.Schedule
+	failing bool // the last round failed, and was logged
+}
+
+// NoteSettings adopts the roster's schedule. It ignores one that only a later version can read.
+func (t *Timeline) NoteSettings(s roster.Settings) {
+	plan, _ := schedule.Parse(s.Get(roster.KeyBookmarks))
+	if old := t.scheduler.plan.Swap(&plan); old == nil || *old != plan {
+		t.scheduler.changed.Store(true)
+	}
+}
+
+// sweepSchedule starts a round if one is due. It does not block the sweep.
+func (t *Timeline) sweepSchedule() {
+	s, now := &t.scheduler, t.o.Clock()
+	plan := s.plan.Load()
+	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.PendingRollback() != nil ||
+		now.Sub(s.at) < scheduleEvery && !s.changed.Load() || !s.busy.CompareAndSwap(false, true) {
+		return
+	}
+	s.changed.Store(false)
+	s.at = now
+	t.v.Go(func() {
+		defer s.busy.Store(false)
+		ctx, cancel := context.WithTimeout(context.Background(), scheduleWait)
+		defer cancel()
+		err := t.followSchedule(ctx, *plan)
+		if err != nil && !s.failing && !errors.Is(err, apply.ErrStopped) {
+			t.o.Logger.Warn("the schedule of bookmarks is delayed", "err", err)
+		}
+		s.failing = err != nil
+	})
+}
+
+func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error {
+	state := &t.scheduler.state
+	var own []schedule.Bookmark
+	for _, b := range t.Bookmarks() {
+		own = append(own, schedule.Bookmark{Name: b.Name, Time: time.Unix(0, b.Time), Held: b.Held()})
+	}
+	if take, remove := state.Due(plan, own, t.scheduleNow()); len(take)+len(remove) == 0 || !t.v.State().Leads {
+		return nil
+	}
+	take, _ := state.Due(plan, t.scheduledAnywhere(ctx), t.scheduleNow())
+	for _, name := range take {
+		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name}); err != nil {
+			return fmt.Errorf("take bookmark %s: %w", name, err)
+		}
+		state.Took(name, t.scheduleNow())
+	}
+	// Listed again, so that an old bookmark goes only if some server could keep the new one.
+	_, remove := state.Due(plan, t.scheduledAnywhere(ctx), t.scheduleNow())
+	for _, name := range remove {
+		if err := t.v.CheckNoRollback(); err != nil {
+			return err // it may need any bookmark
+		}
+		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name, Remove: true}); err != nil {
+			return fmt.Errorf("remove bookmark %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// scheduledAnywhere lists the bookmarks of all copies, since this one may lack some.
+func (t *Timeline) scheduledAnywhere(ctx context.Context) (list []schedule.Bookmark) {
+	all, _ := t.AllBookmarks(ctx)
+	for _, b := range all.Bookmarks {
+		list = append(list, schedule.Bookmark{Name: b.Name, Time: b.Time, Held: b.Held})
+	}
+	return list
+}
+
+func (t *Timeline) scheduleNow() schedule.Now {
+	return schedule.Now{Wall: t.o.Wall(), Uptime: t.o.Clock().Sub(0)}
+}
