@@ -24,7 +24,7 @@ func (s *Server) newLinks() *peer.Links {
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
 		Listen: s.opt.Peers, Servers: s.membership.now.Load().servers(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
-		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
+		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin, Up: s.directory.LinkUp,
 		Volumes: func() (list []peer.Volume) {
 			for _, v := range s.all() {
 				list = append(list, peerAdapter{v})

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -49,6 +50,7 @@ type Server struct {
 	logMerger  logmerge.Merger // warnings of volumes
 	full       fullDisks
 	lifecycle  *lifecycle.Volumes
+	directory  *directory.Directory
 	healer     *heal.Healer
 	lvm        *lvm.Store
 	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
@@ -113,6 +115,9 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.openData(); err != nil {
 		return err
 	}
+	if err := s.openDirectory(); err != nil {
+		return err
+	}
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
@@ -133,6 +138,7 @@ func (s *Server) start(ctx context.Context) error {
 	if !s.membership.now.Load().entry(s.opt.ID).ID.IsZero() {
 		s.links.Seek()
 	}
+	s.directory.Start()
 	s.lifecycle.Start()
 	s.background.Go(func() { s.healer.Run(s.running) })
 	s.background.Go(func() { s.runGossip(s.running) })

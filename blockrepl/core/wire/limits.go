@@ -57,6 +57,9 @@ const HealingSince = 4
 // SettingsSince is the first protocol version that carries roster.Settings.
 const SettingsSince = 5
 
+// DirectorySince is the first protocol version whose servers keep the directory.
+const DirectorySince = 5
+
 // HolesSince is the first protocol version in which a HashQuery may ask for holes.
 const HolesSince = 4
 

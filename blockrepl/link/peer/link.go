@@ -120,6 +120,9 @@ func (l *Link) run() {
 		l.runWriter()
 	})
 	others.Go(func() { l.watch(quit) })
+	if up := l.links.cfg.Up; up != nil {
+		up()
+	}
 	l.Close(l.read())
 	close(quit)
 	others.Wait()

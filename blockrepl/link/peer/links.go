@@ -54,6 +54,7 @@ type Config struct {
 	// Tunnel serves the connections that peers open with DialTunnel. If it is nil, they are rejected.
 	Tunnel TunnelFunc
 
+	Up      func()                    // if not nil, is called when a link has come up; it must not block
 	Relay   func(*Link, wire.Message) // handles Ask and Answer, which belong to no volume
 	Volumes func() []Volume           // the current volumes
 	Volume  func(tag uint64) Volume   // nil: this server has none with that tag

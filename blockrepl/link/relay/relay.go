@@ -58,6 +58,7 @@ type Relay struct {
 	answers pending.Answers[*wire.Answer]
 	busy    chan struct{} // one token per inbound request
 	long    longCalls
+	routes  map[string]*route // by path; see Route
 }
 
 // New returns a Relay that rejects inbound requests until SetHandler is called.
@@ -138,6 +139,9 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	}
 	if !l.Private() {
 		refuse(http.StatusForbidden, fmt.Sprintf("server %s takes commands from other servers only over TLS", r.cfg.Self), "configure [peer_tls], or type the command on its own host")
+		return
+	}
+	if r.acceptRoute(l, q) {
 		return
 	}
 	if strings.HasPrefix(q.Path, longPath) {

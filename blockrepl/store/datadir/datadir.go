@@ -9,6 +9,7 @@
 //	DATA/journal.place where the journal is instead, if it has a directory of its own (place.go)
 //	DATA/events        the newest events; older ones are in events.old (events.go)
 //	DATA/volumes/      one file for each volume that was created or removed by command (catalog.go)
+//	DATA/directory     the cluster's volumes, servers and revoked certificates (package cluster/directory)
 //	DATA/servers       the servers that joined or left the cluster by command (servers.go)
 //	DATA/fleet         whether the server is draining, and the places of its peers (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)

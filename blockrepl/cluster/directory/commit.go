@@ -1,0 +1,189 @@
+package directory
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a command. Does: asks the servers that are not doors, and counts a majority (rule N2). Goes to:
+// Serve on those servers.
+
+// ErrOvertaken means that another command changed the same entry at the same time, and won.
+var ErrOvertaken = errors.New("another command has just changed it; look at the result, then try again")
+
+// CheckMajority returns a *core.NoMajorityError unless a majority is linked.
+func (d *Directory) CheckMajority() error {
+	if e := core.Majority(d.Voters(), func(id record.ServerID) bool { return id == d.opt.ID || d.opt.Host.Link(id).Session != 0 }); e != nil {
+		return e
+	}
+	return nil
+}
+
+// Commit stores entries on the disks of a majority; the other servers get them soon. It returns a
+// *core.NoMajorityError if too few answer, unless force is set, and ErrOvertaken if a later change has won. If no
+// majority is linked, nothing is stored.
+func (d *Directory) Commit(ctx context.Context, force bool, entries ...core.Entry) error {
+	return d.CommitNames(ctx, force, nil, entries...)
+}
+
+// CommitNames is like Commit for entries that take names. A server stores them only if it grants the claims;
+// otherwise the error is a *core.TakenError. Other servers may have the entries then.
+func (d *Directory) CommitNames(ctx context.Context, force bool, claims []core.Claim, entries ...core.Entry) error {
+	if err := check(entries); err != nil {
+		return err
+	}
+	if err := d.CheckMajority(); err != nil && !force {
+		return err
+	}
+	q := &Request{Claims: claims, Entries: entries, Durable: true}
+	voters := d.Voters() // the entries may change them
+	if taken := d.apply(d.opt.ID, q); taken != nil {
+		return taken
+	}
+	err := d.askMajority(ctx, voters, q)
+	d.mu.Lock()
+	asked := map[record.ServerID]bool{}
+	for _, id := range voters {
+		asked[id] = err == nil
+	}
+	d.pushLocked(entries, asked)
+	d.mu.Unlock()
+	if few, ok := errors.AsType[*core.NoMajorityError](err); ok {
+		if few.Stored = true; force {
+			err = d.Flush(ctx)
+		}
+	}
+	if err == nil && slices.ContainsFunc(entries, func(e core.Entry) bool { now, ok := d.Table().Get(e.Key()); return ok && now.Overtakes(e) }) {
+		return ErrOvertaken
+	}
+	return err
+}
+
+// Refresh merges what a majority knows of the keys, and of the holders of the names. It returns a
+// *core.NoMajorityError if fewer have answered; their entries are merged even so.
+func (d *Directory) Refresh(ctx context.Context, keys []core.Key, names ...string) error {
+	return d.askMajority(ctx, d.Voters(), &Request{Keys: keys, Names: names})
+}
+
+// Claim holds a name at a majority while a command prepares the volume's entry, for at most core.ClaimKept. The
+// claim ends with release, with the entry, or when this server's links break. Errors are those of CommitNames.
+func (d *Directory) Claim(ctx context.Context, force bool, c core.Claim) (release func(), err error) {
+	if err := d.CheckMajority(); err != nil && !force {
+		return nil, err
+	}
+	q, voters := &Request{Claims: []core.Claim{c}, Hold: true}, d.Voters()
+	if taken := d.apply(d.opt.ID, q); taken != nil {
+		return nil, taken
+	}
+	release = func() {
+		q := &Request{Release: q.Claims}
+		d.apply(d.opt.ID, q)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.opt.PeerTimeout)
+		defer cancel()
+		for range d.poll(ctx, voters, q) { // the claim expires where this fails
+		}
+	}
+	err = d.askMajority(ctx, voters, q)
+	if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !(few && force) {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
+// StoreAt stores entries on the disks of those servers that are linked, and returns the ones that have them.
+// It waits for at most the peer timeout.
+func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...core.Entry) (stored []record.ServerID) {
+	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
+	defer cancel()
+	for a := range d.poll(ctx, servers, &Request{Entries: entries, Durable: true}) {
+		if a.err == nil {
+			stored = append(stored, a.from)
+		}
+	}
+	return stored
+}
+
+// askMajority sends q to the voters, and returns as soon as a majority has agreed. It asks again those that have
+// not merged yet, as after a start.
+func (d *Directory) askMajority(parent context.Context, voters []record.ServerID, q *Request) error {
+	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
+	defer cancel()
+	agreed := map[record.ServerID]bool{}
+	agrees := func(id record.ServerID) bool { return agreed[id] || d.opt.Host.Link(id).Mute }
+	var taken, own error
+	for pause, ask := time.Millisecond, slices.Clone(voters); ; pause = min(2*pause, d.opt.PeerTimeout/4) {
+		var again []record.ServerID
+		for a := range d.poll(ctx, ask, q) {
+			switch {
+			case a.err != nil && a.from == d.opt.ID:
+				own = a.err
+			case a.err != nil:
+			case a.Door:
+				voters = slices.DeleteFunc(slices.Clone(voters), func(id record.ServerID) bool { return id == a.from })
+			case a.Taken != nil:
+				taken = a.Taken
+			case a.Counts:
+				agreed[a.from] = true
+			default:
+				again = append(again, a.from)
+			}
+			if core.Majority(voters, agrees) == nil {
+				return nil
+			}
+		}
+		few := core.Majority(voters, agrees)
+		switch ask = again; {
+		case few == nil:
+			return nil
+		case taken != nil:
+			return taken
+		case len(again) >= few.Lacking() && clock.Sleep(ctx, pause):
+		case parent.Err() != nil:
+			return parent.Err()
+		case own != nil && few.Lacking() == 1:
+			return fmt.Errorf("server %s cannot save the directory: %w", d.opt.ID, own)
+		default:
+			return few
+		}
+	}
+}
+
+type answer struct {
+	from record.ServerID
+	Reply
+	err error
+}
+
+// poll sends q to those of the servers that are linked, this one included, and yields their answers until ctx
+// ends. The requests continue if the caller stops early, so that every server gets a change.
+func (d *Directory) poll(ctx context.Context, servers []record.ServerID, q *Request) func(func(answer) bool) {
+	return func(yield func(answer) bool) {
+		answers, asked := make(chan answer, len(servers)), 0
+		for _, id := range servers {
+			if (id == d.opt.ID || d.opt.Host.Link(id).speaks()) && d.opt.Host.Go(func(ctx context.Context) {
+				r, err := d.ask(ctx, id, q)
+				answers <- answer{id, r, err}
+			}) {
+				asked++
+			}
+		}
+		for range asked {
+			select {
+			case a := <-answers:
+				if !yield(a) {
+					return
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,277 @@
+package directory
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// world is a cluster of directories, whose links the test switches.
+type world struct {
+	t     *testing.T
+	nodes []*node
+	asked atomic.Int64
+	mu    sync.Mutex
+	links map[[2]record.ServerID]uint64
+	last  uint64
+}
+
+type node struct {
+	*Directory
+	w      *world
+	id     record.ServerID
+	files  datadirtest.Files
+	ctx    context.Context
+	cancel func()
+	tasks  sync.WaitGroup
+}
+
+func inWorld(t *testing.T, n int, f func(*world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, links: map[[2]record.ServerID]uint64{}}
+		for i := range n {
+			w.nodes = append(w.nodes, &node{w: w, id: record.MustServerID(fmt.Sprint("s", i)), files: datadirtest.Files{FS: vfs.NewMem()}})
+		}
+		for _, n := range w.nodes {
+			n.start()
+			defer n.stop()
+		}
+		for _, n := range w.nodes {
+			n.connect(true, w.nodes...)
+		}
+		f(w)
+	})
+}
+
+func (n *node) start() {
+	began := time.Now()
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	d, err := Open(Options{ID: n.id, Host: n, Data: "/", Files: n.files, PeerTimeout: time.Second, Rand: func() uint64 { return 0 },
+		Clock: func() time.Duration { return time.Since(began) }, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		n.w.t.Fatal(err)
+	}
+	n.Directory = d
+	d.Start()
+}
+
+func (n *node) stop() {
+	n.connect(false, n.w.nodes...)
+	n.cancel()
+	n.tasks.Wait()
+}
+
+func (n *node) connect(up bool, others ...*node) {
+	for _, o := range others {
+		n.w.mu.Lock()
+		n.w.last++
+		for _, key := range [][2]record.ServerID{{n.id, o.id}, {o.id, n.id}} {
+			if n.w.links[key] = 0; up {
+				n.w.links[key] = n.w.last
+			}
+		}
+		n.w.mu.Unlock()
+		n.LinkUp()
+		o.LinkUp()
+	}
+	synctest.Wait()
+}
+
+func (n *node) Others() (ids []record.ServerID) {
+	for _, o := range n.w.nodes {
+		if o != n {
+			ids = append(ids, o.id)
+		}
+	}
+	return ids
+}
+
+func (n *node) Link(id record.ServerID) Link {
+	n.w.mu.Lock()
+	defer n.w.mu.Unlock()
+	return Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
+}
+
+func (n *node) IsDoor(record.ServerID) bool { return false }
+
+func (n *node) Go(f func(context.Context)) bool {
+	n.tasks.Go(func() { f(n.ctx) })
+	return true
+}
+
+func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error) {
+	if n.Link(to).Session == 0 {
+		return Reply{}, errors.New("no link")
+	}
+	n.w.asked.Add(1)
+	var sent Request
+	b, _ := json.Marshal(q)
+	if err := json.Unmarshal(b, &sent); err != nil {
+		return Reply{}, err
+	}
+	return n.w.nodes[slices.IndexFunc(n.w.nodes, func(o *node) bool { return o.id == to })].Serve(ctx, n.id, &sent)
+}
+
+func volume(id int, name string) core.Entry {
+	return core.Volume{ID: record.VolumeID{1, byte(id), byte(id >> 8)}, Naming: core.Naming{Name: name, State: core.Living}}.Entry()
+}
+
+func claimOf(e core.Entry) core.Claim { return core.Claim{Name: e.Volume.Name, Volume: e.Volume.ID} }
+
+func is[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
+
+func TestCommitNeedsAMajorityOrForce(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		a.connect(false, b, c)
+		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !is[*core.NoMajorityError](err) || a.Table().Len() > 0 {
+			t.Fatalf("got %v and %d entries", err, a.Table().Len())
+		}
+		if err := errors.Join(a.Commit(w.t.Context(), true, volume(1, "v")), b.Commit(w.t.Context(), false, volume(2, "w"))); err != nil {
+			t.Fatal(err)
+		}
+		if stored, _ := Read("/", c.files); stored.Len() != 1 {
+			t.Errorf("the second server of the majority has %d entries on disk", stored.Len())
+		}
+		a.connect(true, b, c)
+		for _, n := range w.nodes {
+			if n.Table().Len() != 2 {
+				t.Errorf("%s has %d entries after the links came up", n.id, n.Table().Len())
+			}
+		}
+	})
+}
+
+func TestChangeCostsOneMessageAPeerAndPassesABrokenLink(t *testing.T) {
+	inWorld(t, 12, func(w *world) {
+		time.Sleep(time.Hour)
+		first, last := w.nodes[0], w.nodes[11]
+		first.connect(false, last)
+		before, changed := w.asked.Load(), last.Changed()
+		if err := first.Put(volume(1, "v")); err != nil {
+			t.Fatal(err)
+		}
+		if synctest.Wait(); w.asked.Load()-before != 10 {
+			t.Errorf("%d messages, want 10", w.asked.Load()-before)
+		}
+		select {
+		case <-changed:
+		case <-time.After(2 * restTimeoutsMax * time.Second):
+			t.Error("the change has not reached the server without a link")
+		}
+	})
+}
+
+func TestTwoCommandsCannotGetOneName(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+		a.connect(false, c)
+		first, second := volume(1, "v"), volume(2, "v")
+		if _, err := a.Claim(w.t.Context(), false, claimOf(first)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Claim(w.t.Context(), false, claimOf(second)); !is[*core.TakenError](err) {
+			t.Fatalf("a second claim: %v", err)
+		}
+		a.connect(false, b) // as in a crash, which frees the claim
+		if err := c.CommitNames(w.t.Context(), false, []core.Claim{claimOf(second)}, second); err != nil {
+			t.Fatal(err)
+		}
+		a.connect(true, b)
+		if err := a.CommitNames(w.t.Context(), false, []core.Claim{claimOf(first)}, first); !is[*core.TakenError](err) {
+			t.Fatalf("the first command: %v", err)
+		}
+	})
+}
+
+func TestDamagedFileIsRefilledBeforeItsServerCounts(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		a := w.nodes[0]
+		var many []core.Entry
+		for i := range 2 * batchMax {
+			many = append(many, volume(i, fmt.Sprint("v", i)))
+		}
+		if err := errors.Join(a.Put(many...), a.Flush(w.t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		a.stop()
+		f, _ := a.files.Open(Path("/"))
+		if _, err := f.WriteAt(bytes.Repeat([]byte{0}, 70000), 500); errors.Join(err, f.Close()) != nil {
+			t.Fatal(err)
+		}
+		a.start()
+		if synctest.Wait(); a.Merged() || a.Table().Len() == 0 || a.Table().Len() == len(many) {
+			t.Fatalf("merged: %v, with %d entries", a.Merged(), a.Table().Len())
+		}
+		a.connect(true, w.nodes...)
+		a.stop()
+		if a.start(); !a.Merged() || a.Table().Len() != len(many) {
+			t.Errorf("merged: %v, with %d entries", a.Merged(), a.Table().Len())
+		}
+	})
+}
+
+func TestFileGrowsByItsChangesAndShrinksAgain(t *testing.T) {
+	inWorld(t, 1, func(w *world) {
+		a, shrank, size := w.nodes[0], 0, int64(0)
+		for i := range outdatedMin + 10 {
+			e := volume(1, "v")
+			e.Volume.Change = uint64(i)
+			if err := a.Commit(w.t.Context(), false, e); err != nil {
+				t.Fatal(err)
+			}
+			st, _ := a.files.FS.Stat(Path("/"))
+			if st.Size() <= size {
+				shrank++
+			}
+			size = st.Size()
+		}
+		if shrank != 1 {
+			t.Errorf("the file was rewritten %d times, want once", shrank)
+		}
+	})
+}
+
+func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
+	b, err := os.ReadFile("testdata/format1")
+	dir := t.TempDir()
+	if err != nil || os.WriteFile(filepath.Join(dir, "directory"), b, 0o600) != nil {
+		t.Fatal(err)
+	}
+	d, err := Open(Options{Data: dir, Files: datadir.OSFiles{}, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, _ := d.Table().Server(record.MustServerID("b"))
+	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != core.Draining ||
+		s.Place["zone"] != "z" || !d.Table().IsRevoked("1f") {
+		t.Errorf("read %+v and %+v", v, s)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "directory"), appendLine(nil, line{Format: format + 1}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Read(dir, datadir.OSFiles{}); err == nil {
+		t.Error("a later format is read")
+	}
+}

@@ -1,0 +1,49 @@
+// Package directory keeps the cluster's directory on every server, doors included: it stores the table of package
+// core/directory, whose comment has the rules, and exchanges it with the peers.
+//
+// # Reading
+//
+// [Directory.Table] returns an immutable snapshot and takes no lock. It may lag behind the cluster;
+// [Directory.Refresh] first asks a majority. A watcher takes the channel before it looks:
+//
+//	for {
+//		changed := d.Changed()
+//		use(d.Table())
+//		select { case <-changed: case <-ctx.Done(): return }
+//	}
+//
+// # Writing
+//
+// A writer copies the part of an entry that it is the authority on, raises that part's version, and passes it to:
+//
+//   - [Directory.Put], for what a server announces by itself. It returns at once, and the change spreads.
+//   - [Directory.Commit], for a command. It returns when a majority has the change on disk. Otherwise it returns a
+//     *NoMajorityError of package core/directory, which names the servers to start; force goes past that.
+//
+// For example, to retire a server:
+//
+//	s, _ := d.Table().Server(id)
+//	s.ID, s.Change, s.State = id, s.Change+1, core.Retired
+//	err := d.Commit(ctx, force, s.Entry())
+//
+// # Spreading
+//
+// The server that makes a change sends it to its linked peers, which do not pass it on. Both ends of a new link
+// compare digests and fetch the buckets that differ. Each server also compares with one peer after another, soon
+// after a change and seldom otherwise, so that a change gets past a broken link or the crash of its author.
+//
+// A linked peer that cannot keep the directory, because it runs 0.2.0 or its link is not private, counts as agreeing.
+//
+// # Format
+//
+// DATA/directory is a log of lines: 16 hexadecimal digits, a space, and the JSON of which they are the XXH3-64.
+// The first line is {"format":1}. The others are entries, which merge in any order, and {"merged":true} once the
+// server has merged with a majority. A change is appended, and the file is rewritten when most of it is outdated.
+// A damaged line is skipped; the server then counts toward no majority until it has merged with one again.
+//
+//	directory.go  Directory: the snapshot, and changes to it
+//	file.go       the file, and the goroutine that writes it
+//	serve.go      requests between servers
+//	spread.go     pushing changes and comparing digests
+//	commit.go     asking a majority
+package directory

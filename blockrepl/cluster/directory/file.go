@@ -1,0 +1,192 @@
+package directory
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"math"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/zeebo/xxh3"
+)
+
+// Comes from: changes to the table. Does: appends them to DATA/directory, whose format is in doc.go. Goes to: the
+// next start.
+
+const (
+	format    = 1
+	sumDigits = 16
+)
+
+// Path returns the path of the file in a data directory.
+func Path(data string) string { return filepath.Join(data, "directory") }
+
+// line is one line of the file.
+type line struct {
+	Format int  `json:"format,omitempty"`
+	Merged bool `json:"merged,omitempty"`
+	core.Entry
+}
+
+// file describes what is on disk.
+type file struct {
+	files  datadir.Files
+	path   string
+	size   int64 // bytes; 0: the next write replaces the file
+	lines  int
+	merged bool
+}
+
+// Read returns the table in a data directory, for a program whose server does not run. Damaged lines are skipped.
+func Read(data string, files datadir.Files) (*core.Table, error) {
+	return (&file{files: files, path: Path(data)}).load(slog.New(slog.DiscardHandler))
+}
+
+// load returns what is readable of the file.
+func (f *file) load(log *slog.Logger) (*core.Table, error) {
+	var entries []core.Entry
+	later := 0
+	err := f.scan(func(l line) {
+		if l.Format > format {
+			later = l.Format
+		} else if f.merged = f.merged || l.Merged; l.Entry != (core.Entry{}) {
+			entries = append(entries, l.Entry)
+		}
+	})
+	if later != 0 {
+		return nil, fmt.Errorf("%s has version %d, this program knows %d", f.path, later, format)
+	}
+	if err != nil {
+		f.size, f.merged = 0, false
+		if !errors.Is(err, fs.ErrNotExist) {
+			log.Warn("the directory's file is damaged; the other servers will refill it", "path", f.path, "err", err)
+		}
+	}
+	table, _ := new(core.Table).Merge(entries...)
+	return table, nil
+}
+
+// scan calls each for the intact lines, and returns an error if there are others.
+func (f *file) scan(each func(line)) (damage error) {
+	in, err := f.files.Open(f.path)
+	if err != nil {
+		return err
+	}
+	defer in.Close() // nothing was written
+	r := bufio.NewReaderSize(io.NewSectionReader(in, 0, math.MaxInt64), 4*core.EntryBytesMax)
+	for {
+		b, err := r.ReadSlice('\n')
+		switch {
+		case errors.Is(err, io.EOF) && len(b) == 0:
+			return damage
+		case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
+			return err
+		}
+		f.size, f.lines = f.size+int64(len(b)), f.lines+1
+		if l, ok := parseLine(b); ok {
+			each(l)
+		} else if damage == nil {
+			damage = fmt.Errorf("line %d is unreadable", f.lines)
+		}
+	}
+}
+
+func parseLine(b []byte) (l line, ok bool) {
+	b, whole := bytes.CutSuffix(b, []byte("\n"))
+	sum, text, _ := bytes.Cut(b, []byte(" "))
+	ok = whole && string(sum) == fmt.Sprintf("%0*x", sumDigits, xxh3.Hash(text)) && json.Unmarshal(text, &l) == nil
+	return l, ok && (l.Entry == core.Entry{} || l.Check() == nil)
+}
+
+func appendLine(b []byte, l line) []byte {
+	text, err := json.Marshal(l)
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode a line of the directory: %v", err))
+	}
+	return fmt.Appendf(b, "%0*x %s\n", sumDigits, xxh3.Hash(text), text)
+}
+
+// write makes t durable. Only the entries with the given keys have changed since the last call.
+func (f *file) write(t *core.Table, keys map[core.Key]bool, merged bool) (err error) {
+	if t.Len() == 0 {
+		return nil
+	}
+	var b []byte
+	var entries []core.Entry
+	whole := f.size == 0 || f.lines > 2*t.Len()+outdatedMin
+	if whole {
+		f.size, f.lines, f.merged = 0, 0, false
+		b, entries = appendLine(b, line{Format: format}), slices.Collect(t.All())
+	} else {
+		for key := range keys {
+			e, _ := t.Get(key)
+			entries = append(entries, e)
+		}
+	}
+	for _, e := range entries {
+		b = appendLine(b, line{Entry: e})
+	}
+	if merged && !f.merged {
+		b = appendLine(b, line{Merged: true})
+	}
+	if whole {
+		err = atomicfile.Write(f.files, f.path, b)
+	} else if len(b) > 0 {
+		err = f.append(b)
+	}
+	if f.size, f.lines, f.merged = f.size+int64(len(b)), f.lines+len(entries), merged; err != nil {
+		f.size = 0 // after a failed fsync, a later one proves nothing about these pages
+	}
+	return err
+}
+
+func (f *file) append(b []byte) error {
+	out, err := f.files.Open(f.path)
+	if err != nil {
+		return err
+	}
+	if _, err = out.WriteAt(b, f.size); err == nil {
+		err = out.Sync()
+	}
+	if err = errors.Join(err, out.Close()); err != nil {
+		return fmt.Errorf("write %s: %w", f.path, err)
+	}
+	return nil
+}
+
+// runWriter owns the file until ctx ends. Changes that arrive during one write share the next.
+func (d *Directory) runWriter(ctx context.Context) {
+	var retry <-chan time.Time
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-d.dirty:
+		case <-retry:
+		}
+		d.mu.Lock()
+		table, merged, keys, flushed := d.Table(), d.Merged(), d.unwritten, d.flushed
+		d.unwritten, d.flushed = map[core.Key]bool{}, nil
+		d.mu.Unlock()
+		err := d.file.write(table, keys, merged)
+		for _, done := range flushed {
+			done <- err
+		}
+		if err != nil && retry == nil {
+			d.opt.Logger.Warn("cannot save the directory; retrying", "err", err)
+		}
+		if retry = nil; err != nil {
+			retry = time.After(d.opt.PeerTimeout)
+		}
+	}
+}

@@ -1,0 +1,16 @@
+package directory
+
+const (
+	// batchMax is the number of entries at which a message is full. It keeps a link free for the volumes.
+	batchMax = 512
+	// unsentMax bounds the changes that wait for a peer. Beyond it the two compare digests instead.
+	unsentMax = 4096
+	// comparesMax bounds the peers from which a server fetches at once, so that an empty one fetches little twice.
+	comparesMax = 4
+	// restTimeoutsMax bounds the pause between comparisons while nothing changes, in peer timeouts.
+	restTimeoutsMax = 32
+	// answerTimeouts bounds the wait for a peer's answer, which may include an fsync, in peer timeouts.
+	answerTimeouts = 3
+	// outdatedMin is the number of outdated lines below which the file is never rewritten.
+	outdatedMin = 1024
+)

@@ -1,0 +1,126 @@
+package directory
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a peer's Directory, or this one. Does: answers one request. Goes to: the table and the grants.
+
+// Route is the path under which peers reach Serve.
+const Route = "/peer/directory"
+
+// Request is a message to another Directory. Its parts are optional, and are carried out in this order.
+type Request struct {
+	Release []core.Claim `json:"release,omitempty"`
+	// Claims must all be granted, or the rest is refused. With Hold they last until they are released.
+	Claims  []core.Claim `json:"claims,omitempty"`
+	Hold    bool         `json:"hold,omitempty"`
+	Entries []core.Entry `json:"entries,omitempty"` // to merge
+	Durable bool         `json:"durable,omitempty"` // answer when they are on disk, with any that supersede them
+
+	Keys  []core.Key `json:"keys,omitempty"`  // send these entries
+	Names []string   `json:"names,omitempty"` // send the volumes that hold these names
+	// Sums asks for the buckets that differ, beginning with bucket From.
+	Sums *core.Sums `json:"sums,omitempty"`
+	From int        `json:"from,omitempty"`
+	// Fetch says that the sender has entries which the receiver lacks.
+	Fetch bool `json:"fetch,omitempty"`
+}
+
+// Reply answers a Request.
+type Reply struct {
+	Digest  uint64           `json:"digest"`
+	Counts  bool             `json:"counts,omitempty"` // the server has merged with a majority
+	Door    bool             `json:"door,omitempty"`
+	Taken   *core.TakenError `json:"taken,omitempty"` // why a claim was refused
+	Entries []core.Entry     `json:"entries,omitempty"`
+	Next    int              `json:"next,omitempty"` // the From of the next request; core.Buckets at the end
+}
+
+// Serve answers a server's request.
+func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request) (r Reply, err error) {
+	if q.From < 0 || len(q.Keys)+len(q.Names)+len(q.Claims) > batchMax {
+		return r, errors.New("a request to the directory is out of bounds")
+	}
+	if err := check(q.Entries); err != nil {
+		return r, err
+	}
+	r.Counts, r.Door = d.Merged(), d.opt.Door // before the table is consulted
+	if r.Taken = d.apply(from, q); r.Taken == nil && q.Durable {
+		if err := d.Flush(ctx); err != nil {
+			return r, err
+		}
+	}
+	t := d.Table()
+	if r.Digest = t.Digest(); q.Sums != nil {
+		r.Entries, r.Next = t.Differing(q.Sums, q.From, batchMax)
+	}
+	for _, sent := range q.Entries {
+		if e, ok := t.Get(sent.Key()); ok && q.Durable && e.Overtakes(sent) {
+			r.Entries = append(r.Entries, e)
+		}
+	}
+	for _, key := range q.Keys {
+		if e, ok := t.Get(key); ok {
+			r.Entries = append(r.Entries, e)
+		}
+	}
+	for _, name := range q.Names {
+		for _, v := range t.Holders(name) {
+			r.Entries = append(r.Entries, v.Entry())
+		}
+	}
+	return r, nil
+}
+
+// apply grants the claims and merges the entries of q in one step, so that no other request comes between.
+func (d *Directory) apply(from record.ServerID, q *Request) *core.TakenError {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p := d.peers[from]; p != nil && q.Fetch {
+		p.fetch = true
+		signal(d.wake)
+	}
+	for _, c := range q.Release {
+		d.grants.Release(c)
+	}
+	for _, c := range q.Claims {
+		taken := d.grants.Check(d.Table(), c, d.opt.Clock())
+		if q.Hold {
+			taken = d.grants.Grant(d.Table(), c, core.Claimant{Server: from, Session: d.opt.Host.Link(from).Session}, d.opt.Clock())
+		}
+		if taken != nil {
+			return taken
+		}
+	}
+	d.mergeLocked(q.Entries)
+	for _, e := range q.Entries {
+		if v := e.Volume; v != nil && v.State != core.New { // the entry takes the claim's place
+			d.grants.Release(core.Claim{Name: v.Name, Volume: v.ID})
+		}
+	}
+	return nil
+}
+
+// ask sends a request to a server, which may be this one, and merges the entries of its reply.
+func (d *Directory) ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeouts*d.opt.PeerTimeout)
+	defer cancel()
+	if to == d.opt.ID {
+		return d.Serve(ctx, to, q)
+	}
+	r, err := d.opt.Host.Ask(ctx, to, q)
+	if err != nil {
+		return r, err
+	}
+	entries := r.Entries
+	if r.Taken != nil && r.Taken.Holder != nil {
+		entries = append(slices.Clone(entries), r.Taken.Holder.Entry())
+	}
+	return r, d.take(entries)
+}

@@ -1,0 +1,122 @@
+package directory
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+var a, b, c = record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("c")
+
+func living(id int, name string) Volume {
+	return Volume{ID: record.VolumeID{1, byte(id), byte(id >> 8)}, Naming: Naming{Name: name, State: Living}}
+}
+
+func tableOf(entries ...Entry) *Table {
+	t, _ := new(Table).Merge(entries...)
+	return t
+}
+
+// randomEntry draws from few values, so that versions tie.
+func randomEntry(r *rand.Rand) Entry {
+	word := func() string { return string(rune('x' + r.IntN(3))) }
+	switch r.IntN(3) {
+	case 0:
+		v := living(r.IntN(2), word())
+		v.Change, v.State, v.Pending, v.Size = r.Uint64N(2), volumeStates[r.IntN(4)], r.IntN(2) == 0, r.Int64N(3)
+		v.Number, v.Members = r.Uint64N(2), []Member{{ID: record.MustServerID(word())}}
+		return v.Entry()
+	case 1:
+		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(4)], Certificate: word()},
+			Profile{Term: r.Uint64N(2), Version: r.Uint64N(2), Addr: word()}}.Entry()
+	}
+	return Revocation{Serial: "1", Name: word()}.Entry()
+}
+
+func TestTablesAgreeInAnyOrderOfMerging(t *testing.T) {
+	for seed := range uint64(300) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		var list []Entry
+		for range 10 {
+			list = append(list, randomEntry(r))
+		}
+		want := tableOf(list...)
+		r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+		got := tableOf(list[:5]...)
+		for e := range tableOf(list[3:]...).All() {
+			got, _ = got.Merge(e)
+		}
+		if got.Digest() != want.Digest() || !reflect.DeepEqual(got.Holders("x"), want.Holders("x")) {
+			t.Fatalf("seed %d: the tables differ", seed)
+		}
+		if _, changed := got.Merge(list...); len(changed) > 0 {
+			t.Fatalf("seed %d: merging again changes %v", seed, changed[0].Key())
+		}
+	}
+}
+
+func TestOneAuthorityCannotUndoAnother(t *testing.T) {
+	removed, stale := living(1, "v"), living(1, "v")
+	removed.Change, removed.State, stale.Number = 1, Removed, 9
+	before := tableOf(stale.Entry(), Server{ID: a, Profile: Profile{Version: 9}}.Entry())
+	table, _ := before.Merge(removed.Entry(), Server{ID: a, Standing: Standing{Change: 1, State: Retired}}.Entry())
+	if v, _ := table.Volume(stale.ID); v.State != Removed || v.Number != 9 || len(table.Holders("v")) > 0 {
+		t.Errorf("the volume is %+v", v)
+	}
+	if s, _ := table.Server(a); s.Votes() || s.Version != 9 {
+		t.Errorf("the server is %+v", s)
+	}
+	if len(before.Holders("v")) != 1 {
+		t.Error("the earlier table has changed")
+	}
+}
+
+func TestLargeTablesExchangeLittle(t *testing.T) {
+	var list []Entry
+	for i := range 10000 {
+		list = append(list, living(i, fmt.Sprint("v", i)).Entry())
+	}
+	old := tableOf(list...)
+	now, _ := old.Merge(living(10000, "new").Entry())
+	sent, next := now.Differing(new(old.Sums()), 0, 1000)
+	if got, _ := old.Merge(sent...); len(sent) > 80 || next != Buckets || got.Digest() != now.Digest() {
+		t.Errorf("sent %d entries, up to bucket %d", len(sent), next)
+	}
+}
+
+func TestNameIsGrantedOnce(t *testing.T) {
+	alive := true
+	g := Grants{Alive: func(Claimant) bool { return alive }}
+	first, second := living(1, "v"), living(2, "v")
+	grant := func(table *Table, v Volume, now time.Duration) bool {
+		return g.Grant(table, Claim{v.Name, v.ID}, Claimant{Server: a}, now) == nil
+	}
+	empty := new(Table)
+	if !grant(empty, first, 0) || grant(empty, second, ClaimKept-1) {
+		t.Error("a claim does not hold its name")
+	}
+	if !grant(empty, second, ClaimKept) {
+		t.Error("a claim outlasts its bound")
+	}
+	if alive = false; !grant(empty, first, ClaimKept) {
+		t.Error("a claim outlasts its server")
+	}
+	if grant(tableOf(first.Entry()), second, 0) || grant(tableOf(first.Entry(), second.Entry()), second, 0) {
+		t.Error("the name of a living volume is granted")
+	}
+}
+
+func TestHalfIsNoMajority(t *testing.T) {
+	only := func(id record.ServerID) bool { return id == a }
+	if Majority([]record.ServerID{a, b}, only) == nil || Majority([]record.ServerID{a}, only) != nil {
+		t.Error("one of two is a majority, or one of one is none")
+	}
+	want := "this change needs 2 of the cluster's 3 servers, and only 1 can store it: start 1 of b, c; if they are gone for good, add --force"
+	if got := Majority([]record.ServerID{c, b, a}, only).Error(); got != want {
+		t.Errorf("got %q", got)
+	}
+}

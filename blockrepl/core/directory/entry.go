@@ -1,0 +1,115 @@
+package directory
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+)
+
+// Entry is one row of the table. Its content must not be modified once a Table has it.
+// Invariant: exactly one field is set.
+type Entry struct {
+	Volume  *Volume     `json:"volume,omitempty"`
+	Server  *Server     `json:"server,omitempty"`
+	Revoked *Revocation `json:"revoked,omitempty"`
+}
+
+// Key identifies an entry. VolumeKey, ServerKey and RevocationKey make one.
+type Key string
+
+// EntryBytesMax bounds the encoding of an entry.
+const EntryBytesMax = 16 << 10
+
+// Key returns the entry's key.
+func (e Entry) Key() Key {
+	switch {
+	case e.Volume != nil:
+		return VolumeKey(e.Volume.ID)
+	case e.Server != nil:
+		return ServerKey(e.Server.ID)
+	}
+	return RevocationKey(e.Revoked.Serial)
+}
+
+// Check validates an entry from a peer or from disk.
+func (e Entry) Check() (err error) {
+	switch {
+	case e.Volume != nil && e.Server == nil && e.Revoked == nil:
+		err = e.Volume.check()
+	case e.Volume == nil && e.Server != nil && e.Revoked == nil:
+		err = e.Server.check()
+	case e.Volume == nil && e.Server == nil && e.Revoked != nil:
+		err = e.Revoked.check()
+	default:
+		return errors.New("an entry must be a volume, a server or a certificate")
+	}
+	if err == nil {
+		var b []byte
+		if b, err = json.Marshal(e); len(b) > EntryBytesMax {
+			err = fmt.Errorf("it has %d bytes, at most %d are allowed", len(b), EntryBytesMax)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("entry %.80q: %w", e.Key(), err)
+	}
+	return nil
+}
+
+// Merge returns the result of merging two entries with the same key (rule N1).
+func (e Entry) Merge(o Entry) Entry {
+	switch {
+	case e.Volume != nil:
+		return e.Volume.merge(o.Volume).Entry()
+	case e.Server != nil:
+		return e.Server.merge(o.Server).Entry()
+	}
+	return later(0, *e.Revoked, *o.Revoked).Entry()
+}
+
+// Overtakes reports whether e holds another command's change in place of the one in o, which has the same key.
+func (e Entry) Overtakes(o Entry) bool {
+	switch {
+	case e.Volume != nil:
+		a, b := e.Volume.Naming, o.Volume.Naming
+		a.Pending, b.Pending = false, false
+		return a.Compare(b) > 0
+	case e.Server != nil:
+		return o.Server.Change > 0 && e.Server.Standing.compare(o.Server.Standing) > 0
+	}
+	return false
+}
+
+// later returns a or b, by the order of their versions and then by their encodings.
+func later[Part any](order int, a, b Part) Part {
+	if order > 0 || order == 0 && compareEncoded(a, b) >= 0 {
+		return a
+	}
+	return b
+}
+
+// compareEncoded prefers the longer encoding, so that a server which drops a field of a later release loses.
+func compareEncoded(a, b any) int {
+	x, y := encode(a), encode(b)
+	return cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))
+}
+
+func encode(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode an entry of the directory: %v", err))
+	}
+	return b
+}
+
+// compareFlags orders false before true.
+func compareFlags(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}

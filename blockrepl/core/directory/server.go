@@ -1,0 +1,103 @@
+package directory
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Server is a server's entry. Standing and Profile merge separately, so that a server cannot undo its retirement
+// by announcing itself. A writer may leave the part that is not its own zero.
+type Server struct {
+	ID record.ServerID `json:"id"`
+	Standing
+	Profile
+}
+
+// Standing is the part of a server's entry that commands change.
+type Standing struct {
+	Change uint64      `json:"change,omitempty"` // its version; 0: no command has changed it
+	State  ServerState `json:"state,omitempty"`
+	// Certificate is the serial number of the server's certificate, in hexadecimal; "" if it is unknown.
+	Certificate string `json:"certificate,omitempty"`
+}
+
+// ServerState says whether a server belongs to the cluster.
+type ServerState string
+
+// The states of a server.
+const (
+	Active   ServerState = ""
+	Invited  ServerState = "invited" // it has not run yet, so no majority needs it
+	Draining ServerState = "draining"
+	Retired  ServerState = "retired"
+)
+
+// serverStates ascends: of concurrent changes, the later state wins.
+var serverStates = []ServerState{Invited, Active, Draining, Retired}
+
+// Profile is the part of a server's entry that the server itself announces.
+type Profile struct {
+	// Term and Version are its version. A command that gives the id to another machine raises Term, and so
+	// outranks whatever the old machine announces.
+	Term        uint64             `json:"term,omitempty"`
+	Version     uint64             `json:"version,omitempty"`
+	Incarnation record.Incarnation `json:"incarnation,omitzero"`
+	Addr        string             `json:"addr,omitempty"` // host:port, at which it listens for its peers
+	Place       map[string]string  `json:"place,omitempty"`
+	Tags        []string           `json:"tags,omitempty"`
+	Door        bool               `json:"door,omitempty"` // it holds no volumes
+}
+
+// ServerKey returns the key of a server's entry.
+func ServerKey(id record.ServerID) Key { return Key("server " + id.String()) }
+
+// Entry wraps s.
+func (s Server) Entry() Entry { return Entry{Server: &s} }
+
+// Votes reports whether the server counts toward a majority (rule N2).
+func (s Server) Votes() bool { return !s.Door && s.State != Retired && s.State != Invited }
+
+func (s Standing) compare(o Standing) int {
+	return cmp.Or(cmp.Compare(s.Change, o.Change), cmp.Compare(slices.Index(serverStates, s.State), slices.Index(serverStates, o.State)),
+		compareEncoded(s, o))
+}
+
+func (s *Server) merge(o *Server) Server {
+	return Server{ID: s.ID, Standing: later(s.compare(o.Standing), s.Standing, o.Standing),
+		Profile: later(cmp.Or(cmp.Compare(s.Term, o.Term), cmp.Compare(s.Version, o.Version)), s.Profile, o.Profile)}
+}
+
+func (s *Server) check() error {
+	switch {
+	case s.ID.IsZero():
+		return errors.New("it lacks its id")
+	case !slices.Contains(serverStates, s.State):
+		return fmt.Errorf("unknown state %.20q", s.State)
+	}
+	return nil
+}
+
+// Revocation is the entry of a revoked certificate. It is never taken back, so it needs no version.
+type Revocation struct {
+	Serial string    `json:"serial"` // in hexadecimal
+	Name   string    `json:"name,omitempty"`
+	Ends   time.Time `json:"ends,omitzero"`
+}
+
+// RevocationKey returns the key of a revoked certificate's entry.
+func RevocationKey(serial string) Key { return Key("certificate " + serial) }
+
+// Entry wraps r.
+func (r Revocation) Entry() Entry { return Entry{Revoked: &r} }
+
+func (r *Revocation) check() error {
+	if r.Serial == "" {
+		return errors.New("it lacks its serial number")
+	}
+	return nil
+}

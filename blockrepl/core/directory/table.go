@@ -1,0 +1,217 @@
+package directory
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/zeebo/xxh3"
+)
+
+const (
+	// Buckets is the number of parts that two servers compare. With 10,000 volumes a bucket has 40 entries.
+	Buckets = 256
+	// EntriesMax bounds a table. Beyond it, Merge ignores new keys.
+	EntriesMax = 1 << 22
+)
+
+// Table is an immutable directory. The zero value is empty. A change copies only the buckets that it touches.
+type Table struct {
+	buckets [Buckets]map[Key]row
+	sums    Sums
+	names   [Buckets]map[string][]record.VolumeID // the holders of each name, ascending
+	servers []record.ServerID                     // ascending
+	len     int
+}
+
+type row struct {
+	Entry
+	sum uint64
+}
+
+// Sums holds the digest of each bucket.
+type Sums [Buckets]uint64
+
+func bucketOf[S ~string](s S) int { return int(xxh3.HashString(string(s)) % Buckets) }
+
+// Merge returns the table with the entries merged in, and the rows that this changed. It returns t itself if there
+// are none. The entries must have passed Check.
+func (t *Table) Merge(entries ...Entry) (next *Table, changed []Entry) {
+	next = t
+	var own struct{ buckets, names [Buckets]bool } // the maps that next no longer shares with t
+	for _, e := range entries {
+		key := e.Key()
+		b := bucketOf(key)
+		was, known := next.buckets[b][key]
+		if known {
+			e = was.Merge(e)
+		}
+		sum := xxh3.Hash(encode(e))
+		if known && sum == was.sum || !known && next.len >= EntriesMax {
+			continue
+		}
+		if next == t {
+			next = new(*t)
+		}
+		unshare(&next.buckets[b], &own.buckets[b])[key] = row{e, sum}
+		next.sums[b] += sum - was.sum
+		changed = append(changed, e)
+		if !known {
+			next.len++
+		}
+		if e.Volume != nil {
+			next.index(was.Volume, e.Volume, &own.names)
+		} else if e.Server != nil && !known {
+			next.servers = slices.SortedFunc(slices.Values(append(slices.Clone(next.servers), e.Server.ID)), record.ServerID.Compare)
+		}
+	}
+	return next, changed
+}
+
+// unshare replaces *m by a copy, unless it is one already.
+func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
+	if !*own {
+		if *m, *own = maps.Clone(*m), true; *m == nil {
+			*m = map[K]V{}
+		}
+	}
+	return *m
+}
+
+// index moves a volume from the names of was, which may be nil, to those of now.
+func (t *Table) index(was, now *Volume, own *[Buckets]bool) {
+	names := now.Names()
+	if was != nil {
+		names = append(names, was.Names()...)
+	}
+	for _, name := range names {
+		b := bucketOf(name)
+		m := unshare(&t.names[b], &own[b])
+		ids := slices.DeleteFunc(slices.Clone(m[name]), func(id record.VolumeID) bool { return id == now.ID })
+		if slices.Contains(now.Names(), name) {
+			ids = append(ids, now.ID)
+			slices.SortFunc(ids, func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
+		}
+		if m[name] = ids; len(ids) == 0 {
+			delete(m, name)
+		}
+	}
+}
+
+// Len returns the number of entries.
+func (t *Table) Len() int { return t.len }
+
+// Get returns the entry with a key.
+func (t *Table) Get(key Key) (Entry, bool) {
+	r, ok := t.buckets[bucketOf(key)][key]
+	return r.Entry, ok
+}
+
+// Covers reports whether merging e would change nothing.
+func (t *Table) Covers(e Entry) bool {
+	key := e.Key()
+	r, ok := t.buckets[bucketOf(key)][key]
+	return ok && xxh3.Hash(encode(r.Merge(e))) == r.sum
+}
+
+// All yields the entries in no particular order.
+func (t *Table) All() iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for b := range t.buckets {
+			for _, r := range t.buckets[b] {
+				if !yield(r.Entry) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Volume returns a volume's entry.
+func (t *Table) Volume(id record.VolumeID) (Volume, bool) {
+	if e, ok := t.Get(VolumeKey(id)); ok {
+		return *e.Volume, true
+	}
+	return Volume{}, false
+}
+
+// Volumes returns the volumes in a state, by name and id.
+func (t *Table) Volumes(state VolumeState) (list []Volume) {
+	for e := range t.All() {
+		if e.Volume != nil && e.Volume.State == state {
+			list = append(list, *e.Volume)
+		}
+	}
+	slices.SortFunc(list, func(a, b Volume) int { return cmp.Or(cmp.Compare(a.Name, b.Name), bytes.Compare(a.ID[:], b.ID[:])) })
+	return list
+}
+
+// Holders returns the living volumes that hold a name, as their present or a former one, by id.
+func (t *Table) Holders(name string) (list []Volume) {
+	for _, id := range t.names[bucketOf(name)][name] {
+		v, _ := t.Volume(id)
+		list = append(list, v)
+	}
+	return list
+}
+
+// Server returns a server's entry.
+func (t *Table) Server(id record.ServerID) (Server, bool) {
+	if e, ok := t.Get(ServerKey(id)); ok {
+		return *e.Server, true
+	}
+	return Server{}, false
+}
+
+// Servers returns the servers by id, retired ones included.
+func (t *Table) Servers() (list []Server) {
+	for _, id := range t.servers {
+		s, _ := t.Server(id)
+		list = append(list, s)
+	}
+	return list
+}
+
+// IsRevoked reports whether the certificate with that serial number is revoked.
+func (t *Table) IsRevoked(serial string) bool {
+	_, ok := t.Get(RevocationKey(serial))
+	return ok
+}
+
+// Revocations returns the revoked certificates by serial number.
+func (t *Table) Revocations() (list []Revocation) {
+	for e := range t.All() {
+		if e.Revoked != nil {
+			list = append(list, *e.Revoked)
+		}
+	}
+	slices.SortFunc(list, func(a, b Revocation) int { return cmp.Compare(a.Serial, b.Serial) })
+	return list
+}
+
+// Digest returns the digest of the whole table. Equal tables have equal digests.
+func (t *Table) Digest() (sum uint64) {
+	for _, s := range t.sums {
+		sum += s
+	}
+	return sum
+}
+
+// Sums returns the digests of the buckets.
+func (t *Table) Sums() Sums { return t.sums }
+
+// Differing returns the entries of the buckets whose digests are not those in theirs, beginning with bucket from.
+// It stops before bucket next once it has limit entries; next is Buckets at the end.
+func (t *Table) Differing(theirs *Sums, from, limit int) (list []Entry, next int) {
+	for next = from; next < Buckets && len(list) < limit; next++ {
+		if t.sums[next] != theirs[next] {
+			for _, r := range t.buckets[next] {
+				list = append(list, r.Entry)
+			}
+		}
+	}
+	return list, next
+}
