@@ -66,6 +66,7 @@ const (
 	EventDiffers    EventKind = "differs"     // verify found that the image differs from another copy (bytes, first, repaired)
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet: the volume takes no part on the server (what, err)
 	EventRecovered  EventKind = "recovered"   // the image opened on a retry
+	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)
 	// EventBookmarkGone: the server could not keep a bookmark, or its retention has ended (bookmark, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
@@ -89,7 +90,7 @@ var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventRolledBack, EventBookmarkGone, EventArchiveGap,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventArchiveGap,
 	EventSettings,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 }

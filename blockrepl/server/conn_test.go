@@ -106,6 +106,9 @@ func TestTakeoverDisconnectsTheHolder(t *testing.T) {
 			t.Errorf("write of who was taken over: got %v, want ErrAborted", err)
 		}
 		second.wantRead(0, bytes.Repeat([]byte("1"), 512))
+		if e := c.awaitEvent(0, "takeover", ""); e.Args["client"] != "db2" || e.Args["holder"] != "db1" {
+			t.Errorf("got the event %+v, want that db2 took the volume from db1", e)
+		}
 	})
 }
 

@@ -99,6 +99,14 @@ func (r *Replica) attach(a *attachment, fence record.Seq) {
 	}
 }
 
+// noteDisplaced reports a mark that is about to take the volume from another client.
+func (r *Replica) noteDisplaced(rec *record.Record) {
+	m, err := writers.ReadMark(rec)
+	if h := r.tables.Numbered.Holder(); err == nil && !m.Detach && !r.hard.State.Shared && h != nil && h.Identity != m.Identity {
+		r.warn(NoteClientTakesOver, "client", m.Identity, "holder", h.Identity, "server", rec.Origin.String())
+	}
+}
+
 // attached sets the attachment's generation and routes the changes that waited for it.
 func (r *Replica) attached(a *attachment, gen record.Seq) {
 	a.gen, a.attaching = uint64(gen), false

@@ -33,6 +33,9 @@ const (
 	NoteShortens    = "every member is in sync; old lines of the epoch history are deleted"
 )
 
+// NoteClientTakesOver reports that a client displaces the holder.
+const NoteClientTakesOver = "a client takes the volume from another"
+
 // Blocked or slow writes.
 const (
 	NoteSilent     = "a server in sync does not answer; writes wait for it"

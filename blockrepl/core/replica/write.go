@@ -82,6 +82,9 @@ func (r *Replica) order(op *Op) {
 			if rec.Origin == r.cfg.Self {
 				r.sent[keyOf(rec)] = op
 			}
+			if rec.Kind == record.KindMark {
+				r.noteDisplaced(rec)
+			}
 			r.number(rec)
 			return
 		}

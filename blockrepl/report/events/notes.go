@@ -33,6 +33,8 @@ var notes = map[string]noted{
 	replica.NoteSlowed:     {client.EventSlow, "writes are slowed down until server {server} has caught up"},
 	replica.NoteSlowedOver: {client.EventSlowOver, "writes are no longer slowed down for server {server}"},
 
+	replica.NoteClientTakesOver: {client.EventTakeover, "client {client} took the volume from client {holder}, through server {server}"},
+
 	replica.NoteResync:     {client.EventResync, "the image here is compared with that of {master}, and what differs is copied"},
 	replica.NoteResyncOver: {client.EventResyncOver, "the image here is whole again"},
 
