@@ -65,11 +65,14 @@ func (c *conn) patience() error {
 	return nil
 }
 
-func (c *conn) greet() error {
+func greeting() []byte {
 	b := binary.BigEndian.AppendUint64(nil, proto.MagicInit)
 	b = binary.BigEndian.AppendUint64(b, proto.MagicOption)
-	b = binary.BigEndian.AppendUint16(b, proto.FlagFixedNewstyle|proto.FlagNoZeroes)
-	if _, err := c.sock.Write(b); err != nil {
+	return binary.BigEndian.AppendUint16(b, proto.FlagFixedNewstyle|proto.FlagNoZeroes)
+}
+
+func (c *conn) greet() error {
+	if _, err := c.sock.Write(greeting()); err != nil {
 		return fmt.Errorf("greet: %w", c.ended(err))
 	}
 	if err := c.in.fill(proto.ClientFlagsLen); err != nil {
@@ -152,25 +155,30 @@ func (c *conn) skipOption(opt, length uint32) error {
 	return c.answerOption(opt, proto.RepErrTooBig, "option too long")
 }
 
-// appendReply buffers one option reply, to be sent with the final one:
+// appendReply buffers one option reply, to be sent with the final one.
+func (c *conn) appendReply(opt, typ uint32, data ...string) {
+	c.reply = appendOptionReply(c.reply, opt, typ, data...)
+}
+
+// appendOptionReply encodes one option reply:
 //
 //	 0               8        12       16       20
 //	+---------------+--------+--------+--------+
 //	| magic         | option | type   | length | then length bytes
 //	+---------------+--------+--------+--------+
-func (c *conn) appendReply(opt, typ uint32, data ...string) {
+func appendOptionReply(b []byte, opt, typ uint32, data ...string) []byte {
 	n := 0
 	for _, d := range data {
 		n += len(d)
 	}
-	b := binary.BigEndian.AppendUint64(c.reply, proto.MagicOptReply)
+	b = binary.BigEndian.AppendUint64(b, proto.MagicOptReply)
 	b = binary.BigEndian.AppendUint32(b, opt)
 	b = binary.BigEndian.AppendUint32(b, typ)
 	b = binary.BigEndian.AppendUint32(b, uint32(n))
 	for _, d := range data {
 		b = append(b, d...)
 	}
-	c.reply = b
+	return b
 }
 
 // answerOption sends the final reply of an option, after the buffered ones.

@@ -25,7 +25,7 @@ can start on it meanwhile. Nothing is created or changed.
 
 It also notes file systems that are too small for the images, certificates that end soon,
 volumes whose servers have changed since the file was written, and whether large writes go
-to the disk once or twice.
+to the disk once or twice. It says who may use each port for clients and commands.
 
 Given several files, one for each server, it checks only their text, and what must be equal
 in all: the servers' addresses, cluster, peer_timeout, and the volumes with their members.
@@ -123,6 +123,11 @@ func check(c *cli.Context) error {
 			term.Count(uint64(len(cfg.Servers)), "server"), term.Count(uint64(len(cfg.Volumes)), "volume"), elsewhere(cfg))
 		for _, text := range cfg.ExpiryWarnings(time.Now()) {
 			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.Source(), text)
+		}
+	}
+	if len(configs) == 1 && !c.Bool("reload") {
+		for _, text := range configs[0].AccessNotes() {
+			fmt.Fprintf(c.App.Writer, "%s: access: %s\n", configs[0].Source(), text)
 		}
 	}
 	for _, text := range disk {

@@ -224,6 +224,11 @@ func (p *plan) printClientNote(w io.Writer, h planHost) {
 		return
 	}
 	fmt.Fprintln(w, "note: clients connect to the server on their own host, at 127.0.0.1:10809, which exports every volume")
+	group := "the server's group; [nbd_socket] in the configuration names another"
+	if p.Systemd {
+		group = "the group disk"
+	}
+	fmt.Fprintln(w, "note: it admits root and "+group)
 	if !h.Door {
 		fmt.Fprintf(w, "note: another host needs a door (`blockrepl invite`, then `blockrepl join --door`); if it cannot run one, add %q to nbd in the configuration\n", h.At("10809"))
 	}

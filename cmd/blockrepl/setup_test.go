@@ -60,6 +60,9 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg.Complete()
+		if cfg.Loopback != config.LoopbackRestricted {
+			t.Errorf("loopback = %q, so every local user can write", cfg.Loopback)
+		}
 		cfg.Data = t.TempDir()
 		if problems, _ := cfg.CheckHost(); len(problems) > 0 {
 			t.Errorf("server c: %v", problems)

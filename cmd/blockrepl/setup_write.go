@@ -42,7 +42,8 @@ door    = true # holds no volumes, and serves those of the others
 # To accept clients on hosts without a door, add "{{.Self.At "10809"}}". See [nbd_tls] first.
 {{- end}}
 nbd     = [{{if .Open}}"{{.Self.At "10809"}}", {{end}}"127.0.0.1:10809"{{if .Systemd}}, "unix:/run/blockrepl/nbd.sock"{{end}}]
-{{if .Systemd}}admin   = "unix:/run/blockrepl/admin.sock" # commands, for root{{else}}admin   = "127.0.0.1:10811" # commands, for every local user{{end}}
+{{if .Systemd}}admin   = "unix:/run/blockrepl/admin.sock" # commands, for root{{else}}admin   = "127.0.0.1:10811" # commands, for root and the server's user{{end}}
+loopback = "restricted" # 127.0.0.1 admits root, the server's user and, for nbd, {{if .Systemd}}the group disk{{else}}its group{{end}}
 metrics = "{{.Self.At "10812"}}" # status for monitoring, read-only
 {{- if .PeerTimeout}}
 peer_timeout = "{{.PeerTimeout}}" # the same on every server

@@ -21,7 +21,8 @@ type Config struct {
 	NBD      []client.Addr `toml:"nbd"`
 	Peers    client.Addr   `toml:"peers"`
 	Admin    client.Addr   `toml:"admin"`
-	Metrics  client.Addr   `toml:"metrics"` // a second, read-only HTTP address; "" = none
+	Metrics  client.Addr   `toml:"metrics"`  // a second, read-only HTTP address; "" = none
+	Loopback string        `toml:"loopback"` // which local users may connect to nbd and admin on loopback
 	Log      string        `toml:"log"`
 	LogLevel string        `toml:"log_level"`
 	Insecure bool          `toml:"insecure"`
@@ -123,6 +124,7 @@ func Default() *Config {
 		Data:     "/var/lib/blockrepl",
 		Images:   "file:",
 		Admin:    "127.0.0.1:10811",
+		Loopback: LoopbackOpen,
 		Log:      "text",
 		LogLevel: "info",
 		Balance:  balanceOff,

@@ -37,6 +37,7 @@ const (
 var textRules = []rule{
 	{"identity", fatal, true, inText((*Config).checkIdentity)},
 	{"addresses", fatal, true, inText((*Config).checkAddresses)},
+	{"local users", fatal, true, inText((*Config).checkLoopback)},
 	{"servers", fatal, true, inText((*Config).checkServers)},
 	{"TLS settings", fatal, true, inText((*Config).checkTLS)},
 	{"volumes", fatal, true, inText((*Config).checkVolumes)},
@@ -58,6 +59,7 @@ var hostRules = []rule{
 	{"archive's key", transient, true, findArchiveKey},
 	{"archive's credentials", warning, true, findArchiveSecrets},
 	{"socket's owner", transient, true, findSocketOwner},
+	{"owners of connections", warning, true, findSocketDiagnostics},
 	{"hook's program", warning, true, findHook},
 	{"server's certificate", warning, true, findPeerIdentity},
 	{"certificates' time", warning, false, findExpired},

@@ -86,6 +86,15 @@ var breakers = map[string]func(t *testing.T) broken{
 	"socket's owner": func(*testing.T) broken {
 		return broken{more: "[nbd_socket]\nowner = \"nobody-of-this-name\"", want: "unknown user"}
 	},
+	"local users": func(*testing.T) broken {
+		return broken{top: `loopback = "root"`, want: "want open or restricted"}
+	},
+	"owners of connections": func(t *testing.T) broken {
+		probe := probeOwners
+		t.Cleanup(func() { probeOwners = probe })
+		probeOwners = func() error { return unix.EAFNOSUPPORT }
+		return broken{top: `loopback = "restricted"`, want: "add AF_NETLINK"}
+	},
 	"server's certificate": func(t *testing.T) broken {
 		return broken{more: peerTable(certs(t, "b", time.Hour), "b"), want: "is that of server b, and this is a"}
 	},

@@ -90,6 +90,7 @@ type process struct {
 	remote  *remoteListener // nil without TLS between servers
 	nbd     *nbd.Server
 	exports *exports
+	users   *localUsers
 	hook    *hook.Runner
 	http    map[string]*http.Server // by service: admin, metrics and, with peer TLS, remote
 	wg      sync.WaitGroup          // one per listener
@@ -161,6 +162,9 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 
 // startServing starts the NBD and HTTP servers.
 func (d *process) startServing(ctx context.Context, open *listeners) (err error) {
+	if d.users, err = newLocalUsers(d.cfg, d.log); err != nil {
+		return err
+	}
 	if d.nbd, err = newNBDServer(d.cfg, d.exports, d.reloads, d.log); err != nil {
 		return err
 	}
@@ -194,11 +198,11 @@ func (d *process) serve(ctx context.Context, ln listener) {
 		var err error
 		switch ln.service {
 		case "nbd":
-			err = d.nbd.Serve(ctx, ln.Listener)
+			err = d.nbd.Serve(ctx, d.users.guard(ln))
 		case "metrics":
 			err = d.http[ln.service].Serve(admin.ListenMetrics(ln.Listener))
 		default:
-			err = d.http[ln.service].Serve(ln.Listener)
+			err = d.http[ln.service].Serve(d.users.guard(ln))
 		}
 		if errors.Is(err, http.ErrServerClosed) || errors.Is(err, nbd.ErrServerClosed) || errors.Is(err, net.ErrClosed) { // closed by shutdown or a reload
 			return

@@ -151,6 +151,9 @@ func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 		s, ok := states[inode(f)]
 		if s.Socket = f; !ok || f.Name() != keptSocket {
 			f.Close()
+		} else if err := d.users.checkKept(ctx, f); err != nil {
+			d.log.Warn("a client that waited for this start is disconnected", "err", err)
+			f.Close()
 		} else if err := d.nbd.Resume(ctx, s); err != nil {
 			d.log.Warn("a client that waited for this start is disconnected", "err", err)
 		}

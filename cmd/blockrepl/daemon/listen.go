@@ -121,7 +121,7 @@ func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listen
 		}
 		socket := &cfg.NBDSocket
 		if service != "nbd" {
-			socket = &config.Socket{Mode: "0600"} // only the owner may send commands over a unix socket
+			socket = &config.AdminSocket
 		}
 		was := l.of(service)
 		for _, addr := range configured(cfg, service) {

@@ -1,0 +1,110 @@
+package daemon
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/loopback"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: a connection to a port on loopback. Does: admits the users that the service's unix socket would, and
+// explains the refusal to the others. Goes to: the NBD and HTTP servers.
+
+// refusedRequestMax bounds the bytes that are read of a refused request.
+const refusedRequestMax = 64 << 10
+
+// localUsers holds the rules of the ports on loopback.
+type localUsers struct {
+	rules map[string]loopback.Rule // by service; one without a rule is open to all
+	log   *slog.Logger
+	now   func() replica.Time
+	lines loglimit.Lines
+}
+
+func newLocalUsers(cfg *config.Config, log *slog.Logger) (*localUsers, error) {
+	u := &localUsers{log: log, now: clock.New().Now}
+	if cfg.Loopback != config.LoopbackRestricted {
+		return u, nil
+	}
+	clients, err := cfg.NBDSocket.Rule()
+	commands, err2 := config.AdminSocket.Rule()
+	u.rules = map[string]loopback.Rule{"nbd": clients, "admin": commands}
+	return u, errors.Join(err, err2)
+}
+
+// guard returns ln without the connections of users that its service does not admit.
+func (u *localUsers) guard(ln listener) net.Listener {
+	rule, ok := u.rules[ln.service]
+	if !ok || ln.Addr().Network() != "tcp" {
+		return ln.Listener
+	}
+	return loopback.Listen(ln.Listener, rule, func(conn net.Conn, err error) {
+		if left, ok := u.lines.Pass(u.now(), ln.service); ok {
+			u.log.Warn("local user refused", "addr", conn.LocalAddr().String(), "err", err, "unlogged", left)
+		}
+		e := localRefusal(ln.service, err)
+		if ln.service == "nbd" {
+			_ = nbd.Refuse(conn, e.Error()) // the client may leave at any time
+		} else {
+			refuseRequest(conn, e)
+		}
+	})
+}
+
+// checkKept applies the rule to a client that the last process kept, perhaps under another configuration.
+func (u *localUsers) checkKept(ctx context.Context, socket *os.File) error {
+	rule, ok := u.rules["nbd"]
+	if !ok {
+		return nil
+	}
+	conn, err := net.FileConn(socket)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return rule.Check(ctx, conn)
+}
+
+// localRefusal adds advice to an error of loopback.Rule.Check.
+func localRefusal(service string, err error) *client.CommandError {
+	e := &client.CommandError{Text: err.Error(), Code: client.CodeRefused}
+	switch denied, ok := errors.AsType[*loopback.DeniedError](err); {
+	case !ok:
+		e.Next = "use the server's unix socket"
+	case service != "nbd":
+		e.Next = "run as root, or use --host with a certificate"
+	case denied.Rule.GID == 0 || denied.Rule.Group() == "": // joining the group root would grant far more than volumes
+		e.Next = `set owner = ":disk" and mode = "0660" in the server's [nbd_socket], restart it, and join the group disk`
+	default:
+		e.Next = fmt.Sprintf("join the group: usermod -aG %s %s", denied.Rule.Group(), denied.User)
+	}
+	return e
+}
+
+// refuseRequest answers one HTTP request with e.
+func refuseRequest(conn net.Conn, e *client.CommandError) {
+	q, err := http.ReadRequest(bufio.NewReader(io.LimitReader(conn, refusedRequestMax)))
+	if err != nil {
+		return
+	}
+	_, _ = io.Copy(io.Discard, q.Body) // unread data would reset the connection ahead of the answer
+	body, _ := json.Marshal(e)         // strings only
+	r := http.Response{StatusCode: http.StatusForbidden, ProtoMajor: 1, ProtoMinor: 1, Close: true,
+		Header: http.Header{"Content-Type": {"application/json"}}, ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}
+	_ = r.Write(conn) // fails only if the client has left
+}
