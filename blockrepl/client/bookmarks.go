@@ -21,8 +21,10 @@ type Bookmark struct {
 	// LeftSeconds is the minimum remaining retention; 0 means until removed. The bookmark is dropped earlier
 	// if the disk has no space for old contents.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
-	// Servers lists the servers that have its content. A resync removes a server from the list.
+	// Servers lists the servers that answered and have its content. It may be empty.
 	Servers []string `json:"servers"`
+	// Lost is set if every copy answered, and none has its content. It stays listed until it is removed.
+	Lost bool `json:"lost,omitempty"`
 	// Automatic is set if the bookmark was taken for the volume's history, not by an operator.
 	Automatic bool `json:"automatic,omitempty"`
 	// Held is set if the bookmark is never dropped for space. A server counts as full instead.

@@ -26,7 +26,9 @@ import (
 // openPast loads the bookmarks of the previous run.
 func (v *Volume) openPast(start *saved.Start) error {
 	v.past = past.New(past.Options{
-		Image: v.img, Self: v.s.opt.ID, Log: v.pastLog, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr,
+		Image: v.img, Self: v.s.opt.ID, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr,
+		Log:       func() (*journal.Log, error) { return v.pastLog(datadir.PastID) },
+		Fetched:   func() (*journal.Log, error) { return v.pastLog(datadir.FetchedID) },
 		FreeSpace: func() int64 { return timeline.FreeSpace(v.s.journal) },
 		Trim:      func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
 		Mixed:     func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
@@ -38,7 +40,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 	if v.published.uuid.Load() == nil {
 		return nil
 	}
-	log, err := v.pastLog()
+	log, err := v.pastLog(datadir.PastID)
 	if err != nil {
 		return err
 	}
@@ -57,9 +59,9 @@ func (v *Volume) openPast(start *saved.Start) error {
 	return nil
 }
 
-// pastLog opens the log of old contents. It discards a log whose end is damaged.
-func (v *Volume) pastLog() (*journal.Log, error) {
-	id := datadir.PastID(*v.published.uuid.Load())
+// pastLog opens a log of old contents. It discards a log whose end is damaged.
+func (v *Volume) pastLog(idOf func(record.VolumeID) record.VolumeID) (*journal.Log, error) {
+	id := idOf(*v.published.uuid.Load())
 	log, err := v.s.journal.Log(id)
 	if c := (*journal.CorruptError)(nil); !errors.As(err, &c) {
 		return log, err

@@ -111,8 +111,10 @@ func RemoveVolume(j *journal.Journal, name string, uuid record.VolumeID) error {
 
 // DropRecords removes a volume's records and its past.
 func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
-	if err := j.DropVolume(PastID(uuid)); err != nil {
-		return err
+	for _, id := range []record.VolumeID{PastID(uuid), FetchedID(uuid)} {
+		if err := j.DropVolume(id); err != nil {
+			return err
+		}
 	}
 	return j.DropVolume(uuid)
 }
@@ -187,6 +189,12 @@ func NameID(name string) record.VolumeID {
 // PastID returns the journal id for a volume's old contents (package past).
 func PastID(uuid record.VolumeID) record.VolumeID {
 	h := xxh3.HashString128("blockrepl past " + uuid.String())
+	return record.VolumeID(h.Bytes())
+}
+
+// FetchedID returns the journal id for the old contents that came from other servers.
+func FetchedID(uuid record.VolumeID) record.VolumeID {
+	h := xxh3.HashString128("blockrepl fetched past " + uuid.String())
 	return record.VolumeID(h.Bytes())
 }
 

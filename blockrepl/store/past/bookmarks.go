@@ -20,6 +20,14 @@ type Bookmark struct {
 	Left time.Duration `json:"left,omitempty"`
 	// After is the end of the past's log when the bookmark was taken. Its old contents follow that number.
 	After record.Seq `json:"after"`
+	// Layer names the contents that came from another server, or is 0. They take precedence over those after After.
+	Layer record.Seq `json:"layer,omitempty"`
+	// Partial marks the hidden entry of a missing bookmark while it is being fetched.
+	Partial bool `json:"partial,omitempty"`
+	// Damaged is set if some of its old contents may be unreadable here.
+	Damaged bool `json:"damaged,omitempty"`
+	// Lost is set on a missing bookmark once this server has reported that no other has it.
+	Lost bool `json:"lost,omitempty"`
 	// Back is the target number while a rollback from this bookmark runs, and the volume holds a mix of both
 	// states. Data that the rollback needs is not evicted meanwhile.
 	Back record.Seq `json:"back,omitempty"`
@@ -30,8 +38,12 @@ type Bookmark struct {
 // bookmarksMax bounds a volume's bookmarks. Beyond it one is evicted; see least.
 const bookmarksMax = 1024
 
-// stateVersion is the format version of the meta value "past".
-const stateVersion = 1
+// The format versions of the meta value "past". The first is written while no content came from another server,
+// so that older programs keep the bookmarks that they can read.
+const (
+	plainVersion = 1
+	stateVersion = 2
+)
 
 // bookmarks is the persistent state other than the old contents.
 type bookmarks struct {
@@ -44,6 +56,11 @@ type bookmarks struct {
 	// History is the retention of automatic bookmarks, as set by the newest. It is 0 if there never was one,
 	// and negative if the operator disabled them.
 	History time.Duration `json:"history,omitempty"`
+	// Missing lists the named bookmarks whose content is not here, ascending by Seq. For Ended, see Inventory.
+	Missing []Bookmark   `json:"missing,omitempty"`
+	Ended   []record.Seq `json:"ended,omitempty"`
+	Layers  []layer      `json:"layers,omitempty"` // ascending by First; each rests on an earlier one
+	Arrival *Arrival     `json:"arrival,omitempty"`
 }
 
 // take adds a bookmark, replacing any of the same name, and returns those evicted to free space. taken is
@@ -54,6 +71,7 @@ func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 	}
 	s.Passed = b.Seq
 	s.List = slices.DeleteFunc(slices.Clone(s.List), func(o Bookmark) bool { return o.Name == b.Name })
+	s.Missing = slices.DeleteFunc(s.Missing, func(o Bookmark) bool { return o.Name == b.Name })
 	if b.Back != 0 { // supersedes an earlier rollback
 		for i := range s.List {
 			s.List[i].Back = 0
@@ -82,10 +100,10 @@ func (s *bookmarks) least() int {
 
 // remove removes the named bookmark if it was taken before seq.
 func (s *bookmarks) remove(name string, seq record.Seq) bool {
-	list := slices.DeleteFunc(slices.Clone(s.List), func(b Bookmark) bool { return b.Name == name && b.Seq < seq })
-	removed := len(list) < len(s.List)
-	s.List = list
-	return removed
+	is := func(b Bookmark) bool { return b.Name == name && b.Seq < seq }
+	before := len(s.List) + len(s.Missing)
+	s.List, s.Missing = slices.DeleteFunc(slices.Clone(s.List), is), slices.DeleteFunc(s.Missing, is)
+	return len(s.List)+len(s.Missing) < before
 }
 
 // back returns the bookmark at which a running rollback started.
@@ -119,7 +137,7 @@ func (s *bookmarks) spare() bool {
 // newest returns the newest bookmark at or below seq.
 func (s *bookmarks) newest(seq record.Seq) (Bookmark, bool) {
 	for _, b := range slices.Backward(s.List) {
-		if b.Seq <= seq {
+		if b.Seq <= seq && !b.Partial {
 			return b, true
 		}
 	}
@@ -152,6 +170,13 @@ func (s *bookmarks) spend(d time.Duration) (over []Bookmark) {
 		list = append(list, b)
 	}
 	s.List = list
+	for i := range s.Missing {
+		if b := &s.Missing[i]; b.Left > d {
+			b.Left -= d
+		} else if b.Left > 0 {
+			over = append(over, *b)
+		}
+	}
 	return over
 }
 
@@ -160,14 +185,19 @@ func (s *bookmarks) below(seq record.Seq) bool { return len(s.List) > 0 && s.Lis
 
 // needs returns the number through which the past's log can be trimmed.
 func (s *bookmarks) needs(last record.Seq) record.Seq {
-	if len(s.List) == 0 {
-		return last
+	for _, b := range s.List {
+		last = min(last, b.After)
 	}
-	return s.List[0].After
+	if s.Arrival != nil {
+		last = min(last, s.Arrival.After)
+	}
+	return last
 }
 
 func (s *bookmarks) encode() []byte {
-	s.Version = stateVersion
+	if s.Version = plainVersion; len(s.Layers) > 0 || s.Arrival != nil {
+		s.Version = stateVersion
+	}
 	b, err := json.Marshal(s)
 	if err != nil {
 		panic(fmt.Sprintf("past: bug: encode bookmarks: %v", err))
@@ -179,7 +209,7 @@ func (s *bookmarks) decode(b []byte) error {
 	if err := json.Unmarshal(b, s); err != nil {
 		return fmt.Errorf("bookmarks: %w", err)
 	}
-	if s.Version != stateVersion {
+	if s.Version != plainVersion && s.Version != stateVersion {
 		return fmt.Errorf("bookmarks have version %d, this program knows %d", s.Version, stateVersion)
 	}
 	return nil

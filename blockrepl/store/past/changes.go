@@ -2,6 +2,7 @@ package past
 
 import (
 	"iter"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -33,12 +34,16 @@ func (v *View) ChangesFrom(lo int64, until *Bookmark, limit int) (list []record.
 		}
 		return false
 	}
+	if until != nil && slices.ContainsFunc(v.layers, func(l layer) bool { return l.Compared && l.Seq < until.Seq && until.Seq < l.Through }) {
+		add(record.Extent{Lo: lo, Hi: size}) // see layer.Compared
+		return list, 0, v.checkGone()
+	}
 	for e, err := range ascending(&v.where, lo) {
 		if err != nil {
 			return nil, 0, v.goneOr(err)
 		}
 		// A byte's first saved content marks its first change.
-		if until != nil && e.Seq > until.After {
+		if until != nil && !v.precedes(e, until) {
 			continue
 		}
 		if add(record.Extent{Lo: max(e.Lo, lo), Hi: min(e.Hi, v.Size)}) {

@@ -82,6 +82,9 @@ type machine struct {
 	past  *Past
 	looks int // at numbers between bookmarks
 	laid  int // contents that a layout had when a view began
+
+	mixed   record.Seq // Options.Mixed
+	between func()     // called after each batch, unless nil
 }
 
 func TestBookmarksOutlivePowerCuts(t *testing.T) {
@@ -224,8 +227,9 @@ func (m *machine) boot(cut int) {
 	m.recs, err = m.j.Log(record.VolumeID{8})
 	m.must(err)
 	m.past = New(Options{Image: m.img, Self: record.MustServerID("a"), Log: log, Wall: time.Now, Logger: slog.New(slog.NewTextHandler(m.t.Output(), nil)),
+		Fetched: func() (*journal.Log, error) { return m.j.Log(record.VolumeID{7}) },
 		Records: func() *journal.Log { return m.recs }, Trim: func() { m.trim(m.past.Spared()) },
-		FreeSpace: func() int64 { return 1 << 40 }, Mixed: func() record.Seq { return 0 }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }})
+		FreeSpace: func() int64 { return 1 << 40 }, Mixed: func() record.Seq { return m.mixed }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }})
 	m.past.listMax, m.past.spillPieces = 1+m.rng.IntN(30), 1+m.rng.IntN(60)
 	m.past.layLeast, m.past.laySlow, m.past.layStep = 1+m.rng.Int64N(60), 0, 1+m.rng.IntN(64<<10)
 	l, err := log()
@@ -295,6 +299,9 @@ func (m *machine) run() {
 			if m.rng.IntN(4) == 0 {
 				m.trim(at)
 			}
+		}
+		if m.between != nil {
+			m.between()
 		}
 		if list := m.past.Bookmarks(); len(list) > 0 && m.rng.IntN(4) == 0 && m.applied >= list[len(list)-1].Seq {
 			b := list[m.rng.IntN(len(list))]

@@ -21,6 +21,9 @@
 //	View       reads the volume as it was                            view.go, reading.go
 //	extentMap  like pieces, but spills to files                      extent_map.go, index.go
 //	layout     old contents sorted by offset, for bulk reads         layout.go, layout_builder.go
+//	Inventory  the named bookmarks, also those that are missing here  missing.go
+//	Delta      the blocks of a bookmark, for another server          delta.go
+//	Arrival    stores the blocks that come from another server       arrival.go, layers.go
 //
 // blocks, pieces and bookmarks are pure.
 //
@@ -30,6 +33,9 @@
 //
 // A restart loses the bitmap and reapplies the records above the checkpoint, so a block may be saved again
 // with content that is too new. That is harmless, because the first entry wins.
+//
+// A bookmark that comes from another server is a layer in a second log: its content in every block that was
+// written before the next newer bookmark here, or before the present. Its other blocks are read as that one's.
 //
 // # Format
 //
@@ -42,6 +48,9 @@
 //	members  a list of the contents since the list before: u64 number of that one, and of each
 //	         content u64 number, u64 offset, u64 length, u64 attachment, little-endian
 //
-// The log's meta value "past" is JSON with the version (1), the bookmarks, the number of the newest list, the
-// highest number of any bookmark taken, and the retention of automatic bookmarks.
+// The log's meta value "past" is JSON with the version, the bookmarks, the number of the newest list, the
+// highest number of any bookmark taken, the retention of automatic bookmarks, and the bookmarks that are missing
+// or have ended. The version is 1, or 2 if it also describes layers or an arrival.
+//
+// The log of layers has the same kinds of records, numbered from 2^62+1. Each layer has its own chain of lists.
 package past

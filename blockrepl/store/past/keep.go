@@ -70,7 +70,9 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	for _, x := range fresh {
 		runtime.Gosched() // on a single CPU this loop would delay client writes
 		if err := p.read(x, func(rec *record.Record) error {
-			kept = append(kept, content{piece{rec.Extent(), 0}, from})
+			if kept = append(kept, content{piece{rec.Extent(), 0}, from}); rec.Kind == record.KindTrim {
+				p.suspect(at+record.Seq(len(kept)), ErrLost)
+			}
 			return p.add(rec, from)
 		}); err != nil {
 			return err
@@ -228,7 +230,7 @@ func (p *Past) flush() error {
 	if len(recs) == 0 || len(p.marks.List) == 0 {
 		return nil
 	}
-	p.seal(recs)
+	p.sealIn(p.log.Load(), recs)
 	for {
 		err := p.store(recs)
 		if !errors.Is(err, journal.ErrNoSpace) {
@@ -244,11 +246,11 @@ func (p *Past) flush() error {
 	}
 }
 
-// seal makes the records the next ones of the log.
-func (p *Past) seal(recs []*record.Record) {
-	last, now := p.log.Load().Last(), p.o.Wall().UnixNano()
+// sealIn makes the records the next ones of a log.
+func (p *Past) sealIn(log *journal.Log, recs []*record.Record) {
+	last, now := log.Last(), p.o.Wall().UnixNano()
 	for _, rec := range recs {
-		rec.Volume, rec.Origin = p.log.Load().Volume(), p.o.Self
+		rec.Volume, rec.Origin = log.Volume(), p.o.Self
 		rec.Seal(record.Epoch{Counter: 1, Server: p.o.Self}, last, now)
 		last = rec.Pos()
 	}

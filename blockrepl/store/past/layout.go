@@ -152,6 +152,9 @@ func (l *layout) readAhead(at int64) {
 
 // lookUp calls readRun, and starts building a layout once lookups have cost enough.
 func (v *View) lookUp(parts []part) error {
+	if parts[0].seq > fetchedBase { // a layer is sorted by offset already
+		return v.readRun(parts)
+	}
 	own := parts[0].own
 	l := v.layout(own)
 	if l.building.Load() {

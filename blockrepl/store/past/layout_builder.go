@@ -110,7 +110,7 @@ func (f *layoutBuilder) plan() (err error) {
 		if err != nil {
 			return f.v.goneOr(err)
 		}
-		if e.Seq == 0 || !f.own && e.Len() > pieceBytes { // zeroes
+		if e.Seq == 0 || !f.own && e.Len() > pieceBytes || e.Seq > fetchedBase { // zeroes, or sorted already
 			continue
 		}
 		if f.l.index.count%pageBlocks == 0 && f.unwanted() {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,8 @@ type Options struct {
 	Image *image.Image
 	Self  record.ServerID
 	Log   func() (*journal.Log, error) // opens the past's own log, or makes it
+	// Fetched does the same for the contents that come from other servers.
+	Fetched func() (*journal.Log, error)
 	// Records returns the volume's own log, or nil until it exists.
 	Records func() *journal.Log
 	// Trim asks the volume to trim that log again, as far as Past.Trim allows. It must not block.
@@ -49,19 +52,23 @@ type Past struct {
 	o    Options
 	idle atomic.Bool                 // no bookmarks, and no writes awaiting durability
 	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
+	// fetched is the log of the layers. It is set under turn, before there is one.
+	fetched atomic.Pointer[journal.Log]
 
 	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
 	turn    chan struct{}
 	pending []*journal.Pending
 	owed    bool // the stored bookmarks are stale, because the update found the disk full
-	since   blocks
-	trimmed credit
-	warned  bool          // the early loss of an automatic bookmark was reported
-	spent   time.Duration // not stored yet
-	batch   []*record.Record
-	bytes   int64 // of batch
-	habit   record.Habit
+	// unstored is set by changes of the bookmarks that may wait for the next Tidy.
+	unstored bool
+	since    blocks
+	trimmed  credit
+	warned   bool          // the early loss of an automatic bookmark was reported
+	spent    time.Duration // not stored yet
+	batch    []*record.Record
+	bytes    int64 // of batch
+	habit    record.Habit
 	// Limits that tests lower; see the constants of the same names.
 	listMax     int
 	spillPieces int
@@ -74,6 +81,8 @@ type Past struct {
 	tail      []content // contents after the newest list
 	tailBytes int64     // bytes of their records
 	views     map[*View]struct{}
+	edits     uint64       // Inventory.Edits; changed without turn
+	damage    []record.Seq // records that readers found damaged; changed without turn
 	// closed prevents new layouts.
 	closed bool
 	// In the volume's own log, only the past needs the records through spared, and those through trimmedTo
@@ -127,16 +136,20 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	if err != nil {
 		broken = err.Error()
 	}
+	if err := p.loadFetched(); err != nil {
+		return err
+	}
 	if broken != "" {
-		return p.drop(broken, bookmarks{Passed: last, History: p.marks.History})
+		return p.drop(broken, bookmarks{Passed: last, History: p.marks.History, Missing: p.marks.Missing, Ended: p.marks.Ended})
 	}
 	p.change(p.loadHistory)
+	p.freeFetched()
 	return nil
 }
 
 // leave releases turn.
 func (p *Past) leave() {
-	p.idle.Store(len(p.marks.List) == 0 && len(p.pending) == 0 && !p.owed)
+	p.idle.Store(len(p.marks.List)+len(p.marks.Missing) == 0 && len(p.pending) == 0 && !p.owed)
 	<-p.turn
 }
 
@@ -144,15 +157,17 @@ func (p *Past) leave() {
 func (p *Past) Bookmarks() []Bookmark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append([]Bookmark(nil), p.marks.List...)
+	return slices.DeleteFunc(append([]Bookmark(nil), p.marks.List...), isPartial)
 }
 
 // Bytes returns the size of the old contents in the journal.
-func (p *Past) Bytes() int64 {
-	if log := p.log.Load(); log != nil {
-		return log.Bytes()
+func (p *Past) Bytes() (n int64) {
+	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
+		if log != nil {
+			n += log.Bytes()
+		}
 	}
-	return 0
+	return n
 }
 
 // Take creates a bookmark at b.Seq, which must be the last applied record, and returns once it is durable. It
@@ -161,14 +176,13 @@ func (p *Past) Take(b Bookmark) error {
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.change(func() { p.noteAutomatic(&b) })
-	if mixed := p.o.Mixed(); b.Seq <= mixed {
-		p.reportGone([]Bookmark{b}, "its image was being copied from another server when it was taken")
-		return p.settle()
-	}
 	if err := p.makeLog(); err != nil {
 		return err
 	}
 	b.Size, b.After = p.o.Image.Size(), p.log.Load().Last().Seq
+	if b.Seq <= p.o.Mixed() {
+		return p.takeMixed(b)
+	}
 	var gone []Bookmark
 	taken := false
 	p.change(func() {
@@ -185,10 +199,10 @@ func (p *Past) Take(b Bookmark) error {
 			p.change(func() { p.marks.remove(b.Name, b.Seq+1) })
 			p.reportGone([]Bookmark{b}, noSpace)
 		}
+		p.reportGone(gone, tooMany)
 		if err := p.store(nil); err != nil {
 			return err
 		}
-		p.reportGone(gone, fmt.Sprintf("a volume has at most %d bookmarks", bookmarksMax))
 		p.forget()
 	}
 	return p.settle()
@@ -228,6 +242,7 @@ func (p *Past) Arrived(name string, seq record.Seq) error {
 }
 
 func (p *Past) update(do func() (changed bool)) error {
+	p.change(func() { p.edits++ })
 	if p.idle.Load() {
 		return nil
 	}
@@ -248,12 +263,14 @@ func (p *Past) update(do func() (changed bool)) error {
 // Drop removes all bookmarks, before the journal is reset and the image is changed other than by records. It
 // does not wait for the disk, because later journal writes become durable only after it.
 func (p *Past) Drop(why string) {
-	p.change(func() { p.spared, p.trimmedTo = 0, 0 })
+	p.change(func() { p.spared, p.trimmedTo, p.edits = 0, 0, p.edits+1 })
 	if p.log.Load() == nil {
 		return
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
+	p.tellGone(p.marks.List, why)
+	p.change(func() { p.marks.List = nil }) // none is missing: the records that this server skips may remove it
 	p.report(p.drop(why, bookmarks{}))
 }
 
@@ -280,7 +297,8 @@ func (p *Past) Tidy(passed time.Duration) {
 	var over []Bookmark
 	p.change(func() { over = p.marks.spend(passed) })
 	p.reportGone(over, timeOver)
-	if p.spent += passed; len(over) > 0 || p.spent >= spentMax {
+	p.markDamaged()
+	if p.spent += passed; len(over) > 0 || p.spent >= spentMax || p.unstored {
 		p.report(p.store(nil))
 	}
 	if len(over) > 0 {
@@ -303,6 +321,7 @@ func (p *Past) report(err error) {
 func (p *Past) Close() {
 	p.turn <- struct{}{}
 	defer p.leave()
+	p.owed = p.owed || p.unstored
 	if err := p.settle(); err != nil {
 		p.o.Logger.Debug("past not closed in order", "err", err)
 	}
@@ -324,6 +343,7 @@ func (p *Past) change(f func()) {
 const (
 	noSpace  = "the journal's disk has no room for old contents"
 	timeOver = "its time is over"
+	tooMany  = "a volume has at most 1024 bookmarks"
 )
 
 // freeSpace returns how many more bytes the past may use.
@@ -374,20 +394,6 @@ func (p *Past) evict(why string) (bool, error) {
 	return true, nil
 }
 
-// reportGone reports bookmarks that were dropped without a command. Automatic ones expire routinely, so it
-// reports only the first of a series that is dropped early.
-func (p *Past) reportGone(gone []Bookmark, why string) {
-	for i := range gone {
-		if gone[i].Automatic() {
-			warned := p.warned
-			if p.warned = why != timeOver; warned || !p.warned {
-				continue
-			}
-		}
-		p.o.Gone(&gone[i], why)
-	}
-}
-
 // forget trims the contents that no bookmark needs, and ends the views of dropped bookmarks.
 func (p *Past) forget() {
 	there := map[record.Seq]bool{}
@@ -401,6 +407,7 @@ func (p *Past) forget() {
 	}
 	p.change(p.advanceExact)
 	p.release()
+	p.freeFetched()
 	log := p.log.Load()
 	upto := p.marks.needs(log.Last().Seq)
 	before := log.Bytes()
@@ -433,6 +440,7 @@ func (p *Past) watchers() (list []*View) {
 func (p *Past) store(recs []*record.Record) error {
 	b := journal.Batch{Records: recs}
 	if recs == nil {
+		p.change(p.marks.prune)
 		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.marks.encode()}}
 		b.Urgent, p.owed = true, true
 	}
@@ -441,7 +449,7 @@ func (p *Past) store(recs []*record.Record) error {
 		return fmt.Errorf("keep old contents: %w", err)
 	}
 	if recs == nil {
-		p.owed, p.spent = false, 0
+		p.owed, p.unstored, p.spent = false, false, 0
 	}
 	p.pending = append(p.pending, w)
 	return nil

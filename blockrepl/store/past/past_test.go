@@ -53,9 +53,14 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 	if err != nil {
 		t.Fatal(err)
 	}
+	fetched, err := j.Log(record.VolumeID{7})
+	if err != nil {
+		t.Fatal(err)
+	}
 	r := &rig{t: t, img: img, log: log, records: records}
 	r.free.Store(1 << 40)
 	r.Past = New(Options{Image: img, Self: record.MustServerID("a"), Log: func() (*journal.Log, error) { return log, nil }, Wall: time.Now,
+		Fetched: func() (*journal.Log, error) { return fetched, nil },
 		Records: func() *journal.Log { return records }, Trim: func() {
 			if err := records.Trim(r.Past.Trim(r.Spared())); err != nil {
 				t.Error(err)

@@ -109,7 +109,7 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 		if e.Len() > pieceBytes { // only a hole is kept in one piece of that length
 			clear(b[lo-off : hi-off])
 		} else {
-			*parts = append(*parts, part{b: b[lo-off : hi-off], off: lo, from: v.p.log.Load(), seq: e.Seq})
+			*parts = append(*parts, part{b: b[lo-off : hi-off], off: lo, from: v.p.logOf(e.Seq), seq: e.Seq})
 		}
 	}
 	return nil
@@ -219,6 +219,9 @@ func (v *View) readRun(parts []part) error {
 			parts, err = v.take(parts, rec)
 		}
 		if err != nil {
+			if !parts[0].own {
+				v.p.suspect(parts[0].seq, err)
+			}
 			return fmt.Errorf("read old content at %d: %w", parts[0].off, err)
 		}
 	}

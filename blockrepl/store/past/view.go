@@ -30,6 +30,9 @@ type View struct {
 	p        *Past
 	where    extentMap // old contents in the past's log
 	written  extentMap // last writes since below, in the volume's log; Seq 0 means zeroes; immutable
+	layers   []layer   // those that where draws on, ascending by First; immutable
+	alone    bool      // it is not shared
+	until    *Bookmark // if not nil, where ends at this bookmark
 
 	users  int           // guarded by the past's mu
 	opened chan struct{} // closed once the view is open or err is set
@@ -53,12 +56,18 @@ func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for v := range p.views {
-		if v.Seq == seq && v.below.Seq == b.Seq && v.checkGone() == nil {
+		if v.Seq == seq && v.below.Seq == b.Seq && !v.alone && v.checkGone() == nil {
 			v.users++
 			return v, true
 		}
 	}
-	v = &View{Bookmark: b, below: b, p: p, users: 1, opened: make(chan struct{}), dropped: make(chan struct{})}
+	v = p.newView(b, seq)
+	p.views[v] = struct{}{}
+	return v, false
+}
+
+func (p *Past) newView(b Bookmark, seq record.Seq) *View {
+	v := &View{Bookmark: b, below: b, p: p, users: 1, opened: make(chan struct{}), dropped: make(chan struct{})}
 	v.where.scratch, v.where.most = p.o.Scratch, p.spillPieces
 	v.written.scratch, v.written.most = p.o.Scratch, p.spillPieces
 	for i := range v.laid {
@@ -67,22 +76,33 @@ func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	if seq != b.Seq {
 		v.Bookmark = Bookmark{Name: strconv.FormatUint(uint64(seq), 10), Seq: seq, Time: b.Time, Size: b.Size}
 	}
-	p.views[v] = struct{}{}
-	return v, false
+	return v
 }
 
 // open indexes the contents saved since the base bookmark.
 func (v *View) open() error {
 	p, b := v.p, v.below
 	p.mu.Lock()
-	there := slices.ContainsFunc(p.marks.List, func(o Bookmark) bool { return o.Seq == b.Seq })
-	newest, tail := p.marks.Lists, slices.Clone(p.tail)
+	// A bookmark that was fetched again has other contents than the caller's copy of it names.
+	there := slices.ContainsFunc(p.marks.List, func(o Bookmark) bool { return o.Seq == b.Seq && o.After == b.After && o.Layer == b.Layer })
+	if a := p.marks.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
+		there = true
+	}
+	newest, tail, chain := p.marks.Lists, slices.Clone(p.tail), p.marks.chain(b.Layer)
 	p.mu.Unlock()
 	if !there {
 		return fmt.Errorf("%w: %s", ErrGone, b.Name)
 	}
-	if err := v.addLists(newest); err != nil {
-		return fmt.Errorf("open bookmark %s: %w", b.Name, err)
+	err := v.addLayers(chain)
+	switch {
+	case err != nil:
+	case v.until != nil:
+		tail, err = nil, v.addSaved()
+	default:
+		err = v.addLists(newest)
+	}
+	if err != nil {
+		return fmt.Errorf("open bookmark %s: %w", b.Name, v.goneOr(err))
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -118,7 +138,8 @@ func (v *View) addLists(newest record.Seq) error {
 
 // list reads a list of old contents, and the number of the previous list.
 func (p *Past) list(seq record.Seq) (before record.Seq, list []content, err error) {
-	rec, err := p.log.Load().Get(seq)
+	defer func() { p.suspect(seq, err) }()
+	rec, err := p.logOf(seq).Get(seq)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -152,6 +173,9 @@ func (v *View) move(a *extentMap) {
 
 // onSaved adds contents that are about to be overwritten in the image. The caller holds the past's mu.
 func (v *View) onSaved(list []content) {
+	if v.until != nil {
+		return
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.built {

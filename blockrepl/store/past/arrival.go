@@ -1,0 +1,253 @@
+package past
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package travel, with a missing or damaged bookmark and its blocks from another server. Does: stores
+// them as a layer over a newer bookmark, or over the present. Goes to: the list of bookmarks, once all are durable.
+
+// ErrNoSpace means that a bookmark does not fit in the space that old contents may use. Nothing is evicted for it.
+var ErrNoSpace = errors.New("too little free space for old contents")
+
+// layersMax bounds the layers, so that the state fits in a meta value. Those of removed bookmarks count while an
+// older one rests on them.
+const layersMax = 2 * bookmarksMax
+
+// Arrival is the progress of the one bookmark that is being fetched.
+type Arrival struct {
+	layer
+	After record.Seq `json:"after"` // Bookmark.After, once it is complete
+	// BaseTime is the time of bookmark Through, or 0 if the arrival rests on the present of that number.
+	BaseTime int64 `json:"base_time,omitempty"`
+	Next     int64 `json:"next,omitempty"`    // all blocks below this offset are durable
+	Damaged  bool  `json:"damaged,omitempty"` // it will be incomplete
+}
+
+// Arrival returns the bookmark in progress, which may be that of an earlier run.
+func (p *Past) Arrival() (Arrival, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.marks.Arrival == nil {
+		return Arrival{}, false
+	}
+	return *p.marks.Arrival, true
+}
+
+// FreeSpace returns how many more bytes old contents may use.
+func (p *Past) FreeSpace() int64 { return p.o.FreeSpace() }
+
+// Begin starts to fetch a missing or damaged bookmark, and abandons any other. If no newer bookmark is here, it
+// starts to save old contents and calls present. That must return a number above which the image has no change, or
+// false if the image is inconsistent. Only a damaged arrival rests on a damaged bookmark.
+func (p *Past) Begin(b Bookmark, damaged bool, present func() (record.Seq, bool)) (Arrival, error) {
+	p.turn <- struct{}{}
+	defer p.leave()
+	if err := p.abandon(); err != nil {
+		return Arrival{}, err
+	}
+	missing := slices.ContainsFunc(p.marks.Missing, b.Same)
+	switch {
+	case !missing && !slices.ContainsFunc(p.marks.List, b.Same):
+		return Arrival{}, fmt.Errorf("%w: %s", ErrGone, b.Name)
+	case len(p.marks.Layers) >= layersMax, missing && len(p.marks.List) >= bookmarksMax && !p.marks.List[p.marks.least()].Automatic():
+		return Arrival{}, fmt.Errorf("this server has too many bookmarks of the volume: the limit is %d", bookmarksMax)
+	}
+	if err := p.makeFetched(); err != nil {
+		return Arrival{}, err
+	}
+	a := Arrival{layer: layer{Seq: b.Seq}, Damaged: damaged}
+	if i := slices.IndexFunc(p.marks.List, func(o Bookmark) bool { return o.Seq > b.Seq && (damaged || !o.Damaged) }); i >= 0 {
+		base := p.marks.List[i]
+		a.Through, a.BaseTime, a.Base, a.After = base.Seq, base.Time, base.Layer, base.After
+	} else {
+		p.idle.Store(false) // a batch that has passed Keep is then covered by present
+		p.since.clear()
+		ok := false
+		if a.Through, ok = present(); !ok || a.Through < b.Seq {
+			return Arrival{}, errors.New("the image here is not up to date yet")
+		}
+		a.After = p.log.Load().Last().Seq
+	}
+	p.change(func() { p.marks.begin(b, missing, new(a)) })
+	p.unstored = true
+	return a, nil
+}
+
+// begin registers an arrival. A missing bookmark gets a hidden entry, which makes Keep save what it needs.
+func (s *bookmarks) begin(b Bookmark, missing bool, a *Arrival) {
+	if s.Arrival = a; !missing {
+		return
+	}
+	if len(s.List) >= bookmarksMax {
+		i := s.least()
+		s.List = slices.Delete(slices.Clone(s.List), i, i+1)
+	}
+	s.List = insert(s.List, Bookmark{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})
+}
+
+// makeFetched opens the log of fetched contents, and makes it begin at fetchedBase.
+func (p *Past) makeFetched() error {
+	if p.fetched.Load() == nil {
+		if err := p.loadFetched(); err != nil {
+			return err
+		}
+	}
+	log := p.fetched.Load()
+	if log.Last().Seq >= fetchedBase {
+		return nil
+	}
+	w, err := log.Write(journal.Batch{Reset: &record.Pos{Seq: fetchedBase}, Meta: []journal.MetaOp{{Key: MetaKey, Value: []byte("fetched")}}})
+	if err != nil {
+		return fmt.Errorf("make the log of fetched contents: %w", err)
+	}
+	p.pending = append(p.pending, w)
+	return nil
+}
+
+// Abandon gives up the arrival, if there is one, and frees its space.
+func (p *Past) Abandon() error {
+	p.turn <- struct{}{}
+	defer p.leave()
+	return p.abandon()
+}
+
+func (p *Past) abandon() error {
+	if p.marks.Arrival == nil {
+		return nil
+	}
+	p.change(func() { p.marks.Arrival = nil })
+	if err := p.store(nil); err != nil {
+		return err
+	}
+	p.forget()
+	return p.settle()
+}
+
+// Put stores the arrival's blocks between a.Next and next, and returns once they are durable. recs are ascending
+// drafts; a trim stands for content that no server can read. If next is the bookmark's size, the bookmark is
+// complete. Put returns ErrGone if a is no longer the arrival. Only one goroutine may call Begin and Put.
+func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) (Arrival, error) {
+	to, w, err := p.putRecords(a, recs, next)
+	if err == nil && w != nil {
+		err = w.Wait() // without the turn, which client writes need
+	}
+	if err != nil {
+		return a, err
+	}
+	p.turn <- struct{}{}
+	defer p.leave()
+	b, err := p.marks.arriving(a)
+	if err != nil {
+		return a, err
+	}
+	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.marks.Arrival.Damaged
+	p.unstored = true
+	if next < b.Size {
+		p.change(func() { *p.marks.Arrival = to })
+		return to, nil
+	}
+	p.change(func() { p.marks.complete(&to) })
+	if b.Partial {
+		return to, nil
+	}
+	for _, v := range p.watchers() {
+		if v.below.Seq == b.Seq {
+			v.end("bookmark " + b.Name + " was fetched again")
+		}
+	}
+	if err := p.store(nil); err != nil {
+		return to, err
+	}
+	p.forget()
+	return to, nil
+}
+
+// putRecords hands recs and their list to the journal, and returns the arrival as it is once they are durable.
+func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival, *journal.Pending, error) {
+	p.turn <- struct{}{}
+	defer p.leave()
+	b, err := p.marks.arriving(a)
+	if err != nil {
+		return a, nil, err
+	}
+	log := p.fetched.Load()
+	last, bytes := log.Last(), int64(0)
+	list := make([]content, len(recs))
+	for i, rec := range recs {
+		if !rec.Kind.ChangesImage() || rec.Offset < a.Next || rec.Kind != record.KindZero && rec.Length > pieceBytes {
+			return a, nil, fmt.Errorf("%w: %v of %d bytes at %d, after byte %d of a bookmark", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
+		}
+		a.Next, a.Damaged = rec.Offset+rec.Length, a.Damaged || rec.Kind == record.KindTrim
+		list[i], bytes = content{piece{rec.Extent(), last.Seq + 1 + record.Seq(i)}, a.Through}, bytes+int64(len(rec.Raw))
+	}
+	switch {
+	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
+		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a bookmark of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
+	case p.lacks(bytes):
+		return a, nil, ErrNoSpace
+	}
+	if a.Next = next; len(recs) == 0 && a.First != 0 {
+		return a, nil, nil
+	}
+	recs = append(recs, record.NewState(record.KindMembers, encodeList(a.Last, list)))
+	p.sealIn(log, recs)
+	w, err := log.Write(journal.Batch{Records: recs})
+	if errors.Is(err, journal.ErrNoSpace) {
+		err = ErrNoSpace
+	}
+	if a.Last = log.Last().Seq; a.First == 0 {
+		a.First = last.Seq + 1
+	}
+	return a, w, err
+}
+
+// arriving returns the entry of the bookmark that a fetches.
+func (s *bookmarks) arriving(a Arrival) (Bookmark, error) {
+	i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Seq == a.Seq })
+	if now := s.Arrival; i < 0 || now == nil || now.layer != a.layer || now.Next != a.Next {
+		return Bookmark{}, fmt.Errorf("%w: number %d", ErrGone, a.Seq)
+	}
+	return s.List[i], nil
+}
+
+// complete makes the arrival's bookmark readable.
+func (s *bookmarks) complete(a *Arrival) {
+	s.List, s.Layers, s.Arrival = slices.Clone(s.List), append(slices.Clone(s.Layers), a.layer), nil
+	b := &s.List[slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Seq == a.Seq })]
+	if i := slices.IndexFunc(s.Missing, b.Same); i >= 0 {
+		*b = s.Missing[i].bare() // with its present retention and hold
+		s.Missing = slices.Delete(s.Missing, i, i+1)
+	}
+	b.After, b.Layer, b.Damaged = a.After, a.First, a.Damaged
+}
+
+// Sync returns once every bookmark that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
+// the state of a thousand bookmarks is too large to be written for each.
+func (p *Past) Sync() error {
+	if p.idle.Load() {
+		return nil
+	}
+	p.turn <- struct{}{}
+	defer p.leave()
+	p.owed = p.owed || p.unstored
+	return p.settle()
+}
+
+// LookBelow opens the state that the arrival rests on. The checkpoint must have reached a.Through: a redo would
+// pass through other states.
+func (p *Past) LookBelow(a Arrival) (*View, error) {
+	p.mu.Lock()
+	b, err := p.marks.arriving(a)
+	p.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	b.After, b.Layer = a.After, a.Base
+	return p.lookAlone(b, nil)
+}

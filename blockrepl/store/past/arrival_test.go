@@ -1,0 +1,232 @@
+package past
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// fetchPage fetches one page of the newest bookmark that to lacks and from has. It returns false if there is none.
+func fetchPage(from, to *Past, limit int64, present func() (record.Seq, bool)) (bool, error) {
+	own, theirs := to.Inventory(), from.Inventory().Have
+	wanted := slices.Concat(slices.DeleteFunc(own.Have, func(b Bookmark) bool { return !b.Damaged }), own.Missing)
+	for _, b := range slices.Backward(wanted) {
+		i := slices.IndexFunc(theirs, b.Same)
+		if i < 0 {
+			continue
+		}
+		a, ok := to.Arrival()
+		var err error
+		if !ok || a.Seq != b.Seq {
+			if a, err = to.Begin(b, false, present); err != nil {
+				return true, err
+			}
+		}
+		d, err := from.Delta(theirs[i], a.Through)
+		if err != nil {
+			return true, err
+		}
+		defer d.Close()
+		recs, next, err := d.Read(a.Next, limit)
+		if err == nil {
+			_, err = to.Put(a, recs, next, false)
+		}
+		return true, err
+	}
+	return false, nil
+}
+
+// Each copy misses the bookmarks of a part of the history, and fetches them from the previous copy while it applies
+// the rest and loses power.
+func TestFetchedBookmarksKeepContentAndChangesThroughPowerCuts(t *testing.T) {
+	fetched := 0
+	for range *histories / 4 {
+		seed := *oneSeed
+		if seed == 0 {
+			seed = rand.Uint64()
+		}
+		first := &machine{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 2)), mem: vfs.NewCrashableMem()}
+		first.draw(60 + first.rng.IntN(90))
+		first.boot(0)
+		first.run()
+		second := first.follower()
+		third := second.follower()
+		for _, m := range []*machine{second, third} {
+			m.wantBookmarksOf(first)
+			fetched += len(m.past.marks.Layers)
+		}
+		for _, m := range []*machine{first, second, third} {
+			m.off()
+		}
+		if t.Failed() {
+			t.Fatalf("again by: go test ./blockrepl/store/past -run %s -seed %d", t.Name(), seed)
+		}
+	}
+	if fetched == 0 {
+		t.Error("no bookmark was fetched")
+	}
+}
+
+func (from *machine) follower() *machine {
+	m := &machine{t: from.t, seed: from.seed, rng: from.rng, mem: vfs.NewCrashableMem(), steps: from.steps, held: from.held}
+	m.mixed = record.Seq(len(m.steps)/3 + m.rng.IntN(len(m.steps)/2))
+	reached := m.mixed
+	page := func() bool {
+		more, err := fetchPage(from.past, m.past, 1+m.rng.Int64N(40<<10), func() (record.Seq, bool) { return m.applied, true })
+		if m.must(err); m.rng.IntN(2) == 0 {
+			m.must(m.past.Sync())
+		}
+		return more
+	}
+	m.between = func() {
+		if reached = max(reached, m.applied); m.applied == reached {
+			page()
+		}
+	}
+	for range 3 {
+		m.boot(1 + m.rng.IntN(300))
+		m.run()
+		m.crash()
+	}
+	m.boot(0)
+	for m.run(); page(); {
+	}
+	return m
+}
+
+// wantBookmarksOf compares the named bookmarks with the model, and the changes between them with those on first.
+func (m *machine) wantBookmarksOf(first *machine) {
+	own, theirs := m.past.Inventory(), first.past.Inventory().Have
+	if !slices.EqualFunc(own.Have, theirs, Bookmark.Same) || len(own.Missing) > 0 {
+		m.t.Errorf("seed %d: the copy has %+v, want %+v", m.seed, own, theirs)
+		return
+	}
+	for i, b := range own.Have {
+		v, err := m.past.Look(b)
+		m.must(err)
+		w, err := first.past.Look(theirs[i])
+		m.must(err)
+		got := make([]byte, b.Size)
+		if m.must(v.ReadAt(got, 0)); !bytes.Equal(got, m.held[b.Seq]) {
+			m.t.Errorf("seed %d: bookmark %s has other content", m.seed, b.Name)
+		}
+		for j := i + 1; j <= len(theirs); j++ {
+			var until, theirUntil *Bookmark
+			if j < len(theirs) {
+				until, theirUntil = &own.Have[j], &theirs[j]
+			}
+			got, _, err := v.ChangesFrom(0, until, 1000)
+			m.must(err)
+			want, _, err := w.ChangesFrom(0, theirUntil, 1000)
+			if m.must(err); !slices.Equal(got, want) {
+				m.t.Errorf("seed %d: changes from %s to %+v are %v, want %v", m.seed, b.Name, until, got, want)
+			}
+		}
+		v.Close()
+		w.Close()
+	}
+}
+
+// twins returns two copies with the bookmarks a, b and c, each followed by a write of 64 KiB. The second lacks them.
+func twins(t *testing.T) (from, to *rig) {
+	from, to = fileRig(t, 1<<20), fileRig(t, 1<<20)
+	to.copy = 100
+	for _, r := range []*rig{from, to} {
+		r.write(0, 1<<20, 1)
+		for i, name := range []string{"a", "b", "c"} {
+			r.take(name)
+			r.write(0, 64<<10, byte(2+i))
+		}
+	}
+	to.copy = 0
+	return from, to
+}
+
+func (r *rig) fetchAll(from *rig) error {
+	for {
+		if more, err := fetchPage(from.Past, r.Past, 1<<20, func() (record.Seq, bool) { return r.seq, true }); !more || err != nil {
+			return err
+		}
+	}
+}
+
+func TestRemovingTheOldestFetchedBookmarkFreesItsSpace(t *testing.T) {
+	from, to := twins(t)
+	if err := to.fetchAll(from); err != nil || to.names() != "abc" {
+		t.Fatalf("fetched %q: %v", to.names(), err)
+	}
+	for _, name := range []string{"a", "b", "c"} {
+		before := to.Bytes()
+		if err := to.Remove(name, to.seq+1); err != nil || to.Bytes() >= before {
+			t.Errorf("without %s the past has %d bytes, and had %d: %v", name, to.Bytes(), before, err)
+		}
+	}
+	if to.Bytes() != 0 || !to.Idle() {
+		t.Errorf("%d bytes are kept for nothing", to.Bytes())
+	}
+}
+
+func TestFetchingEvictsNothing(t *testing.T) {
+	from, to := twins(t)
+	to.take("d")
+	from.take("d")
+	to.free.Store(10)
+	if err := to.fetchAll(from); !errors.Is(err, ErrNoSpace) || to.names() != "d" {
+		t.Errorf("has %q after: %v", to.names(), err)
+	}
+}
+
+func TestListOfAnotherServerRevivesNothing(t *testing.T) {
+	from, to := twins(t)
+	stale, before := from.Inventory().Have, to.Inventory()
+	if err := to.Remove("a", to.seq+1); err != nil {
+		t.Fatal(err)
+	}
+	if ok, err := to.Adopt(stale, nil, before.Edits); ok || err != nil {
+		t.Errorf("adopted a list from before a removal: %v", err)
+	}
+	if ok, err := to.Adopt(nil, []record.Seq{stale[1].Seq}, to.Inventory().Edits); !ok || err != nil {
+		t.Fatalf("the end of b was refused: %v", err)
+	}
+	if _, err := to.Adopt(stale[1:], nil, to.Inventory().Edits); err != nil {
+		t.Fatal(err)
+	}
+	if got := to.Inventory().Missing; len(got) != 1 || got[0].Name != "c" {
+		t.Errorf("missing are %+v, want c", got)
+	}
+}
+
+func TestDamagedBookmarksAreReplacedByFetchedOnes(t *testing.T) {
+	from, to := twins(t)
+	if err := to.fetchAll(from); err != nil {
+		t.Fatal(err)
+	}
+	to.suspect(to.Bookmarks()[1].Layer, ErrLost)
+	to.Tidy(time.Second)
+	old := to.Bookmarks()
+	if !old[0].Damaged || !old[1].Damaged || old[2].Damaged {
+		t.Fatalf("after damage to b: %+v", old)
+	}
+	if err := to.fetchAll(from); err != nil || to.Lacks() {
+		t.Fatalf("after the repair: %+v, %v", to.Inventory(), err)
+	}
+	if _, err := to.Look(old[1]); !errors.Is(err, ErrGone) {
+		t.Errorf("the damaged content opens: %v", err)
+	}
+	v, err := to.Look(to.Bookmarks()[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer v.Close()
+	got := make([]byte, 64<<10)
+	if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, bytes.Repeat([]byte{2}, len(got))) {
+		t.Errorf("b has other content: %v", err)
+	}
+}

@@ -1,0 +1,190 @@
+package past
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: bookmarks that this server drops or cannot take, and the lists of other servers. Does: remembers
+// the named bookmarks whose content is not here, until they are removed or expire. Goes to: package travel, which
+// fetches them or reports their loss.
+
+// Inventory is one server's knowledge of a volume's named bookmarks. Both lists ascend by number.
+type Inventory struct {
+	Have    []Bookmark `json:"have,omitempty"`
+	Missing []Bookmark `json:"missing,omitempty"`
+	// Ended lists the numbers of those that ended without a record, by their retention or the limit on their
+	// count. A server that was away meanwhile still has them.
+	Ended []record.Seq `json:"ended,omitempty"`
+	// Edits counts the changes of the list of names since the start; see Adopt.
+	Edits uint64 `json:"-"`
+}
+
+// Same reports whether b and o are one bookmark. After a split brain a number alone may name two.
+func (b Bookmark) Same(o Bookmark) bool {
+	return b.Seq == o.Seq && b.Time == o.Time && b.Name == o.Name
+}
+
+// bare returns b without the fields that concern only the server that has it.
+func (b Bookmark) bare() Bookmark {
+	b.After, b.Layer, b.Back, b.Partial, b.Damaged, b.Lost = 0, 0, 0, false, false, false
+	return b
+}
+
+// Inventory returns the named bookmarks that this server knows of.
+func (p *Past) Inventory() Inventory {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return Inventory{
+		Have:    slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return b.Partial || b.Automatic() }),
+		Missing: slices.Clone(p.marks.Missing), Ended: slices.Clone(p.marks.Ended), Edits: p.edits,
+	}
+}
+
+// Lacks reports whether a named bookmark is missing or damaged here.
+func (p *Past) Lacks() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.marks.Missing) > 0 || slices.ContainsFunc(p.marks.List, func(b Bookmark) bool { return b.Damaged && !b.Automatic() })
+}
+
+// Adopt notes the unknown ones among another server's bookmarks as missing, and drops those that have ended
+// there. That server must have applied every record that this one had when Inventory returned edits. Adopt
+// returns false if a record has changed the list since, because it may have removed one of them.
+func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, error) {
+	p.turn <- struct{}{}
+	defer p.leave()
+	news, over := p.marks.news(named, ended)
+	if len(news)+len(over) == 0 {
+		return true, nil
+	}
+	if err := p.makeLog(); err != nil {
+		return false, err
+	}
+	current := false
+	p.change(func() {
+		if current = p.edits == edits; !current {
+			return
+		}
+		p.idle.Store(false) // before the next removal looks at it
+		p.marks.List = slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return slices.ContainsFunc(over, b.Same) })
+		for _, b := range news {
+			p.marks.miss(b)
+		}
+	})
+	if !current {
+		return false, nil
+	}
+	p.reportGone(over, timeOver)
+	if err := p.store(nil); err != nil {
+		return false, err
+	}
+	p.forget()
+	return true, p.settle()
+}
+
+// NoteLost records whether the loss of a missing bookmark has been reported, and returns whether that is a change.
+func (p *Past) NoteLost(b Bookmark, lost bool) (changed bool) {
+	p.turn <- struct{}{}
+	defer p.leave()
+	i := slices.IndexFunc(p.marks.Missing, b.Same)
+	if i < 0 || p.marks.Missing[i].Lost == lost {
+		return false
+	}
+	p.change(func() { p.marks.Missing[i].Lost, p.unstored = lost, true })
+	return true
+}
+
+// news returns the bookmarks of another server that are unknown here, and the known ones that have ended there.
+func (s *bookmarks) news(named []Bookmark, ended []record.Seq) (news, over []Bookmark) {
+	names, theirs, ours := map[string]bool{}, setOf(ended), setOf(s.Ended)
+	_, goesBack := s.back()
+	for _, b := range slices.Concat(s.List, s.Missing) {
+		if names[b.Name] = true; theirs[b.Seq] && !b.Partial && !goesBack {
+			over = append(over, b)
+		}
+	}
+	for _, b := range named {
+		if !names[b.Name] && !ours[b.Seq] && !b.Automatic() {
+			names[b.Name], news = true, append(news, b)
+		}
+	}
+	return news, over
+}
+
+func setOf(list []record.Seq) map[record.Seq]bool {
+	set := make(map[record.Seq]bool, len(list))
+	for _, seq := range list {
+		set[seq] = true
+	}
+	return set
+}
+
+// miss notes that the content of b is not here.
+func (s *bookmarks) miss(b Bookmark) {
+	s.Missing = insert(slices.DeleteFunc(s.Missing, func(o Bookmark) bool { return o.Name == b.Name }), b.bare())
+	s.Missing = s.Missing[max(0, len(s.Missing)-bookmarksMax):]
+}
+
+// end notes that b has ended without a record.
+func (s *bookmarks) end(b Bookmark) {
+	s.Missing = slices.DeleteFunc(s.Missing, b.Same)
+	s.Ended = append(s.Ended[max(0, len(s.Ended)+1-bookmarksMax):], b.Seq)
+}
+
+// insert returns a copy of list with b at its place.
+func insert(list []Bookmark, b Bookmark) []Bookmark {
+	i, _ := slices.BinarySearchFunc(list, b.Seq, func(o Bookmark, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
+	return slices.Insert(slices.Clone(list), i, b)
+}
+
+// takeMixed notes a bookmark that is taken while the image is being copied from another server.
+func (p *Past) takeMixed(b Bookmark) error {
+	p.since.clear() // as in Take
+	if b.Automatic() {
+		p.reportGone([]Bookmark{b}, "its image was being copied from another server when it was taken")
+	} else if b.Seq > p.marks.Passed {
+		p.change(func() {
+			p.marks.Passed = b.Seq
+			p.marks.miss(b)
+		})
+		p.owed = true
+	}
+	return p.settle()
+}
+
+// reportGone reports bookmarks that were dropped without a command, and notes the named ones as ended or missing.
+// The caller stores that.
+func (p *Past) reportGone(gone []Bookmark, why string) {
+	p.change(func() {
+		for _, b := range gone {
+			switch {
+			case b.Automatic() || b.Partial:
+			case why == timeOver || why == tooMany:
+				p.marks.end(b)
+			default:
+				p.marks.miss(b)
+			}
+		}
+	})
+	p.tellGone(gone, why)
+}
+
+// tellGone calls Options.Gone. Automatic bookmarks expire routinely, so it reports only the first of a series that
+// is dropped early.
+func (p *Past) tellGone(gone []Bookmark, why string) {
+	for i := range gone {
+		if gone[i].Partial {
+			continue
+		}
+		if gone[i].Automatic() {
+			warned := p.warned
+			if p.warned = why != timeOver; warned || !p.warned {
+				continue
+			}
+		}
+		p.o.Gone(&gone[i], why)
+	}
+}
