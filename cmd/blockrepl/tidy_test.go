@@ -34,7 +34,8 @@ var layers = map[string][]string{
 	"blockrepl/core/replica":    {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                 // wire: the messages, which are plain structs
 	"blockrepl/report/explain":  {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":     {"journal/record"},
-	"blockrepl/store/image":     {"journal/record"},
+	"blockrepl/store/image":     {"journal/record", "blockrepl/store/sums"},
+	"blockrepl/store/sums":      {"journal/record"},
 	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/base/clock":      {"blockrepl/core/replica"},
 	"blockrepl/base/pending":    {},

@@ -29,7 +29,11 @@ func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.
 // the same changes, which more may follow. Any other disk error is final.
 func (im *Image) Apply(changes []Change) error {
 	im.changing.Lock()
-	defer im.changing.Unlock()
+	defer im.finishChange()
+	return im.applyLocked(changes)
+}
+
+func (im *Image) applyLocked(changes []Change) error {
 	if h := im.halt.Load(); h != nil && h.final {
 		return h.err
 	}
@@ -108,6 +112,10 @@ func (im *Image) cheapZero() bool {
 func (im *Image) ForgetTorn() {
 	im.changing.Lock()
 	defer im.changing.Unlock()
+	if im.torn.left > 0 {
+		clear(im.summer.suspects)
+		clear(im.summer.edges)
+	}
 	im.mend(im.torn.left)
 }
 
@@ -134,8 +142,16 @@ func (im *Image) applyGroup(group []Change) error {
 	}
 	runs := im.plan.runsOf(group)
 	defer im.plan.forget()
+	if im.sums != nil {
+		im.sumGroup(group)
+	}
 	im.locks.lock(s)
 	defer im.locks.unlock(s)
+	if im.sums != nil {
+		if err := im.storeSums(); err != nil {
+			return err
+		}
+	}
 	r, err := im.writeAll(runs)
 	if d := im.osFile(); d != nil {
 		d.holes.record(group, d.size, err == nil)
@@ -152,6 +168,9 @@ func (im *Image) applyGroup(group []Change) error {
 // writeAll writes the runs of the plan. It stops at an error, and returns the run that failed. If their order is
 // free, trims go first, because on a full disk the writes may need that space.
 func (im *Image) writeAll(runs []run) (*run, error) {
+	if err := im.finishEdges(); err != nil {
+		return &runs[0], err
+	}
 	if !im.plan.overlaps {
 		if r, err := im.writeEach(runs, true); err != nil {
 			return r, err

@@ -21,6 +21,31 @@
 // I/O: that is their purpose. Writes and reads go through the page cache, so that a group is mostly a copy in
 // memory.
 //
+// # Sums
+//
+// After UseSums, each 4 KiB block has a checksum in a [sums.Table]. Apply computes it from the change's bytes.
+// Every read checks whole blocks: ReadAt, ReadUnlessHole, ReadBefore, HashBlocks and IsZero return a
+// [*DamageError] within an [*Error] for wrong and unreadable blocks, and the image keeps working. ReadNow returns
+// false, so that ReadAt reports it. A hole that should hold data counts as data. A block is in one of three states:
+//
+//	with a sum      a read must match it; zeroes have the sum [sums.Zero], in a hole or not
+//	without a sum   any bytes pass; a write of all of it, Repair or Adopt gives it one
+//	known bad       every read fails, until all of it is written or repaired
+//
+// A change of a part of a block checks the rest first. If that is damaged, the block becomes known bad, Apply
+// continues, and Options.OnDamage is told. The other calls are for scrubbing, repairs and clones:
+//
+//	Check             reads past the page cache; finds damage, and blocks without a sum
+//	Sums, Digest      the stored sums, to compare copies that have applied the same changes
+//	Repair            replaces whole blocks and their sums
+//	Adopt             gives blocks without a sum the sums of their present bytes
+//	Forget, MarkBad   make blocks without a sum, or known bad
+//	ReadUnchecked     the bytes as they are
+//	Share, TakeSums   take over another image's sums, with its blocks or alone
+//
+// Sync covers the sums. After a crash they agree with the image only when the redo is complete: see BeginRedo. A
+// failure of the table's files is never an error of the image: the blocks lose their sums.
+//
 // # Below
 //
 // A regular file (sparse: holes are punched and found), a block device (opened

@@ -22,6 +22,9 @@ var (
 	ErrClosed = errors.New("image is closed")
 	// ErrSize means that the file or device is smaller than the volume.
 	ErrSize = errors.New("image is too small")
+	// ErrRedo means that sums cannot be judged yet, because the changes since the last checkpoint are being
+	// applied again. Try later.
+	ErrRedo = errors.New("image is catching up after a restart")
 	// ErrRange means that an extent is not within the volume. Nothing was changed.
 	ErrRange = errors.New("extent outside of the volume")
 )

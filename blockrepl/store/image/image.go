@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -34,6 +35,10 @@ type Image struct {
 
 	reflinks reflinks
 
+	sums     *sums.Table // nil without UseSums; a block's sum changes under its stripe
+	redoing  atomic.Bool
+	onDamage func(*DamageError, bool) // may be nil
+
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes
 
@@ -45,9 +50,12 @@ type Image struct {
 	changing sync.Mutex
 	plan     plan
 	torn     torn
+	summer   summer
 
 	// syncing is held through Sync, so that Close does not close the file under it.
 	syncing sync.Mutex
+	// flushing is held through each fsync, since the kernel reports a lost write to only one of them.
+	flushing sync.Mutex
 }
 
 // halt is the reason why an image refuses calls.
@@ -142,6 +150,20 @@ func (im *Image) Usage() (Usage, error) {
 func (im *Image) Sync() error {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
+	if err := im.flush(); err != nil {
+		return err
+	}
+	if im.sums != nil {
+		im.sums.Sync()
+		im.sums.Tidy()
+	}
+	return nil
+}
+
+// flush syncs the image without its sums. The caller holds syncing or changing.
+func (im *Image) flush() error {
+	im.flushing.Lock()
+	defer im.flushing.Unlock()
 	if h := im.halt.Load(); h != nil && h.final {
 		return h.err
 	}
@@ -173,11 +195,17 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 			ErrRange, size, sector, sector, int64(record.MaxSize)))
 	}
 	im.changing.Lock()
-	defer im.changing.Unlock()
+	defer im.finishChange()
 	if h := im.halt.Load(); h != nil {
 		return h.err
 	}
 	old := im.size.Load()
+	if cut := min(old-size, -size&(BlockBytes-1)); cut > 0 && im.sums != nil {
+		// The sum of the new last block counts its end as zeroes.
+		if err := im.applyLocked([]Change{{Kind: record.KindZero, Off: size, Len: cut}}); err != nil {
+			return err
+		}
+	}
 	wrote, err := im.disk.prepare(size, progress)
 	if wrote && err == nil {
 		// Sync first: after a power cut the journal may already have the new size, and the redo would then zero
@@ -198,11 +226,20 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	switch {
 	case err == nil:
 		im.size.Store(size)
+		im.resizeSums(old, size)
 		return nil
 	case isNoSpace(err), errors.Is(err, ErrSize):
 		return im.wrap("resize", x, err)
 	}
 	return im.fail("resize", x, err)
+}
+
+// resizeSums makes the blocks between two sizes Zero.
+func (im *Image) resizeSums(old, size int64) {
+	_, lo := blocksOf(0, min(old, size))
+	_, hi := blocksOf(0, max(old, size))
+	im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
+	clear(im.summer.edges)
 }
 
 // Holds is a dry run of Resize. It returns ErrSize if the device or file system cannot support the size.
@@ -234,6 +271,9 @@ func (im *Image) Close() error {
 		return nil
 	}
 	im.halt.Store(&halt{err: im.wrap("use", record.Extent{}, ErrClosed), final: true})
+	if im.sums != nil {
+		im.sums.Close()
+	}
 	if err := im.disk.close(); err != nil {
 		return im.wrap("close", record.Extent{}, err)
 	}

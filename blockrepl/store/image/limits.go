@@ -79,6 +79,16 @@ const (
 	// holeMapPatience bounds the time that Open spends on a holeMap. The unmapped rest counts as data.
 	holeMapPatience = 2 * time.Second
 
+	// unreadableMax is how many adjacent blocks fail one by one before the rest of a read counts as unreadable
+	// without a try. A dead disk may take half a minute for each.
+	unreadableMax = 16
+
+	// edgesMax bounds the blocks without a valid sum whose written parts are remembered, 4 KiB each.
+	edgesMax = 16
+
+	// suspectsMax bounds the blocks that are checked again at the end of a redo.
+	suspectsMax = 1 << 16
+
 	// sector is the alignment of sizes, in bytes.
 	sector = 512
 )

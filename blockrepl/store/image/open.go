@@ -44,6 +44,11 @@ type Options struct {
 	CloneFrom string
 	// OnCloneRefused, when set, is called once if the file system turns out to refuse reflinks after all.
 	OnCloneRefused func(error)
+	// OnDamage, when set, is told of damage that no reader sees. The caller of Apply calls it, without the image's
+	// locks. With waiting, ReadBefore has met the damage: the function may Repair it before it returns, and the
+	// read is then tried once more. Without, a write of a part has left blocks known bad, and the function should
+	// return at once.
+	OnDamage func(damage *DamageError, waiting bool)
 
 	asOnZFS bool // for tests
 }
@@ -52,7 +57,7 @@ type Options struct {
 // is too small; and fs.ErrNotExist if it is missing and Create is not set. Nothing is written before all checks
 // have passed.
 func Open(o Options) (*Image, error) {
-	im := &Image{path: o.Path}
+	im := &Image{path: o.Path, onDamage: o.OnDamage}
 	if o.Size < 0 || o.Size > record.MaxSize || o.Size%sector != 0 || o.Size == 0 && (o.Create || o.OpenFile != nil) {
 		return nil, im.wrap("open", record.Extent{}, fmt.Errorf("%w: size %d: must be a multiple of %d, from %d to %d",
 			ErrRange, o.Size, sector, sector, int64(record.MaxSize)))

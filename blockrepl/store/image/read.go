@@ -1,6 +1,10 @@
 package image
 
-import "github.com/blockrepl/blockrepl/journal/record"
+import (
+	"errors"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
 
 // comes from: an NBD read that may look at the image now
 // does:       takes the stripes of the extent, reads
@@ -18,7 +22,7 @@ func (im *Image) ReadAt(p []byte, off int64) error {
 	if err := im.readable("read", off, int64(len(p))); err != nil {
 		return err
 	}
-	if err := im.disk.readAt(p, off); err != nil {
+	if err := im.read(p, off); err != nil {
 		return im.wrap("read", record.Extent{Lo: off, Hi: off + int64(len(p))}, err)
 	}
 	return nil
@@ -30,7 +34,8 @@ func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
 }
 
 // ReadNow is ReadAt for callers that must not block. It returns false if it would have to wait for a lock or the
-// disk, and always for a custom File. The content of p is then undefined, and the caller must use ReadAt where
+// disk, if it meets damage, and always for a custom File.
+// The content of p is then undefined, and the caller must use ReadAt where
 // it may block.
 func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 	if len(p) > readNowMax {
@@ -44,7 +49,7 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 	if err := im.readable("read", off, int64(len(p))); err != nil {
 		return false, err
 	}
-	ok, err := im.disk.readNow(p, off)
+	ok, err := im.readNow(p, off)
 	if err != nil {
 		return false, im.wrap("read", record.Extent{Lo: off, Hi: off + int64(len(p))}, err)
 	}
@@ -52,16 +57,26 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 }
 
 // ReadBefore is ReadAt for the caller of Apply, to read data that it is about to overwrite. It works even
-// while torn changes block other reads.
+// while torn changes block other reads. It passes damage to Options.OnDamage first, unless the blocks may merely be
+// ahead of their sums.
 func (im *Image) ReadBefore(p []byte, off int64) error {
-	return im.before(off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
+	read := func() error { return im.read(p, off) }
+	err := im.before(off, int64(len(p)), read)
+	if err == nil || im.onDamage == nil || im.Redoing() || im.halt.Load() != nil {
+		return err
+	}
+	if damage, ok := errors.AsType[*DamageError](err); ok {
+		im.onDamage(damage, true)
+		return im.before(off, int64(len(p)), read)
+	}
+	return err
 }
 
 // SegmentBefore returns the run of data or the hole that starts at off, up to end. Like ReadBefore, it
 // ignores torn changes.
 func (im *Image) SegmentBefore(off, end int64) (to int64, hole bool, err error) {
 	err = im.before(off, end-off, func() (err error) {
-		to, hole, err = im.disk.segment(off, end)
+		to, hole, err = im.segment(off, end)
 		return err
 	})
 	return to, hole, err

@@ -2,10 +2,12 @@ package image
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/zeebo/xxh3"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,7 +30,7 @@ func (im *Image) Extents(off, n int64, countMax int) ([]Segment, error) {
 	}
 	var out []Segment
 	for end := off + n; off < end; {
-		to, hole, err := im.disk.segment(off, end)
+		to, hole, err := im.segment(off, end)
 		if err != nil {
 			return nil, im.wrap("map", record.Extent{Lo: off, Hi: end}, err)
 		}
@@ -57,6 +59,9 @@ func Hash(block []byte) uint64 {
 
 // HashBlocks appends the XXH3-64 of each block of the n bytes at off to dst; the last may be short. Each block
 // is read atomically, but changes may be applied between blocks. Blocks within holes are not read.
+//
+// It continues past damage, and returns all of it as a DamageError at the end. A damaged block gets a hash that
+// matches no content, so that a resync which ignores the error replaces the block.
 func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error) {
 	if block <= 0 || block > blockMax {
 		return dst, im.wrap("hash", record.Extent{Lo: off, Hi: off + n},
@@ -65,6 +70,7 @@ func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error)
 	buf := record.Alloc(int(max(scanBuffer/block*block, block)))
 	defer record.Free(buf)
 	zero, known := uint64(0), false // the hash of a whole block of zeroes
+	first := len(dst)
 	err := im.scan("hash", off, n, buf, func(p []byte, hole bool) bool {
 		for len(p) > 0 {
 			b := p[:min(block, int64(len(p)))]
@@ -84,6 +90,14 @@ func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error)
 		}
 		return true
 	})
+	if damage, ok := errors.AsType[*DamageError](err); ok {
+		next := int64(0)
+		for _, x := range damage.Extents() {
+			for next = max(next, (x.Lo-off)/block); next*block < min(x.Hi-off, n); next++ {
+				dst[first+int(next)] ^= ^uint64(0)
+			}
+		}
+	}
 	return dst, err
 }
 
@@ -98,21 +112,27 @@ func (im *Image) IsZero(off, n int64) (bool, error) {
 }
 
 // scan passes the extent to see in pieces of len(buf), each read under its stripes. For a hole, p's content
-// is undefined. It stops when see returns false.
+// is undefined. It stops when see returns false. It passes damaged pieces too, and returns their damage at the end.
 func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, hole bool) bool) error {
 	if err := im.check(op, off, n); err != nil {
 		return err
 	}
+	var all *DamageError
+	x := record.Extent{Lo: off, Hi: off + n}
 	for end := off + n; off < end; {
 		p := buf[:min(int64(len(buf)), end-off)]
 		hole, err := im.readPiece(op, p, off)
-		if err != nil {
+		damage, damaged := errors.AsType[*DamageError](err)
+		if err != nil && !damaged {
 			return err
 		}
-		if !see(p, hole) {
-			return nil
+		if all = all.with(damage); !see(p, hole) {
+			break
 		}
 		off += int64(len(p))
+	}
+	if all != nil {
+		return im.wrap(op, x, all)
 	}
 	return nil
 }
@@ -126,12 +146,12 @@ func (im *Image) readPiece(op string, p []byte, off int64) (hole bool, err error
 	if err := im.readable(op, off, n); err != nil {
 		return false, err
 	}
-	to, hole, err := im.disk.segment(off, off+n)
+	to, hole, err := im.segment(off, off+n)
 	if err == nil && hole && to == off+n {
 		return true, nil
 	}
 	if err == nil {
-		err = im.disk.readAt(p, off)
+		err = im.read(p, off)
 	}
 	if err != nil {
 		return false, im.wrap(op, record.Extent{Lo: off, Hi: off + n}, err)
@@ -165,10 +185,17 @@ func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) e
 			progress(off, size)
 		}
 	}
+	err := im.altering("zero", 0, size, func(lo, hi int64) error { // the holes may have had no sums
+		im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
 	return im.Sync()
 }
 
-// segmentLocked is disk.segment under the stripes.
+// segmentLocked is segment under the stripes.
 func (im *Image) segmentLocked(off, end int64) (int64, bool, error) {
 	s := stripesOf(off, end-off)
 	im.locks.rlock(s)
@@ -176,7 +203,7 @@ func (im *Image) segmentLocked(off, end int64) (int64, bool, error) {
 	if err := im.readable("map", off, end-off); err != nil {
 		return 0, false, err
 	}
-	to, hole, err := im.disk.segment(off, end)
+	to, hole, err := im.segment(off, end)
 	if err != nil {
 		return 0, false, im.wrap("map", record.Extent{Lo: off, Hi: end}, err)
 	}

@@ -1,0 +1,203 @@
+package image
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: every read of an image that has sums (rule S2)
+// does:       reads whole blocks, and compares them with their sums
+// goes to:    the reader, as bytes or as a DamageError
+
+// BlockBytes is the size of the blocks that have a sum each.
+const BlockBytes = sums.BlockBytes
+
+// DamageError names blocks whose content is lost on this copy. It comes within an [*Error], and does not fail the
+// image. The extents are ascending, and consist of whole blocks up to the volume's end.
+type DamageError struct {
+	Wrong      []record.Extent // they differ from their sums, or are known bad
+	Unreadable []record.Extent
+	Cause      error // of the first unreadable block
+}
+
+// Error names the first extent.
+func (e *DamageError) Error() string {
+	all, more := e.Extents(), ""
+	if len(all) > 1 {
+		more = fmt.Sprintf(" and in %d more places", len(all)-1)
+	}
+	if e.Cause != nil {
+		return fmt.Sprintf("damaged at %s%s: %v", all[0], more, e.Cause)
+	}
+	return fmt.Sprintf("damaged at %s%s: the bytes are not those that were written", all[0], more)
+}
+
+// Unwrap returns the disk's error, if any.
+func (e *DamageError) Unwrap() error { return e.Cause }
+
+// Extents returns the wrong and the unreadable blocks, ascending.
+func (e *DamageError) Extents() (all []record.Extent) {
+	both := slices.Concat(e.Wrong, e.Unreadable)
+	slices.SortFunc(both, func(a, b record.Extent) int { return cmp.Compare(a.Lo, b.Lo) })
+	for _, x := range both {
+		all = joined(all, x)
+	}
+	return all
+}
+
+// with returns e, which may be nil, with the damage of later, which lies behind it.
+func (e *DamageError) with(later *DamageError) *DamageError {
+	if e == nil || later == nil {
+		return cmp.Or(e, later)
+	}
+	for _, x := range later.Wrong {
+		e.Wrong = joined(e.Wrong, x)
+	}
+	for _, x := range later.Unreadable {
+		e.Unreadable = joined(e.Unreadable, x)
+	}
+	e.Cause = cmp.Or(e.Cause, later.Cause)
+	return e
+}
+
+// joined appends x to an ascending list, as part of the last extent if they touch.
+func joined(list []record.Extent, x record.Extent) []record.Extent {
+	if last := len(list) - 1; last >= 0 && list[last].Hi >= x.Lo {
+		list[last].Hi = max(list[last].Hi, x.Hi)
+		return list
+	}
+	return append(list, x)
+}
+
+// blocksOf returns the blocks [lo, hi) that the n bytes at off touch.
+func blocksOf(off, n int64) (lo, hi int64) {
+	if n == 0 {
+		return off / BlockBytes, off / BlockBytes
+	}
+	return off / BlockBytes, (off + n + BlockBytes - 1) / BlockBytes
+}
+
+// extentOf returns the bytes of the blocks [lo, hi) that are within the volume.
+func (im *Image) extentOf(lo, hi int64) record.Extent {
+	return record.Extent{Lo: lo * BlockBytes, Hi: min(hi*BlockBytes, im.Size())}
+}
+
+// read fills p and checks it. The caller holds the stripes. After a DamageError, p is right outside the damage.
+func (im *Image) read(p []byte, off int64) error {
+	if im.sums == nil {
+		return im.disk.readAt(p, off)
+	}
+	var damage *DamageError
+	for len(p) > 0 {
+		x := im.extentOf(blocksOf(off, min(int64(len(p)), scanBuffer-off%BlockBytes)))
+		n := min(int64(len(p)), x.Hi-off)
+		if x.Len() == n {
+			damage = damage.with(im.readBlocks(p[:n], off, im.disk.readAt))
+		} else {
+			whole := record.Alloc(int(x.Len()))
+			damage = damage.with(im.readBlocks(whole, x.Lo, im.disk.readAt))
+			copy(p, whole[off-x.Lo:][:n])
+			record.Free(whole)
+		}
+		p, off = p[n:], off+n
+	}
+	if damage != nil {
+		return damage
+	}
+	return nil
+}
+
+// readBlocks reads whole blocks with readAt, and checks them.
+func (im *Image) readBlocks(p []byte, off int64, readAt func([]byte, int64) error) *DamageError {
+	if readAt(p, off) == nil {
+		wrong, _ := im.compare(p, off, true)
+		return wrong
+	}
+	var damage *DamageError
+	var err error
+	for failures := 0; len(p) > 0; {
+		b := p[:min(len(p), BlockBytes)]
+		if failures < unreadableMax {
+			err = readAt(b, off)
+		}
+		if err == nil {
+			wrong, _ := im.compare(b, off, true)
+			damage, failures = damage.with(wrong), 0
+		} else {
+			clear(b)
+			damage = damage.with(&DamageError{Unreadable: []record.Extent{{Lo: off, Hi: off + int64(len(b))}}, Cause: err})
+			failures++
+		}
+		p, off = p[len(b):], off+int64(len(b))
+	}
+	return damage
+}
+
+// compare checks whole blocks against their sums. Without wait, it returns false if those are not in memory.
+func (im *Image) compare(p []byte, off int64, wait bool) (wrong *DamageError, ok bool) {
+	var few [32]sums.Sum
+	for b, end := blocksOf(off, int64(len(p))); b < end; {
+		stored := few[:min(end-b, int64(len(few)))]
+		if wait {
+			im.sums.Get(stored, b)
+		} else if !im.sums.GetNow(stored, b) {
+			return nil, false
+		}
+		for _, s := range stored {
+			n := min(len(p), BlockBytes)
+			if !s.Passes(b, p[:n]) {
+				wrong = wrong.with(&DamageError{Wrong: []record.Extent{im.extentOf(b, b+1)}})
+			}
+			p, b = p[n:], b+1
+		}
+	}
+	return wrong, true
+}
+
+// readNow is read without blocking. It leaves damage to the blocking read.
+func (im *Image) readNow(p []byte, off int64) (bool, error) {
+	if im.sums == nil || len(p) == 0 {
+		return im.disk.readNow(p, off)
+	}
+	x, whole := im.extentOf(blocksOf(off, int64(len(p)))), p
+	if x.Len() != int64(len(p)) {
+		whole = record.Alloc(int(x.Len()))
+		defer record.Free(whole)
+	}
+	if ok, err := im.disk.readNow(whole, x.Lo); !ok {
+		return false, err
+	}
+	if len(whole) != len(p) {
+		copy(p, whole[off-x.Lo:])
+	}
+	wrong, ok := im.compare(whole, x.Lo, false)
+	return ok && wrong == nil, nil
+}
+
+// segment is disk.segment, except that a hole which should hold data counts as data, so that it is read and found
+// wrong.
+func (im *Image) segment(off, end int64) (to int64, hole bool, err error) {
+	to, hole, err = im.disk.segment(off, end)
+	if err != nil || !hole || im.sums == nil {
+		return to, hole, err
+	}
+	data := off
+	for r := range im.sums.Runs(blocksOf(off, to-off)) {
+		switch zero := r.Sum == sums.Zero || r.Sum == sums.None; {
+		case zero && data > off:
+			return data, false, nil
+		case zero:
+		case data == off && r.Lo*BlockBytes > off:
+			return r.Lo * BlockBytes, true, nil
+		default:
+			if data = min(r.Hi*BlockBytes, to); data-off >= zeroStep {
+				return data, false, nil
+			}
+		}
+	}
+	return to, data == off, nil
+}

@@ -1,0 +1,283 @@
+package image
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: a group of changes, before it is written
+// does:       computes the sums of its blocks from its bytes (rule S1), and checks the rest of each block that it
+//             changes only in part (rule S2)
+// goes to:    the table of sums
+//
+// After a power cut, the sum of a block that changed since the last Sync may be older or newer than its bytes. The
+// redo of a whole block simply replaces both. The redo of a part needs proof that the rest is right, and an older
+// sum cannot give it: the bytes that it covered are gone. So the new sum of such a block is durable before the
+// block changes. The redo keeps a sum that does not match, and replays the parts. The block matches again at the
+// last part whose sum was stored, unless its rest is damaged.
+
+// summer is the state of summing. It belongs to Image.changing.
+type summer struct {
+	updates []sums.Update
+	values  []sums.Sum
+	// edges are the blocks that the group changes in part. A few without a valid sum stay for later groups,
+	// which may cover the rest.
+	edges   map[int64]*edge
+	partial bool // the group has such a change
+
+	suspects map[int64]struct{} // blocks that did not match during a redo
+	flushed  bool               // the image was synced since the redo began
+	found    *DamageError       // for Options.OnDamage, when the locks are released
+}
+
+// edge is a block that is changed in part.
+type edge struct {
+	bytes      [BlockBytes]byte
+	right      bool     // all of bytes
+	stored     sums.Sum // the block's sum while it is not right
+	covered    uint8    // a bit for each sector that is right because it was written
+	damaged    bool     // found so by this group
+	unreadable error
+}
+
+// sumGroup fills summer.updates. It reads without the stripes, since only its caller changes the image.
+func (im *Image) sumGroup(group []Change) {
+	s := &im.summer
+	s.updates, s.values, s.partial = s.updates[:0], s.values[:0], false
+	for i := range group {
+		c := &group[i]
+		lo, hi := blocksOf(c.Off, c.Len)
+		if lo < hi && !c.covers(lo) {
+			im.sumEdge(lo, c, group[:i])
+			lo++
+		}
+		if lo < hi && !c.covers(hi-1) {
+			im.sumEdge(hi-1, c, group[:i])
+			hi--
+		}
+		if lo < hi {
+			s.sumWhole(lo, hi, c)
+		}
+	}
+}
+
+// covers reports whether c replaces all of a block. It never does so with a short last block, which a redo may
+// meet after the volume has grown.
+func (c *Change) covers(block int64) bool {
+	return c.Off <= block*BlockBytes && (block+1)*BlockBytes <= c.Off+c.Len
+}
+
+func (s *summer) sumWhole(lo, hi int64, c *Change) {
+	u := sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero}
+	if c.Kind == record.KindWrite {
+		first := len(s.values)
+		for b := lo; b < hi; b++ {
+			s.values = append(s.values, sums.Of(b, c.Data[b*BlockBytes-c.Off:][:BlockBytes]))
+		}
+		u.Sums = s.values[first:]
+	}
+	s.updates = append(s.updates, u)
+	s.dropEdges(lo, hi)
+}
+
+func (s *summer) dropEdges(lo, hi int64) {
+	if hi-lo == 1 {
+		delete(s.edges, lo)
+	} else if len(s.edges) > 0 {
+		maps.DeleteFunc(s.edges, func(b int64, _ *edge) bool { return lo <= b && b < hi })
+	}
+}
+
+// sumEdge sums a block that c changes in part. earlier are the changes of the group before c.
+func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
+	s := &im.summer
+	e := s.edges[block]
+	if e == nil {
+		e = im.loadEdge(block, earlier)
+		s.edges[block] = e
+	}
+	e.overlay(block, c)
+	sum := sums.Of(block, e.bytes[:])
+	if e.right = e.right || e.covered == 0xff || sum == e.stored; !e.right {
+		sum = e.stored
+	}
+	s.updates, s.partial = append(s.updates, sums.Update{Lo: block, Hi: block + 1, Fill: sum}), true
+}
+
+// overlay applies the part of c that lies in the block.
+func (e *edge) overlay(block int64, c *Change) {
+	start := block * BlockBytes
+	lo, hi := max(c.Off-start, 0), min(c.Off+c.Len-start, BlockBytes)
+	if c.Kind == record.KindWrite {
+		copy(e.bytes[lo:hi], c.Data[start+lo-c.Off:])
+	} else {
+		clear(e.bytes[lo:hi])
+	}
+	for i := (lo + sector - 1) / sector; i < hi/sector; i++ {
+		e.covered |= 1 << i
+	}
+}
+
+// loadEdge returns a block as the earlier changes leave it. None of them is its last change and a partial one.
+func (im *Image) loadEdge(block int64, earlier []Change) *edge {
+	e := new(edge)
+	for i := len(earlier) - 1; i >= 0; i-- {
+		if earlier[i].covers(block) {
+			e.overlay(block, &earlier[i])
+			e.right = true
+			return e
+		}
+	}
+	x := im.extentOf(block, block+1)
+	e.covered = uint8(0xff << (x.Len() / sector)) // the padding of a short block
+	p := e.bytes[:x.Len()]
+	if im.disk.readAt(p, x.Lo) != nil {
+		e.unreadable = im.disk.readAt(p, x.Lo)
+	}
+	e.stored = im.sumOf(block)
+	switch {
+	case e.unreadable != nil:
+		clear(p)
+		e.stored, e.damaged = sums.Bad, true
+	case e.stored == sums.None:
+	case e.stored == sums.Of(block, e.bytes[:]):
+		e.right = true
+	case e.stored != sums.Bad && im.unsettled():
+		if len(im.summer.suspects) < suspectsMax { // the others stay wrong without being marked
+			im.summer.suspects[block] = struct{}{}
+		}
+	default:
+		e.stored, e.damaged = sums.Bad, true
+	}
+	return e
+}
+
+func (im *Image) sumOf(block int64) sums.Sum {
+	var s [1]sums.Sum
+	im.sums.Get(s[:], block)
+	return s[0]
+}
+
+// unsettled reports whether sums may be ahead of the image or behind it. The caller holds changing.
+func (im *Image) unsettled() bool { return im.redoing.Load() || im.torn.left > 0 }
+
+// storeSums sets the sums of the group that is about to be written. The caller holds its stripes.
+func (im *Image) storeSums() error {
+	s := &im.summer
+	if s.partial && im.redoing.Load() && !s.flushed {
+		// The new sums cover bytes that a killed process may have left in the page cache.
+		if err := im.flush(); err != nil {
+			return err
+		}
+		s.flushed = true
+	}
+	if im.sums.Set(s.updates...); s.partial {
+		im.sums.Sync()
+	}
+	return nil
+}
+
+// finishEdges notes the damage that the group leaves, and overwrites its unreadable blocks with zeroes: the kernel
+// would have to read them to change a part. The caller holds the stripes.
+func (im *Image) finishEdges() (err error) {
+	s := &im.summer
+	if !s.partial {
+		return nil
+	}
+	for _, b := range slices.Sorted(maps.Keys(s.edges)) {
+		e, x := s.edges[b], im.extentOf(b, b+1)
+		if e.unreadable != nil && err == nil {
+			err = im.disk.writev([][]byte{zeroes[:x.Len()]}, x.Lo)
+		}
+		if e.damaged && !e.right {
+			s.note(x, e.unreadable)
+		}
+		e.damaged, e.unreadable = false, nil
+		if e.right || e.stored != sums.Bad && e.stored != sums.None {
+			delete(s.edges, b)
+		}
+	}
+	if len(s.edges) > edgesMax {
+		clear(s.edges)
+	}
+	return err
+}
+
+// note adds a block to found. Groups come in any order, so finishChange sorts them.
+func (s *summer) note(x record.Extent, unreadable error) {
+	if s.found == nil {
+		s.found = &DamageError{}
+	}
+	if unreadable != nil {
+		s.found.Unreadable, s.found.Cause = append(s.found.Unreadable, x), unreadable
+	} else {
+		s.found.Wrong = append(s.found.Wrong, x)
+	}
+}
+
+// settle marks the suspects that still do not match as bad, once everything has been applied again.
+func (im *Image) settle() {
+	s := &im.summer
+	if len(s.suspects) == 0 || im.unsettled() || im.halt.Load() != nil {
+		return
+	}
+	p := make([]byte, BlockBytes)
+	for _, b := range slices.Sorted(maps.Keys(s.suspects)) {
+		x := im.extentOf(b, b+1)
+		if x.Len() <= 0 {
+			continue // the volume has shrunk
+		}
+		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.disk.readAt); damage != nil {
+			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: sums.Bad})
+			s.note(x, damage.Cause)
+		}
+	}
+	clear(s.suspects)
+}
+
+// finishChange releases changing, and then reports the damage that was found under it.
+func (im *Image) finishChange() {
+	var found *DamageError
+	if im.sums != nil && !im.halted() {
+		im.settle()
+		im.sums.Bound()
+		found, im.summer.found = im.summer.found, nil
+	}
+	im.changing.Unlock()
+	if found != nil && im.onDamage != nil {
+		found.Wrong = (&DamageError{Wrong: found.Wrong}).Extents()
+		found.Unreadable = (&DamageError{Wrong: found.Unreadable}).Extents()
+		im.onDamage(found, false)
+	}
+}
+
+// halted reports whether the image has failed or is closed.
+func (im *Image) halted() bool {
+	h := im.halt.Load()
+	return h != nil && h.final
+}
+
+// BeginRedo says that the image may hold changes that are about to be applied again. Call it after Open.
+func (im *Image) BeginRedo() { im.redoing.Store(true) }
+
+// EndRedo says that every change that the image may have held at Open has been applied again.
+func (im *Image) EndRedo() {
+	im.changing.Lock()
+	defer im.finishChange()
+	im.redoing.Store(false)
+}
+
+// AbandonRedo ends a redo halfway, for an image that is about to be compared with another and overwritten.
+func (im *Image) AbandonRedo() {
+	im.changing.Lock()
+	defer im.changing.Unlock()
+	im.redoing.Store(false)
+	clear(im.summer.suspects)
+}
+
+// Redoing reports whether the image is between BeginRedo and its end. Blocks may then differ from their sums
+// without being damaged.
+func (im *Image) Redoing() bool { return im.redoing.Load() }

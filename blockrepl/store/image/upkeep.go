@@ -1,0 +1,370 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: scrubbing, self-repair and clones
+// does:       checks, compares, replaces and forgets sums, beside Apply
+// goes to:    the table of sums
+//
+// Every range here is widened to whole blocks, unless the method says otherwise.
+
+// UseSums makes the image keep and check sums in t, and close t with itself. Call it before any other use.
+// Without it, every block is without a sum for good.
+func (im *Image) UseSums(t *sums.Table) {
+	im.sums = t
+	im.summer = summer{edges: map[int64]*edge{}, suspects: map[int64]struct{}{}}
+}
+
+// SumsStamp returns the stamp of the sums as of the last Sync or later. It is 0 if they have no files.
+func (im *Image) SumsStamp() sums.Stamp {
+	if im.sums == nil {
+		return 0
+	}
+	return im.sums.Stamp()
+}
+
+// ReadUnchecked is ReadAt without the check, for a caller that judges the bytes itself.
+func (im *Image) ReadUnchecked(p []byte, off int64) error {
+	return im.looking("read", off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
+}
+
+// looking runs look while the extent cannot change.
+func (im *Image) looking(op string, off, n int64, look func() error) error {
+	s := stripesOf(off, max(n, 1))
+	im.locks.rlock(s)
+	defer im.locks.runlock(s)
+	if err := im.readable(op, off, n); err != nil {
+		return err
+	}
+	if err := look(); err != nil {
+		return im.wrap(op, record.Extent{Lo: off, Hi: off + n}, err)
+	}
+	return nil
+}
+
+// altering runs alter between two groups of Apply, while nobody reads the extent.
+func (im *Image) altering(op string, off, n int64, alter func(lo, hi int64) error) error {
+	im.changing.Lock()
+	defer im.finishChange()
+	s := stripesOf(off, n)
+	im.locks.lock(s)
+	defer im.locks.unlock(s)
+	if err := im.readable(op, off, n); err != nil {
+		return err
+	}
+	lo, hi := blocksOf(off, n)
+	im.summer.dropEdges(lo, hi)
+	return alter(lo, hi)
+}
+
+// setSums does nothing for an image without sums.
+func (im *Image) setSums(updates ...sums.Update) {
+	if im.sums != nil {
+		im.sums.Set(updates...)
+	}
+}
+
+// Sums appends the stored sum of each block of the n bytes at off to dst. It does not read the image.
+func (im *Image) Sums(dst []sums.Sum, off, n int64) ([]sums.Sum, error) {
+	err := im.looking("look up", off, n, func() error {
+		lo, hi := blocksOf(off, n)
+		first := len(dst)
+		for range hi - lo {
+			dst = append(dst, sums.None)
+		}
+		if im.sums != nil {
+			im.sums.Get(dst[first:], lo)
+		}
+		return nil
+	})
+	return dst, err
+}
+
+// Digest returns the digest of the stored sums of the n bytes at off, at one instant. It does not read the image,
+// and holes take no time. Changes to the range wait, so ask for a few GiB of data at most.
+func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
+	err = im.looking("look up", off, n, func() error {
+		lo, hi := blocksOf(off, n)
+		if d.None = hi - lo; im.sums != nil {
+			d = im.sums.Digest(lo, hi)
+		}
+		return nil
+	})
+	return d, err
+}
+
+// Findings is the result of Check.
+type Findings struct {
+	Damage    *DamageError    // nil if there is none
+	Unsummed  []record.Extent // blocks without a sum, ascending
+	ReadBytes int64           // holes are not read
+}
+
+// Check compares the n bytes at off with their sums. It reads past the page cache where it can. Changes may be
+// applied between its pieces. Damage is no error here. During a redo it returns ErrRedo.
+func (im *Image) Check(off, n int64) (found Findings, err error) {
+	err = im.walk("check", off, n, im.looking, func(x record.Extent, p []byte, readAt func([]byte, int64) error) error {
+		for _, r := range im.unsummed(x) {
+			found.Unsummed = joined(found.Unsummed, r)
+		}
+		if found.ReadBytes += int64(len(p)); p == nil {
+			return nil
+		}
+		if im.sums == nil {
+			return readAt(p, x.Lo)
+		}
+		found.Damage = found.Damage.with(im.readBlocks(p, x.Lo, readAt))
+		return nil
+	})
+	return found, err
+}
+
+// Adopt gives the blocks without a sum among the n bytes at off the sums of their present bytes. That is durable
+// with the next Sync. Unreadable blocks stay without a sum, and are returned as a DamageError at the end. During a
+// redo it returns ErrRedo.
+func (im *Image) Adopt(off, n int64) error {
+	var damage *DamageError
+	exclusive := func(op string, off, n int64, do func() error) error {
+		return im.altering(op, off, n, func(_, _ int64) error { return do() })
+	}
+	err := im.walk("adopt", off, n, exclusive, func(x record.Extent, p []byte, readAt func([]byte, int64) error) error {
+		for _, r := range im.unsummed(x) {
+			lo, hi := blocksOf(r.Lo, r.Len())
+			if p == nil || im.sums == nil {
+				im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
+				continue
+			}
+			unreadable := im.readBlocks(p[:r.Len()], r.Lo, readAt)
+			u := sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p[:r.Len()])}
+			if damage = damage.with(unreadable); unreadable != nil {
+				for _, gap := range unreadable.Unreadable {
+					for b, end := blocksOf(gap.Lo, gap.Len()); b < end; b++ {
+						u.Sums[b-lo] = sums.None
+					}
+				}
+			}
+			im.sums.Set(u)
+		}
+		return nil
+	})
+	if err == nil && damage != nil {
+		return im.wrap("adopt", record.Extent{Lo: off, Hi: off + n}, damage)
+	}
+	return err
+}
+
+// sumsOf returns the sums of the blocks in p, of which the first has the number first.
+func sumsOf(first int64, p []byte) (list []sums.Sum) {
+	for ; len(p) > 0; p = p[min(len(p), BlockBytes):] {
+		list = append(list, sums.Of(first+int64(len(list)), p[:min(len(p), BlockBytes)]))
+	}
+	return list
+}
+
+// unsummed returns the parts of x that have no sum.
+func (im *Image) unsummed(x record.Extent) (list []record.Extent) {
+	if im.sums == nil {
+		return []record.Extent{x}
+	}
+	for r := range im.sums.Runs(blocksOf(x.Lo, x.Len())) {
+		if r.Sum == sums.None {
+			list = joined(list, im.extentOf(r.Lo, r.Hi))
+		}
+	}
+	return list
+}
+
+// walk calls visit for each piece of whole blocks, within guard. A piece of data comes with a buffer of its size,
+// and a hole with nil. readAt reads past the page cache.
+func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int64, do func() error) error,
+	visit func(x record.Extent, p []byte, readAt func([]byte, int64) error) error) error {
+	if err := im.check(op, off, n); err != nil {
+		return err
+	}
+	if im.Redoing() {
+		return im.wrap(op, record.Extent{}, ErrRedo)
+	}
+	r := uncached{im: im}
+	defer r.close()
+	var buf []byte
+	for rest := im.extentOf(blocksOf(off, n)); rest.Lo < rest.Hi; {
+		// The first look only chooses the piece, so that data holds few stripes and a hole takes one step.
+		x := record.Extent{Lo: rest.Lo, Hi: min(rest.Hi, rest.Lo+scanBuffer)}
+		if to, hole, err := im.segmentLocked(x.Lo, x.Hi); err != nil {
+			return err
+		} else if hole && to == x.Hi {
+			if to, hole, err = im.segmentLocked(x.Lo, rest.Hi); err == nil && hole {
+				x.Hi = max(x.Hi, to/BlockBytes*BlockBytes)
+			}
+		}
+		err := guard(op, x.Lo, x.Len(), func() error {
+			to, hole, err := im.segment(x.Lo, x.Hi)
+			if whole := im.extentOf(0, to/BlockBytes).Hi; err == nil && hole && (to == x.Hi || whole > x.Lo) {
+				if to < x.Hi {
+					x.Hi = whole
+				}
+				return visit(x, nil, nil)
+			} else if x.Hi = min(x.Hi, x.Lo+scanBuffer); err == nil {
+				x.Hi = min(x.Hi, im.extentOf(blocksOf(x.Lo, to-x.Lo)).Hi)
+			}
+			if buf == nil {
+				buf = pageAligned(min(rest.Len(), scanBuffer))
+			}
+			return visit(x, buf[:x.Len()], r.readAt)
+		})
+		if err != nil {
+			return err
+		}
+		rest.Lo = x.Hi
+	}
+	return nil
+}
+
+// uncached reads an image with O_DIRECT, because a cached page would hide a bad sector. That also spares the pages
+// of the clients. It falls back to the page cache.
+type uncached struct {
+	im     *Image
+	direct *file
+	tried  bool
+}
+
+// readAt must be called under a stripe, so that the image is open.
+func (u *uncached) readAt(p []byte, off int64) error {
+	d := u.im.osFile()
+	if d != nil && !u.tried {
+		u.tried = true
+		if f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", d.fd), os.O_RDONLY|unix.O_DIRECT, 0); err == nil {
+			u.direct = &file{f: f, fd: int(f.Fd())}
+		}
+	}
+	if u.direct != nil {
+		if err := u.direct.readAt(p, off); !errors.Is(err, unix.EINVAL) {
+			return err
+		}
+	}
+	if d != nil {
+		_ = unix.Fadvise(d.fd, off, int64(len(p)), unix.FADV_DONTNEED) // only advice
+	}
+	return u.im.disk.readAt(p, off)
+}
+
+func (u *uncached) close() {
+	if u.direct != nil {
+		_ = u.direct.close() // nothing was written
+	}
+}
+
+// Repair durably replaces whole blocks and their sums. data must be their content after the last applied change,
+// so the caller must keep Apply away from them. It may end at the volume's end. After ErrNoSpace the blocks may
+// still be damaged, but the image works.
+func (im *Image) Repair(off int64, data []byte) error {
+	x := record.Extent{Lo: off, Hi: off + int64(len(data))}
+	err := im.altering("repair", off, x.Len(), func(lo, hi int64) error {
+		if x != im.extentOf(lo, hi) {
+			return im.wrap("repair", x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
+		}
+		change := Change{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: data}
+		err := im.disk.writev([][]byte{data}, off)
+		if d := im.osFile(); d != nil {
+			d.holes.record([]Change{change}, d.size, err == nil)
+		}
+		if isNoSpace(err) {
+			return im.wrap("repair", x, err)
+		}
+		if err != nil {
+			return im.fail("repair", x, err)
+		}
+		if err := im.flush(); err != nil { // first, since no redo would bring the bytes up to a sum that is ahead
+			return err
+		}
+		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, data)})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return im.syncSums()
+}
+
+// MarkBad durably marks the blocks of the n bytes at off as known bad: reads fail until they are written again.
+func (im *Image) MarkBad(off, n int64) error { return im.fillSums("mark", off, n, sums.Bad) }
+
+// Forget durably leaves the blocks of the n bytes at off without a sum, for content that was changed on purpose.
+func (im *Image) Forget(off, n int64) error { return im.fillSums("forget", off, n, sums.None) }
+
+func (im *Image) fillSums(op string, off, n int64, s sums.Sum) error {
+	err := im.altering(op, off, n, func(lo, hi int64) error {
+		im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: s})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return im.syncSums()
+}
+
+// syncSums syncs the sums without the image.
+func (im *Image) syncSums() error {
+	im.changing.Lock()
+	defer im.changing.Unlock()
+	if h := im.halt.Load(); h != nil && h.final {
+		return h.err
+	}
+	if im.sums != nil {
+		im.sums.Sync()
+	}
+	return nil
+}
+
+// Share makes the n bytes at off share the blocks of the same range of from, by a reflink, and takes over their
+// sums, both at one instant of from. The range must consist of whole blocks. It is durable with the next Sync.
+// After an error the range is undefined, and the caller must write it.
+func (im *Image) Share(from *Image, off, n int64) error {
+	return im.taking("share", from, off, n, func() error {
+		src, plain := from.disk.(*file)
+		dst, both := im.disk.(*file)
+		if !plain || !both || src.device || dst.device || dst.holes != nil {
+			return errNoReflinks
+		}
+		return dst.reflink(&Origin{File: src.f, Off: off}, off, n)
+	})
+}
+
+// TakeSums takes over the sums of the n bytes at off from the same range of from, without reading a byte. It is for
+// bytes that were copied below the image, as by a thin snapshot; the caller must keep from unchanged between the
+// two. The range must consist of whole blocks. The sums are durable with the next Sync.
+func (im *Image) TakeSums(from *Image, off, n int64) error {
+	return im.taking("take sums for", from, off, n, func() error { return nil })
+}
+
+func (im *Image) taking(op string, from *Image, off, n int64, copyBytes func() error) error {
+	return im.altering(op, off, n, func(lo, hi int64) error {
+		x := record.Extent{Lo: off, Hi: off + n}
+		if x != im.extentOf(lo, hi) || x != from.extentOf(lo, hi) {
+			return im.wrap(op, x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
+		}
+		return from.looking(op, off, n, func() error {
+			if from.Redoing() {
+				return ErrRedo
+			}
+			if err := copyBytes(); err != nil || im.sums == nil {
+				return err
+			}
+			if from.sums == nil {
+				im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.None})
+			} else {
+				im.sums.CopyFrom(from.sums, lo, hi)
+			}
+			return nil
+		})
+	})
+}

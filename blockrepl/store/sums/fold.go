@@ -1,0 +1,280 @@
+package sums
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// comes from: a log that is long, or a Store whose changes take too much memory
+// does:       writes the changed pages in ascending order, then begins a new log with the new root
+// goes to:    the next Open
+//
+// Readers and writers continue meanwhile. A page may thus hold changes from after the fold's start. The new log
+// repeats those, which is harmless, since an update does not depend on the sum that it replaces.
+
+// Tidy folds the log into the table if that is due. Call it after a checkpoint's Sync, without locks that readers
+// need: it may take seconds.
+func (t *Table) Tidy() {
+	f := t.files
+	if f == nil {
+		return
+	}
+	if f.logBytes.Load() > t.logMax() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
+		t.fold()
+	}
+	f.store.relieve(1)
+}
+
+// Bound keeps memory and the log within their bounds if checkpoints do not. Call it after Set, as Tidy. It
+// usually does nothing.
+func (t *Table) Bound() {
+	f := t.files
+	if f == nil {
+		return
+	}
+	t.mu.RLock()
+	pending := len(t.pending)
+	t.mu.RUnlock()
+	if pending > pendingMax {
+		f.logging.Lock()
+		t.appendLocked()
+		f.logging.Unlock()
+	}
+	if f.logBytes.Load() > 2*logMost {
+		t.fold()
+	}
+	f.store.relieve(2)
+}
+
+// logMax returns the length at which the log is folded.
+func (t *Table) logMax() int64 {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	regions := int64(len(t.regions))
+	return regions*refBytes + min(max(regions*regionLeaves*pageBytes*4, logLeast), logMost)/t.files.store.shrink
+}
+
+// fold does nothing if another fold of the table ends while it waits for its turn.
+func (t *Table) fold() {
+	f := t.files
+	folds := f.folds.Load()
+	f.folding.Lock()
+	defer f.folding.Unlock()
+	if f.closed || f.folds.Load() != folds {
+		return
+	}
+	defer f.folds.Add(1)
+	t.mu.Lock()
+	t.since = []byte{}
+	regions := int64(len(t.regions))
+	t.mu.Unlock()
+	t.Sync() // a region that was filled as a whole has forgotten which slots the old log refers to
+	err := t.writePages(regions)
+	f.logging.Lock()
+	defer f.logging.Unlock()
+	if err == nil {
+		err = t.newLogLocked()
+	}
+	if err != nil {
+		t.mu.Lock()
+		t.since = nil
+		t.mu.Unlock()
+		f.failLocked(err)
+	}
+}
+
+// writePages makes the changes of the first n regions durable in the table's file.
+func (t *Table) writePages(n int64) error {
+	f := t.files
+	var w pageWriter
+	for i := range n {
+		if err := t.foldRegion(i, &w); err != nil {
+			return fmt.Errorf("write %s: %w", f.pagesPath, err)
+		}
+		if f.store.evict(); w.unsynced >= foldSyncBytes || i == n-1 && w.unsynced > 0 {
+			if err := w.file.Sync(); err != nil {
+				// The kernel may drop the pages. Their checksums then turn their sums into None.
+				return fmt.Errorf("sync %s: %w", f.pagesPath, err)
+			}
+			w.unsynced = 0
+		}
+	}
+	return nil
+}
+
+// foldRegion writes the changed leaves of region i, and then its own page.
+func (t *Table) foldRegion(i int64, w *pageWriter) error {
+	t.mu.RLock()
+	old := t.regions[i]
+	next := new(cachedRegion)
+	if old.cached != nil {
+		next.refs = old.cached.refs
+	}
+	t.mu.RUnlock()
+	switch {
+	case old.changed == nil:
+		return nil
+	case old.ref.leaf() != nil:
+		for j := range next.refs {
+			next.refs[j] = old.ref
+		}
+	case old.cached == nil:
+		next.refs = t.loadRegion(i, old.ref)
+	}
+	var all [leafBlocks]Sum
+	var page [pageBytes]byte
+	for j := range regionLeaves {
+		if !t.takeLeaf(&all, i, j, old.changed) {
+			continue
+		}
+		l := leafOf(&all)
+		if next.leaves[j] = l; l.uniform() {
+			next.refs[j] = uniformRef(l.rest)
+			continue
+		}
+		for at, s := range &all {
+			binary.LittleEndian.PutUint32(page[4*at:], uint32(s))
+		}
+		next.refs[j] = next.refs[j].next(page[:])
+		w.add(t.files, page[:], next.refs[j].offset(i, j))
+	}
+	at := next.refs[0]
+	if at.leaf() == nil || slices.ContainsFunc(next.refs[:], func(r ref) bool { return r != at }) {
+		for j, r := range next.refs {
+			appendRef(page[:j*refBytes], r)
+		}
+		at = old.ref.next(page[:])
+		w.add(t.files, page[:], at.offset(i, regionPage))
+	}
+	if w.flush(); w.err == nil {
+		t.install(i, old.changed, at, next)
+	}
+	return w.err
+}
+
+// takeLeaf fills all with the sums of leaf j of region i, and reports whether it is among the changed ones.
+func (t *Table) takeLeaf(all *[leafBlocks]Sum, i int64, j int, changed *[regionLeaves]*leaf) bool {
+	t.mu.Lock()
+	l, done := changed[j], false
+	if l != nil {
+		fill(all[:], unchanged)
+		l.folded, done = true, l.complete(all[:], 0)
+	}
+	t.mu.Unlock()
+	if l != nil && !done {
+		t.load(i*regionLeaves+int64(j)).complete(all[:], 0)
+	}
+	return l != nil
+}
+
+// install makes region i use the pages that were written, and drops the changes that they hold.
+func (t *Table) install(i int64, changed *[regionLeaves]*leaf, at ref, next *cachedRegion) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := &t.regions[i]
+	if r.changed != changed { // it was filled as a whole meanwhile
+		return
+	}
+	before, left := leavesBytes(changed), false
+	for j, l := range changed {
+		if next.leaves[j] == nil && r.cached != nil {
+			next.leaves[j] = r.cached.leaves[j]
+		} else if next.leaves[j] != nil && l.folded {
+			changed[j] = nil
+		}
+		left = left || changed[j] != nil
+	}
+	if !left {
+		r.changed = nil
+	}
+	if at.leaf() != nil {
+		next = nil
+	}
+	t.changedBytes.add(leavesBytes(r.changed) - before)
+	t.cachedBytes.add(next.bytes() - r.cached.bytes())
+	r.ref, r.cached = at, next
+}
+
+// pageWriter writes adjacent pages with one call. It keeps the first error.
+type pageWriter struct {
+	file     File
+	run      []byte
+	off      int64 // of run
+	unsynced int64 // bytes
+	err      error
+}
+
+func (w *pageWriter) add(f *files, page []byte, off int64) {
+	if w.file == nil && w.err == nil {
+		w.file, w.err = f.pagesFile(true)
+	}
+	if off != w.off+int64(len(w.run)) {
+		w.flush()
+		w.off = off
+	}
+	w.run = append(w.run, page...)
+}
+
+func (w *pageWriter) flush() {
+	if len(w.run) > 0 && w.err == nil {
+		_, w.err = w.file.WriteAt(w.run, w.off)
+		w.unsynced += int64(len(w.run))
+	}
+	w.run = w.run[:0]
+}
+
+// newLogLocked replaces the log by one with the root and the changes since the fold began.
+func (t *Table) newLogLocked() error {
+	f := t.files
+	t.mu.Lock()
+	root := make([]byte, 0, len(t.regions)*refBytes)
+	for i := range t.regions {
+		root = appendRef(root, t.regions[i].ref)
+	}
+	since := t.since
+	t.since, t.pending = nil, nil
+	t.mu.Unlock()
+	b := head(f.id)
+	end := logEnd{off: headBytes, crc: checksum(0, b), stamp: f.end.stamp}
+	if b = end.appendFrame(b, root); len(since) > 0 {
+		b = end.appendFrame(b, since)
+	}
+	file, err := f.store.replace(f.logPath, b)
+	if err != nil {
+		return fmt.Errorf("replace %s: %w", f.logPath, err)
+	}
+	if f.log != nil {
+		_ = f.log.Close() // it has no name any more
+	}
+	f.log, f.end = file, end
+	f.synced.Store(uint64(end.stamp))
+	f.logBytes.Store(end.off)
+	f.failed.Store(false)
+	return nil
+}
+
+// replace gives path the content b, so that a crash leaves that or the old content. It returns the open file.
+func (s *Store) replace(path string, b []byte) (File, error) {
+	if err := s.files.MkdirAll(s.dir); err != nil {
+		return nil, err
+	}
+	file, err := s.files.Create(path + newSuffix)
+	if err != nil {
+		return nil, err
+	}
+	if _, err = file.WriteAt(b, 0); err == nil {
+		err = file.Sync()
+	}
+	if err == nil {
+		err = s.files.Rename(path+newSuffix, path)
+	}
+	if err == nil {
+		err = s.files.SyncDir(s.dir)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}

@@ -1,0 +1,124 @@
+package sums
+
+import "slices"
+
+// leaf holds the sums of leafBlocks adjacent blocks, in memory that is proportional to the blocks in use.
+type leaf struct {
+	few  []entry          // ascending; the blocks whose sum is not rest
+	all  *[leafBlocks]Sum // replaces few and rest once there are more than fewMax
+	rest Sum
+	// folded is set while a fold writes the leaf, and cleared by the next change.
+	folded bool
+}
+
+type entry struct {
+	at  uint16
+	sum Sum
+}
+
+// The leaves of ranges that have no page. They must not be modified.
+var zeroLeaf, noneLeaf = &leaf{rest: Zero}, &leaf{rest: None}
+
+// leafOf returns the smallest leaf that holds page.
+func leafOf(page *[leafBlocks]Sum) *leaf {
+	for _, rest := range []Sum{Zero, None} {
+		var few [fewMax]entry
+		n := 0
+		for at := 0; at < leafBlocks && n <= fewMax; at++ {
+			if page[at] != rest {
+				if n < fewMax {
+					few[n] = entry{uint16(at), page[at]}
+				}
+				n++
+			}
+		}
+		if n <= fewMax {
+			return &leaf{rest: rest, few: append([]entry(nil), few[:n]...)}
+		}
+	}
+	all := *page
+	return &leaf{all: &all}
+}
+
+// uniform reports whether all blocks have the sum rest.
+func (l *leaf) uniform() bool { return l.all == nil && len(l.few) == 0 }
+
+// bytes returns the leaf's memory. A nil leaf has none.
+func (l *leaf) bytes() int64 {
+	switch {
+	case l == nil:
+		return 0
+	case l.all != nil:
+		return 48 + pageBytes
+	}
+	return 48 + 8*int64(cap(l.few))
+}
+
+// find returns the index in few of the first block from at on.
+func (l *leaf) find(at int) int {
+	lo, hi := 0, len(l.few)
+	for lo < hi {
+		if mid := (lo + hi) / 2; int(l.few[mid].at) < at {
+			lo = mid + 1
+		} else {
+			hi = mid
+		}
+	}
+	return lo
+}
+
+func (l *leaf) set(at int, s Sum) {
+	l.folded = false
+	if l.all != nil {
+		l.all[at] = s
+		return
+	}
+	switch i := l.find(at); {
+	case i < len(l.few) && int(l.few[i].at) == at:
+		l.few[i].sum = s
+	case s == l.rest:
+	case len(l.few) < fewMax:
+		l.few = slices.Insert(l.few, i, entry{uint16(at), s})
+	default:
+		all := new([leafBlocks]Sum)
+		fill(all[:], unchanged)
+		l.complete(all[:], 0)
+		all[at] = s
+		l.few, l.all = nil, all
+	}
+}
+
+// complete replaces each unchanged sum in dst, which begins at block at of the leaf. It reports whether the
+// leaf had all of them.
+func (l *leaf) complete(dst []Sum, at int) (done bool) {
+	done = true
+	if l.all != nil {
+		for i, s := range l.all[at : at+len(dst)] {
+			if dst[i] == unchanged {
+				dst[i], done = s, done && s != unchanged
+			}
+		}
+		return done
+	}
+	for _, e := range l.few[l.find(at):] {
+		i := int(e.at) - at
+		if i >= len(dst) {
+			break
+		}
+		if dst[i] == unchanged {
+			dst[i] = e.sum
+		}
+	}
+	for i := range dst {
+		if dst[i] == unchanged {
+			dst[i], done = l.rest, l.rest != unchanged
+		}
+	}
+	return done
+}
+
+func fill(dst []Sum, s Sum) {
+	for i := range dst {
+		dst[i] = s
+	}
+}

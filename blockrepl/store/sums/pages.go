@@ -1,0 +1,205 @@
+package sums
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+)
+
+// comes from: a lookup of a sum that has not changed since the last fold
+// does:       reads and checks the pages of its region and its leaf, and caches them
+// goes to:    table.go
+
+// ref says where the page of a region or a leaf is. The zero value is a range of Zero.
+type ref struct {
+	place place
+	crc   uint32 // of the page
+}
+
+const refBytes = 8
+
+type place uint32
+
+const (
+	allZero place = iota // no page
+	allNone              // no page
+	firstSlot
+	secondSlot
+)
+
+// uniformRef returns the ref of a range that is all Zero or all None.
+func uniformRef(s Sum) ref {
+	if s == Zero {
+		return ref{place: allZero}
+	}
+	return ref{place: allNone}
+}
+
+// leaf returns the content of a range that has no page, and otherwise nil.
+func (r ref) leaf() *leaf {
+	switch r.place {
+	case allZero:
+		return zeroLeaf
+	case allNone:
+		return noneLeaf
+	}
+	return nil
+}
+
+// next returns the ref for a page that replaces r's. It takes the other slot, so that a crash keeps r valid.
+func (r ref) next(page []byte) ref {
+	if r.place == firstSlot {
+		return ref{secondSlot, checksum(0, page)}
+	}
+	return ref{firstSlot, checksum(0, page)}
+}
+
+// regionPage is the index of a region's own page among those of its leaves.
+const regionPage = -1
+
+// offset returns the position in the file of page j of region i.
+func (r ref) offset(i int64, j int) int64 {
+	return ((2*i+int64(r.place-firstSlot))*(regionLeaves+1) + int64(j+1)) * pageBytes
+}
+
+func appendRef(b []byte, r ref) []byte {
+	return binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, uint32(r.place)), r.crc)
+}
+
+func decodeRef(b []byte) ref {
+	r := ref{place(binary.LittleEndian.Uint32(b)), binary.LittleEndian.Uint32(b[4:])}
+	if r.place > secondSlot {
+		return ref{place: allNone}
+	}
+	return r
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(seed uint32, b []byte) uint32 { return crc32.Update(seed, castagnoli, b) }
+
+// cachedRegion is a region's page, and those of its leaves that were read. The leaves are never modified.
+type cachedRegion struct {
+	refs   [regionLeaves]ref
+	leaves [regionLeaves]*leaf
+}
+
+// bytes returns the memory of c, which may be nil.
+func (c *cachedRegion) bytes() int64 {
+	if c == nil {
+		return 0
+	}
+	return pageBytes + leavesBytes(&c.leaves)
+}
+
+var errPage = errors.New("wrong checksum")
+
+// readPage reads page j of region i.
+func (f *files) readPage(page []byte, at ref, i int64, j int) error {
+	n, off := 0, at.offset(i, j)
+	file, err := f.pagesFile(false)
+	if err == nil {
+		n, err = file.ReadAt(page, off)
+	}
+	switch {
+	case n == len(page) && checksum(0, page) == at.crc:
+		return nil
+	case err == nil, errors.Is(err, io.EOF):
+		err = errPage
+	}
+	return fmt.Errorf("read the page at %d of %s: %w", off, f.pagesPath, err)
+}
+
+// load returns the leaf with that number as of the last fold. The sums of a damaged page are None.
+func (t *Table) load(number int64) *leaf {
+	defer t.files.store.evict()
+	i, j := number/regionLeaves, int(number%regionLeaves)
+	var page [pageBytes]byte
+	for { // again only if a fold or an eviction came between, and each takes far longer than a read
+		t.mu.RLock()
+		r := t.regions[i]
+		l, at := r.stored(j), ref{}
+		if r.cached != nil {
+			at = r.cached.refs[j]
+		}
+		t.mu.RUnlock()
+		switch {
+		case l != nil:
+			return l
+		case r.cached == nil:
+			t.loadRegion(i, r.ref)
+			continue
+		}
+		l = &leaf{rest: None}
+		err := t.files.readPage(page[:], at, i, j)
+		if err == nil {
+			l = decodeLeaf(page[:])
+		}
+		if current := t.cacheLeaf(i, j, r.ref, l); current || err == nil {
+			t.files.lost(err)
+			return l
+		}
+	}
+}
+
+// cacheLeaf reports whether the region still has the ref that l was read under.
+func (t *Table) cacheLeaf(i int64, j int, under ref, l *leaf) (current bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := &t.regions[i]
+	if r.ref == under && r.cached != nil && r.cached.leaves[j] == nil {
+		r.cached.leaves[j] = l
+		t.cachedBytes.add(l.bytes())
+	}
+	return r.ref == under
+}
+
+func decodeLeaf(page []byte) *leaf {
+	var all [leafBlocks]Sum
+	for at := range all {
+		if all[at] = Sum(binary.LittleEndian.Uint32(page[4*at:])); all[at] == unchanged {
+			all[at] = None
+		}
+	}
+	return leafOf(&all)
+}
+
+// loadRegion reads the page of region i and returns its refs. It caches them if at is still the region's ref.
+func (t *Table) loadRegion(i int64, at ref) [regionLeaves]ref {
+	var page [pageBytes]byte
+	c, err := new(cachedRegion), t.files.readPage(page[:], at, i, regionPage)
+	for j := range c.refs {
+		if c.refs[j] = decodeRef(page[j*refBytes:]); err != nil {
+			c.refs[j] = ref{place: allNone}
+		}
+	}
+	refs := c.refs
+	t.mu.Lock()
+	r := &t.regions[i]
+	current := r.ref == at
+	if current && r.cached == nil {
+		r.cached = c
+		t.cachedBytes.add(c.bytes())
+	}
+	t.mu.Unlock()
+	if current {
+		t.files.lost(err)
+	}
+	return refs
+}
+
+// dropCached drops cached pages, region by region, until n bytes are free or none is left.
+func (t *Table) dropCached(n int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f := t.files
+	for left := len(t.regions); left > 0 && n > 0; left-- {
+		f.hand = (f.hand + 1) % len(t.regions)
+		r := &t.regions[f.hand]
+		freed := r.cached.bytes()
+		t.cachedBytes.add(-freed)
+		r.cached, n = nil, n-freed
+	}
+}

@@ -1,0 +1,296 @@
+package sums
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// File is an open file.
+type File interface {
+	io.ReaderAt
+	io.WriterAt
+	Sync() error
+	Close() error
+}
+
+// Files is the file system of a Store. The methods are those of datadir.Files.
+type Files interface {
+	MkdirAll(dir string) error
+	Create(path string) (File, error)
+	Open(path string) (File, error)
+	Rename(from, to string) error
+	Remove(path string) error
+	List(dir string) ([]string, error)
+	SyncDir(dir string) error
+}
+
+// A table's files are named by its volume's id in hexadecimal, and one of these.
+const (
+	logSuffix   = ".log"
+	pagesSuffix = ".sums"
+	newSuffix   = ".new" // after logSuffix: a log that is being written
+)
+
+// Store is the directory with the tables of a server. They share its bounds on memory.
+type Store struct {
+	files Files
+	dir   string
+	// shrink divides the bounds on logs and memory. It is 1, except in tests.
+	shrink int64
+
+	changedBytes, cachedBytes atomic.Int64
+
+	mu   sync.Mutex
+	open []*Table
+}
+
+// NewStore returns the store in dir, which is created when it is needed.
+func NewStore(files Files, dir string) *Store { return &Store{files: files, dir: dir, shrink: 1} }
+
+// Shrink divides the bounds on logs and memory by n, so that small tests meet them. Call it before Open.
+func (s *Store) Shrink(n int64) { s.shrink = n }
+
+// files is the durable part of a Table.
+type files struct {
+	store              *Store
+	id                 record.VolumeID
+	logPath, pagesPath string
+	logger             *slog.Logger
+
+	// folding is held through a fold, and guards closed. It is taken before logging.
+	folding sync.Mutex
+	closed  bool
+	folds   atomic.Int64
+
+	// logging guards log and end, and is held over their I/O. It is taken before Table.mu.
+	logging  sync.Mutex
+	log      File // nil after a failure, until the next fold
+	end      logEnd
+	synced   atomic.Uint64 // a Stamp
+	logBytes atomic.Int64
+	failed   atomic.Bool
+	retryIn  atomic.Int64 // calls of Tidy
+
+	opening sync.Mutex // guards pages
+	pages   File       // nil until it is needed
+
+	hand    int // the region whose pages were dropped last; guarded by Table.mu
+	damaged atomic.Bool
+}
+
+// Options selects the table to open.
+type Options struct {
+	ID     record.VolumeID
+	Blocks int64 // of the image
+	// Least is the Stamp that was stored with the last checkpoint, or 0.
+	Least Stamp
+	// Anew discards the files. Otherwise they are discarded only if they cannot be trusted.
+	Anew bool
+	// Blank says that the image is all zeroes. Without files its blocks are then Zero, and otherwise None.
+	Blank  bool
+	Logger *slog.Logger // may be nil
+}
+
+// Open opens a volume's table, or begins one. The caller must not have it open already.
+func (s *Store) Open(o Options) *Table {
+	base := filepath.Join(s.dir, hex.EncodeToString(o.ID[:]))
+	f := &files{store: s, id: o.ID, logPath: base + logSuffix, pagesPath: base + pagesSuffix, logger: o.Logger}
+	t := &Table{files: f}
+	t.changedBytes.total, t.cachedBytes.total = &s.changedBytes, &s.cachedBytes
+	if o.Anew {
+		t.begin(&o)
+	} else if err := t.resume(o.Least); err != nil {
+		if !errors.Is(err, fs.ErrNotExist) || o.Least != 0 {
+			f.warn("checksums are lost; the next scrub makes them anew", fmt.Errorf("open %s: %w", f.logPath, err))
+		}
+		t.begin(&o)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open = append(s.open, t)
+	return t
+}
+
+// resume loads the log. After an error the table is empty.
+func (t *Table) resume(least Stamp) error {
+	f := t.files
+	file, err := f.store.files.Open(f.logPath)
+	if err != nil {
+		return err
+	}
+	end, err := t.replay(file, least)
+	if err != nil {
+		t.release()
+		return errors.Join(err, file.Close())
+	}
+	f.log, f.end = file, end
+	f.synced.Store(uint64(least)) // the rest may be only in the page cache
+	f.logBytes.Store(end.off)
+	return nil
+}
+
+// begin replaces the files by those of a new table.
+func (t *Table) begin(o *Options) {
+	f := t.files
+	f.end.stamp = o.Least
+	t.since = []byte{}
+	if !o.Blank {
+		t.Set(Update{Hi: o.Blocks, Fill: None})
+	}
+	f.logging.Lock()
+	defer f.logging.Unlock()
+	if err := t.newLogLocked(); err != nil {
+		f.failLocked(err)
+	}
+	_ = f.store.files.Remove(f.pagesPath) // only to free space: nothing refers to its pages
+}
+
+// release drops all sums from memory.
+func (t *Table) release() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.regions)
+	t.changedBytes.add(-t.changedBytes.own.Load())
+	t.cachedBytes.add(-t.cachedBytes.own.Load())
+}
+
+// Close closes the files. It does not sync. No call may be under way or follow.
+func (t *Table) Close() {
+	f := t.files
+	if f == nil {
+		return
+	}
+	f.store.mu.Lock()
+	f.store.open = slices.DeleteFunc(f.store.open, func(o *Table) bool { return o == t })
+	f.store.mu.Unlock()
+	f.folding.Lock() // another table's checkpoint may be folding this one
+	defer f.folding.Unlock()
+	f.closed = true
+	for _, file := range []File{f.log, f.pages} {
+		if file != nil {
+			_ = file.Close() // all that matters was synced
+		}
+	}
+	t.release()
+}
+
+// pagesFile returns the table's file. With create, it makes one that is missing.
+func (f *files) pagesFile(create bool) (File, error) {
+	f.opening.Lock()
+	defer f.opening.Unlock()
+	if f.pages != nil {
+		return f.pages, nil
+	}
+	s := f.store
+	file, err := s.files.Open(f.pagesPath)
+	if create && errors.Is(err, fs.ErrNotExist) {
+		if err = s.files.MkdirAll(s.dir); err == nil {
+			file, err = s.files.Create(f.pagesPath) // its name is durable with that of the next log
+		}
+	}
+	if err == nil {
+		f.pages = file
+	}
+	return file, err
+}
+
+// lost reports the first page that could not be read. It ignores nil.
+func (f *files) lost(err error) {
+	if err != nil && !f.damaged.Swap(true) {
+		f.warn("some checksums are lost; the next scrub makes them anew", err)
+	}
+}
+
+func (f *files) warn(msg string, err error) {
+	if f.logger != nil {
+		f.logger.Warn(msg, "err", err)
+	}
+}
+
+// largest returns the open table with the most bytes in an account, or nil.
+func (s *Store) largest(of func(*Table) *account) (most *Table) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	bytes := int64(0)
+	for _, t := range s.open {
+		if n := of(t).own.Load(); n > bytes {
+			most, bytes = t, n
+		}
+	}
+	return most
+}
+
+// evict keeps the cached pages within their bound. It frees a little more, so that it seldom has to search.
+func (s *Store) evict() {
+	bound := cachedMax / s.shrink
+	if over := s.cachedBytes.Load() - bound; over > 0 {
+		if t := s.largest(func(t *Table) *account { return &t.cachedBytes }); t != nil {
+			t.dropCached(over + bound/32)
+		}
+	}
+}
+
+// relieve folds the table with the most changes if all changes exceed their bound times factor. If its files
+// fail, its changed regions lose their sums.
+func (s *Store) relieve(factor int64) {
+	if s.changedBytes.Load() <= factor*changedMax/s.shrink {
+		return
+	}
+	t := s.largest(func(t *Table) *account { return &t.changedBytes })
+	if t == nil {
+		return
+	}
+	if t.fold(); t.files.failed.Load() {
+		t.forgetChanged()
+	}
+}
+
+// forgetChanged frees the memory of the changes. The blocks of their regions become None, including any beyond
+// the volume's end.
+func (t *Table) forgetChanged() {
+	t.mu.RLock()
+	var updates []Update
+	for i := range int64(len(t.regions)) {
+		if t.regions[i].changed != nil {
+			updates = append(updates, Update{Lo: i * regionBlocks, Hi: (i + 1) * regionBlocks, Fill: None})
+		}
+	}
+	t.mu.RUnlock()
+	t.Set(updates...)
+}
+
+// Remove deletes the files of a table that is not open.
+func (s *Store) Remove(id record.VolumeID) error {
+	return s.Sweep(func(other record.VolumeID) bool { return other != id })
+}
+
+// Sweep deletes the files of all volumes for which keep is false.
+func (s *Store) Sweep(keep func(record.VolumeID) bool) error {
+	names, err := s.files.List(s.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	removed := false
+	for _, name := range names {
+		base, _, _ := strings.Cut(name, ".")
+		id, bad := hex.DecodeString(base)
+		if bad == nil && len(id) == len(record.VolumeID{}) && !keep(record.VolumeID(id)) {
+			err, removed = errors.Join(err, s.files.Remove(filepath.Join(s.dir, name))), true
+		}
+	}
+	if removed {
+		err = errors.Join(err, s.files.SyncDir(s.dir))
+	}
+	return err
+}

@@ -1,0 +1,76 @@
+package sums
+
+import "github.com/zeebo/xxh3"
+
+// BlockBytes is the size of the blocks that have a sum each.
+const BlockBytes = 4096
+
+// Sum is the checksum of one block, or one of the constants below. Copies with equal content have equal sums.
+type Sum uint32
+
+const (
+	// Zero is the sum of a block of zeroes, whether it is a hole or was written.
+	Zero Sum = iota
+	// None marks a block without a sum. Any content passes.
+	None
+	// Bad marks a block that is known to be wrong. No content passes.
+	Bad
+	// unchanged marks a block of a leaf whose sum is in the table's file. It never leaves the package.
+	unchanged
+	firstOfData
+)
+
+var zeroHash = xxh3.Hash(make([]byte, BlockBytes))
+
+// Of returns the sum of the block with that number. A volume's last block may be short. It counts as padded
+// with zeroes, so that a resize does not change its sum.
+func Of(block int64, p []byte) Sum {
+	if len(p) < BlockBytes {
+		padded := make([]byte, BlockBytes)
+		copy(padded, p)
+		p = padded
+	}
+	h := xxh3.Hash(p)
+	if h == zeroHash {
+		return Zero
+	}
+	s := Sum(mix(h+uint64(block)) >> 32)
+	if s < firstOfData {
+		s += firstOfData
+	}
+	return s
+}
+
+// Passes reports whether a reader may use p as the block with that number.
+func (s Sum) Passes(block int64, p []byte) bool { return s == None || s == Of(block, p) }
+
+// mix is the finalizer of SplitMix64.
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// Digest summarizes the sums of a range. Copies whose sums are equal there have equal digests.
+type Digest struct {
+	Hash      uint64 // of the sums of data; 0 if there is none. The hashes of adjacent ranges add up.
+	None, Bad int64  // blocks
+}
+
+// Digest returns the digest of the blocks [lo, hi). Holes take no time.
+func (t *Table) Digest(lo, hi int64) (d Digest) {
+	for r := range t.Runs(lo, hi) {
+		switch r.Sum {
+		case Zero:
+		case None:
+			d.None += r.Hi - r.Lo
+		case Bad:
+			d.Bad += r.Hi - r.Lo
+		default:
+			for b := r.Lo; b < r.Hi; b++ {
+				d.Hash += mix(mix(uint64(b)) + uint64(r.Sum))
+			}
+		}
+	}
+	return d
+}

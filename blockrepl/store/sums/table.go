@@ -1,0 +1,287 @@
+package sums
+
+import (
+	"iter"
+	"sync"
+	"sync/atomic"
+)
+
+// comes from: an image, with the sums of what it writes and the numbers of what it reads
+// does:       keeps the changes in memory, over the pages of the table's file
+// goes to:    log.go, which makes the changes durable
+
+// Table holds the sums of one image. Its methods are safe for concurrent use. None returns an error: a sum that
+// cannot be stored or read becomes None.
+type Table struct {
+	// mu guards the fields down to since, and is never held over I/O.
+	mu      sync.RWMutex
+	regions []region // all blocks beyond them are Zero
+	pending []byte   // encoded changes that are not in the log yet
+	since   []byte   // encoded changes since the fold under way began; nil without one
+
+	changedBytes, cachedBytes account
+
+	files *files // nil for a table in memory
+}
+
+// region is the state of regionBlocks adjacent blocks. A sum is in changed, or else in the pages below ref.
+type region struct {
+	ref     ref
+	changed *[regionLeaves]*leaf // since the last fold; nil if there are none
+	cached  *cachedRegion        // ref's page; nil if it is not in memory
+}
+
+// account counts a table's memory, and adds it to that of its Store.
+type account struct {
+	own   atomic.Int64
+	total *atomic.Int64 // may be nil
+}
+
+func (a *account) add(n int64) {
+	if n == 0 {
+		return
+	}
+	if a.own.Add(n); a.total != nil {
+		a.total.Add(n)
+	}
+}
+
+// InMemory returns a table without files, in which every block is Zero.
+func InMemory() *Table { return &Table{} }
+
+// Update is a change of the blocks [Lo, Hi).
+type Update struct {
+	Lo, Hi int64
+	Sums   []Sum // one for each block; nil: all get Fill
+	Fill   Sum
+}
+
+// Set applies the updates in order. They are durable after the next Sync, and may be earlier. It does no I/O.
+func (t *Table) Set(updates ...Update) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before, grown := len(t.pending), int64(0)
+	for _, u := range updates {
+		if u.Hi = min(u.Hi, blocksMax); u.Lo >= u.Hi {
+			continue
+		}
+		grown += t.setLocked(&u)
+		if t.files != nil {
+			t.pending = appendUpdate(t.pending, &u)
+		}
+	}
+	if t.since != nil {
+		t.since = append(t.since, t.pending[before:]...)
+	}
+	t.changedBytes.add(grown)
+}
+
+// setLocked returns by how many bytes the changes in memory have grown.
+func (t *Table) setLocked(u *Update) (grown int64) {
+	zeroes := u.Sums == nil && u.Fill == Zero
+	for b := u.Lo; b < u.Hi; {
+		i := b / regionBlocks
+		if missing := i + 1 - int64(len(t.regions)); missing > 0 && zeroes {
+			break
+		} else if missing > 0 {
+			t.regions = append(t.regions, make([]region, missing)...)
+		}
+		r := &t.regions[i]
+		if b%regionBlocks == 0 && u.Hi-b >= regionBlocks && u.Sums == nil && u.Fill <= None {
+			grown -= leavesBytes(r.changed)
+			t.cachedBytes.add(-r.cached.bytes())
+			*r = region{ref: uniformRef(u.Fill)}
+			b += regionBlocks
+			continue
+		}
+		end := min(u.Hi, (b/leafBlocks+1)*leafBlocks)
+		grown += r.set(u, b, end)
+		b = end
+	}
+	return grown
+}
+
+// set applies the part [lo, hi) of u, which lies within one leaf, and returns the growth of memory.
+func (r *region) set(u *Update, lo, hi int64) (grown int64) {
+	j := int(lo / leafBlocks % regionLeaves)
+	if s, ok := r.uniform(j); ok && u.Sums == nil && s == u.Fill {
+		return 0
+	}
+	if r.changed == nil {
+		r.changed = new([regionLeaves]*leaf)
+		grown += leavesBytes(r.changed)
+	}
+	l := r.changed[j]
+	grown -= l.bytes()
+	if u.Sums == nil && hi-lo == leafBlocks {
+		r.changed[j] = &leaf{rest: u.Fill}
+		return grown + r.changed[j].bytes()
+	}
+	if l == nil {
+		l = &leaf{rest: unchanged}
+		r.changed[j] = l
+	}
+	for b := lo; b < hi; b++ {
+		s := u.Fill
+		if u.Sums != nil {
+			s = u.Sums[b-u.Lo]
+		}
+		l.set(int(b%leafBlocks), s)
+	}
+	return grown + l.bytes()
+}
+
+// leavesBytes returns the memory of a region's leaves.
+func leavesBytes(leaves *[regionLeaves]*leaf) int64 {
+	if leaves == nil {
+		return 0
+	}
+	n := int64(8 * regionLeaves)
+	for _, l := range leaves {
+		n += l.bytes()
+	}
+	return n
+}
+
+// stored returns leaf j as of the last fold, or nil if that takes a read.
+func (r *region) stored(j int) *leaf {
+	if l := r.ref.leaf(); l != nil || r.cached == nil {
+		return l
+	}
+	if l := r.cached.leaves[j]; l != nil {
+		return l
+	}
+	return r.cached.refs[j].leaf()
+}
+
+// uniform returns the sum that all blocks of leaf j have, if that is known without a read.
+func (r *region) uniform(j int) (Sum, bool) {
+	l := r.stored(j)
+	if r.changed != nil && r.changed[j] != nil {
+		l = r.changed[j]
+	}
+	if l == nil || !l.uniform() {
+		return 0, false
+	}
+	return l.rest, true
+}
+
+// Get fills dst with the sums of the blocks from first on. It may wait for the disk.
+func (t *Table) Get(dst []Sum, first int64) { t.get(dst, first, true) }
+
+// GetNow is Get for callers that must not block. It returns false if it would have to read.
+func (t *Table) GetNow(dst []Sum, first int64) bool { return t.get(dst, first, false) }
+
+func (t *Table) get(dst []Sum, first int64, wait bool) bool {
+	for len(dst) > 0 {
+		part := dst[:min(int64(len(dst)), leafBlocks-first%leafBlocks)]
+		if !t.fromMemory(part, first) {
+			if !wait {
+				return false
+			}
+			t.load(first/leafBlocks).complete(part, int(first%leafBlocks))
+		}
+		dst, first = dst[len(part):], first+int64(len(part))
+	}
+	return true
+}
+
+// fromMemory fills dst, which lies within one leaf. If it returns false, some sums are left unchanged.
+func (t *Table) fromMemory(dst []Sum, first int64) bool {
+	if first >= blocksMax {
+		fill(dst, None)
+		return true
+	}
+	fill(dst, unchanged)
+	i, j, at := first/regionBlocks, int(first/leafBlocks%regionLeaves), int(first%leafBlocks)
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if i >= int64(len(t.regions)) {
+		return zeroLeaf.complete(dst, at)
+	}
+	r := &t.regions[i]
+	if r.changed != nil && r.changed[j] != nil && r.changed[j].complete(dst, at) {
+		return true
+	}
+	l := r.stored(j)
+	return l != nil && l.complete(dst, at)
+}
+
+// Run is a range of blocks [Lo, Hi) with one sum.
+type Run struct {
+	Lo, Hi int64
+	Sum    Sum
+}
+
+// Runs yields the blocks [lo, hi) in ascending runs. Adjacent runs may have the same sum. Ranges that are all
+// Zero or None take next to no time.
+func (t *Table) Runs(lo, hi int64) iter.Seq[Run] {
+	return func(yield func(Run) bool) {
+		var page []Sum
+		for b := lo; b < hi; {
+			if r := t.uniformRun(b, hi); r.Hi > b {
+				if b = r.Hi; !yield(r) {
+					return
+				}
+				continue
+			}
+			if page == nil {
+				page = make([]Sum, min(hi-b, leafBlocks))
+			}
+			part := page[:min(hi-b, leafBlocks-b%leafBlocks)]
+			for t.Get(part, b); len(part) > 0; {
+				n := 1
+				for n < len(part) && part[n] == part[0] {
+					n++
+				}
+				if !yield(Run{b, b + int64(n), part[0]}) {
+					return
+				}
+				part, b = part[n:], b+int64(n)
+			}
+		}
+	}
+}
+
+// uniformRun returns the run from lo on that is known without looking at single blocks. It may be empty.
+func (t *Table) uniformRun(lo, hi int64) Run {
+	if lo >= blocksMax {
+		return Run{lo, hi, None}
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	i := lo / regionBlocks
+	if i >= int64(len(t.regions)) {
+		return Run{lo, min(hi, blocksMax), Zero}
+	}
+	r, end := &t.regions[i], min(hi, (i+1)*regionBlocks)
+	if l := r.ref.leaf(); l != nil && r.changed == nil {
+		return Run{lo, end, l.rest}
+	}
+	run := Run{Lo: lo, Hi: lo}
+	for run.Hi < end {
+		s, ok := r.uniform(int(run.Hi / leafBlocks % regionLeaves))
+		if !ok || run.Hi > lo && s != run.Sum {
+			break
+		}
+		run.Hi, run.Sum = min(end, (run.Hi/leafBlocks+1)*leafBlocks), s
+	}
+	return run
+}
+
+// CopyFrom sets the blocks [lo, hi) to their sums in from. It may wait for the disk.
+func (t *Table) CopyFrom(from *Table, lo, hi int64) {
+	page := make([]Sum, leafBlocks)
+	for lo < hi {
+		r := from.uniformRun(lo, hi)
+		u := Update{Lo: lo, Hi: r.Hi, Fill: r.Sum}
+		if r.Hi == lo {
+			u.Hi = min(hi, (lo/leafBlocks+1)*leafBlocks)
+			u.Sums = page[:u.Hi-lo]
+			from.Get(u.Sums, lo)
+		}
+		t.Set(u)
+		t.Bound()
+		lo = u.Hi
+	}
+}
