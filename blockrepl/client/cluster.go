@@ -40,6 +40,8 @@ type ServerStatus struct {
 	Removed int `json:"removed,omitempty"`
 	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
 	MaxConnections int `json:"max_connections,omitempty"`
+	// Certificates lists those that it depends on: its own, and those of its CAs.
+	Certificates []CertificateStatus `json:"certificates,omitempty"`
 }
 
 // LinkStatus is a server's link to another one.

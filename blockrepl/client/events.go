@@ -83,6 +83,10 @@ const (
 	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because it was replaced
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
 	EventUndrained    EventKind = "undrained"     // it accepts volumes again
+
+	EventCertificateEnding  EventKind = "certificate-ending"  // a certificate of the server ends within 30 days; repeated daily (reason, next)
+	EventCertificateEnded   EventKind = "certificate-ended"   // it has ended; repeated daily (reason, next)
+	EventCertificateRenewed EventKind = "certificate-renewed" // the server uses a new certificate (ends)
 )
 
 // EventKinds are all kinds.
@@ -93,6 +97,7 @@ var EventKinds = []EventKind{
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventArchiveGap,
 	EventSettings,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
+	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed,
 }
 
 // Events returns the server's recent notes, oldest first. They include details, but do not survive a restart;

@@ -12,6 +12,8 @@ type Status struct {
 	Server  string         `json:"server"`
 	Version string         `json:"version"`
 	Volumes []VolumeStatus `json:"volumes"`
+	// Certificates lists those that the server depends on: its own, and those of its CAs.
+	Certificates []CertificateStatus `json:"certificates,omitempty"`
 }
 
 // Status returns the status of the server's volumes.

@@ -18,6 +18,9 @@ import (
 
 func (s *Server) emit(e client.StateChange) { s.log.Add(e) }
 
+// Emit adds an event of the program's own to the log of a running server.
+func (s *Server) Emit(e client.StateChange) { s.emit(e) }
+
 func (v *Volume) emit(e client.StateChange) {
 	e.Volume = v.Name()
 	v.s.emit(e)

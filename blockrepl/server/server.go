@@ -224,6 +224,9 @@ func (s *Server) Go(f func(context.Context)) bool {
 	return true
 }
 
+// Addresses returns where a peer may listen for other servers. The slice is read-only.
+func (s *Server) Addresses(id record.ServerID) []string { return s.links.Addresses(id) }
+
 // Linked returns the peers that have an open link.
 func (s *Server) Linked() (ids []record.ServerID) {
 	for _, l := range s.links.Up() {

@@ -21,7 +21,7 @@ func certCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "cert",
 		Usage:     "make a CA and certificates for servers, clients and admins",
-		UsageText: "blockrepl cert --dir DIR --cluster NAME --server ID=HOST,… --client NAME …\n   blockrepl cert --dir DIR --config FILE --client NAME …",
+		UsageText: "blockrepl cert --dir DIR --cluster NAME --server ID=HOST,… --client NAME …\n   blockrepl cert --dir DIR --config FILE --client NAME …\n   blockrepl cert renew [options]",
 		Description: `Makes a certificate authority below DIR, and a directory for each server and each client,
 with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
 
@@ -42,8 +42,8 @@ nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look i
 /etc/pki/libnbd as root, and in ~/.pki/libnbd otherwise.
 
 Nothing is overwritten. An existing CA is used again, so that you can add clients later.
-With --config only the missing certificates of servers are made. To renew one, move its
-directory away.
+With --config only the missing certificates of servers are made. "blockrepl cert renew"
+renews those of running servers. To make any other again, move its directory away.
 
 EXAMPLES:
    blockrepl cert --dir pki --cluster lab --server a=10.0.0.1,host-a --client db1
@@ -67,13 +67,14 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 		},
-		Action: runCert,
+		Subcommands: []*cli.Command{certRenewCommand()},
+		Action:      runCert,
 	}
 }
 
 func runCert(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
+	if word := c.Args().First(); word != "" {
+		return term.Usagef("cert: no command %q%s", word, term.DidYouMean(word, []string{"renew"}))
 	}
 	cluster, requests, err := certRequests(c)
 	if err != nil {

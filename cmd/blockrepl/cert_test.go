@@ -70,11 +70,15 @@ func TestMetricsReportTheEarliestCertificateExpiry(t *testing.T) {
 	cfg.PeerTLS.Cert, cfg.PeerTLS.Key, cfg.PeerTLS.CA = cert.ServerFiles(long)
 	cfg.PeerTLS.CA = filepath.Join(short, "ca-cert.pem")
 	cfg.NBDTLS.Cert, cfg.NBDTLS.Key, cfg.NBDTLS.CA = cert.ServerFiles(short)
-	if ends := cfg.CertificateEnds(); len(ends) != 1 || time.Until(ends["peers"]).Round(time.Hour) != 180*time.Hour {
-		t.Errorf("without TLS for clients: %v, want that of the other CA", ends)
+	first := func(use string) (left time.Duration) {
+		peers, _ := cfg.PeerTLS.Load()
+		clients, _ := cfg.NBDTLS.Load()
+		return time.Until(client.FirstEnd(cert.Ends(peers, clients, time.Now()), use)).Round(time.Hour)
 	}
-	cfg.NBDTLS.Mode = "allow"
-	if ends := cfg.CertificateEnds(); time.Until(ends["nbd"]).Round(time.Hour) != 90*time.Hour {
-		t.Errorf("with TLS for clients: %v", ends)
+	if first("peers") != 180*time.Hour || first("nbd") > 0 {
+		t.Errorf("without TLS for clients: %v and %v, want only that of the other CA", first("peers"), first("nbd"))
+	}
+	if cfg.NBDTLS.Mode = "allow"; first("nbd") != 90*time.Hour {
+		t.Errorf("with TLS for clients: %v", first("nbd"))
 	}
 }

@@ -31,7 +31,7 @@ Given several files, one for each server, it checks only their text, and what mu
 in all: the servers' addresses, cluster, peer_timeout, and the volumes with their members.
 
 With --reload it says what "systemctl reload" would refuse, and what the running server
-would need a restart or a command for.
+would need a restart or a command for. It also fails if a certificate has ended.
 
 With --restart it only asks the running server for clients on its host that a restart would
 cut off, unless they reconnect by themselves. Upgrades of the package use it.
@@ -50,6 +50,7 @@ EXIT STATUS:
    with --restart:   0 there is no such client   3 there is one`,
 		Flags: append(config.Flags(),
 			&cli.BoolFlag{Name: "reload", Usage: "check what a reload of the running server would do"},
+			&cli.BoolFlag{Name: "ignore-ended", Usage: "with --reload: pass even if a certificate has ended, as the reload itself does"},
 			&cli.BoolFlag{Name: "restart", Usage: "check whether a restart of the running server would cut off clients"},
 			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: store an object there, read and delete it"},
 			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"}),
@@ -100,6 +101,9 @@ func check(c *cli.Context) error {
 		if c.Bool("reload") {
 			notes = daemon.PreviewReload(c.Context, configs[0])
 			problems = configs[0].CheckReload(func(string) bool { return true })
+			if !c.Bool("ignore-ended") {
+				problems = append(problems, configs[0].InvalidCertificates(time.Now())...)
+			}
 		} else {
 			problems, notes = configs[0].CheckHost()
 		}

@@ -45,9 +45,10 @@ EXAMPLES:
 
 EXIT STATUS:
    0 all volumes are healthy   4 one is not, or its archive is late   5 one is in split brain
+   4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(append(filterFlags(),
-			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late, as a rolling restart needs"},
+			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late or a certificate is due, as a rolling restart needs"},
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
 		)...),
@@ -175,7 +176,7 @@ func (s *statusView) exit() error {
 		}
 	}
 	code := term.ExitOK
-	if s.archiveLate() && !s.ignoreArchive {
+	if s.archiveLate() && !s.ignoreArchive || s.certificatesFail() {
 		code = term.ExitUnhealthy
 	}
 	for _, state := range states {

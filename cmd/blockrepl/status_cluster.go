@@ -46,11 +46,11 @@ func (p *page) note(mark, text, colour string) (lines []string) {
 func (s *statusView) lines(p *page) []string {
 	switch {
 	case !s.isCluster():
-		return serverLines(&s.Status, p)
+		return slices.Concat(serverLines(&s.Status, p), s.certificateLines(p))
 	case s.volume != "":
-		return s.detail(p)
+		return slices.Concat(s.detail(p), s.certificateLines(p))
 	}
-	return slices.Concat(s.head(p), s.volumes(p))
+	return slices.Concat(s.head(p), s.volumes(p), s.certificateLines(p))
 }
 
 func serverLines(st *client.Status, p *page) []string {
@@ -175,6 +175,7 @@ func (s *statusView) summary() string {
 	if s.archiveLate() {
 		volumes += "; the archive is late"
 	}
+	volumes += s.certificateSummary()
 	if s.filters() {
 		return fmt.Sprintf("cluster %s: %s; selected: %s", s.Cluster, servers, volumes)
 	}

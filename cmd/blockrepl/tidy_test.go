@@ -42,6 +42,7 @@ var layers = map[string][]string{
 	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire"},
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units"},
+	"blockrepl/base/serial":     {},
 	"blockrepl/base/units":      {},
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":                 {},                                    // only the map of the floors
@@ -89,7 +90,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/config": {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
 	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
-	"cmd/blockrepl/cert":   {"blockrepl/client", "cmd/blockrepl/term"},
+	"cmd/blockrepl/cert":   {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "cmd/blockrepl/term"},
 	"cmd/blockrepl/term":   {"blockrepl/base/units"},
 
 	"cmd/blockrepl/loopback":         {},

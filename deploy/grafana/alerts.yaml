@@ -71,10 +71,15 @@ groups:
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: writes wait half a second and more for server {{ $labels.server }}; check its disk and the network to it"}
       - alert: BlockreplCertificateEnds
-        expr: min by (cluster, instance, door) (blockrepl_certificate_left_days) < 21
+        expr: min by (cluster, instance, door) (blockrepl_certificate_left_days) < 30
         for: 1h
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: a certificate of {{ $labels.door }} ends in {{ $value | printf \"%.0f\" }} days; see Renew certificates in docs/maintenance.md"}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: a certificate of {{ $labels.door }} ends in {{ $value | printf \"%.0f\" }} days; run blockrepl cert renew where the CA is"}
+      - alert: BlockreplCertificateEnded
+        expr: min by (cluster, instance, door) (blockrepl_certificate_left_days) < 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: a certificate of {{ $labels.door }} has ended, and new connections fail; run blockrepl cert renew where the CA is"}
       - alert: BlockreplArchiveLate
         expr: blockrepl:alarm{kind="archive-late"}
         for: 1m

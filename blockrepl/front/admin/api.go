@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
@@ -30,9 +29,8 @@ type Options struct {
 	Pprof  bool         // /debug/pprof
 	// MaxConnections is the server's limit of NBD connections, for the status.
 	MaxConnections int
-	// CertificateEnds returns the earliest certificate expiry of each listener, for the metrics. It is nil
-	// without TLS.
-	CertificateEnds func() map[string]time.Time
+	// Certificates returns those that the server depends on, for the status and the metrics. It may be nil.
+	Certificates func() []client.CertificateStatus
 }
 
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
@@ -119,6 +117,9 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	d.mux.ServeHTTP(w, r)
 }
+
+// Handle adds a route of the program's own, which peers can reach too.
+func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern, h) }
 
 // anywhere lists the commands that any server accepts, even without the volume. The others act on the server
 // that receives them.

@@ -85,8 +85,8 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), v.Name())
 		}
 	}
-	if ends := m.d.opt.CertificateEnds; ends != nil {
-		for door, end := range ends() {
+	for _, door := range []string{"nbd", "peers"} {
+		if end := client.FirstEnd(st.Certificates, door); !end.IsZero() {
 			gauge(descCert, time.Until(end).Hours()/24, door)
 		}
 	}

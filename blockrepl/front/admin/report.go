@@ -91,7 +91,11 @@ func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
 
 // about returns a status without volumes.
 func (d *API) about() client.Status {
-	return client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
+	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
+	if d.opt.Certificates != nil {
+		st.Certificates = d.opt.Certificates()
+	}
+	return st
 }
 
 // Volume returns the status of the named volume, or false if the server has none.

@@ -149,7 +149,7 @@ func withClock(err error) error {
 	var alert *net.OpError
 	switch {
 	case expired(err):
-		return fmt.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: blockrepl cert", err)
+		return fmt.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: blockrepl cert renew", err)
 	case errors.As(err, &alert) && alert.Op == "remote error":
 		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this one's certificate, its clock may be wrong", err)
 	}

@@ -187,6 +187,14 @@ func (ls *Links) others() map[record.ServerID]*server { return *ls.servers.Load(
 // Others returns the ids of the peers, in no particular order.
 func (ls *Links) Others() []record.ServerID { return slices.Collect(maps.Keys(ls.others())) }
 
+// Addresses returns where a peer may listen, or nil for an unknown one. The slice is read-only.
+func (ls *Links) Addresses(id record.ServerID) []string {
+	if p := ls.others()[id]; p != nil {
+		return *p.addrs.Load()
+	}
+	return nil
+}
+
 // Knows reports whether id is this server or one whose address is known.
 func (ls *Links) Knows(id record.ServerID) bool { return id == ls.cfg.Self || ls.others()[id] != nil }
 

@@ -63,7 +63,7 @@ func (w *Words) Reason() string { return strings.Join(slices.Concat(w.Seen, w.Lo
 // Of builds a server's report from its status. Fields that the status lacks stay zero; Served has only the
 // connection count.
 func Of(st *client.Status) Report {
-	r := Report{Server: client.ServerStatus{Server: st.Server, Answers: true, Version: st.Version, Volumes: len(st.Volumes)},
+	r := Report{Server: client.ServerStatus{Server: st.Server, Answers: true, Version: st.Version, Volumes: len(st.Volumes), Certificates: st.Certificates},
 		Volumes: make([]Word, len(st.Volumes))}
 	for i := range st.Volumes {
 		r.Volumes[i] = word(&st.Volumes[i], st.Server)

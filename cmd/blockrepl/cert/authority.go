@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -103,10 +104,11 @@ func OpenCA(certPath, keyPath string) (*Authority, error) {
 func newTemplate(name string, valid time.Duration) *x509.Certificate {
 	now := time.Now()
 	return &x509.Certificate{
-		Subject:   pkix.Name{CommonName: name},
-		NotBefore: now.Add(-backdate),
-		NotAfter:  now.Add(valid),
-	} // without a serial number, CreateCertificate picks a random one
+		SerialNumber: serial.New(now),
+		Subject:      pkix.Name{CommonName: name},
+		NotBefore:    now.Add(-backdate),
+		NotAfter:     now.Add(valid),
+	}
 }
 
 // Issue atomically creates dir with a new certificate, its key and the CA's certificate.

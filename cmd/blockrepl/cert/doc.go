@@ -4,6 +4,7 @@
 // cluster, role and name of its holder ([IdentityURI]), and servers authenticate each other by that URI.
 // Files have the names that QEMU and libnbd expect, and are never overwritten.
 //
-// [NBDTLS] and [PeerTLS] load the configurations for clients and for other servers. [Rotating] replaces
-// the latter while the server runs.
+// [Keys] are the files that a server has loaded, and give the configurations for clients and for other servers.
+// [Rotating] replaces the latter while the server runs. A [Renewal] takes the place of the configured certificate;
+// renew.go has the steps that lead to one.
 package cert

@@ -12,21 +12,39 @@ import (
 // Rotating provides a long-lived tls.Config whose certificate and CAs can be replaced. Each handshake uses
 // the current ones; established connections are unaffected.
 type Rotating struct {
-	cur atomic.Pointer[tls.Config] // from PeerTLS
+	cluster string
+	keys    atomic.Pointer[Keys]
+	cur     atomic.Pointer[tls.Config] // from keys
 }
 
-// NewRotating starts with cfg, which must come from PeerTLS.
-func NewRotating(cfg *tls.Config) *Rotating {
-	r := new(Rotating)
-	r.cur.Store(cfg)
+// NewRotating starts with the keys of a server of the cluster.
+func NewRotating(k *Keys, cluster string) *Rotating {
+	r := &Rotating{cluster: cluster}
+	r.Set(k)
 	return r
 }
 
-// Set makes future handshakes use cfg. It is safe for concurrent use.
-func (r *Rotating) Set(cfg *tls.Config) { r.cur.Store(cfg) }
+// Set makes future handshakes use k. Handshakes may run meanwhile, but no other call of Set.
+func (r *Rotating) Set(k *Keys) {
+	r.keys.Store(k)
+	r.cur.Store(k.PeerTLS(r.cluster))
+}
 
 // Roots returns the CAs that are currently trusted.
 func (r *Rotating) Roots() *x509.CertPool { return r.cur.Load().RootCAs }
+
+// RenewTLS returns the configuration for both ends of client.RenewProtocol. It accepts the servers of the cluster, even
+// if their certificates have ended.
+func (r *Rotating) RenewTLS() *tls.Config {
+	k := r.keys.Load()
+	cfg := k.PeerTLS(r.cluster)
+	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.RenewProtocol}, true
+	cfg.VerifyConnection = func(s tls.ConnectionState) error {
+		_, err := verifyEnded(s.PeerCertificates, k.cas, r.cluster)
+		return err
+	}
+	return cfg
+}
 
 // Config returns the configuration for both ends of a link. Its clones follow Set too.
 func (r *Rotating) Config() *tls.Config {
@@ -45,6 +63,8 @@ func (r *Rotating) Config() *tls.Config {
 			return commandTLS(r.cur.Load()), nil
 		case slices.Contains(hello.SupportedProtos, client.JoinProtocol):
 			return joinTLS(r.cur.Load())
+		case slices.Contains(hello.SupportedProtos, client.RenewProtocol):
+			return r.RenewTLS(), nil
 		}
 		return nil, nil
 	}

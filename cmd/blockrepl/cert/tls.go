@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -18,19 +17,16 @@ func ServerFiles(dir string) (cert, key, ca string) {
 	return filepath.Join(dir, "server-cert.pem"), filepath.Join(dir, "server-key.pem"), filepath.Join(dir, "ca-cert.pem")
 }
 
-// NBDTLS returns the server configuration for NBD clients. If caFile is set, clients need a certificate from
-// that CA.
-func NBDTLS(certFile, keyFile, caFile string) (*tls.Config, error) {
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-	if err != nil {
-		return nil, fmt.Errorf("nbd_tls: %w", err)
+// NBDTLS returns the server configuration for NBD clients, or nil if k is. If k has CAs, clients need a certificate
+// from one of them.
+func (k *Keys) NBDTLS() *tls.Config {
+	if k == nil {
+		return nil
 	}
 	// Allow TLS 1.2, because nbd-client does not offer 1.3 by default.
-	cfg := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-	if caFile != "" {
-		if cfg.ClientCAs, err = LoadRoots(caFile); err != nil {
-			return nil, fmt.Errorf("nbd_tls: %w", err)
-		}
+	cfg := &tls.Config{Certificates: []tls.Certificate{k.pair}, MinVersion: tls.VersionTLS12}
+	if len(k.cas) > 0 {
+		cfg.ClientCAs = k.Roots()
 		cfg.ClientAuth = tls.RequireAndVerifyClientCert
 		cfg.VerifyConnection = func(s tls.ConnectionState) error {
 			if holder := client.HolderOf(s.PeerCertificates[0]); holder.Role == client.HolderAdmin || holder.Role == client.HolderView {
@@ -39,23 +35,16 @@ func NBDTLS(certFile, keyFile, caFile string) (*tls.Config, error) {
 			return nil
 		}
 	}
-	return cfg, nil
+	return cfg
 }
 
 // PeerTLS returns the configuration for both ends of a peer link. Each end must present a certificate from
 // the CA that names a server of this cluster. Host names are not checked, because hosts move, and the CA
 // alone is not enough, because it also signs clients.
-func PeerTLS(certFile, keyFile, caFile, cluster string) (*tls.Config, error) {
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-	if err != nil {
-		return nil, fmt.Errorf("peer_tls: %w", err)
-	}
-	roots, err := LoadRoots(caFile)
-	if err != nil {
-		return nil, fmt.Errorf("peer_tls: %w", err)
-	}
+func (k *Keys) PeerTLS(cluster string) *tls.Config {
+	roots := k.Roots()
 	cfg := &tls.Config{
-		Certificates: []tls.Certificate{pair},
+		Certificates: []tls.Certificate{k.pair},
 		MinVersion:   tls.VersionTLS13,
 		ClientAuth:   tls.RequireAnyClientCert,
 		// Verification is not skipped, it is done below, the same way on both ends.
@@ -67,7 +56,7 @@ func PeerTLS(certFile, keyFile, caFile, cluster string) (*tls.Config, error) {
 		_, err := VerifyPeer(s.PeerCertificates, roots, cluster, cfg.Time())
 		return err
 	}
-	return cfg, nil
+	return cfg
 }
 
 // VerifyPeer verifies the chain at the given time and returns the id of the server that it names.
@@ -85,10 +74,12 @@ func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, cluster string,
 	return "", fmt.Errorf("certificate %q does not belong to a server of cluster %s", leaf.Subject.CommonName, cluster)
 }
 
+var errNoCertificate = errors.New("the peer shows no certificate")
+
 // verifyChain verifies the chain without checking the holder.
 func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) error {
 	if len(chain) == 0 {
-		return errors.New("the peer shows no certificate")
+		return errNoCertificate
 	}
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
@@ -103,15 +94,8 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time)
 
 // LoadRoots reads a PEM file of CA certificates.
 func LoadRoots(path string) (*x509.CertPool, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("ca %s: no certificate in it", path)
-	}
-	return pool, nil
+	cas, err := LoadCAs(path)
+	return poolOf(cas...), err
 }
 
 // ParseChain parses a non-empty chain of DER certificates.

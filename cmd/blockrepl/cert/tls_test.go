@@ -80,11 +80,7 @@ func TestCertificatesAuthorizeClientRequests(t *testing.T) {
 func TestNBDClientsNeedACertificateOfTheCA(t *testing.T) {
 	dir := cmdtest.PKI(t, "lab", "server-a", "client-db1")
 	foreign := cmdtest.PKI(t, "lab", "client-db1")
-	certFile, key, ca := cert.ServerFiles(filepath.Join(dir, "server-a"))
-	server, err := cert.NBDTLS(certFile, key, ca)
-	if err != nil {
-		t.Fatal(err)
-	}
+	server := keysOf(dir, "a").NBDTLS()
 	client := func(pki string) *tls.Config {
 		at := filepath.Join(pki, "client-db1")
 		pair, err := tls.LoadX509KeyPair(filepath.Join(at, "client-cert.pem"), filepath.Join(at, "client-key.pem"))
@@ -119,13 +115,13 @@ func TestNewLinksUseRotatedKeys(t *testing.T) {
 	old := cmdtest.PKI(t, "lab", "server-a", "server-b")
 	renewed := cmdtest.PKI(t, "lab", "server-a", "server-b")
 	of := func(pki, id string) *tls.Config { return cmdtest.PeerTLS(t, pki, client.HolderServer, id, "lab") }
-	r := cert.NewRotating(of(old, "a"))
+	r := cert.NewRotating(keysOf(old, "a"), "lab")
 	cfg := r.Config()
 	for _, tt := range []struct {
-		rotate *tls.Config
+		rotate *cert.Keys
 		good   string
 		bad    string
-	}{{nil, old, renewed}, {of(renewed, "a"), renewed, old}} {
+	}{{nil, old, renewed}, {keysOf(renewed, "a"), renewed, old}} {
 		if tt.rotate != nil {
 			r.Set(tt.rotate)
 		}
@@ -144,7 +140,7 @@ func TestNewLinksUseRotatedKeys(t *testing.T) {
 	}
 }
 
-// TestAuthorityIsRotatedStepByStep walks the order of docs/maintenance.md: servers take each
+// TestAuthorityIsRotatedStepByStep walks the order of docs/tls.md: servers take each
 // step one after the other, and at no time do two of them refuse each other.
 func TestAuthorityIsRotatedStepByStep(t *testing.T) {
 	old := cmdtest.PKI(t, "lab", "server-a", "server-b")
@@ -161,12 +157,12 @@ func TestAuthorityIsRotatedStepByStep(t *testing.T) {
 		}
 		for _, id := range []string{"a", "b"} {
 			certFile, key, _ := cert.ServerFiles(filepath.Join(step.keys, "server-"+id))
-			cfg, err := cert.PeerTLS(certFile, key, authorities, "lab")
+			cfg, err := cert.LoadKeys(certFile, key, authorities)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if n == 0 {
-				rotating[id] = cert.NewRotating(cfg)
+				rotating[id] = cert.NewRotating(cfg, "lab")
 				continue
 			}
 			rotating[id].Set(cfg)

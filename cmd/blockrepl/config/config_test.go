@@ -299,7 +299,7 @@ func TestInvalidTLSFilesAreReported(t *testing.T) {
 		"missing.pem":          {Cert: "/missing.pem", Key: key, CA: ca},
 		"no certificate in it": {Cert: certFile, Key: key, CA: key},
 	} {
-		if _, err := cfg.Load("lab"); err == nil || !strings.Contains(err.Error(), name) {
+		if _, err := cfg.Load(); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("got %v, want an error with %q", err, name)
 		}
 	}

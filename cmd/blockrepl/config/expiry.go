@@ -1,66 +1,57 @@
 package config
 
 import (
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
-	"os"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
-// expirySoon is how far ahead expiry warnings start: enough to renew during working hours, even over
-// holidays.
-const expirySoon = 30 * 24 * time.Hour
+const certificateTime = "2006-01-02 15:04 MST"
 
-// ExpiryWarnings returns a line for each certificate that has expired or will soon. It skips unreadable
-// files, which CheckHost reports.
-func (c *Config) ExpiryWarnings(now time.Time) []string {
-	var out []string
-	seen := map[string]bool{"": true}
-	for _, path := range []string{c.NBDTLS.Cert, c.NBDTLS.CA, c.PeerTLS.Cert, c.PeerTLS.CA} {
-		if seen[path] {
-			continue
-		}
-		seen[path] = true
-		for _, cert := range certificatesIn(path) {
-			if cert.NotAfter.Before(now.Add(expirySoon)) {
-				out = append(out, fmt.Sprintf("certificate %q in %s expires %s: make a new one with `blockrepl cert`", cert.Subject.CommonName, path,
-					cert.NotAfter.UTC().Format("2006-01-02 15:04 MST")))
-			}
+// certificates returns those that a server with this configuration depends on. It skips unreadable files, which
+// CheckHost reports.
+func (c *Config) certificates(now time.Time) []client.CertificateStatus {
+	peers, clients := c.activeKeys()
+	return cert.Ends(peers, clients, now)
+}
+
+// renewAdvice says how to replace a certificate.
+func (c *Config) renewAdvice(of client.CertificateStatus) string {
+	return client.CertificateNotes([]client.ServerStatus{{Server: c.ID, Certificates: []client.CertificateStatus{of}}})[0].Next
+}
+
+// ExpiryWarnings returns a line for each certificate that has ended or will soon.
+func (c *Config) ExpiryWarnings(now time.Time) (out []string) {
+	for _, e := range c.certificates(now) {
+		if e.State != client.CertificateValid {
+			out = append(out, fmt.Sprintf("certificate %q in %s expires %s; %s", e.Name, e.File, e.Ends.UTC().Format(certificateTime), c.renewAdvice(e)))
 		}
 	}
 	return out
 }
 
-// certificatesIn returns the certificates in a file, or none if it is unreadable.
-func certificatesIn(path string) (certs []*x509.Certificate) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil
-	}
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
-			certs = append(certs, cert)
+// InvalidCertificates returns an error for each certificate that has ended or not yet begun.
+func (c *Config) InvalidCertificates(now time.Time) (problems []error) {
+	for _, e := range c.certificates(now) {
+		other := map[string]string{"peers": "other server", "nbd": "client"}[e.Uses[0]]
+		switch {
+		case e.State == client.CertificateEnded:
+			problems = append(problems, fmt.Errorf("certificate %q in %s expired %s, and no %s accepts it any more; if this host's clock is right, %s",
+				e.Name, e.File, e.Ends.UTC().Format(certificateTime), other, c.renewAdvice(e)))
+		case now.Before(e.Begins) && !e.Spare:
+			problems = append(problems, fmt.Errorf("certificate %q in %s is valid from %s, and no %s accepts it before: correct this host's clock",
+				e.Name, e.File, e.Begins.UTC().Format(certificateTime), other))
 		}
 	}
-	return certs
+	return problems
 }
 
-// CertificateEnds returns the earliest expiry, including the CA's, for "peers" and "nbd".
-func (c *Config) CertificateEnds() map[string]time.Time {
-	ends := map[string]time.Time{}
-	doors := map[string][]string{"peers": {c.PeerTLS.Cert, c.PeerTLS.CA}}
-	if c.NBDTLS.Mode != "off" {
-		doors["nbd"] = []string{c.NBDTLS.Cert, c.NBDTLS.CA}
+// findExpired reports certificates that are not currently valid. serve still starts, because the clock may be
+// wrong and a running server can be renewed.
+func findExpired(s *checker, p *problems) {
+	for _, err := range s.InvalidCertificates(time.Now()) {
+		p.add(err)
 	}
-	for service, paths := range doors {
-		for _, path := range paths {
-			for _, cert := range certificatesIn(path) {
-				if end, ok := ends[service]; !ok || cert.NotAfter.Before(end) {
-					ends[service] = cert.NotAfter
-				}
-			}
-		}
-	}
-	return ends
 }

@@ -65,7 +65,7 @@ func findDataIdentity(s *checker, p *problems) {
 func findKeyFiles(s *checker, p *problems) {
 	_, err := s.NBDTLS.Load()
 	p.add(err)
-	_, err = s.PeerTLS.Load(s.Cluster)
+	_, err = s.PeerTLS.Load()
 	p.add(err)
 }
 

@@ -104,7 +104,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	defer open.close()
 	defer boundHeap()()
-	options := d.cfg.ServerOptions(d.reloads.peerTLS(), d.log)
+	options := d.cfg.ServerOptions(d.reloads.keys.peerTLS(), d.log)
 	options.Version = d.version
 	if options.Archive, err = d.cfg.Archive.Options(); err != nil {
 		return err
@@ -142,6 +142,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	reloading, endReloads := context.WithCancel(ctx)
 	d.reloads.keeper = newKeeper(d.cfg, d.server, d.api, d.log)
 	d.wg.Go(func() { d.reloads.keeper.Run(reloading) })
+	d.wg.Go(func() { d.reloads.keys.watch(reloading, d.server.Emit) })
 	d.reloads.start(reloading, d.hups)
 	handover := false
 	select {
@@ -169,14 +170,16 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 		return err
 	}
 	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
-		CertificateEnds: func() map[string]time.Time { return *d.reloads.ends.Load() }})
+		Certificates: d.reloads.keys.certificates})
+	d.reloads.keys.attach(d.nbd)
+	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	commands := d.reloads.handler(d.api)
 	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.api)}
 	if d.remote != nil {
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, commands, d.log)
 	}
 	d.failed = make(chan error, 1)
-	d.reloads.server, d.reloads.api, d.reloads.nbd = d.server, d.api, d.nbd
+	d.reloads.server, d.reloads.api = d.server, d.api
 	d.reloads.invited.open(d.cfg.Data, time.Now(), d.log)
 	d.reloads.open, d.reloads.serve = open, func(ln listener) { d.serve(ctx, ln) }
 	d.resumeClients(ctx, open.kept)
@@ -283,7 +286,7 @@ func newNBDServer(cfg *config.Config, e *exports, r *reloader, log *slog.Logger)
 	mode := map[string]nbd.TLSMode{"off": nbd.TLSOff, "allow": nbd.TLSAllow, "require": nbd.TLSRequire}[cfg.NBDTLS.Mode]
 	limits := cfg.Limits.Capacity()
 	return nbd.NewServer(nbd.Options{
-		Exports: e, Logger: log, TLSMode: mode, TLS: r.keys.clients,
+		Exports: e, Logger: log, TLSMode: mode, TLS: r.keys.now().clients.NBDTLS(),
 		Limits: nbd.Limits{MaxClients: limits.Connections, MaxHandshakes: limits.Handshakes},
 	})
 }

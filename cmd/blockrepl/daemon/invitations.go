@@ -126,7 +126,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if err != nil {
 		return err
 	}
-	if r.peers == nil {
+	if r.keys.links == nil {
 		return NoPeerTLSError(cfg.ID)
 	}
 	if valid := time.Duration(q.ValidSeconds) * time.Second; valid < inviteMin || valid > inviteMax || len(q.Proof) != sha256.Size {
@@ -143,7 +143,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if err != nil {
 		return fmt.Errorf("the new server's certificate: %w", err)
 	}
-	if of, err := cert.VerifyPeer(chain, r.peers.Roots(), cfg.Cluster, time.Now()); err != nil {
+	if of, err := cert.VerifyPeer(chain, r.keys.links.Roots(), cfg.Cluster, time.Now()); err != nil {
 		return fmt.Errorf("the servers would not accept the new one: %w; name the directory with the cluster's own CA, --dir", err)
 	} else if of != q.Server {
 		return fmt.Errorf("the new server's certificate is that of server %s", of)

@@ -1,9 +1,7 @@
 package daemon
 
 import (
-	"bytes"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"os"
@@ -18,10 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
-	"github.com/blockrepl/blockrepl/nbd"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
 
@@ -39,11 +35,10 @@ type reloader struct {
 	level  *slog.LevelVar
 
 	admission *admission
-	peers     *cert.Rotating // nil: peers speak plain TCP
+	keys      *keyring
 	// Set before start.
 	server *server.Server
 	api    *admin.API
-	nbd    *nbd.Server
 	hook   *hook.Runner
 	keeper *balance.Keeper
 	open   *listeners
@@ -51,57 +46,21 @@ type reloader struct {
 
 	invited invitations
 	cfg     atomic.Pointer[config.Config] // settings that need a restart keep their initial values; only the goroutine writes it
-	keys    *keys
-	ends    atomic.Pointer[map[string]time.Time] // expiry of the active certificates, by service
-	done    chan struct{}                        // closed when the goroutine has ended
-}
-
-// keys holds the TLS configurations for clients and peers; nil means no TLS. They are loaded once, so that
-// the validated keys are the ones used.
-type keys struct {
-	clients, peers *tls.Config
-}
-
-// loadKeys reads the keys of cfg; peers must be servers of cluster.
-func loadKeys(cfg *config.Config, cluster string) (*keys, error) {
-	clients, err := cfg.NBDTLS.Load()
-	if err != nil {
-		return nil, err
-	}
-	peers, err := cfg.PeerTLS.Load(cluster)
-	return &keys{clients, peers}, err
+	done    chan struct{}                 // closed when the goroutine has ended
 }
 
 // newReloader returns a reloader with cfg active.
 func newReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, load func() (*config.Config, error), notify func(string)) (*reloader, error) {
-	k, err := loadKeys(cfg, cfg.Cluster)
+	k, err := loadKeys(cfg)
 	if err != nil {
 		return nil, err
 	}
 	r := &reloader{
-		load: load, notify: notify, log: log, level: level, keys: k, done: make(chan struct{}),
+		load: load, notify: notify, log: log, level: level, keys: newKeyring(cfg, k, log), done: make(chan struct{}),
 		admission: newAdmission(newPermissions(cfg.NBDTLS.Clients)),
 	}
-	r.use(cfg)
-	if k.peers != nil {
-		r.peers = cert.NewRotating(k.peers)
-	}
-	return r, nil
-}
-
-// use publishes cfg and its certificates' expiry times.
-func (r *reloader) use(cfg *config.Config) {
-	ends := cfg.CertificateEnds()
-	r.ends.Store(&ends)
 	r.cfg.Store(cfg)
-}
-
-// peerTLS returns the configuration for peer links, or nil for plain TCP.
-func (r *reloader) peerTLS() *tls.Config {
-	if r.peers == nil {
-		return nil
-	}
-	return r.peers.Config()
+	return r, nil
 }
 
 // start reloads on each signal until ctx is cancelled. hups buffers one signal that arrives during a reload.
@@ -157,7 +116,7 @@ func (r *reloader) reload(ctx context.Context) {
 // candidate is a validated configuration, ready to apply.
 type candidate struct {
 	*config.Config
-	keys  *keys
+	keys  keys
 	level slog.Level
 	left  unapplied
 }
@@ -172,7 +131,7 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 		return nil, cfg.JoinErrors(problems)
 	}
 	next := &candidate{Config: cfg}
-	if next.keys, err = loadKeys(cfg, r.cfg.Load().Cluster); err != nil {
+	if next.keys, err = loadKeys(cfg); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
 	}
 	if next.level, err = config.ParseLogLevel(cfg.LogLevel); err != nil {
@@ -209,16 +168,13 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	// The TLS mode is fixed at startup, and settings written for another mode must not apply: without
 	// certificates, no client would match a permission.
 	if next.NBDTLS.Mode == now.NBDTLS.Mode {
-		if err := r.nbd.SetTLS(next.keys.clients); err != nil {
-			return err
-		}
+		changed = append(changed, r.keys.configure(keys{clients: next.keys.clients})...)
 		changed = append(changed, r.changeClients(next)...)
-		now.NBDTLS, r.keys.clients = next.NBDTLS, next.keys.clients
+		now.NBDTLS = next.NBDTLS
 	}
-	if next.keys.peers != nil && r.peers != nil {
-		changed = append(changed, changedKeys("peer_tls", r.keys.peers, next.keys.peers)...)
-		r.peers.Set(next.keys.peers)
-		now.PeerTLS, r.keys.peers = next.PeerTLS, next.keys.peers
+	if next.keys.peers != nil && r.keys.links != nil {
+		changed = append(changed, r.keys.configure(keys{peers: next.keys.peers})...)
+		now.PeerTLS = next.PeerTLS
 	}
 	changed = append(changed, r.changeVolumes(&now, next.Config)...)
 	if !reflect.DeepEqual(next.Hook, now.Hook) {
@@ -240,7 +196,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		changed = append(changed, "log_level")
 		now.LogLevel = next.LogLevel
 	}
-	r.use(&now)
+	r.cfg.Store(&now)
 	r.level.Set(min(next.level, r.level.Level())) // log the result at the more verbose of the two levels
 	next.left.warn(r.log)
 	r.log.Info("configuration reloaded", "file", next.Source(), "changed", changed)
@@ -272,38 +228,14 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 // changeClients applies the new permissions, disconnects clients that lost theirs, and returns the nbd_tls
 // keys that changed.
 func (r *reloader) changeClients(next *candidate) (changed []string) {
-	changed = changedKeys("nbd_tls", r.keys.clients, next.keys.clients)
 	rules := newPermissions(next.NBDTLS.Clients)
 	if reflect.DeepEqual(rules, newPermissions(r.cfg.Load().NBDTLS.Clients)) {
-		return changed
+		return nil
 	}
 	for _, v := range r.admission.change(rules) {
 		r.log.Warn("client lost its permission; its connection is closed", "name", v.TLSName, "addr", v.Addr,
 			"volume", v.Export.Volume, "writes", v.writes)
 		v.client.Abort(errRevoked)
 	}
-	return append(changed, "nbd_tls.client")
-}
-
-// changedKeys returns the keys of table that differ between two TLS configurations.
-func changedKeys(table string, was, is *tls.Config) (changed []string) {
-	if is == nil {
-		return nil
-	}
-	if !sameCertificate(was, is) {
-		changed = append(changed, table+".cert")
-	}
-	if !sameAuthorities(was, is) {
-		changed = append(changed, table+".ca")
-	}
-	return changed
-}
-
-// sameCertificate and sameAuthorities compare contents, because renewed files keep their paths.
-func sameCertificate(a, b *tls.Config) bool {
-	return slices.EqualFunc(a.Certificates[0].Certificate, b.Certificates[0].Certificate, bytes.Equal)
-}
-
-func sameAuthorities(a, b *tls.Config) bool {
-	return a.ClientAuth == b.ClientAuth && a.ClientCAs.Equal(b.ClientCAs) && a.RootCAs.Equal(b.RootCAs)
+	return []string{"nbd_tls.client"}
 }

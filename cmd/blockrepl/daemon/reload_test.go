@@ -65,18 +65,15 @@ func TestNewClusterNameNeedsARestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.nbd, err = newNBDServer(cfg, nil, r, log); err != nil {
-		t.Fatal(err)
-	}
 	r.open = &listeners{list: []listener{{nil, "admin", cfg.Admin}}}
 	r.reload(t.Context())
 	if r.cfg.Load().Cluster != "lab" {
 		t.Errorf("cluster %s is in force, want that of the start", r.cfg.Load().Cluster)
 	}
-	if s, c := cmdtest.Handshake(t, r.peerTLS(), cmdtest.PeerTLS(t, pki, client.HolderServer, "b", "lab")); s != nil || c != nil {
+	if s, c := cmdtest.Handshake(t, r.keys.peerTLS(), cmdtest.PeerTLS(t, pki, client.HolderServer, "b", "lab")); s != nil || c != nil {
 		t.Errorf("a server of the cluster of the start: %v, %v", s, c)
 	}
-	if s, c := cmdtest.Handshake(t, r.peerTLS(), cmdtest.PeerTLS(t, foreign, client.HolderServer, "b", "lib")); s == nil || c == nil {
+	if s, c := cmdtest.Handshake(t, r.keys.peerTLS(), cmdtest.PeerTLS(t, foreign, client.HolderServer, "b", "lib")); s == nil || c == nil {
 		t.Errorf("a server of the cluster to come: %v, %v, want both to refuse", s, c)
 	}
 }

@@ -120,6 +120,8 @@ func authorize(cluster string, holder client.Holder, r *http.Request) (why, way 
 		return fmt.Sprintf("this certificate is for cluster %s, and the server belongs to cluster %s", holder.Cluster, cluster), makeAdmin
 	case holder.Role == client.HolderAdmin:
 		return "", ""
+	case holder.Role == client.HolderServer && (r.URL.Path == requestPath || r.URL.Path == installPath):
+		return "", ""
 	case holder.Role != client.HolderView:
 		return fmt.Sprintf("the certificate of a %s allows no commands", cmp.Or(holder.Role, "stranger")), makeAdmin
 	case r.Method != http.MethodGet:

@@ -72,7 +72,23 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			more += len(t.Names)
 		}
 	}
-	return slices.Concat(away, foldServers(ailing), volumes), more
+	return slices.Concat(certificateTroubles(servers), away, foldServers(ailing), volumes), more
+}
+
+// certificateTroubles returns the entries for certificates that end. They come first: an ended one keeps servers
+// from answering.
+func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
+	for _, n := range client.CertificateNotes(servers) {
+		t := &trouble{Of: "server", Names: n.Servers, Kind: client.StateHealthy, What: "certificate ends", Why: n.Reason, Next: n.Next}
+		switch n.State {
+		case client.CertificateDue:
+			t.Kind = client.StateDegraded
+		case client.CertificateEnded:
+			t.Kind, t.What = client.StateFailed, "certificate ended"
+		}
+		list = append(list, t)
+	}
+	return list
 }
 
 // eachVolume returns separate entries, whose commands can be pasted.

@@ -35,11 +35,11 @@ func PKI(t *testing.T, cluster string, holders ...string) string {
 func PeerTLS(t *testing.T, dir, role, name, cluster string) *tls.Config {
 	t.Helper()
 	at := filepath.Join(dir, role+"-"+name)
-	cfg, err := cert.PeerTLS(filepath.Join(at, role+"-cert.pem"), filepath.Join(at, role+"-key.pem"), filepath.Join(at, "ca-cert.pem"), cluster)
+	keys, err := cert.LoadKeys(filepath.Join(at, role+"-cert.pem"), filepath.Join(at, role+"-key.pem"), filepath.Join(at, "ca-cert.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return cfg
+	return keys.PeerTLS(cluster)
 }
 
 // Handshake returns the handshake error of each end. It exchanges a byte, because a TLS 1.3 client sees a

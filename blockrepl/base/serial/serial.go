@@ -1,0 +1,39 @@
+// Package serial makes serial numbers that order certificates by their time of issue.
+//
+// A revocation covers a holder's certificates up to some moment. The start of validity cannot tell which those are:
+// it is backdated, and counts whole seconds.
+//
+//	"BR" | version 1 | nanoseconds since 1970 (8, big-endian) | random (8)
+package serial
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/binary"
+	"math/big"
+	"time"
+)
+
+const (
+	prefix = "BR\x01"
+	size   = len(prefix) + 16
+)
+
+// New returns the serial number of a certificate that is issued at now.
+func New(now time.Time) *big.Int {
+	b := binary.BigEndian.AppendUint64([]byte(prefix), uint64(now.UnixNano()))
+	b = append(b, make([]byte, 8)...)
+	_, _ = rand.Read(b[size-8:]) // it never fails
+	return new(big.Int).SetBytes(b)
+}
+
+// Issued returns when c was issued, by its issuer's clock. For a serial number of another form it returns the start
+// of c's validity.
+func Issued(c *x509.Certificate) time.Time {
+	b := c.SerialNumber.Bytes()
+	if len(b) != size || !bytes.HasPrefix(b, []byte(prefix)) {
+		return c.NotBefore
+	}
+	return time.Unix(0, int64(binary.BigEndian.Uint64(b[len(prefix):]))).UTC()
+}

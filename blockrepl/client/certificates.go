@@ -1,0 +1,177 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+)
+
+// CertificateState tells how close a certificate is to its end.
+type CertificateState string
+
+// The states, from best to worst.
+const (
+	CertificateValid  CertificateState = "valid"
+	CertificateEnding CertificateState = "ending" // within 30 days
+	// CertificateDue is an ending certificate in the last third of its life. A short-lived one that a program
+	// renews in time is always ending, but never due.
+	CertificateDue   CertificateState = "due"
+	CertificateEnded CertificateState = "ended"
+)
+
+var certificateStates = []CertificateState{CertificateValid, CertificateEnding, CertificateDue, CertificateEnded}
+
+// certificateNotice is enough to renew during working hours, even over holidays.
+const certificateNotice = 30 * 24 * time.Hour
+
+// CertificateStatus describes a certificate that a server uses: its own, or that of a CA.
+type CertificateStatus struct {
+	Name   string           `json:"name"`
+	CA     bool             `json:"ca,omitempty"`
+	Uses   []string         `json:"uses"` // peers, nbd
+	File   string           `json:"file"` // on the server's host
+	Begins time.Time        `json:"begins"`
+	Ends   time.Time        `json:"ends"`
+	State  CertificateState `json:"state"`
+	// Spare marks a trusted CA that did not sign the server's certificate. It is never due.
+	Spare bool `json:"spare,omitempty"`
+}
+
+// StateAt returns the certificate's state at a time.
+func (c *CertificateStatus) StateAt(now time.Time) CertificateState {
+	switch left := c.Ends.Sub(now); {
+	case left >= certificateNotice:
+		return CertificateValid
+	case c.Spare:
+		return CertificateEnding
+	case left < 0:
+		return CertificateEnded
+	case left < c.Ends.Sub(c.Begins)/3:
+		return CertificateDue
+	}
+	return CertificateEnding
+}
+
+// FirstEnd returns the earliest end among the certificates with that use, or zero if there is none.
+func FirstEnd(list []CertificateStatus, use string) (first time.Time) {
+	for _, c := range list {
+		if slices.Contains(c.Uses, use) && (first.IsZero() || c.Ends.Before(first)) {
+			first = c.Ends
+		}
+	}
+	return first
+}
+
+// CertificateNote describes certificates that end or have ended, and that one action replaces.
+type CertificateNote struct {
+	Servers      []string
+	State        CertificateState
+	Reason, Next string
+}
+
+// CertificateNotes returns the notes on the servers' certificates, the worst first.
+func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
+	type kind struct {
+		state    CertificateState
+		ca, next string
+	}
+	type group struct {
+		servers []string
+		first   time.Time
+	}
+	groups := map[kind]*group{}
+	for i := range servers {
+		for _, c := range servers[i].Certificates {
+			if c.State == CertificateValid {
+				continue
+			}
+			k := kind{state: c.State, next: c.advice()}
+			if c.CA {
+				k.ca = c.Name
+			}
+			if groups[k] == nil {
+				groups[k] = &group{first: c.Ends}
+			}
+			g := groups[k]
+			if g.servers = append(g.servers, servers[i].Server); c.Ends.Before(g.first) {
+				g.first = c.Ends
+			}
+		}
+	}
+	for k, g := range groups {
+		names := slices.Compact(g.servers)
+		notes = append(notes, CertificateNote{names, k.state, endText(k.state, k.ca, names, g.first), k.next})
+	}
+	slices.SortFunc(notes, func(a, b CertificateNote) int {
+		return cmp.Or(slices.Index(certificateStates, b.State)-slices.Index(certificateStates, a.State), cmp.Compare(a.Reason, b.Reason))
+	})
+	return notes
+}
+
+// advice says how to replace the certificate. `cert renew` replaces only what servers show each other.
+func (c *CertificateStatus) advice() string {
+	switch {
+	case c.Spare:
+		return "replace the certificates that this CA signed, then remove it from " + c.File + " and reload the server"
+	case slices.Contains(c.Uses, "peers"):
+		return "on the host that has the CA, type: blockrepl cert renew"
+	}
+	return "replace " + c.File + " and reload the server; `blockrepl cert` makes certificates"
+}
+
+// endText says when the certificates of the servers, or that of their CA, end.
+func endText(state CertificateState, ca string, servers []string, first time.Time) string {
+	const shown = 8
+	of := "server " + servers[0]
+	if len(servers) > 1 {
+		of = "servers " + strings.Join(servers[:min(shown, len(servers))], ", ")
+	}
+	if more := len(servers) - shown; more > 0 {
+		of += fmt.Sprintf(" and %d more", more)
+	}
+	subject, ends, on := "the certificate of "+of, "ends", " on "
+	if ca != "" {
+		subject = fmt.Sprintf("the certificate of the CA %q at %s", ca, of)
+	} else if len(servers) > 1 {
+		subject, ends, on = "the certificates of "+of, "end", ", the first on "
+	}
+	on += first.UTC().Format("2006-01-02 15:04 MST")
+	if state == CertificateEnded {
+		return subject + " ended" + on + "; new TLS connections fail"
+	}
+	return subject + " " + ends + on
+}
+
+// RenewProtocol is the ALPN protocol by which one server renews the certificate of another without a link. Both may
+// present certificates that have ended, and no other request is allowed.
+const RenewProtocol = "blockrepl-renew"
+
+// SigningRequest is a server's request for a new certificate. The key that it is for never leaves the server.
+type SigningRequest struct {
+	Request []byte   `json:"request"` // PKCS #10, DER
+	Chain   [][]byte `json:"chain"`   // the present certificate first, DER
+	Proof   []byte   `json:"proof"`   // the present key's signature of Request
+	Trusted [][]byte `json:"trusted"` // the SHA-256 of the public key of each CA that the server trusts
+}
+
+// SignedCertificate answers a SigningRequest.
+type SignedCertificate struct {
+	Certificate []byte `json:"certificate"` // DER
+	// CA is the signer's certificate. It can extend the life of a CA that the server trusts, but cannot add one.
+	CA []byte `json:"ca"`
+}
+
+// RequestCertificate asks a server of the cluster for a signing request.
+func (c *Client) RequestCertificate(ctx context.Context, server string) (SigningRequest, error) {
+	return post[SigningRequest](ctx, c, "/v1/certificates/"+url.PathEscape(server)+"/request", struct{}{})
+}
+
+// InstallCertificate makes a server store the answer to its signing request, and use it for new connections.
+func (c *Client) InstallCertificate(ctx context.Context, server string, signed SignedCertificate) error {
+	_, err := post[struct{}](ctx, c, "/v1/certificates/"+url.PathEscape(server)+"/install", signed)
+	return err
+}

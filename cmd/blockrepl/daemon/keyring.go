@@ -1,0 +1,202 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: the configured key files, reloads and renewals. Does: holds the keys in use, and watches their ends.
+// Goes to: new TLS connections, the status and the events.
+
+const (
+	// endsCheckEvery bounds the time between two looks at the certificates' ends, since the clock may be set.
+	endsCheckEvery = time.Minute
+	// endsRemindEvery is the interval at which the event about an ending certificate is repeated.
+	endsRemindEvery = 24 * time.Hour
+)
+
+// keys are a server's keys for clients and for peers; nil means no TLS. They are loaded once, so that the validated
+// keys are the ones used.
+type keys struct {
+	clients, peers *cert.Keys
+}
+
+func loadKeys(cfg *config.Config) (k keys, err error) {
+	if k.clients, err = cfg.NBDTLS.Load(); err != nil {
+		return k, err
+	}
+	k.peers, err = cfg.PeerTLS.Load()
+	return k, err
+}
+
+// keyring holds the keys in use: the configured ones, or the renewal that replaces them.
+type keyring struct {
+	cluster, id, data string
+	log               *slog.Logger
+	links             *cert.Rotating // nil: peers speak plain TCP
+	active            atomic.Pointer[keys]
+	changed           chan struct{} // wakes watch; capacity 1
+
+	mu         sync.Mutex // one change at a time, until it is on disk and in use; no reader takes it
+	configured keys
+	renewal    *cert.Renewal
+	pending    *ecdsa.PrivateKey // of the open signing request, which concurrent commands share
+	nbd        *nbd.Server       // nil until attach
+}
+
+func newKeyring(cfg *config.Config, k keys, log *slog.Logger) *keyring {
+	r := &keyring{cluster: cfg.Cluster, id: cfg.ID, data: cfg.Data, log: log, configured: k, changed: make(chan struct{}, 1)}
+	if k.peers != nil {
+		r.links = cert.NewRotating(k.peers, cfg.Cluster)
+	}
+	var err error
+	if r.renewal, err = cert.LoadRenewal(r.data); err != nil {
+		log.Error("the server uses the configured certificate; type `blockrepl cert renew` where the CA is", "err", err)
+	}
+	r.useLocked()
+	return r
+}
+
+func (r *keyring) now() *keys { return r.active.Load() }
+
+// peerTLS returns the configuration for peer links, or nil for plain TCP.
+func (r *keyring) peerTLS() *tls.Config {
+	if r.links == nil {
+		return nil
+	}
+	return r.links.Config()
+}
+
+// attach makes s follow later changes.
+func (r *keyring) attach(s *nbd.Server) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nbd = s
+}
+
+// configure replaces the configured keys that next has, and returns the keys of the configuration that changed.
+func (r *keyring) configure(next keys) (changed []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	was := r.configured
+	r.configured = keys{cmp.Or(next.clients, was.clients), cmp.Or(next.peers, was.peers)}
+	r.useLocked()
+	return append(changedKeys("nbd_tls", was.clients, next.clients), changedKeys("peer_tls", was.peers, next.peers)...)
+}
+
+// changedKeys returns the keys of table that differ. It compares contents, because new files keep their paths.
+func changedKeys(table string, was, is *cert.Keys) (changed []string) {
+	if is == nil {
+		return nil
+	}
+	if !slices.EqualFunc(was.Chain, is.Chain, (*x509.Certificate).Equal) {
+		changed = append(changed, table+".cert")
+	}
+	if !was.Roots().Equal(is.Roots()) {
+		changed = append(changed, table+".ca")
+	}
+	return changed
+}
+
+// useLocked makes new connections use the present keys.
+func (r *keyring) useLocked() {
+	k := &keys{r.configured.clients.With(r.renewal), r.configured.peers.With(r.renewal)}
+	if r.links != nil {
+		r.links.Set(k.peers)
+	}
+	if r.nbd != nil {
+		if err := r.nbd.SetTLS(k.clients.NBDTLS()); err != nil { // a reload keeps the mode, and so the keys that it needs
+			panic("blockrepl: bug: " + err.Error())
+		}
+	}
+	r.active.Store(k)
+	select {
+	case r.changed <- struct{}{}:
+	default: // watch is due already
+	}
+}
+
+// request returns a signing request for a new key.
+func (r *keyring) request() (q client.SigningRequest, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.pending == nil {
+		if r.pending, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+			return q, fmt.Errorf("make a key: %w", err)
+		}
+	}
+	return r.now().peers.Request(r.pending)
+}
+
+// install stores the answer to request, and then uses it.
+func (r *keyring) install(signed *client.SignedCertificate) (*x509.Certificate, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	renewal, err := r.now().peers.Accept(signed, r.pending, r.cluster, r.id, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	if err := renewal.Save(r.data); err != nil {
+		return nil, err
+	}
+	r.renewal, r.pending = renewal, nil
+	r.useLocked()
+	return renewal.Cert, nil
+}
+
+// certificates lists those in use.
+func (r *keyring) certificates() []client.CertificateStatus {
+	k := r.now()
+	return cert.Ends(k.peers, k.clients, time.Now())
+}
+
+// watch emits an event when a certificate nears its end or passes it, and daily from then on. It returns when ctx ends.
+func (r *keyring) watch(ctx context.Context, emit func(client.StateChange)) {
+	var told map[string]time.Time // when each present note was last emitted
+	for {
+		list, now, before := r.certificates(), time.Now(), told
+		told = map[string]time.Time{}
+		for _, n := range client.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
+			if told[n.Reason] = before[n.Reason]; now.Sub(told[n.Reason]) >= endsRemindEvery {
+				told[n.Reason] = now
+				emit(endEvent(&n))
+			}
+		}
+		wait := endsCheckEvery
+		for _, c := range list {
+			if c.State != client.CertificateEnded {
+				wait = min(wait, c.Ends.Sub(now)+time.Millisecond)
+			}
+		}
+		select {
+		case <-time.After(wait):
+		case <-r.changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func endEvent(n *client.CertificateNote) client.StateChange {
+	e := client.StateChange{Kind: client.EventCertificateEnding, Warn: true, Text: n.Reason + "; " + n.Next, Args: map[string]string{"reason": n.Reason, "next": n.Next}}
+	if n.State == client.CertificateEnded {
+		e.Kind = client.EventCertificateEnded
+	}
+	return e
+}

@@ -1,0 +1,161 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `blockrepl cert renew`. Does: carries each step to its server: over the link or, since an ended
+// certificate opens none, over a connection for this purpose only. Goes to: that server's keyring.
+
+// The steps, at the server that is renewed. Neither has an effect without the CA's key.
+const (
+	requestPath = "/v1/certificate/request"
+	installPath = "/v1/certificate/install"
+)
+
+const (
+	// renewWait bounds one step at one server.
+	renewWait = 10 * time.Second
+	// renewBytesMax bounds a step's request and its answer.
+	renewBytesMax = 1 << 16
+)
+
+// renewals serves the steps of renewals.
+type renewals struct {
+	keys   *keyring
+	server *server.Server
+}
+
+func (n *renewals) register(api *admin.API) {
+	api.Handle("POST "+requestPath, n.step(func(*http.Request, []byte) (any, error) { return n.keys.request() }))
+	api.Handle("POST "+installPath, n.step(n.install))
+	api.Handle("POST /v1/certificates/{server}/request", n.step(n.carry(requestPath)))
+	api.Handle("POST /v1/certificates/{server}/install", n.step(n.carry(installPath)))
+}
+
+// step adapts a function to HTTP.
+func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if n.keys.links == nil {
+			admin.Refuse(w, "server "+n.keys.id+" has no [peer_tls]", "make certificates with `blockrepl cert`, install them, and restart the server")
+			return
+		}
+		var answer any
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, renewBytesMax))
+		if err == nil {
+			answer, err = do(r, body)
+		}
+		if e, ok := errors.AsType[*client.CommandError](err); ok {
+			admin.Refuse(w, e.Text, e.Next)
+		} else if err != nil {
+			admin.Refuse(w, err.Error(), "")
+		} else {
+			reply(w, answer)
+		}
+	}
+}
+
+func (n *renewals) install(_ *http.Request, body []byte) (any, error) {
+	var signed client.SignedCertificate
+	if err := json.Unmarshal(body, &signed); err != nil {
+		return nil, fmt.Errorf("decode the new certificate: %w", err)
+	}
+	c, err := n.keys.install(&signed)
+	if err != nil {
+		n.keys.log.Warn("certificate not renewed", "err", err)
+		return nil, err
+	}
+	n.keys.log.Info("certificate renewed", "ends", c.NotAfter)
+	n.server.Emit(client.StateChange{Kind: client.EventCertificateRenewed, Text: "the server's certificate was renewed, and ends on " + c.NotAfter.Format(time.DateOnly),
+		Args: map[string]string{"ends": c.NotAfter.Format(time.RFC3339)}})
+	return struct{}{}, nil
+}
+
+// carry returns the step that passes a request on to path at the server that it names.
+func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
+	return func(r *http.Request, body []byte) (any, error) {
+		to, err := record.ParseServerID(r.PathValue("server"))
+		if err != nil {
+			return nil, err
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), renewWait)
+		defer cancel()
+		answer, err := relay.Post[json.RawMessage](ctx, n.server.Relay, to, path, json.RawMessage(body))
+		if _, unlinked := errors.AsType[*relay.UnreachableError](err); unlinked {
+			answer, err = n.post(ctx, to, path, body)
+		}
+		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
+			err = &client.CommandError{Text: "its version cannot renew a certificate", Next: "upgrade it, then type: blockrepl cert renew " + to.String()}
+		}
+		return answer, err
+	}
+}
+
+// post sends a step to a server to which there is no link.
+func (n *renewals) post(ctx context.Context, to record.ServerID, path string, body []byte) (answer json.RawMessage, err error) {
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return n.dial(ctx, to) }}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://blockrepl"+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return nil, unreached(to, err)
+	}
+	defer resp.Body.Close()
+	text := json.NewDecoder(io.LimitReader(resp.Body, renewBytesMax))
+	if resp.StatusCode == http.StatusOK {
+		err = text.Decode(&answer)
+		return answer, err
+	}
+	refusal := &client.CommandError{Text: "it answered " + resp.Status}
+	_ = text.Decode(refusal) // the status says enough
+	return nil, refusal
+}
+
+// unreached explains why a server without a link cannot be renewed.
+func unreached(to record.ServerID, err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" || errors.Is(err, context.DeadlineExceeded) {
+		return &client.CommandError{Text: "it does not answer", Next: "start it, then type: blockrepl cert renew " + to.String()}
+	}
+	return &client.CommandError{Text: fmt.Sprintf("it has no link, and accepts no renewal without one: %v", err),
+		Next: fmt.Sprintf("make its certificate with `blockrepl cert --server %s=HOST`, install that on its host, and reload it", to)}
+}
+
+// dial tries each address of a server.
+func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn, err error) {
+	err = fmt.Errorf("server %s has no address", to)
+	addrs := n.server.Addresses(to)
+	for _, addr := range addrs {
+		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: renewWait / time.Duration(len(addrs)+1)}, Config: n.keys.links.RenewTLS()}
+		if conn, err = dialer.DialContext(ctx, "tcp", addr); err != nil {
+			continue
+		}
+		switch s := conn.(*tls.Conn).ConnectionState(); {
+		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
+			err = fmt.Errorf("another server answers at %s", addr)
+		case s.NegotiatedProtocol != client.RenewProtocol:
+			err = errors.New("its version cannot renew a certificate")
+		default:
+			return conn, nil
+		}
+		conn.Close()
+	}
+	return nil, err
+}
