@@ -43,6 +43,7 @@ type CloneReport struct {
 	Servers []string `json:"servers"`
 	// HistorySeconds is the length of the new volume's history; 0 means off.
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
+	Degraded
 }
 
 // FillRequest is the body of POST /v1/volumes/{name}/fill: copies a part of a clone.

@@ -181,9 +181,11 @@ type ResizeReport struct {
 	Volume    string `json:"volume"`
 	SizeBytes int64  `json:"size_bytes"`
 	Warning   string `json:"warning"`
+	// State is StateDegraded if a copy is absent, which Warning then names, and otherwise "".
+	State VolumeState `json:"state,omitempty"`
 }
 
-// Resize changes a volume's size on all its servers.
+// Resize changes a volume's size on all its servers. One that is absent follows when it returns.
 func (c *Client) Resize(ctx context.Context, volume string, q ResizeRequest) (ResizeReport, error) {
 	return command[ResizeReport](ctx, c, volume, "resize", q)
 }

@@ -49,6 +49,22 @@ type CreateReport struct {
 	OnDegraded string   `json:"on_degraded"`
 
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
+	Degraded
+}
+
+// Degraded describes a new volume that lacks some of its members. It is zero if all have the volume.
+type Degraded struct {
+	State VolumeState `json:"state,omitempty"` // StateDegraded
+	// Absent lists the members that did not answer. Each catches up when it returns, or is healed.
+	Absent []string `json:"absent,omitempty"`
+}
+
+// DegradedBy returns the Degraded of a volume that lacks these members.
+func DegradedBy(absent []string) Degraded {
+	if len(absent) == 0 {
+		return Degraded{}
+	}
+	return Degraded{StateDegraded, absent}
 }
 
 // Create creates a volume and returns once clients can use it. A refusal leaves nothing behind on any server.

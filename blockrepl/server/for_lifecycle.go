@@ -49,7 +49,7 @@ func (v *VolumeOptions) SetServers(servers, witnesses, async []string) error {
 	return nil
 }
 
-// CreateVolume creates a volume on all its servers and returns when clients can use it. It chooses the
+// CreateVolume creates a volume on a majority of its servers or more, and returns when clients can use it. It chooses the
 // servers and the policy if o omits them. force skips the free-space check. After an error the volume is
 // removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
@@ -64,6 +64,7 @@ func (s *Server) PlanVolume(ctx context.Context, o VolumeOptions, force bool) (V
 // newVolume validates and completes o, and passes the resulting entry to finish.
 func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, finish func(context.Context, datadir.Entry, bool) error) (VolumeOptions, error) {
 	o.UUID = record.VolumeID(draw16(s.opt.Rand))
+	s.awaitFirstLinks(ctx)
 	if err := s.lifecycle.Free(o.Name, record.VolumeID{}); err != nil {
 		return o, err
 	}
@@ -86,6 +87,10 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 	o = s.opt.withDefaults([]VolumeOptions{o})[0]
 	e := s.entryOf(&o)
 	e.Placement = o.Placement
+	if err := s.lifecycle.Muster(ctx, &e); err != nil {
+		return o, err
+	}
+	o.Servers, o.Absent = e.Servers, e.Absent
 	return o, finish(ctx, e, force)
 }
 
@@ -399,10 +404,10 @@ func (i lifecycleVolume) Clients() (names []string) {
 	return names
 }
 
-// rejoin adds a volume that a peer has announced. It ignores one without commits, whose creation may be being
-// undone, unless a table defines it: such a greeting comes from a witness.
+// rejoin adds a volume that a peer has announced. One without commits needs further proof, since its creation may
+// be being undone, unless a table defines it: such a greeting comes from a witness.
 func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
-	if g.UUID.IsZero() || g.Committed == 0 && wire.Tag(g.Name) != tag {
+	if g.UUID.IsZero() {
 		return false, ""
 	}
 	self, _ := g.State.Member(s.opt.ID)
@@ -410,7 +415,13 @@ func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
 	if was := s.lastRoster(g.UUID); was != nil {
 		_, member := was.Member(s.opt.ID)
 		m.Joined = !member && was.Compare(&g.State.Roster) < 0
+	} else if !m.Table {
+		m.Newcomer = self.Incarnation == s.data.Identity.Incarnation || self.Incarnation.IsZero() && !self.Votes
 	}
+	if now, _ := s.directory.Table().Volume(g.UUID); m.Newcomer && now.Seats.CompareRoster(g.State.Epoch, g.State.Number) > 0 && !now.Seats.Has(s.opt.ID) {
+		return false, "" // the peer is stale, and must not lead with the vote of a member that has left
+	}
+	m.Unproven = g.Committed == 0 && !m.Table
 	return s.lifecycle.Rejoin(m)
 }
 

@@ -220,9 +220,9 @@ func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 		t.Log(err)
 	}
 	c.kill(2)
-	err := c.create(0, "vol3", client.CreateRequest{SizeBytes: 1 << 20})
+	err := c.create(0, "vol3", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "c"}})
 	if err == nil || !strings.Contains(err.Error(), "link") { // there is none, or it broke at this moment
-		t.Errorf("with a server away: %v", err)
+		t.Errorf("with one of two servers away: %v", err)
 	}
 	t.Log(err)
 	c.start(2)

@@ -109,6 +109,8 @@ type VolumeOptions struct {
 	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
 	Copies    int
 	Placement roster.Placement
+	// Absent is set by CreateVolume: the members that the volume is created without.
+	Absent []roster.Server
 }
 
 // Net opens the links between servers.

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -31,13 +34,15 @@ type sizing struct {
 type SizeAnswer struct {
 	wire.SizeAnswer
 	Server record.ServerID
+	// Absent is set if the server did not answer, and the volume can grow without it. It follows when it returns.
+	Absent bool
 }
 
 // AskSize queries this server, then all other copies in parallel. A peer that does not answer within
 // peer_timeout counts as uncertain.
 func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) {
-	answers := []SizeAnswer{{v.holds(size), v.s.opt.ID}}
-	view, err := v.ViewSoon(ctx)
+	answers := []SizeAnswer{{SizeAnswer: v.holds(size), Server: v.s.opt.ID}}
+	view, err := v.viewAfterExclusions(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -55,15 +60,44 @@ func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) 
 	return answers, nil
 }
 
-// askSizeOf sends a query and returns a function that waits for the answer. A slave without a link refers the
-// operator to the master, even with force, since the master may have one.
+// viewAfterExclusions returns the view once the in-sync servers without a link are excluded, if the policy does that
+// within a few peer timeouts. A resize would have to wait as long for its commit.
+func (v *Volume) viewAfterExclusions(ctx context.Context) (replica.View, error) {
+	unlinked := func(s roster.Server) bool { return s.ID != v.s.opt.ID && v.s.links.To(s.ID) == nil }
+	for began := v.s.opt.Clock(); ; {
+		view, err := v.ViewSoon(ctx)
+		if err != nil || view.Config.OnDegraded == roster.Suspend || !slices.ContainsFunc(view.Config.InSync, unlinked) ||
+			v.s.opt.Clock().Sub(began) > exclusionTimeouts*v.s.opt.PeerTimeout || !clock.Sleep(ctx, linkPoll) {
+			return view, err
+		}
+	}
+}
+
+// exclusionTimeouts bounds that wait, in peer timeouts. It covers a takeover.
+const exclusionTimeouts = 3
+
+// growsWithout reports whether the volume may grow although a member does not answer: writes do not wait for that
+// member, and a majority runs. A device does not grow by itself, so only the operator can vouch for an absent one.
+func (v *Volume) growsWithout(view *replica.View, id record.ServerID) bool {
+	var silent []record.ServerID
+	for _, m := range view.Config.Members {
+		if m.ID == id || m.ID != v.s.opt.ID && v.s.links.To(m.ID) == nil {
+			silent = append(silent, m.ID)
+		}
+	}
+	return !view.Config.HasInSync(id) && roster.CanFound(view.Config.Members, silent) && !lifecycle.IsDevice(v.opt.Image)
+}
+
+// askSizeOf sends a query and returns a function that waits for the answer. A slave without a link to a member
+// that the volume needs refers the operator to the master, even with force, since the master may have one.
 func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.ServerID, size int64) func() SizeAnswer {
-	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id} }
+	absent := v.growsWithout(view, id)
+	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id, absent} }
 	l := v.s.links.To(id)
 	switch {
-	case l == nil && view.Role != wire.RoleMaster:
+	case l == nil && view.Role != wire.RoleMaster && !absent:
 		return func() SizeAnswer {
-			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", view.Config.Master())}, id}
+			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", view.Config.Master())}, id, false}
 		}
 	case l == nil:
 		return func() SizeAnswer { return unknown("there is no link to it, bring it back") }
@@ -74,7 +108,7 @@ func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.Se
 		defer v.sizing.answers.Drop(n)
 		select {
 		case m := <-answer:
-			return SizeAnswer{*m, id}
+			return SizeAnswer{*m, id, false}
 		case <-l.Done():
 			return unknown("the link to it was closed, try again")
 		case <-ctx.Done():

@@ -152,16 +152,14 @@ func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.volume.OnDegraded = roster.Continue
 		c.start(0, 1, 2)
 		c.awaitHealthy(0, 1, 2)
 		c.kill(1)
-		c.await(2, "without b", func(s VolumeStatus) bool { return len(s.InSync) == 2 })
+		synctest.Wait() // b stays in sync, since the policy is suspend
 		_, err := c.resize(2, 2*testSize, true)
 		c.wantRefused(err, "server b: there is no link to it from here, ask the master a")
-		if _, err := c.resize(0, 2*testSize, true); err != nil {
-			t.Errorf("the same at the master: %v", err)
-		}
+		_, err = c.resize(0, 2*testSize, false)
+		c.wantRefused(err, "server b: there is no link to it", "--force")
 	})
 }
 

@@ -160,7 +160,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, PeerTimeout: s.opt.PeerTimeout,
-		First: opt.Servers[0], OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),

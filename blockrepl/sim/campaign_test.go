@@ -23,6 +23,10 @@ const (
 	failuresMax = 20
 	// restlessEvery: one schedule in this many is restless, chosen by its seed.
 	restlessEvery = 5
+	// One seed in absentEvery creates the volume without some members. Those up to absentFrom keep the schedules
+	// that the mutants name.
+	absentEvery = 7
+	absentFrom  = 1 << 40
 	// progressEvery is how often a campaign with -failures reports progress.
 	progressEvery = 5 * time.Minute
 )
@@ -44,6 +48,7 @@ func TestSchedules(t *testing.T) {
 		opt := options()
 		opt.Restless = opt.Restless || (c.first+uint64(c.played))%restlessEvery == 0
 		opt.Marks = c.marks
+		opt.Absent = opt.Absent || hasAbsent(c.first+uint64(c.played))
 		s := New(c.first+uint64(c.played), opt)
 		f := s.Run()
 		if f == nil && s.Seed%judgeEvery == 0 {
@@ -66,6 +71,8 @@ func TestSchedules(t *testing.T) {
 	c.note("# ends: %v", c)
 	t.Logf("%v\n%v", c, c.marks)
 }
+
+func hasAbsent(seed uint64) bool { return seed > absentFrom && seed%absentEvery == 0 }
 
 // campaign holds the totals of TestSchedules.
 type campaign struct {
@@ -135,6 +142,9 @@ func report(f *Failure, opt Options) string {
 		}
 		if opt.Restless {
 			line += " -restless"
+		}
+		if opt.Absent {
+			line += " -absent"
 		}
 		if opt.Prompt {
 			line += " -prompt"

@@ -28,13 +28,30 @@ func (n *node) config() replica.Config {
 	if p.witness {
 		members[p.nodes-1].Role = roster.Witness
 	}
+	var absent []roster.Server
+	if n.run == 1 { // a restart forgets them
+		absent = n.s.absent
+	}
 	return replica.Config{
-		Self: n.id, Incarnation: n.incarnation, PeerTimeout: n.timeout,
+		Absent: absent, Self: n.id, Incarnation: n.incarnation, PeerTimeout: n.timeout,
 		First: serverIDs[0], EpochsKept: p.clients, Linger: p.linger, OpBase: n.s.dice.node.Uint64() >> 16,
 		Create: wire.State{
 			Roster: roster.Roster{Members: members, Options: roster.Options{OnDegraded: p.policy, Keep: p.keep}},
 			Size:   int64(p.sectors) * sectorBytes, Shared: p.shared, Name: "vol", UUID: uuid,
 		},
+	}
+}
+
+// drawAbsent chooses the members that the volume is created without, and that start late. The creator knows the
+// incarnation of some.
+func (s *Sim) drawAbsent(opt Options) {
+	if !opt.Absent || s.prof.init {
+		return
+	}
+	r := s.dice.absent
+	for _, i := range r.Perm(len(s.nodes) - 1)[:(len(s.nodes)-1)/2] {
+		n := s.nodes[i+1]
+		s.absent = append(s.absent, roster.Server{ID: n.id, Incarnation: pick(r, n.incarnation, n.incarnation, record.Incarnation{})})
 	}
 }
 

@@ -13,6 +13,7 @@ type Options struct {
 	Off      []string      // names of faults that never strike
 	Length   time.Duration // of the time of faults; 0: drawn
 	Restless bool          // masterships change hands all the time
+	Absent   bool          // the volume is created without a minority of its members
 	Marks    *Coverage     // counts fault × state; may be nil
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.

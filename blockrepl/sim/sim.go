@@ -3,10 +3,12 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -69,7 +71,7 @@ type event struct {
 // dice are the streams of random numbers, one for each part, so that a fault
 // switched off changes the others as little as possible.
 type dice struct {
-	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member *rand.Rand
+	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent *rand.Rand
 }
 
 // Sim is one schedule under way.
@@ -96,10 +98,11 @@ type Sim struct {
 	oper      operator
 	truth     truth
 	marks     *Coverage
-	odd       *node  // whose configuration differs
-	disks     uint64 // how many images there were beside the first ones
-	cached    bool   // Options.KeepCache
-	calm      bool   // faults have stopped
+	absent    []roster.Server // the volume is created without them
+	odd       *node           // whose configuration differs
+	disks     uint64          // how many images there were beside the first ones
+	cached    bool            // Options.KeepCache
+	calm      bool            // faults have stopped
 	calmAt    int64
 	unwellAt  int64 // when a server last reported a state other than healthy
 	wellAt    int64 // when all servers were first healthy after that
@@ -173,7 +176,7 @@ func New(seed uint64, opt Options) *Sim {
 		s.marks = &Coverage{}
 	}
 	stream := func(i uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, i)) }
-	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40)}
+	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60)}
 	s.prof = drawProfile(stream(7), opt)
 	s.prof.drawHarsh(stream(9), opt)
 	if opt.Restless {
@@ -194,10 +197,14 @@ func New(seed uint64, opt Options) *Sim {
 	for i := range s.prof.nodes {
 		s.nodes = append(s.nodes, newNode(s, i))
 	}
+	s.drawAbsent(opt)
 	for _, n := range s.nodes {
 		d := s.dice.node.Int64N(int64(5 * time.Millisecond))
 		if s.prof.init {
 			d += s.dice.bits.Int64N(int64(3 * peerTimeout))
+		}
+		if slices.Contains(roster.IDs(s.absent), n.id) {
+			d += s.dice.absent.Int64N(int64(s.prof.length))
 		}
 		s.at(d, event{what: evStart, n: n.i})
 		for _, m := range s.nodes {

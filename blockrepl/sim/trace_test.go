@@ -54,6 +54,7 @@ func TestTrace(t *testing.T) {
 func sumOf(seed uint64) uint64 {
 	opt := options()
 	opt.Restless = opt.Restless || seed%restlessEvery == 0
+	opt.Absent = opt.Absent || hasAbsent(seed)
 	s := New(seed, opt)
 	d := listen(s)
 	s.Run()

@@ -23,8 +23,9 @@ file system (resize2fs, xfs_growfs).
 
 No volume can shrink. The command is refused if an image cannot grow so far: enlarge block
 devices on all servers first. Without --force it is also refused if a file system lacks the
-space, or if a member does not answer, since a server fails if it cannot follow when it is
-back. While a member is away, type the command on the master.
+space. A member that is absent and out of sync follows when it returns, provided that a
+majority runs. If the images are block devices, that takes --force: a server fails if its
+device is too small.
 
 EXAMPLES:
    blockrepl resize vol0 2GiB
@@ -34,7 +35,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: append(adminFlags(),
 			dryRunFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "go on although a file system lacks space, or a server does not answer"}),
+			&cli.BoolFlag{Name: "force", Usage: "continue although a file system lacks space, or a server cannot be asked"}),
 		Action: resize,
 	}
 }

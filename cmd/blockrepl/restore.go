@@ -153,6 +153,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	}
 	a.UUID, q.Volume = r.UUID, cmp.Or(plan.SourceUUID, q.Volume)
 	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
+	warnDegraded(term.Remarks(c.App.ErrWriter), volume, r.Degraded, false)
 	_, err = findVolume(c, a, volume)
 	return err
 }

@@ -83,6 +83,7 @@ func volumeClone(c *cli.Context) error {
 	}
 	var r client.CloneReport
 	err = command(c, clone, volume, q, &r, func(w io.Writer) {
+		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s would hold what %s held at %s, with copies on %s\n", r.Volume, r.Source,
 				r.Bookmark.Time.Local().Format(time.DateTime), strings.Join(r.Servers, " "))

@@ -27,8 +27,11 @@ func volumeCreateCommand() *cli.Command {
 		Usage:     "create a volume that can be used at once",
 		UsageText: "blockrepl volume create NAME SIZE [options]",
 		Description: `Creates the volume NAME of SIZE, as 10GiB or 1.5T, on running servers. Clients can attach it when
-the command ends. Any server can be asked. All that are to have the volume must run: if one
-cannot have it, the message says which and why, and nothing of the volume is left.
+the command ends. Any server can be asked. If a member cannot have the volume, the message says
+which and why, and nothing of the volume is left.
+
+A majority of the members must run, and all of them with --image. The volume is degraded until
+an absent member has returned and caught up, or is replaced.
 
 Without --servers, the copies go to the emptiest servers, in different zones and racks where
 possible, and a member that stays away for an hour is replaced. See docs/fleet.md.
@@ -108,12 +111,25 @@ func volumeCreate(c *cli.Context) error {
 		if len(q.Witnesses) == 0 && len(r.Witnesses) > 0 {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")
 		}
+		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, units.Bytes(int64(v.Size)), on)
 			return
 		}
 		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, units.Bytes(int64(v.Size)), on, toUse(c, r.Volume, r.Servers...))
 	})
+}
+
+// warnDegraded names the members that a new volume lacks.
+func warnDegraded(w io.Writer, volume string, d client.Degraded, dryRun bool) {
+	if len(d.Absent) == 0 {
+		return
+	}
+	is := "is"
+	if dryRun {
+		is = "would be"
+	}
+	fmt.Fprintf(w, "warning: %s %s degraded: no answer from %s; an absent member catches up when it returns\n", volume, is, strings.Join(d.Absent, " "))
 }
 
 // placementFlags copies the flags for automatic placement to q.

@@ -132,7 +132,7 @@ func (c *creation) membersNearPod(ctx context.Context, s *clusterState, name str
 	if q.Servers, q.Witnesses = moveNear(&plan, s, &c.parameters, place); q.Servers == nil {
 		return nil, nil
 	}
-	if _, err := c.admin.Create(ctx, name, q); err != nil {
+	if near, err := c.admin.Create(ctx, name, q); err != nil || len(near.Absent) > len(plan.Absent) {
 		return nil, nil
 	}
 	return q.Servers, q.Witnesses

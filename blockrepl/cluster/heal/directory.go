@@ -294,6 +294,8 @@ func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placem
 		if ok { // its announcement may still be on its way
 			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, r.Unfit
 		} else {
+			id := record.MustServerID(s.ID)
+			s.Away = h.profileLocked(id).unfit() == "" && h.peers[id] != nil && h.peers[id].Mute == ""
 			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")
 		}
 		if !r.Profile.Door {

@@ -15,7 +15,8 @@ import (
 // Comes from: one step of a creation. Does: adds the new volume to this running server, and removes it again
 // if the creation does not commit. Goes to: the server's volumes and the catalog.
 
-// add starts a volume on this server and records it in the catalog. With again, its image may already exist.
+// add starts a volume on this server and records it in the catalog. With again, its image may already exist,
+// and an entry that is living is never undone.
 func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
@@ -25,20 +26,23 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if kept, ok := l.Entry(e.UUID); ok && kept.State == datadir.EntryRemoved && kept.Left > nothingKept {
 		return l.reuseCopy(&kept, &e)
 	}
-	file := e.Image
+	file, absent, born := e.Image, e.Absent, again && e.State == datadir.EntryLiving
 	if e = asCreated(&e); again || !e.Table {
 		e.Image = file // the creator may have chosen a file name
 	}
 	if err := l.mayAdd(&e, again); err != nil {
 		return err
 	}
-	e.State, e.OwnImage = datadir.EntryNew, !l.IsThere(e.Path(l.Data))
+	e.State, e.Absent, e.OwnImage = datadir.EntryNew, absent, !l.IsThere(e.Path(l.Data))
 	if e.OwnImage && !again && l.Server.Had(e.UUID) { // the records belong to a lost image, and the new image lacks their data
 		if err := l.Server.DropRecords(e.UUID); err != nil {
 			return err
 		}
 	}
-	l.setYoung(e.UUID, true)
+	if born {
+		e.State = datadir.EntryLiving
+	}
+	l.setYoung(e.UUID, !born)
 	if err := l.Keep(e); err != nil {
 		return err
 	}
@@ -48,7 +52,9 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 		return err
 	}
 	l.Logger.Info("volume added", "volume", e.Name, "uuid", e.UUID.String(), "bytes", e.Size, "image", e.Path(l.Data))
-	l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
+	if !born {
+		l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
+	}
 	return nil
 }
 
@@ -138,6 +144,14 @@ func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time
 	}
 }
 
+// keepBorn records at once that a creation has committed, which awaitCreation would do a moment later.
+func (l *Volumes) keepBorn(ctx context.Context, id record.VolumeID) (err error) {
+	if e, ok := l.Entry(id); ok && e.State == datadir.EntryNew {
+		_, err = l.settle(ctx, &e, false)
+	}
+	return err
+}
+
 // settle records that a creation has committed, or undoes it. With late, it undoes a blank volume without
 // asking the peers. It returns false if this server cannot decide yet.
 func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (settled bool, err error) {
@@ -162,6 +176,7 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 		err := l.Keep(*e)
 		return err == nil, err
 	case late && life.Blank:
+	case late && life.Unborn && e.Servers[0] == l.ID && l.deserted(ctx, e):
 	case !life.Unborn || !l.orphaned(ctx, e, life.Blank):
 		return false, nil
 	}
@@ -189,20 +204,35 @@ func (l *Volumes) undoCreate(e *datadir.Entry, may func(Life) bool) (gone bool, 
 	return false, l.Server.Start(e)
 }
 
-// orphaned reports whether a creation can no longer commit: it needs all servers, and one has withdrawn. Once
+// orphaned reports whether a creation can no longer commit: it needs all founders, and one has withdrawn. Once
 // an epoch has begun, only the first server's answer counts.
 func (l *Volumes) orphaned(ctx context.Context, e *datadir.Entry, blank bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
-	defer cancel()
 	servers := e.Servers[:1]
 	if blank {
-		servers = serversOf(e)
+		servers = founders(e)
 	}
-	return slices.ContainsFunc(without(servers, l.ID), func(id record.ServerID) bool {
+	return l.lacking(ctx, e, servers) > 0
+}
+
+// deserted reports whether the first server has begun an epoch in vain: so many voters lack the volume that the
+// rest cannot have continued without this server.
+func (l *Volumes) deserted(ctx context.Context, e *datadir.Entry) bool {
+	voters := slices.Concat(e.Servers, e.Witnesses)
+	n := l.lacking(ctx, e, voters)
+	return n > 0 && 2*(n+1) > len(voters)
+}
+
+// lacking counts the peers among servers that deny having the volume.
+func (l *Volumes) lacking(ctx context.Context, e *datadir.Entry, servers []record.ServerID) (n int) {
+	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	for _, id := range without(servers, l.ID) {
 		if !l.Server.Linked(id) {
-			return false
+			continue
 		}
-		a, err := l.ask(ctx, id, Request{Do: partHas, Entry: *e})
-		return err == nil && !a.Has
-	})
+		if a, err := l.ask(ctx, id, Request{Do: partHas, Entry: *e}); err == nil && !a.Has {
+			n++
+		}
+	}
+	return n
 }

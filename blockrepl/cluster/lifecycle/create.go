@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -14,8 +15,8 @@ import (
 // Comes from: volume create, on any server. Does: asks all servers of the new volume to check it and then to
 // add it; if one fails, the others withdraw it. Goes to: birth.go, here and on the peers.
 
-// Create creates a volume on all its servers and returns once clients can use it. A failed creation leaves
-// nothing behind; an unreachable server cleans up after BirthTimeout.
+// Create creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
+// leaves nothing behind; an unreachable server cleans up after BirthTimeout.
 func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error {
 	release, err := l.reserve(ctx, e.Name, e.UUID)
 	if err != nil {
@@ -23,11 +24,11 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 	}
 	defer release()
 	q := Request{Do: partCheck, Entry: e, Force: force}
-	all := serversOf(&e)
+	all := founders(&e)
 	if _, err := l.askAll(ctx, all, q); err != nil {
 		return err
 	}
-	q.Do = partAdd
+	q.Do, q.Absent = partAdd, e.Absent
 	_, err = l.askAll(ctx, all, q)
 	if err == nil {
 		q.Do = partAwait
@@ -39,17 +40,21 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 	return err
 }
 
-// CheckCreate asks all servers of a new volume whether they could add it.
+// CheckCreate asks the founders of a new volume whether they could add it.
 func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
-	_, err := l.askAll(ctx, serversOf(&e), Request{Do: partCheck, Entry: e, Force: force})
+	_, err := l.askAll(ctx, founders(&e), Request{Do: partCheck, Entry: e, Force: force})
 	return err
 }
 
 // usable returns the servers that must be serving a new volume when the command returns: the master and the
-// server that received the command.
+// server that received the command. If a member is absent, every copy must know that the creation has committed,
+// since any of them may be the one to tell that member.
 func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
 	list := []record.ServerID{e.Servers[0]}
-	if l.ID != e.Servers[0] && slices.Contains(slices.Concat(e.Servers, e.Async), l.ID) {
+	if len(e.Absent) > 0 {
+		list = withoutAll(e.Servers, roster.IDs(e.Absent))
+	}
+	if !slices.Contains(list, l.ID) && slices.Contains(slices.Concat(e.Servers, e.Async), l.ID) {
 		list = append(list, l.ID)
 	}
 	return list
@@ -80,7 +85,7 @@ func (l *Volumes) withdrawAll(q Request) (born bool) {
 	if a, err := l.ask(ctx, q.Entry.Servers[0], q); err == nil && a.Born {
 		return true
 	}
-	if _, err := l.askAll(ctx, serversOf(&q.Entry)[1:], q); err != nil {
+	if _, err := l.askAll(ctx, founders(&q.Entry)[1:], q); err != nil {
 		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", q.Entry.Name, "err", err)
 	}
 	return false

@@ -9,14 +9,15 @@
 //
 // Each server keeps a catalog entry (datadir.Entry) for each such volume. The entry is written before the
 // change is carried out, so a restart can finish an interrupted change. A creation needs no coordinator
-// state: it commits once all servers have the volume, and otherwise each server undoes it on its own. Later
+// state: it commits once all founders have the volume, and otherwise each server undoes it on its own. Later
 // changes are numbered, and the entry with the higher number wins.
 //
 //	volumes.go  Volumes: the entries of one server, and locks on names
 //	part.go     requests between servers
 //	locate.go   finds a volume on other servers, and keeps its name unique
 //	presence.go tells a removed volume from one whose servers are away
-//	create.go   Create: all servers examine the new volume, then add it
+//	founders.go Muster: a majority of the members founds a volume, and the others follow later
+//	create.go   Create: all founders examine the new volume, then add it
 //	place.go    choosing servers if the operator names none; evicting a replaced copy
 //	birth.go    a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid

@@ -393,8 +393,12 @@ func TestPlaceSkipsServersThatRefuse(t *testing.T) {
 			t.Errorf("placed on %v, want %v; %v", e.Servers, want, err)
 		}
 		w.at(2).kill()
-		if _, err := place(); err == nil || !strings.Contains(err.Error(), "needs 3 servers, but only 2") {
-			t.Errorf("with two servers left: %v", err)
+		if e, err := place(); err != nil || !slices.Equal(e.Servers[:2], []record.ServerID{w.at(3).id, w.at(4).id}) {
+			t.Errorf("with two servers left: placed on %v; %v", e.Servers, err)
+		}
+		w.at(3).kill()
+		if _, err := place(); err == nil || !strings.Contains(err.Error(), "needs 3 servers, but only 1") {
+			t.Errorf("with one server left: %v", err)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -21,6 +22,8 @@ type Request struct {
 	Entry datadir.Entry `json:"entry"`
 	Force bool          `json:"force,omitempty"`
 	To    string        `json:"to,omitempty"` // another name for the volume
+	// Absent is Entry.Absent of a creation. Servers of 0.2.0 reject it.
+	Absent []roster.Server `json:"absent,omitempty"`
 }
 
 // Values of Request.Do.
@@ -104,9 +107,12 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 			err = why
 		}
 	case partAdd:
+		e.Absent = q.Absent
 		err = l.add(ctx, *e, false)
 	case partAwait:
-		err = l.awaitUse(ctx, name)
+		if err = l.awaitUse(ctx, name); err == nil && len(q.Absent) > 0 {
+			err = l.keepBorn(ctx, e.UUID)
+		}
 	case partWithdraw:
 		a.Born, err = l.withdraw(ctx, e)
 	case partHas:

@@ -18,7 +18,8 @@ import (
 const DefaultCopies = 3
 
 // Place sets the servers and witnesses of a new volume. Two copies get a witness if the cluster has a third
-// server. A chosen server may refuse the volume; Place then marks it as unfit and chooses again.
+// server. A chosen server may refuse the volume; Place then marks it as unfit and chooses again. If too few
+// servers run, it also chooses some that are away.
 func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force bool, servers []placement.Server, rng *rand.Rand) error {
 	copies = cmp.Or(copies, max(1, min(DefaultCopies, len(servers))))
 	witnesses := 0
@@ -34,19 +35,21 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 		case err != nil && refusal != nil && len(servers) == 1:
 			return refusal
 		case err != nil:
-			return fmt.Errorf("volume %s needs %d servers, but only %d can have it: %w", e.Name, copies+witnesses, len(names), cmp.Or(refusal, err))
+			return fmt.Errorf("volume %s needs %d servers, but only %d can have it: %w", e.Name, copies+witnesses, running(servers, names), cmp.Or(refusal, err))
 		}
 		var ids []record.ServerID
 		for _, name := range names {
 			ids = append(ids, record.MustServerID(name))
 		}
 		e.Servers, e.Witnesses = ids[:copies:copies], ids[copies:]
-		errs := l.checkEach(ctx, *e, force)
+		errs := l.checkEach(ctx, *e, force, func(i int) bool { return placement.Find(servers, names[i]).Away })
 		if cmp.Or(errs...) == nil {
 			return nil
 		}
 		for i, err := range errs {
-			if s := placement.Find(servers, names[i]); err != nil && i < copies && witnesses > 0 && !s.NoCopy {
+			if s := placement.Find(servers, names[i]); err != nil && ids[i] != l.ID && !l.Server.Linked(ids[i]) {
+				s.Unfit, s.Away = "no link", true
+			} else if err != nil && i < copies && witnesses > 0 && !s.NoCopy {
 				s.NoCopy = true // it may only lack space, and still serve as the witness
 			} else if err != nil {
 				s.Unfit = "refused"
@@ -58,8 +61,13 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 	}
 }
 
-// checkEach asks each server of e whether it could add the volume.
-func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool) []error {
+// running counts the chosen servers that are not away.
+func running(servers []placement.Server, chosen []string) int {
+	return len(slices.DeleteFunc(slices.Clone(chosen), func(id string) bool { return placement.Find(servers, id).Away }))
+}
+
+// checkEach asks each server of e whether it could add the volume, unless it is away.
+func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, away func(i int) bool) []error {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.PeerTimeout)
 	defer cancel()
 	e.Placement = roster.Placement{} // older versions reject the field
@@ -67,7 +75,9 @@ func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool) []
 	errs := make([]error, len(ids))
 	var all sync.WaitGroup
 	for i, id := range ids {
-		all.Go(func() { _, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force}) })
+		if !away(i) {
+			all.Go(func() { _, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force}) })
+		}
 	}
 	all.Wait()
 	return errs

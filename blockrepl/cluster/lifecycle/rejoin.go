@@ -13,8 +13,8 @@ import (
 )
 
 // Comes from: a peer that lists this server as a member of a volume it lacks, because its data directory is
-// new (after a disk loss) or it has just been added. Does: adds the volume as the peers describe it; they
-// then send the data. Goes to: birth.go.
+// new (after a disk loss), it has just been added, or it missed the creation. Does: adds the volume as the peers
+// describe it; they then send the data. Goes to: birth.go.
 
 // Membership is a peer's assertion that this server is a member of a volume that is not running here.
 type Membership struct {
@@ -28,6 +28,10 @@ type Membership struct {
 	// Joined is set if the membership is new according to this server's stored state: it never had the
 	// volume, or was removed from it and then added again.
 	Joined bool
+	// Unproven is set if the peer knows of no commit, as after its restart. The creation may be being undone.
+	Unproven bool
+	// Newcomer is set if this server never had a copy, so that no file here can be the volume's image.
+	Newcomer bool
 }
 
 // Rejoin adds the volume of m in the background. It returns whether the volume is expected to appear, and why
@@ -51,7 +55,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	l.mu.Unlock()
 	l.Server.Go(func(ctx context.Context) {
 		err := l.rejoin(ctx, &m)
-		if l.isLive(m.ID) || errors.Is(err, errNoTable) {
+		if l.isLive(m.ID) || errors.Is(err, errNoTable) || m.Unproven && errors.Is(err, errUndescribed) {
 			err = nil
 		}
 		if ctx.Err() == nil && l.refuse(m.ID, err) {
@@ -70,6 +74,14 @@ func (l *Volumes) isLive(id record.VolumeID) bool {
 // errNoTable needs the operator's action. The link reports it.
 var errNoTable = errors.New("its table is missing from the configuration")
 
+var errUndescribed = errors.New("no other server describes it")
+
+// provesBirth reports whether a peer's entry shows that the creation has committed. A witness cannot know that.
+func (m *Membership) provesBirth(from record.ServerID, e *datadir.Entry) bool {
+	peer, _ := m.Roster.Member(from)
+	return e.State == datadir.EntryLiving && peer.Role != roster.Witness
+}
+
 func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 	q := Request{Do: partHas, Entry: datadir.Entry{Name: m.Name, UUID: m.ID, OnDegraded: roster.Suspend.String()}}
 	for _, from := range without(m.Members, l.ID) {
@@ -77,10 +89,13 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 			continue
 		}
 		a, err := l.ask(ctx, from, q)
-		if err != nil || !a.Has || a.Entry == nil {
+		if err != nil || !a.Has || a.Entry == nil || m.Unproven && !m.provesBirth(from, a.Entry) {
 			continue
 		}
 		e := asCreated(a.Entry)
+		if path := e.Path(l.Data); m.Newcomer && e.Image == "" && l.IsThere(path) {
+			e.Image = filepath.Base(e.Aside(path)) // the resync would overwrite that file
+		}
 		if e.Table && len(e.Former) == 0 && !m.Joined {
 			return errNoTable
 		}
@@ -103,9 +118,12 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 		if !slices.Contains(serversOf(&e), l.ID) {
 			addServer(&e, l.ID, m.Role)
 		}
+		if self, _ := m.Roster.Member(l.ID); m.Newcomer && self.Votes {
+			e.State = datadir.EntryLiving // it may vote while it is blank, and must not forget that
+		}
 		return l.add(ctx, e, true)
 	}
-	return errors.New("no other server describes it")
+	return errUndescribed
 }
 
 // Meet reports whether a peer's volume is the one that a local table has begun to create under that name. If

@@ -37,6 +37,10 @@ type Server interface {
 	Linked(id record.ServerID) bool
 	// IsDoor reports whether a server is known never to hold a volume.
 	IsDoor(id record.ServerID) bool
+	// Incarnation returns a peer's last known incarnation, or zero.
+	Incarnation(id record.ServerID) record.Incarnation
+	// NeedsAllMembers reports whether a linked server is too old to create a volume with a majority.
+	NeedsAllMembers(id record.ServerID) bool
 	// Ask runs a request on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
 
@@ -255,7 +259,7 @@ func (l *Volumes) in(state datadir.EntryState) (list []datadir.Entry) {
 // Keep writes an entry.
 func (l *Volumes) Keep(e datadir.Entry) error {
 	if e.State != datadir.EntryNew {
-		e.Placement = roster.Placement{} // the roster has it now
+		e.Placement, e.Absent = roster.Placement{}, nil // the roster has them now
 	}
 	if err := l.Catalog.Put(e); err != nil {
 		return err

@@ -49,7 +49,8 @@ type node struct {
 	run     *run // nil: it is dead
 	hung    bool // it answers no request
 	door    bool
-	asked   int // requests sent to it
+	old     bool // it runs 0.2.0
+	asked   int  // requests sent to it
 }
 
 // run is the life of a server between start and death.
@@ -177,6 +178,10 @@ func (r *run) op(f func() error) error {
 func (r *run) Others() []record.ServerID { return without(r.n.w.ids(), r.n.id) }
 
 func (r *run) IsDoor(id record.ServerID) bool { return r.n.w.nodes[id].door }
+
+func (r *run) Incarnation(record.ServerID) record.Incarnation { return record.Incarnation{1} }
+
+func (r *run) NeedsAllMembers(id record.ServerID) bool { return r.n.w.nodes[id].old }
 
 func (r *run) Linked(id record.ServerID) bool {
 	r.n.w.mu.Lock()
@@ -319,7 +324,7 @@ func (v *volume) Life(context.Context) (Life, error) {
 // life brings the volume into being when all its servers have it.
 func (v *volume) life() Life {
 	w, servers := v.run.n.w, serversOf(&v.e)
-	born := w.born[v.e.UUID] || !slices.ContainsFunc(servers, func(id record.ServerID) bool {
+	born := w.born[v.e.UUID] || !slices.ContainsFunc(founders(&v.e), func(id record.ServerID) bool {
 		r := w.nodes[id].run
 		return r == nil || r.set[v.e.UUID] == nil
 	})

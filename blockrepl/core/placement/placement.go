@@ -21,6 +21,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -47,6 +48,7 @@ type Server struct {
 	Load
 	// Unfit is why the server accepts nothing, such as "draining", or "". Its place still counts.
 	Unfit  string
+	Away   bool // it is unfit only because it does not answer, so Initial takes it last
 	NoCopy bool // it can only be a witness
 	Avoid  bool // it has failed a move lately, so Replace takes it last
 }
@@ -109,22 +111,43 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	return best[rng.IntN(n)].ID, nil
 }
 
-// Initial returns the servers for a new volume: the copies, then the witnesses. The first is the copy with the
-// fewest masters.
+// Initial returns the servers for a new volume: the copies, then the witnesses. The first is the running copy
+// with the fewest masters. If too few servers run, a minority of the members may be away.
 func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand) ([]string, error) {
 	servers, q.Members = idle(servers), nil
+	mayBeAway := (copies + witnesses - 1) / 2
 	for i := range copies + witnesses {
 		q.Witness = i >= copies
 		id, err := Choose(servers, q, rng)
+		if err != nil && i > 0 && mayBeAway > 0 {
+			if other, none := Choose(returned(servers), q, rng); none == nil {
+				id, err, mayBeAway = other, nil, mayBeAway-1
+			}
+		}
 		if err != nil {
 			return q.Members, err
 		}
 		q.Members = append(q.Members, id)
 	}
-	slices.SortFunc(q.Members[:copies], func(a, b string) int {
-		return cmp.Or(cmp.Compare(Find(servers, a).Masters, Find(servers, b).Masters), cmp.Compare(a, b))
-	})
+	masters := func(id string) int {
+		if s := Find(servers, id); !s.Away {
+			return s.Masters
+		}
+		return math.MaxInt
+	}
+	slices.SortFunc(q.Members[:copies], func(a, b string) int { return cmp.Or(cmp.Compare(masters(a), masters(b)), cmp.Compare(a, b)) })
 	return q.Members, nil
+}
+
+// returned returns a copy of servers in which those that are away are fit.
+func returned(servers []Server) []Server {
+	servers = slices.Clone(servers)
+	for i := range servers {
+		if servers[i].Away {
+			servers[i].Unfit = ""
+		}
+	}
+	return servers
 }
 
 // idle returns a copy of servers in which none is busy, for choices that start no copying now.

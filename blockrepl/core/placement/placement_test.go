@@ -203,3 +203,13 @@ func TestParsePlace(t *testing.T) {
 		}
 	}
 }
+
+func TestServerThatIsAwayIsTheLastChoiceForANewVolume(t *testing.T) {
+	servers := []Server{{ID: "a", Unfit: "no link", Away: true}, {ID: "b", Load: Load{Masters: 2}}, {ID: "c", Load: Load{Masters: 1}}, {ID: "d", Load: Load{Masters: 3}}}
+	for n, want := range map[int][]string{4: {"c", "b", "d"}, 3: {"c", "b", "a"}, 2: nil} {
+		got, err := Initial(servers[:n], Request{}, 3, 0, rand.New(rand.NewPCG(1, 1)))
+		if (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
+			t.Errorf("of %d servers: %v, %v; want %v", n, got, err, want)
+		}
+	}
+}

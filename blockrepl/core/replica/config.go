@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -21,6 +22,10 @@ type Config struct {
 	// First is the server that creates the volume when all members are there
 	// and none has seen it.
 	First record.ServerID
+	// Absent lists the members that First creates the volume without, each in its last known incarnation or
+	// none. Only the run that is asked to create a volume of a fresh UUID may have any: in a later run they may
+	// hold all that is left of it.
+	Absent []roster.Server
 	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
 	// volume, and First checks with them before creating it.
 	Outside []record.ServerID

@@ -63,6 +63,9 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 		Greeting: p.greeting, GreetingOld: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Promised: p.promise != nil,
 		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
 	}
+	if g := p.greeting; g != nil && g.UUID.IsZero() && !g.Distrusted {
+		f.Newcomer = r.memory.Of(p.id).Server.IsZero()
+	}
 	if r.blank() && p.greeting != nil {
 		f.Differs = r.differs(p.id, p.greeting.Servers, p.greeting.Size)
 	}

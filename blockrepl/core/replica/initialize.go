@@ -10,14 +10,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// mayCreate creates the volume once every member reports that it never had it and that its image is empty
-// (rule M1).
+// mayCreate creates the volume once every founder reports that it never had it and that its image is empty
+// (rule M1). The founders are the members other than Config.Absent. They are fixed before the first promise, so
+// a creation that one of them has abandoned can never commit.
 func (r *Replica) mayCreate() {
 	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
 		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self {
 		return
 	}
 	for _, p := range r.peers {
+		if _, absent := r.absent(p.id); absent && (p.greeting == nil || p.greeting.UUID.IsZero()) {
+			continue
+		}
 		if g := p.greeting; g == nil || !g.UUID.IsZero() || g.Distrusted || r.differs(p.id, g.Servers, g.Size).Why != "" {
 			return // status says why
 		}
@@ -27,6 +31,15 @@ func (r *Replica) mayCreate() {
 		return
 	}
 	r.beginCandidacy(&candidate{why: creating})
+}
+
+// absent reports whether the volume is created without a member. That requires a majority of founders.
+func (r *Replica) absent(id record.ServerID) (roster.Server, bool) {
+	i := slices.IndexFunc(r.cfg.Absent, func(s roster.Server) bool { return s.ID == id })
+	if i < 0 || !roster.CanFound(r.cfg.Create.Members, roster.IDs(r.cfg.Absent)) {
+		return roster.Server{}, false
+	}
+	return r.cfg.Absent[i], true
 }
 
 // initialState returns the volume's state before its first epoch.
@@ -130,8 +143,8 @@ func (r *Replica) initialize(ev Init) {
 	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID})
 }
 
-// firstState returns the state of the volume's first epoch, in which every blank copy is in sync. It returns
-// false while any member is missing, since even a witness may know that the volume exists. With Init this
+// firstState returns the state of the volume's first epoch, in which every founding copy is in sync. It returns
+// false while any founder is missing, since even a witness may know that the volume exists. With Init this
 // server starts alone, and the others gain their votes when they follow.
 func (r *Replica) firstState() (wire.State, bool) {
 	st := r.initialState()
@@ -145,6 +158,12 @@ func (r *Replica) firstState() (wire.State, bool) {
 		}
 		g, p := r.promiseOf(m.ID), r.peer(m.ID)
 		if r.candidate.alone {
+			continue
+		}
+		if s, absent := r.absent(m.ID); absent {
+			// With a vote it can stand in for a founder that dies before it returns. A vote for any incarnation
+			// would also count after the member has voted and lost its disk (rule R9).
+			m.Server, m.Votes = s, m.Role != roster.Async && !s.Incarnation.IsZero()
 			continue
 		}
 		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.greeting == nil || p.greeting.Distrusted { // an init may have begun there since

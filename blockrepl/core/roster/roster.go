@@ -142,6 +142,24 @@ func Members(role Role, list ...record.ServerID) []Member {
 	return out
 }
 
+// CanFound reports whether a volume may be created without some of its members. The others must include a copy,
+// and be a majority of the copies and witnesses.
+func CanFound(members []Member, absent []record.ServerID) bool {
+	voters, present, copies := 0, 0, 0
+	for _, m := range members {
+		if m.Role == Async {
+			continue
+		}
+		if voters++; slices.Contains(absent, m.ID) {
+			continue
+		}
+		if present++; m.Role == Copy {
+			copies++
+		}
+	}
+	return copies > 0 && present > voters/2
+}
+
 // MemberIDs returns the IDs of all members.
 func (r *Roster) MemberIDs() []record.ServerID {
 	list := make([]record.ServerID, len(r.Members))

@@ -60,6 +60,9 @@ const SettingsSince = 5
 // DirectorySince is the first protocol version whose servers keep the directory.
 const DirectorySince = 5
 
+// FoundersSince is the first protocol version whose servers create a volume with a majority of its members.
+const FoundersSince = 5
+
 // HolesSince is the first protocol version in which a HashQuery may ask for holes.
 const HolesSince = 4
 

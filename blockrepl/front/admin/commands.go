@@ -179,31 +179,31 @@ func (d *API) resize(ctx context.Context, v *server.Volume, q client.ResizeReque
 	if q.DryRun {
 		return d.planResize(ctx, v, q)
 	}
-	warning, err := mayResize(ctx, v, q.SizeBytes, q.Force)
-	if err != nil {
+	if out, err = mayResize(ctx, v, q.SizeBytes, q.Force); err != nil {
 		return out, err
 	}
 	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes} })
-	if err != nil {
-		return out, err
-	}
-	return client.ResizeReport{Volume: v.Name(), SizeBytes: q.SizeBytes, Warning: warning}, nil
+	return out, err
 }
 
 // mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, force turns the
-// error into a warning.
-func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (warning string, err error) {
+// error into a warning. An absent member is only a warning.
+func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (out client.ResizeReport, err error) {
+	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
 	if size <= v.Size() {
-		return "", nil // the state machine answers requests that do not grow the volume
+		return out, nil // the state machine answers requests that do not grow the volume
 	}
 	answers, err := v.AskSize(ctx, size)
 	if err != nil {
-		return "", err
+		return out, err
 	}
-	var never, perhaps []string
+	var never, perhaps, absent []string
 	for _, a := range answers {
 		switch text := fmt.Sprintf("server %v: %s", a.Server, a.Reason); {
 		case a.OK:
+		case a.Absent:
+			out.State = client.StateDegraded
+			absent = append(absent, fmt.Sprintf("server %v is absent: the volume is degraded until %[1]v has caught up or is replaced", a.Server))
 		case a.Force:
 			perhaps = append(perhaps, text)
 		default:
@@ -213,12 +213,13 @@ func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (w
 	doubts := strings.Join(perhaps, "; ")
 	switch {
 	case len(never) > 0:
-		return "", fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+		return out, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
 	case len(perhaps) > 0 && !force:
-		return "", fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have room for %d bytes",
+		return out, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have room for %d bytes",
 			replica.ErrRefused, doubts, size)
 	}
-	return doubts, nil
+	out.Warning = strings.Join(append(perhaps, absent...), "; ")
+	return out, nil
 }
 
 func (d *API) init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {

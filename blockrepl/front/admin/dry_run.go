@@ -47,6 +47,5 @@ func (d *API) planResize(ctx context.Context, v *server.Volume, q client.ResizeR
 	if q.SizeBytes < view.Size {
 		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, view.Size)
 	}
-	warning, err := mayResize(ctx, v, q.SizeBytes, q.Force)
-	return client.ResizeReport{Volume: v.Name(), SizeBytes: q.SizeBytes, Warning: warning}, err
+	return mayResize(ctx, v, q.SizeBytes, q.Force)
 }

@@ -109,6 +109,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	return client.CreateReport{
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
 		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: placementOf(o.Placement),
+		Degraded: client.DegradedBy(names(roster.IDs(o.Absent))),
 	}, nil
 }
 

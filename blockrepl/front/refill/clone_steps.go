@@ -8,6 +8,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -110,7 +111,7 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 		create = s.server.PlanVolume
 	}
 	o, err = create(ctx, o, q.Force)
-	r.UUID = o.UUID.String()
+	r.UUID, r.Degraded = o.UUID.String(), client.DegradedBy(strings.Fields(roster.Names(roster.IDs(o.Absent))))
 	for _, id := range slices.Concat(o.Servers, o.Async) {
 		r.Servers = append(r.Servers, id.String())
 	}

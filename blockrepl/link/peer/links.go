@@ -244,6 +244,17 @@ func (ls *Links) To(id record.ServerID) *Link {
 	return nil
 }
 
+// Incarnation returns the data directory that answered last under a server's id, or zero if none has.
+func (ls *Links) Incarnation(id record.ServerID) record.Incarnation {
+	p := ls.others()[id]
+	if p == nil {
+		return record.Incarnation{}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.inc
+}
+
 // Up returns the current links.
 func (ls *Links) Up() []*Link {
 	var up []*Link

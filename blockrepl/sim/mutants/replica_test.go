@@ -2,6 +2,14 @@ package mutants
 
 // replica are the rules of the state machine.
 var replica = area{"blockrepl/core/replica", []mutation{
+	// Creation.
+	{"create a volume with a minority", test("TestMinorityCreatesNothing"), edits{
+		{"if i < 0 || !roster.CanFound(r.cfg.Create.Members, roster.IDs(r.cfg.Absent)) {", "if i < 0 {"},
+	}},
+	{"give an absent member a vote in any incarnation", test("TestAbsentMemberVotesOnlyInAKnownIncarnation"), edits{
+		{"m.Role != roster.Async && !s.Incarnation.IsZero()", "m.Role != roster.Async"},
+	}},
+
 	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{
 		{"sum, ok := r.sums.At(durable)", "durable = r.last.Seq; sum, ok := r.sums.At(durable)"},

@@ -3,6 +3,14 @@ package mutants
 // shell holds the rules of the code around the state machine: Server, Volume and the loops that journal,
 // apply and copy.
 var shell = area{"blockrepl", []mutation{
+	// Creation.
+	{"revive a creation that was undone", test("TestUndoneCreationIsNotRevivedByTheAbsentMember"), edits{
+		{" || m.Unproven && !m.provesBirth(from, a.Entry) {", " {"},
+	}},
+	{"overwrite a file of a member that missed the creation", test("TestAbsentMemberKeepsAFileAtTheImagesPath"), edits{
+		{"m.Newcomer && e.Image", "false && e.Image"},
+	}},
+
 	// Durability.
 	{"call a batch durable before its fsync", bubble(8), edits{
 		{"if err := s.pending.Wait(); err != nil {", "c.v.Stored(s.id); if err := s.pending.Wait(); err != nil {"},

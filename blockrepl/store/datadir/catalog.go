@@ -40,6 +40,9 @@ type Entry struct {
 	Image      string            `json:"image,omitempty"` // absolute, or relative to DATA/images; "" means NAME.img
 	// Placement is kept only while the entry is new, because older versions could not verify its sum.
 	Placement roster.Placement `json:"placement,omitzero"`
+	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
+	// see replica.Config.Absent.
+	Absent []roster.Server `json:"-"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
 	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,

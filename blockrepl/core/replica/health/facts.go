@@ -114,13 +114,15 @@ type Peer struct {
 	GreetingOld bool           // Greeting is older than peer_timeout
 	Differs     Reason         // how its configuration differs, before the volume exists
 	Foreign     bool           // it holds a different volume
-	Promised    bool           // to this candidate
-	Joined      bool
-	Waited      bool // writes wait for it
-	Matches     bool // it holds this epoch's first record
-	Follows     bool // it has joined this epoch
-	NeedsCopy   bool // it has lost data
-	Forced      bool // excluding it requires --force
+	// Newcomer: it is blank, and nothing suggests that it ever had the volume.
+	Newcomer  bool
+	Promised  bool // to this candidate
+	Joined    bool
+	Waited    bool // writes wait for it
+	Matches   bool // it holds this epoch's first record
+	Follows   bool // it has joined this epoch
+	NeedsCopy bool // it has lost data
+	Forced    bool // excluding it requires --force
 
 	Durable, Applied record.Seq
 	Hole             record.Seq    // a record that it needs to join and no server can send

@@ -4,6 +4,8 @@
 package promotion
 
 import (
+	"slices"
+
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -88,6 +90,12 @@ func (c *Case) Tally() *Tally {
 			h.Base, newest = g.State, epochs.SideOf(p.ID, g)
 		} else if g.Following == h.Base.Epoch && newest.Following != h.Base.Epoch {
 			newest = epochs.SideOf(p.ID, g) // its journal is of that epoch, not only its roster
+		}
+	}
+	for i := range c.Peers { // a member that missed the creation votes before it has the volume (rule M1)
+		p := &c.Peers[i]
+		if p.Answer() != nil && p.Newcomer && !h.Base.HasInSync(p.ID) && slices.Contains(h.Base.Voters(), p.Server) {
+			voters = append(voters, p.Server)
 		}
 	}
 	h.Have, h.Need = h.Base.Majority(voters)

@@ -1,0 +1,77 @@
+package lifecycle
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: volume create, once the members are chosen. Does: decides which of them found the volume, and which
+// are absent. Goes to: create.go. An absent member learns of the volume from any other when it returns (rejoin.go).
+
+// Muster sets e.Absent to the members that do not answer, and makes a running copy the first server. It returns
+// an error unless the others may create the volume.
+func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
+	silent := l.silent(ctx, e)
+	if len(silent) == 0 || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	present := withoutAll(serversOf(e), silent)
+	old := slices.IndexFunc(present, l.Server.NeedsAllMembers)
+	members := slices.Concat(roster.Members(roster.Copy, e.Servers...), roster.Members(roster.Witness, e.Witnesses...))
+	var why string
+	switch {
+	case !roster.CanFound(members, silent):
+		why = "a new volume needs a majority of its members"
+	case filepath.IsAbs(e.Image): // it would overwrite whatever it finds there
+		why = "every server must examine the image " + e.Image + " first"
+	case old >= 0:
+		why = fmt.Sprintf("server %s runs an older version, which needs all members to create a volume", present[old])
+	}
+	if why != "" {
+		return fmt.Errorf("no link to server %s, and %s; start %[1]s, or choose other servers", roster.Names(silent), why)
+	}
+	first := withoutAll(e.Servers, silent)[0]
+	e.Servers = append([]record.ServerID{first}, without(e.Servers, first)...)
+	for _, id := range silent {
+		e.Absent = append(e.Absent, roster.Server{ID: id, Incarnation: l.Server.Incarnation(id)})
+	}
+	return nil
+}
+
+// silent returns the servers of e that have no link, or hang. A refusal is an answer.
+func (l *Volumes) silent(ctx context.Context, e *datadir.Entry) (list []record.ServerID) {
+	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	ids := without(serversOf(e), l.ID)
+	silent := make([]bool, len(ids))
+	var all sync.WaitGroup
+	for i, id := range ids {
+		all.Go(func() {
+			_, err := l.ask(ctx, id, Request{Do: partHas, Entry: datadir.Entry{Name: e.Name, UUID: e.UUID}})
+			silent[i] = err != nil && (ctx.Err() != nil || !l.Server.Linked(id))
+		})
+	}
+	all.Wait()
+	for i, id := range ids {
+		if silent[i] {
+			list = append(list, id)
+		}
+	}
+	return list
+}
+
+// founders returns the servers that take part in a creation.
+func founders(e *datadir.Entry) []record.ServerID {
+	return withoutAll(serversOf(e), roster.IDs(e.Absent))
+}
+
+func withoutAll(list, others []record.ServerID) []record.ServerID {
+	return slices.DeleteFunc(slices.Clone(list), func(id record.ServerID) bool { return slices.Contains(others, id) })
+}

@@ -1,0 +1,177 @@
+package server
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// withOneDown calls f with three servers that have met, of which c has died.
+func withOneDown(t *testing.T, f func(t *testing.T, c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, func(o *Options) { o.Volumes = nil })
+		c.start(0, 1, 2)
+		time.Sleep(time.Second)
+		c.kill(2)
+		time.Sleep(time.Second)
+		f(t, c)
+	})
+}
+
+// found creates vol1 at server a, and writes to it.
+func (c *cluster) found(o VolumeOptions) VolumeOptions {
+	c.t.Helper()
+	o.Name, o.Size = "vol1", 1<<20
+	o, err := c.servers[0].CreateVolume(c.t.Context(), o, false)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	conn := c.connectTo(0, "vol1")
+	conn.write(0, []byte("kept"))
+	conn.Close()
+	return o
+}
+
+func TestAbsentMemberCatchesUpWithANewVolume(t *testing.T) {
+	for name, q := range map[string]struct {
+		servers, witnesses string
+		o                  VolumeOptions
+	}{
+		"placed":           {},
+		"two copies":       {o: VolumeOptions{Copies: 2}},
+		"named first":      {servers: "c a b"},
+		"beside a witness": {servers: "a c", witnesses: "b"},
+		"suspend":          {o: VolumeOptions{OnDegraded: roster.Suspend}},
+		"continue":         {o: VolumeOptions{OnDegraded: roster.Continue}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOneDown(t, func(t *testing.T, c *cluster) {
+				if err := q.o.SetServers(strings.Fields(q.servers), strings.Fields(q.witnesses), nil); err != nil {
+					t.Fatal(err)
+				}
+				o := c.found(q.o)
+				if got := roster.Names(roster.IDs(o.Absent)); got != "c" {
+					t.Errorf("absent are %q, want c", got)
+				}
+				c.awaitOf(c.has(0, "vol1"), "degraded", func(s VolumeStatus) bool { return s.State == StateDegraded })
+				c.start(2)
+				c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+				if slices.Contains(o.Servers, mustID("c")) {
+					c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+				}
+			})
+		})
+	}
+}
+
+// The survivor has restarted, and so knows of no commit.
+func TestAbsentMemberStandsInForADeadCreator(t *testing.T) {
+	withOneDown(t, func(t *testing.T, c *cluster) {
+		o := c.found(VolumeOptions{})
+		survivor := int(o.Servers[1].String()[0] - 'a')
+		c.kill(0)
+		c.kill(1)
+		c.start(survivor, 2)
+		c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return slices.Contains(s.InSync, "c") })
+		c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+	})
+}
+
+// Under suspend nobody takes over, so the member stays blank until the operator acts.
+func TestAbsentMemberKeepsItsVoteWhileNobodyLeads(t *testing.T) {
+	withOneDown(t, func(t *testing.T, c *cluster) {
+		c.found(VolumeOptions{OnDegraded: roster.Suspend, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}})
+		c.kill(0)
+		c.start(2)
+		time.Sleep(2 * lifecycle.BirthTimeout)
+		if _, err := c.has(1, "vol1").Command(t.Context(), func(id uint64) replica.Event { return replica.Promote{ID: id} }); err != nil {
+			t.Fatal(err)
+		}
+		c.connectTo(1, "vol1").wantRead(0, []byte("kept"))
+	})
+}
+
+func TestAbsentMemberKeepsAFileAtTheImagesPath(t *testing.T) {
+	withOneDown(t, func(t *testing.T, c *cluster) {
+		path, theirs := datadir.ImageFile(c.options(2).DataDir, "vol1"), strings.Repeat("mine", 1<<18)
+		if err := os.WriteFile(path, []byte(theirs), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.found(VolumeOptions{})
+		c.start(2)
+		c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+		if got, err := os.ReadFile(path); err != nil || string(got) != theirs {
+			t.Errorf("the file was changed: %v", err)
+		}
+	})
+}
+
+// Both founders lose their disks. They must wait for c, which has the data, and not create the volume again.
+func TestFoundersWithoutTheirDisksCreateNothing(t *testing.T) {
+	withOneDown(t, func(t *testing.T, c *cluster) {
+		c.found(VolumeOptions{})
+		c.start(2)
+		c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+		for i := range 2 {
+			c.kill(i)
+			if err := os.RemoveAll(c.options(i).DataDir); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.start(0, 1)
+		c.has(0, "vol1")
+		c.has(1, "vol1")
+		c.kill(2)
+		time.Sleep(lifecycle.BirthTimeout / 2)
+		for i := range 2 {
+			if view, err := c.has(i, "vol1").View(t.Context()); err != nil || !view.Blank {
+				t.Errorf("server %d is in epoch %v: %v", i, view.Epoch, err)
+			}
+		}
+	})
+}
+
+func TestCreationWithoutAMajorityLeavesNothing(t *testing.T) {
+	withOneDown(t, func(t *testing.T, c *cluster) {
+		for want, q := range map[string]client.CreateRequest{
+			"needs a majority":       {Servers: []string{"a", "c"}},
+			"must examine the image": {Image: t.TempDir() + "/image", Servers: []string{"a", "c"}, Witnesses: []string{"b"}},
+		} {
+			q.SizeBytes = 1 << 20
+			if err := c.create(0, "vol1", q); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+		if files, ids := c.traces(0); len(files)+len(ids) > 0 {
+			t.Errorf("left are %v and %v", files, ids)
+		}
+	})
+}
+
+func TestVolumeGrowsRightAfterAServerDies(t *testing.T) {
+	for dead := range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			c := newMemCluster(t, 3, nil)
+			c.volume.OnDegraded = roster.Majority
+			c.start(0, 1, 2)
+			c.awaitHealthy(0, 1, 2)
+			c.kill(dead)
+			synctest.Wait()
+			if r, err := c.resize((dead+2)%3, 2*testSize, false); err != nil || r.State != client.StateDegraded {
+				t.Fatalf("without server %d: %+v, %v", dead, r, err)
+			}
+			c.start(dead)
+			c.await(dead, "followed", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == 2*testSize })
+		})
+	}
+}
