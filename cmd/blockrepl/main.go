@@ -66,7 +66,7 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 			volumeCommand(), ofVolume(resizeCommand()), ofVolume(setCommand()), memberCommand(), balanceCommand(), healCommand(), ofVolume(bookmarkCommand()), ofVolume(diffCommand()), ofVolume(rollbackCommand()), ofVolume(initCommand()), ofVolume(verifyCommand()),
 			archiveCommand(), ofVolume(restoreCommand()),
 			journalCommand(), attachCommand(), detachCommand(), dockerCommand(),
-			versionCommand(), completionCommand(), manCommand(),
+			reportCommand(), versionCommand(), completionCommand(), manCommand(),
 		},
 	}
 	app.Description = term.Indent(app.Description)

@@ -85,7 +85,7 @@ var layers = map[string][]string{
 	"blockrepl/store/archive":             {"journal/record"},                                                 // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
 
-	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/term"},
+	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config": {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
@@ -94,6 +94,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/term":   {"blockrepl/base/units"},
 
 	"cmd/blockrepl/loopback":         {},
+	"cmd/blockrepl/redact":           {"cmd/blockrepl/config"},
 	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},
 }
 

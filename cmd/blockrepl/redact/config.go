@@ -1,0 +1,137 @@
+package redact
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+)
+
+// Config learns the secrets of a configuration, and returns it without them and without comments. It accepts one
+// that no server would, since that may be the subject of the report. The error quotes nothing of the text.
+func (r *Redactor) Config(text string) (string, error) {
+	var tables map[string]any
+	if _, err := toml.Decode(text, &tables); err != nil {
+		r.learnQuoted(text)
+		if e, ok := errors.AsType[toml.ParseError](err); ok {
+			return "", fmt.Errorf("line %d is not valid TOML", e.Position.Line)
+		}
+		return "", errors.New("it is not valid TOML")
+	}
+	walk(tables, "", func(path string, v any) any {
+		value, isText := v.(string)
+		switch path = strings.ToLower(path); { // the decoder ignores case
+		case isText && value == "":
+			return v
+		case path == "archive.url":
+			return r.learnArchive(value)
+		case strings.HasSuffix(path, ".key") && filepath.IsAbs(value) && known(path):
+			r.learnFile(value)
+			return v
+		case path == "hook.command", strings.HasSuffix(path, ".key"), !known(path):
+			r.learnWords(value)
+			return Mark
+		}
+		return v
+	})
+	var b strings.Builder
+	if err := toml.NewEncoder(&b).Encode(tables); err != nil {
+		return "", errors.New("it cannot be written as TOML")
+	}
+	return b.String(), nil
+}
+
+// known reports whether a configuration has the key with that dotted path.
+func known(path string) bool {
+	t := reflect.TypeFor[config.Config]()
+	for key := range strings.SplitSeq(path, ".") {
+		if t.Kind() == reflect.Slice {
+			t = t.Elem()
+		}
+		if t.Kind() != reflect.Struct {
+			return t.Kind() == reflect.Map
+		}
+		found := false
+		for f := range t.Fields() {
+			if name, _, _ := strings.Cut(f.Tag.Get("toml"), ","); name == key {
+				t, found = f.Type, true
+				break
+			}
+		}
+		if !found {
+			return false
+		}
+	}
+	return true
+}
+
+// learnArchive learns the parts of an archive's address, and returns the address with only its kind.
+func (r *Redactor) learnArchive(address string) string {
+	r.learn(address)
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "s3" && u.Scheme != "file" {
+		r.learnWords(address)
+		return Mark
+	}
+	password, _ := u.User.Password()
+	r.learn(u.User.Username(), password, u.Host, strings.Trim(u.Path, "/"))
+	for key, values := range u.Query() {
+		for _, value := range values {
+			r.learn(value)
+			if at, err := url.Parse(value); err == nil && key == "endpoint" {
+				r.learn(at.Host)
+				if !strings.HasPrefix(at.Host, "127.") { // servers may have that address too
+					r.learn(at.Hostname())
+				}
+			} else if key == "credentials" {
+				r.learnFile(value)
+			}
+		}
+	}
+	return u.Scheme + "://" + Mark
+}
+
+// learnFile learns the lines of a key file, and the values of a file with credentials.
+func (r *Redactor) learnFile(path string) {
+	if st, err := os.Stat(path); err != nil || !st.Mode().IsRegular() {
+		return
+	}
+	text, _ := config.ReadText(path) // a server that cannot read it cannot have logged it either
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSpace(line); strings.HasPrefix(line, "-----") || strings.HasPrefix(line, "[") {
+			continue
+		}
+		_, value, _ := strings.Cut(line, "=")
+		r.learn(line, strings.Trim(value, ` "'`))
+	}
+}
+
+// learnWords learns a command line or an address, whole and in parts.
+func (r *Redactor) learnWords(text string) {
+	r.learn(text)
+	if filepath.IsAbs(text) && !strings.Contains(text, " ") { // the parts of a path are common words
+		return
+	}
+	r.learn(strings.FieldsFunc(text, func(c rune) bool { return strings.ContainsRune(" \t\n\"'=:/?&@", c) })...)
+}
+
+// learnQuoted learns the strings of a damaged configuration, except on the lines of keys that hold no secret.
+func (r *Redactor) learnQuoted(text string) {
+	for line := range strings.Lines(text) {
+		key, value, _ := strings.Cut(line, "=")
+		if key = strings.TrimSpace(key); known(key) || known("server."+key) || known("volume."+key) {
+			continue
+		}
+		for i, part := range strings.FieldsFunc(" "+value+" "+key, func(c rune) bool { return c == '"' || c == '\'' }) {
+			if i%2 == 1 {
+				r.learnWords(strings.TrimSpace(part))
+			}
+		}
+	}
+}

@@ -1,0 +1,125 @@
+// Package redact removes secrets from the text of a bug report.
+//
+// A secret is recognized by its place in a configuration, by its form, or because it was learned from a
+// configuration, a key file or the environment. Names of volumes, servers and clients, and the servers'
+// addresses, stay.
+package redact
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Mark replaces a secret.
+const Mark = "(withheld)"
+
+// secretMin is the length of the shortest text that is searched for. Shorter ones occur by chance.
+const secretMin = 6
+
+// Redactor remembers secrets. The zero value knows none.
+type Redactor struct {
+	secrets  map[string]bool
+	replacer *strings.Replacer // nil: to be built
+}
+
+// learn adds secrets, also as logs quote them.
+func (r *Redactor) learn(secrets ...string) {
+	if r.secrets == nil {
+		r.secrets = map[string]bool{}
+	}
+	for _, s := range secrets {
+		if len(s) < secretMin || s == "blockrepl" {
+			continue
+		}
+		inJSON, _ := json.Marshal(s) // a string always encodes
+		for _, quoted := range []string{`"` + s + `"`, strconv.Quote(s), string(inJSON)} {
+			r.secrets[quoted[1:len(quoted)-1]] = true
+		}
+	}
+	r.replacer = nil
+}
+
+var secretName = regexp.MustCompile(`(?i)key|token|secret|pass|credential|auth`)
+
+// LearnEnvironment learns the values of the variables whose names suggest a secret.
+func (r *Redactor) LearnEnvironment(environ []string) {
+	for _, e := range environ {
+		if name, value, _ := strings.Cut(e, "="); secretName.MatchString(name) {
+			r.learn(value)
+		}
+	}
+}
+
+// forms lists the secrets that need not be known. The first group of each stays.
+var forms = []*regexp.Regexp{
+	regexp.MustCompile(`(?s)()-----BEGIN [^\n]*?-----.*?(?:-----END [^\n]*?-----|\z)`),
+	regexp.MustCompile(`(?m)^()[A-Za-z0-9+/]{60,}=*$`), // the rest of a key whose beginning was cut off
+	regexp.MustCompile(`(://)[^\s"'\\]+`),
+	regexp.MustCompile(`()\b[a-z2-7]{56}\b`), // an invitation
+	regexp.MustCompile(`()\bA[KS]IA[A-Z0-9]{16}\b`),
+	regexp.MustCompile(`(hook failed).*`), // the line quotes the program's output
+	regexp.MustCompile(`(?i)(\b(?:bearer|basic) )[\w+/=.~-]{8,}`),
+	// A client's token is a number, and no secret.
+	regexp.MustCompile(`(?i)((?:secret|password|passphrase|token|signature|credential|(?:access|api)[_-]?key)\w*\\?"?(?:=|":| = ) ?\\?"?)\d*[^\s\d"\\&,}][^\s"\\]*`),
+}
+
+// Text returns text without its secrets.
+func (r *Redactor) Text(text string) string {
+	if r.replacer == nil {
+		var pairs []string
+		for _, s := range slices.SortedFunc(maps.Keys(r.secrets), func(a, b string) int { return len(b) - len(a) }) {
+			pairs = append(pairs, s, Mark) // the longest match wins
+		}
+		r.replacer = strings.NewReplacer(pairs...)
+	}
+	text = r.replacer.Replace(text)
+	for _, form := range forms {
+		text = form.ReplaceAllString(text, "${1}"+Mark)
+	}
+	return text
+}
+
+// JSON is like Text, but keeps a JSON document valid, and indents it.
+func (r *Redactor) JSON(text string) string {
+	var v any
+	in := json.NewDecoder(strings.NewReader(text))
+	if in.UseNumber(); in.Decode(&v) != nil {
+		return r.Text(text)
+	}
+	var b bytes.Buffer
+	out := json.NewEncoder(&b)
+	out.SetIndent("", " ")
+	_ = out.Encode(walk(v, "", func(_ string, v any) any { // it was decoded, so it encodes
+		if s, ok := v.(string); ok {
+			return r.Text(s)
+		}
+		return v
+	}))
+	return b.String()
+}
+
+// walk replaces each value below v by the result of f, which gets the dotted path of its key.
+func walk(v any, path string, f func(path string, v any) any) any {
+	switch v := v.(type) {
+	case map[string]any:
+		for key := range v {
+			v[key] = walk(v[key], strings.TrimPrefix(path+"."+key, "."), f)
+		}
+	case []map[string]any:
+		for _, table := range v {
+			walk(table, path, f)
+		}
+	case []any:
+		for i := range v {
+			v[i] = walk(v[i], path, f)
+		}
+	default:
+		return f(path, v)
+	}
+	return v
+}
