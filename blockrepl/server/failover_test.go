@@ -314,9 +314,12 @@ func TestVerifyFindsAndRepairsRotUnderLoad(t *testing.T) {
 	c.equalImages(0, 1)
 }
 
-// rot flips a bit of a server's image behind its back.
+// rot flips a bit of a server's image behind its back, in a block without a sum.
 func rot(t *testing.T, c *cluster, i int, off int64) {
 	t.Helper()
+	if err := c.vol(i).img.Forget(off, 1); err != nil {
+		t.Fatal(err)
+	}
 	f, err := os.OpenFile(c.vol(i).opt.Image, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func (v *Volume) newPipeline(start *saved.Start) {
 		at = max(at, m.Base)
 	}
 	v.applier, v.checkpointer = apply.New(applyAdapter{v}, apply.Options{
-		Image: v.img, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Missed: start.Missed,
+		Image: v.img, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
 	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Clones: v.clones})

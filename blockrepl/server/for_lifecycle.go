@@ -355,7 +355,7 @@ func (s *Server) dropRecords(id record.VolumeID) error {
 		return err
 	}
 	s.data.Marks.Drop(id)
-	return nil
+	return s.data.Sums.Remove(id)
 }
 
 // lifecycleVolume adapts a Volume to package lifecycle.

@@ -66,6 +66,10 @@ func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) err
 	switch mode {
 	case client.InitZero:
 		return v.img.ZeroAll(ctx, nil)
+	case client.InitKeep:
+		if err := v.forgetSums(); err != nil { // it may have been filled since it was opened
+			return err
+		}
 	case client.InitCopy:
 		if err := from.LoadImage(ctx, v.img); err != nil {
 			return err

@@ -258,6 +258,11 @@ func (v *Volume) store(s *saved.Store) {
 		return
 	}
 	v.follow(s)
+	if s.Accepts {
+		if err := v.forgetSums(); err != nil {
+			v.fail("image", err)
+		}
+	}
 	full, failed := v.writer.Write(s)
 	if full != nil {
 		v.freeSpace.Missing(space.InJournal, full)
@@ -277,6 +282,9 @@ func (v *Volume) openLog(s *saved.Store) error {
 	if err != nil {
 		return fmt.Errorf("open journal of volume %s: %w", id, err)
 	}
+	if v.img != nil {
+		v.img.RenameSums(id)
+	}
 	v.log.Store(log)
 	v.published.uuid.Store(&id)
 	return nil
@@ -294,6 +302,7 @@ func (v *Volume) follow(s *saved.Store) {
 	}
 	if s.Cut != nil {
 		v.ring.Cut(s.Cut.Seq)
+		v.applier.Cut(s.Cut.Seq)
 		v.s.links.Unstream(peerAdapter{v})
 	}
 	if s.Reset != nil {

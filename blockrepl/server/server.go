@@ -177,6 +177,7 @@ func (s *Server) openVolumes() (err error) {
 	if err := datadir.Salvage(s.journal, s.opt.Wall, s.opt.Logger); err != nil {
 		return err
 	}
+	s.sweepSums()
 	if err := s.openCatalog(); err != nil {
 		return err
 	}

@@ -92,6 +92,9 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	if err == nil {
 		err = timeline.HideHistory(log, &start)
 	}
+	if err == nil {
+		err = v.dropOutdatedSums(log)
+	}
 	if err != nil {
 		return start, expect, err
 	}
@@ -142,6 +145,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	v.img, v.pool, v.sampler = img, pool, apply.NewSampler(img, v.logr)
 	v.lv, _ = lvm.Linked(v.opt.Image)
+	v.openSums(start)
 	switch {
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
@@ -253,6 +257,7 @@ func (v *Volume) scanBlank() {
 	if found != resync.Blank {
 		return
 	}
+	v.img.KnownBlank()
 	v.logr.Info("the image is new: it holds nothing but zeroes", "image", v.opt.Image)
 	v.in.post(replica.Blank{})
 	seen := make(chan struct{})

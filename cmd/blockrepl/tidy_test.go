@@ -47,9 +47,9 @@ var layers = map[string][]string{
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":                 {},                                    // only the map of the floors
 	"blockrepl/server":          {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
-	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
+	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
 	"blockrepl/store/space":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/store/apply":     {"journal", "journal/record", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
+	"blockrepl/store/apply":     {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
 	"blockrepl/store/past":      {"journal", "journal/record", "blockrepl/store/image"},
 	"blockrepl/base/loglimit":   {"blockrepl/core/replica"},
 	"blockrepl/cluster/balance": {"blockrepl/client", "blockrepl/base/clock"},

@@ -232,10 +232,10 @@ func (r *Replica) acceptOwnData() saved.Store {
 	r.hard.Epochs, r.hard.Image = epochs.Unlike(r.hard.Epochs), nil
 	at := record.Pos{Seq: max(r.hard.Checkpoint, r.tables.Applied.AsOf)}
 	if at.Seq <= r.last.Seq {
-		return saved.Store{}
+		return saved.Store{Accepts: true}
 	}
 	t := r.tables.Applied.Clone()
 	t.AsOf = at.Seq
 	r.beginAfter(at, t)
-	return saved.Store{Reset: &at, Table: &t}
+	return saved.Store{Reset: &at, Table: &t, Accepts: true}
 }

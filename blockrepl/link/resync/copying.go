@@ -2,6 +2,7 @@ package resync
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -179,6 +180,9 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 		w := &window{off: x.Lo, len: x.Len()}
 		err := c.v.Await(ctx, func() (err error) {
 			w.hashes, err = c.img.HashBlocks(nil, w.off, w.len, Block)
+			if _, damaged := errors.AsType[*image.DamageError](err); damaged {
+				return nil // those hashes match nothing, so the master sends the blocks
+			}
 			return err
 		})
 		if err != nil {

@@ -151,7 +151,7 @@ func (s *schedule) rotJournal(m *machine, r *rand.Rand) {
 	}
 }
 
-// rotImage flips bits in a slave's image. Images have no checksums, so a read there would legitimately return
+// rotImage flips bits in a slave's image. It also loses its checksums, so a read there would legitimately return
 // garbage. Until verify has repaired it, clients avoid that server, and it is neither promoted nor used as a
 // source. Clients also pause: all write to one block here, and verify cannot judge a block that changes in
 // every round trip.
@@ -162,6 +162,9 @@ func (s *schedule) rotImage(m *machine, r *rand.Rand) {
 	defer w.still.Store(false)
 	m.damaged.Store(true)
 	m.crash(100)
+	if err := m.mem.RemoveAll(dataDir + "/sums"); err != nil {
+		w.fatalf("%v", err)
+	}
 	f, err := m.mem.OpenReadWrite(imagePath, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		w.fatalf("%v", err)

@@ -55,6 +55,9 @@ type Applier struct {
 	applied  atomic.Uint64
 	applying atomic.Uint64
 
+	// redoTo is the last number that the image may have held at startup, or 0 once that is applied again.
+	redoTo atomic.Uint64
+
 	calls // times the writes to the image
 
 	missed []record.Seq     // records that were unreadable at startup
@@ -76,6 +79,7 @@ type Options struct {
 	Log     func() *journal.Log // returns nil until the log exists
 	Past    *past.Past          // saves old contents for bookmarks; may be nil
 	Applied record.Seq          // the last number in the image
+	Last    record.Seq          // the journal's end: the image may hold parts of the records up to it
 	Missed  []record.Seq        // records unreadable at startup; later passed to Volume.Applied
 	Clock   func() replica.Time
 	// TookApply and TookSync receive the duration of each image write and fsync.
@@ -89,6 +93,10 @@ func New(v Volume, o Options) (*Applier, *Checkpointer) {
 	a.wake.L = &a.mu
 	a.applied.Store(uint64(o.Applied))
 	a.applying.Store(uint64(o.Applied))
+	if o.Image != nil && o.Last > o.Applied {
+		a.redoTo.Store(uint64(o.Last))
+		o.Image.BeginRedo()
+	}
 	a.check = &Checkpointer{v: v, img: o.Image, seen: o.Samples, app: a, wake: make(chan struct{}, 1), quit: make(chan struct{})}
 	a.check.calls.now, a.check.calls.took = o.Clock, o.TookSync
 	return a, a.check
@@ -123,11 +131,20 @@ func (a *Applier) Reset(seq record.Seq) {
 	a.resets++
 	if a.img != nil {
 		a.img.ForgetTorn() // a change that ran out of space will not be retried
+		a.img.AbandonRedo()
 	}
+	a.redoTo.Store(0)
 	a.target, a.stuck = seq, false
 	a.applied.Store(uint64(seq))
 	a.applying.Store(uint64(seq))
 	a.wake.Broadcast()
+}
+
+// Cut says that the journal has lost its records above last. They were not committed, so the image has none.
+func (a *Applier) Cut(last record.Seq) {
+	if to := a.redoTo.Load(); to > uint64(last) {
+		a.redoTo.CompareAndSwap(to, uint64(last)+1) // the next record ends the redo, even if last is applied
+	}
 }
 
 // Close ends Run after the call under way.
@@ -185,6 +202,10 @@ func (a *Applier) Run() {
 			a.wake.Broadcast()
 			a.mu.Unlock()
 			return
+		}
+		if to := a.redoTo.Load(); to != 0 && uint64(last) >= to {
+			a.redoTo.Store(0)
+			a.img.EndRedo()
 		}
 		a.v.Applied(gen, last, a.found) // report first: the loop ignores a checkpoint above its applied number
 		a.applied.Store(uint64(last))

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
 )
@@ -80,7 +81,18 @@ func (s *Sampler) Take() []saved.Sample {
 		}
 		list = append(list, saved.Sample{Off: off, Len: int64(len(p)), Sum: xxh3.Hash(p)})
 	}
+	if len(list) > 0 {
+		list[0].Stamp = uint64(s.img.SumsStamp())
+	}
 	return list
+}
+
+// SumsStamp returns the stamp that the image's checksums had when the samples were taken, or 0.
+func SumsStamp(samples []saved.Sample) sums.Stamp {
+	if len(samples) == 0 {
+		return 0
+	}
+	return sums.Stamp(samples[0].Stamp)
 }
 
 // Begin seeds the recent offsets from the last run's samples, which remain the best evidence until new writes
@@ -101,7 +113,7 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 			continue
 		}
 		p := make([]byte, x.Len)
-		if err := s.img.ReadAt(p, x.Off); err != nil {
+		if err := s.img.ReadUnchecked(p, x.Off); err != nil {
 			s.log.Warn("block of the image not compared with what it held", "offset", x.Off, "err", err)
 			continue
 		}

@@ -13,6 +13,7 @@
 //	DATA/servers       the servers that joined or left the cluster by command (servers.go)
 //	DATA/fleet         whether the server is draining, and the places of its peers (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)
+//	DATA/sums/         the checksums of the images, by volume id (package sums)
 //	DATA/images/N.img  the volume N, unless it was given another file
 //
 // Files are written durably, and damage is detected and reported. Damaged state is not recreated, because a
@@ -27,6 +28,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -48,6 +50,7 @@ type Dir struct {
 	Identity Identity
 	Marks    *Marks
 	Catalog  *Catalog
+	Sums     *sums.Store
 	locks    []io.Closer
 }
 
@@ -63,7 +66,7 @@ func Open(o *Options) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", o.Dir, err)
 	}
-	d := &Dir{locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, o.Files)}
+	d := &Dir{locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, o.Files), Sums: NewSums(o.Dir, o.Files)}
 	if err = d.lockJournal(o); err == nil {
 		d.Identity, err = loadIdentity(o)
 	}

@@ -33,6 +33,7 @@ const (
 	keyMemory = "memory"
 	keyVerify = "verify" // the last verify finding; for status only, unknown to the state machine
 	keySeal   = "seal"   // the sum of "hard" as this program wrote it (Sealed)
+	keySummed = "summed" // the same, but unknown to 0.2.0 (Summed)
 )
 
 const (
@@ -99,7 +100,8 @@ func MetaOps(s *saved.Store) []journal.MetaOp {
 
 func hardOps(h *saved.Hard) []journal.MetaOp {
 	value := encodeMeta(keyHard, h)
-	return []journal.MetaOp{{Key: keyHard, Value: value}, {Key: keySeal, Value: sealOf(value)}}
+	seal := sealOf(value)
+	return []journal.MetaOp{{Key: keyHard, Value: value}, {Key: keySeal, Value: seal}, {Key: keySummed, Value: seal}}
 }
 
 func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }

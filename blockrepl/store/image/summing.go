@@ -27,6 +27,7 @@ type summer struct {
 	// which may cover the rest.
 	edges   map[int64]*edge
 	partial bool // the group has such a change
+	used    bool // some group was summed
 
 	suspects map[int64]struct{} // blocks that did not match during a redo
 	flushed  bool               // the image was synced since the redo began
@@ -46,7 +47,7 @@ type edge struct {
 // sumGroup fills summer.updates. It reads without the stripes, since only its caller changes the image.
 func (im *Image) sumGroup(group []Change) {
 	s := &im.summer
-	s.updates, s.values, s.partial = s.updates[:0], s.values[:0], false
+	s.updates, s.values, s.partial, s.used = s.updates[:0], s.values[:0], false, true
 	for i := range group {
 		c := &group[i]
 		lo, hi := blocksOf(c.Off, c.Len)

@@ -32,6 +32,26 @@ func (im *Image) SumsStamp() sums.Stamp {
 	return im.sums.Stamp()
 }
 
+// RenameSums gives the files of the sums the id that a new volume has got.
+func (im *Image) RenameSums(id record.VolumeID) {
+	im.syncing.Lock()
+	defer im.syncing.Unlock()
+	if im.sums != nil && !im.halted() {
+		im.sums.Rename(id)
+	}
+}
+
+// KnownBlank says that all of the image was read and found zero. If nothing has been written since Open, its
+// blocks get the sum of zeroes.
+func (im *Image) KnownBlank() {
+	_ = im.altering("sum", 0, im.Size(), func(lo, hi int64) error { // after an error they stay without
+		if im.sums != nil && im.sums.Digest(lo, hi).None == hi-lo && !im.summer.used {
+			im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
+		}
+		return nil
+	})
+}
+
 // ReadUnchecked is ReadAt without the check, for a caller that judges the bytes itself.
 func (im *Image) ReadUnchecked(p []byte, off int64) error {
 	return im.looking("read", off, int64(len(p)), func() error { return im.disk.readAt(p, off) })

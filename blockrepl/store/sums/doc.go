@@ -16,15 +16,15 @@
 //
 // Numbers are little-endian, and checksums are CRC-32C. ID is the volume's id in hexadecimal.
 //
-//	ID.log   "BRSUMLOG" | version u32 | volume id | frame with the root | frames with updates
-//	frame    checksum u32 | length u32 | stamp u64 | payload
-//	root     a ref for each region of 2 GiB; all later blocks are Zero
-//	update   first block uvarint | 2 × blocks + fill uvarint | one sum u32 if fill, else one a block
-//	ref      place u32 | checksum u32 of the page; place: 0 all Zero, 1 all None, 2 and 3 the page's slot
+//	ID.changes  "BRSUMLOG" | version u32 | frame with the root | frames with updates
+//	frame       checksum u32 | length u32 | stamp u64 | payload
+//	root        a ref for each region of 2 GiB; all later blocks are Zero
+//	update      first block uvarint | 2 × blocks + fill uvarint | one sum u32 if fill, else one a block
+//	ref         place u32 | checksum u32 of the page; place: 0 all Zero, 1 all None, 2 and 3 the page's slot
 //
-//	ID.sums  for each region, two slots of 513 pages of 4 KiB: the region's page, then its leaves'; sparse
-//	region   512 refs
-//	leaf     1024 sums u32
+//	ID.sums     for each region, two slots of 513 pages of 4 KiB: the region's page, then its leaves'; sparse
+//	region      512 refs
+//	leaf        1024 sums u32
 //
 // A frame's checksum covers the rest of it, and continues that of the frame before or of the file's start. The
 // log ends at the first frame that fails. A torn end is harmless. A log that lacks the [Stamp] of the last

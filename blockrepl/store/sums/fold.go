@@ -21,10 +21,12 @@ func (t *Table) Tidy() {
 	if f == nil {
 		return
 	}
-	if f.logBytes.Load() > t.logMax() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
-		t.fold()
+	if t.logIsLong() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
+		t.foldIfSpace()
 	}
-	f.store.relieve(1)
+	if most := f.store.overfull(1); most != nil {
+		most.foldIfSpace()
+	}
 }
 
 // Bound keeps memory and the log within their bounds if checkpoints do not. Call it after Set, as Tidy. It
@@ -37,23 +39,63 @@ func (t *Table) Bound() {
 	t.mu.RLock()
 	pending := len(t.pending)
 	t.mu.RUnlock()
-	if pending > pendingMax {
+	locked := pending > pendingMax
+	if locked {
 		f.logging.Lock()
+	}
+	if locked || pending > pendingLeast && f.logging.TryLock() {
 		t.appendLocked()
 		f.logging.Unlock()
 	}
 	if f.logBytes.Load() > 2*logMost {
-		t.fold()
+		t.mustFold()
 	}
-	f.store.relieve(2)
+	if most := f.store.overfull(2); most != nil {
+		most.mustFold()
+	}
 }
 
-// logMax returns the length at which the log is folded.
-func (t *Table) logMax() int64 {
+// logIsLong reports whether the log has cost as many bytes as a fold would.
+func (t *Table) logIsLong() bool {
+	n, shrink := t.files.logBytes.Load(), t.files.store.shrink
+	return n > logMost/shrink || n > logLeast/shrink && n > t.foldBytes()/shrink
+}
+
+// foldBytes returns the most that a fold would write.
+func (t *Table) foldBytes() (n int64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	regions := int64(len(t.regions))
-	return regions*refBytes + min(max(regions*regionLeaves*pageBytes*4, logLeast), logMost)/t.files.store.shrink
+	for i := range t.regions {
+		if changed := t.regions[i].changed; changed != nil {
+			n += pageBytes
+			for _, l := range changed {
+				if l != nil {
+					n += pageBytes
+				}
+			}
+		}
+	}
+	return n
+}
+
+// foldIfSpace folds unless that could take more than half of the free space, which the journal may need. It
+// reports whether the changes are in the table's file.
+func (t *Table) foldIfSpace() bool {
+	s := t.files.store
+	if free, err := s.files.Free(s.dir); err == nil && t.foldBytes() > free/2 {
+		return false
+	}
+	t.fold()
+	return !t.files.failed.Load()
+}
+
+// mustFold gives up the sums of the changed regions if it cannot fold.
+func (t *Table) mustFold() {
+	if !t.foldIfSpace() {
+		t.files.warn("some checksums are lost; the next scrub makes them anew", fmt.Errorf("%s is full or cannot be written", t.files.store.dir))
+		t.forgetChanged()
+		t.fold()
+	}
 }
 
 // fold does nothing if another fold of the table ends while it waits for its turn.
@@ -91,12 +133,12 @@ func (t *Table) writePages(n int64) error {
 	var w pageWriter
 	for i := range n {
 		if err := t.foldRegion(i, &w); err != nil {
-			return fmt.Errorf("write %s: %w", f.pagesPath, err)
+			return fmt.Errorf("write %s: %w", f.path(pagesSuffix), err)
 		}
 		if f.store.evict(); w.unsynced >= foldSyncBytes || i == n-1 && w.unsynced > 0 {
 			if err := w.file.Sync(); err != nil {
 				// The kernel may drop the pages. Their checksums then turn their sums into None.
-				return fmt.Errorf("sync %s: %w", f.pagesPath, err)
+				return fmt.Errorf("sync %s: %w", f.path(pagesSuffix), err)
 			}
 			w.unsynced = 0
 		}
@@ -236,21 +278,21 @@ func (t *Table) newLogLocked() error {
 	since := t.since
 	t.since, t.pending = nil, nil
 	t.mu.Unlock()
-	b := head(f.id)
+	b := head()
 	end := logEnd{off: headBytes, crc: checksum(0, b), stamp: f.end.stamp}
 	if b = end.appendFrame(b, root); len(since) > 0 {
 		b = end.appendFrame(b, since)
 	}
-	file, err := f.store.replace(f.logPath, b)
+	file, err := f.store.replace(f.path(logSuffix), b)
 	if err != nil {
-		return fmt.Errorf("replace %s: %w", f.logPath, err)
+		return fmt.Errorf("replace %s: %w", f.path(logSuffix), err)
 	}
 	if f.log != nil {
 		_ = f.log.Close() // it has no name any more
 	}
 	f.log, f.end = file, end
 	f.synced.Store(uint64(end.stamp))
-	f.logBytes.Store(end.off)
+	f.logBytes.Store(int64(len(since)))
 	f.failed.Store(false)
 	return nil
 }

@@ -23,12 +23,14 @@ const (
 	cachedMax  = 64 << 20
 
 	// logLeast and logMost bound the length at which a log is folded, in bytes, and so the time that Open
-	// takes. Between them it is four times the size of the table.
+	// takes. Between them it is what the fold would write.
 	logLeast = 1 << 20
 	logMost  = 32 << 20
 
-	// pendingMax is how many bytes of changes wait in memory before they are appended without a sync.
-	pendingMax = 256 << 10
+	// Changes of more than pendingLeast bytes are appended without a sync, so that they outlive a killed process:
+	// a resync would fetch their blocks again. A writer waits for a log that is being synced only beyond pendingMax.
+	pendingLeast = 256
+	pendingMax   = 256 << 10
 
 	// foldSyncBytes is how much a fold writes between two syncs, so that the journal's syncs never queue behind
 	// a whole table.

@@ -8,8 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"math"
-
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // comes from: Table.Set, as encoded changes
@@ -20,8 +18,8 @@ const (
 	magic   = "BRSUMLOG"
 	version = 1
 
-	headBytes  = 8 + 4 + 16 // magic, version, volume
-	frameBytes = 4 + 4 + 8  // checksum, length, stamp
+	headBytes  = 8 + 4     // magic, version
+	frameBytes = 4 + 4 + 8 // checksum, length, stamp
 
 	// payloadMax bounds a frame that is read, in bytes.
 	payloadMax = 256 << 20
@@ -74,9 +72,7 @@ func (e *logEnd) readFrame(r io.Reader, buf []byte) ([]byte, bool) {
 	return buf, true
 }
 
-func head(id record.VolumeID) []byte {
-	return append(binary.LittleEndian.AppendUint32([]byte(magic), version), id[:]...)
-}
+func head() []byte { return binary.LittleEndian.AppendUint32([]byte(magic), version) }
 
 func appendUpdate(b []byte, u *Update) []byte {
 	n := uint64(u.Hi - u.Lo)
@@ -122,9 +118,9 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 // replay loads a log into an empty table. It fails if the log ends before the stamp least.
 func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 	r := bufio.NewReaderSize(io.NewSectionReader(file, 0, math.MaxInt64), 64<<10)
-	want, got := head(t.files.id), make([]byte, headBytes)
+	want, got := head(), make([]byte, headBytes)
 	if _, err := io.ReadFull(r, got); err != nil || string(got) != string(want) {
-		return logEnd{}, errors.New("its start is damaged, or it belongs to another volume or version")
+		return logEnd{}, errors.New("its start is damaged, or it has another version")
 	}
 	end := logEnd{off: headBytes, crc: checksum(0, want)}
 	b, ok := end.readFrame(r, nil)
@@ -164,7 +160,7 @@ func (t *Table) syncLocked() {
 	f := t.files
 	if t.appendLocked(); f.log != nil && Stamp(f.synced.Load()) != f.end.stamp {
 		if err := f.log.Sync(); err != nil {
-			f.failLocked(fmt.Errorf("sync %s: %w", f.logPath, err))
+			f.failLocked(fmt.Errorf("sync %s: %w", f.path(logSuffix), err))
 		}
 	}
 	f.synced.Store(uint64(f.end.stamp))
@@ -182,10 +178,10 @@ func (t *Table) appendLocked() {
 	}
 	off := f.end.off
 	if _, err := f.log.WriteAt(f.end.appendFrame(nil, payload), off); err != nil {
-		f.failLocked(fmt.Errorf("append to %s: %w", f.logPath, err))
+		f.failLocked(fmt.Errorf("append to %s: %w", f.path(logSuffix), err))
 		return
 	}
-	f.logBytes.Store(f.end.off)
+	f.logBytes.Add(f.end.off - off)
 }
 
 // failLocked gives up the log, whose sums are about to be outdated. Even if it cannot be removed, it lacks the
@@ -198,7 +194,7 @@ func (f *files) failLocked(cause error) {
 	f.end.stamp += 1 << 16 // past the frames of any write that failed halfway
 	f.synced.Store(uint64(f.end.stamp))
 	f.logBytes.Store(0)
-	err := f.store.files.Remove(f.logPath)
+	err := f.store.files.Remove(f.path(logSuffix))
 	if err == nil {
 		err = f.store.files.SyncDir(f.store.dir)
 	}

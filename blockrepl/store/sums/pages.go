@@ -109,7 +109,7 @@ func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 	case err == nil, errors.Is(err, io.EOF):
 		err = errPage
 	}
-	return fmt.Errorf("read the page at %d of %s: %w", off, f.pagesPath, err)
+	return fmt.Errorf("read the page at %d of %s: %w", off, f.path(pagesSuffix), err)
 }
 
 // load returns the leaf with that number as of the last fold. The sums of a damaged page are None.

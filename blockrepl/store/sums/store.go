@@ -33,11 +33,12 @@ type Files interface {
 	Remove(path string) error
 	List(dir string) ([]string, error)
 	SyncDir(dir string) error
+	Free(path string) (int64, error)
 }
 
 // A table's files are named by its volume's id in hexadecimal, and one of these.
 const (
-	logSuffix   = ".log"
+	logSuffix   = ".changes"
 	pagesSuffix = ".sums"
 	newSuffix   = ".new" // after logSuffix: a log that is being written
 )
@@ -63,10 +64,9 @@ func (s *Store) Shrink(n int64) { s.shrink = n }
 
 // files is the durable part of a Table.
 type files struct {
-	store              *Store
-	id                 record.VolumeID
-	logPath, pagesPath string
-	logger             *slog.Logger
+	store  *Store
+	base   atomic.Pointer[string] // the files' path without a suffix
+	logger *slog.Logger
 
 	// folding is held through a fold, and guards closed. It is taken before logging.
 	folding sync.Mutex
@@ -78,7 +78,7 @@ type files struct {
 	log      File // nil after a failure, until the next fold
 	end      logEnd
 	synced   atomic.Uint64 // a Stamp
-	logBytes atomic.Int64
+	logBytes atomic.Int64  // without the root
 	failed   atomic.Bool
 	retryIn  atomic.Int64 // calls of Tidy
 
@@ -87,6 +87,12 @@ type files struct {
 
 	hand    int // the region whose pages were dropped last; guarded by Table.mu
 	damaged atomic.Bool
+}
+
+func (f *files) path(suffix string) string { return *f.base.Load() + suffix }
+
+func (s *Store) baseOf(id record.VolumeID) *string {
+	return new(filepath.Join(s.dir, hex.EncodeToString(id[:])))
 }
 
 // Options selects the table to open.
@@ -104,15 +110,15 @@ type Options struct {
 
 // Open opens a volume's table, or begins one. The caller must not have it open already.
 func (s *Store) Open(o Options) *Table {
-	base := filepath.Join(s.dir, hex.EncodeToString(o.ID[:]))
-	f := &files{store: s, id: o.ID, logPath: base + logSuffix, pagesPath: base + pagesSuffix, logger: o.Logger}
+	f := &files{store: s, logger: o.Logger}
+	f.base.Store(s.baseOf(o.ID))
 	t := &Table{files: f}
 	t.changedBytes.total, t.cachedBytes.total = &s.changedBytes, &s.cachedBytes
 	if o.Anew {
 		t.begin(&o)
 	} else if err := t.resume(o.Least); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) || o.Least != 0 {
-			f.warn("checksums are lost; the next scrub makes them anew", fmt.Errorf("open %s: %w", f.logPath, err))
+			f.warn("checksums are lost; the next scrub makes them anew", fmt.Errorf("open %s: %w", f.path(logSuffix), err))
 		}
 		t.begin(&o)
 	}
@@ -125,7 +131,7 @@ func (s *Store) Open(o Options) *Table {
 // resume loads the log. After an error the table is empty.
 func (t *Table) resume(least Stamp) error {
 	f := t.files
-	file, err := f.store.files.Open(f.logPath)
+	file, err := f.store.files.Open(f.path(logSuffix))
 	if err != nil {
 		return err
 	}
@@ -136,7 +142,7 @@ func (t *Table) resume(least Stamp) error {
 	}
 	f.log, f.end = file, end
 	f.synced.Store(uint64(least)) // the rest may be only in the page cache
-	f.logBytes.Store(end.off)
+	f.logBytes.Store(end.off - int64(len(t.regions))*refBytes)
 	return nil
 }
 
@@ -153,7 +159,34 @@ func (t *Table) begin(o *Options) {
 	if err := t.newLogLocked(); err != nil {
 		f.failLocked(err)
 	}
-	_ = f.store.files.Remove(f.pagesPath) // only to free space: nothing refers to its pages
+	_ = f.store.files.Remove(f.path(pagesSuffix)) // only to free space: nothing refers to its pages
+}
+
+// Rename durably gives the table's files another id.
+func (t *Table) Rename(id record.VolumeID) {
+	f := t.files
+	if f == nil || *f.store.baseOf(id) == f.path("") {
+		return
+	}
+	s := f.store
+	f.folding.Lock()
+	defer f.folding.Unlock()
+	t.Sync()
+	f.logging.Lock()
+	defer f.logging.Unlock()
+	f.opening.Lock()
+	defer f.opening.Unlock()
+	old := *f.base.Swap(s.baseOf(id))
+	var err error
+	if f.pages != nil {
+		err = s.files.Rename(old+pagesSuffix, f.path(pagesSuffix))
+	}
+	if f.log != nil {
+		err = errors.Join(err, s.files.Rename(old+logSuffix, f.path(logSuffix)), s.files.SyncDir(s.dir))
+	}
+	if err != nil {
+		f.failLocked(fmt.Errorf("rename %s: %w", old, err))
+	}
 }
 
 // release drops all sums from memory.
@@ -193,10 +226,10 @@ func (f *files) pagesFile(create bool) (File, error) {
 		return f.pages, nil
 	}
 	s := f.store
-	file, err := s.files.Open(f.pagesPath)
+	file, err := s.files.Open(f.path(pagesSuffix))
 	if create && errors.Is(err, fs.ErrNotExist) {
 		if err = s.files.MkdirAll(s.dir); err == nil {
-			file, err = s.files.Create(f.pagesPath) // its name is durable with that of the next log
+			file, err = s.files.Create(f.path(pagesSuffix)) // its name is durable with that of the next log
 		}
 	}
 	if err == nil {
@@ -241,19 +274,12 @@ func (s *Store) evict() {
 	}
 }
 
-// relieve folds the table with the most changes if all changes exceed their bound times factor. If its files
-// fail, its changed regions lose their sums.
-func (s *Store) relieve(factor int64) {
+// overfull returns the table with the most changes if all changes exceed their bound times factor, or nil.
+func (s *Store) overfull(factor int64) *Table {
 	if s.changedBytes.Load() <= factor*changedMax/s.shrink {
-		return
+		return nil
 	}
-	t := s.largest(func(t *Table) *account { return &t.changedBytes })
-	if t == nil {
-		return
-	}
-	if t.fold(); t.files.failed.Load() {
-		t.forgetChanged()
-	}
+	return s.largest(func(t *Table) *account { return &t.changedBytes })
 }
 
 // forgetChanged frees the memory of the changes. The blocks of their regions become None, including any beyond
@@ -270,9 +296,18 @@ func (t *Table) forgetChanged() {
 	t.Set(updates...)
 }
 
-// Remove deletes the files of a table that is not open.
+// Remove durably deletes a table that is not open.
 func (s *Store) Remove(id record.VolumeID) error {
-	return s.Sweep(func(other record.VolumeID) bool { return other != id })
+	for _, suffix := range []string{logSuffix, pagesSuffix, logSuffix + newSuffix} {
+		err := s.files.Remove(*s.baseOf(id) + suffix)
+		if err == nil && suffix == logSuffix {
+			err = s.files.SyncDir(s.dir)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // Sweep deletes the files of all volumes for which keep is false.
@@ -281,16 +316,12 @@ func (s *Store) Sweep(keep func(record.VolumeID) bool) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	removed := false
 	for _, name := range names {
 		base, _, _ := strings.Cut(name, ".")
 		id, bad := hex.DecodeString(base)
 		if bad == nil && len(id) == len(record.VolumeID{}) && !keep(record.VolumeID(id)) {
-			err, removed = errors.Join(err, s.files.Remove(filepath.Join(s.dir, name))), true
+			err = errors.Join(err, s.Remove(record.VolumeID(id)))
 		}
-	}
-	if removed {
-		err = errors.Join(err, s.files.SyncDir(s.dir))
 	}
 	return err
 }

@@ -31,6 +31,9 @@ func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	l.awaitWrites(c, 50, soon)
 	c.awaitExit(s, "verify "+volumeName, 0)
 	s.stop(syscall.SIGTERM)
+	if err := os.RemoveAll(s.dir + "/sums"); err != nil {
+		t.Fatal(err)
+	}
 	f, err := os.OpenFile(s.image(), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -52,6 +52,8 @@ type Store struct {
 	Table   *writers.Table
 	// Memory is the whole list when it changed enough to be written.
 	Memory []wire.Memory
+	// Accepts is set if the operator has declared a distrusted image to be the volume, whatever it holds.
+	Accepts bool
 }
 
 // Hard is the small durable state of a volume on a server, always written whole.
@@ -95,6 +97,8 @@ type Hard struct {
 type Sample struct {
 	Off, Len int64 // bytes
 	Sum      uint64
+	// Stamp identifies the state of the image's checksums. Only the first sample has it.
+	Stamp uint64 `json:",omitempty"`
 }
 
 // Resync marks the image as inconsistent until everything through Target is applied.

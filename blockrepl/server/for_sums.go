@@ -1,0 +1,62 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the opening, creation and removal of a volume. Does: gives its image the checksums that belong to
+// it. They have the id and the lifetime of the volume's journal. Goes to: package sums.
+
+// dropOutdatedSums removes the sums of an image that an older version has changed. That must precede this run's
+// first store, which erases the evidence.
+func (v *Volume) dropOutdatedSums(log *journal.Log) error {
+	summed, err := datadir.Summed(log)
+	if err != nil || summed {
+		return err
+	}
+	if err := v.s.data.Sums.Remove(log.Volume()); err != nil {
+		return fmt.Errorf("remove outdated checksums: %w", err)
+	}
+	return nil
+}
+
+// openSums gives the image its sums.
+func (v *Volume) openSums(start *saved.Start) {
+	if v.s.opt.WithoutSums {
+		_ = v.s.data.Sums.Remove(v.log.Load().Volume()) // a benchmark has no later run
+		return
+	}
+	unused := start.Hard.State.Epoch.IsZero() || v.img.Blank() && start.Last.Seq == 0
+	v.img.UseSums(v.s.data.Sums.Open(sums.Options{
+		ID: v.log.Load().Volume(), Blocks: (v.img.Size() + image.BlockBytes - 1) / image.BlockBytes,
+		Least: apply.SumsStamp(start.Hard.Image), Anew: unused || v.img.Created(), Blank: v.img.Blank(), Logger: v.logr,
+	}))
+}
+
+// forgetSums leaves the image without sums, once the operator has accepted it as it is.
+func (v *Volume) forgetSums() error {
+	if v.img == nil {
+		return nil
+	}
+	return v.img.Forget(0, v.img.Size())
+}
+
+// sweepSums removes the sums of volumes that the journal no longer has, after a crash or `journal remove`.
+func (s *Server) sweepSums() {
+	ids, err := s.journal.Volumes()
+	if err == nil {
+		err = s.data.Sums.Sweep(func(id record.VolumeID) bool { return slices.Contains(ids, id) })
+	}
+	if err != nil {
+		s.opt.Logger.Warn("unused checksums not removed", "err", err)
+	}
+}

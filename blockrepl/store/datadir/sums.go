@@ -1,0 +1,35 @@
+package datadir
+
+import (
+	"bytes"
+	"path/filepath"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// SumsDir returns the directory of the images' checksums.
+func SumsDir(data string) string { return filepath.Join(data, "sums") }
+
+// NewSums returns the store of a data directory's checksums.
+func NewSums(data string, files Files) *sums.Store {
+	return sums.NewStore(sumsFiles{files}, SumsDir(data))
+}
+
+// sumsFiles adapts Files to package sums.
+type sumsFiles struct{ Files }
+
+func (f sumsFiles) Create(path string) (sums.File, error) { return f.Files.Create(path) }
+
+func (f sumsFiles) Open(path string) (sums.File, error) { return f.Files.Open(path) }
+
+// Summed reports whether the volume's state was last stored by a version that keeps checksums. Any other has
+// changed the image without them.
+func Summed(l *journal.Log) (bool, error) {
+	hard, _, err := l.Meta(keyHard)
+	if err != nil {
+		return false, err
+	}
+	seal, _, err := l.Meta(keySummed)
+	return bytes.Equal(seal, sealOf(hard)), err
+}
