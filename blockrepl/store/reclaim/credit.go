@@ -1,0 +1,46 @@
+package reclaim
+
+import "time"
+
+// creditFor is how long the journal may take to free the space of trimmed records.
+const creditFor = 10 * time.Second
+
+// credit is freed space that the file system does not show yet. Without it a server would give up more and more
+// while it waits for the first gain.
+type credit struct {
+	grants []grant // oldest first, at most one a second
+	seen   int64   // the free space at the last look
+}
+
+type grant struct {
+	bytes int64
+	at    time.Time
+}
+
+func (c *credit) add(bytes int64, now time.Time) {
+	if last := len(c.grants) - 1; last >= 0 && now.Sub(c.grants[last].at) < time.Second {
+		c.grants[last].bytes += bytes
+		return
+	}
+	c.expire(now)
+	c.grants = append(c.grants, grant{bytes, now})
+}
+
+func (c *credit) expire(now time.Time) {
+	for len(c.grants) > 0 && (c.grants[0].bytes == 0 || now.Sub(c.grants[0].at) > creditFor) {
+		c.grants = c.grants[1:]
+	}
+}
+
+// beyond returns the credit that free does not include yet. Any rise of the free space pays it off.
+func (c *credit) beyond(free int64, now time.Time) (bytes int64) {
+	c.expire(now)
+	rise := max(0, free-c.seen)
+	c.seen = free
+	for i := range c.grants {
+		paid := min(rise, c.grants[i].bytes)
+		c.grants[i].bytes, rise = c.grants[i].bytes-paid, rise-paid
+		bytes += c.grants[i].bytes
+	}
+	return bytes
+}

@@ -1,0 +1,188 @@
+package reclaim
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Comes from: a timer, and volumes that must save many old contents at once. Does: collects the offers of all
+// volumes, and accepts them in order. Goes to: package past, and the removal of former copies.
+
+const (
+	// every is the interval between two looks at the disk.
+	every = 250 * time.Millisecond
+	// idleFor is the pause after a look that found nothing to give up.
+	idleFor = time.Second
+	// grace is how long space must stay scarce before a named bookmark goes. A checkpoint, the journal's cleanup
+	// and the master's dropping of records for absent servers come first.
+	grace = 2 * time.Second
+	// stepsMax bounds the offers that one call accepts.
+	stepsMax = 4096
+)
+
+// Source lists what a part of the server could give up. It must not wait for a lock that is held over I/O.
+type Source interface{ Offers() []Offer }
+
+// Reclaimer frees the space of one server. It is safe for concurrent use.
+type Reclaimer struct {
+	look func() Disk
+	tidy func()
+	turn chan struct{} // a lock: one caller accepts offers at a time
+
+	mu      sync.Mutex // no I/O under it
+	sources []Source
+	credit  credit
+
+	scarceSince time.Time // owned by Run; zero while space is not scarce
+}
+
+// New returns a Reclaimer for the disk that look measures. tidy asks the journal to free its unused files. Neither
+// may block.
+func New(look func() Disk, tidy func()) *Reclaimer {
+	return &Reclaimer{look: look, tidy: tidy, turn: make(chan struct{}, 1)}
+}
+
+// Add registers a source.
+func (r *Reclaimer) Add(s Source) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sources = append(r.sources, s)
+}
+
+// Remove unregisters a source. A call in progress may still use it.
+func (r *Reclaimer) Remove(s Source) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sources = slices.DeleteFunc(slices.Clone(r.sources), func(o Source) bool { return o == s })
+}
+
+// Freed notes space that the disk will show soon.
+func (r *Reclaimer) Freed(bytes int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if bytes > 0 {
+		r.credit.add(bytes, time.Now())
+	}
+}
+
+// Disk returns the state of the disk once all that was freed shows.
+func (r *Reclaimer) Disk() Disk {
+	d := r.look()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	d.Free += r.credit.beyond(d.Free, time.Now())
+	return d
+}
+
+// Run keeps space free until ctx ends.
+func (r *Reclaimer) Run(ctx context.Context) {
+	t := time.NewTimer(every)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+			t.Reset(r.Check())
+		}
+	}
+}
+
+// Check looks at the disk once, frees what is due, and returns the time until the next look. It has one caller.
+func (r *Reclaimer) Check() time.Duration {
+	if d := r.Disk(); d.Free >= d.Ample() {
+		r.scarceSince = time.Time{}
+		return every
+	}
+	r.turn <- struct{}{}
+	defer func() { <-r.turn }()
+	offers := r.collect()
+	if len(offers.list) > 0 {
+		r.tidy()
+	}
+	// A former copy goes only in the place of something else, or to keep clients writing.
+	d := r.Disk()
+	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class != Named && d.gains(o) }) {
+		r.accept(offers, Automatic, Disk.Ample)
+	}
+	switch {
+	case r.accept(offers, Automatic, Disk.Scarce):
+		r.scarceSince = time.Time{}
+	case r.scarceSince.IsZero():
+		r.scarceSince = time.Now()
+	case time.Since(r.scarceSince) >= grace:
+		r.accept(offers, Named, Disk.Scarce)
+	}
+	if offers.accepted == 0 {
+		return idleFor
+	}
+	return every
+}
+
+// MakeSpace frees the classes through last until bytes more fit above Scarce, and reports whether they do. If even
+// all of them would not suffice, it frees nothing.
+func (r *Reclaimer) MakeSpace(bytes int64, last Class) bool {
+	goal := func(d Disk) int64 { return d.Scarce() + bytes }
+	r.turn <- struct{}{}
+	defer func() { <-r.turn }()
+	offers, d := r.collect(), r.Disk()
+	return d.Free+d.within(offers.list, last) >= goal(d) && r.accept(offers, last, goal)
+}
+
+// offers holds the open offers, and the source of each.
+type offers struct {
+	list     []Offer
+	from     []Source
+	accepted int
+}
+
+func (r *Reclaimer) collect() *offers {
+	r.mu.Lock()
+	sources := r.sources
+	r.mu.Unlock()
+	all := new(offers)
+	for _, s := range sources {
+		all.add(s)
+	}
+	return all
+}
+
+func (all *offers) add(s Source) {
+	for _, o := range s.Offers() {
+		all.list, all.from = append(all.list, o), append(all.from, s)
+	}
+}
+
+// renew replaces the offers of a source.
+func (all *offers) renew(s Source) {
+	for i := len(all.list) - 1; i >= 0; i-- {
+		if all.from[i] == s {
+			all.drop(i)
+		}
+	}
+	all.add(s)
+}
+
+func (all *offers) drop(i int) {
+	all.list, all.from = slices.Delete(all.list, i, i+1), slices.Delete(all.from, i, i+1)
+}
+
+// accept takes offers of the classes through last until the goal is free, and reports whether it is.
+func (r *Reclaimer) accept(all *offers, last Class, goal func(Disk) int64) bool {
+	for range stepsMax {
+		d := r.Disk()
+		i := d.next(all.list, last)
+		switch {
+		case d.Free >= goal(d) || i < 0:
+			return d.Free >= goal(d)
+		case all.list[i].Give():
+			all.accepted++
+			all.renew(all.from[i])
+		default:
+			all.drop(i)
+		}
+	}
+	return false
+}
