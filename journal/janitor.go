@@ -124,6 +124,7 @@ func (j *Journal) onDisk(list []span) (sum uint64) {
 // janitor frees the space of deleted records. Its goroutine, run, lasts from start to stop.
 type janitor struct {
 	flushes atomic.Uint64 // pebble's flushes since Open
+	asked   atomic.Bool   // by FreeUnused
 	signal  chan struct{} // capacity 1: a pending wake-up is enough
 	cancel  context.CancelFunc
 	done    chan struct{}
@@ -193,10 +194,17 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	}
 }
 
+// FreeUnused frees spare files and trimmed records soon, as the journal does by itself when its disk is nearly
+// full. It does not wait.
+func (j *Journal) FreeUnused() {
+	j.janitor.asked.Store(true)
+	j.janitor.wake()
+}
+
 // press starts freeing space if it is short, and reports whether it did. It removes old logs and flushes the
 // others to tables, which drops trimmed records. It acts at most once per cleanEvery.
 func (w *janitor) press(j *Journal) bool {
-	if !j.space.short.Load() || time.Since(w.pressed) < cleanEvery || j.Err() != nil {
+	if !w.asked.Swap(false) && !j.space.short.Load() || time.Since(w.pressed) < cleanEvery || j.Err() != nil {
 		return false
 	}
 	w.pressed = time.Now()

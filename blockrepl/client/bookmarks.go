@@ -29,6 +29,9 @@ type Bookmark struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// Held is set if the bookmark is never dropped for space. A server counts as full instead.
 	Held bool `json:"held,omitempty"`
+	// UsedBytes is the size of the old contents that were saved between it and the next bookmark, on the server
+	// where that is largest. Older bookmarks may need them too.
+	UsedBytes int64 `json:"used_bytes,omitempty"`
 	// BackTo is the target number of a rollback that started at this bookmark; 0 once it has finished.
 	BackTo uint64 `json:"back_to,omitempty"`
 }

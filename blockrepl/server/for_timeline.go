@@ -27,12 +27,12 @@ import (
 func (v *Volume) openPast(start *saved.Start) error {
 	v.past = past.New(past.Options{
 		Image: v.img, Self: v.s.opt.ID, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr,
-		Log:       func() (*journal.Log, error) { return v.pastLog(datadir.PastID) },
-		Fetched:   func() (*journal.Log, error) { return v.pastLog(datadir.FetchedID) },
-		FreeSpace: func() int64 { return timeline.FreeSpace(v.s.journal) },
-		Trim:      func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
-		Mixed:     func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
-		Scratch:   v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
+		Log:     func() (*journal.Log, error) { return v.pastLog(datadir.PastID) },
+		Fetched: func() (*journal.Log, error) { return v.pastLog(datadir.FetchedID) },
+		Space:   v.s.reclaim,
+		Trim:    func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
+		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
+		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
 		Gone: func(b *past.Bookmark, why string) {
 			v.PostNote(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
@@ -104,8 +104,8 @@ func (s *Server) BorrowBookmark(ctx context.Context, volume string, id record.Vo
 func (v *Volume) newTimeline() *timeline.Timeline {
 	o := &v.s.opt
 	return timeline.New(timelineAdapter{v}, timeline.Options{
-		Self: o.ID, Relay: v.s.Relay, Store: v.past, Image: v.img, Applier: v.applier, Disk: v.s.journal,
-		InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
+		Self: o.ID, Relay: v.s.Relay, Store: v.past, Image: v.img, Applier: v.applier, Space: v.s.reclaim,
+		Stopping: v.stopping, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
 	})
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -46,6 +47,7 @@ type Server struct {
 	journal    *journal.Journal
 	ring       *apply.Budget
 	space      *space.Watch
+	reclaim    *reclaim.Reclaimer
 	log        *events.Log     // nil until data is open
 	logMerger  logmerge.Merger // warnings of volumes
 	full       fullDisks
@@ -129,6 +131,7 @@ func (s *Server) start(ctx context.Context) error {
 	s.running, s.stopRunning = context.WithCancel(run)
 	s.background.Go(func() { s.data.Marks.Run(run) })
 	s.background.Go(func() { s.space.Run(run) })
+	s.background.Go(func() { s.reclaim.Run(s.running) })
 	for _, v := range s.all() {
 		v.start()
 	}
@@ -168,6 +171,7 @@ func (s *Server) openData() error {
 		return fmt.Errorf("open journal: %w", err)
 	}
 	s.space = &space.Watch{Data: o.journalHome(), Volumes: len(o.Volumes), Journal: s.journal.Space, Free: s.freeAt, Logger: o.Logger}
+	s.reclaim = reclaim.New(s.space.JournalDisk, s.journal.FreeUnused)
 	return nil
 }
 

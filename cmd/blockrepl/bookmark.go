@@ -197,7 +197,7 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 		if b.Held {
 			kept += ", held"
 		}
-		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
+		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
 	}
 	t.Flush()
 }

@@ -48,9 +48,9 @@ var layers = map[string][]string{
 	"blockrepl":                 {},                                    // only the map of the floors
 	"blockrepl/server":          {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
 	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
-	"blockrepl/store/space":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/store/space":     {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/store/apply":     {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
-	"blockrepl/store/past":      {"journal", "journal/record", "blockrepl/store/image"},
+	"blockrepl/store/past":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
 	"blockrepl/base/loglimit":   {"blockrepl/core/replica"},
 	"blockrepl/cluster/balance": {"blockrepl/client", "blockrepl/base/clock"},
 	"blockrepl/report/hook":     {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
@@ -68,6 +68,7 @@ var layers = map[string][]string{
 	"deploy":                    {},
 
 	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
+	"blockrepl/store/reclaim":             {},
 	"blockrepl/core/schedule":             {},
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/directory":         {"journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
@@ -81,7 +82,7 @@ var layers = map[string][]string{
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
 	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
-	"blockrepl/cluster/timeline":          {"journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
+	"blockrepl/cluster/timeline":          {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
 	"blockrepl/store/archive":             {"journal/record"},                                                 // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
 

@@ -55,13 +55,13 @@ func (t *Timeline) OwnBookmarks() client.BookmarkList {
 	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
 	for _, b := range t.Bookmarks() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
-			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), Servers: []string{t.o.Self.String()}})
+			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
 	if h := t.History(); h != nil {
 		list.History = map[string]client.HistoryStatus{t.o.Self.String(): *h}
 	}
 	if t.o.Store != nil {
-		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, FreeSpace(t.o.Disk))}
+		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, t.o.Store.FreeSpace())}
 	}
 	t.v.Describe(&list)
 	return list
@@ -154,6 +154,7 @@ func join(all, list *client.BookmarkList) {
 		}
 		have := &all.Bookmarks[i]
 		have.Servers = append(have.Servers, b.Servers...)
+		have.UsedBytes = max(have.UsedBytes, b.UsedBytes)
 		have.Held = have.Held || b.Held
 		have.LeftSeconds = max(have.LeftSeconds, b.LeftSeconds)
 	}

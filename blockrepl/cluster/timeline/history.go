@@ -106,8 +106,8 @@ func (t *Timeline) NoteInSync(inSync []roster.Server) {
 // canRestartHistory reports whether this server dropped its history for lack of space and can now restart it. The master
 // may be unaware and has taken no bookmark since.
 func (t *Timeline) canRestartHistory(h past.History, now replica.Time) bool {
-	free, reserve := t.o.Disk.Space()
-	if h.Exact.Name != "" || t.v.State().Mixed != 0 || free < (reserves+1)*reserve {
+	d := t.o.Space.Disk()
+	if h.Exact.Name != "" || t.v.State().Mixed != 0 || d.Free < d.Ample()+d.Reserve {
 		t.spaceSince = 0
 		return false
 	}

@@ -95,6 +95,7 @@ func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 		cl.Write(0, []byte("old"))
 		exact := func(i int) bool { h := c.Vol(i).Timeline().History(); return h != nil && !h.ExactSince.IsZero() }
 		c.Await(1, "with history", func(client.VolumeStatus) bool { return exact(1) })
+		cl.Write(0, servertest.Noise(servertest.Seeded(t), 64<<10)) // a history that takes nothing would stay
 		free.Store(8 * reserve / 2)
 		c.Await(1, "without room for history", func(client.VolumeStatus) bool { return !exact(1) })
 		time.Sleep(time.Minute)

@@ -54,10 +54,12 @@ func (t *Timeline) sweepSchedule() {
 	s.at = now
 	t.v.Go(func() {
 		defer s.busy.Store(false)
-		ctx, cancel := context.WithTimeout(context.Background(), scheduleWait)
+		running, stop := t.untilStop()
+		defer stop()
+		ctx, cancel := context.WithTimeout(running, scheduleWait)
 		defer cancel()
 		err := t.followSchedule(ctx, *plan)
-		if err != nil && !s.failing && !errors.Is(err, apply.ErrStopped) {
+		if err != nil && !s.failing && running.Err() == nil && !errors.Is(err, apply.ErrStopped) {
 			t.o.Logger.Warn("the schedule of bookmarks is delayed", "err", err)
 		}
 		s.failing = err != nil

@@ -25,6 +25,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -66,12 +67,13 @@ type State struct {
 
 // Options configures a Timeline.
 type Options struct {
-	Self    record.ServerID
-	Relay   *relay.Relay
-	Store   *past.Past   // nil on a witness, or if the volume could not be opened
-	Image   *image.Image // not nil if Store is set
-	Applier *apply.Applier
-	Disk    *journal.Journal // holds the old contents
+	Self     record.ServerID
+	Relay    *relay.Relay
+	Store    *past.Past   // nil on a witness, or if the volume could not be opened
+	Image    *image.Image // not nil if Store is set
+	Applier  *apply.Applier
+	Space    *reclaim.Reclaimer // of the disk that holds the old contents
+	Stopping <-chan struct{}    // closed when the volume stops
 	// InitialHistory is the length of the history until SetHistory changes it.
 	InitialHistory time.Duration
 	Clock          func() replica.Time
@@ -88,6 +90,8 @@ type Timeline struct {
 
 	scheduler    scheduler
 	tidying      job
+	compacting   job
+	compactPause atomic.Int64    // a time.Duration
 	marking      job             // takes an automatic bookmark
 	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
 	seenInSync   []roster.Server // owned by NoteInSync
@@ -115,6 +119,7 @@ func (t *Timeline) Sweep() {
 		t.tidying.at = now
 		return
 	}
+	t.compact(now)
 	if !t.tidying.busy.CompareAndSwap(false, true) {
 		return
 	}
@@ -126,12 +131,46 @@ func (t *Timeline) Sweep() {
 	})
 }
 
-// reserves is how many journal reserves old contents must leave free for client writes, for records kept
-// for absent servers, and often for the images.
-const reserves = 8
-
-// FreeSpace returns the bytes of a journal's disk that are still available to old contents. It may be negative.
-func FreeSpace(disk *journal.Journal) int64 {
-	free, reserve := disk.Space()
-	return free - reserves*reserve
+// compact starts a compaction if bookmarks have gone. The pause after one is long enough to keep their cost small.
+func (t *Timeline) compact(now replica.Time) {
+	if !t.o.Store.Thinned() || t.compacting.busy.Load() || now.Sub(t.compacting.at) < max(compactEvery, time.Duration(t.compactPause.Load())) {
+		return
+	}
+	t.compacting.busy.Store(true)
+	t.compacting.at = now
+	t.v.Go(func() {
+		defer t.compacting.busy.Store(false)
+		ctx, cancel := t.untilStop()
+		defer cancel()
+		freed, err := t.o.Store.Compact(ctx)
+		switch {
+		case freed > 0:
+			t.o.Logger.Info("the space of removed bookmarks is freed", "bytes", freed)
+			t.compactPause.Store(0)
+			return
+		case err != nil:
+			t.o.Logger.Debug("the space of removed bookmarks is not freed yet", "err", err)
+		}
+		t.compactPause.Store(int64(compactShare * t.o.Clock().Sub(now)))
+	})
 }
+
+// untilStop returns a context that ends when the volume stops.
+func (t *Timeline) untilStop() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	t.v.Go(func() {
+		select {
+		case <-t.o.Stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
+}
+
+const (
+	// compactEvery is the least time between two compactions.
+	compactEvery = 2 * time.Second
+	// compactShare is how many times longer the pause is than an attempt that freed nothing.
+	compactShare = 20
+)

@@ -63,6 +63,8 @@ type Applier struct {
 	missed []record.Seq     // records that were unreadable at startup
 	found  []*record.Record // the missed records in the current batch
 
+	ahead record.Seq // removeAhead has read the records through it
+
 	// Scratch of the goroutine.
 	recs    []*record.Record
 	changes []image.Change
@@ -134,7 +136,7 @@ func (a *Applier) Reset(seq record.Seq) {
 		a.img.AbandonRedo()
 	}
 	a.redoTo.Store(0)
-	a.target, a.stuck = seq, false
+	a.target, a.stuck, a.ahead = seq, false, 0
 	a.applied.Store(uint64(seq))
 	a.applying.Store(uint64(seq))
 	a.wake.Broadcast()
@@ -186,6 +188,9 @@ func (a *Applier) Run() {
 			continue
 		}
 		if err != nil && errors.Is(err.err, image.ErrNoSpace) {
+			if errors.Is(err.err, past.ErrWaits) {
+				a.removeAhead(from, to)
+			}
 			a.v.Full(err.err)
 			a.backOff()
 			continue

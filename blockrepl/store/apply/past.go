@@ -39,6 +39,31 @@ func (a *Applier) bookmark(rec *record.Record) *failure {
 	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold}))
 }
 
+// removeAhead carries out the removals and releases of bookmarks among the committed records from..to. A change
+// that waits for the space of a held bookmark would otherwise block the very command that frees it. Applying these
+// records again in their turn changes nothing.
+func (a *Applier) removeAhead(from, to record.Seq) {
+	var marks []record.Seq
+	err := a.log().Headers(max(from, a.ahead+1), to, func(h *record.Header) error {
+		if h.Kind == record.KindMark {
+			marks = append(marks, h.Seq)
+		}
+		return nil
+	})
+	for _, seq := range marks {
+		rec, unreadable := a.log().Get(seq)
+		if unreadable != nil {
+			return
+		}
+		if b := writers.BookmarkOf(rec); b != nil && (b.Remove && b.Name != past.NoHistory || b.Existing != "") && a.bookmark(rec) != nil {
+			return
+		}
+	}
+	if err == nil {
+		a.ahead = to
+	}
+}
+
 func pastFailed(err error) *failure {
 	if err == nil {
 		return nil

@@ -27,20 +27,18 @@ type Arrival struct {
 	BaseTime int64 `json:"base_time,omitempty"`
 	Next     int64 `json:"next,omitempty"`    // all blocks below this offset are durable
 	Damaged  bool  `json:"damaged,omitempty"` // it will be incomplete
+	Local    bool  `json:"local,omitempty"`   // a compaction, not a fetch
 }
 
 // Arrival returns the bookmark in progress, which may be that of an earlier run.
 func (p *Past) Arrival() (Arrival, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.marks.Arrival == nil {
+	if p.marks.Arrival == nil || p.marks.Arrival.Local {
 		return Arrival{}, false
 	}
 	return *p.marks.Arrival, true
 }
-
-// FreeSpace returns how many more bytes old contents may use.
-func (p *Past) FreeSpace() int64 { return p.o.FreeSpace() }
 
 // Begin starts to fetch a missing or damaged bookmark, and abandons any other. If no newer bookmark is here, it
 // starts to save old contents and calls present. That must return a number above which the image has no change, or
@@ -48,6 +46,10 @@ func (p *Past) FreeSpace() int64 { return p.o.FreeSpace() }
 func (p *Past) Begin(b Bookmark, damaged bool, present func() (record.Seq, bool)) (Arrival, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
+	return p.begin(b, damaged, present)
+}
+
+func (p *Past) begin(b Bookmark, damaged bool, present func() (record.Seq, bool)) (Arrival, error) {
 	if err := p.abandon(); err != nil {
 		return Arrival{}, err
 	}
@@ -114,6 +116,9 @@ func (p *Past) makeFetched() error {
 func (p *Past) Abandon() error {
 	p.turn <- struct{}{}
 	defer p.leave()
+	if a := p.marks.Arrival; a != nil && a.Local {
+		return nil
+	}
 	return p.abandon()
 }
 
@@ -157,7 +162,7 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 		return to, nil
 	}
 	for _, v := range p.watchers() {
-		if v.below.Seq == b.Seq {
+		if v.below.Seq == b.Seq && !a.Local {
 			v.end("bookmark " + b.Name + " was fetched again")
 		}
 	}
@@ -189,7 +194,7 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
 		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a bookmark of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
-	case p.lacks(bytes):
+	case bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}
 	if a.Next = next; len(recs) == 0 && a.First != 0 {
@@ -210,7 +215,7 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 // arriving returns the entry of the bookmark that a fetches.
 func (s *bookmarks) arriving(a Arrival) (Bookmark, error) {
 	i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Seq == a.Seq })
-	if now := s.Arrival; i < 0 || now == nil || now.layer != a.layer || now.Next != a.Next {
+	if now := s.Arrival; i < 0 || now == nil || now.layer != a.layer || now.Next != a.Next || now.Local != a.Local {
 		return Bookmark{}, fmt.Errorf("%w: number %d", ErrGone, a.Seq)
 	}
 	return s.List[i], nil

@@ -217,16 +217,13 @@ func TestDamagedBookmarksAreReplacedByFetchedOnes(t *testing.T) {
 	if err := to.fetchAll(from); err != nil || to.Lacks() {
 		t.Fatalf("after the repair: %+v, %v", to.Inventory(), err)
 	}
-	if _, err := to.Look(old[1]); !errors.Is(err, ErrGone) {
-		t.Errorf("the damaged content opens: %v", err)
-	}
-	v, err := to.Look(to.Bookmarks()[1])
+	v, err := to.Look(old[1]) // the entry from before the repair
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer v.Close()
 	got := make([]byte, 64<<10)
-	if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, bytes.Repeat([]byte{2}, len(got))) {
+	if err := v.ReadAt(got, 0); err != nil || v.Layer == old[1].Layer || !bytes.Equal(got, bytes.Repeat([]byte{2}, len(got))) {
 		t.Errorf("b has other content: %v", err)
 	}
 }

@@ -35,6 +35,11 @@ type Bookmark struct {
 	Hold bool `json:"hold,omitempty"`
 }
 
+// storedAs reports whether b and o are one bookmark with the same contents.
+func (b Bookmark) storedAs(o Bookmark) bool {
+	return b.Seq == o.Seq && b.After == o.After && b.Layer == o.Layer
+}
+
 // bookmarksMax bounds a volume's bookmarks. Beyond it one is evicted; see least.
 const bookmarksMax = 1024
 
@@ -87,15 +92,18 @@ func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 }
 
 // least returns the index of the bookmark to evict: the oldest automatic one, or else the oldest, but never
-// one that a rollback needs.
+// one that is held or that a rollback needs. If all are, it is the newest.
 func (s *bookmarks) least() int {
 	back, goes := s.back()
 	to, _ := s.newest(back.Back)
-	free := func(b Bookmark) bool { return !goes || b.Seq != back.Seq && b.Seq != to.Seq }
+	free := func(b Bookmark) bool { return !b.Held() && (!goes || b.Seq != back.Seq && b.Seq != to.Seq) }
 	if i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Automatic() && free(b) }); i >= 0 {
 		return i // prefer to keep the operator's bookmarks
 	}
-	return slices.IndexFunc(s.List, free)
+	if i := slices.IndexFunc(s.List, free); i >= 0 {
+		return i
+	}
+	return len(s.List) - 1
 }
 
 // remove removes the named bookmark if it was taken before seq.
@@ -126,12 +134,6 @@ func (s *bookmarks) arrived(name string, seq record.Seq) bool {
 		}
 	}
 	return false
-}
-
-// spare reports whether the oldest bookmark may be evicted, that is, no rollback needs it.
-func (s *bookmarks) spare() bool {
-	b, goes := s.back()
-	return !goes || len(s.List) > 1 && s.List[1].Seq <= b.Back
 }
 
 // newest returns the newest bookmark at or below seq.

@@ -21,7 +21,8 @@ type Delta struct {
 	// Until is the number of the bookmark at which it ends, or 0 for the present.
 	Until record.Seq
 	// Bytes estimates the space that it takes.
-	Bytes int64
+	Bytes    int64
+	compared bool // see layer.Compared
 }
 
 // DeltaEnd returns the number of the first bookmark at or above through, or 0.
@@ -44,8 +45,19 @@ func (p *Past) deltaEnd(through record.Seq) *Bookmark {
 // Delta opens the blocks of b that were written through that number, which must be applied. It includes later ones up
 // to the next bookmark. Its cost follows these blocks, however many bookmarks come after.
 func (p *Past) Delta(b Bookmark, through record.Seq) (*Delta, error) {
+	d, err := p.localDelta(b, through)
+	if err == nil && d.compared {
+		d.Close()
+		return nil, ErrUnlisted
+	}
+	return d, err
+}
+
+// localDelta is like Delta, but also opens contents that were found by comparing. They hold only for the bookmarks
+// of this server.
+func (p *Past) localDelta(b Bookmark, through record.Seq) (*Delta, error) {
 	until := p.deltaEnd(max(through, b.Seq+1))
-	v, err := p.lookAlone(b, until)
+	v, err := p.lookAlone(p.current(b), until)
 	if err != nil {
 		return nil, err
 	}
@@ -53,10 +65,7 @@ func (p *Past) Delta(b Bookmark, through record.Seq) (*Delta, error) {
 	if until != nil {
 		d.Until = until.Seq
 	}
-	if slices.ContainsFunc(v.layers, func(l layer) bool { return l.Compared }) {
-		v.Close()
-		return nil, ErrUnlisted
-	}
+	d.compared = slices.ContainsFunc(v.layers, func(l layer) bool { return l.Compared })
 	for e, err := range ascending(&v.where, 0) {
 		if err != nil {
 			v.Close()
@@ -142,6 +151,9 @@ func (p *Past) lookAlone(b Bookmark, until *Bookmark) (*View, error) {
 	return v, nil
 }
 
+// errPassed ends addSaved early. Once v.until has been stored again, its After lies beyond later bookmarks.
+var errPassed = errors.New("the contents are those of a later bookmark")
+
 // addSaved adds the contents that were saved before v.until. It reads their headers, because the lists can only be
 // walked from the newest.
 func (v *View) addSaved() error {
@@ -149,6 +161,9 @@ func (v *View) addSaved() error {
 		return nil
 	}
 	err := v.p.log.Load().Headers(v.below.After+1, v.until.After, func(h *record.Header) error {
+		if h.Kind.ChangesImage() && record.Seq(h.Attachment) > v.until.Seq {
+			return errPassed
+		}
 		if h.Kind.ChangesImage() && v.add([]content{{piece{h.Extent(), h.Seq}, record.Seq(h.Attachment)}}) {
 			v.move(&v.where)
 		}
@@ -157,7 +172,7 @@ func (v *View) addSaved() error {
 	if c, ok := errors.AsType[*journal.CorruptError](err); ok {
 		v.p.suspect(c.Seq, err)
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errPassed) {
 		return fmt.Errorf("list old contents: %w", err)
 	}
 	return nil

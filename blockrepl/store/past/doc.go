@@ -4,8 +4,8 @@
 //
 // The image at a bookmark can be read exactly while the volume is in use, and after a crash at any moment. A
 // bookmark is never partly kept: if it cannot be preserved, it is dropped and the reason logged. Clients
-// never wait for space that old contents occupy. Without bookmarks the package reads, writes and stores
-// nothing.
+// wait for the space of old contents only if a bookmark is held, or dropping it would gain next to nothing.
+// Without bookmarks the package reads, writes and stores nothing.
 //
 // # How
 //
@@ -24,6 +24,8 @@
 //	Inventory  the named bookmarks, also those that are missing here  missing.go
 //	Delta      the blocks of a bookmark, for another server          delta.go
 //	Arrival    stores the blocks that come from another server       arrival.go, layers.go
+//	Offers     what may go when the server needs space               space.go, hold.go
+//	Compact    frees the contents of removed bookmarks               compact.go
 //
 // blocks, pieces and bookmarks are pure.
 //

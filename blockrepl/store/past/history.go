@@ -10,7 +10,7 @@ import (
 
 // Comes from: automatic bookmarks, which one of the volume's servers takes periodically. Does: tracks their
 // retention, and retains the volume's records since the oldest, so that every moment in between can be shown.
-// Goes to: Past.Trim. When space is short, the oldest records are dropped first, then the oldest bookmarks.
+// Goes to: Past.Trim. When space is short, space.go offers the oldest records, then the oldest bookmarks.
 //
 // The history setting needs no storage of its own. Each automatic bookmark carries the retention and is a
 // record, so all servers learn it at the same number. A resynced server learns it from the next one.
@@ -151,7 +151,7 @@ func (p *Past) advanceExact() {
 func (p *Past) shorten() bool {
 	log := p.o.Records()
 	p.mu.Lock()
-	from, upto := p.held(), p.spared
+	from, upto := p.retained(), p.spared
 	_, goes := p.marks.back()
 	next, more := p.marks.automatic(from + 1)
 	p.mu.Unlock()
@@ -168,8 +168,9 @@ func (p *Past) shorten() bool {
 		}
 	}
 	p.change(func() { p.exact = next.Seq })
-	if n, err := log.BytesThrough(upto); err == nil { // otherwise the next space check shows the gain
-		p.credit(n)
+	lo, _ := log.BytesThrough(max(from, log.First()-1))
+	if hi, err := log.BytesThrough(upto); err == nil { // otherwise the next space check shows the gain
+		p.o.Space.Freed(hi - lo)
 	}
 	p.release()
 	return true

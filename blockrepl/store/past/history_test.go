@@ -82,9 +82,7 @@ func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
 	defer v.Close()
 	var steps []string
 	for range 6 {
-		r.free.Store(-1)
-		r.Past.trimmed = credit{} // the disk is as full as before
-		r.Tidy(time.Second)
+		r.giveFirst()
 		h := r.History()
 		steps = append(steps, fmt.Sprintf("%d of %s", r.records.First()-1, r.minutes()))
 		if len(steps) == 1 {

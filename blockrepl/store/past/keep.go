@@ -62,7 +62,11 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if len(fresh) == 0 {
 		return p.settle()
 	}
-	if there, err := p.makeSpace(fresh); err != nil || !there {
+	bytes, err := p.dataBytes(fresh)
+	if err == nil {
+		err = p.makeSpace(bytes)
+	}
+	if err != nil || !p.marks.below(from) {
 		return errors.Join(err, p.settle())
 	}
 	at := p.log.Load().Last().Seq
@@ -120,25 +124,18 @@ func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
 	return joined
 }
 
-// makeSpace evicts the oldest bookmarks until the extents' data fits. It returns false if no bookmark is left.
-func (p *Past) makeSpace(list []record.Extent) (there bool, err error) {
-	need := int64(0)
+// dataBytes returns an upper bound on the bytes of the extents that are not holes.
+func (p *Past) dataBytes(list []record.Extent) (sum int64, err error) {
 	for _, x := range list {
 		n, err := p.dataIn(x)
 		if err != nil {
-			return false, err
+			return 0, err
 		}
-		need += n
+		sum += n
 	}
-	for p.lacks(need) {
-		if there, err := p.evict(noSpace); !there || err != nil {
-			return false, err
-		}
-	}
-	return len(p.marks.List) > 0, nil
+	return sum, nil
 }
 
-// dataIn returns an upper bound on the bytes of x that are not holes.
 func (p *Past) dataIn(x record.Extent) (n int64, err error) {
 	if x.Len() <= pieceBytes {
 		return x.Len(), nil
@@ -222,8 +219,8 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 	return p.settle()
 }
 
-// flush writes the batch to the journal. If that is full, it evicts the oldest bookmarks, and discards the
-// batch once none is left.
+// flush writes the batch to the journal. If that is full, the change waits for named bookmarks. Automatic ones
+// are dropped, and the batch with the last of them.
 func (p *Past) flush() error {
 	recs := p.batch
 	p.batch, p.bytes = nil, 0
@@ -239,9 +236,11 @@ func (p *Past) flush() error {
 			}
 			return err
 		}
-		there, err := p.evict(noSpace)
-		if err != nil || !there || len(p.marks.List) == 0 {
-			return err
+		if !p.shorten() && !p.evict(Bookmark.Automatic) {
+			return ErrWaits
+		}
+		if len(p.marks.List) == 0 {
+			return nil
 		}
 	}
 }

@@ -144,7 +144,7 @@ func (p *Past) freeFetched() {
 	if err = errors.Join(err, log.Trim(first-1)); err != nil {
 		p.o.Logger.Warn("unused contents of bookmarks are not freed yet", "err", err)
 	}
-	p.credit(before - log.Bytes())
+	p.o.Space.Freed(before - log.Bytes())
 }
 
 func (p *Past) cutFetched(log *journal.Log, last record.Seq) error {

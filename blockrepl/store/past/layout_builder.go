@@ -131,7 +131,7 @@ func (f *layoutBuilder) plan() (err error) {
 	if err := f.l.index.flush(); err != nil {
 		return err
 	}
-	if size > f.v.p.o.FreeSpace()/2 {
+	if size > f.v.p.spareSpace()/2 {
 		return errNoLayout
 	}
 	return f.l.file.Truncate(size) // unwritten parts read as zeroes
@@ -181,7 +181,7 @@ func (f *layoutBuilder) hand(through record.Seq) error {
 // write writes a stretch and makes it visible to readers.
 func (f *layoutBuilder) write(s stretch) error {
 	p := f.v.p
-	if f.unwanted() || p.o.FreeSpace() < 2*layStep {
+	if f.unwanted() || p.spareSpace() < 2*layStep {
 		return errNoLayout
 	}
 	if err := f.place(s.recs); err != nil {

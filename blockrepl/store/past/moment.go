@@ -1,6 +1,7 @@
 package past
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -18,6 +19,24 @@ const writtenStep = 16 << 10
 // LookAt opens the volume as it was after record seq, using bookmark b at or below seq and the volume's
 // records since. It returns journal.ErrTrimmed if those records are gone.
 func (p *Past) LookAt(b Bookmark, seq record.Seq) (*View, error) {
+	v, err := p.lookAt(b, seq)
+	if now := p.current(b); errors.Is(err, ErrGone) && !now.storedAs(b) {
+		return p.lookAt(now, seq)
+	}
+	return v, err
+}
+
+// current returns b as it is stored now, which differs once it has been compacted or fetched again.
+func (p *Past) current(b Bookmark) Bookmark {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.IndexFunc(p.marks.List, b.Same); i >= 0 && !p.marks.List[i].Partial {
+		return p.marks.List[i]
+	}
+	return b
+}
+
+func (p *Past) lookAt(b Bookmark, seq record.Seq) (*View, error) {
 	v, found := p.join(b, seq)
 	if found {
 		<-v.opened // wait until its lists are read
@@ -94,7 +113,7 @@ func (p *Past) Trim(upto record.Seq) record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spared = upto
-	upto = min(upto, p.held())
+	upto = min(upto, p.retained())
 	p.trimmedTo = max(p.trimmedTo, upto)
 	return upto
 }
@@ -106,9 +125,9 @@ func (p *Past) Spared() record.Seq {
 	return p.spared
 }
 
-// held returns the number above which the volume's records are retained for history, views or a rollback. The
+// retained returns the number above which the volume's records are retained for history, views or a rollback. The
 // caller holds mu.
-func (p *Past) held() record.Seq {
+func (p *Past) retained() record.Seq {
 	from := record.Seq(math.MaxUint64)
 	if p.exact != 0 {
 		from = p.exact
@@ -137,7 +156,7 @@ func (p *Past) mayBeTrimmed(seq record.Seq) bool {
 // release asks the volume to trim its journal if records are no longer retained.
 func (p *Past) release() {
 	p.mu.Lock()
-	more := min(p.spared, p.held()) > p.trimmedTo
+	more := min(p.spared, p.retained()) > p.trimmedTo
 	p.mu.Unlock()
 	if more {
 		p.o.Trim()

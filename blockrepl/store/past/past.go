@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -32,9 +33,8 @@ type Options struct {
 	// Trim asks the volume to trim that log again, as far as Past.Trim allows. It must not block.
 	Trim func()
 	Wall func() time.Time
-	// FreeSpace returns how many more bytes the past may use on the journal's disk. It is negative if the past
-	// uses too much.
-	FreeSpace func() int64
+	// Space frees the journal's disk. The Past is one of its sources until Close.
+	Space *reclaim.Reclaimer
 	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
 	Mixed func() record.Seq
 	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
@@ -54,6 +54,9 @@ type Past struct {
 	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
 	// fetched is the log of the layers. It is set under turn, before there is one.
 	fetched atomic.Pointer[journal.Log]
+	// thinned is set when Compact may have work, and compacting while it copies.
+	thinned, compacting atomic.Bool
+	pinned              atomic.Bool // a view reads contents that a compaction has replaced
 
 	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
@@ -63,7 +66,6 @@ type Past struct {
 	// unstored is set by changes of the bookmarks that may wait for the next Tidy.
 	unstored bool
 	since    blocks
-	trimmed  credit
 	warned   bool          // the early loss of an automatic bookmark was reported
 	spent    time.Duration // not stored yet
 	batch    []*record.Record
@@ -80,6 +82,7 @@ type Past struct {
 	marks     bookmarks
 	tail      []content // contents after the newest list
 	tailBytes int64     // bytes of their records
+	usage     usage
 	views     map[*View]struct{}
 	edits     uint64       // Inventory.Edits; changed without turn
 	damage    []record.Seq // records that readers found damaged; changed without turn
@@ -99,23 +102,14 @@ type Past struct {
 	laying  chan struct{}  // a lock: one layout is built at a time
 }
 
-// credit is freed space that the file system does not show yet.
-type credit struct {
-	bytes int64
-	until time.Time
-}
-
-const (
-	// creditFor is how long the journal may take to free the space of trimmed records.
-	creditFor = 10 * time.Second
-	// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
-	spentMax = 10 * time.Minute
-)
+// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
+const spentMax = 10 * time.Minute
 
 // New makes a past without bookmarks.
 func New(o Options) *Past {
 	p := &Past{o: o, turn: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
 	p.idle.Store(true)
+	o.Space.Add(p)
 	return p
 }
 
@@ -142,8 +136,13 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	if broken != "" {
 		return p.drop(broken, bookmarks{Passed: last, History: p.marks.History, Missing: p.marks.Missing, Ended: p.marks.Ended})
 	}
+	if a := p.marks.Arrival; a != nil && a.Local {
+		p.change(func() { p.marks.Arrival = nil }) // the next compaction starts anew
+		p.report(p.store(nil))
+	}
 	p.change(p.loadHistory)
 	p.freeFetched()
+	p.thinned.Store(true)
 	return nil
 }
 
@@ -193,9 +192,7 @@ func (p *Past) Take(b Bookmark) error {
 	})
 	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
 	if taken {
-		for p.lacks(0) && p.shorten() {
-		}
-		if p.lacks(0) && b.Back == 0 {
+		if p.FreeSpace() < 0 && b.Back == 0 && !b.Held() {
 			p.change(func() { p.marks.remove(b.Name, b.Seq+1) })
 			p.reportGone([]Bookmark{b}, noSpace)
 		}
@@ -290,7 +287,7 @@ func (p *Past) drop(why string, now bookmarks) error {
 // Idle reports whether there is nothing to tidy.
 func (p *Past) Idle() bool { return p.idle.Load() }
 
-// Tidy expires bookmarks and frees space if it is short. It is called periodically and may block on the disk.
+// Tidy expires bookmarks and measures the others. It is called periodically and may block on the disk.
 func (p *Past) Tidy(passed time.Duration) {
 	p.turn <- struct{}{}
 	defer p.leave()
@@ -301,14 +298,11 @@ func (p *Past) Tidy(passed time.Duration) {
 	if p.spent += passed; len(over) > 0 || p.spent >= spentMax || p.unstored {
 		p.report(p.store(nil))
 	}
-	if len(over) > 0 {
+	if len(over) > 0 || p.pinned.Load() {
 		p.forget()
 	}
-	if p.lacks(0) && p.marks.spare() {
-		_, err := p.evict(noSpace)
-		p.report(err)
-	}
 	p.report(p.settle())
+	p.measure()
 }
 
 func (p *Past) report(err error) {
@@ -319,6 +313,7 @@ func (p *Past) report(err error) {
 
 // Close ends all views and waits for pending writes. The applier must have stopped.
 func (p *Past) Close() {
+	p.o.Space.Remove(p)
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.owed = p.owed || p.unstored
@@ -341,58 +336,10 @@ func (p *Past) change(f func()) {
 
 // Reasons for dropping a bookmark without a command.
 const (
-	noSpace  = "the journal's disk has no room for old contents"
+	noSpace  = "the journal's disk has too little free space for old contents"
 	timeOver = "its time is over"
 	tooMany  = "a volume has at most 1024 bookmarks"
 )
-
-// freeSpace returns how many more bytes the past may use.
-func (p *Past) freeSpace() int64 {
-	if p.trimmed.bytes != 0 && time.Now().After(p.trimmed.until) {
-		p.trimmed = credit{}
-	}
-	return p.o.FreeSpace() + p.trimmed.bytes
-}
-
-// lacks reports whether n more bytes would not fit, even after dropping the views' layouts.
-func (p *Past) lacks(n int64) bool {
-	if p.freeSpace() >= n {
-		return false
-	}
-	for _, v := range p.watchers() {
-		if v.drop() {
-			p.credit(v.laid[0].bytes.Load() + v.laid[1].bytes.Load())
-		}
-	}
-	return p.freeSpace() < n
-}
-
-// credit notes space that the disk will show soon.
-func (p *Past) credit(n int64) {
-	p.trimmed = credit{p.trimmed.bytes + n, time.Now().Add(creditFor)}
-}
-
-// evict frees the oldest retained records or, if there are none, the oldest bookmark. It returns false if
-// there is no bookmark.
-func (p *Past) evict(why string) (bool, error) {
-	if len(p.marks.List) == 0 {
-		return false, nil
-	}
-	if p.shorten() {
-		return true, nil
-	}
-	if !p.marks.spare() {
-		return true, fmt.Errorf("%w for old contents while the volume goes back to a bookmark: free some on the journal's disk", image.ErrNoSpace)
-	}
-	oldest := p.marks.List[:1]
-	p.change(func() { p.marks.List = p.marks.List[1:] })
-	p.reportGone(oldest, why)
-	if err := p.store(nil); err != nil {
-		return true, err
-	}
-	p.forget()
-	return true, nil
-}
 
 // forget trims the contents that no bookmark needs, and ends the views of dropped bookmarks.
 func (p *Past) forget() {
@@ -400,22 +347,28 @@ func (p *Past) forget() {
 	for _, b := range p.marks.List {
 		there[b.Seq] = true
 	}
+	log := p.log.Load()
+	upto := p.marks.needs(log.Last().Seq)
+	pinned := false
 	for _, v := range p.watchers() {
 		if !there[v.below.Seq] {
 			v.end("bookmark " + v.below.Name + " is gone")
+		} else if !v.Gone() && !slices.ContainsFunc(p.marks.List, v.below.storedAs) {
+			upto, pinned = min(upto, v.below.After), true
 		}
 	}
 	p.change(p.advanceExact)
 	p.release()
-	p.freeFetched()
-	log := p.log.Load()
-	upto := p.marks.needs(log.Last().Seq)
+	if p.pinned.Store(pinned); !pinned {
+		p.freeFetched()
+	}
+	p.thinned.Store(true)
 	before := log.Bytes()
 	if err := log.Trim(upto); err != nil {
 		p.o.Logger.Warn("old contents that nobody needs are not freed yet", "err", err)
 		return
 	}
-	p.credit(before - log.Bytes())
+	p.o.Space.Freed(before - log.Bytes())
 	p.change(func() {
 		for len(p.tail) > 0 && p.tail[0].Seq <= upto {
 			p.tailBytes -= p.tail[0].weight()
@@ -438,11 +391,11 @@ func (p *Past) watchers() (list []*View) {
 
 // store writes recs to the journal or, if recs is nil, the bookmarks. Call settle to make them durable.
 func (p *Past) store(recs []*record.Record) error {
-	b := journal.Batch{Records: recs}
+	b := journal.Batch{Records: recs, Urgent: true} // the changes are committed, and reads wait for them
 	if recs == nil {
 		p.change(p.marks.prune)
 		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.marks.encode()}}
-		b.Urgent, p.owed = true, true
+		p.owed = true
 	}
 	w, err := p.log.Load().Write(b)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -65,7 +66,7 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 			if err := records.Trim(r.Past.Trim(r.Spared())); err != nil {
 				t.Error(err)
 			}
-		}, FreeSpace: r.free.Load, Mixed: func() record.Seq { return r.copy }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		}, Space: spaceOf(r.free.Load), Mixed: func() record.Seq { return r.copy }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	t.Cleanup(func() {
 		r.Close()
 		if err := errors.Join(j.Close(), img.Close()); err != nil {
@@ -73,6 +74,11 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 		}
 	})
 	return r
+}
+
+// spaceOf returns a disk on which named bookmarks may use that many bytes more.
+func spaceOf(free func() int64) *reclaim.Reclaimer {
+	return reclaim.New(func() reclaim.Disk { return reclaim.Disk{Free: free() + reclaim.Disk{}.Scarce()} }, func() {})
 }
 
 // scratch is a file that is gone when it is closed.
@@ -191,37 +197,6 @@ func TestViewIsStableWhileTheVolumeIsWritten(t *testing.T) {
 	}
 	close(done)
 	readers.Wait()
-}
-
-func TestOldestBookmarkIsDroppedWhenSpaceRunsOut(t *testing.T) {
-	r := fileRig(t, 4<<20)
-	r.write(0, 4<<20, 1)
-	r.take("a")
-	r.write(0, 1<<20, 2)
-	r.take("b")
-	v, err := r.Look(r.Bookmarks()[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer v.Close()
-	r.free.Store(1 << 10)
-	r.write(0, 4096, 3)
-	if got := r.names(); got != "" {
-		// Bookmark a holds only a few compressed bytes, so dropping it does not free enough.
-		t.Errorf("bookmarks %q are left", got)
-	}
-	if err := v.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrGone) {
-		t.Errorf("the view of a bookmark that went: %v", err)
-	}
-	r.free.Store(1 << 40)
-	r.take("c")
-	r.take("d")
-	r.write(0, 4096, 4)
-	r.free.Store(-1 << 30)
-	r.Tidy(time.Second)
-	if got := r.names(); got != "d" {
-		t.Errorf("others want room: bookmarks %q are left, want d", got)
-	}
 }
 
 // Until a resync has applied all that came while it copied, the image is the state after no number.

@@ -56,7 +56,7 @@ func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for v := range p.views {
-		if v.Seq == seq && v.below.Seq == b.Seq && !v.alone && v.checkGone() == nil {
+		if v.Seq == seq && v.below.storedAs(b) && !v.alone && v.checkGone() == nil {
 			v.users++
 			return v, true
 		}
@@ -84,7 +84,7 @@ func (v *View) open() error {
 	p, b := v.p, v.below
 	p.mu.Lock()
 	// A bookmark that was fetched again has other contents than the caller's copy of it names.
-	there := slices.ContainsFunc(p.marks.List, func(o Bookmark) bool { return o.Seq == b.Seq && o.After == b.After && o.Layer == b.Layer })
+	there := slices.ContainsFunc(p.marks.List, b.storedAs)
 	if a := p.marks.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
 		there = true
 	}

@@ -18,6 +18,8 @@ const (
 	// grace is how long space must stay scarce before a named bookmark goes. A checkpoint, the journal's cleanup
 	// and the master's dropping of records for absent servers come first.
 	grace = 2 * time.Second
+	// tidyEvery is the least time between two requests to the journal. Its spare files make writes faster.
+	tidyEvery = time.Minute
 	// stepsMax bounds the offers that one call accepts.
 	stepsMax = 4096
 )
@@ -35,7 +37,9 @@ type Reclaimer struct {
 	sources []Source
 	credit  credit
 
-	scarceSince time.Time // owned by Run; zero while space is not scarce
+	// Owned by Check.
+	scarceSince time.Time // zero while space is not scarce
+	tidied      time.Time
 }
 
 // New returns a Reclaimer for the disk that look measures. tidy asks the journal to free its unused files. Neither
@@ -99,7 +103,8 @@ func (r *Reclaimer) Check() time.Duration {
 	r.turn <- struct{}{}
 	defer func() { <-r.turn }()
 	offers := r.collect()
-	if len(offers.list) > 0 {
+	if len(offers.list) > 0 && time.Since(r.tidied) >= tidyEvery {
+		r.tidied = time.Now()
 		r.tidy()
 	}
 	// A former copy goes only in the place of something else, or to keep clients writing.

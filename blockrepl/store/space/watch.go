@@ -8,12 +8,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -46,6 +48,8 @@ type Watch struct {
 	mu       sync.Mutex // guards accounts and their mutable fields
 	accounts []*Account
 	checks   int // checks so far; owned by Run
+	// imageNeed is the reserve for the images that share the journal's file system, as of the last check.
+	imageNeed atomic.Int64
 }
 
 // Run checks the space periodically until ctx ends.
@@ -87,6 +91,17 @@ func (w *Watch) check() {
 			r.volume.Space(now)
 		}
 	}
+	need := int64(0)
+	if own, err := Below(w.Data); err == nil {
+		need = seen.reserve[own.ID]
+	}
+	w.imageNeed.Store(need)
+}
+
+// JournalDisk describes the journal's file system for package reclaim.
+func (w *Watch) JournalDisk() reclaim.Disk {
+	free, reserve := w.Journal()
+	return reclaim.Disk{Free: free, Reserve: reserve, Need: max(reserve, w.imageNeed.Load()) + replica.SpaceReserve}
 }
 
 // shouldReport reports whether now differs enough from the last report, and if so records it.
@@ -141,14 +156,17 @@ func isPool(place string) bool { return strings.HasPrefix(place, lvm.Prefix) }
 
 // checkCache caches results during one check, so that each file system is queried once for all its images.
 type checkCache struct {
-	free   map[string]int64  // by directory
-	demand map[uint64]demand // by image.SpaceNeed.FileSystem
+	free    map[string]int64  // by directory
+	demand  map[uint64]demand // by image.SpaceNeed.FileSystem
+	reserve map[uint64]int64  // likewise; the largest of any image
 }
 
 // demand is the number of images that can still grow on a file system, and their total growth.
 type demand struct{ images, left int64 }
 
-func newCheckCache() *checkCache { return &checkCache{map[string]int64{}, map[uint64]demand{}} }
+func newCheckCache() *checkCache {
+	return &checkCache{map[string]int64{}, map[uint64]demand{}, map[uint64]int64{}}
+}
 
 // freeOf returns a volume's available space, including its image's share in uncompressed bytes, and the
 // number of images that share the file system.
@@ -172,6 +190,7 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 	}
 	var still image.SpaceNeed
 	still, reserve, takers = w.reserve(r, seen)
+	seen.reserve[still.FileSystem] = max(seen.reserve[still.FileSystem], reserve)
 	if isPool(r.dir) {
 		takers *= poolParts
 	}

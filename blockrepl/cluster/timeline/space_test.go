@@ -1,0 +1,74 @@
+package timeline_test
+
+import (
+	"bytes"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+const mib = 1 << 20
+
+// withFreeSpace runs test on two servers whose journals see the given free space.
+func withFreeSpace(t *testing.T, test func(t *testing.T, c *servertest.Cluster, free *atomic.Int64)) {
+	synctest.Test(t, func(t *testing.T) {
+		c, free := servertest.NewDiskCluster(t, 2, nil), new(atomic.Int64)
+		free.Store(1 << 40)
+		c.Volume.Size = 64 * mib
+		c.Change = func(o *server.Options) {
+			servertest.Patient(o)
+			o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+				j.ReserveBytes, j.FreeBytes = mib, func() (int64, error) { return free.Load(), nil }
+				return journal.Open(j)
+			}
+		}
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		test(t, c, free)
+	})
+}
+
+func TestBookmarkThatTakesNothingOutlastsAFullDisk(t *testing.T) {
+	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
+		r, cl := servertest.Seeded(t), c.Connect(0, "db1")
+		cl.Write(0, servertest.Noise(r, mib))
+		c.Bookmark(0, "large")
+		cl.Write(0, servertest.Noise(r, mib))
+		c.Bookmark(0, "tiny")
+		cl.Write(0, servertest.Noise(r, 4096))
+		free.Store(30 * mib)
+		time.Sleep(time.Minute)
+		for i := range 2 {
+			if list := c.Vol(i).Timeline().Bookmarks(); len(list) != 1 || list[0].Name != "tiny" {
+				t.Errorf("server %d has the bookmarks %+v, want tiny", i, list)
+			}
+		}
+	})
+}
+
+// The removal is a later record than the trim that waits for it.
+func TestRemovingAHeldBookmarkEndsTheWaitForItsSpace(t *testing.T) {
+	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
+		cl := c.Connect(0, "db1")
+		for off := int64(0); off < c.Volume.Size; off += mib {
+			cl.Write(off, bytes.Repeat([]byte{1}, mib))
+		}
+		c.Must(c.Operator(0).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Hold: true}))
+		free.Store(50 * mib)
+		time.Sleep(time.Second)
+		c.Must(nil, cl.Change(server.OpTrim, 0, nil, c.Volume.Size))
+		time.Sleep(5 * time.Second)
+		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).Timeline().Bookmarks()) != 1 {
+			t.Fatalf("the trim did not wait for the held bookmark: %+v", st)
+		}
+		c.Must(c.Operator(1).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Remove: true}))
+		c.AwaitHealthy(0, 1)
+		c.WantVolume(make([]byte, c.Volume.Size), 0, 1)
+	})
+}

@@ -1,0 +1,255 @@
+package past
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package reclaim, which frees the space of the whole server, and Keep, before it saves much at once.
+// Does: measures what the bookmarks take, offers what may go, and gives it up. Goes to: the journal.
+
+// ErrWaits means that a change cannot be applied, because its old contents do not fit and a bookmark needs them.
+var ErrWaits = fmt.Errorf("%w for the old contents of bookmarks: free some on the journal's disk, or remove a bookmark", image.ErrNoSpace)
+
+const (
+	// largeSave is the size from which Keep makes space first. Smaller saves fit in the space at which clients stop.
+	largeSave = 16 << 20
+	// giveWait is how long package reclaim waits for the turn. The volume's image may hang.
+	giveWait = 2 * time.Second
+)
+
+// span is the records of a log after the first number, through the second.
+type span [2]record.Seq
+
+// usage is the result of measure. Its maps are never modified.
+type usage struct {
+	bytes map[record.Seq]int64 // by bookmark
+	spans map[span]int64       // so that the next call reads only those that are new
+}
+
+// measure finds the size of the old contents that were saved between each bookmark and the next.
+func (p *Past) measure() {
+	list := p.marks.List
+	now := usage{make(map[record.Seq]int64, len(list)), map[span]int64{}}
+	size := func(log *journal.Log, s span) int64 {
+		n, known := p.usage.spans[s]
+		if !known && s[0] < s[1] {
+			lo, err1 := log.BytesThrough(s[0])
+			hi, err2 := log.BytesThrough(s[1])
+			if n = max(0, hi-lo); errors.Join(err1, err2) != nil {
+				return 0 // until the bookmark is fetched again
+			}
+		}
+		now.spans[s] = n
+		return n
+	}
+	for i, b := range list {
+		end := p.log.Load().Last().Seq
+		if i+1 < len(list) {
+			end = list[i+1].After
+		}
+		now.bytes[b.Seq] = size(p.log.Load(), span{b.After, end})
+	}
+	for _, l := range p.marks.Layers {
+		if b, ok := p.marks.newest(l.Seq); ok { // that of a removed bookmark serves the one before
+			now.bytes[b.Seq] += size(p.fetched.Load(), span{l.First - 1, l.Last})
+		}
+	}
+	p.change(func() { p.usage = now })
+}
+
+// BytesOf returns the size of the old contents that were saved between a bookmark and the next, as of the last
+// Tidy. Older bookmarks may need them too.
+func (p *Past) BytesOf(b Bookmark) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.usage.bytes[b.Seq]
+}
+
+// Offers implements reclaim.Source.
+func (p *Past) Offers() (list []reclaim.Offer) {
+	if p.idle.Load() {
+		return nil
+	}
+	offer := func(class reclaim.Class, bytes int64, give func() bool) {
+		if bytes > 0 {
+			list = append(list, reclaim.Offer{Class: class, Bytes: bytes, Give: func() bool { return p.give(give) }})
+		}
+	}
+	offer(reclaim.History, p.historyBytes()+p.layoutBytes(), func() bool { return p.dropLayouts() || p.shorten() })
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	sum := func(list []Bookmark) (n int64) {
+		for _, b := range list {
+			n += p.usage.bytes[b.Seq]
+		}
+		return n
+	}
+	offer(reclaim.Automatic, sum(p.marks.leading(Bookmark.Automatic)), func() bool { return p.evict(Bookmark.Automatic) })
+	offer(reclaim.Automatic, sum(p.marks.enclosed()), p.evictEnclosed)
+	if unheld := p.marks.leading(notHeld); !p.compacting.Load() && !allAre(unheld, Bookmark.Automatic) {
+		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
+	}
+	return list
+}
+
+func notHeld(b Bookmark) bool { return !b.Held() }
+
+func allAre(list []Bookmark, is func(Bookmark) bool) bool {
+	return !slices.ContainsFunc(list, func(b Bookmark) bool { return !is(b) })
+}
+
+// leading returns the oldest bookmarks, up to the first that may not go or that a rollback needs. Only these free
+// their space at once, since the log is trimmed at its start.
+func (s *bookmarks) leading(mayGo func(Bookmark) bool) []Bookmark {
+	back, goes := s.back()
+	target, _ := s.newest(back.Back)
+	n := slices.IndexFunc(s.List, func(b Bookmark) bool {
+		return !mayGo(b) || goes && b.Seq >= target.Seq || b.Partial && s.missingIsHeld(b)
+	})
+	if n < 0 {
+		return s.List
+	}
+	return s.List[:n]
+}
+
+func (s *bookmarks) missingIsHeld(b Bookmark) bool {
+	return slices.ContainsFunc(s.Missing, func(o Bookmark) bool { return o.Same(b) && o.Held() })
+}
+
+// enclosed returns the automatic bookmarks between an older named one and the newest of all. Compact frees their
+// space once they are gone.
+func (s *bookmarks) enclosed() []Bookmark {
+	first := len(s.leading(Bookmark.Automatic))
+	if _, goes := s.back(); goes || first == len(s.List) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.List[first:len(s.List)-1]), func(b Bookmark) bool { return !b.Automatic() })
+}
+
+// give runs f with the turn, unless the turn takes too long.
+func (p *Past) give(f func() bool) bool {
+	late := time.NewTimer(giveWait)
+	defer late.Stop()
+	select {
+	case p.turn <- struct{}{}:
+	case <-late.C:
+		return false
+	}
+	defer p.leave()
+	if p.closed || !f() {
+		return false
+	}
+	p.report(p.settle())
+	p.measure()
+	return true
+}
+
+// evict drops the oldest bookmark if it may go.
+func (p *Past) evict(mayGo func(Bookmark) bool) bool {
+	oldest := p.marks.leading(mayGo)
+	return p.dropForSpace(oldest[:min(1, len(oldest))])
+}
+
+func (p *Past) evictEnclosed() bool { return p.dropForSpace(p.marks.enclosed()) }
+
+func (p *Past) dropForSpace(gone []Bookmark) bool {
+	if len(gone) == 0 {
+		return false
+	}
+	p.change(func() {
+		p.marks.List = slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return slices.ContainsFunc(gone, b.Same) })
+	})
+	p.reportGone(gone, noSpace)
+	if err := p.store(nil); err != nil {
+		p.report(err) // the contents stay until the list is stored
+		return false
+	}
+	p.forget()
+	return true
+}
+
+// historyBytes returns the size of the volume's records that only history and views retain.
+func (p *Past) historyBytes() int64 {
+	p.mu.Lock()
+	from, upto := p.retained(), p.spared
+	_, goes := p.marks.back()
+	p.mu.Unlock()
+	log := p.o.Records()
+	if goes || from >= upto || log == nil {
+		return 0
+	}
+	lo, err1 := log.BytesThrough(max(from, log.First()-1))
+	hi, err2 := log.BytesThrough(upto)
+	if errors.Join(err1, err2) != nil {
+		return log.Bytes()
+	}
+	return hi - lo
+}
+
+func (p *Past) layoutBytes() (n int64) {
+	for _, v := range p.watchers() {
+		select {
+		case <-v.dropped:
+		default:
+			n += v.laid[0].bytes.Load() + v.laid[1].bytes.Load()
+		}
+	}
+	return n
+}
+
+func (p *Past) dropLayouts() bool {
+	n := p.layoutBytes()
+	if n == 0 {
+		return false
+	}
+	for _, v := range p.watchers() {
+		v.drop()
+	}
+	p.o.Space.Freed(n)
+	return true
+}
+
+// FreeSpace returns how many more bytes named bookmarks may use. History goes to provide them.
+func (p *Past) FreeSpace() int64 {
+	d := p.o.Space.Disk()
+	return d.Free - d.Scarce()
+}
+
+// spareSpace returns how many bytes a layout may use without costing any history.
+func (p *Past) spareSpace() int64 {
+	d := p.o.Space.Disk()
+	return d.Free - d.Ample()
+}
+
+// makeSpace prepares a large save, as for a trim of the whole volume. The volume that causes it pays first: other
+// volumes lose a named bookmark only for a held one or a rollback. It gives up the turn meanwhile.
+func (p *Past) makeSpace(bytes int64) error {
+	others := func(last reclaim.Class) bool {
+		p.leave()
+		defer func() { p.turn <- struct{}{} }()
+		return p.o.Space.MakeSpace(bytes, last)
+	}
+	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {
+		return nil
+	}
+	if len(p.marks.leading(notHeld)) == len(p.marks.List) {
+		for bytes > p.FreeSpace() && p.evict(notHeld) {
+		}
+		return nil
+	}
+	if others(reclaim.Named) {
+		return nil
+	}
+	if d := p.o.Space.Disk(); bytes > d.Free-d.Reserve {
+		return ErrWaits
+	}
+	return nil
+}
