@@ -16,7 +16,8 @@ type ClusterStatus struct {
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
 }
 
-// ServerStatus is the status of one server. For an unresponsive one, only Server, Reason and Next are known.
+// ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost and its
+// last profile, Place to Door, are known.
 type ServerStatus struct {
 	Server    string       `json:"server"`
 	Answers   bool         `json:"answers"`
@@ -38,6 +39,8 @@ type ServerStatus struct {
 	Door     bool              `json:"door,omitempty"`     // it never holds a copy
 	// Removed counts the restorable volumes whose data it keeps. Only a draining server reports it.
 	Removed int `json:"removed,omitempty"`
+	// Lost names the volumes that it held before it came back with an empty data directory, and still lacks.
+	Lost []string `json:"lost,omitempty"`
 	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
 	MaxConnections int `json:"max_connections,omitempty"`
 	// Certificates lists those that it depends on: its own, and those of its CAs.
@@ -64,7 +67,7 @@ type ClusterVolume struct {
 	// Reason and Next name every server, so they can be read anywhere.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
-	// Server is the source of State: the master, if it responds.
+	// Server is the source of State: the master, if it responds. It is "" for an unreachable volume.
 	Server      string             `json:"server"`
 	Master      string             `json:"master"` // "" when none is known to lead
 	Epoch       string             `json:"epoch"`

@@ -73,6 +73,9 @@ const (
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 
+	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
+	EventCameBackEmpty EventKind = "came-back-empty"
+
 	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks).
 	EventSettings EventKind = "settings"
 

@@ -20,7 +20,7 @@ type VolumeGroup struct {
 }
 
 // badness orders the states, the worst first.
-var badness = []VolumeState{StateSplitBrain, StateFailed, StateSuspended, StateDiverged,
+var badness = []VolumeState{StateSplitBrain, StateUnreachable, StateFailed, StateSuspended, StateDiverged,
 	StateDegraded, StateResyncing, StateCatchingUp, StateHealthy}
 
 // Groups returns all volumes in groups, worst first. With idleLast, volumes without clients come last in

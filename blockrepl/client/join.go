@@ -88,6 +88,8 @@ type InviteRequest struct {
 	Keys         string `json:"keys"`
 	Proof        []byte `json:"proof"`
 	ValidSeconds int64  `json:"valid_seconds"`
+	// Force lets the server join although no majority of the servers answers.
+	Force bool `json:"force,omitempty"`
 }
 
 // InviteReport holds the address that the new server must contact.
@@ -167,15 +169,15 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 // RetireRequest is the body of POST /v1/retire.
 type RetireRequest struct {
 	Server string `json:"server"`
-	// Force proceeds even if other servers, which may share volumes with this one, do not respond, or if
-	// this one has the last copy of a removed volume.
+	// Force proceeds even if no majority of the servers answers, or if this one is a member of an unreachable
+	// volume or has the last copy of a removed one.
 	Force bool `json:"force,omitempty"`
 }
 
 // RetireReport confirms that the server has left the cluster.
 type RetireReport struct {
 	Server  string `json:"server"`
-	Warning string `json:"warning,omitempty"` // names the removed volumes that it still keeps
+	Warning string `json:"warning,omitempty"` // what it still holds, and which servers have yet to learn of it
 }
 
 // Retire takes a server that holds no volume out of the cluster.

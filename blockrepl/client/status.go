@@ -44,6 +44,8 @@ const (
 	StateDiverged   VolumeState = "diverged"    // this server's history differs from the one its peers remember
 	StateSplitBrain VolumeState = "split-brain" // two masters continued independently; needs resolve
 	StateFailed     VolumeState = "failed"      // disk or journal failed here
+	// StateUnreachable is known only to the cluster as a whole: no server that answers has the volume.
+	StateUnreachable VolumeState = "unreachable"
 )
 
 // VolumeStatus is one volume as one server sees it.

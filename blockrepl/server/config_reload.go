@@ -76,6 +76,7 @@ func (s *Server) addTable(o VolumeOptions) error {
 		v.stop(false)
 		return ErrStopped
 	}
+	s.membership.Reconsider() // the directory may have changed since the volume was made
 	if v.fault.retrying() {
 		s.background.Go(func() { s.retryOpen(s.running, v, false) })
 	}

@@ -163,11 +163,8 @@ func (s *Server) joinUnlisted() {
 
 // outside returns the cluster's servers that the volume's table does not list.
 func (s *Server) outside(o *VolumeOptions) (ids []record.ServerID) {
-	for _, a := range s.opt.Servers {
+	for _, a := range s.membership.Addresses() {
 		ids = append(ids, a.ID)
-	}
-	if s.links != nil { // some may have joined since the start
-		ids = s.links.Others()
 	}
 	slices.SortFunc(ids, record.ServerID.Compare)
 	return slices.DeleteFunc(slices.Compact(ids), func(id record.ServerID) bool { return id == s.opt.ID || slices.Contains(o.all(), id) })

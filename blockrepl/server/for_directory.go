@@ -40,8 +40,6 @@ func (h directoryHost) Others() []record.ServerID {
 	return h.s.links.Others()
 }
 
-func (h directoryHost) IsDoor(id record.ServerID) bool { return h.s.healer.Profile(id).Door }
-
 func (h directoryHost) Link(id record.ServerID) (link directory.Link) {
 	if l := h.s.links.To(id); l != nil {
 		link.Session, link.Mute = l.Session(), l.Version() < wire.DirectorySince || !l.Private()

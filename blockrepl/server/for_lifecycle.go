@@ -187,8 +187,8 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	o, err := s.optionsOf(e)
 	if err == nil {
 		known := s.known()
-		for _, j := range s.membership.now.Load().joined { // a roster may still name a retired server
-			known[j.ID] = true
+		for _, o := range s.directory.Table().Servers() { // a roster may still name a retired server
+			known[o.ID] = true
 		}
 		err = o.check(known)
 	}

@@ -22,7 +22,7 @@ import (
 func (s *Server) newLinks() *peer.Links {
 	return peer.New(peer.Config{
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
-		Listen: s.opt.Peers, Servers: s.membership.now.Load().servers(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
+		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
 		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin, Up: s.directory.LinkUp,
 		Volumes: func() (list []peer.Volume) {

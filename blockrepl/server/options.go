@@ -43,8 +43,9 @@ type Options struct {
 	// Pool is the thin pool for new images; zero: they are files in DataDir.
 	Pool lvm.Name
 
-	Peers   string       // address to listen on for other servers; "" with a single server
-	Servers []ServerAddr // every server, itself included
+	Peers   string            // address to listen on for other servers; "" with a single server
+	Servers []ServerAddr      // seed the directory; itself included
+	Doors   []record.ServerID // those of them that are known to be doors
 	Volumes []VolumeOptions
 	// Unlisted are configured volumes that do not list this server. It serves those whose saved roster
 	// includes it.

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -59,7 +60,7 @@ type Server struct {
 	tables     atomic.Pointer[tables]
 	set        atomic.Pointer[volumeSet] // changed by links.Exchange only
 	links      *peer.Links
-	membership clusterState // the cluster's servers
+	membership *membership.Servers
 	began      replica.Time // of Start
 	// resyncSlots limits concurrent resyncs.
 	resyncSlots  resync.Turns
@@ -120,10 +121,10 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.openDirectory(); err != nil {
 		return err
 	}
+	s.membership = s.newMembership()
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
-	s.loadJoined()
 	s.links = s.newLinks()
 	s.healer = s.newHealer()
 	run, cancel := context.WithCancel(context.Background())
@@ -138,13 +139,11 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.links.Start(ctx); err != nil {
 		return err
 	}
-	if !s.membership.now.Load().entry(s.opt.ID).ID.IsZero() {
-		s.links.Seek()
-	}
 	s.directory.Start()
 	s.lifecycle.Start()
 	s.background.Go(func() { s.healer.Run(s.running) })
-	s.background.Go(func() { s.runGossip(s.running) })
+	s.Go(s.membership.Run)
+	s.Go(s.membership.RunOlder)
 	if !s.opt.Pool.IsZero() {
 		s.Go(s.runActivation)
 	}

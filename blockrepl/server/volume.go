@@ -171,7 +171,7 @@ func (v *Volume) assemble(saved saved.Start) {
 		},
 	}
 	if opt.UUID.IsZero() { // defined by a table, and possibly created long ago
-		cfg.Outside = s.outside(opt)
+		cfg.Outside, cfg.Await = s.outside(opt), s.membership.JudgeTable(opt.Name).Await
 	}
 	v.clients.init(v)
 	v.rep = replica.New(cfg, saved, s.opt.Clock())

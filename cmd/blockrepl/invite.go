@@ -26,7 +26,7 @@ func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "invite",
 		Usage:     "let a new server join the cluster",
-		UsageText: "blockrepl invite SERVER ADDRESS [--dir DIR] [--valid TIME] [--admin ADDR | --host HOST]",
+		UsageText: "blockrepl invite SERVER ADDRESS [--dir DIR] [--valid TIME] [--force] [--admin ADDR | --host HOST]",
 		Description: `Makes the certificate of a new server, and prints the line to type on its host. SERVER is
 its id, such as d, and ADDRESS is where the others reach it: a host, and a port unless it is
 10810. The line works once, and for an hour unless --valid says otherwise. Keep it secret:
@@ -37,7 +37,7 @@ others give it all its volumes back.
 
 Type it where the CA is: that is the host on which "blockrepl setup" was typed, unless you
 have moved its directory since. From elsewhere, ask a server with --host. The servers need
-[peer_tls].
+[peer_tls], and a majority of them must answer, now and when the line is typed.
 
 EXAMPLES:
    blockrepl invite d 10.0.0.4
@@ -51,6 +51,7 @@ EXIT STATUS:
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
+			&cli.BoolFlag{Name: "force", Usage: "continue although no majority of the servers answers"},
 		),
 		Action: invite,
 	}
@@ -101,7 +102,8 @@ func invite(c *cli.Context) error {
 		return err
 	}
 	token, valid := client.NewJoinToken(ca.Cert), c.Duration("valid")
-	r, err := a.Invite(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds())})
+	r, err := a.Invite(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds()),
+		Force: c.Bool("force")})
 	if err != nil {
 		return err
 	}

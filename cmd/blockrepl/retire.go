@@ -15,21 +15,20 @@ func retireCommand() *cli.Command {
 		Name:      "retire",
 		Usage:     "take a server out of the cluster",
 		UsageText: "blockrepl retire SERVER [--force] [--admin ADDR | --host HOST]",
-		Description: `Removes a server that joined by "blockrepl join". First take it out of its volumes with
-"blockrepl server drain", or with "blockrepl heal" if it is dead. Its data stays on its disks,
-and you can invite it again. If the other servers list it in a [[server]] table instead,
-delete that table and restart them.
+		Description: `Takes a server out of the cluster, on all servers. No file needs an edit: a [[server]] table
+does not bring it back. First take it out of its volumes with "blockrepl server drain", or
+with "blockrepl heal" if it is dead. Its data stays on its disks, and you can invite it again.
 
-The command refuses while another server is away, because that server and SERVER may hold the
-only copies of a volume. If that server is gone for good, add --force. It also refuses while
-SERVER has the last copy of a removed volume; --force gives that copy up.
+A majority of the servers must answer; if the others are gone for good, add --force. The
+command also refuses while SERVER is a member of an unreachable volume, or has the last copy
+of a removed one; --force gives that copy up.
 
 EXAMPLES:
    blockrepl retire d
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "continue although other servers do not answer, or a removed volume is lost"}),
+		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "continue although no majority answers, or a copy of a volume is lost"}),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
 				return err

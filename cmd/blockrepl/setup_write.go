@@ -58,6 +58,9 @@ balance = "{{.}}"
 [[server]]
 id   = "{{.ID}}"
 addr = "{{.Addr}}"
+{{- if .Door}}
+door = true
+{{- end}}
 {{end}}
 {{- if .Volume}}
 [[volume]]
@@ -139,7 +142,7 @@ func (p *plan) config(self planHost) (string, error) {
 		s.OnDegraded, s.Meaning = "majority", "the others go on"
 	}
 	for _, h := range p.Hosts {
-		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort))})
+		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort)), Door: h.Door})
 	}
 	return s.text()
 }

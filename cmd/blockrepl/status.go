@@ -30,7 +30,8 @@ The exit status covers the selected volumes.
 
 Volume states: healthy; degraded (clients are served, but a member is missing, or verify
 found damage in an image); catching-up (the server lacks records); resyncing (its image is
-being copied); suspended (writes wait); diverged; split-brain; failed.
+being copied); suspended (writes wait); diverged; split-brain; failed; unreachable (no
+server that answers has it).
 
 --watch redraws until Ctrl-C, with requests and bytes a second and what has changed.
 --json prints the answer to GET /v1/status?cluster, with --watch as one object a line:

@@ -119,6 +119,8 @@ func serverState(v *client.ServerStatus) string {
 		return "not asked"
 	case !v.Answers:
 		return "no answer"
+	case len(v.Lost) > 0:
+		return "came back empty"
 	case v.Draining && v.Volumes == 0 && v.Removed > 0:
 		return fmt.Sprintf("keeps %d removed", v.Removed)
 	case v.Draining && v.Volumes == 0:
@@ -318,7 +320,7 @@ func clientsText(v *client.ClusterVolume) string {
 // detail renders the master's full view of the requested volume.
 func (s *statusView) detail(p *page) []string {
 	v := &s.ClusterVolumes[0]
-	if v.Detail == nil { // the authoritative server just became unreachable
+	if v.Detail == nil { // no server answers for it
 		return slices.Concat(s.head(p), s.volumes(p))
 	}
 	st := client.Status{Cluster: s.Cluster, Server: v.Server, Version: s.Version, Volumes: []client.VolumeStatus{*v.Detail}}

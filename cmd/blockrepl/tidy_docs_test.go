@@ -205,6 +205,10 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	if got := next(); got != "READY=1" {
 		t.Fatalf("message %q", got)
 	}
+	// The table alone creates nothing while b, which may know the volume, is away.
+	if _, err := client.New(client.Addr(addr)).Init(t.Context(), "own", client.InitRequest{Content: client.InitZero}); err != nil {
+		t.Fatal(err)
+	}
 	writeBlockOf(t, filepath.Join(dir, "nbd.sock"), "own", 1) // creates the files that need a client's write
 	body, err := client.New(client.Addr(addr)).Get(t.Context(), "/metrics")
 	if err != nil {

@@ -72,6 +72,7 @@ var layers = map[string][]string{
 	"blockrepl/core/schedule":             {},
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/directory":         {"journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
+	"blockrepl/cluster/membership":        {"journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/cluster/directory", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/placement":            {},
 	"blockrepl/base/atomicfile":           {},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},

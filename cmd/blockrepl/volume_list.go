@@ -19,7 +19,7 @@ func volumeListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "the volumes, and those that can be restored",
 		UsageText: "blockrepl volume list [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--json]",
-		Description: `Prints a line for each volume of the servers that can be reached: its size, how it is
+		Description: `Prints a line for each volume of the cluster: its size, how it is
 doing, which server leads it, and where its copies are, those in sync first. Servers that
 are in trouble stand above, marked with "!", then volumes that are not healthy. "blockrepl
 status" shows more. Below are removed volumes that can be restored.
@@ -132,6 +132,9 @@ func volumeMaster(v *client.VolumeLine) string {
 
 // volumePlaces names the servers in sync, then the others.
 func volumePlaces(v *client.VolumeLine) string {
+	if v.State == client.StateUnreachable {
+		return "last on " + strings.Join(v.Members, " ") + "; see: blockrepl status " + v.Name
+	}
 	text := "in sync: " + term.OrNone(strings.Join(v.InSync, " "))
 	in := map[string]bool{}
 	for _, id := range v.InSync {

@@ -7,6 +7,12 @@ groups:
       - record: blockrepl:trouble
         labels: {kind: split-brain}
         expr: max by (cluster, volume) (blockrepl_volume_state{state="split-brain"}) == 1
+      # A server that is cut off sees every other volume as unreachable, so a copy that is scraped overrules it.
+      - record: blockrepl:trouble
+        labels: {kind: unreachable}
+        expr: >
+          max by (cluster, volume) (blockrepl_volume_state{state="unreachable"}) == 1
+          unless on (cluster, volume) blockrepl_volume_number{what="last"} > 0
       - record: blockrepl:trouble
         labels: {kind: waiting}
         expr: max by (cluster, volume) (blockrepl_volume_state{state=~"suspended|failed|diverged"}) == 1
@@ -44,6 +50,13 @@ groups:
         annotations:
           volumes: &volumes "{{ range printf `blockrepl:trouble{cluster=%q,kind=%q}` $labels.cluster $labels.kind | query | sortByLabel `volume` }}{{ .Labels.volume }} {{ end }}"
           summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: two masterships both went on; stop the clients and see split-brain in docs/operation.md"
+      - alert: BlockreplUnreachable
+        expr: blockrepl:alarm{kind="unreachable"}
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no server that answers has a copy; run blockrepl status"
       - alert: BlockreplWaiting
         expr: blockrepl:alarm{kind="waiting"}
         for: 30s

@@ -31,8 +31,6 @@ type Host interface {
 	// Others returns the other servers of the cluster.
 	Others() []record.ServerID
 	Link(record.ServerID) Link
-	// IsDoor reports whether a server is known to be a door from another source than its entry.
-	IsDoor(record.ServerID) bool
 	// Ask passes a request to Serve on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error)
 	// Go runs f in a goroutine that the server cancels and waits for when it stops.
@@ -168,8 +166,13 @@ func (d *Directory) announce() {
 // Voters returns the servers that count toward a majority, this one included unless it is a door.
 func (d *Directory) Voters() (ids []record.ServerID) {
 	t := d.Table()
+	for _, s := range t.Servers() { // the links may not know the newest yet
+		if s.Votes() && s.ID != d.opt.ID {
+			ids = append(ids, s.ID)
+		}
+	}
 	for _, id := range d.opt.Host.Others() {
-		if s, _ := t.Server(id); s.Votes() && !d.opt.Host.IsDoor(id) {
+		if _, known := t.Server(id); !known {
 			ids = append(ids, id)
 		}
 	}

@@ -109,8 +109,6 @@ func (n *node) Link(id record.ServerID) Link {
 	return Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
 }
 
-func (n *node) IsDoor(record.ServerID) bool { return false }
-
 func (n *node) Go(f func(context.Context)) bool {
 	n.tasks.Go(func() { f(n.ctx) })
 	return true
@@ -264,7 +262,7 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, _ := d.Table().Server(record.MustServerID("b"))
-	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != core.Draining ||
+	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != core.Retired || !s.Draining ||
 		s.Place["zone"] != "z" || !d.Table().IsRevoked("1f") {
 		t.Errorf("read %+v and %+v", v, s)
 	}

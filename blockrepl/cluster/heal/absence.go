@@ -115,7 +115,7 @@ func (h *Healer) relapseLocked(id record.ServerID) {
 // absencesLocked returns the counts, without those of a moment.
 func (h *Healer) absencesLocked(now time.Duration) (all Absences) {
 	for id, p := range h.peers {
-		if d := now - p.since; p.Session == 0 && d > h.PeerTimeout && !h.stored.Profiles[id].Door {
+		if d := now - p.since; p.Session == 0 && d > h.PeerTimeout && !h.Host.Profile(id).Door {
 			put(&all.Servers, id, d)
 		}
 	}

@@ -36,12 +36,11 @@ func (p Profile) unfit() string {
 	return ""
 }
 
-// stored is the content of DATA/fleet. The profiles are kept because a server that is away cannot announce its
-// zone, and an outage must still be recognized after a restart.
+// stored is the content of DATA/fleet.
 type stored struct {
 	Draining bool                        `json:"draining,omitempty"`
-	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"`
-	Orders   map[record.ServerID]Order   `json:"orders,omitempty"` // each lasts until its server returns
+	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"` // written by 0.2.0; New passes them on
+	Orders   map[record.ServerID]Order   `json:"orders,omitempty"`   // each lasts until its server returns
 	Absences Absences                    `json:"absences,omitzero"`
 }
 
@@ -76,7 +75,7 @@ func (h *Healer) profileLocked(id record.ServerID) Profile {
 	if id == h.ID {
 		return Profile{Place: h.settings.Place, Tags: h.settings.Tags, Door: h.Door, Draining: h.stored.Draining}
 	}
-	return h.stored.Profiles[id]
+	return h.Host.Profile(id)
 }
 
 // Configure replaces the settings of a running Healer.
@@ -96,6 +95,7 @@ func (h *Healer) reannounceLocked() {
 		p.announced, p.retry = 0, backoff{}
 	}
 	h.changedLocked()
+	h.Host.ProfileChanged()
 	signal(h.wakeDirectory)
 }
 
@@ -105,12 +105,11 @@ func (h *Healer) changedLocked() {
 	signal(h.wake)
 }
 
-// learnLocked records a peer's profile.
-func (h *Healer) learnLocked(id record.ServerID, p Profile) {
-	if !reflect.DeepEqual(h.stored.Profiles[id], p) {
-		h.stored.Profiles[id], h.unsaved = p, true
-		h.changedLocked()
-	}
+// ProfilesChanged must be called when a server's entry in the directory has changed.
+func (h *Healer) ProfilesChanged() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.changedLocked()
 }
 
 // watchLinks brings the peers up to date with the links.
@@ -134,7 +133,7 @@ func (h *Healer) watchLinks() {
 			*p = next
 			h.changedLocked()
 		}
-		if p.reachable() && id.Compare(h.ID) < 0 && !h.stored.Profiles[id].Door {
+		if p.reachable() && id.Compare(h.ID) < 0 && !h.Host.Profile(id).Door {
 			h.slots.first = false
 		}
 		if l.Session != 0 && h.stored.Orders[id] != 0 {
@@ -146,14 +145,14 @@ func (h *Healer) watchLinks() {
 		if _, ok := links[id]; !ok { // it was retired
 			delete(h.peers, id)
 			delete(h.avoid, id)
-			delete(h.stored.Profiles, id)
 			delete(h.stored.Orders, id)
 			h.unsaved = true
 		}
 	}
 }
 
-// runAnnouncer announces this server's profile on new links. It is separate from the main loop, which must not
+// runAnnouncer sends the absences over new links, and this server's profile for peers of 0.2.0.
+// It is separate from the main loop, which must not
 // wait for a frozen peer.
 func (h *Healer) runAnnouncer(ctx context.Context) {
 	for sleep(ctx, h.PeerTimeout, h.wakeDirectory) {
@@ -216,7 +215,7 @@ func (h *Healer) save() error {
 		h.mu.Unlock()
 		return nil
 	}
-	s := stored{h.stored.Draining, maps.Clone(h.stored.Profiles), maps.Clone(h.stored.Orders), h.stored.Absences}
+	s := stored{h.stored.Draining, nil, maps.Clone(h.stored.Orders), h.stored.Absences}
 	h.unsaved = false
 	h.mu.Unlock()
 	err := datadir.KeepFleet(h.Data, h.Files, &s)
@@ -251,7 +250,7 @@ func (h *Healer) reachable() []record.ServerID {
 	defer h.mu.Unlock()
 	list := []record.ServerID{h.ID}
 	for id, p := range h.peers {
-		if p.reachable() && !h.stored.Profiles[id].Door {
+		if p.reachable() && !h.Host.Profile(id).Door {
 			list = append(list, id)
 		}
 	}

@@ -85,7 +85,7 @@ func New(o Options, s Settings) *Healer {
 	now := o.Clock()
 	h := &Healer{
 		Options: o, wake: make(chan struct{}, 1), wakeDirectory: make(chan struct{}, 1), saving: make(chan struct{}, 1),
-		stored: stored{Profiles: map[record.ServerID]Profile{}, Orders: map[record.ServerID]Order{}},
+		stored: stored{Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
 		reservations: map[record.VolumeID]*heldReservation{}, unconfirmed: map[record.VolumeID]*backoff{},
 		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
@@ -95,6 +95,10 @@ func New(o Options, s Settings) *Healer {
 		o.Logger.Warn("cannot read whether this server was being drained; if so, repeat `blockrepl server drain`", "err", err)
 		h.unsaved = true
 	}
+	for id, p := range h.stored.Profiles {
+		o.Host.Remembered(id, p)
+	}
+	h.stored.Profiles = nil
 	h.Configure(s)
 	h.watchLinks()
 	h.adoptLocked(now, h.stored.Absences)

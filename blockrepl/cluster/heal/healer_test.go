@@ -29,6 +29,11 @@ func (emptyHost) Load(record.VolumeID) (placement.Load, string) {
 	return placement.Load{FreeBytes: 100}, ""
 }
 
+func (emptyHost) Profile(record.ServerID) (p Profile) { return p }
+func (emptyHost) ProfileChanged()                     {}
+func (emptyHost) Announced(record.ServerID, Profile)  {}
+func (emptyHost) Remembered(record.ServerID, Profile) {}
+
 func (emptyHost) Go(f func(context.Context)) { go f(context.Background()) }
 
 func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
@@ -72,32 +77,39 @@ func TestReservationsHoldSpaceAndSlotsForAMinute(t *testing.T) {
 	reserve(4, 0, "only a door", false)
 }
 
+// recallingHost keeps the profiles that a Healer finds in its file.
+type recallingHost struct {
+	emptyHost
+	profiles map[record.ServerID]Profile
+}
+
+func (r recallingHost) Remembered(id record.ServerID, p Profile) { r.profiles[id] = p }
+
 func TestFleetFileFormatIsStable(t *testing.T) {
 	dir, now := t.TempDir(), new(time.Duration)
-	h := healerIn(dir, now)
-	for _, q := range []Request{
-		{Do: doAnnounce, Profile: Profile{Place: map[string]string{"zone": "north"}, Tags: []string{"ssd"}}},
-		{Do: doOrder, Orders: map[record.ServerID]Order{id("b"): OrderAll}},
-		{Do: doDrain, Profile: Profile{Draining: true}},
-	} {
-		q.From = id("b")
-		if _, err := h.Serve(t.Context(), q); err != nil {
-			t.Fatal(err)
-		}
-	}
-	path := filepath.Join(dir, "fleet")
-	got, _ := os.ReadFile(path)
-	if want, err := os.ReadFile("testdata/fleet"); err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("got %q, want %q; %v", got, want, err)
-	}
-	if h = healerIn(dir, now); !h.Profile(id("a")).Draining || h.Profile(id("b")).Place["zone"] != "north" || h.stored.Orders[id("b")] != OrderAll {
-		t.Errorf("after a restart: %+v", h.stored)
-	}
-	if err := os.WriteFile(path, bytes.Replace(got, []byte("north"), []byte("south"), 1), 0o600); err != nil {
+	released, err := os.ReadFile("testdata/fleet")
+	if err != nil {
 		t.Fatal(err)
 	}
-	if h = healerIn(dir, now); len(h.stored.Profiles) > 0 {
-		t.Errorf("a damaged file is believed: %+v", h.stored)
+	open := func(file []byte) (*Healer, map[record.ServerID]Profile) {
+		if file != nil {
+			if err := os.WriteFile(filepath.Join(dir, "fleet"), file, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		host := recallingHost{profiles: map[record.ServerID]Profile{}}
+		return healerOn(host, dir, now), host.profiles
+	}
+	h, profiles := open(released)
+	if !h.Profile(id("a")).Draining || profiles[id("b")].Place["zone"] != "north" || h.stored.Orders[id("b")] != OrderAll {
+		t.Errorf("from the file of 0.2.0: %+v and %+v", h.stored, profiles)
+	}
+	h.setDraining(true) // saves
+	if h, profiles = open(nil); !h.Profile(id("a")).Draining || len(profiles) > 0 || h.stored.Orders[id("b")] != OrderAll {
+		t.Errorf("after a restart: %+v and %+v", h.stored, profiles)
+	}
+	if h, profiles = open(bytes.Replace(released, []byte("north"), []byte("south"), 1)); len(profiles) > 0 || h.stored.Draining {
+		t.Errorf("a damaged file is believed: %+v and %+v", h.stored, profiles)
 	}
 }
 

@@ -52,6 +52,12 @@ func (s Settings) Check() error {
 type Host interface {
 	// Links returns an entry for every other server of the cluster. It does not block.
 	Links() map[record.ServerID]LinkState
+	// Profile returns another server's profile from the directory, and ProfileChanged has this server's entered
+	// there. Announced and Remembered enter what a peer of 0.2.0 has sent, and what a file of 0.2.0 holds. None blocks.
+	Profile(record.ServerID) Profile
+	ProfileChanged()
+	Announced(record.ServerID, Profile)
+	Remembered(record.ServerID, Profile)
 	// Ask sends a request to the Healer of another server.
 	Ask(ctx context.Context, to record.ServerID, q Request) (Reply, error)
 	// Promote asks another server to become the master of the volume with that id.

@@ -35,7 +35,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
 	for i := range l.view.Peers {
 		p := &l.view.Peers[i]
-		m := MemberCondition{Trouble: troubleOf(p), Draining: h.stored.Profiles[p.Server].Draining}
+		m := MemberCondition{Trouble: troubleOf(p), Draining: h.Host.Profile(p.Server).Draining}
 		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
 		server := h.peers[p.Server]
 		if server == nil { // it was retired

@@ -97,7 +97,7 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 		if err := (Settings{Place: q.Profile.Place, Tags: q.Profile.Tags}).Check(); err != nil {
 			return r, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 		}
-		h.learnLocked(q.From, q.Profile)
+		h.Host.Announced(q.From, q.Profile)
 		h.adoptLocked(h.Clock(), q.Absences)
 	case doRelease:
 		delete(h.reservations, q.Reservation.Volume)

@@ -31,7 +31,7 @@ func randomEntry(r *rand.Rand) Entry {
 		v.Number, v.Members = r.Uint64N(2), []Member{{ID: record.MustServerID(word())}}
 		return v.Entry()
 	case 1:
-		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(4)], Certificate: word()},
+		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(3)], Certificate: word()},
 			Profile{Term: r.Uint64N(2), Version: r.Uint64N(2), Addr: word()}}.Entry()
 	}
 	return Revocation{Serial: "1", Name: word()}.Entry()

@@ -31,19 +31,18 @@ type ServerState string
 
 // The states of a server.
 const (
-	Active   ServerState = ""
-	Invited  ServerState = "invited" // it has not run yet, so no majority needs it
-	Draining ServerState = "draining"
-	Retired  ServerState = "retired"
+	Active  ServerState = ""
+	Invited ServerState = "invited" // it has joined; no majority needs it until it announces itself
+	Retired ServerState = "retired"
 )
 
 // serverStates ascends: of concurrent changes, the later state wins.
-var serverStates = []ServerState{Invited, Active, Draining, Retired}
+var serverStates = []ServerState{Invited, Active, Retired}
 
 // Profile is the part of a server's entry that the server itself announces.
 type Profile struct {
 	// Term and Version are its version. A command that gives the id to another machine raises Term, and so
-	// outranks whatever the old machine announces.
+	// outranks whatever the old machine announces. A move and a retirement raise it too.
 	Term        uint64             `json:"term,omitempty"`
 	Version     uint64             `json:"version,omitempty"`
 	Incarnation record.Incarnation `json:"incarnation,omitzero"`
@@ -51,6 +50,8 @@ type Profile struct {
 	Place       map[string]string  `json:"place,omitempty"`
 	Tags        []string           `json:"tags,omitempty"`
 	Door        bool               `json:"door,omitempty"` // it holds no volumes
+	Draining    bool               `json:"draining,omitempty"`
+	Older       bool               `json:"older,omitempty"` // it runs 0.2.0, and a peer has written this for it
 }
 
 // ServerKey returns the key of a server's entry.
@@ -60,7 +61,10 @@ func ServerKey(id record.ServerID) Key { return Key("server " + id.String()) }
 func (s Server) Entry() Entry { return Entry{Server: &s} }
 
 // Votes reports whether the server counts toward a majority (rule N2).
-func (s Server) Votes() bool { return !s.Door && s.State != Retired && s.State != Invited }
+func (s Server) Votes() bool { return !s.Door && s.State != Retired && !s.Awaited() }
+
+// Awaited reports whether the server has joined, but has yet to merge with a majority and announce itself.
+func (s Server) Awaited() bool { return s.State == Invited && s.Version == 0 }
 
 func (s Standing) compare(o Standing) int {
 	return cmp.Or(cmp.Compare(s.Change, o.Change), cmp.Compare(slices.Index(serverStates, s.State), slices.Index(serverStates, o.State)),

@@ -29,6 +29,8 @@ type Config struct {
 	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
 	// volume, and First checks with them before creating it.
 	Outside []record.ServerID
+	// Await is the first value of the event Await.
+	Await []record.ServerID
 	// EpochsKept is how many entries of the epoch list survive pruning; 0 means 64.
 	EpochsKept int
 	// Linger is how long committed writes may gather before they are applied, and their commit number before

@@ -240,6 +240,10 @@ type InitEnd struct{}
 // saved.Start.ImageMismatch marked it as unknown.
 type Blank struct{}
 
+// Await: by the cluster's directory these servers may have the volume, or know of it. While there are any, this
+// server does not create it (rule N8).
+type Await struct{ Servers []record.ServerID }
+
 // Stop: the server is about to stop. With Handover a master first asks a live in-sync slave to take over, and
 // the Result follows once that has succeeded or cannot.
 type Stop struct {
@@ -279,6 +283,7 @@ func (ev Move) take(r *Replica)           { r.move(ev) }
 func (ev InitStart) take(r *Replica)      { r.initStart(ev) }
 func (ev Init) take(r *Replica)           { r.initialize(ev) }
 func (InitEnd) take(r *Replica)           { r.initEnd() }
+func (ev Await) take(r *Replica)          { r.onAwait(ev) }
 func (Blank) take(r *Replica)             { r.foundBlank() }
 func (ev Stop) take(r *Replica)           { r.onStop(ev) }
 func (ev Compared) take(r *Replica)       { r.imageDiffers = ev.Differs }

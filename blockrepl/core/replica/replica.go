@@ -86,6 +86,7 @@ type Replica struct {
 	// strangers are open links to servers not known to be members. A newer roster may name a server that our
 	// configuration lacks.
 	strangers []stranger
+	awaited   []record.ServerID // see Await
 
 	// The journal.
 	storeID uint64
@@ -141,7 +142,7 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		cfg.Say = health.Reason.String
 	}
 	r := &Replica{
-		cfg: cfg, now: now, startedAt: now,
+		cfg: cfg, now: now, startedAt: now, awaited: cfg.Await,
 		hard: was.Hard, stable: &was.Hard, first: max(was.First, 1), last: was.Last, durable: was.Last.Seq,
 		freeBytes: was.Free, imageSpace: was.Image, distrustReason: was.DistrustReason,
 		sums: tail.NewSums(was.Last, was.Sums), memory: memory.List{Servers: was.Memory},

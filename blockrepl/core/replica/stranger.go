@@ -70,6 +70,9 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 // replacement for the volume's creator must not create a second one. Older versions never reply and a server
 // may be off, so each wait is bounded; next is the earliest deadline.
 func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
+	if len(r.awaited) > 0 { // this wait ends with an event
+		return r.awaited, r.now.Add(r.cfg.PeerTimeout)
+	}
 	for _, id := range r.cfg.Outside {
 		until := r.startedAt.Add(min(outsideWait, outsideTimeouts*r.cfg.PeerTimeout))
 		if i := slices.IndexFunc(r.strangers, func(s stranger) bool { return s.Peer == id }); i >= 0 {
@@ -86,6 +89,11 @@ func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
 		}
 	}
 	return list, next
+}
+
+func (r *Replica) onAwait(ev Await) {
+	r.awaited = ev.Servers
+	r.mayCreate()
 }
 
 // additionRefusal returns a known reason why a server cannot be added, or the zero Reason.

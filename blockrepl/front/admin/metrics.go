@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -43,6 +44,7 @@ var (
 	descCert      = metric("certificate_left_days", "Days until the first certificate of this door ends.", "door")
 	descWait      = metric("server_wait_seconds", "How long writes waited for the server's journal in the last minute; the master knows.", "volume", "server", "quantile")
 	descWaitMean  = metric("server_wait_mean_seconds", "The same, on average.", "volume", "server")
+	descLost      = metric("lost_volumes", "Volumes that this server held before it came back empty, and still lacks.")
 	descRing      = metric("ring_bytes", "Memory that holds recent records.")
 	descFree      = metric("journal_free_bytes", "Bytes that the journal may still promise.")
 	descFlaps     = metric("peer_link_flaps_total", "Links to the peer that broke soon after they were up.", "peer")
@@ -53,7 +55,7 @@ var (
 	descArchFail  = metric("archive_failures_total", "Attempts to bring it records that failed.", "volume")
 	descArchGaps  = metric("archive_gaps_total", "Times at which records were lost for it.", "volume")
 	descDisk      = metric("journal_disk_bytes", "Bytes that the journal takes on disk.")
-	volumeStates  = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing, client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed}
+	volumeStates  = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing, client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed, client.StateUnreachable}
 )
 
 func (d *API) metrics() http.Handler {
@@ -73,11 +75,20 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	st := m.d.Status(context.Background())
+	unreachable := m.d.outOfReach()
 	for i := range st.Volumes {
+		if v := &st.Volumes[i]; unreachable[v.Name] { // a namesake, such as a table that awaits the volume
+			v.State = client.StateUnreachable
+			delete(unreachable, v.Name)
+		}
 		m.volume(&st.Volumes[i], gauge, ch)
 		waits(&st.Volumes[i], st.Server, gauge)
 		archived(&st.Volumes[i], gauge, ch)
 	}
+	for name := range unreachable {
+		gauge(descState, 1, name, string(client.StateUnreachable))
+	}
+	gauge(descLost, float64(len(membership.Lost(m.d.server.Directory().Table())[m.d.server.ID()])))
 	for _, v := range m.d.server.Volumes() {
 		v.CollectTimings(ch)
 		read, written, resynced := v.Traffic()

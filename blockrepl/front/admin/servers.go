@@ -9,26 +9,25 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the retire command, and peers that send cluster membership. Does: checks that no volume needs a
+// Comes from: the retire command, and peers of 0.2.0 that send their list of servers. Does: checks that no volume needs a
 // retiring server. Goes to: the server, which stores and propagates the change.
 
 // serverCommands registers the cluster membership endpoints.
 func (d *API) serverCommands() {
-	d.mux.HandleFunc("POST "+server.JoinedPath, func(w http.ResponseWriter, r *http.Request) {
+	d.mux.HandleFunc("POST "+membership.OlderPath, func(w http.ResponseWriter, r *http.Request) {
 		var list []datadir.Joined
 		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, serverListMax)).Decode(&list)
-		if err != nil {
-			err = fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		} else {
-			err = d.server.MergeJoined(list)
+		if err == nil {
+			err = d.server.Membership().MergeOlder(list)
 		}
 		if err != nil {
-			refuse(w, err)
+			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
 			return
 		}
 		answer(w, struct{}{})
@@ -57,46 +56,81 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if id == d.server.ID() {
 		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
+	if err := d.server.Directory().CheckMajority(); err != nil && !q.Force {
+		return "", err
+	}
 	survey := d.Survey(ctx, "")
-	if err := needed(&survey, id, q.Force); err != nil {
+	lost, err := needed(&survey, id, q.Force, d.server.Membership().MayHideVolumes)
+	if err != nil {
 		return "", err
 	}
 	kept, err := d.checkRemoved(ctx, id, q.Force)
 	if err != nil {
 		return "", err
 	}
-	var names []string
+	var names, warnings []string
 	for _, k := range kept {
 		names = append(names, k.Name)
 	}
 	if len(names) > 0 {
-		warning = "its disks still hold copies of removed volumes, which a restore will lack: " + strings.Join(names, ", ")
+		warnings = append(warnings, "its disks still hold copies of removed volumes, which a restore will lack: "+strings.Join(names, ", "))
 	}
-	return warning, d.server.Retire(ctx, id)
+	if len(lost) > 0 {
+		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))
+	}
+	if deaf := d.untold(&survey, id); len(deaf) > 0 {
+		warnings = append(warnings, fmt.Sprintf("these servers keep no directory with this one: %s; if their files have a [[server]] table for %s, upgrade them, or repeat this command on them",
+			strings.Join(deaf, ", "), id))
+	}
+	return strings.Join(warnings, "; "), d.server.Retire(ctx, id, q.Force)
 }
 
-// needed returns an error if a volume needs the server or, unless force is set, if an unresponsive server
-// might have such a volume.
-func needed(s *client.ClusterStatus, id record.ServerID, force bool) error {
-	name := id.String()
+// needed returns an error if a volume needs the server or, unless force is set, may need it. With force an
+// unreachable volume does not, and is returned.
+func needed(s *client.ClusterStatus, id record.ServerID, force bool, mayHide func(record.ServerID) bool) (unreachable []string, err error) {
 	for i := range s.ClusterVolumes {
-		v := &s.ClusterVolumes[i]
-		if slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == name }) {
-			return fmt.Errorf("server %s has a part in volume %s: type `blockrepl member remove %s %s` first", id, v.Name, v.Name, id)
+		switch v := &s.ClusterVolumes[i]; {
+		case !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id.String() }):
+		case v.State != client.StateUnreachable:
+			return nil, fmt.Errorf("server %s has a part in volume %s: type `blockrepl member remove %s %s` first", id, v.Name, v.Name, id)
+		case !force:
+			return nil, fmt.Errorf("server %s has a part in volume %s, which is unreachable: %s", id, v.Name, v.Next)
+		default:
+			unreachable = append(unreachable, v.Name)
 		}
 	}
+	if force {
+		return unreachable, nil
+	}
+	return nil, checkNoneHidden(s, id, mayHide)
+}
+
+// checkNoneHidden returns an error if a server that does not answer may have volumes that the directory lacks.
+func checkNoneHidden(s *client.ClusterStatus, id record.ServerID, mayHide func(record.ServerID) bool) error {
 	var away []string
 	for i := range s.Servers {
-		if o := &s.Servers[i]; !o.Answers && o.Server != name {
-			away = append(away, o.Server)
+		if other, err := record.ParseServerID(s.Servers[i].Server); err == nil && other != id && !s.Servers[i].Answers && mayHide(other) {
+			away = append(away, other.String())
 		}
 	}
-	switch {
-	case len(away) == 0 || force:
+	switch len(away) {
+	case 0:
 		return nil
-	case len(away) == 1:
+	case 1:
 		return fmt.Errorf("server %s does not answer, and may have volumes together with server %s: start it first; if it is gone for good, add --force", away[0], id)
 	}
 	return fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --force",
 		strings.Join(away, ", "), id)
+}
+
+// untold returns the running servers whose tables would keep a retired server: they run 0.2.0, or their link
+// carries no requests.
+func (d *API) untold(s *client.ClusterStatus, id record.ServerID) (list []string) {
+	for i := range s.Servers {
+		o := &s.Servers[i]
+		if other, err := record.ParseServerID(o.Server); err == nil && other != id && (o.Linked && !o.Answers || d.server.Membership().Entry(other).Older) {
+			list = append(list, o.Server)
+		}
+	}
+	return list
 }

@@ -20,11 +20,12 @@ func TestDeadServersCanBeRemoved(t *testing.T) {
 		{"only it is away", []string{"d"}, "a", false, ""},
 		{"another one is away", []string{"c"}, "a", false, "server c does not answer, and may have volumes together with server d: start it first; if it is gone for good, add --force"},
 		{"two others are", []string{"b", "c", "d"}, "a", false, "servers b, c do not answer, and may have volumes together with server d: start them first; if they are gone for good, add --force"},
+		{"one that keeps the directory is away", []string{"e"}, "a", false, ""},
 		{"they are gone", []string{"b", "c", "d"}, "a", true, ""},
 		{"a volume needs it", nil, "d", true, "server d has a part in volume vol0: type `blockrepl member remove vol0 d` first"},
 	} {
 		var s client.ClusterStatus
-		for _, id := range []string{"a", "b", "c", "d"} {
+		for _, id := range []string{"a", "b", "c", "d", "e"} {
 			o := client.ServerStatus{Server: id, Answers: true}
 			for _, away := range tt.away {
 				o.Answers = o.Answers && away != id
@@ -33,7 +34,7 @@ func TestDeadServersCanBeRemoved(t *testing.T) {
 		}
 		s.ClusterVolumes = []client.ClusterVolume{{Name: "vol0", Roster: []client.MemberStatus{{Server: tt.member}}}}
 		got := ""
-		if err := needed(&s, d, tt.force); err != nil {
+		if _, err := needed(&s, d, tt.force, func(id record.ServerID) bool { return id.String() != "e" }); err != nil {
 			got = err.Error()
 		}
 		if got != tt.want {

@@ -47,10 +47,11 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	}
 	soon, cancel := context.WithTimeout(ctx, surveyWait)
 	defer cancel()
-	others := d.server.Others()
+	others, before := d.server.Others(), d.server.Directory().Table()
 	own, reports, away := d.ask(soon, others)
 	list := append([]overview.Report{}, reports...)
 	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
+	d.addAbsences(&out, before)
 	for i := range out.Servers {
 		s := &out.Servers[i]
 		if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
@@ -122,7 +123,8 @@ func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (ov
 
 // absent explains why a server did not report.
 func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
-	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Door: d.server.Healer().Profile(id).Door}
+	last := d.server.Membership().Entry(id)
+	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door}
 	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
 		if trouble, _ := d.server.Link(id); trouble != "" {

@@ -28,9 +28,11 @@ import (
 // volumeCommands registers the handlers.
 func (d *API) volumeCommands() {
 	d.mux.HandleFunc("GET /v1/volumes", func(w http.ResponseWriter, r *http.Request) {
+		before := d.server.Directory().Table()
 		list := d.volumeList(r.Context())
 		if !r.URL.Query().Has("here") {
 			d.addOthers(r.Context(), &list)
+			d.addUnreachable(&list, before)
 		}
 		answer(w, list)
 	})

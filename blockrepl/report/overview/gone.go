@@ -15,6 +15,9 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		has := func(id string) bool {
 			return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id })
 		}
+		if v.State == client.StateUnreachable && has(server) {
+			return fmt.Sprintf("volume %s is unreachable without it", v.Name)
+		}
 		if slices.Equal(v.InSync, []string{server}) { // healing has nothing to copy from
 			return fmt.Sprintf("it has the only current copy of %s", v.Name)
 		}

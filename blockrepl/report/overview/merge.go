@@ -49,9 +49,7 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 		slices.SortFunc(all, func(a, b view) int { return compareAuthority(asked, b, a) })
 		list = append(list, merge(all))
 	}
-	slices.SortFunc(list, func(a, b client.ClusterVolume) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.UUID, b.UUID))
-	})
+	slices.SortFunc(list, byName)
 	return list
 }
 

@@ -6,6 +6,7 @@
 //	merge.go    Volumes: one entry a volume
 //	servers.go  Servers: which are there, and which links are missing between them
 //	gone.go     IfGone: what to do about a server that never returns
+//	unreachable.go what the directory knows and no server reports
 package overview
 
 import (

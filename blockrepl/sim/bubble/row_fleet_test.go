@@ -344,23 +344,10 @@ func TestHealingOfAFullServerKeepsTheLastContentOfABookmark(t *testing.T) {
 // Bug: the new member rejected a volume whose roster still named a retired server.
 func TestVolumeHealsAfterItsLostServerWasRetired(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
-		usual, c := f.change, f.host("c")
-		f.change = func(m *machine, o *server.Options) { // only a server without a table can be retired
-			usual(m, o)
-			o.Servers = slices.DeleteFunc(o.Servers, func(s server.ServerAddr) bool { return s.ID == c.id && m != c })
-		}
-		for _, m := range f.machines {
-			m.crash(100)
-			f.restart(m)
-		}
-		a := f.host("a").process().srv
-		if err := a.Join(f.ctx, c.id, "c:1"); err != nil {
-			f.fatalf("join: %v", err)
-		}
-		time.Sleep(5 * peerTimeout)
+		a, c := f.host("a").process().srv, f.host("c")
 		f.create("v", on("a b c"))
 		c.crash(100)
-		if err := a.Retire(f.ctx, c.id); err != nil {
+		if err := a.Retire(f.ctx, c.id, false); err != nil {
 			f.fatalf("retire: %v", err)
 		}
 		f.settle(c)

@@ -51,7 +51,7 @@ var healing = area{"blockrepl", []mutation{
 		{"return err != nil || free < d.Need", "return err != nil || free >= 0"},
 	}},
 	{"reject a roster that names a retired server", test("TestVolumeHealsAfterItsLostServerWasRetired"), edits{
-		{"known[j.ID] = true", "_ = j"},
+		{"known[o.ID] = true", "_ = o"},
 	}},
 
 	// The last copy of something.

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
-// fleetFile is DATA/fleet: whether this server is draining, and the last known state of its peers. It is
+// fleetFile is DATA/fleet: whether this server is draining, and how long its peers have been away. It is
 // encoded like the values of persist.go, and package heal defines its content.
 const fleetFile = "fleet"
 

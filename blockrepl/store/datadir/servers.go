@@ -7,13 +7,12 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: join and retire commands on any server. Does: stores the membership changes that are not in the
-// configuration, in one small file. Goes to: startup.
+// Comes from: a server of 0.2.0, which kept the joins and retirements in one small file. Does: reads it. Goes to:
+// the directory.
 
 // Joined is a server that joined or left the cluster by command.
 type Joined struct {
@@ -69,15 +68,4 @@ func LoadJoined(data string, files Files) ([]Joined, error) {
 		return nil, fmt.Errorf("%w: %s: its checksum does not match", ErrJoined, path)
 	}
 	return f.Servers, nil
-}
-
-// KeepJoined replaces the list, durably.
-func KeepJoined(data string, files Files, list []Joined) error {
-	f := joinedFile{Version: joinedVersion, Servers: list}
-	f.Sum = f.sum()
-	b, err := json.MarshalIndent(f, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode list of servers: %w", err)
-	}
-	return atomicfile.Write(files, JoinedFile(data), append(b, '\n'))
 }

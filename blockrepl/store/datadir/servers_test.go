@@ -14,11 +14,6 @@ import (
 // TestJoinedServerListFormatIsStable reads the file of the first version that had one.
 func TestJoinedServerListFormatIsStable(t *testing.T) {
 	want := []Joined{{ID: record.MustServerID("d"), Addr: "10.0.0.4:10810", Change: 1}, {ID: record.MustServerID("e"), Addr: "host-e:1", Change: 3, Left: true}}
-	if *rewrite {
-		if err := KeepJoined("testdata", OSFiles{}, want); err != nil {
-			t.Fatal(err)
-		}
-	}
 	if got, err := LoadJoined("testdata", OSFiles{}); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("read %+v, %v\nwant %+v", got, err, want)
 	}

@@ -63,6 +63,8 @@ type Config struct {
 type Server struct {
 	ID   string      `toml:"id"`
 	Addr client.Addr `toml:"addr"` // its peers address, as the others reach it
+	// Door says that no majority needs the server, even before its first start.
+	Door bool `toml:"door,omitempty"`
 }
 
 // Volume configures one volume. Most settings apply only at creation. Afterwards `blockrepl resize` changes

@@ -32,6 +32,11 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 		Fleet:       c.Fleet(),
 	}
 	o.Servers = ServerAddrs(c.Servers)
+	for _, s := range c.Servers {
+		if s.Door {
+			o.Doors = append(o.Doors, record.MustServerID(s.ID))
+		}
+	}
 	own := c.LocalVolumes()
 	for _, v := range c.Volumes {
 		policy, _ := roster.ParseOnDegraded(v.OnDegraded) // checked by Config.Check

@@ -148,7 +148,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	} else if of != q.Server {
 		return fmt.Errorf("the new server's certificate is that of server %s", of)
 	}
-	return r.server.CheckJoin(id, q.Addr)
+	return r.server.CheckJoin(id, q.Addr, q.Force)
 }
 
 // NoPeerTLSError explains that server id cannot invite others without peer TLS.
@@ -174,10 +174,10 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
 		id, err := record.ParseServerID(i.Server)
 		if err == nil {
-			err = r.server.CheckJoin(id, i.Addr)
+			err = r.server.CheckJoin(id, i.Addr, i.Force)
 		}
 		if err == nil {
-			err = r.server.Join(req.Context(), id, i.Addr)
+			err = r.server.Join(req.Context(), id, i.Addr, i.Force)
 		}
 		out.Server, out.Addr, out.Keys = i.Server, client.Addr(i.Addr), i.Keys
 		return err
@@ -187,12 +187,22 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		admin.Refuse(w, err.Error(), InviteAgain)
 		return
 	}
-	for _, s := range cfg.Servers {
-		if s.ID != out.Server {
-			out.Servers = append(out.Servers, client.ServerAddress{Server: s.ID, Addr: s.Addr})
+	out.Servers = r.serversFor(out.Server)
+	reply(w, out)
+}
+
+// serversFor returns the tables for a new server's file: each other server that has run, once. A file must not
+// name one address twice.
+func (r *reloader) serversFor(self string) (list []client.ServerAddress) {
+	members := r.server.Membership()
+	for _, s := range members.Addresses() {
+		a := client.ServerAddress{Server: s.ID.String(), Addr: client.Addr(s.Addr)}
+		listed := slices.ContainsFunc(list, func(o client.ServerAddress) bool { return o.Server == a.Server || o.Addr == a.Addr })
+		if a.Server != self && !listed && a.Addr.Reachable() && !members.Entry(s.ID).Awaited() {
+			list = append(list, a)
 		}
 	}
-	reply(w, out)
+	return list
 }
 
 func reply(w http.ResponseWriter, v any) {

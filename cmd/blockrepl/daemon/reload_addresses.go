@@ -28,11 +28,9 @@ func fixedAddresses(running, next *config.Config) (keys []string) {
 }
 
 // fixedPeers reports whether peer addresses must stay unchanged. That is so if next turns TLS on or off,
-// since an address meant for TLS must not open without it, or if next drops a server, which a volume may
-// still need.
+// since an address meant for TLS must not open without it.
 func fixedPeers(running, next *config.Config) bool {
-	return (running.PeerTLS.Cert == "") != (next.PeerTLS.Cert == "") ||
-		slices.ContainsFunc(running.Servers, func(s config.Server) bool { return next.Server(s.ID) == nil })
+	return (running.PeerTLS.Cert == "") != (next.PeerTLS.Cert == "")
 }
 
 func sameServers(a, b *config.Config) bool {

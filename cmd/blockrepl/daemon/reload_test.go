@@ -20,10 +20,10 @@ import (
 func TestReloadAppliesOnlySafeAddressChanges(t *testing.T) {
 	for _, tt := range []struct{ running, next, fixed, servers string }{
 		{"a=h:1 b=h:2", "a=h:1 b=h:2", "[]", "[]"},
-		{"a=h:1 b=h:2", "a=h:1 b=h:2 c=h:3", "[]", "[{c h:3}]"},
-		{"a=h:1 b=h:2", "a=h:4 b=h:5", "[]", "[{a h:4} {b h:5}]"},
-		{"a=h:1", "a=h:1 b=h:2", "[]", "[{b h:2}]"},
-		{"a=h:1 b=h:2", "a=h:4", "[peers server]", ""},
+		{"a=h:1 b=h:2", "a=h:1 b=h:2 c=h:3", "[]", "[{c h:3 false}]"},
+		{"a=h:1 b=h:2", "a=h:4 b=h:5", "[]", "[{a h:4 false} {b h:5 false}]"},
+		{"a=h:1", "a=h:1 b=h:2", "[]", "[{b h:2 false}]"},
+		{"a=h:1 b=h:2", "a=h:4", "[]", "[{a h:4 false}]"}, // b stays in the directory,
 		{"a=h:1", "a=h:1 tls", "[]", "[]"},
 		{"a=h:1", "a=n:1 tls", "[nbd peers server]", ""}, // a network is open with TLS only
 	} {

@@ -39,6 +39,20 @@ tests:
             exp_annotations:
               summary: "test: v2: a member has been missing for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 "
+  - name: an unreachable volume raises an alert, unless only a server that is cut off says so
+    interval: 15s
+    input_series:
+      - {series: 'blockrepl_volume_state{cluster="production",instance="a",volume="v1",state="unreachable"}', values: '1x20'}
+      - {series: 'blockrepl_volume_state{cluster="production",instance="a",volume="v2",state="unreachable"}', values: '1x20'}
+      - {series: 'blockrepl_volume_number{cluster="production",instance="b",volume="v2",what="last"}', values: '7x20'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: BlockreplUnreachable
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: production, kind: unreachable, volume: v1}
+            exp_annotations:
+              summary: "production: v1: no server that answers has a copy; run blockrepl status"
+              volumes: "v1 "
   - name: a volume without a master is told although another cluster's of that name has one
     interval: 15s
     input_series:

@@ -198,5 +198,5 @@ func (t *table) Headings() (list []heading) {
 // States returns the choices of the state filter.
 func (t *table) States() []client.VolumeState {
 	return []client.VolumeState{client.Unhealthy, client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing,
-		client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed}
+		client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed, client.StateUnreachable}
 }

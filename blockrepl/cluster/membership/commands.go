@@ -1,0 +1,58 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: join and retire. Does: changes a server's entry on a majority (rule N2). Goes to: the links.
+
+// ErrNoServer means that the cluster has no such server, or no longer.
+var ErrNoServer = errors.New("no such server")
+
+// Join gives an id to a new machine, which may replace a server. force goes past a missing majority.
+func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
+	return s.change(ctx, id, force, func(e core.Server) (core.Server, error) { return joined(e, id, addr), nil })
+}
+
+// Retire takes a server out of the cluster. The caller must check that no volume needs it.
+func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) error {
+	return s.change(ctx, id, force, func(e core.Server) (core.Server, error) {
+		if e.ID.IsZero() || e.State == core.Retired {
+			return e, fmt.Errorf("server %s: %w", id, ErrNoServer)
+		}
+		return retired(e), nil
+	})
+}
+
+// change edits the entry that a majority has, stores it there, and sends it to the other linked servers.
+func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, edit func(core.Server) (core.Server, error)) error {
+	if err := s.lock(ctx); err != nil {
+		return err
+	}
+	defer s.unlock()
+	d := s.opt.Directory
+	err := d.Refresh(ctx, []core.Key{core.ServerKey(id)})
+	if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !(few && force) {
+		return err
+	}
+	e, err := edit(s.Entry(id))
+	if err != nil {
+		return err
+	}
+	if err := d.Commit(ctx, force, e.Entry()); err != nil {
+		return err
+	}
+	var all []record.ServerID // a new server may dial any of them next
+	for _, o := range d.Table().Servers() {
+		all = append(all, o.ID)
+	}
+	d.StoreAt(ctx, all, e.Entry())
+	s.tellOlder(ctx)
+	_, err = s.followLocked()
+	return err
+}

@@ -1,0 +1,121 @@
+package membership
+
+import (
+	"reflect"
+	"slices"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// addresses returns where the cluster's servers are dialled. One that has moved appears with its table's address
+// too, since either may be outdated.
+func addresses(entries []core.Server, tables []peer.ServerAddr) (list []peer.ServerAddr) {
+	for _, e := range entries {
+		if e.State == core.Retired {
+			continue
+		}
+		table := addrIn(tables, e.ID)
+		if e.Addr != "" && e.Addr != table && (e.Term > 0 || table == "") {
+			list = append(list, peer.ServerAddr{ID: e.ID, Addr: e.Addr})
+		}
+		if table != "" {
+			list = append(list, peer.ServerAddr{ID: e.ID, Addr: table})
+		}
+	}
+	return list
+}
+
+// addrIn returns a server's first address in a list, or "".
+func addrIn(list []peer.ServerAddr, id record.ServerID) string {
+	if i := slices.IndexFunc(list, func(a peer.ServerAddr) bool { return a.ID == id }); i >= 0 {
+		return list[i].Addr
+	}
+	return ""
+}
+
+// announcement returns the profile with which a server corrects its entry, and whether one is due. moved says that
+// its address has just changed. A new server waits until it has merged, because its announcement gives it a vote.
+func announcement(e core.Server, own core.Profile, moved, merged bool) (core.Profile, bool) {
+	if e.State == core.Retired || e.Awaited() && !merged {
+		return own, false
+	}
+	own.Term, own.Version = e.Term, e.Version
+	if e.Version > 0 && reflect.DeepEqual(own, e.Profile) {
+		return own, false
+	}
+	if own.Version++; own.Addr != e.Addr && (moved || e.Term > 0) {
+		own.Term++
+	}
+	return own, true
+}
+
+// joined returns the entry that gives an id to a new machine. One that replaces a server keeps that server's vote
+// and place until it announces its own.
+func joined(e core.Server, id record.ServerID, addr string) core.Server {
+	if e.ID.IsZero() || e.State == core.Retired {
+		e.State, e.Profile = core.Invited, core.Profile{Term: e.Term}
+	} else if !e.Awaited() {
+		e.State = core.Active
+	}
+	e.ID, e.Change = id, e.Change+1
+	e.Term, e.Version, e.Addr, e.Incarnation, e.Draining = e.Term+1, 0, addr, record.Incarnation{}, false
+	return e
+}
+
+func retired(e core.Server) core.Server {
+	e.Change, e.Term, e.State = e.Change+1, e.Term+1, core.Retired
+	return e
+}
+
+// Lacks reports whether a member has come back with another data directory than the one that had the volume
+// (rule N5). The roster names the new one when that has caught up, except for an asynchronous copy.
+func Lacks(m core.Member, now record.Incarnation) bool {
+	const fixed = 8 // the other bytes change when a server loses records; see saved.Hard.Incarnation
+	return m.Role != roster.Async && !m.Incarnation.IsZero() && !now.IsZero() && [fixed]byte(m.Incarnation[:]) != [fixed]byte(now[:])
+}
+
+// Lost returns, for each server that came back empty, the names of the living volumes that it still lacks.
+func Lost(t *core.Table) map[record.ServerID][]string {
+	lost := map[record.ServerID][]string{}
+	for _, v := range t.Volumes(core.Living) {
+		for _, m := range v.Members {
+			if e, _ := t.Server(m.ID); Lacks(m, e.Incarnation) {
+				lost[m.ID] = append(lost[m.ID], v.Name)
+			}
+		}
+	}
+	return lost
+}
+
+// Table is the verdict on a [[volume]] table whose volume this server has never had (rule N8).
+type Table struct {
+	// Await lists the servers that may have the volume, or know of it. Until there are none, it is not created.
+	Await []record.ServerID
+	// Spent is set if the volume was removed, and this server has lost the data directory that recorded that.
+	Spent bool
+}
+
+// judgeTable decides on the table of a name. unheard lists the servers whose directories this one needs first.
+func judgeTable(t *core.Table, name string, self record.ServerID, own record.Incarnation, unheard []record.ServerID) Table {
+	if holders := t.Holders(name); len(holders) > 0 {
+		return Table{Await: holders[0].MemberIDs()}
+	}
+	spent := false
+	for e := range t.All() {
+		if v := e.Volume; v != nil && v.Name == name && v.State != core.New {
+			if i := slices.IndexFunc(v.Members, func(m core.Member) bool { return m.ID == self }); i < 0 {
+				continue
+			} else if !Lacks(v.Members[i], own) {
+				return Table{Await: unheard} // its own catalog knows whether the table is newer than the removal
+			}
+			spent = true
+		}
+	}
+	if spent {
+		return Table{Await: []record.ServerID{self}, Spent: true}
+	}
+	return Table{Await: unheard}
+}

@@ -1,0 +1,281 @@
+package membership
+
+import (
+	"context"
+	"log/slog"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Options configures Servers.
+type Options struct {
+	ID          record.ServerID
+	Incarnation record.Incarnation
+	Tables      []peer.ServerAddr // of the configuration, this server included
+	Doors       []record.ServerID // those whose tables call them doors
+	Directory   *directory.Directory
+	Host        Host
+	Data        string // the data directory
+	Files       datadir.Files
+	PeerTimeout time.Duration
+	Logger      *slog.Logger
+}
+
+// Host is the server that Servers runs on.
+type Host interface {
+	// Profile returns this server's place, tags, and whether it is a door or draining.
+	Profile() core.Profile
+	// Use gives the links the cluster's servers. With seek, peers may know only an earlier address of this one.
+	Use(list []peer.ServerAddr, seek bool) error
+	// ServersChanged is called after a server's entry has changed, and DirectoryChanged after any change.
+	ServersChanged()
+	DirectoryChanged()
+	// CameBackEmpty is called once if this server finds that its former data directory had these volumes.
+	CameBackEmpty(volumes []string)
+	// Older returns the sessions of the links to servers of 0.2.0, and SendOlder posts a list to OlderPath on one.
+	Older() map[record.ServerID]uint64
+	SendOlder(ctx context.Context, to record.ServerID, list []datadir.Joined) error
+}
+
+// Servers is one server's view of the cluster's servers. It is safe for concurrent use.
+type Servers struct {
+	opt    Options
+	tables atomic.Pointer[[]peer.ServerAddr]
+	wake   chan struct{}
+
+	// changing is held while the links are changed, and by a command until a majority has answered: the server
+	// that it retires may be part of that. It guards the fields below.
+	changing chan struct{}
+	seen     []core.Server // the entries that the links follow
+	used     []peer.ServerAddr
+	moved    bool         // this server's address has changed, and is not announced yet
+	said     core.Profile // the last announcement, without its version
+	saidAt   time.Time
+	fresh    bool // the data directory is new, and CameBackEmpty may be due
+}
+
+// New seeds the directory from the configuration and from the files of 0.2.0.
+func New(o Options) *Servers {
+	s := &Servers{opt: o, wake: make(chan struct{}, 1), changing: make(chan struct{}, 1), fresh: !o.Directory.Merged()}
+	s.tables.Store(&o.Tables)
+	s.loadOlder()
+	s.seed(o.Tables)
+	own := s.Entry(o.ID)
+	s.moved = own.Incarnation == o.Incarnation && own.Addr != addrIn(o.Tables, o.ID)
+	s.used = s.Addresses()
+	return s
+}
+
+// seed makes entries for the tables that have none.
+func (s *Servers) seed(tables []peer.ServerAddr) {
+	for _, a := range tables {
+		if s.Entry(a.ID).ID.IsZero() {
+			s.put(core.Server{ID: a.ID, Profile: core.Profile{Addr: a.Addr, Door: slices.Contains(s.opt.Doors, a.ID)}})
+		}
+	}
+}
+
+func (s *Servers) put(e core.Server) {
+	if err := s.opt.Directory.Put(e.Entry()); err != nil {
+		s.opt.Logger.Warn("cannot enter a server in the directory", "peer", e.ID.String(), "err", err)
+	}
+}
+
+// Entry returns a server's entry, or the zero value.
+func (s *Servers) Entry(id record.ServerID) core.Server {
+	e, _ := s.opt.Directory.Table().Server(id)
+	return e
+}
+
+// Addresses returns the cluster's servers, this one included unless it is retired. A server may appear twice, with
+// its newer address first.
+func (s *Servers) Addresses() []peer.ServerAddr {
+	return addresses(s.opt.Directory.Table().Servers(), *s.tables.Load())
+}
+
+// OwnAddr returns this server's configured address.
+func (s *Servers) OwnAddr() string { return addrIn(*s.tables.Load(), s.opt.ID) }
+
+// JudgeTable decides whether a [[volume]] table may create its volume.
+func (s *Servers) JudgeTable(name string) Table {
+	var unheard []record.ServerID
+	d := s.opt.Directory
+	if !d.Merged() { // asked first: the table is then at least as new
+		for _, e := range d.Table().Servers() {
+			if e.Votes() && e.ID != s.opt.ID {
+				unheard = append(unheard, e.ID)
+			}
+		}
+	}
+	return judgeTable(d.Table(), name, s.opt.ID, s.opt.Incarnation, unheard)
+}
+
+// Reconsider must be called when Host.Profile has changed, or a table's volume was added. It does not block.
+func (s *Servers) Reconsider() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run follows the directory until ctx ends.
+func (s *Servers) Run(ctx context.Context) {
+	for {
+		changed := s.opt.Directory.Changed()
+		var retry <-chan time.Time
+		if s.lock(ctx) != nil {
+			return
+		}
+		settled, err := s.followLocked()
+		s.unlock()
+		if err != nil && ctx.Err() == nil {
+			s.opt.Logger.Warn("cannot reach the cluster's servers; retrying", "err", err)
+		}
+		if err != nil || !settled {
+			retry = time.After(s.opt.PeerTimeout)
+		}
+		s.opt.Host.DirectoryChanged()
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-s.wake:
+		case <-retry:
+		}
+	}
+}
+
+func (s *Servers) lock(ctx context.Context) error {
+	select {
+	case s.changing <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *Servers) unlock() { <-s.changing }
+
+// followLocked announces this server, and brings the links up to date with the directory.
+func (s *Servers) followLocked() (settled bool, err error) {
+	settled = s.announceLocked()
+	s.noticeLossLocked()
+	entries, tables := s.opt.Directory.Table().Servers(), *s.tables.Load()
+	list, seek := addresses(entries, tables), s.Entry(s.opt.ID).Term > 0
+	same := reflect.DeepEqual(entries, s.seen)
+	if !slices.Equal(list, s.used) || !same && seek {
+		if err := s.opt.Host.Use(list, seek); err != nil {
+			return settled, err
+		}
+		s.used = list
+	}
+	if !same {
+		s.logChangesLocked(entries, tables)
+		s.seen = entries
+		s.opt.Host.ServersChanged()
+	}
+	return settled, nil
+}
+
+// announceLocked corrects this server's entry. It returns false if that must wait: two machines with one id would
+// otherwise correct each other without a pause.
+func (s *Servers) announceLocked() bool {
+	own := s.opt.Host.Profile()
+	own.Incarnation, own.Addr = s.opt.Incarnation, s.OwnAddr()
+	if len(own.Place) == 0 { // as a peer decodes them
+		own.Place = nil
+	}
+	if len(own.Tags) == 0 {
+		own.Tags = nil
+	}
+	e := s.Entry(s.opt.ID)
+	next, due := announcement(e, own, s.moved, s.opt.Directory.Merged())
+	if !due {
+		return true
+	}
+	if !e.Incarnation.IsZero() && e.Incarnation != own.Incarnation {
+		if reflect.DeepEqual(own, s.said) && time.Since(s.saidAt) < s.opt.PeerTimeout {
+			return false
+		}
+		s.said, s.saidAt = own, time.Now()
+	}
+	s.put(core.Server{ID: s.opt.ID, Profile: next})
+	s.moved = false
+	return true
+}
+
+func (s *Servers) noticeLossLocked() {
+	if !s.fresh {
+		return
+	}
+	s.fresh = !s.opt.Directory.Merged()
+	var held []string
+	for _, v := range s.opt.Directory.Table().Volumes(core.Living) {
+		if slices.ContainsFunc(v.Members, func(m core.Member) bool { return m.ID == s.opt.ID && Lacks(m, s.opt.Incarnation) }) {
+			held = append(held, v.Name)
+		}
+	}
+	if len(held) > 0 {
+		s.fresh = false
+		s.opt.Host.CameBackEmpty(held)
+	}
+}
+
+// logChangesLocked logs joins, moves and retirements, and at the start the tables that they have outdated.
+func (s *Servers) logChangesLocked(entries []core.Server, tables []peer.ServerAddr) {
+	for _, e := range entries {
+		i := slices.IndexFunc(s.seen, func(o core.Server) bool { return o.ID == e.ID })
+		log, table := s.opt.Logger.With("peer", e.ID.String()), addrIn(tables, e.ID)
+		switch {
+		case e.Term == 0 || i >= 0 && s.seen[i].Term == e.Term:
+		case e.State == core.Retired && e.ID == s.opt.ID:
+			log.Warn("this server is retired: stop it, or invite it again")
+		case e.State == core.Retired && table != "":
+			log.Info("server has left the cluster; its [[server]] table is ignored")
+		case e.ID != s.opt.ID && table != "" && table != e.Addr:
+			log.Warn("a server has moved, and its [[server]] table here has the old address: correct the table when you can; both are tried until then",
+				"table", table, "now", e.Addr)
+		case s.seen == nil:
+		case e.State == core.Retired:
+			log.Info("server left the cluster")
+		default:
+			log.Info("server joined the cluster, or moved", "addr", e.Addr)
+		}
+	}
+}
+
+// AddTables applies the new and changed [[server]] tables of a reloaded configuration. If this server's address has
+// changed, it returns when the linked peers know that. On error nothing changes.
+func (s *Servers) AddTables(ctx context.Context, list []peer.ServerAddr) error {
+	if err := s.lock(ctx); err != nil {
+		return err
+	}
+	defer s.unlock()
+	before := s.OwnAddr()
+	tables := append(slices.DeleteFunc(slices.Clone(*s.tables.Load()), func(t peer.ServerAddr) bool { return addrIn(list, t.ID) != "" }), list...)
+	if err := s.opt.Host.Use(s.used, false); err != nil { // it may have to open the listener
+		return err
+	}
+	s.tables.Store(&tables)
+	s.seed(list)
+	moved := s.OwnAddr() != before
+	s.moved = s.moved || moved
+	if _, err := s.followLocked(); err != nil || !moved {
+		return err
+	}
+	var all []record.ServerID
+	for _, e := range s.seen {
+		all = append(all, e.ID)
+	}
+	s.opt.Directory.StoreAt(ctx, all, s.Entry(s.opt.ID).Entry()) // at once, or after a crash they would dial the old address
+	s.tellOlder(ctx)
+	return nil
+}

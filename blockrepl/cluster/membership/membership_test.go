@@ -1,0 +1,128 @@
+package membership
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"reflect"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+var a, b, d, e = record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("d"), record.MustServerID("e")
+
+func TestTableAloneCountsUntilItsServerMoves(t *testing.T) {
+	entries := []core.Server{
+		{ID: a, Profile: core.Profile{Version: 3, Addr: "a:2"}},
+		{ID: b, Profile: core.Profile{Version: 3, Addr: "b:2"}},
+		{ID: d, Profile: core.Profile{Term: 1, Addr: "d:2"}},
+		retired(core.Server{ID: e, Profile: core.Profile{Addr: "e:1"}}),
+	}
+	tables := []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: d, Addr: "d:1"}, {ID: e, Addr: "e:1"}}
+	if got := fmt.Sprint(addresses(entries, tables)); got != "[{a a:1} {b b:2} {d d:2} {d d:1}]" {
+		t.Errorf("the servers are %s", got)
+	}
+}
+
+func TestNewServerVotesOnlyAfterItHasMerged(t *testing.T) {
+	own, entry := core.Profile{Addr: "d:1", Incarnation: record.Incarnation{1}}, joined(core.Server{}, d, "d:1")
+	if _, due := announcement(entry, own, false, false); due || entry.Votes() {
+		t.Errorf("before it has merged: an announcement is due: %v; it votes: %v", due, entry.Votes())
+	}
+	entry.Profile, _ = announcement(entry, own, false, true)
+	if _, due := announcement(entry, own, false, true); due || !entry.Votes() {
+		t.Errorf("after it has merged: another announcement is due: %v; it votes: %v", due, entry.Votes())
+	}
+	if !joined(entry, d, "d:2").Votes() {
+		t.Error("a replacement shrinks the majority")
+	}
+	if _, due := announcement(retired(entry), core.Profile{Addr: "d:3"}, true, true); due {
+		t.Error("a retired server announces itself")
+	}
+}
+
+func TestTableCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
+	was, now := record.Incarnation{1}, record.Incarnation{2}
+	for _, c := range []struct {
+		name    string
+		state   core.VolumeState
+		held    record.Incarnation
+		unheard []record.ServerID
+		want    Table
+	}{
+		{"another name", core.Living, was, nil, Table{}},
+		{"another name", core.Living, was, []record.ServerID{b}, Table{Await: []record.ServerID{b}}},
+		{"v", core.Living, was, nil, Table{Await: []record.ServerID{a}}},
+		{"v", core.Gone, was, nil, Table{Await: []record.ServerID{a}, Spent: true}},
+		{"v", core.Removed, now, nil, Table{}},
+	} {
+		v := core.Volume{ID: record.VolumeID{1}, Naming: core.Naming{Name: c.name, State: c.state},
+			Seats: core.Seats{Members: []core.Member{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
+		table, _ := new(core.Table).Merge(v.Entry())
+		if got := judgeTable(table, "v", a, now, c.unheard); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}
+
+// alone is the host of a directory without peers.
+type alone struct{ directory.Host }
+
+func (alone) Others() []record.ServerID { return nil }
+
+// upgraded returns the servers of a data directory of 0.2.0, which d has joined and e has left.
+func upgraded(t *testing.T) *Servers {
+	dir, log := t.TempDir(), slog.New(slog.DiscardHandler)
+	released, err := os.ReadFile(datadir.JoinedFile("../../store/datadir/testdata"))
+	if err == nil {
+		err = os.WriteFile(datadir.JoinedFile(dir), released, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	table, err := directory.Open(directory.Options{ID: a, Host: alone{}, Data: dir, Files: datadir.OSFiles{}, Logger: log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return New(Options{ID: a, Incarnation: record.Incarnation{1}, Directory: table, Data: dir, Files: datadir.OSFiles{}, Logger: log,
+		Tables: []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: e, Addr: "e:1"}}})
+}
+
+func TestFilesOfTheReleaseBecomeEntries(t *testing.T) {
+	s := upgraded(t)
+	s.Remembered(d, core.Profile{Tags: []string{"ssd"}})
+	if got := fmt.Sprint(s.Addresses(), s.Entry(d).Tags, s.rows()); got != "[{a a:1} {d 10.0.0.4:10810}] [ssd] [{d 10.0.0.4:10810 1 false} {e host-e:1 3 true}]" {
+		t.Errorf("got %s", got)
+	}
+	s.put(retired(s.Entry(d)))
+	if s.loadOlder(); len(s.Addresses()) != 1 {
+		t.Errorf("the file has brought a retired server back: %v", s.Addresses())
+	}
+}
+
+func TestListOfAnOlderServerMergesByItsRules(t *testing.T) {
+	s := upgraded(t)
+	for _, c := range []struct {
+		row  datadir.Joined
+		wins bool
+	}{
+		{datadir.Joined{ID: e, Addr: "z:1", Change: 3}, false},
+		{datadir.Joined{ID: e, Addr: "e:2", Change: 4}, true},
+		{datadir.Joined{ID: e, Addr: "e:1", Change: 4}, false},
+		{datadir.Joined{ID: e, Addr: "e:3", Change: 4}, true},
+		{datadir.Joined{ID: e, Addr: "e:1", Change: 4, Left: true}, true},
+	} {
+		if err := s.MergeOlder([]datadir.Joined{c.row}); err != nil {
+			t.Fatal(err)
+		}
+		if got := rowOf(s.Entry(e)); (got == c.row) != c.wins {
+			t.Errorf("after %+v the row is %+v", c.row, got)
+		}
+	}
+}

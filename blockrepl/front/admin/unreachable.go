@@ -1,0 +1,78 @@
+package admin
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the directory. Does: adds what no server can report: volumes whose servers are all away, and servers
+// that came back empty (rule N5). Goes to: the cluster's status, the list of volumes, and the metrics.
+
+// living returns the volumes that have been living since the directory was before. One that was created or removed
+// meanwhile may rightly be missing from the servers' answers.
+func (d *API) living(before *directory.Table) (list []overview.Known) {
+	now := d.server.Directory().Table()
+	for _, v := range now.Volumes(directory.Living) {
+		if was, _ := before.Volume(v.ID); was.State != directory.Living {
+			continue
+		}
+		k := overview.Known{Name: v.Name, UUID: v.ID.String(), SizeBytes: v.Size, Members: []client.MemberStatus{}}
+		for _, m := range v.Members {
+			k.Members = append(k.Members, client.MemberStatus{Server: m.ID.String(), Role: roleNames[m.Role]})
+		}
+		list = append(list, k)
+	}
+	return list
+}
+
+// addAbsences completes a survey that began when the directory was before.
+func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table) {
+	overview.AddUnreachable(s, d.living(before))
+	lost := membership.Lost(d.server.Directory().Table())
+	for i := range s.Servers {
+		if id, err := record.ParseServerID(s.Servers[i].Server); err == nil {
+			overview.CameBackEmpty(&s.Servers[i], lost[id])
+		}
+	}
+}
+
+// addUnreachable is the same for a list of volumes.
+func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table) {
+	listed := map[string]bool{}
+	for _, v := range list.Volumes {
+		listed[v.UUID] = true
+	}
+	for _, k := range d.living(before) {
+		if listed[k.UUID] {
+			continue
+		}
+		switch i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == k.Name && overview.NoUUID(v.UUID) }); {
+		case i < 0:
+			list.Volumes = append(list.Volumes, k.Line())
+		case list.Volumes[i].State != client.StateFailed: // it only awaits its creation
+			list.Volumes[i] = k.Line()
+		}
+	}
+	sortVolumes(list)
+}
+
+// outOfReach returns the names of the volumes that neither this server nor a linked one has. It asks nobody.
+func (d *API) outOfReach() map[string]bool {
+	t, linked := d.server.Directory().Table(), append(d.server.Linked(), d.server.ID())
+	has := func(m directory.Member) bool {
+		e, _ := t.Server(m.ID)
+		return slices.Contains(linked, m.ID) && !membership.Lacks(m, e.Incarnation)
+	}
+	names := map[string]bool{}
+	for _, v := range t.Volumes(directory.Living) {
+		if d.server.VolumeByID(v.ID) == nil && !slices.ContainsFunc(v.Members, has) {
+			names[v.Name] = true
+		}
+	}
+	return names
+}

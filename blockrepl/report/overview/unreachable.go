@@ -1,0 +1,111 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Known is a living volume, as the directory has it.
+type Known struct {
+	Name, UUID string
+	SizeBytes  int64
+	Members    []client.MemberStatus
+}
+
+// Line returns k as an unreachable volume in a list.
+func (k *Known) Line() client.VolumeLine {
+	l := client.VolumeLine{Name: k.Name, UUID: k.UUID, SizeBytes: k.SizeBytes, State: client.StateUnreachable, InSync: []string{}, Members: []string{}}
+	for _, m := range k.Members {
+		l.Members = append(l.Members, m.Server)
+	}
+	return l
+}
+
+// NoUUID reports whether a server gave no uuid for a volume: its copy has failed, or awaits its creation.
+func NoUUID(uuid string) bool { return uuid == "" || uuid == record.VolumeID{}.String() }
+
+// AddUnreachable adds the known volumes that no server has reported (rule N5). Such a volume takes the place of
+// a namesake that only awaits its creation.
+func AddUnreachable(s *client.ClusterStatus, known []Known) {
+	reported := map[string]bool{}
+	for i := range s.ClusterVolumes {
+		reported[s.ClusterVolumes[i].UUID] = true
+	}
+	for i := range known {
+		k := &known[i]
+		if reported[k.UUID] || slices.ContainsFunc(k.Members, func(m client.MemberStatus) bool { return notAsked(s.Servers, m.Server) }) {
+			continue
+		}
+		switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == k.Name && NoUUID(v.UUID) }); {
+		case at < 0:
+			s.ClusterVolumes = append(s.ClusterVolumes, unreachable(k, s.Servers))
+		case s.ClusterVolumes[at].State == client.StateFailed: // its server says what is wrong
+			s.ClusterVolumes[at].UUID = k.UUID
+		default:
+			s.ClusterVolumes[at] = unreachable(k, s.Servers)
+		}
+	}
+	slices.SortFunc(s.ClusterVolumes, byName)
+}
+
+func byName(a, b client.ClusterVolume) int {
+	return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.UUID, b.UUID))
+}
+
+// notAsked reports whether a server runs, but takes no requests over its link.
+func notAsked(servers []client.ServerStatus, id string) bool {
+	return slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == id && s.Linked && !s.Answers })
+}
+
+func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
+	var away, empty, retired []string
+	for _, m := range k.Members {
+		switch i := slices.IndexFunc(servers, func(s client.ServerStatus) bool { return s.Server == m.Server }); {
+		case i < 0:
+			retired = append(retired, m.Server)
+		case servers[i].Answers:
+			empty = append(empty, m.Server)
+		default:
+			away = append(away, m.Server)
+		}
+	}
+	var why, next []string
+	if len(away) > 0 {
+		why, next = append(why, "no answer from "+join(away)), append(next, "start "+join(away))
+	}
+	if len(empty) > 0 {
+		why = append(why, "it is missing from the data directory of "+join(empty))
+		next = append(next, "restart "+join(empty)+" with the data disk mounted")
+	}
+	if len(retired) > 0 {
+		why = append(why, "the cluster has retired "+join(retired))
+	}
+	next = append(next, fmt.Sprintf("if its data is lost for good: blockrepl volume remove %s --force", k.Name))
+	return client.ClusterVolume{Name: k.Name, UUID: k.UUID, SizeBytes: k.SizeBytes, State: client.StateUnreachable,
+		Reason: "no server that answers has it: " + strings.Join(why, "; "), Next: strings.Join(next, "; "),
+		Epoch: record.Epoch{}.String(), InSync: []string{}, Roster: k.Members, Served: []client.ServedStatus{}}
+}
+
+func join(ids []string) string { return strings.Join(ids, ", ") }
+
+// namesListed bounds the volumes that a server's reason names.
+const namesListed = 8
+
+// CameBackEmpty records that a server has returned with another data directory, and still lacks these volumes.
+func CameBackEmpty(s *client.ServerStatus, lost []string) {
+	if len(lost) == 0 {
+		return
+	}
+	s.Lost = slices.SortedFunc(slices.Values(lost), client.ByNumber)
+	why := "it came back empty, without the data directory that held " + join(s.Lost[:min(len(lost), namesListed)])
+	if more := len(lost) - namesListed; more > 0 {
+		why += fmt.Sprintf(" and %d more", more)
+	}
+	s.Reason = strings.TrimSuffix(why+"; "+s.Reason, "; ")
+	s.Next = cmp.Or(s.Next, fmt.Sprintf("if its data disk is not mounted, stop %s, mount the disk and start it again; otherwise other copies refill it", s.Server))
+}

@@ -1,0 +1,165 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package membership, and the commands that change the cluster's servers. Does: adapts the server to
+// that package. Goes to: the links, the healer, and the volumes that [[volume]] tables are about to create.
+
+// Membership returns this server's view of the cluster's servers. The server must have been started.
+func (s *Server) Membership() *membership.Servers { return s.membership }
+
+func (s *Server) newMembership() *membership.Servers {
+	o := &s.opt
+	return membership.New(membership.Options{
+		ID: o.ID, Incarnation: s.data.Identity.Incarnation, Tables: o.Servers, Doors: o.Doors, Directory: s.directory, Host: membershipHost{s},
+		Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Logger: o.Logger,
+	})
+}
+
+// AddServers adds servers to the running cluster, so that they can become members of volumes. A known
+// server's address is updated; if it is this server's, the peers are notified. On error nothing changes.
+func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
+	return s.membership.AddTables(ctx, list)
+}
+
+// Listen moves the peer listener to addr. It opens the new one first, and existing links stay up. On error
+// nothing changes.
+func (s *Server) Listen(ctx context.Context, addr string) error { return s.links.Listen(ctx, addr) }
+
+// CheckJoin returns an error if the server cannot join the cluster. force goes past a missing majority.
+func (s *Server) CheckJoin(id record.ServerID, addr string, force bool) error {
+	own, servers := s.membership.OwnAddr(), s.membership.Addresses()
+	known := len(s.links.Others()) + 1
+	taken := slices.IndexFunc(servers, func(a ServerAddr) bool { return a.Addr == addr && a.ID != id })
+	switch {
+	case !s.links.Listens():
+		return fmt.Errorf("server %s does not listen for others: restart it, and see its log", s.opt.ID)
+	case client.Addr(own).Local() && !client.Addr(addr).Local():
+		return fmt.Errorf("others cannot reach server %s at %s: give it an address of their network, in a [[server]] table of its own configuration, and reload it", s.opt.ID, own)
+	case id == s.opt.ID || s.links.To(id) != nil:
+		return fmt.Errorf("there is a server %s, and it runs: choose another id, or stop it if the new one is to take its place", id)
+	case taken >= 0:
+		return fmt.Errorf("server %s has the address %s: give server %s one of its own", servers[taken].ID, addr, id)
+	case !s.links.Knows(id) && known >= MaxServers:
+		return fmt.Errorf("the cluster has %d servers, and no more than %d are allowed", known, MaxServers)
+	case force:
+		return nil
+	}
+	return s.directory.CheckMajority()
+}
+
+// Join adds a server to the cluster. A replacement reuses the old server's id, and its address may differ from
+// the configured one.
+func (s *Server) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
+	if err := s.membership.Join(ctx, id, addr, force); err != nil {
+		return fmt.Errorf("take server %s into the cluster: %w", id, err)
+	}
+	return nil
+}
+
+// Retire takes a server out of the cluster. The caller must check that no volume needs it.
+func (s *Server) Retire(ctx context.Context, id record.ServerID, force bool) error {
+	err := s.membership.Retire(ctx, id, force)
+	if errors.Is(err, membership.ErrNoServer) {
+		return fmt.Errorf("%w: no server %s in the cluster", ErrNotFound, id)
+	}
+	return err
+}
+
+// membershipHost implements membership.Host.
+type membershipHost struct{ s *Server }
+
+func (h membershipHost) ServersChanged() { h.s.healer.ProfilesChanged() }
+
+func (h membershipHost) Profile() directory.Profile { return entered(h.s.healer.Profile(h.s.opt.ID)) }
+
+func entered(p heal.Profile) directory.Profile {
+	return directory.Profile{Place: p.Place, Tags: p.Tags, Door: p.Door, Draining: p.Draining}
+}
+
+func (h membershipHost) Use(list []ServerAddr, seek bool) error {
+	err := h.s.links.Use(h.s.running, list)
+	if err == nil && seek {
+		h.s.links.Seek()
+	}
+	h.s.directory.LinkUp() // a majority may be smaller
+	return err
+}
+
+// DirectoryChanged holds back or releases the volumes that tables have yet to create (rule N8).
+func (h membershipHost) DirectoryChanged() {
+	for _, v := range h.s.all() {
+		if !v.opt.UUID.IsZero() || v.published.uuid.Load() != nil {
+			continue
+		}
+		t := h.s.membership.JudgeTable(v.Name())
+		if v.in.post(replica.Await{Servers: t.Await}); t.Spent {
+			h.s.opt.Logger.Warn("the volume was removed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
+			lifecycleServer(h).GiveWay(v.Name())
+		}
+	}
+}
+
+func (h membershipHost) CameBackEmpty(volumes []string) {
+	const listed = 8
+	held := strings.Join(volumes[:min(len(volumes), listed)], ", ")
+	if len(volumes) > listed {
+		held += fmt.Sprintf(" and %d more", len(volumes)-listed)
+	}
+	h.s.opt.Logger.Warn("this server came back with an empty data directory; check that its disk is mounted", "data", h.s.opt.DataDir, "held", held)
+	h.s.emit(client.StateChange{Kind: client.EventCameBackEmpty, Warn: true, Text: "the server came back empty, without the data directory that held " + held,
+		Args: map[string]string{"held": held}})
+}
+
+func (h membershipHost) Older() map[record.ServerID]uint64 {
+	older := map[record.ServerID]uint64{}
+	for _, l := range h.s.links.Up() {
+		if l.Version() < wire.DirectorySince {
+			older[l.Peer()] = l.Session()
+		}
+	}
+	return older
+}
+
+func (h membershipHost) SendOlder(ctx context.Context, to record.ServerID, list []datadir.Joined) error {
+	_, err := relay.Post[struct{}](ctx, h.s.Relay, to, membership.OlderPath, list)
+	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
+		return nil // it gets the list after its upgrade
+	}
+	return err
+}
+
+// The healer reads the servers' profiles from the directory.
+
+func (h healHost) Profile(id record.ServerID) heal.Profile {
+	e := h.s.membership.Entry(id)
+	return heal.Profile{Place: e.Place, Tags: e.Tags, Door: e.Door, Draining: e.Draining}
+}
+
+func (h healHost) ProfileChanged() { h.s.membership.Reconsider() }
+
+func (h healHost) Remembered(id record.ServerID, p heal.Profile) {
+	h.s.membership.Remembered(id, entered(p))
+}
+
+func (h healHost) Announced(id record.ServerID, p heal.Profile) {
+	if l := h.s.links.To(id); l != nil && l.Version() < wire.DirectorySince {
+		h.s.membership.Announced(id, entered(p))
+	}
+}

@@ -1,0 +1,137 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// others gives the servers that server i has links with, or looks for.
+func (c *cluster) others(i int) string {
+	ids := c.servers[i].Others()
+	slices.SortFunc(ids, func(a, b record.ServerID) int { return a.Compare(b) })
+	return fmt.Sprint(ids)
+}
+
+// A server that was away or restarted learns of all joins and departures.
+func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		ctx, d, e := t.Context(), mustID("d"), mustID("e")
+		want := func(list ...string) {
+			t.Helper()
+			time.Sleep(5 * time.Second)
+			for i, want := range list {
+				if got := c.others(i); got != want {
+					t.Errorf("server %d knows %s, want %s", i, got, want)
+				}
+			}
+		}
+		c.start(0, 1)
+		time.Sleep(time.Second)
+		for _, id := range []record.ServerID{d, e} {
+			if err := c.servers[0].Join(ctx, id, id.String()+":1", false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := c.others(1); got != "[a c d e]" {
+			t.Errorf("at the end of the command b knows %s", got)
+		}
+		c.start(2)
+		want("[b c d e]", "[a c d e]", "[a b d e]")
+		c.kill(0)
+		if err := c.servers[1].Retire(ctx, e, false); err != nil {
+			t.Error(err)
+		}
+		c.start(0)
+		want("[b c d]", "[a c d]", "[a b d]")
+		for i := range 3 {
+			c.kill(i)
+		}
+		c.start(0, 1, 2)
+		want("[b c d]", "[a c d]", "[a b d]")
+		if err := c.servers[2].Join(ctx, e, "e:2", false); err != nil {
+			t.Error(err)
+		}
+		want("[b c d e]", "[a c d e]", "[a b d e]")
+	})
+}
+
+// The one that was invited could not start with the address of another, and stayed in the cluster's status.
+func TestInvitationRefusesAnAddressInUse(t *testing.T) {
+	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1)
+		s, d, e := c.servers[0], mustID("d"), mustID("e")
+		if err := s.Join(t.Context(), d, "d:1", false); err != nil {
+			t.Fatal(err)
+		}
+		for addr, of := range map[string]string{"a": "a", "b": "b", "d:1": "d"} {
+			if err := s.CheckJoin(e, addr, false); err == nil || !strings.Contains(err.Error(), "server "+of+" has the address "+addr) {
+				t.Errorf("e may have the address %s of server %s: %v", addr, of, err)
+			}
+		}
+		if err := s.CheckJoin(d, "d:1", false); err != nil {
+			t.Errorf("d cannot join again: %v", err)
+		}
+		if err := s.Retire(t.Context(), d, false); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.CheckJoin(e, "d:1", false); err != nil {
+			t.Errorf("e cannot have the address of a server that has left: %v", err)
+		}
+	})
+}
+
+func TestNoTableBringsARetiredServerBack(t *testing.T) {
+	inBubble(t, 4, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1, 2, 3)
+		time.Sleep(5 * time.Second)
+		c.kill(1) // it learns later
+		if err := c.servers[0].Retire(t.Context(), mustID("d"), false); err != nil {
+			t.Fatal(err)
+		}
+		for _, i := range []int{0, 2, 3} {
+			c.kill(i)
+		}
+		c.start(0, 1, 2, 3)
+		time.Sleep(5 * time.Second)
+		if err := c.servers[0].AddServers(t.Context(), c.addrs); err != nil {
+			t.Fatal(err)
+		}
+		for i, want := range []string{"[b c]", "[a c]", "[a b]"} {
+			if got := c.others(i); got != want {
+				t.Errorf("server %d knows %s, want %s", i, got, want)
+			}
+		}
+	})
+}
+
+func TestJoinAndRetireNeedAMajority(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1, 2)
+		time.Sleep(5 * time.Second)
+		c.kill(1)
+		c.kill(2)
+		time.Sleep(5 * time.Second)
+		s, ctx, d := c.servers[0], t.Context(), mustID("d")
+		for i, err := range []error{s.CheckJoin(d, "d:1", false), s.Join(ctx, d, "d:1", false), s.Retire(ctx, mustID("c"), false)} {
+			if _, ok := errors.AsType[*directory.NoMajorityError](err); !ok {
+				t.Errorf("command %d: got %v, want a missing majority", i, err)
+			}
+		}
+		if got := c.others(0); got != "[b c]" {
+			t.Errorf("after the refusals a knows %s", got)
+		}
+		if err := errors.Join(s.Join(ctx, d, "d:1", true), s.Retire(ctx, mustID("c"), true), s.Retire(ctx, mustID("b"), true)); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Directory().CheckMajority(); err != nil {
+			t.Errorf("a majority needs a server that never ran: %v", err)
+		}
+	})
+}
