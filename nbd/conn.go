@@ -2,6 +2,7 @@ package nbd
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"io"
 	"log/slog"
@@ -14,13 +15,14 @@ import (
 
 // Client identifies the other end of a connection. Its fields do not change once Exports sees it.
 type Client struct {
-	ID         uint64    // of the connection, unique in this server
-	Addr       string    // the peer's host without port, or "unix:uid=N"
-	RemoteAddr net.Addr  //
-	TLS        bool      // the connection is encrypted
-	TLSName    string    // common name, else first DNS name, of the verified client certificate; else ""
-	Listener   string    // network and address of the listener that accepted it; "" for ServeConn
-	Since      time.Time // when it connected
+	ID         uint64            // of the connection, unique in this server
+	Addr       string            // the peer's host without port, or "unix:uid=N"
+	RemoteAddr net.Addr          //
+	TLS        bool              // the connection is encrypted
+	TLSName    string            // common name, else first DNS name, of the verified client certificate; else ""
+	TLSCert    *x509.Certificate // that certificate; else nil
+	Listener   string            // network and address of the listener that accepted it; "" for ServeConn
+	Since      time.Time         // when it connected
 
 	conn *conn
 }

@@ -126,8 +126,8 @@ func (c *conn) optStartTLS(data []byte) error {
 	c.structured, c.metaSet, c.metaExport = false, nil, ""
 	c.in.conn = t
 	c.client.TLS = true
-	if setup.verifies {
-		c.client.TLSName = certName(t.ConnectionState().PeerCertificates)
+	if certs := t.ConnectionState().PeerCertificates; setup.verifies && len(certs) > 0 {
+		c.client.TLSName, c.client.TLSCert = certName(certs), certs[0]
 	}
 	if c.client.TLSName != "" {
 		c.log = c.log.With("name", c.client.TLSName)
@@ -138,8 +138,6 @@ func (c *conn) optStartTLS(data []byte) error {
 // certName is the identity in a verified client certificate: its common name, else its first DNS name.
 func certName(certs []*x509.Certificate) string {
 	switch {
-	case len(certs) == 0:
-		return ""
 	case certs[0].Subject.CommonName != "":
 		return certs[0].Subject.CommonName
 	case len(certs[0].DNSNames) > 0:

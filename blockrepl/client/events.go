@@ -90,6 +90,7 @@ const (
 	EventCertificateEnding  EventKind = "certificate-ending"  // a certificate of the server ends within 30 days; repeated daily (reason, next)
 	EventCertificateEnded   EventKind = "certificate-ended"   // it has ended; repeated daily (reason, next)
 	EventCertificateRenewed EventKind = "certificate-renewed" // the server uses a new certificate (ends)
+	EventCertificateRevoked EventKind = "certificate-revoked" // a command at the server revoked certificates (role, name)
 )
 
 // EventKinds are all kinds.
@@ -100,7 +101,7 @@ var EventKinds = []EventKind{
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventArchiveGap,
 	EventSettings,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
-	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed,
+	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
 }
 
 // Events returns the server's recent notes, oldest first. They include details, but do not survive a restart;

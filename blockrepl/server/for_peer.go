@@ -24,7 +24,8 @@ func (s *Server) newLinks() *peer.Links {
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
 		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
-		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin, Up: s.directory.LinkUp,
+		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
+		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp() },
 		Volumes: func() (list []peer.Volume) {
 			for _, v := range s.all() {
 				list = append(list, peerAdapter{v})

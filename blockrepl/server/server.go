@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -54,6 +55,7 @@ type Server struct {
 	full       fullDisks
 	lifecycle  *lifecycle.Volumes
 	directory  *directory.Directory
+	trust      *trust.Guard
 	healer     *heal.Healer
 	lvm        *lvm.Store
 	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
@@ -125,6 +127,7 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
+	s.trust = s.newTrust()
 	s.links = s.newLinks()
 	s.healer = s.newHealer()
 	run, cancel := context.WithCancel(context.Background())
@@ -140,6 +143,7 @@ func (s *Server) start(ctx context.Context) error {
 		return err
 	}
 	s.directory.Start()
+	s.Go(s.trust.Run)
 	s.lifecycle.Start()
 	s.background.Go(func() { s.healer.Run(s.running) })
 	s.Go(s.membership.Run)

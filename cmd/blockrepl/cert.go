@@ -21,7 +21,7 @@ func certCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "cert",
 		Usage:     "make a CA and certificates for servers, clients and admins",
-		UsageText: "blockrepl cert --dir DIR --cluster NAME --server ID=HOST,… --client NAME …\n   blockrepl cert --dir DIR --config FILE --client NAME …\n   blockrepl cert renew [options]",
+		UsageText: "blockrepl cert --dir DIR --cluster NAME --server ID=HOST,… --client NAME …\n   blockrepl cert --dir DIR --config FILE --client NAME …\n   blockrepl cert renew|revoke|revoked [options]",
 		Description: `Makes a certificate authority below DIR, and a directory for each server and each client,
 with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
 
@@ -67,14 +67,14 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 		},
-		Subcommands: []*cli.Command{certRenewCommand()},
+		Subcommands: []*cli.Command{certRenewCommand(), certRevokeCommand(), certRevokedCommand()},
 		Action:      runCert,
 	}
 }
 
 func runCert(c *cli.Context) error {
 	if word := c.Args().First(); word != "" {
-		return term.Usagef("cert: no command %q%s", word, term.DidYouMean(word, []string{"renew"}))
+		return term.Usagef("cert: no command %q%s", word, term.DidYouMean(word, []string{"renew", "revoke", "revoked"}))
 	}
 	cluster, requests, err := certRequests(c)
 	if err != nil {

@@ -96,10 +96,18 @@ type renewal struct {
 	report  renewReport
 }
 
-// checkCertOptions refuses options before the word renew or revoke, which would be those of `cert` and be ignored.
-func checkCertOptions(c *cli.Context) error {
+// checkCertOrder refuses options before a subcommand, which would be those of `cert` and be ignored.
+func checkCertOrder(c *cli.Context) error {
 	if c.Lineage()[1].NumFlags() > 0 {
 		return term.Usagef("cert %s: type the options after the word %[1]s", c.Command.Name)
+	}
+	return nil
+}
+
+// checkCertOptions also refuses --server, which a reader would take for the server whose certificate is meant.
+func checkCertOptions(c *cli.Context) error {
+	if err := checkCertOrder(c); err != nil {
+		return err
 	}
 	if c.String("server") != "" {
 		return term.Usagef("cert %s: --server cannot be used here; name the server to ask with --host", c.Command.Name)
@@ -149,7 +157,7 @@ func newRenewal(c *cli.Context) (n *renewal, err error) {
 		return nil, term.Usagef("cert renew: %w", err)
 	}
 	if path := c.String("old-ca"); path != "" {
-		if n.signers, err = cert.LoadCAs(path); err != nil {
+		if n.signers, err = cert.LoadCertificates(path); err != nil {
 			return nil, term.Usagef("cert renew: --old-ca: %w", err)
 		}
 	}

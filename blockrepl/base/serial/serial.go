@@ -33,7 +33,7 @@ func New(now time.Time) *big.Int {
 func Issued(c *x509.Certificate) time.Time {
 	b := c.SerialNumber.Bytes()
 	if len(b) != size || !bytes.HasPrefix(b, []byte(prefix)) {
-		return c.NotBefore
+		return c.NotBefore.Add(olderBackdate(c))
 	}
 	return time.Unix(0, int64(binary.BigEndian.Uint64(b[len(prefix):]))).UTC()
 }

@@ -263,7 +263,7 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 	}
 	s, _ := d.Table().Server(record.MustServerID("b"))
 	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != core.Retired || !s.Draining ||
-		s.Place["zone"] != "z" || !d.Table().IsRevoked("1f") {
+		s.Place["zone"] != "z" || d.Table().Revokes(core.Certificate{Serial: "1f", Name: "c"}) == nil {
 		t.Errorf("read %+v and %+v", v, s)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "directory"), appendLine(nil, line{Format: format + 1}), 0o600); err != nil {

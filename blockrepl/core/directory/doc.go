@@ -16,9 +16,10 @@
 //
 // # Files
 //
-//	entry.go     the three kinds of entries, and how two of them merge
+//	entry.go     the kinds of entries, and how two of them merge
 //	volume.go    a volume's entry
-//	server.go    a server's entry, and a revoked certificate's
+//	server.go    a server's entry
+//	certificate.go  revocations, and the certificate that each server uses
 //	table.go     an immutable table, with its digests
 //	grants.go    claims to names
 //	majority.go  counting a majority

@@ -11,9 +11,10 @@ import (
 // Entry is one row of the table. Its content must not be modified once a Table has it.
 // Invariant: exactly one field is set.
 type Entry struct {
-	Volume  *Volume     `json:"volume,omitempty"`
-	Server  *Server     `json:"server,omitempty"`
-	Revoked *Revocation `json:"revoked,omitempty"`
+	Volume     *Volume     `json:"volume,omitempty"`
+	Server     *Server     `json:"server,omitempty"`
+	Revoked    *Revocation `json:"revoked,omitempty"`
+	Credential *Credential `json:"credential,omitempty"`
 }
 
 // Key identifies an entry. VolumeKey, ServerKey and RevocationKey make one.
@@ -29,13 +30,19 @@ func (e Entry) Key() Key {
 		return VolumeKey(e.Volume.ID)
 	case e.Server != nil:
 		return ServerKey(e.Server.ID)
+	case e.Credential != nil:
+		return CredentialKey(e.Credential.Server)
 	}
-	return RevocationKey(e.Revoked.Serial)
+	return e.Revoked.key()
 }
 
 // Check validates an entry from a peer or from disk.
 func (e Entry) Check() (err error) {
 	switch {
+	case e.Credential != nil && e != Entry{Credential: e.Credential}:
+		return errors.New("a credential must be an entry of its own")
+	case e.Credential != nil:
+		err = e.Credential.check()
 	case e.Volume != nil && e.Server == nil && e.Revoked == nil:
 		err = e.Volume.check()
 	case e.Volume == nil && e.Server != nil && e.Revoked == nil:
@@ -64,8 +71,10 @@ func (e Entry) Merge(o Entry) Entry {
 		return e.Volume.merge(o.Volume).Entry()
 	case e.Server != nil:
 		return e.Server.merge(o.Server).Entry()
+	case e.Credential != nil:
+		return e.Credential.merge(o.Credential).Entry()
 	}
-	return later(0, *e.Revoked, *o.Revoked).Entry()
+	return later(e.Revoked.Until.Compare(o.Revoked.Until), *e.Revoked, *o.Revoked).Entry()
 }
 
 // Overtakes reports whether e holds another command's change in place of the one in o, which has the same key.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -82,26 +81,6 @@ func (s *Server) check() error {
 		return errors.New("it lacks its id")
 	case !slices.Contains(serverStates, s.State):
 		return fmt.Errorf("unknown state %.20q", s.State)
-	}
-	return nil
-}
-
-// Revocation is the entry of a revoked certificate. It is never taken back, so it needs no version.
-type Revocation struct {
-	Serial string    `json:"serial"` // in hexadecimal
-	Name   string    `json:"name,omitempty"`
-	Ends   time.Time `json:"ends,omitzero"`
-}
-
-// RevocationKey returns the key of a revoked certificate's entry.
-func RevocationKey(serial string) Key { return Key("certificate " + serial) }
-
-// Entry wraps r.
-func (r Revocation) Entry() Entry { return Entry{Revoked: &r} }
-
-func (r *Revocation) check() error {
-	if r.Serial == "" {
-		return errors.New("it lacks its serial number")
 	}
 	return nil
 }

@@ -25,6 +25,7 @@ type Table struct {
 	names   [Buckets]map[string][]record.VolumeID // the holders of each name, ascending
 	servers []record.ServerID                     // ascending
 	len     int
+	trust   uint64 // see TrustChanges
 }
 
 type row struct {
@@ -61,6 +62,9 @@ func (t *Table) Merge(entries ...Entry) (next *Table, changed []Entry) {
 		changed = append(changed, e)
 		if !known {
 			next.len++
+		}
+		if e.Server != nil || e.Revoked != nil {
+			next.trust++
 		}
 		if e.Volume != nil {
 			next.index(was.Volume, e.Volume, &own.names)
@@ -175,20 +179,17 @@ func (t *Table) Servers() (list []Server) {
 	return list
 }
 
-// IsRevoked reports whether the certificate with that serial number is revoked.
-func (t *Table) IsRevoked(serial string) bool {
-	_, ok := t.Get(RevocationKey(serial))
-	return ok
-}
+// TrustChanges counts the changes that may have made Revokes or Retires cover another certificate.
+func (t *Table) TrustChanges() uint64 { return t.trust }
 
-// Revocations returns the revoked certificates by serial number.
+// Revocations returns the revocations by their keys.
 func (t *Table) Revocations() (list []Revocation) {
 	for e := range t.All() {
 		if e.Revoked != nil {
 			list = append(list, *e.Revoked)
 		}
 	}
-	slices.SortFunc(list, func(a, b Revocation) int { return cmp.Compare(a.Serial, b.Serial) })
+	slices.SortFunc(list, func(a, b Revocation) int { return cmp.Compare(a.key(), b.key()) })
 	return list
 }
 

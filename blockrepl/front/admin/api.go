@@ -95,6 +95,7 @@ func New(s *server.Server, o Options) *API {
 	d.cloneCommands()
 	d.groupCommands()
 	d.serverCommands()
+	d.revokeCommands()
 	d.fleetCommands()
 	d.archiveCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)

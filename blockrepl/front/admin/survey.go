@@ -135,6 +135,7 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
 		st.Reason, st.Next = e.Text, e.Next // it runs, but is busy or still starting
 	}
+	d.server.Trust().Explain(&st, id)
 	return st
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -132,8 +133,22 @@ func certified(conn net.Conn, id record.ServerID) error {
 	if len(certs) == 0 {
 		return fmt.Errorf("server %s showed no certificate", id)
 	}
-	if err := certs[0].VerifyHostname(id.String()); err != nil {
+	if err := names(certs[0], id); err != nil {
 		return fmt.Errorf("server %s showed the certificate of another: %w", id, err)
+	}
+	return nil
+}
+
+// names checks that c is the certificate of server id. Its host names are not enough, since one may equal another
+// server's id, and revocations go by the holder.
+func names(c *x509.Certificate, id record.ServerID) error {
+	if err := c.VerifyHostname(id.String()); err != nil {
+		return err
+	}
+	for _, u := range c.URIs {
+		if holder, ok := strings.CutPrefix(u.Path, "/server/"); ok && u.Scheme == "blockrepl" && holder != id.String() {
+			return fmt.Errorf("it names server %s", holder)
+		}
 	}
 	return nil
 }
@@ -151,7 +166,7 @@ func withClock(err error) error {
 	case expired(err):
 		return fmt.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: blockrepl cert renew", err)
 	case errors.As(err, &alert) && alert.Op == "remote error":
-		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this one's certificate, its clock may be wrong", err)
+		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this one's certificate, that may be revoked, or its clock may be wrong", err)
 	}
 	return err
 }

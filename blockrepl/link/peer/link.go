@@ -110,6 +110,7 @@ func (l *Link) leave() {
 // run serves the link from the end of the handshake until LinkDown.
 func (l *Link) run() {
 	l.log(l.server.upLevel(l.up), "link up", "addr", l.conn.RemoteAddr().String(), "incarnation", l.inc.String(), "version", l.version)
+	defer l.links.track(l.conn, func(err error) { l.Close(err.Error()) })()
 	var others sync.WaitGroup
 	quit := make(chan struct{})
 	l.links.notifyMu.Lock()

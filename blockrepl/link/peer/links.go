@@ -5,6 +5,7 @@
 //	dial.go, accept.go   open a link, from either side
 //	pace.go              the servers of a large cluster open a few links at a time
 //	handshake.go         both servers identify themselves; TLS
+//	trust.go             certificates that the cluster no longer accepts
 //	tunnel.go            further connections to a peer, for the clients of a door
 //	server.go            peer state that outlasts a link
 //	link.go              a running link: its reader and its watchdog
@@ -43,6 +44,7 @@ type Config struct {
 
 	Timeout time.Duration // also the period at which links are checked
 	TLS     *tls.Config   // nil: plain TCP
+	Trust   Trust         // nil: every certificate that TLS verifies is accepted
 	Net     Net
 	Clock   func() replica.Time
 	Rand    func() uint64
@@ -102,7 +104,7 @@ type Links struct {
 	at         string                       // the listen address; guarded by configMu
 	seeking    bool                         // see Seek; guarded by configMu
 	handshakes handshakes
-	expired    loglimit.Lines // limits warnings about expired certificates, which anyone can present
+	expired    loglimit.Lines // limits warnings about expired and revoked certificates, which anyone can present
 	// turns and stalledTurns pace the dials of a large cluster; see pace.go.
 	turns, stalledTurns turns
 	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
@@ -114,6 +116,7 @@ type Links struct {
 
 // New returns Links that stay idle until Start.
 func New(cfg Config) *Links {
+	cfg.TLS = trusting(cfg.TLS, cfg.Trust)
 	ls := &Links{cfg: cfg, began: cfg.Clock(), expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
 	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())

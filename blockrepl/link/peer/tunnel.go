@@ -31,12 +31,21 @@ type TunnelFunc func(ctx context.Context, conn net.Conn, from record.ServerID, c
 // tunnel closes without a TLS goodbye, which would block while the peer hangs.
 type tunnel struct {
 	net.Conn
-	raw net.Conn
+	raw     net.Conn
+	untrack func()
 }
 
-func (t tunnel) Write(p []byte) (int, error) { return writeBatched(t.Conn, p) }
+// newTunnel returns a tunnel that closes when the peer's certificate is refused.
+func (ls *Links) newTunnel(raw, conn net.Conn) *tunnel {
+	return &tunnel{conn, raw, ls.track(conn, func(error) { raw.Close() })}
+}
 
-func (t tunnel) Close() error { return t.raw.Close() }
+func (t *tunnel) Write(p []byte) (int, error) { return writeBatched(t.Conn, p) }
+
+func (t *tunnel) Close() error {
+	t.untrack()
+	return t.raw.Close()
+}
 
 // CheckTunnel returns why a peer cannot accept a tunnel now, or nil.
 func (ls *Links) CheckTunnel(to record.ServerID) error {
@@ -76,7 +85,7 @@ func (ls *Links) DialTunnel(ctx context.Context, to record.ServerID) (_ net.Conn
 		return nil, err
 	}
 	readAhead(conn)
-	return tunnel{conn, raw}, nil
+	return ls.newTunnel(raw, conn), nil
 }
 
 // divertTunnel serves an accepted connection to its end if it is a tunnel, and then returns errGuest. Otherwise
@@ -108,10 +117,11 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 		return nil, fmt.Errorf("accept a tunnel: %w", err)
 	}
 	ls.handshakes.leave(raw)
-	defer raw.Close()
+	t := ls.newTunnel(raw, conn)
+	defer t.Close()
 	defer context.AfterFunc(p.gone, func() { raw.Close() })()
 	readAhead(conn)
 	_, secure := conn.(*tls.Conn)
-	ls.cfg.Tunnel(ls.ctx, tunnel{conn, raw}, from, secure)
+	ls.cfg.Tunnel(ls.ctx, t, from, secure)
 	return nil, errGuest
 }

@@ -18,6 +18,7 @@ import (
 type Keys struct {
 	Chain            []*x509.Certificate // the server's own certificate first
 	CertFile, CAFile string              // where they came from
+	Renewed          bool                // the certificate is a Renewal
 
 	pair       tls.Certificate
 	cas        []*x509.Certificate
@@ -35,13 +36,13 @@ func LoadKeys(certFile, keyFile, caFile string) (*Keys, error) {
 		return nil, fmt.Errorf("cert %s: %w", certFile, err)
 	}
 	if caFile != "" {
-		k.cas, err = LoadCAs(caFile)
+		k.cas, err = LoadCertificates(caFile)
 	}
 	return k, err
 }
 
-// LoadCAs reads a PEM file of CA certificates. It skips blocks of other kinds.
-func LoadCAs(path string) (cas []*x509.Certificate, err error) {
+// LoadCertificates reads the certificates in a PEM file. It skips blocks of other kinds.
+func LoadCertificates(path string) (cas []*x509.Certificate, err error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -52,7 +53,7 @@ func LoadCAs(path string) (cas []*x509.Certificate, err error) {
 		}
 	}
 	if len(cas) == 0 {
-		return nil, fmt.Errorf("ca %s: no certificate in it", path)
+		return nil, fmt.Errorf("%s: no certificate in it", path)
 	}
 	return cas, nil
 }
@@ -67,6 +68,9 @@ func poolOf(certs ...*x509.Certificate) *x509.CertPool {
 
 // Roots returns the trusted CAs.
 func (k *Keys) Roots() *x509.CertPool { return poolOf(k.cas...) }
+
+// HasCA reports whether ca is among the trusted certificates.
+func (k *Keys) HasCA(ca *x509.Certificate) bool { return slices.ContainsFunc(k.cas, ca.Equal) }
 
 // Ends lists the certificates that a server depends on, with their states at now.
 func Ends(peers, clients *Keys, now time.Time) (list []client.CertificateStatus) {

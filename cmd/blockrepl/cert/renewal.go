@@ -110,7 +110,7 @@ func (k *Keys) With(r *Renewal) *Keys {
 		}
 	}
 	if r.replaces == k.configured {
-		out.Chain, out.CertFile = []*x509.Certificate{r.Cert}, r.path
+		out.Chain, out.CertFile, out.Renewed = []*x509.Certificate{r.Cert}, r.path, true
 		out.pair = tls.Certificate{Certificate: [][]byte{r.Cert.Raw}, PrivateKey: r.key, Leaf: r.Cert}
 	}
 	return &out

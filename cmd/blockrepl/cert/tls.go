@@ -94,7 +94,7 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time)
 
 // LoadRoots reads a PEM file of CA certificates.
 func LoadRoots(path string) (*x509.CertPool, error) {
-	cas, err := LoadCAs(path)
+	cas, err := LoadCertificates(path)
 	return poolOf(cas...), err
 }
 

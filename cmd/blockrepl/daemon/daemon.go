@@ -171,12 +171,12 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	}
 	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
 		Certificates: d.reloads.keys.certificates})
-	d.reloads.keys.attach(d.nbd)
+	d.reloads.keys.attach(d.nbd, d.server.Trust())
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	commands := d.reloads.handler(d.api)
 	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.api)}
 	if d.remote != nil {
-		d.http["remote"] = d.remote.server(d.cfg.Cluster, commands, d.log)
+		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), commands, d.log)
 	}
 	d.failed = make(chan error, 1)
 	d.reloads.server, d.reloads.api = d.server, d.api

@@ -55,10 +55,21 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 
 // List returns the volumes that the client may open.
 func (e *exports) List(ctx context.Context, c *nbd.Client) ([]string, error) {
+	if err := e.admit(ctx, c); err != nil {
+		return nil, err
+	}
 	return slices.DeleteFunc(e.server.ClusterExports(ctx), func(name string) bool {
 		_, ok := e.admission.access(c.TLSName, name)
 		return !ok
 	}), nil
+}
+
+// admit refuses a client whose certificate is revoked.
+func (e *exports) admit(ctx context.Context, c *nbd.Client) error {
+	if err := e.server.Trust().Admit(ctx, c.TLSCert); err != nil {
+		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+	}
+	return nil
 }
 
 // Describe returns the same information as Open without opening the export.
@@ -102,6 +113,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err := e.admission.enter(ctx, &session{&t.Request, c, !info.ReadOnly}); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
+	context.AfterFunc(ctx, e.server.Trust().Track(c.TLSCert, c.Abort))
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}
@@ -138,6 +150,9 @@ type target struct {
 // resolve parses the export name, checks the client's permission, and finds the volume. A forbidden volume is
 // reported as unknown.
 func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*target, error) {
+	if err := e.admit(ctx, c); err != nil {
+		return nil, err
+	}
 	want, err := parseExportName(name)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)

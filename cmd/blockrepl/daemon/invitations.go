@@ -2,7 +2,9 @@ package daemon
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
@@ -104,6 +106,9 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 		err = r.checkInvite(&q)
 	}
 	if err == nil {
+		err = withCertificate(req.Context(), &q, r.server.Trust().Invite)
+	}
+	if err == nil {
 		err = r.invited.add(q, time.Now())
 	}
 	if err != nil {
@@ -132,23 +137,41 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if valid := time.Duration(q.ValidSeconds) * time.Second; valid < inviteMin || valid > inviteMax || len(q.Proof) != sha256.Size {
 		return fmt.Errorf("an invitation is valid for %s to %s", term.Duration(inviteMin), term.Duration(inviteMax))
 	}
-	rest := []byte(q.Keys)
-	var certificate *pem.Block
-	for range 2 { // the CA's, the server's
-		if certificate, rest = pem.Decode(rest); certificate == nil {
-			return errors.New("the new server's certificate is missing")
-		}
-	}
-	chain, err := cert.ParseChain([][]byte{certificate.Bytes})
+	ca, chain, err := invitedCertificates(q)
 	if err != nil {
-		return fmt.Errorf("the new server's certificate: %w", err)
+		return err
 	}
 	if of, err := cert.VerifyPeer(chain, r.keys.links.Roots(), cfg.Cluster, time.Now()); err != nil {
 		return fmt.Errorf("the servers would not accept the new one: %w; name the directory with the cluster's own CA, --dir", err)
 	} else if of != q.Server {
 		return fmt.Errorf("the new server's certificate is that of server %s", of)
 	}
+	if !r.keys.now().peers.HasCA(ca) { // the token names the very certificate
+		return fmt.Errorf("server %s has another certificate of this CA, as after an extension: type `blockrepl cert renew` first", cfg.ID)
+	}
 	return r.server.CheckJoin(id, q.Addr, q.Force)
+}
+
+// invitedCertificates returns the CA's certificate in an invitation, and the new server's chain.
+func invitedCertificates(q *client.InviteRequest) (ca *x509.Certificate, chain []*x509.Certificate, err error) {
+	first, rest := pem.Decode([]byte(q.Keys))
+	second, _ := pem.Decode(rest)
+	if second == nil {
+		return nil, nil, errors.New("the new server's certificate is missing")
+	}
+	if chain, err = cert.ParseChain([][]byte{first.Bytes, second.Bytes}); err != nil {
+		return nil, nil, fmt.Errorf("the new server's certificate: %w", err)
+	}
+	return chain[0], chain[1:], nil
+}
+
+// withCertificate calls f with the new server's certificate.
+func withCertificate(ctx context.Context, q *client.InviteRequest, f func(context.Context, *x509.Certificate) error) error {
+	_, chain, err := invitedCertificates(q)
+	if err != nil {
+		return err
+	}
+	return f(ctx, chain[0])
 }
 
 // NoPeerTLSError explains that server id cannot invite others without peer TLS.
@@ -173,11 +196,18 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	out.Shared = shared
 	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
 		id, err := record.ParseServerID(i.Server)
+		replaces := r.server.Trust().Knows(id)
 		if err == nil {
 			err = r.server.CheckJoin(id, i.Addr, i.Force)
 		}
+		if err == nil { // again, since the invitation may have been revoked
+			err = withCertificate(req.Context(), i, r.server.Trust().Invite)
+		}
 		if err == nil {
 			err = r.server.Join(req.Context(), id, i.Addr, i.Force)
+		}
+		if err == nil && replaces {
+			err = withCertificate(req.Context(), i, r.server.Trust().Replace)
 		}
 		out.Server, out.Addr, out.Keys = i.Server, client.Addr(i.Addr), i.Keys
 		return err

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -58,6 +59,7 @@ type keyring struct {
 	renewal    *cert.Renewal
 	pending    *ecdsa.PrivateKey // of the open signing request, which concurrent commands share
 	nbd        *nbd.Server       // nil until attach
+	guard      *trust.Guard      // likewise
 }
 
 func newKeyring(cfg *config.Config, k keys, log *slog.Logger) *keyring {
@@ -83,11 +85,12 @@ func (r *keyring) peerTLS() *tls.Config {
 	return r.links.Config()
 }
 
-// attach makes s follow later changes.
-func (r *keyring) attach(s *nbd.Server) {
+// attach makes s and guard follow the keys.
+func (r *keyring) attach(s *nbd.Server, guard *trust.Guard) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.nbd = s
+	r.nbd, r.guard = s, guard
+	r.useLocked()
 }
 
 // configure replaces the configured keys that next has, and returns the keys of the configuration that changed.
@@ -124,6 +127,9 @@ func (r *keyring) useLocked() {
 		if err := r.nbd.SetTLS(k.clients.NBDTLS()); err != nil { // a reload keeps the mode, and so the keys that it needs
 			panic("blockrepl: bug: " + err.Error())
 		}
+	}
+	if r.guard != nil && k.peers != nil {
+		r.guard.Use(k.peers.Chain[0], k.peers.Renewed)
 	}
 	r.active.Store(k)
 	select {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -15,6 +17,7 @@ import (
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 )
 
@@ -41,22 +44,24 @@ func newRemoteListener() *remoteListener {
 type remoteConn struct {
 	net.Conn
 	holder client.Holder
+	cert   *x509.Certificate // nil for a joining server
 }
 
-type remoteKey struct{} // context key for a client.Holder
+type remoteKey struct{} // context key for a remoteConn
 
 // take implements server.Options.Guest. It never blocks.
 func (d *remoteListener) take(conn net.Conn) {
-	var holder client.Holder
+	c := remoteConn{Conn: conn}
 	if t, ok := conn.(*tls.Conn); ok && len(t.ConnectionState().PeerCertificates) > 0 {
-		holder = client.HolderOf(t.ConnectionState().PeerCertificates[0])
+		c.cert = t.ConnectionState().PeerCertificates[0]
+		c.holder = client.HolderOf(c.cert)
 	}
 	if d.open.Add(1) > remoteMax {
 		d.open.Add(-1)
 		_ = conn.Close()
 		return
 	}
-	d.conns <- remoteConn{conn, holder} // cannot block: the capacity is remoteMax
+	d.conns <- c // cannot block: the capacity is remoteMax
 }
 
 // Accept implements net.Listener. Connections queued after Close stay open until the process exits.
@@ -79,10 +84,10 @@ func (d *remoteListener) Close() error {
 func (d *remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 
 // server returns the HTTP server for d's connections.
-func (d *remoteListener) server(cluster string, next http.Handler, log *slog.Logger) *http.Server {
-	s := admin.NewServer(byRole(cluster, next, log))
+func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Handler, log *slog.Logger) *http.Server {
+	s := admin.NewServer(unrevoked(guard, byRole(cluster, next, log), log))
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
-		return context.WithValue(ctx, remoteKey{}, conn.(remoteConn).holder)
+		return context.WithValue(ctx, remoteKey{}, conn)
 	}
 	s.ConnState = func(_ net.Conn, state http.ConnState) {
 		if state == http.StateClosed || state == http.StateHijacked {
@@ -92,6 +97,26 @@ func (d *remoteListener) server(cluster string, next http.Handler, log *slog.Log
 	return s
 }
 
+// unrevoked rejects requests with a revoked certificate, and closes the connection of one that is under way.
+func unrevoked(guard *trust.Guard, next http.Handler, log *slog.Logger) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn := r.Context().Value(remoteKey{}).(remoteConn)
+		if e, refused := errors.AsType[*trust.RefusedError](guard.Admit(r.Context(), conn.cert)); refused {
+			log.Warn("command from another host refused", "addr", r.RemoteAddr, "command", r.URL.Path, "err", e)
+			w.Header().Set("Connection", "close")
+			admin.Refuse(w, e.Error(), e.Next())
+			return
+		}
+		if r.URL.Path != client.RevocationsPath { // admins may revoke their own, and need the answer
+			defer guard.Track(conn.cert, func(error) { conn.abort() })()
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// abort closes the connection without a TLS goodbye, which could block.
+func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
+
 // byRole rejects requests that the certificate's role does not permit.
 func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -99,7 +124,8 @@ func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		holder, _ := r.Context().Value(remoteKey{}).(client.Holder) // the zero Holder has no rights
+		conn, _ := r.Context().Value(remoteKey{}).(remoteConn)
+		holder := conn.holder // the zero Holder has no rights
 		if why, way := authorize(cluster, holder, r); why != "" {
 			log.Warn("command from another host refused", "addr", r.RemoteAddr, "role", holder.Role, "name", holder.Name, "command", r.URL.Path, "err", why)
 			admin.Refuse(w, why, way)
@@ -134,7 +160,7 @@ func authorize(cluster string, holder client.Holder, r *http.Request) (why, way 
 
 // The paths that a viewer may read, below /v1/ and below /v1/volumes/NAME/.
 var (
-	views       = []string{"status", "report", "events", "events/log", "volumes", "exports", "moves", "config", "dependents", "archive", "archive/verify"}
+	views       = []string{"status", "report", "events", "events/log", "volumes", "exports", "moves", "config", "dependents", "archive", "archive/verify", "revocations"}
 	volumeViews = []string{"journal", "journal/info", "journal/verify", "bookmarks", "diff", "presence"}
 	// These parameters return what clients have written, or make the server open a place or key of the caller's choice.
 	adminParameters = []string{"data", "raw", "url", "key"}

@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -70,7 +72,7 @@ func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.Handle
 	}
 }
 
-func (n *renewals) install(_ *http.Request, body []byte) (any, error) {
+func (n *renewals) install(r *http.Request, body []byte) (any, error) {
 	var signed client.SignedCertificate
 	if err := json.Unmarshal(body, &signed); err != nil {
 		return nil, fmt.Errorf("decode the new certificate: %w", err)
@@ -83,6 +85,9 @@ func (n *renewals) install(_ *http.Request, body []byte) (any, error) {
 	n.keys.log.Info("certificate renewed", "ends", c.NotAfter)
 	n.server.Emit(client.StateChange{Kind: client.EventCertificateRenewed, Text: "the server's certificate was renewed, and ends on " + c.NotAfter.Format(time.DateOnly),
 		Args: map[string]string{"ends": c.NotAfter.Format(time.RFC3339)}})
+	ctx, cancel := context.WithTimeout(r.Context(), renewWait/2)
+	defer cancel()
+	n.server.Trust().Publish(ctx)
 	return struct{}{}, nil
 }
 
@@ -102,8 +107,27 @@ func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
 			err = &client.CommandError{Text: "its version cannot renew a certificate", Next: "upgrade it, then type: blockrepl cert renew " + to.String()}
 		}
+		if err == nil && path == requestPath {
+			err = n.checkApplicant(ctx, answer)
+		}
+		if e, refused := errors.AsType[*trust.RefusedError](err); refused {
+			err = &client.CommandError{Text: e.Error(), Next: e.Next()}
+		}
 		return answer, err
 	}
+}
+
+// checkApplicant refuses a signing request with a revoked certificate, whose holder a renewal would let back in.
+func (n *renewals) checkApplicant(ctx context.Context, request []byte) error {
+	var q client.SigningRequest
+	if err := json.Unmarshal(request, &q); err != nil {
+		return fmt.Errorf("decode its request: %w", err)
+	}
+	chain, err := cert.ParseChain(q.Chain)
+	if err != nil {
+		return fmt.Errorf("its certificate: %w", err)
+	}
+	return n.server.Trust().Admit(ctx, chain[0])
 }
 
 // post sends a step to a server to which there is no link.
@@ -131,6 +155,9 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 
 // unreached explains why a server without a link cannot be renewed.
 func unreached(to record.ServerID, err error) error {
+	if _, refused := errors.AsType[*trust.RefusedError](err); refused {
+		return err
+	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" || errors.Is(err, context.DeadlineExceeded) {
 		return &client.CommandError{Text: "it does not answer", Next: "start it, then type: blockrepl cert renew " + to.String()}
 	}
@@ -153,7 +180,9 @@ func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn,
 		case s.NegotiatedProtocol != client.RenewProtocol:
 			err = errors.New("its version cannot renew a certificate")
 		default:
-			return conn, nil
+			if err = n.server.Trust().Check(s.PeerCertificates[0]); err == nil {
+				return conn, nil
+			}
 		}
 		conn.Close()
 	}

@@ -1,0 +1,91 @@
+package trust
+
+import (
+	"context"
+	"crypto/x509"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a start, a reload or a renewal, and new links. Does: records which certificate a server uses, once for
+// each such event, so that two machines with one id cannot outbid each other forever. Goes to: the directory.
+
+// own is this server's certificate.
+type own struct {
+	cert    *x509.Certificate
+	renewed bool // it is kept in the data directory
+}
+
+// Use announces the certificate that this server shows its peers. It does not block.
+func (g *Guard) Use(c *x509.Certificate, renewed bool) {
+	g.mu.Lock()
+	g.own = &own{c, renewed}
+	g.mu.Unlock()
+	g.LinkUp()
+}
+
+// LinkUp must be called when a link has come up. It does not block.
+func (g *Guard) LinkUp() {
+	select {
+	case g.wake <- struct{}{}:
+	default: // Run is due already
+	}
+}
+
+// Publish is for a command that has called Use. It returns when a majority knows the certificate, so that a
+// following command finds it, or when ctx ends.
+func (g *Guard) Publish(ctx context.Context) {
+	if !g.opt.Directory.Merged() {
+		return
+	}
+	g.announce()
+	if c, ok := g.opt.Directory.Table().Credential(g.opt.ID); ok {
+		_ = g.opt.Directory.Commit(ctx, true, c.Entry()) // it spreads anyway
+	}
+}
+
+func (g *Guard) announce() {
+	g.announcing.Lock()
+	defer g.announcing.Unlock()
+	g.mu.Lock()
+	o := g.own
+	g.own = nil
+	g.mu.Unlock()
+	t := g.opt.Directory.Table()
+	entries := g.announceOlder(t)
+	if o != nil && describe(o.cert).Name == g.opt.ID.String() {
+		c := g.credential(g.opt.ID, g.opt.Incarnation, o.cert)
+		c.Begins, c.Ends = o.cert.NotBefore, o.cert.NotAfter
+		entries = append(entries, t.Announce(c, o.renewed)...)
+	}
+	if err := g.opt.Directory.Put(entries...); err != nil {
+		g.opt.Logger.Warn("cannot announce a server's certificate", "err", err)
+	}
+}
+
+// credential takes its version from the clock, which outranks entries that this server's table has lost.
+func (g *Guard) credential(id record.ServerID, inc record.Incarnation, cert *x509.Certificate) core.Credential {
+	c := describe(cert)
+	return core.Credential{Server: id, Version: uint64(g.opt.Wall().UnixMilli()), Incarnation: inc, Serial: c.Serial, Issued: c.Issued}
+}
+
+// Explain adds what the directory knows of the certificate of a server that does not answer.
+func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
+	t := g.opt.Directory.Table()
+	c, ok := t.Credential(id)
+	if !ok || st.Runs() {
+		return
+	}
+	if r := t.Revokes(c.Certificate()); r != nil {
+		if !r.Replaced { // then c is the old machine's
+			e := &RefusedError{client.HolderServer, id.String(), "is revoked"}
+			st.Reason, st.Next = e.Error(), e.Next()
+		}
+	} else if !c.Ends.IsZero() {
+		last := client.CertificateStatus{Name: id.String(), Uses: []string{"peers"}, Begins: c.Begins, Ends: c.Ends}
+		last.State = last.StateAt(g.opt.Wall())
+		st.Certificates = []client.CertificateStatus{last}
+	}
+}

@@ -1,0 +1,213 @@
+// Package trust enforces rule N7 of package core/directory on one server: a revoked certificate, and that of a retired
+// or replaced server, opens nothing, and what it has opened is closed.
+//
+// Whoever accepts a certificate calls [Guard.Check], or [Guard.Admit] if it can wait, and then [Guard.Track] for as
+// long as the connection lasts. Both look at the certificate of the established connection, so a resumed TLS session
+// is treated like a new one.
+//
+//	guard.go     the check, and the open connections
+//	announce.go  publishes which certificate a server uses
+//	revoke.go    the commands: revoke, list, and the replacement of a server
+package trust
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// startWait is how long after its start a server asks a majority before it admits a certificate. After that it
+	// goes by its own table, so that clients can still reach a server that is alone.
+	startWait = 5 * time.Second
+	startPoll = 20 * time.Millisecond
+)
+
+// Directory is the part of the cluster's directory that a Guard uses.
+type Directory interface {
+	Table() *core.Table
+	Changed() <-chan struct{}
+	Merged() bool
+	Voters() []record.ServerID
+	Put(...core.Entry) error
+	Commit(ctx context.Context, force bool, entries ...core.Entry) error
+	Refresh(ctx context.Context, keys []core.Key, names ...string) error
+}
+
+// Peer describes another server of the cluster.
+type Peer struct {
+	ID     record.ServerID
+	Linked bool
+	// Older is set if it is linked, but keeps no directory. Only then are the fields below set.
+	Older       bool
+	Incarnation record.Incarnation
+	Certificate *x509.Certificate // nil without TLS
+}
+
+// Options configures a Guard.
+type Options struct {
+	ID          record.ServerID
+	Incarnation record.Incarnation
+	Directory   Directory
+	Peers       func() []Peer
+	Emit        func(client.StateChange)
+	Wall        func() time.Time
+	Clock       func() time.Duration // monotonic
+	Logger      *slog.Logger
+}
+
+// Guard decides which certificates a server accepts. It is safe for concurrent use.
+type Guard struct {
+	opt   Options
+	began time.Duration
+	wake  chan struct{} // capacity 1
+
+	announcing sync.Mutex // keeps announcements in order
+
+	mu   sync.Mutex           // guards the fields below; no callbacks under it
+	open map[*connection]bool // bounded by the limits of links, tunnels, clients and commands
+	own  *own                 // nil once it is announced
+}
+
+type connection struct {
+	core.Certificate
+	abort func(error)
+}
+
+// New returns a Guard. It closes and announces nothing before Run.
+func New(o Options) *Guard {
+	return &Guard{opt: o, began: o.Clock(), wake: make(chan struct{}, 1), open: map[*connection]bool{}}
+}
+
+// RefusedError means that the cluster no longer accepts a certificate.
+type RefusedError struct {
+	Role, Name string
+	Why        string // such as "is revoked"
+}
+
+func (e *RefusedError) Error() string {
+	return fmt.Sprintf("the certificate of %s %s %s", e.Role, e.Name, e.Why)
+}
+
+// Next says how the holder gets back in.
+func (e *RefusedError) Next() string {
+	if e.Role == client.HolderServer {
+		return fmt.Sprintf("to let it back in, make a new certificate with `blockrepl cert --server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
+	}
+	return fmt.Sprintf("make a new one with `blockrepl cert --%s %s`", e.Role, e.Name)
+}
+
+// describe returns the facts of a certificate. One that names no holder is a client's, under the name that NBD uses.
+func describe(c *x509.Certificate) core.Certificate {
+	h := client.HolderOf(c)
+	if h.Role == "" {
+		if h.Role, h.Name = client.HolderClient, c.Subject.CommonName; h.Name == "" && len(c.DNSNames) > 0 {
+			h.Name = c.DNSNames[0]
+		}
+	}
+	return core.Certificate{Role: h.Role, Name: h.Name, Serial: c.SerialNumber.Text(16), Issued: serial.Issued(c).UTC()}
+}
+
+// refusal returns why t refuses c, or nil.
+func refusal(t *core.Table, c core.Certificate) error {
+	why := "is revoked"
+	switch r := t.Revokes(c); {
+	case t.Retires(c):
+		why = "is void, because the server is retired"
+	case r == nil:
+		return nil
+	case r.Replaced:
+		why = "is void, because another machine has replaced the server"
+	}
+	return &RefusedError{c.Role, c.Name, why}
+}
+
+// Check returns a *RefusedError if this server's table refuses c. A nil certificate passes.
+func (g *Guard) Check(c *x509.Certificate) error {
+	if c == nil {
+		return nil
+	}
+	return refusal(g.opt.Directory.Table(), describe(c))
+}
+
+// Admit is like Check, but a server that has just started first asks a majority, since it may have missed a revocation.
+func (g *Guard) Admit(ctx context.Context, c *x509.Certificate) error {
+	if left := g.began + startWait - g.opt.Clock(); c != nil && left > 0 {
+		ctx, cancel := context.WithTimeout(ctx, left)
+		defer cancel()
+		for g.Check(c) == nil && g.opt.Directory.Refresh(ctx, describe(c).Keys()) != nil && clock.Sleep(ctx, startPoll) {
+		}
+	}
+	return g.Check(c)
+}
+
+// Track calls abort once when c is refused, which may be at once, unless done was called. abort must not block.
+func (g *Guard) Track(c *x509.Certificate, abort func(error)) (done func()) {
+	if c == nil {
+		return func() {}
+	}
+	conn := &connection{describe(c), abort}
+	g.mu.Lock()
+	err := refusal(g.opt.Directory.Table(), conn.Certificate) // under the lock, or a sweep could miss conn
+	if err == nil {
+		g.open[conn] = true
+	}
+	g.mu.Unlock()
+	if err != nil {
+		abort(err)
+	}
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.open, conn)
+	}
+}
+
+// sweep closes the connections that the present table refuses.
+func (g *Guard) sweep() {
+	refused := map[*connection]error{}
+	g.mu.Lock()
+	t := g.opt.Directory.Table()
+	for conn := range g.open {
+		if err := refusal(t, conn.Certificate); err != nil {
+			refused[conn] = err
+			delete(g.open, conn)
+		}
+	}
+	g.mu.Unlock()
+	for conn, err := range refused {
+		conn.abort(err)
+	}
+}
+
+// Run follows the directory until ctx ends.
+func (g *Guard) Run(ctx context.Context) {
+	var swept uint64
+	for pending := false; ; {
+		changed := g.opt.Directory.Changed()
+		if n := g.opt.Directory.Table().TrustChanges(); n != swept {
+			swept = n
+			g.sweep()
+		}
+		if pending && g.opt.Directory.Merged() { // an earlier table may lack the credentials that are replaced
+			pending = false
+			g.announce()
+		}
+		select {
+		case <-changed:
+		case <-g.wake:
+			pending = true
+		case <-ctx.Done():
+			return
+		}
+	}
+}

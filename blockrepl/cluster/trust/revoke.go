@@ -1,0 +1,179 @@
+package trust
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `cert revoke`, invite and join. Does: decides which certificates to revoke. Goes to: the directory of
+// a majority.
+
+// skewMax bounds how far the caller's clock may move a revocation into the future, where it would also cover the
+// certificate that replaces the revoked one.
+const skewMax = time.Hour
+
+// Revoke stores a revocation at a majority.
+func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report client.RevokeReport, err error) {
+	r, err := g.plan(ctx, q)
+	if err != nil {
+		return report, err
+	}
+	if r.Role == core.ServerRole && r.Name == g.opt.ID.String() {
+		return report, fmt.Errorf("server %s cannot revoke its own certificate: type this on the host of another server, or name one with --host", r.Name)
+	}
+	if err := g.commit(ctx, r, q.Force); err != nil {
+		return report, err
+	}
+	g.sweep() // before the command returns
+	report.Revocation = listed(r)
+	g.opt.Logger.Info("certificate revoked", "role", r.Role, "name", r.Name)
+	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + report.Revocation.Text(), Args: map[string]string{"role": r.Role, "name": r.Name}})
+	for _, p := range g.opt.Peers() {
+		switch {
+		case r.Role == core.ServerRole && r.Name == p.ID.String():
+		case p.Older:
+			report.Ignoring = append(report.Ignoring, p.ID.String())
+		case !p.Linked:
+			report.Away = append(report.Away, p.ID.String())
+		}
+	}
+	slices.SortFunc(report.Ignoring, client.ByNumber)
+	slices.SortFunc(report.Away, client.ByNumber)
+	return report, nil
+}
+
+// plan returns the revocation that q asks for.
+func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revocation, err error) {
+	if q.Certificate != nil {
+		cert, err := x509.ParseCertificate(q.Certificate)
+		if err != nil {
+			return r, fmt.Errorf("read the certificate: %w", err)
+		}
+		if cert.IsCA {
+			return r, errors.New("a CA cannot be revoked; docs/tls.md says how to replace it")
+		}
+		c := describe(cert)
+		return core.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil
+	}
+	id, _ := record.ParseServerID(q.Name) // zero is no server's
+	if r = (core.Revocation{Role: q.Role, Name: q.Name}); r.Role == "" && g.Knows(id) {
+		r.Role = core.ServerRole
+	}
+	var used core.Credential
+	if r.Role == core.ServerRole && !id.IsZero() {
+		_ = g.opt.Directory.Refresh(ctx, []core.Key{core.CredentialKey(id)}) // commit reports a missing majority
+		used, _ = g.opt.Directory.Table().Credential(id)
+	}
+	if q.Older {
+		if used.Ends.IsZero() {
+			return r, fmt.Errorf("no server %s has said which certificate it uses, so --older cannot spare that one", q.Name)
+		}
+		r.Until = used.Issued.Add(-1)
+		return r, nil
+	}
+	// The CA's clock may be ahead of this one. The caller's is often the CA's.
+	r.Until = g.opt.Wall()
+	times := []time.Time{used.Issued}
+	if q.Now.Sub(r.Until) < skewMax {
+		times = append(times, q.Now)
+	}
+	g.mu.Lock()
+	for conn := range g.open {
+		if conn.Name == r.Name && (conn.Role == r.Role || r.Role == "" && conn.Role != core.ServerRole) {
+			times = append(times, conn.Issued)
+		}
+	}
+	g.mu.Unlock()
+	r.Until = slices.MaxFunc(append(times, r.Until), time.Time.Compare).UTC()
+	return r, nil
+}
+
+// Knows reports whether the cluster has or had a server with that id.
+func (g *Guard) Knows(id record.ServerID) bool {
+	t := g.opt.Directory.Table()
+	s, listed := t.Server(id)
+	_, certified := t.Credential(id)
+	return id == g.opt.ID || certified || s.State != core.Invited && (listed || g.isPeer(id))
+}
+
+func (g *Guard) isPeer(id record.ServerID) bool {
+	return slices.ContainsFunc(g.opt.Peers(), func(p Peer) bool { return p.ID == id })
+}
+
+// commit stores r at a majority. A server that r locks out cannot answer, so a majority of the others is enough: it
+// has a member in every majority of all.
+func (g *Guard) commit(ctx context.Context, r core.Revocation, force bool) error {
+	voters := slices.DeleteFunc(g.opt.Directory.Voters(), func(id record.ServerID) bool { return r.Role == core.ServerRole && id.String() == r.Name })
+	peers := g.opt.Peers()
+	linked := func(id record.ServerID) bool {
+		return id == g.opt.ID || slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id && p.Linked })
+	}
+	if few := core.Majority(voters, linked); few != nil && !force {
+		return few
+	}
+	err := g.opt.Directory.Commit(ctx, force, r.Entry())
+	if all, ok := errors.AsType[*core.NoMajorityError](err); ok {
+		if few := core.Majority(voters, func(id record.ServerID) bool { return !slices.Contains(all.Missing, id) }); few != nil {
+			few.Stored = all.Stored
+			return few
+		}
+		err = g.opt.Directory.Commit(ctx, true, r.Entry())
+	}
+	return err
+}
+
+// Invite prepares for a new machine with the certificate c. If its id is that of a former server, the certificates
+// of that one stay void when the id is in use again.
+func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
+	next := describe(c)
+	if r := g.opt.Directory.Table().Revokes(next); r != nil {
+		return fmt.Errorf("the new certificate is revoked already, like all that server %s was issued until %s: correct the clock of the CA's host, or choose another id",
+			next.Name, r.Until.Format(time.RFC3339))
+	}
+	id, _ := record.ParseServerID(next.Name) // the caller has checked it
+	if s, _ := g.opt.Directory.Table().Server(id); s.State != core.Retired && g.isPeer(id) {
+		return nil // the invitation may never be used
+	}
+	return g.Replace(ctx, c)
+}
+
+// Replace revokes the older certificates of the server to which c belongs. It stores that at all linked servers, and
+// needs no majority: the command that changes the server's entry does.
+func (g *Guard) Replace(ctx context.Context, c *x509.Certificate) error {
+	next := describe(c)
+	if id, _ := record.ParseServerID(next.Name); !g.Knows(id) {
+		return nil
+	}
+	return g.opt.Directory.Commit(ctx, true, core.Replacement(next.Name, next.Issued).Entry())
+}
+
+// List returns what this server refuses, by name.
+func (g *Guard) List() []client.Revocation {
+	t, list := g.opt.Directory.Table(), []client.Revocation{}
+	for _, r := range t.Revocations() {
+		list = append(list, listed(r))
+	}
+	for _, s := range t.Servers() {
+		if s.State == core.Retired {
+			list = append(list, client.Revocation{Role: core.ServerRole, Name: s.ID.String(), Cause: client.CauseRetired})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b client.Revocation) int { return client.ByNumber(a.Name+" "+a.Role, b.Name+" "+b.Role) })
+	return list
+}
+
+func listed(r core.Revocation) client.Revocation {
+	out := client.Revocation{Role: r.Role, Name: r.Name, Serial: r.Serial, Until: r.Until, Cause: client.CauseRevoked}
+	if r.Replaced {
+		out.Cause = client.CauseReplaced
+	}
+	return out
+}

@@ -1,0 +1,148 @@
+package directory
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Rule N7. A holder may have several certificates that no server has seen, so a revocation usually names the holder
+// and a time of issue. A later certificate is valid without any command, and only the CA can make one. So no
+// revocation locks a holder out for good, and none is ever taken back.
+
+// ServerRole is the role in the certificates of servers and doors.
+const ServerRole = "server"
+
+// Certificate is what the rules need to know of one.
+type Certificate struct {
+	Role, Name string
+	Serial     string // in hexadecimal
+	Issued     time.Time
+}
+
+// Revocation is the entry for one certificate, or for all that a holder was issued up to some time.
+// Invariant: exactly one of Serial and Until is set.
+type Revocation struct {
+	Serial string    `json:"serial,omitempty"` // in hexadecimal
+	Name   string    `json:"name,omitempty"`
+	Ends   time.Time `json:"ends,omitzero"` // with Serial
+	// Role is the holder's. With Until, "" means every role but ServerRole.
+	Role string `json:"role,omitempty"`
+	// Until is the last time of issue that is revoked, and the entry's version.
+	Until    time.Time `json:"until,omitzero"`
+	Replaced bool      `json:"replaced,omitempty"` // another machine has taken the server's id
+}
+
+// RevocationKey returns the key of a single certificate's revocation.
+func RevocationKey(serial string) Key { return Key("certificate " + serial) }
+
+func holderKey(role, name string) Key { return Key("holder " + role + "/" + name) }
+
+func (r *Revocation) key() Key {
+	if r.Serial != "" {
+		return RevocationKey(r.Serial)
+	}
+	return holderKey(r.Role, r.Name)
+}
+
+// Entry wraps r.
+func (r Revocation) Entry() Entry { return Entry{Revoked: &r} }
+
+func (r *Revocation) check() error {
+	if (r.Serial == "") == r.Until.IsZero() || r.Serial == "" && r.Name == "" {
+		return errors.New("it needs a serial number, or a name and a time")
+	}
+	return nil
+}
+
+// Replacement returns the revocation of all that a server was issued before the given time.
+func Replacement(server string, issued time.Time) Revocation {
+	return Revocation{Role: ServerRole, Name: server, Until: issued.Add(-1).UTC(), Replaced: true}
+}
+
+// Keys returns those of the entries that decide about c.
+func (c Certificate) Keys() []Key {
+	keys := []Key{RevocationKey(c.Serial), holderKey(c.Role, c.Name)}
+	if c.Role != ServerRole {
+		return append(keys, holderKey("", c.Name))
+	}
+	return append(keys, Key("server "+c.Name))
+}
+
+// Revokes returns the revocation that covers c, or nil.
+func (t *Table) Revokes(c Certificate) *Revocation {
+	for _, key := range c.Keys() {
+		e, _ := t.Get(key)
+		if r := e.Revoked; r != nil && r.Name == c.Name && (r.Serial != "" || !c.Issued.After(r.Until)) {
+			return r
+		}
+	}
+	return nil
+}
+
+// Retires reports whether c belongs to a retired server.
+func (t *Table) Retires(c Certificate) bool {
+	id, err := record.ParseServerID(c.Name)
+	s, _ := t.Server(id)
+	return c.Role == ServerRole && err == nil && s.State == Retired
+}
+
+// Credential is the entry for the certificate that a server uses. The server itself announces it.
+type Credential struct {
+	Server      record.ServerID    `json:"server"`
+	Version     uint64             `json:"version"`
+	Incarnation record.Incarnation `json:"incarnation"`
+	Serial      string             `json:"serial"`
+	Issued      time.Time          `json:"issued"`
+	Begins      time.Time          `json:"begins,omitzero"` // Begins and Ends are zero if a peer announced it
+	Ends        time.Time          `json:"ends,omitzero"`
+}
+
+// CredentialKey returns the key of a server's credential.
+func CredentialKey(id record.ServerID) Key { return Key("credential " + id.String()) }
+
+// Entry wraps c.
+func (c Credential) Entry() Entry { return Entry{Credential: &c} }
+
+// Certificate returns the certificate that c describes.
+func (c Credential) Certificate() Certificate {
+	return Certificate{ServerRole, c.Server.String(), c.Serial, c.Issued}
+}
+
+func (c *Credential) merge(o *Credential) Credential {
+	return later(cmp.Compare(c.Version, o.Version), *c, *o)
+}
+
+func (c *Credential) check() error {
+	if c.Server.IsZero() {
+		return errors.New("it lacks its server")
+	}
+	return nil
+}
+
+// Credential returns a server's credential.
+func (t *Table) Credential(id record.ServerID) (Credential, bool) {
+	if e, ok := t.Get(CredentialKey(id)); ok {
+		return *e.Credential, true
+	}
+	return Credential{}, false
+}
+
+// Announce returns the entries that record c as its server's credential. The new version is at least c.Version.
+//
+// A newer certificate on another data directory means another machine, so the older ones are revoked. That does not
+// hold for a renewed one, which lives in the data directory: the right directory may only be unmounted.
+func (t *Table) Announce(c Credential, renewed bool) []Entry {
+	was, known := t.Credential(c.Server)
+	if known && was.Serial == c.Serial && was.Incarnation == c.Incarnation && was.Ends.Equal(c.Ends) {
+		return nil
+	}
+	c.Version = max(c.Version, was.Version+1)
+	entries := []Entry{c.Entry()}
+	if known && !renewed && was.Incarnation != c.Incarnation && c.Issued.After(was.Issued) {
+		entries = append(entries, Replacement(c.Server.String(), c.Issued).Entry())
+	}
+	return entries
+}

@@ -1,0 +1,46 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: `cert revoke` and `cert revoked`. Does: checks the request. Goes to: package trust.
+
+// holderNameMax bounds a name in a certificate. That of another CA's client need not be a valid name of ours.
+const holderNameMax = 253
+
+func (d *API) revokeCommands() {
+	d.mux.HandleFunc("GET "+client.RevocationsPath, func(w http.ResponseWriter, _ *http.Request) { answer(w, d.server.Trust().List()) })
+	d.mux.HandleFunc("POST "+client.RevocationsPath, func(w http.ResponseWriter, r *http.Request) {
+		var q client.RevokeRequest
+		var report client.RevokeReport
+		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
+		if err == nil {
+			err = checkRevoke(&q)
+		}
+		if err == nil {
+			report, err = d.server.Trust().Revoke(r.Context(), &q)
+		}
+		if err != nil {
+			d.opt.Logger.Warn("command refused", "command", "cert revoke", "name", q.Name, "err", err)
+			refuse(w, err)
+			return
+		}
+		answer(w, report)
+	})
+}
+
+func checkRevoke(q *client.RevokeRequest) error {
+	switch {
+	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
+		return fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)
+	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, q.Role):
+		return fmt.Errorf("%w: role %.20q: want server, client, admin or view", server.ErrBadRequest, q.Role)
+	}
+	return nil
+}

@@ -1,0 +1,70 @@
+package peer
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Trust decides which certificates the cluster still accepts, among those that TLS has verified.
+type Trust interface {
+	// Check returns why a certificate is refused, or nil.
+	Check(*x509.Certificate) error
+	// Track calls abort when the certificate is refused, until done is called. The certificate may be nil.
+	Track(c *x509.Certificate, abort func(error)) (done func())
+}
+
+// distrusted is the error of a handshake that Trust has refused.
+type distrusted struct{ error }
+
+func (e distrusted) Unwrap() error { return e.error }
+
+// trusting returns the configuration of links and tunnels. It refuses within the handshake, so that the other server
+// never takes the link for established. VerifyConnection also runs for a resumed session.
+func trusting(cfg *tls.Config, trust Trust) *tls.Config {
+	if cfg == nil || trust == nil {
+		return cfg
+	}
+	verify := cfg.VerifyConnection
+	cfg = cfg.Clone()
+	cfg.VerifyConnection = func(s tls.ConnectionState) error {
+		if verify != nil {
+			if err := verify(s); err != nil {
+				return err
+			}
+		}
+		if len(s.PeerCertificates) == 0 {
+			return nil // certified refuses it
+		}
+		if err := trust.Check(s.PeerCertificates[0]); err != nil {
+			return distrusted{err}
+		}
+		return nil
+	}
+	return cfg
+}
+
+// track calls abort when the peer's certificate on conn is refused, until done is called.
+func (ls *Links) track(conn net.Conn, abort func(error)) (done func()) {
+	if ls.cfg.Trust == nil {
+		return func() {}
+	}
+	return ls.cfg.Trust.Track(certificateOf(conn), abort)
+}
+
+// Certificate returns the one with which the peer opened the link, or nil without TLS.
+func (l *Link) Certificate() *x509.Certificate { return certificateOf(l.conn) }
+
+// Incarnation identifies the peer's data directory.
+func (l *Link) Incarnation() record.Incarnation { return l.inc }
+
+func certificateOf(conn net.Conn) *x509.Certificate {
+	if t, ok := conn.(*tls.Conn); ok {
+		if certs := t.ConnectionState().PeerCertificates; len(certs) > 0 {
+			return certs[0]
+		}
+	}
+	return nil
+}

@@ -1,0 +1,45 @@
+package mutants
+
+const (
+	revocationTable = "TestRevocationCoversOnlyWhatItsHolderHad"
+	replacements    = "TestOnlyAnotherMachineVoidsAServersCertificate"
+	openConnections = "TestRevocationClosesOnlyItsHoldersConnections"
+	revokedPeer     = "TestRevokedPeerLosesItsLinkAndTunnels"
+)
+
+// certificates holds rule N7.
+var certificates = area{"blockrepl", []mutation{
+	{"N7: let an earlier revocation undo a later one", test(revocationTable), edits{
+		{"later(e.Revoked.Until.Compare(o.Revoked.Until),", "later(o.Revoked.Until.Compare(e.Revoked.Until),"},
+	}},
+	{"N7: revoke a holder's later certificates too", test(revocationTable), edits{
+		{`(r.Serial != "" || !c.Issued.After(r.Until))`, "true"},
+	}},
+	{"N7: accept a retired server", test(revocationTable), edits{
+		{"err == nil && s.State == Retired", "err == nil && s.State == Retired && false"},
+	}},
+	{"N7: accept a server that was replaced by hand", test(replacements), edits{
+		{"if known && !renewed && was", "if false && !renewed && was"},
+	}},
+	{"N7: take a renewal for a new machine", test(replacements), edits{
+		{"was.Incarnation != c.Incarnation && c.Issued.After(was.Issued)", "c.Issued.After(was.Issued)"},
+	}},
+	{"N7: accept a retired server once its id is used again", test("TestRetiredServerStaysOutWhenItsIDIsUsedAgain"), edits{
+		{"return g.Replace(ctx, c)", "return nil"},
+	}},
+	{"N7: leave open what a revoked certificate has opened", test(openConnections), edits{
+		{"TrustChanges(); n != swept {", "TrustChanges(); n != swept && false {"},
+	}},
+	{"N7: admit at a start without asking", test("TestStartedServerAsksBeforeItAdmits"), edits{
+		{"c != nil && left > 0 {", "c != nil && left > 0 && false {"},
+	}},
+	{"N7: open a link with a revoked certificate", test(revokedPeer), edits{
+		{"return distrusted{err}", "return nil"},
+	}},
+	{"N7: keep the link of a revoked server", test(revokedPeer), edits{
+		{"func(err error) { l.Close(err.Error()) })()", "func(error) {})()"},
+	}},
+	{"N7: keep the tunnels of a revoked server", test(revokedPeer), edits{
+		{"ls.track(conn, func(error) { raw.Close() })", "func() {}"},
+	}},
+}}

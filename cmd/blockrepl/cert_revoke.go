@@ -1,0 +1,215 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func certRevokeCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revoke",
+		Usage:     "make every server refuse the certificates of one holder",
+		UsageText: "blockrepl cert revoke NAME [--role ROLE] [--older] [--force]\n   blockrepl cert revoke --file FILE [--force]",
+		Description: `Revokes all certificates that NAME has been issued so far. NAME is a server, door, client,
+admin or viewer. Within seconds they open no link, volume, command or page on any server,
+and what they have opened is closed. A server that is down learns of it when it returns.
+
+A majority of the servers must store the revocation. It cannot be undone, but a certificate
+that you make afterwards for the same name is valid. The command needs no CA. Where the CA's
+directory is, it refuses a name that has no certificate there, unless you give --role.
+
+A revoked server is cut off, as if it had failed. To keep it running after its key was copied,
+renew it first and then use --older. Retiring or replacing a server revokes its certificate too.
+
+EXAMPLES:
+   blockrepl cert revoke db1
+   blockrepl cert revoke eve --role admin
+   blockrepl cert renew c && blockrepl cert revoke c --older
+   blockrepl cert revoke --file pki/client-db1.old/client-cert.pem
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   3 refused, as without a majority
+   4 stored, but a server's version ignores it   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin or view"},
+			&cli.BoolFlag{Name: "older", Usage: "spare the certificate that the server NAME uses"},
+			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
+			&cli.BoolFlag{Name: "force", Usage: "proceed without a majority; the other servers follow when they return"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, as setup and cert leave it"},
+		),
+		Action: certRevoke,
+	}
+}
+
+func certRevoke(c *cli.Context) error {
+	q, err := revokeRequest(c)
+	if err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	known, err := a.Revocations(ctx)
+	if err != nil {
+		return err
+	}
+	if q.Name != "" && q.Role == "" {
+		st, err := a.ClusterStatus(ctx, "")
+		if err != nil {
+			return err
+		}
+		if q.Role, err = roleByName(c.String("dir"), q.Name, st.Servers, known); err != nil {
+			return err
+		}
+	}
+	q.Now = time.Now()
+	r, err := a.Revoke(ctx, q)
+	if err != nil {
+		return err
+	}
+	if c.Bool("json") {
+		err = term.PrintJSON(c.App.Writer, r)
+	} else {
+		showRevoked(c.App.Writer, &r)
+	}
+	if err == nil && len(r.Ignoring) > 0 {
+		err = term.QuietExit(term.ExitUnhealthy)
+	}
+	return err
+}
+
+func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
+	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), Force: c.Bool("force")}
+	if err := checkCertOptions(c); err != nil {
+		return q, err
+	}
+	path := c.String("file")
+	if path == "" {
+		if strings.Contains(q.Name, "/") {
+			return q, term.Usagef("cert revoke: %q is a path: name the holder, or give the certificate with --file", q.Name)
+		}
+		return q, term.CheckArgs(c, 1, 1, "NAME")
+	}
+	if c.NArg() > 0 || q.Role != "" || q.Older {
+		return q, term.Usagef("cert revoke: --file takes no NAME, --role or --older")
+	}
+	certs, err := cert.LoadCertificates(path)
+	if err != nil {
+		return q, term.Usagef("cert revoke: --file: %w", err)
+	}
+	q.Certificate = certs[0].Raw
+	return q, nil
+}
+
+// roleByName finds the role of a holder. Servers do not know their clients' names, so only the CA's directory can
+// expose a typing error. Without that it returns "", which leaves the choice to the server.
+func roleByName(dir, name string, servers []client.ServerStatus, revoked []client.Revocation) (string, error) {
+	holders := map[string][]string{} // roles by name
+	for i := range servers {
+		holders[servers[i].Server] = []string{client.HolderServer}
+	}
+	for _, r := range revoked {
+		holders[r.Name] = append(holders[r.Name], r.Role)
+	}
+	entries, _ := os.ReadDir(dir) // most hosts lack it
+	for _, e := range entries {
+		if role, holder, ok := strings.Cut(e.Name(), "-"); ok && e.IsDir() && slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, role) {
+			holders[holder] = append(holders[holder], role)
+		}
+	}
+	roles := slices.Compact(slices.Sorted(slices.Values(holders[name])))
+	switch {
+	case len(roles) > 1 && roles[0] == "" && !slices.Contains(roles, client.HolderServer):
+		return "", nil
+	case len(roles) > 1:
+		return "", term.Usagef("cert revoke: several holders are called %s; choose with --role %s", name, strings.Join(slices.DeleteFunc(roles, func(r string) bool { return r == "" }), " or --role "))
+	case len(roles) == 1:
+		return roles[0], nil
+	case exists(filepath.Join(dir, "ca")):
+		var names []string
+		for holder := range holders {
+			names = append(names, holder)
+		}
+		slices.Sort(names)
+		return "", term.Usagef("cert revoke: %q is no server, and has no certificate in %s%s; if the name is right, add --role client, admin or view", name, dir, term.DidYouMean(name, names))
+	}
+	return "", nil
+}
+
+func showRevoked(w io.Writer, r *client.RevokeReport) {
+	fmt.Fprintln(w, "revoked "+r.Revocation.Text())
+	if len(r.Away) > 0 {
+		fmt.Fprintf(w, "these servers do not answer, and learn of it when they return: %s\n", strings.Join(r.Away, ", "))
+	}
+	if len(r.Ignoring) > 0 {
+		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))
+	}
+}
+
+func certRevokedCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revoked",
+		Usage:     "list the certificates that the cluster refuses",
+		UsageText: "blockrepl cert revoked [--admin ADDR | --host HOST] [--server ID] [--json]",
+		Description: `Lists what "blockrepl cert revoke" has revoked, and the certificates of servers that were
+retired or replaced. With --server it shows what that server knows.
+
+EXAMPLES:
+   blockrepl cert revoked
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: certRevoked,
+	}
+}
+
+func certRevoked(c *cli.Context) error {
+	if err := cmp.Or(checkCertOrder(c), term.CheckArgs(c, 0, 0, "")); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	list, err := a.Revocations(ctx)
+	switch {
+	case err != nil:
+		return err
+	case c.Bool("json"):
+		return term.PrintJSON(c.App.Writer, list)
+	case len(list) == 0:
+		fmt.Fprintln(c.App.Writer, "no certificate is revoked")
+		return nil
+	}
+	t := term.NewTable(c.App.Writer)
+	t.Row("NAME", "ROLE", "CAUSE", "CERTIFICATES")
+	for _, r := range list {
+		which := "all"
+		if r.Serial != "" {
+			which = "serial " + r.Serial
+		} else if !r.Until.IsZero() {
+			which = "issued until " + r.Until.UTC().Format("2006-01-02 15:04:05 MST")
+		}
+		t.Row(r.Name, cmp.Or(r.Role, "not server"), r.Cause, which)
+	}
+	t.Flush()
+	return nil
+}
