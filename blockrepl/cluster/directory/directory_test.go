@@ -266,6 +266,9 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 		s.Place["zone"] != "z" || d.Table().Revokes(core.Certificate{Serial: "1f", Name: "c"}) == nil {
 		t.Errorf("read %+v and %+v", v, s)
 	}
+	if c, _ := d.Table().Credential(s.ID); c.Ends.Year() != 2031 || d.Table().Revokes(core.Certificate{Role: "client", Name: "db", Issued: c.Issued}) == nil {
+		t.Errorf("read %+v and %+v", c, d.Table().Revocations())
+	}
 	if err := os.WriteFile(filepath.Join(dir, "directory"), appendLine(nil, line{Format: format + 1}), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -99,9 +99,9 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 // Knows reports whether the cluster has or had a server with that id.
 func (g *Guard) Knows(id record.ServerID) bool {
 	t := g.opt.Directory.Table()
-	s, listed := t.Server(id)
+	_, listed := t.Server(id)
 	_, certified := t.Credential(id)
-	return id == g.opt.ID || certified || s.State != core.Invited && (listed || g.isPeer(id))
+	return id == g.opt.ID || listed || certified || g.isPeer(id)
 }
 
 func (g *Guard) isPeer(id record.ServerID) bool {

@@ -24,15 +24,19 @@ func tableOf(entries ...Entry) *Table {
 // randomEntry draws from few values, so that versions tie.
 func randomEntry(r *rand.Rand) Entry {
 	word := func() string { return string(rune('x' + r.IntN(3))) }
-	switch r.IntN(3) {
+	switch r.IntN(5) {
 	case 0:
 		v := living(r.IntN(2), word())
 		v.Change, v.State, v.Pending, v.Size = r.Uint64N(2), volumeStates[r.IntN(4)], r.IntN(2) == 0, r.Int64N(3)
 		v.Number, v.Members = r.Uint64N(2), []Member{{ID: record.MustServerID(word())}}
 		return v.Entry()
 	case 1:
-		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(3)], Certificate: word()},
+		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(3)]},
 			Profile{Term: r.Uint64N(2), Version: r.Uint64N(2), Addr: word()}}.Entry()
+	case 2:
+		return Credential{Server: a, Version: r.Uint64N(2), Serial: word()}.Entry()
+	case 3:
+		return Revocation{Name: "db", Until: at(r.Int64N(2)), Replaced: r.IntN(2) == 0}.Entry()
 	}
 	return Revocation{Serial: "1", Name: word()}.Entry()
 }

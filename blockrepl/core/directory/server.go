@@ -21,8 +21,6 @@ type Server struct {
 type Standing struct {
 	Change uint64      `json:"change,omitempty"` // its version; 0: no command has changed it
 	State  ServerState `json:"state,omitempty"`
-	// Certificate is the serial number of the server's certificate, in hexadecimal; "" if it is unknown.
-	Certificate string `json:"certificate,omitempty"`
 }
 
 // ServerState says whether a server belongs to the cluster.
