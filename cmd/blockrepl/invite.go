@@ -26,7 +26,7 @@ func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "invite",
 		Usage:     "let a new server join the cluster",
-		UsageText: "blockrepl invite SERVER ADDRESS [--dir DIR] [--valid TIME] [--force] [--admin ADDR | --host HOST]",
+		UsageText: "blockrepl invite SERVER ADDRESS [--volumes PATTERNS] [--dir DIR] [--valid TIME] [--force] [--admin ADDR | --host HOST]",
 		Description: `Makes the certificate of a new server, and prints the line to type on its host. SERVER is
 its id, such as d, and ADDRESS is where the others reach it: a host, and a port unless it is
 10810. The line works once, and for an hour unless --valid says otherwise. Keep it secret:
@@ -35,6 +35,9 @@ whoever types it first joins in place of the new server.
 To replace a server, invite the new machine by the id of the old one, which must be off. The
 others give it all its volumes back.
 
+With --volumes the new host becomes a limited door: it opens only the volumes whose names
+match, and gives no commands. The other servers enforce that, so its host need not be trusted.
+
 Type it where the CA is: that is the host on which "blockrepl setup" was typed, unless you
 have moved its directory since. From elsewhere, ask a server with --host. The servers need
 [peer_tls], and a majority of them must answer, now and when the line is typed.
@@ -42,6 +45,7 @@ have moved its directory since. From elsewhere, ask a server with --host. The se
 EXAMPLES:
    blockrepl invite d 10.0.0.4
    blockrepl invite d 10.0.0.4 --valid 24h
+   blockrepl invite w 10.0.0.5 --volumes 'web-*,cache'
    blockrepl invite a 10.0.0.9              # a new machine in the place of a
    blockrepl invite d 10.0.0.4 --dir pki --host 10.0.0.1
 
@@ -50,6 +54,7 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
+			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 			&cli.BoolFlag{Name: "force", Usage: "continue although no majority of the servers answers"},
 		),
@@ -84,6 +89,12 @@ func invite(c *cli.Context) error {
 	if c.String("server") != "" {
 		return term.Usagef("invite: --server cannot be used here; name the server to ask with --host")
 	}
+	var limit cert.Limit
+	if c.IsSet("volumes") { // an empty value must not invite a server with all rights
+		if limit, err = cert.ParseLimit(c.String("volumes")); err != nil {
+			return term.Usagef("invite: --volumes: %w", err)
+		}
+	}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
@@ -97,7 +108,7 @@ func invite(c *cli.Context) error {
 	if running.PeerTLS.Cert == "" {
 		return &term.Failure{Code: term.ExitRefused, Err: daemon.NoPeerTLSError(running.ID)}
 	}
-	ca, keys, err := keysFor(c.String("dir"), running.Cluster, id, addr)
+	ca, keys, err := keysFor(c.String("dir"), running.Cluster, id, addr, limit)
 	if err != nil {
 		return err
 	}
@@ -115,7 +126,7 @@ func invite(c *cli.Context) error {
 }
 
 // keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.
-func keysFor(dir, cluster, id string, addr client.Addr) (ca *cert.Authority, keys []byte, err error) {
+func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *cert.Authority, keys []byte, err error) {
 	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -135,7 +146,9 @@ func keysFor(dir, cluster, id string, addr client.Addr) (ca *cert.Authority, key
 		return nil, nil, term.Usagef("invite: %w", err)
 	}
 	own := filepath.Join(temp, "server-"+id)
-	if err := ca.Issue(own, cluster, cert.ServerRequest(id, host), setupValid); err != nil {
+	request := cert.ServerRequest(id, host)
+	request.Limit, request.Addr = limit, string(addr)
+	if err := ca.Issue(own, cluster, request, setupValid); err != nil {
 		return nil, nil, fmt.Errorf("invite: %w", err)
 	}
 	keys, err = readAll(own)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -40,7 +41,8 @@ history among them.
 
 With --door the server holds no volumes. It exports those of the cluster to the clients on
 this host, and hides the failures of other servers from them. Without --door it accepts NBD
-clients from other hosts if the inviting server does.
+clients from other hosts if the inviting server does. An invitation with --volumes implies
+--door.
 
 TOKEN names the cluster's CA, so the command trusts no server but one of that cluster.
 Nothing is overwritten.
@@ -94,7 +96,9 @@ func join(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	text, shared, err := p.joined(&r, c.Bool("door"))
+	limit, limited := cert.LimitIn([]byte(r.Keys))
+	door := limited || c.Bool("door")
+	text, shared, err := p.joined(&r, door)
 	if err == nil {
 		err = install(p.Dir, text, []byte(r.Keys))
 	}
@@ -102,11 +106,14 @@ func join(c *cli.Context) error {
 		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
 	}
 	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
+	if limited {
+		fmt.Fprintf(c.App.Writer, "note: this door opens only the volumes %s, and gives no commands\n", limit)
+	}
 	p.printClientNote(c.App.Writer, p.Hosts[0])
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
 	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
-	if c.Bool("door") {
+	if door {
 		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")
 		return nil
 	}

@@ -223,7 +223,7 @@ func (p *plan) printClientNote(w io.Writer, h planHost) {
 		fmt.Fprintf(w, "note: anyone who reaches %s may write; [nbd_tls] in the configuration restricts that\n", h.At("10809"))
 		return
 	}
-	fmt.Fprintln(w, "note: clients connect to the server on their own host, at 127.0.0.1:10809, which exports every volume")
+	fmt.Fprintln(w, "note: clients connect to the server on their own host, at 127.0.0.1:10809, which exports the volumes")
 	group := "the server's group; [nbd_socket] in the configuration names another"
 	if p.Systemd {
 		group = "the group disk"

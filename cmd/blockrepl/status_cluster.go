@@ -127,6 +127,8 @@ func serverState(v *client.ServerStatus) string {
 		return "drained"
 	case v.Draining:
 		return "draining"
+	case v.OnlyVolumes != nil:
+		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + term.Uptime(v.UpSeconds)
 	case v.Door:
 		return "door, up " + term.Uptime(v.UpSeconds)
 	case v.UpSeconds == 0: // older versions do not report it
@@ -185,7 +187,7 @@ func (s *statusView) summary() string {
 }
 
 func freeText(v *client.ServerStatus) string {
-	if v.FreeBytes == 0 && v.UpSeconds == 0 { // an older version
+	if v.FreeBytes == 0 && (v.UpSeconds == 0 || v.OnlyVolumes != nil) { // an older version, or a limited door
 		return "-"
 	}
 	return units.Bytes(v.FreeBytes)

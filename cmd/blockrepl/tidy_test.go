@@ -89,7 +89,7 @@ var layers = map[string][]string{
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
 
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
-	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
+	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config": {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
 	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
@@ -98,6 +98,7 @@ var layers = map[string][]string{
 
 	"cmd/blockrepl/loopback":         {},
 	"cmd/blockrepl/redact":           {"cmd/blockrepl/config"},
+	"cmd/blockrepl/limited":          {"nbd", "journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/directory", "blockrepl/front/door", "cmd/blockrepl/cert"},
 	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},
 }
 

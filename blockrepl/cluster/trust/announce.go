@@ -80,7 +80,7 @@ func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
 	}
 	if r := t.Revokes(c.Certificate()); r != nil {
 		if !r.Replaced { // then c is the old machine's
-			e := &RefusedError{client.HolderServer, id.String(), "is revoked"}
+			e := &RefusedError{Role: client.HolderServer, Name: id.String(), Why: "is revoked"}
 			st.Reason, st.Next = e.Error(), e.Next()
 		}
 	} else if !c.Ends.IsZero() {

@@ -7,12 +7,14 @@
 //
 //	guard.go     the check, and the open connections
 //	announce.go  publishes which certificate a server uses
+//	door.go      limited doors
 //	revoke.go    the commands: revoke, list, and the replacement of a server
 package trust
 
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -92,6 +94,7 @@ func New(o Options) *Guard {
 type RefusedError struct {
 	Role, Name string
 	Why        string // such as "is revoked"
+	limited    bool   // the holder is a limited door, which must not get a server's certificate
 }
 
 func (e *RefusedError) Error() string {
@@ -100,6 +103,9 @@ func (e *RefusedError) Error() string {
 
 // Next says how the holder gets back in.
 func (e *RefusedError) Next() string {
+	if e.limited {
+		return "to let it back in, invite it again with --volumes"
+	}
 	if e.Role == client.HolderServer {
 		return fmt.Sprintf("to let it back in, make a new certificate with `blockrepl cert --server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
 	}
@@ -109,7 +115,9 @@ func (e *RefusedError) Next() string {
 // describe returns the facts of a certificate. One that names no holder is a client's, under the name that NBD uses.
 func describe(c *x509.Certificate) core.Certificate {
 	h := client.HolderOf(c)
-	if h.Role == "" {
+	if h.Role == doorRole {
+		h.Role = core.ServerRole
+	} else if h.Role == "" {
 		if h.Role, h.Name = client.HolderClient, c.Subject.CommonName; h.Name == "" && len(c.DNSNames) > 0 {
 			h.Name = c.DNSNames[0]
 		}
@@ -128,7 +136,7 @@ func refusal(t *core.Table, c core.Certificate) error {
 	case r.Replaced:
 		why = "is void, because another machine has replaced the server"
 	}
-	return &RefusedError{c.Role, c.Name, why}
+	return &RefusedError{Role: c.Role, Name: c.Name, Why: why}
 }
 
 // Check returns a *RefusedError if this server's table refuses c. A nil certificate passes.
@@ -136,7 +144,11 @@ func (g *Guard) Check(c *x509.Certificate) error {
 	if c == nil {
 		return nil
 	}
-	return refusal(g.opt.Directory.Table(), describe(c))
+	err := refusal(g.opt.Directory.Table(), describe(c))
+	if e, refused := errors.AsType[*RefusedError](err); refused {
+		e.limited = client.HolderOf(c).Role == doorRole
+	}
+	return err
 }
 
 // Admit is like Check, but a server that has just started first asks a majority, since it may have missed a revocation.

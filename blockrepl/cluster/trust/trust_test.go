@@ -129,3 +129,19 @@ func TestRevocationCoversACertificateFromAClockThatIsAhead(t *testing.T) {
 		}
 	})
 }
+
+func TestLimitedDoorThatJoinsAgainLosesItsOlderCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newGuard(t)
+		wide, narrow := issued(doorRole, "b", -time.Hour), issued(doorRole, "b", -time.Minute)
+		if err := errors.Join(g.JoinDoor(t.Context(), b, wide, false), g.JoinDoor(t.Context(), b, narrow, false), g.Check(narrow)); err != nil {
+			t.Fatal(err)
+		}
+		if g.Check(wide) == nil || g.JoinDoor(t.Context(), b, wide, false) == nil {
+			t.Error("the older certificate is accepted")
+		}
+		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "b"}); err != nil || g.Check(narrow) == nil {
+			t.Errorf("a revocation by name misses the door: %v", err)
+		}
+	})
+}

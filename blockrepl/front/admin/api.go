@@ -26,7 +26,9 @@ import (
 // Options configures an API.
 type Options struct {
 	Logger *slog.Logger // logs commands; may be nil
-	Pprof  bool         // /debug/pprof
+	// LimitedDoors lists the doors that are no members of the cluster, for the status. It may be nil.
+	LimitedDoors func() []client.ServerStatus
+	Pprof        bool // /debug/pprof
 	// MaxConnections is the server's limit of NBD connections, for the status.
 	MaxConnections int
 	// Certificates returns those that the server depends on, for the status and the metrics. It may be nil.

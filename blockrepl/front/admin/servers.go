@@ -56,6 +56,10 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if id == d.server.ID() {
 		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
+	if d.server.Trust().IsDoor(id) { // it has nothing but its certificate
+		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: q.Force})
+		return "", err
+	}
 	if err := d.server.Directory().CheckMajority(); err != nil && !q.Force {
 		return "", err
 	}

@@ -22,7 +22,11 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	switch {
 	case q.Has("cluster"):
-		answer(w, d.Survey(r.Context(), q.Get("detail")))
+		st := d.Survey(r.Context(), q.Get("detail"))
+		if d.opt.LimitedDoors != nil {
+			st.Servers = append(st.Servers, d.opt.LimitedDoors()...)
+		}
+		answer(w, st)
 	case q.Has("volume"):
 		st := d.about()
 		if v, ok := d.Volume(r.Context(), q.Get("volume")); ok {

@@ -33,12 +33,17 @@ type inbound struct {
 
 // Serve serves a tunnel until it or ctx ends. It is a peer.TunnelFunc.
 func (d *Door) Serve(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
+	d.ServeFrom(ctx, d.cfg.Backend, conn, from, certified)
+}
+
+// ServeFrom is Serve with another Backend than the configured one.
+func (d *Door) ServeFrom(ctx context.Context, member Backend, conn net.Conn, from record.ServerID, certified bool) {
 	defer conn.Close()
 	defer d.tunnels.Add(-1)
 	if d.tunnels.Add(1) > int32(cmp.Or(d.cfg.TunnelsMax, tunnelsDefault)) {
 		return
 	}
-	t := &inbound{stream: newStream(ctx, conn), member: d.cfg.Backend, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
+	t := &inbound{stream: newStream(ctx, conn), member: member, from: from, certified: certified, budget: semaphore.NewWeighted(tunnelBytes)}
 	t.sent = func(f *frame) {
 		record.Free(f.payload)
 		t.budget.Release(f.cost)

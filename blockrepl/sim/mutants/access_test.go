@@ -9,3 +9,13 @@ var localUsers = area{"cmd/blockrepl/loopback", []mutation{
 		{" || l.aside[uid]+n > asidePerUser", ""},
 	}},
 }}
+
+// limitedDoors holds the checks on a door that may open only some volumes.
+var limitedDoors = area{"cmd/blockrepl/limited", []mutation{
+	{"believe the name that a door gives to an id", test("TestTunnelGoesByTheNamesThatTheVolumeHasNow"), edits{
+		{"range b.server.Names(*id) {", "range b.server.Names(*id)[:0] {"},
+	}},
+	{"locate any volume by its id", test("TestDoorLearnsNothingOfOtherVolumes"), edits{
+		{"case !g.limit.Allows(name):", "case name == \"\":"},
+	}},
+}}

@@ -126,6 +126,9 @@ func (ca *Authority) Issue(dir, cluster string, r Request, valid time.Duration) 
 	if r.Role == client.HolderServer {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	}
+	if r.Limit != nil {
+		r.restrict(template, cluster)
+	}
 	for _, h := range r.Hosts {
 		if ip := net.ParseIP(h); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
@@ -193,6 +196,8 @@ type Request struct {
 	Role  string // such as client.HolderAdmin
 	Name  string // server id or client name: the certificate's common name
 	Hosts []string
+	Limit Limit  // if not nil, a server's request is for a limited door
+	Addr  string // of a limited door
 	// Listed marks a request from --config, which may already exist. One from a flag must not.
 	Listed bool
 }

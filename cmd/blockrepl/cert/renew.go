@@ -96,7 +96,7 @@ func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id
 	return &Applicant{chain[0], request.PublicKey, q.Trusted}, nil
 }
 
-// verifyEnded is VerifyPeer at the first moment at which the chain was valid.
+// verifyEnded is VerifyDaemon at the first moment at which the chain was valid.
 func verifyEnded(chain, cas []*x509.Certificate, cluster string) (id string, err error) {
 	if len(chain) == 0 {
 		return "", errNoCertificate
@@ -104,7 +104,7 @@ func verifyEnded(chain, cas []*x509.Certificate, cluster string) (id string, err
 	for _, ca := range cas {
 		last := slices.MaxFunc(append(slices.Clone(chain), ca), func(a, b *x509.Certificate) int { return a.NotBefore.Compare(b.NotBefore) })
 		if verifyChain(chain, poolOf(ca), last.NotBefore) == nil {
-			return VerifyPeer(chain, poolOf(ca), cluster, last.NotBefore)
+			return VerifyDaemon(chain, poolOf(ca), cluster, last.NotBefore)
 		}
 	}
 	return "", ErrOtherCA
@@ -173,7 +173,7 @@ func (k *Keys) Accept(signed *client.SignedCertificate, key *ecdsa.PrivateKey, c
 			r.ca = ca
 		}
 	}
-	of, err := VerifyPeer(certs[:1], k.With(r).Roots(), cluster, now)
+	of, err := VerifyDaemon(certs[:1], k.With(r).Roots(), cluster, now)
 	if err != nil {
 		return nil, err
 	}

@@ -60,7 +60,9 @@ func (r *Rotating) Config() *tls.Config {
 	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		switch {
 		case slices.Contains(hello.SupportedProtos, client.AdminProtocol):
-			return commandTLS(r.cur.Load()), nil
+			return commandTLS(r.cur.Load(), client.AdminProtocol), nil
+		case slices.Contains(hello.SupportedProtos, DoorProtocol):
+			return commandTLS(r.cur.Load(), DoorProtocol), nil
 		case slices.Contains(hello.SupportedProtos, client.JoinProtocol):
 			return joinTLS(r.cur.Load())
 		case slices.Contains(hello.SupportedProtos, client.RenewProtocol):
@@ -71,11 +73,11 @@ func (r *Rotating) Config() *tls.Config {
 	return cfg
 }
 
-// commandTLS adapts the peer configuration for admin connections. It accepts any certificate from the CA;
-// daemon/remote.go authorizes the requests.
-func commandTLS(peers *tls.Config) *tls.Config {
+// commandTLS adapts the peer configuration for admins and limited doors. It accepts any certificate from the CA;
+// daemon/remote.go and package limited authorize the requests.
+func commandTLS(peers *tls.Config, protocol string) *tls.Config {
 	cfg := peers.Clone()
-	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.AdminProtocol}, true
+	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{protocol}, true
 	cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyChain(s.PeerCertificates, cfg.RootCAs, cfg.Time()) }
 	return cfg
 }

@@ -56,9 +56,9 @@ func findPeerIdentity(s *checker, p *problems) {
 	advice := fmt.Sprintf("no other server accepts it. It must name URI:%s and DNS:%s, and be signed by a CA in %s; `blockrepl cert` makes one",
 		cert.IdentityURI(s.Cluster, client.HolderServer, s.ID), s.ID, c.CAFile)
 	leaf := chain[0]
-	id, err := cert.VerifyPeer(chain, c.Roots(), s.Cluster, time.Now())
+	id, err := cert.VerifyDaemon(chain, c.Roots(), s.Cluster, time.Now())
 	if expiredCert(err) != nil { // expiry masks all other errors
-		id, err = cert.VerifyPeer(chain, c.Roots(), s.Cluster, cert.MidValidity(leaf))
+		id, err = cert.VerifyDaemon(chain, c.Roots(), s.Cluster, cert.MidValidity(leaf))
 	}
 	switch {
 	case expiredCert(err) != nil:

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -91,6 +92,8 @@ type process struct {
 	nbd     *nbd.Server
 	exports *exports
 	users   *localUsers
+	doors   *limited.Host
+	serving chan struct{} // closed once api is set
 	hook    *hook.Runner
 	http    map[string]*http.Server // by service: admin, metrics and, with peer TLS, remote
 	wg      sync.WaitGroup          // one per listener
@@ -111,7 +114,12 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	if options.TLS != nil {
 		d.remote = newRemoteListener()
-		options.Guest = d.remote.take
+		options.Guest = d.guest
+	}
+	d.doors, d.serving = d.newLimitedHost(), make(chan struct{})
+	var outside *limited.Cluster
+	if _, d.reloads.limited = d.reloads.keys.now().peers.Limit(); d.reloads.limited {
+		outside = d.becomeLimited(&options)
 	}
 	d.hook = hook.New(d.log)
 	defer d.endHook(0) // for the paths that do not reach stop
@@ -124,6 +132,9 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		return err
 	}
 	d.exports = newExports(d.server, d.reloads.admission, d.reloads.cfg.Load, d.log)
+	if outside != nil {
+		d.exports.outside, d.exports.reach = outside, outside
+	}
 	if err := d.server.Start(ctx); err != nil {
 		return err
 	}
@@ -143,6 +154,9 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	d.reloads.keeper = newKeeper(d.cfg, d.server, d.api, d.log)
 	d.wg.Go(func() { d.reloads.keeper.Run(reloading) })
 	d.wg.Go(func() { d.reloads.keys.watch(reloading, d.server.Emit) })
+	if outside != nil {
+		d.wg.Go(func() { outside.Run(reloading) })
+	}
 	d.reloads.start(reloading, d.hups)
 	handover := false
 	select {
@@ -170,10 +184,14 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 		return err
 	}
 	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
-		Certificates: d.reloads.keys.certificates})
+		Certificates: d.reloads.keys.certificates, LimitedDoors: d.doors.Doors})
+	close(d.serving)
 	d.reloads.keys.attach(d.nbd, d.server.Trust())
-	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
+	(&renewals{keys: d.reloads.keys, server: d.server, doors: d.doors}).register(d.api)
 	commands := d.reloads.handler(d.api)
+	if d.reloads.limited {
+		commands = d.limitedCommands(commands)
+	}
 	d.http = map[string]*http.Server{"admin": admin.NewServer(commands), "metrics": admin.NewMetricsServer(d.api)}
 	if d.remote != nil {
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), commands, d.log)

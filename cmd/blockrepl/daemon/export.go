@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -33,24 +34,38 @@ const (
 // exports shows the cluster's volumes to NBD clients.
 type exports struct {
 	*backend
+	reach
+	outside *limited.Cluster // nil unless this is a limited door; then it is also reach
 	door    *door.Door
 	queues  queueSets
 	started time.Time
+}
+
+// reach leads to the volumes of other servers.
+type reach interface {
+	door.Peers
+	ClusterExports(ctx context.Context) []string
 }
 
 var _ nbd.Exports = (*exports)(nil)
 
 func newExports(server *server.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
-	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, started: time.Now()}
+	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
 	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
-	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: server, Logger: log,
+	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: e, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout), TunnelsMax: cfg.Limits.Capacity().Tunnels,
 		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) },
-		Gone: func(ctx context.Context, name string, id record.VolumeID) bool {
-			return server.Lifecycle().Presence(ctx, name, id).Gone
-		}})
+		Gone:   e.gone})
 	return e
+}
+
+// gone reports whether a volume has ceased to exist.
+func (e *exports) gone(ctx context.Context, name string, id record.VolumeID) bool {
+	if e.outside != nil {
+		return e.outside.Gone(ctx, name, id)
+	}
+	return e.server.Lifecycle().Presence(ctx, name, id).Gone
 }
 
 // List returns the volumes that the client may open.
@@ -58,7 +73,7 @@ func (e *exports) List(ctx context.Context, c *nbd.Client) ([]string, error) {
 	if err := e.admit(ctx, c); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(e.server.ClusterExports(ctx), func(name string) bool {
+	return slices.DeleteFunc(e.ClusterExports(ctx), func(name string) bool {
 		_, ok := e.admission.access(c.TLSName, name)
 		return !ok
 	}), nil
@@ -160,7 +175,7 @@ func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*tar
 	if want.Volume == "" {
 		all := e.server.Exports()
 		if len(all) == 0 {
-			all = e.server.ClusterExports(ctx)
+			all = e.ClusterExports(ctx)
 		}
 		if len(all) != 1 {
 			return nil, fmt.Errorf("%w: an empty name means the only volume, but there are %d", nbd.ErrUnknownExport, len(all))
@@ -233,7 +248,7 @@ func (e *exports) locateElsewhere(ctx context.Context, name string, id record.Vo
 	l.Copies = slices.DeleteFunc(l.Copies, func(id record.ServerID) bool { return id == e.server.ID() })
 	why := "it has not been created yet"
 	for _, id := range l.Copies {
-		if err := e.server.CheckTunnel(id); err != nil {
+		if err := e.CheckTunnel(id); err != nil {
 			why = fmt.Sprintf("server %s: %v", id, err)
 		} else if !l.ID.IsZero() {
 			return l, nil
@@ -244,9 +259,16 @@ func (e *exports) locateElsewhere(ctx context.Context, name string, id record.Vo
 
 // locate asks the cluster for a volume. The result counts witnesses as copies; they refuse a client at once.
 func (e *exports) locate(ctx context.Context, name string, id record.VolumeID) (door.Layout, error) {
+	if e.outside != nil {
+		return e.outside.Locate(ctx, name, id)
+	}
 	at, err := e.server.Lifecycle().Locate(ctx, name, id)
 	if errors.Is(err, lifecycle.ErrNotFound) {
 		err = fmt.Errorf("%w: %q", nbd.ErrUnknownExport, name)
 	}
-	return door.Layout{ID: at.ID, Master: at.Master, Copies: slices.Clone(at.Members), Current: at.Usable}, err
+	return layoutAt(&at), err
+}
+
+func layoutAt(at *lifecycle.Location) door.Layout {
+	return door.Layout{ID: at.ID, Master: at.Master, Copies: slices.Clone(at.Members), Current: at.Usable}
 }

@@ -105,7 +105,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 	if err == nil {
 		err = r.checkInvite(&q)
 	}
-	if err == nil {
+	if err == nil && !isLimited(&q) { // a limited door keeps its old certificate until the new one is taken up
 		err = withCertificate(req.Context(), &q, r.server.Trust().Invite)
 	}
 	if err == nil {
@@ -141,13 +141,16 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if err != nil {
 		return err
 	}
-	if of, err := cert.VerifyPeer(chain, r.keys.links.Roots(), cfg.Cluster, time.Now()); err != nil {
+	if of, err := cert.VerifyDaemon(chain, r.keys.links.Roots(), cfg.Cluster, time.Now()); err != nil {
 		return fmt.Errorf("the servers would not accept the new one: %w; name the directory with the cluster's own CA, --dir", err)
 	} else if of != q.Server {
 		return fmt.Errorf("the new server's certificate is that of server %s", of)
 	}
 	if !r.keys.now().peers.HasCA(ca) { // the token names the very certificate
 		return fmt.Errorf("server %s has another certificate of this CA, as after an extension: type `blockrepl cert renew` first", cfg.ID)
+	}
+	if isLimited(q) {
+		return r.server.Trust().CheckDoor(id)
 	}
 	return r.server.CheckJoin(id, q.Addr, q.Force)
 }
@@ -195,6 +198,9 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	}
 	out.Shared = shared
 	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
+		if isLimited(i) {
+			return r.joinLimited(req.Context(), i, &out)
+		}
 		id, err := record.ParseServerID(i.Server)
 		replaces := r.server.Trust().Knows(id)
 		if err == nil {

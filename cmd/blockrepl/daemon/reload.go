@@ -35,6 +35,7 @@ type reloader struct {
 	level  *slog.LevelVar
 
 	admission *admission
+	limited   bool // this is a limited door, which must not add the configured servers as peers
 	keys      *keyring
 	// Set before start.
 	server *server.Server

@@ -93,7 +93,7 @@ func (r *reloader) movePeers(ctx context.Context, now, next *config.Config) (cha
 		}
 		changed = append(changed, "peers")
 	}
-	if list := newServers(now, next); len(list) > 0 {
+	if list := newServers(now, next); len(list) > 0 && !r.limited {
 		if err := r.server.AddServers(ctx, config.ServerAddrs(list)); err != nil {
 			if next.Peers != now.Peers {
 				err = errors.Join(err, r.server.Listen(ctx, string(now.Peers)))

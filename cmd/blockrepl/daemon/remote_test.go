@@ -43,6 +43,8 @@ func TestCertificatePermissions(t *testing.T) {
 		{client.Holder{Cluster: "lab", Role: client.HolderServer, Name: "b"}, "GET /v1/status", "of a server"},
 		{client.Holder{Cluster: "other", Role: client.HolderAdmin, Name: "eve"}, "GET /v1/status", "for cluster other"},
 		{client.Holder{}, "GET /v1/status", "of a stranger"},
+		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "GET /v1/status", "of a door"},
+		{client.Holder{Cluster: "lab", Role: "door", Name: "e"}, "POST " + installPath, "of a door"},
 	} {
 		method, path, _ := strings.Cut(tt.request, " ")
 		why, way := authorize("lab", tt.holder, httptest.NewRequest(method, path, nil))

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -41,6 +42,7 @@ const (
 type renewals struct {
 	keys   *keyring
 	server *server.Server
+	doors  *limited.Host
 }
 
 func (n *renewals) register(api *admin.API) {
@@ -101,7 +103,7 @@ func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 		ctx, cancel := context.WithTimeout(r.Context(), renewWait)
 		defer cancel()
 		answer, err := relay.Post[json.RawMessage](ctx, n.server.Relay, to, path, json.RawMessage(body))
-		if _, unlinked := errors.AsType[*relay.UnreachableError](err); unlinked {
+		if _, unlinked := errors.AsType[*relay.UnreachableError](err); unlinked || n.limitedDoor(to) != "" {
 			answer, err = n.post(ctx, to, path, body)
 		}
 		if _, old := errors.AsType[*relay.UnsupportedError](err); old {
@@ -130,6 +132,14 @@ func (n *renewals) checkApplicant(ctx context.Context, request []byte) error {
 	return n.server.Trust().Admit(ctx, chain[0])
 }
 
+// limitedDoor returns the address of the limited door with that id, or "".
+func (n *renewals) limitedDoor(id record.ServerID) string {
+	if id == n.server.ID() || n.server.Addresses(id) != nil {
+		return ""
+	}
+	return n.doors.Address(id)
+}
+
 // post sends a step to a server to which there is no link.
 func (n *renewals) post(ctx context.Context, to record.ServerID, path string, body []byte) (answer json.RawMessage, err error) {
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return n.dial(ctx, to) }}
@@ -139,6 +149,9 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := transport.RoundTrip(req)
+	if err != nil && n.limitedDoor(to) != "" { // the usual advice would give it a certificate without its limit
+		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: "let the servers reach its port, or invite it again with --volumes"}
+	}
 	if err != nil {
 		return nil, unreached(to, err)
 	}
@@ -169,6 +182,9 @@ func unreached(to record.ServerID, err error) error {
 func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn, err error) {
 	err = fmt.Errorf("server %s has no address", to)
 	addrs := n.server.Addresses(to)
+	if addr := n.limitedDoor(to); addr != "" {
+		addrs = []string{addr}
+	}
 	for _, addr := range addrs {
 		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: renewWait / time.Duration(len(addrs)+1)}, Config: n.keys.links.RenewTLS()}
 		if conn, err = dialer.DialContext(ctx, "tcp", addr); err != nil {

@@ -14,13 +14,13 @@ import (
 
 // joins invites a server and has it join, as an operator types it, with ports and directories of its own: all
 // servers of the test are on one host.
-func (c *cluster) joins(id, pki string, by *server) *server {
+func (c *cluster) joins(id, pki string, by *server, options ...string) *server {
 	c.t.Helper()
 	at := func() string { return fmt.Sprintf("127.0.0.1:%d", freePort(c.t)) }
 	s := &server{t: c.t, id: id, dir: filepath.Join(c.dir, id), log: filepath.Join(c.dir, id+".log"), nbd: at(), peers: at(), admin: at()}
 	etc := filepath.Join(c.dir, "etc-"+id)
 	s.conf = filepath.Join(etc, "blockrepl.toml")
-	out := by.command("invite", id, s.peers, "--dir", pki)
+	out := by.command(append([]string{"invite", id, s.peers, "--dir", pki}, options...)...)
 	wantExit(c.t, out, 0, "blockrepl join "+by.peers)
 	_, line, _ := strings.Cut(out.stdout, "blockrepl ")
 	wantExit(c.t, cli(c.t, append(strings.Fields(line), "--dir", etc)...), 0, "server "+id)

@@ -1,0 +1,118 @@
+package cert
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// The certificate of a limited door has the URI blockrepl://CLUSTER/door/ID?addr=HOST:PORT&volumes=PATTERNS. A server that
+// does not know this role refuses it everywhere: it names no server, so it opens no link and no tunnel; it names no admin, so
+// it sends no command; and it lacks the usage "client authentication", which the NBD ports demand.
+
+// HolderDoor is the role of a limited door.
+const HolderDoor = "door"
+
+// DoorProtocol is the ALPN protocol by which a limited door reaches a server.
+const DoorProtocol = "blockrepl-door"
+
+// patternsMax bounds the patterns of a Limit.
+const patternsMax = 32
+
+// Limit holds the patterns of the volumes that a door may open. An empty one allows none.
+type Limit []string
+
+// ParseLimit parses names of volumes, separated by commas, in which * stands for any characters and ? for one.
+func ParseLimit(text string) (Limit, error) {
+	l := Limit(strings.Split(text, ","))
+	for _, p := range l {
+		if !client.ValidName(strings.NewReplacer("*", "x", "?", "x").Replace(p)) {
+			return nil, fmt.Errorf("%q is not a pattern: want a volume's name, with * for any characters and ? for one", p)
+		}
+	}
+	if len(l) > patternsMax {
+		return nil, fmt.Errorf("%d patterns: at most %d are allowed", len(l), patternsMax)
+	}
+	return l, nil
+}
+
+func (l Limit) String() string { return strings.Join(l, ",") }
+
+// Allows reports whether a pattern matches a volume's name.
+func (l Limit) Allows(volume string) bool {
+	return client.ValidName(volume) && slices.ContainsFunc(l, func(pattern string) bool {
+		ok, _ := path.Match(pattern, volume) // ParseLimit admits no malformed pattern
+		return ok
+	})
+}
+
+// LimitOf returns the limit in a certificate, and whether it is that of a limited door.
+func LimitOf(c *x509.Certificate) (l Limit, limited bool) {
+	holder := client.HolderOf(c)
+	if holder.Role != HolderDoor {
+		return nil, false
+	}
+	if len(c.URIs) == 1 {
+		l, _ = ParseLimit(c.URIs[0].Query().Get("volumes")) // an unknown form allows nothing
+	}
+	return l, true
+}
+
+// Limit is LimitOf for k's own certificate. k may be nil.
+func (k *Keys) Limit() (l Limit, limited bool) {
+	if k == nil {
+		return nil, false
+	}
+	return LimitOf(k.Chain[0])
+}
+
+// DoorAddr returns the address at which a limited door accepts a renewal of its certificate c.
+func DoorAddr(c *x509.Certificate) string {
+	if len(c.URIs) != 1 {
+		return ""
+	}
+	return c.URIs[0].Query().Get("addr")
+}
+
+// restrict turns the template of a server's certificate into that of a limited door.
+func (r *Request) restrict(template *x509.Certificate, cluster string) {
+	u := IdentityURI(cluster, HolderDoor, r.Name)
+	u.RawQuery = url.Values{"volumes": {r.Limit.String()}, "addr": {r.Addr}}.Encode()
+	template.URIs = []*url.URL{u}
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} // towards its own clients
+}
+
+// VerifyDaemon is like VerifyPeer, but also accepts a limited door. It identifies a holder, and grants no right.
+func VerifyDaemon(chain []*x509.Certificate, roots *x509.CertPool, cluster string, now time.Time) (id string, err error) {
+	if len(chain) > 0 {
+		if holder := client.HolderOf(chain[0]); holder.Role == HolderDoor && holder.Cluster == cluster {
+			return holder.Name, verifyChain(chain, roots, now)
+		}
+	}
+	return VerifyPeer(chain, roots, cluster, now)
+}
+
+// DoorTLS returns the configuration with which a limited door dials a server.
+func (r *Rotating) DoorTLS() *tls.Config {
+	cfg := r.Config()
+	cfg.NextProtos = []string{DoorProtocol}
+	return cfg
+}
+
+// LimitIn is LimitOf for the keys of an invitation, as PEM blocks.
+func LimitIn(keys []byte) (l Limit, limited bool) {
+	for block, rest := pem.Decode(keys); block != nil && !limited; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+			l, limited = LimitOf(c)
+		}
+	}
+	return l, limited
+}

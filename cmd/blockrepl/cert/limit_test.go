@@ -1,0 +1,72 @@
+package cert
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestLimitMatchesWholeNames(t *testing.T) {
+	l, err := ParseLimit("web-*,db?")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"web-1": true, "web-": true, "db1": true, "db10": false, "myweb-1": false, "WEB-1": false, "web-1?at=x": false, "": false} {
+		if got := l.Allows(name); got != want {
+			t.Errorf("%q: got %v, want %v", name, got, want)
+		}
+	}
+	for _, text := range []string{"", "web-*,", "[a-z]", `a\b`, "a b"} {
+		if _, err := ParseLimit(text); err == nil {
+			t.Errorf("%q is accepted", text)
+		}
+	}
+}
+
+func TestLimitedCertificateOpensNoLinkAndNoNBDPortEvenAfterARenewal(t *testing.T) {
+	dir := t.TempDir()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ca, err := OpenOrCreateCA(filepath.Join(dir, "ca"), "lab", time.Hour)
+	must(err)
+	r := ServerRequest("e", "10.0.0.5")
+	r.Limit = Limit{"web-*"}
+	must(ca.Issue(filepath.Join(dir, "e"), "lab", r, time.Hour))
+	k, err := LoadKeys(ServerFiles(filepath.Join(dir, "e")))
+	must(err)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(err)
+	q, err := k.Request(key)
+	must(err)
+	applicant, err := CheckRequest(&q, []*x509.Certificate{ca.Cert}, "lab", "e")
+	must(err)
+	signed, err := ca.Renew(applicant, time.Hour)
+	must(err)
+	renewal, err := k.Accept(&signed, key, "lab", "e", time.Now())
+	must(err)
+	for _, k := range []*Keys{k, k.With(renewal)} {
+		if l, limited := k.Limit(); !limited || !slices.Equal(l, r.Limit) {
+			t.Errorf("the limit is %q, want %q", l, r.Limit)
+		}
+		if _, err := VerifyPeer(k.Chain, k.Roots(), "lab", time.Now()); err == nil {
+			t.Error("it opens a link")
+		}
+		if k.NBDTLS().VerifyConnection(tls.ConnectionState{PeerCertificates: k.Chain}) == nil {
+			t.Error("it opens an NBD port")
+		}
+		// This is the only check of a server that does not know the role.
+		if _, err := k.Chain[0].Verify(x509.VerifyOptions{Roots: k.Roots(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err == nil {
+			t.Error("it is a client's certificate")
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package daemon
+
+import (
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a certificate with a limit. Does: runs this server without peers, and sends its clients through package
+// limited. Nothing here protects the cluster; the other servers do that. Goes to: the exports, and the admin address.
+
+// limit returns the limit in this server's certificate.
+func (d *process) limit() cert.Limit {
+	l, _ := d.reloads.keys.now().peers.Limit()
+	return l
+}
+
+// becomeLimited takes the other servers out of o, and returns the way to reach them instead.
+func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
+	o.Door, o.Doors, o.Archive = true, nil, nil
+	o.Servers = slices.DeleteFunc(o.Servers, func(s server.ServerAddr) bool { return s.ID != o.ID })
+	return limited.NewCluster(limited.Options{Self: o.ID, Limit: d.limit, TLS: d.reloads.keys.links.DoorTLS,
+		Data: d.cfg.Data, Version: d.version, Logger: d.log,
+		Check:  func(c *x509.Certificate) error { return d.server.Trust().Check(c) },
+		Revoke: func(r directory.Revocation) { _ = d.server.Directory().Put(r.Entry()) }, // it ignores an invalid one
+		Seeds: func() limited.Addresses {
+			all := limited.Addresses{}
+			for _, s := range d.reloads.cfg.Load().Servers {
+				all[record.MustServerID(s.ID)] = []string{string(s.Addr)}
+			}
+			return all
+		}})
+}
+
+// ownPaths lists the requests that concern only the door itself.
+var ownPaths = []string{"/v1/status", "/v1/events", "/v1/events/log", "/v1/moves", "/metrics", configPath, restartPath, client.ReconnectPath, requestPath, installPath}
+
+// limitedCommands answers with the status of the door's volumes, and explains why it gives no commands.
+func (d *process) limitedCommands(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch q := r.URL.Query(); {
+		case r.URL.Path == "/v1/status" && q.Has("cluster"):
+			st, err := d.exports.outside.Status(r.Context(), d.api.Status(r.Context()), q.Get("detail"))
+			if err != nil {
+				w.Header().Set("Content-Type", "application/json")
+				w.WriteHeader(http.StatusBadGateway)
+				reply(w, client.CommandError{Text: err.Error(), Next: "ask the administrator of the cluster"})
+				return
+			}
+			reply(w, st)
+		case slices.Contains(ownPaths, r.URL.Path):
+			next.ServeHTTP(w, r)
+		default:
+			admin.Refuse(w, fmt.Sprintf("door %s opens the volumes %s, and gives no commands", d.cfg.ID, d.limit()),
+				"`blockrepl status` shows these volumes; type other commands on a server")
+		}
+	})
+}

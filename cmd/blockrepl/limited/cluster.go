@@ -1,0 +1,329 @@
+package limited
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: the clients of a limited door. Does: asks any server that answers, and keeps the list of servers
+// current. Goes to: host.go on that server.
+
+const (
+	dialWait = 5 * time.Second
+	// stagger is how long a question waits for one server before it also goes to the next.
+	stagger = 500 * time.Millisecond
+	// opinionsMax bounds the servers that are asked although they answer. One that is cut off finds no volume.
+	opinionsMax = 3
+	// serversFile keeps the learned addresses as JSON, since all configured servers may be replaced in time. It is
+	// only a cache.
+	serversFile = "door-servers.json"
+)
+
+// Options configures a Cluster.
+type Options struct {
+	Self    record.ServerID
+	Limit   func() cert.Limit
+	TLS     func() *tls.Config            // see cert.Rotating.DoorTLS
+	Seeds   func() Addresses              // the configured servers
+	Revoke  func(directory.Revocation)    // stores a revocation at this door
+	Check   func(*x509.Certificate) error // refuses a revoked certificate
+	Data    string                        // the data directory
+	Version string
+	Logger  *slog.Logger
+}
+
+// Cluster is the cluster as a limited door reaches it. It is safe for concurrent use.
+type Cluster struct {
+	o       Options
+	started time.Time
+
+	mu      sync.Mutex // never held while blocking
+	learned Addresses
+	current bool            // the last greeting was answered, so a server that is only configured has left
+	last    record.ServerID // the one that answered last
+}
+
+// NewCluster returns a Cluster that starts no goroutine.
+func NewCluster(o Options) *Cluster {
+	c := &Cluster{o: o, started: time.Now(), learned: Addresses{}}
+	if text, err := os.ReadFile(filepath.Join(o.Data, serversFile)); err == nil && (json.Unmarshal(text, &c.learned) != nil || c.learned == nil) {
+		c.learned = Addresses{}
+	}
+	return c
+}
+
+// servers returns the learned servers and the configured ones.
+func (c *Cluster) servers() Addresses {
+	all := c.o.Seeds()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current {
+		maps.DeleteFunc(all, func(id record.ServerID, _ []string) bool { return c.learned[id] == nil })
+	}
+	for id, addrs := range c.learned {
+		all[id] = slices.Compact(slices.Concat(addrs, all[id]))
+	}
+	maps.DeleteFunc(all, func(id record.ServerID, addrs []string) bool { return id == c.o.Self || len(addrs) == 0 })
+	return all
+}
+
+// Run greets all servers until ctx ends. They list this door meanwhile, and it learns of new ones.
+func (c *Cluster) Run(ctx context.Context) {
+	var saved []byte
+	for reached := true; ; {
+		named, err := c.greet(ctx)
+		if err != nil && reached && ctx.Err() == nil {
+			c.o.Logger.Warn("no server answers this door", "err", err)
+		}
+		reached = err == nil
+		c.mu.Lock()
+		if c.current = reached; reached {
+			c.learned = maps.Clone(named)
+		}
+		c.mu.Unlock()
+		if reached {
+			if text, _ := json.Marshal(named); !slices.Equal(text, saved) { // ids and strings only
+				if saved = text; atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) != nil {
+					saved = nil // try again after the next greeting
+				}
+			}
+		}
+		if !clock.Sleep(ctx, greetingInterval(len(c.servers()))) {
+			return
+		}
+	}
+}
+
+// greet returns the servers that any server names.
+func (c *Cluster) greet(ctx context.Context) (Addresses, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialWait)
+	defer cancel()
+	q := &question{Ask: askServers, Version: c.o.Version, UpSeconds: int64(time.Since(c.started).Seconds())}
+	servers := c.servers()
+	replies := make(chan reply, len(servers))
+	for id := range servers {
+		go func() { replies <- c.askOne(ctx, id, q) }() // ends with ctx, and is awaited below
+	}
+	named, failed := Addresses{}, []reply{}
+	var retired []record.ServerID
+	for range servers {
+		r := <-replies
+		if r.err != nil || r.Refused != "" {
+			failed = append(failed, r)
+		}
+		retired = append(retired, r.Retired...)
+		for _, revoked := range r.Revoked {
+			c.o.Revoke(revoked)
+		}
+		for id, addrs := range r.Servers {
+			named[id] = slices.Compact(slices.Sorted(slices.Values(append(named[id], addrs...))))
+		}
+	}
+	for _, id := range retired { // it may still run, and name itself
+		delete(named, id)
+	}
+	if len(named) == 0 {
+		return nil, c.unreached(failed)
+	}
+	return named, nil
+}
+
+// CheckTunnel implements door.Peers. Without links, only a dial shows whether a server runs.
+func (c *Cluster) CheckTunnel(to record.ServerID) error {
+	if c.servers()[to] == nil {
+		return errors.New("its address is unknown")
+	}
+	return nil
+}
+
+// DialTunnel implements door.Peers.
+func (c *Cluster) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, error) {
+	return c.dial(ctx, to, &question{Ask: askTunnel})
+}
+
+// dial connects to a server and sends q.
+func (c *Cluster) dial(ctx context.Context, to record.ServerID, q *question) (net.Conn, error) {
+	err := errors.New("its address is unknown")
+	addrs := c.servers()[to]
+	for _, addr := range addrs {
+		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialWait / time.Duration(len(addrs))}, Config: c.o.TLS()}
+		var opened net.Conn
+		if opened, err = dialer.DialContext(ctx, "tcp", addr); err != nil {
+			continue
+		}
+		conn := abrupt{opened.(*tls.Conn)}
+		switch s := conn.ConnectionState(); {
+		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
+			err = fmt.Errorf("another server answers at %s", addr)
+		case s.NegotiatedProtocol != cert.DoorProtocol:
+			err = errors.New("its version serves no limited doors: upgrade it")
+		default:
+			if err = c.o.Check(s.PeerCertificates[0]); err == nil {
+				err = send(conn, q) // it fits into the socket's buffer
+			}
+			if err == nil {
+				return conn, nil
+			}
+		}
+		conn.Close()
+	}
+	return nil, err
+}
+
+type reply struct {
+	answer
+	from record.ServerID
+	err  error
+}
+
+func (c *Cluster) askOne(ctx context.Context, to record.ServerID, q *question) reply {
+	r := reply{from: to}
+	conn, err := c.dial(ctx, to, q)
+	if r.err = err; err == nil {
+		defer conn.Close()
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+		r.err = receive(conn, &r.answer, answerMax)
+	}
+	if r.err != nil && ctx.Err() != nil {
+		r.err = errors.New("no answer")
+	}
+	return r
+}
+
+// ask returns the first answer that is final, or else the best of a few.
+func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool) (answer, error) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	untried := c.inTurn()
+	replies := make(chan reply, len(untried))
+	var best *answer
+	var failed []reply
+	for waiting, opinions := 0, 0; opinions < opinionsMax && waiting+len(untried) > 0; {
+		var next <-chan time.Time
+		if len(untried) > 0 {
+			id := untried[0]
+			untried, waiting, next = untried[1:], waiting+1, time.After(stagger)
+			all.Go(func() { replies <- c.askOne(ctx, id, q) })
+		} else if best != nil {
+			next = time.After(stagger)
+		}
+		select {
+		case <-next:
+			if len(untried) == 0 && best != nil { // the others hang
+				return *best, nil
+			}
+		case r := <-replies:
+			if waiting--; r.err != nil {
+				failed = append(failed, r)
+				continue
+			}
+			if r.Refused != "" || r.Failed == "" && final(&r.answer) {
+				c.mu.Lock()
+				c.last = r.from
+				c.mu.Unlock()
+				return r.answer, nil
+			}
+			if opinions++; best == nil || best.Failed != "" {
+				best = &r.answer
+			}
+		}
+	}
+	if best == nil {
+		return answer{}, c.unreached(failed)
+	}
+	return *best, nil
+}
+
+// inTurn returns the servers, beginning with the one that answered last.
+func (c *Cluster) inTurn() []record.ServerID {
+	ids := slices.Collect(maps.Keys(c.servers())) // in random order, which spreads the doors
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := slices.Index(ids, c.last); i > 0 {
+		ids[0], ids[i] = ids[i], ids[0]
+	}
+	return ids
+}
+
+func (c *Cluster) unreached(failed []reply) error {
+	const shown = 3
+	var texts []string
+	for _, r := range failed {
+		if r.err != nil {
+			r.Refused = r.err.Error()
+		}
+		texts = append(texts, fmt.Sprintf("server %s: %s", r.from, r.Refused))
+	}
+	slices.Sort(texts)
+	return fmt.Errorf("door %s reaches no server (%s)", c.o.Self, strings.Join(texts[:min(shown, len(texts))], "; "))
+}
+
+// Locate finds a volume, by id unless that is zero. Its errors are those of nbd.Exports.
+func (c *Cluster) Locate(ctx context.Context, name string, id record.VolumeID) (door.Layout, error) {
+	a, err := c.ask(ctx, &question{Ask: askLocate, Volume: name, ID: id}, func(a *answer) bool { return a.Current })
+	switch {
+	case err != nil:
+		return door.Layout{}, fmt.Errorf("%w: %w", nbd.ErrUnknownExport, err)
+	case a.Refused != "":
+		return door.Layout{}, fmt.Errorf("%w: %s", nbd.ErrNotPermitted, a.Refused)
+	case a.Failed != "":
+		return door.Layout{}, fmt.Errorf("%w: %s", nbd.ErrUnknownExport, a.Failed)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.Copy(c.learned, a.Servers)
+	a.Layout.Current = a.Current
+	return a.Layout, nil
+}
+
+// Gone reports whether a volume has ceased to exist.
+func (c *Cluster) Gone(ctx context.Context, name string, id record.VolumeID) bool {
+	a, _ := c.ask(ctx, &question{Ask: askGone, Volume: name, ID: id}, func(a *answer) bool { return a.Gone }) // silence proves nothing
+	return a.Gone
+}
+
+// ClusterExports returns the volumes that this door may open.
+func (c *Cluster) ClusterExports(ctx context.Context) []string {
+	a, _ := c.ask(ctx, &question{Ask: askExports}, func(a *answer) bool { return len(a.Exports) > 0 }) // a failure counts as none
+	return a.Exports
+}
+
+// Status returns the status of this door's volumes and their servers. own is the door's; detail may name a volume.
+func (c *Cluster) Status(ctx context.Context, own client.Status, detail string) (*client.ClusterStatus, error) {
+	a, err := c.ask(ctx, &question{Ask: askStatus, Volume: detail}, func(a *answer) bool {
+		return a.Status != nil && len(a.Status.ClusterVolumes) > 0 && !slices.ContainsFunc(a.Status.Servers, func(s client.ServerStatus) bool { return !s.Runs() })
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case a.Status == nil:
+		return nil, errors.New(a.Refused + a.Failed)
+	}
+	a.Status.Status = own
+	a.Status.Servers = append(a.Status.Servers, doorStatus(own.Server, own.Version, int64(time.Since(c.started).Seconds()), c.o.Limit(), own.Certificates...))
+	return a.Status, nil
+}

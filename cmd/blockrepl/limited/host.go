@@ -1,0 +1,241 @@
+package limited
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the peer address, after TLS has verified that the cluster's CA signed the certificate. Does: answers
+// within that certificate's limit. Goes to: the door, or tunnel.go.
+
+const (
+	// questionsMax bounds the questions of one door that a server works on. Further ones wait for their turn.
+	questionsMax = 4
+	// missedMax is how many greetings a door may miss before the server no longer lists it.
+	missedMax = 4
+)
+
+// Server is the server on which a Host runs.
+type Server interface {
+	// Admits returns why a verified certificate opens nothing any more, or nil.
+	Admits(c *x509.Certificate) error
+	// Await is like Admits, but a server that has just started first asks its peers.
+	Await(ctx context.Context, c *x509.Certificate) error
+	Distrusted() Distrusted
+	// Servers returns the cluster's servers, this one included.
+	Servers() Addresses
+	// Names returns what this server's copy and its directory call a volume. It does not block.
+	Names(id record.VolumeID) []string
+	// Find asks the cluster for a volume, by id unless that is zero, and also returns its present name.
+	Find(ctx context.Context, name string, id record.VolumeID) (string, door.Layout, error)
+	Gone(ctx context.Context, name string, id record.VolumeID) bool
+	Exports(ctx context.Context) []string
+	Survey(ctx context.Context, detail string) client.ClusterStatus
+	// Serve serves a tunnel from the server's copies, which it passes through restrict.
+	Serve(ctx context.Context, conn net.Conn, from record.ServerID, restrict func(door.Backend) door.Backend)
+}
+
+// Host serves limited doors. It is safe for concurrent use.
+type Host struct {
+	Server   Server
+	Cluster  string
+	ConnsMax int // of one door; further ones are closed
+	Logger   *slog.Logger
+
+	mu    sync.Mutex // never held while blocking
+	doors map[record.ServerID]*visitor
+}
+
+// visitor is a door that has connected since the start. There is at most one for each certificate of the CA.
+type visitor struct {
+	turns chan struct{} // one token per question
+
+	// Guarded by Host.mu.
+	conns    int
+	cert     *x509.Certificate // of the last greeting; nil before the first
+	greeting question
+	greeted  time.Time
+}
+
+// Serve serves a connection of cert.DoorProtocol until it or ctx ends, and closes it.
+func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
+	conn, leaf := abrupt{t}, t.ConnectionState().PeerCertificates[0]
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	holder := client.HolderOf(leaf)
+	limit, limited := cert.LimitOf(leaf)
+	id, err := record.ParseServerID(holder.Name)
+	if err != nil || !limited || holder.Cluster != h.Cluster {
+		return
+	}
+	v := h.enter(id)
+	if v == nil {
+		return
+	}
+	defer h.leave(v)
+	var q question
+	if conn.SetDeadline(time.Now().Add(askWait)) != nil || receive(conn, &q, questionMax) != nil {
+		return
+	}
+	_ = h.Server.Await(ctx, leaf) // each path checks again, and explains a refusal
+	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit}
+	if q.Ask == askTunnel {
+		h.tunnel(ctx, conn, g)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	select {
+	case v.turns <- struct{}{}:
+		defer func() { <-v.turns }()
+	case <-ctx.Done():
+		return
+	}
+	a := h.answer(ctx, g, &q)
+	if q.Ask == askServers && a.Refused == "" {
+		h.greeted(v, leaf, &q)
+	}
+	_ = send(conn, a) // the door asks another server
+}
+
+// enter counts a connection of a door. It returns nil if that has too many.
+func (h *Host) enter(id record.ServerID) *visitor {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.doors == nil {
+		h.doors = map[record.ServerID]*visitor{}
+	}
+	v := h.doors[id]
+	if v == nil {
+		v = &visitor{turns: make(chan struct{}, questionsMax)}
+		h.doors[id] = v
+	}
+	if v.conns >= h.ConnsMax {
+		return nil
+	}
+	v.conns++
+	return v
+}
+
+func (h *Host) leave(v *visitor) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	v.conns--
+}
+
+func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
+	err := h.Server.Admits(g.cert)
+	if err == nil && (q.Volume != "" || q.Ask == askGone) {
+		err = g.checkName(q.Volume)
+	}
+	if err != nil {
+		return answer{Refused: err.Error()}
+	}
+	switch q.Ask {
+	case askServers:
+		a.Servers, a.Distrusted = h.Server.Servers(), h.Server.Distrusted()
+	case askLocate:
+		return h.locate(ctx, g, q)
+	case askGone:
+		a.Gone = h.Server.Gone(ctx, q.Volume, q.ID)
+	case askExports:
+		a.Exports = slices.DeleteFunc(h.Server.Exports(ctx), func(name string) bool { return !g.limit.Allows(name) })
+	case askStatus:
+		a.Status = visible(h.Server.Survey(ctx, q.Volume), g.limit)
+	default:
+		a.Failed = "the server's version does not know this question"
+	}
+	return a
+}
+
+func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
+	name, layout, err := h.Server.Find(ctx, q.Volume, q.ID)
+	switch {
+	case err != nil:
+		return answer{Failed: err.Error()}
+	case !g.limit.Allows(name):
+		return answer{Refused: g.refusal().Error()}
+	}
+	a, all := answer{Layout: layout, Current: layout.Current, Servers: Addresses{}}, h.Server.Servers()
+	for _, id := range layout.Copies {
+		a.Servers[id] = all[id]
+	}
+	return a
+}
+
+func (h *Host) greeted(v *visitor, c *x509.Certificate, q *question) {
+	// The operator's terminal shows the version.
+	q.Version = strings.Map(func(r rune) rune {
+		if r > unicode.MaxASCII || !unicode.IsGraphic(r) {
+			return -1
+		}
+		return r
+	}, q.Version[:min(len(q.Version), 32)])
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	v.cert, v.greeting, v.greeted = c, *q, time.Now()
+}
+
+// Address returns where a door that has greeted this server accepts a renewal, or "".
+func (h *Host) Address(id record.ServerID) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if v := h.doors[id]; v != nil && v.cert != nil {
+		return cert.DoorAddr(v.cert)
+	}
+	return ""
+}
+
+// Doors describes the doors that run, by id.
+func (h *Host) Doors() (list []client.ServerStatus) {
+	servers := h.Server.Servers()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id, v := range h.doors {
+		since := time.Since(v.greeted)
+		if v.cert == nil || since > missedMax*greetingInterval(len(servers)) || servers[id] != nil || h.Server.Admits(v.cert) != nil {
+			continue
+		}
+		limit, _ := cert.LimitOf(v.cert)
+		c := client.CertificateStatus{Name: id.String(), Uses: []string{"peers"}, Begins: v.cert.NotBefore, Ends: v.cert.NotAfter}
+		c.State = c.StateAt(time.Now())
+		list = append(list, doorStatus(id.String(), v.greeting.Version, v.greeting.UpSeconds+int64(since.Seconds()), limit, c))
+	}
+	slices.SortFunc(list, func(a, b client.ServerStatus) int { return cmp.Compare(a.Server, b.Server) })
+	return list
+}
+
+// guard holds the rights of one connection.
+type guard struct {
+	server Server
+	door   record.ServerID
+	cert   *x509.Certificate
+	limit  cert.Limit
+}
+
+// refusal names no volume: the door may not learn the name of one that it has asked for by id.
+func (g *guard) refusal() error {
+	return fmt.Errorf("door %s may open only the volumes %s", g.door, g.limit)
+}
+
+func (g *guard) checkName(name string) error {
+	if !g.limit.Allows(name) {
+		return g.refusal()
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package limited
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"math"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+var web, payroll, renamed = record.VolumeID{1}, record.VolumeID{2}, record.VolumeID{3}
+
+// fake is a server with three volumes of 1 MiB. Its copy of the third has missed a rename.
+type fake struct {
+	Server
+	door.Upstream
+	names   map[record.VolumeID][]string
+	revoked error
+}
+
+func newGuard() (*fake, *guard) {
+	f := &fake{names: map[record.VolumeID][]string{web: {"web-1", "web-1"}, payroll: {"payroll"}, renamed: {"web-2", "payroll-2"}}}
+	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{"web-*"}}
+}
+
+func (f *fake) Admits(*x509.Certificate) error                     { return f.revoked }
+func (f *fake) Names(id record.VolumeID) []string                  { return f.names[id] }
+func (f *fake) Servers() Addresses                                 { return Addresses{} }
+func (f *fake) Exports(context.Context) []string                   { return []string{"payroll", "web-1"} }
+func (f *fake) SizeNow(context.Context) (int64, error)             { return 1 << 20, nil }
+func (f *fake) ReadAt(context.Context, []byte, int64) error        { return nil }
+func (f *fake) Gone(context.Context, string, record.VolumeID) bool { return true }
+
+func (f *fake) Find(_ context.Context, _ string, id record.VolumeID) (string, door.Layout, error) {
+	return f.names[id][0], door.Layout{ID: id, Master: record.MustServerID("payroll")}, nil
+}
+
+func (f *fake) Survey(context.Context, string) client.ClusterStatus {
+	on := func(id string) []client.MemberStatus { return []client.MemberStatus{{Server: id}} }
+	return client.ClusterStatus{Status: client.Status{Volumes: []client.VolumeStatus{{Name: "payroll"}}},
+		Servers:        []client.ServerStatus{{Server: "a", Reason: "payroll fills its disk"}, {Server: "payroll"}},
+		ClusterVolumes: []client.ClusterVolume{{Name: "payroll", Roster: on("payroll")}, {Name: "web-1", Roster: on("a")}}}
+}
+
+func (f *fake) Query(context.Context, *door.Request, door.Question) (door.Answer, error) {
+	return door.Answer{Addresses: []client.Addr{"10.0.0.1:10809"}}, nil
+}
+
+func (f *fake) Connect(context.Context, *door.Request, door.Client) (door.Upstream, door.Opened, error) {
+	return f, door.Opened{Info: nbd.Info{Size: 4096}}, nil // it has grown since
+}
+
+func TestTunnelGoesByTheNamesThatTheVolumeHasNow(t *testing.T) {
+	for _, c := range []struct {
+		about string
+		r     door.Request
+		want  error
+	}{
+		{"its own volume", door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}}, nil},
+		{"another", door.Request{ID: payroll, Export: client.ExportName{Volume: "payroll"}}, nbd.ErrNotPermitted},
+		{"another under an allowed name", door.Request{ID: payroll, Export: client.ExportName{Volume: "web-1"}}, nbd.ErrNotPermitted},
+		{"another's bookmark", door.Request{ID: payroll, Export: client.ExportName{Volume: "web-1", At: "monday"}}, nbd.ErrNotPermitted},
+		{"a copy that missed a rename", door.Request{ID: renamed, Export: client.ExportName{Volume: "web-2", Stale: true}}, nbd.ErrNotPermitted},
+		{"no id", door.Request{Export: client.ExportName{Volume: "web-1"}}, nbd.ErrUnknownExport},
+		{"an unprintable client", door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}, Identity: "a\nb"}, nbd.ErrNotPermitted},
+	} {
+		f, g := newGuard()
+		b := &backend{guard: g, all: f}
+		_, _, opened := b.Connect(t.Context(), &c.r, nil)
+		_, asked := b.Query(t.Context(), &c.r, door.AskContexts)
+		for _, err := range []error{opened, asked} {
+			if !errors.Is(err, c.want) || err != nil && strings.Contains(err.Error(), "payroll") {
+				t.Errorf("%s: got %v, want %v without the volume's name", c.about, err, c.want)
+			}
+		}
+	}
+}
+
+func TestOpenTunnelEndsWithTheDoorsRight(t *testing.T) {
+	for about, change := range map[string]func(*fake){
+		"rename":     func(f *fake) { f.names[web] = []string{"db-1"} },
+		"revocation": func(f *fake) { f.revoked = errors.New("revoked") },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, g := newGuard()
+			b := &backend{guard: g, all: f}
+			if _, _, err := b.Connect(t.Context(), &door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}}, nil); err != nil {
+				t.Fatal(err)
+			}
+			watch := func() error {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*recheckEvery)
+				defer cancel()
+				return b.watch(ctx)
+			}
+			before := watch()
+			if change(f); before != nil || watch() == nil {
+				t.Errorf("%s: before it the tunnel ended with %v, or it stays open afterwards", about, before)
+			}
+		})
+	}
+}
+
+func TestReadsBeyondTheVolumeNeverReachIt(t *testing.T) {
+	f, g := newGuard()
+	u, _, err := (&backend{guard: g, all: f}).Connect(t.Context(), &door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for off, want := range map[int64]error{0: nil, 1<<20 - 512: nil, 1<<20 - 511: syscall.EINVAL, math.MaxInt64: syscall.EINVAL} {
+		if got := u.ReadAt(t.Context(), make([]byte, 512), off); !errors.Is(got, want) {
+			t.Errorf("read at %d: got %v, want %v", off, got, want)
+		}
+	}
+	if _, err := u.Extents(t.Context(), 512, math.MaxInt64, 1); !errors.Is(err, syscall.EINVAL) {
+		t.Errorf("extents: got %v, want EINVAL", err)
+	}
+}
+
+func TestDoorLearnsNothingOfOtherVolumes(t *testing.T) {
+	f, g := newGuard()
+	h := &Host{Server: f}
+	for _, c := range []struct {
+		q    question
+		want string
+	}{
+		{question{Ask: askExports}, "web-1"}, {question{Ask: askStatus}, "web-1"}, {question{Ask: askStatus, Volume: "payroll"}, "may open only"},
+		{question{Ask: askLocate, ID: payroll}, "may open only"}, {question{Ask: askLocate, Volume: "web-1", ID: payroll}, "may open only"},
+		{question{Ask: askGone, ID: payroll}, "may open only"}, {question{Ask: "remove", Volume: "web-1"}, "does not know"},
+	} {
+		if got, _ := json.Marshal(h.answer(t.Context(), g, &c.q)); !bytes.Contains(got, []byte(c.want)) || bytes.Contains(got, []byte("payroll")) {
+			t.Errorf("%+v: got %s, want %q and nothing of the other volume", c.q, got, c.want)
+		}
+	}
+}
+
+func TestOneDoorCannotTakeAllConnections(t *testing.T) {
+	h, e := &Host{ConnsMax: 1}, record.MustServerID("e")
+	first := h.enter(e)
+	if h.enter(e) != nil || h.enter(record.MustServerID("f")) == nil {
+		t.Error("the bound does not apply to each door by itself")
+	}
+	if h.leave(first); h.enter(e) == nil {
+		t.Error("a closed connection still counts")
+	}
+}

@@ -1,0 +1,108 @@
+package limited
+
+import (
+	"crypto/tls"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A connection carries one question and its answer. Each is a JSON object after its length, 4 bytes big-endian.
+// Unknown fields are ignored, and unknown questions refused. After askTunnel the connection is a tunnel of package
+// door, and there is no answer.
+
+const (
+	questionMax = 4 << 10  // bytes
+	answerMax   = 32 << 20 // bytes; a status of some thousand volumes
+	// askWait bounds a question, from the dial to the answer.
+	askWait = 15 * time.Second
+	// greetEvery is the interval at which a door greets each server, if there are few; see greetingInterval.
+	greetEvery = 5 * time.Second
+)
+
+// greetingInterval keeps a door from greeting more than four servers a second.
+func greetingInterval(servers int) time.Duration {
+	return max(greetEvery, time.Duration(servers)*time.Second/4)
+}
+
+type ask string
+
+const (
+	askServers ask = "servers" // the greeting
+	askLocate  ask = "locate"
+	askGone    ask = "gone"
+	askExports ask = "exports"
+	askStatus  ask = "status"
+	askTunnel  ask = "tunnel"
+)
+
+type question struct {
+	Ask    ask             `json:"ask"`
+	Volume string          `json:"volume,omitempty"`
+	ID     record.VolumeID `json:"id,omitzero"`
+
+	// A greeting describes the door.
+	Version   string `json:"version,omitempty"`
+	UpSeconds int64  `json:"up_seconds,omitempty"`
+}
+
+// Addresses says where servers listen for their peers.
+type Addresses map[record.ServerID][]string
+
+// Distrusted tells a door which servers and clients to refuse.
+type Distrusted struct {
+	Retired []record.ServerID      `json:"retired,omitempty"`
+	Revoked []directory.Revocation `json:"revoked,omitempty"`
+}
+
+type answer struct {
+	Distrusted // after a greeting
+
+	Refused string `json:"refused,omitempty"` // why the door may not ask this
+	Failed  string `json:"failed,omitempty"`  // why the server has no answer; another may have one
+
+	Servers Addresses             `json:"servers,omitempty"` // all after a greeting; otherwise those in Layout
+	Layout  door.Layout           `json:"layout,omitzero"`
+	Current bool                  `json:"current,omitempty"` // see door.Layout
+	Gone    bool                  `json:"gone,omitempty"`
+	Exports []string              `json:"exports,omitempty"`
+	Status  *client.ClusterStatus `json:"status,omitempty"`
+}
+
+func send(w io.Writer, v any) error {
+	text, err := json.Marshal(v)
+	if err == nil {
+		_, err = w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(text))), text...))
+	}
+	return err
+}
+
+func receive(r io.Reader, v any, limit uint32) error {
+	var length uint32
+	if err := binary.Read(r, binary.BigEndian, &length); err != nil {
+		return err
+	}
+	if length > limit {
+		return fmt.Errorf("a message has %d bytes, but at most %d are allowed", length, limit)
+	}
+	text := make([]byte, length)
+	if _, err := io.ReadFull(r, text); err != nil {
+		return err
+	}
+	return json.Unmarshal(text, v)
+}
+
+// abrupt closes without a TLS goodbye, which would block while the other end hangs.
+type abrupt struct{ *tls.Conn }
+
+var _ net.Conn = abrupt{}
+
+func (c abrupt) Close() error { return c.NetConn().Close() }

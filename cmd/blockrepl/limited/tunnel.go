@@ -1,0 +1,206 @@
+package limited
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: host.go. Does: stands between a door's tunnel and this server's copies. It also makes the checks that a
+// trusted door's NBD server would have made. Goes to: the server's door.Backend.
+
+const (
+	// recheckEvery bounds how long a tunnel outlives a rename or a revocation.
+	recheckEvery = time.Second
+	// textMax bounds a door's description of its client, which reaches the log and the status; bytes.
+	textMax = 2 * client.ClientMax
+	// extentsMax bounds the extents in one answer.
+	extentsMax = 1 << 16
+)
+
+// tunnel serves conn until it ends, or the door loses its right to the volume.
+func (h *Host) tunnel(ctx context.Context, conn abrupt, g *guard) {
+	if conn.SetDeadline(time.Time{}) != nil {
+		return
+	}
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	b := &backend{guard: g}
+	watcher.Go(func() {
+		if err := b.watch(ctx); err != nil {
+			h.Logger.Warn("tunnel closed", "peer", g.door.String(), "err", err)
+			cancel()
+		}
+	})
+	h.Server.Serve(ctx, conn, g.door, func(all door.Backend) door.Backend {
+		b.all = all
+		return b
+	})
+}
+
+// backend offers one tunnel the volumes within its limit.
+type backend struct {
+	*guard
+	all    door.Backend
+	volume atomic.Pointer[record.VolumeID] // nil before the first request
+}
+
+// watch returns why the tunnel must end, or nil when ctx ends.
+func (b *backend) watch(ctx context.Context) error {
+	tick := time.NewTicker(recheckEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		if err := b.recheck(); err != nil {
+			return err
+		}
+	}
+}
+
+// recheck goes by the names that the volume has now. All must be allowed, since either the copy or the directory may
+// have missed a rename.
+func (b *backend) recheck() error {
+	if err := b.server.Admits(b.cert); err != nil {
+		return err
+	}
+	if id := b.volume.Load(); id != nil {
+		for _, name := range b.server.Names(*id) {
+			if err := b.checkName(name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// admit checks a tunnel's first request. It demands the id, so that the checked volume is the one that is opened.
+func (b *backend) admit(r *door.Request) error {
+	if r.ID.IsZero() || len(b.server.Names(r.ID)) == 0 {
+		return fmt.Errorf("%w: %.64q", nbd.ErrUnknownExport, r.Export.Volume)
+	}
+	id := r.ID
+	b.volume.Store(&id)
+	err := b.recheck()
+	if err == nil {
+		err = b.checkName(r.Export.Volume) // the permissions of clients go by this name
+	}
+	for _, text := range []string{r.Addr, r.Identity, r.TLSName} {
+		if err == nil && !printable(text) {
+			err = fmt.Errorf("the client's name or address %.64q is too long, or not printable", text)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+	}
+	return nil
+}
+
+func printable(text string) bool {
+	return len(text) <= textMax && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+}
+
+// Query implements door.Backend. It names no NBD address, since a client must not bypass its door.
+func (b *backend) Query(ctx context.Context, r *door.Request, q door.Question) (door.Answer, error) {
+	if err := b.admit(r); err != nil || q == door.AskAddresses {
+		return door.Answer{}, err
+	}
+	return b.all.Query(ctx, r, q)
+}
+
+// Connect implements door.Backend.
+func (b *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (door.Upstream, door.Opened, error) {
+	if err := b.admit(r); err != nil {
+		return nil, door.Opened{}, err
+	}
+	upstream, opened, err := b.all.Connect(ctx, r, c)
+	if err != nil {
+		return nil, opened, err
+	}
+	if err := b.admit(r); err != nil { // Connect may have waited while this server learned of a rename
+		upstream.Leave()
+		upstream.Close()
+		return nil, door.Opened{}, err
+	}
+	u := &bounded{Upstream: upstream}
+	u.now, _ = upstream.(nbd.NowReader)
+	u.size.Store(opened.Info.Size)
+	return u, opened, nil
+}
+
+// bounded refuses requests that are empty or reach beyond the export. The volume checks its writes by itself.
+type bounded struct {
+	door.Upstream
+	now  nbd.NowReader // nil if every read may block
+	size atomic.Int64  // a size that the export has had
+}
+
+func (u *bounded) within(off, n int64) bool { return n > 0 && off >= 0 && off <= u.size.Load()-n }
+
+func (u *bounded) check(ctx context.Context, off, n int64) error {
+	if u.within(off, n) {
+		return nil
+	}
+	size, err := u.SizeNow(ctx)
+	if err != nil {
+		return err
+	}
+	if u.size.Store(size); n <= 0 || off < 0 || off > size-n {
+		return fmt.Errorf("%d bytes at %d, but the volume has %d: %w", n, off, size, syscall.EINVAL)
+	}
+	return nil
+}
+
+// ReadNow implements nbd.NowReader.
+func (u *bounded) ReadNow(p []byte, off int64) (bool, error) {
+	if u.now == nil || !u.within(off, int64(len(p))) {
+		return false, nil
+	}
+	return u.now.ReadNow(p, off)
+}
+
+func (u *bounded) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if err := u.check(ctx, off, int64(len(p))); err != nil {
+		return err
+	}
+	return u.Upstream.ReadAt(ctx, p, off)
+}
+
+func (u *bounded) Submit(ctx context.Context, w *nbd.Write) {
+	if w.Op != nbd.OpWrite && len(w.Data) > 0 {
+		record.Free(w.Data)
+		w.Done(fmt.Errorf("%s with a payload: %w", w.Op, syscall.EINVAL))
+		return
+	}
+	u.Upstream.Submit(ctx, w)
+}
+
+func (u *bounded) Extents(ctx context.Context, off, n int64, limit int) ([]nbd.Extent, error) {
+	if err := u.check(ctx, off, n); err != nil {
+		return nil, err
+	}
+	return u.Upstream.Extents(ctx, off, n, min(limit, extentsMax))
+}
+
+func (u *bounded) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
+	if err := u.check(ctx, off, n); err != nil {
+		return nil, err
+	}
+	return u.Upstream.ReadMeta(ctx, name, off, n, min(limit, extentsMax))
+}
