@@ -320,3 +320,12 @@ func TestUnitsKeepLocalClientsAcrossARestartButNotAStop(t *testing.T) {
 		t.Errorf("after a stop: got %v, want a closed connection", err)
 	}
 }
+
+// Without netlink, the ports on loopback of a server from setup refuse everyone.
+func TestUnitLetsTheServerAskWhoHasConnected(t *testing.T) {
+	for line := range strings.Lines(readDoc(t, "deploy/systemd/blockrepl.service")) {
+		if strings.HasPrefix(line, "RestrictAddressFamilies=") && !strings.Contains(line, "AF_NETLINK") {
+			t.Errorf("the unit forbids netlink: %s", line)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -45,4 +46,43 @@ func TestRecipeLUKSAndLVMOutliveTheMaster(t *testing.T) {
 	r.m.run(bare + "umount /fs/data; e2fsck -fn /dev/vg0/data; lvm vgchange -an vg0; cryptsetup close crypt0")
 	r.m.endAttach("nbd0")
 	r.c.finish()
+}
+
+// TestRecipeEncryptionAtRest runs both recipes of docs/security.md, and searches the layer below each for the plain
+// text.
+func TestRecipeEncryptionAtRest(t *testing.T) {
+	inCampaign(t)
+	need(t, "cryptsetup", "setpriv", "losetup", "mkfs.xfs", "mkfs.ext4")
+	functions, err := filepath.Abs("testdata/kernel/luks.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := newNetwork(t).boot(new(cluster), "new", "host1", "mem=1400M")
+	for _, step := range []struct{ name, script string }{
+		{"BelowTheData", `prepare
+			format "$(cat /fs/loop)"; unlock "$(cat /fs/loop)" blockrepl
+			mkfs.xfs -q /dev/mapper/blockrepl; mount /dev/mapper/blockrepl /fs/data; chown 65534 /fs/data
+			start; attach
+			echo below-the-data | dd of=/dev/nbd0 conv=fsync status=none
+			end /fs/attach.pid; end /fs/pid
+			shows below-the-data /fs/data/images/vol0.img
+			umount /fs/data; cryptsetup close blockrepl
+			shows LUKS /fs/disk; hides below-the-data /fs/disk`},
+		{"AfterUnlocking", `unlock "$(cat /fs/loop)" blockrepl; mount /dev/mapper/blockrepl /fs/data
+			start; attach
+			[ "$(head -n 1 /dev/nbd0)" = below-the-data ]`},
+		{"AboveTheVolume", `format /dev/nbd0; unlock /dev/nbd0 crypt0
+			mkfs.ext4 -q /dev/mapper/crypt0; mkdir /fs/mnt; mount /dev/mapper/crypt0 /fs/mnt
+			echo above-the-volume >/fs/mnt/file
+			umount /fs/mnt; cryptsetup close crypt0; end /fs/attach.pid; end /fs/pid
+			shows LUKS /fs/data/images/vol0.img; hides above-the-volume /fs/data/images/vol0.img
+			start; attach; unlock /dev/nbd0 crypt0; mount /dev/mapper/crypt0 /fs/mnt
+			[ "$(cat /fs/mnt/file)" = above-the-volume ]
+			umount /fs/mnt; cryptsetup close crypt0; end /fs/attach.pid; end /fs/pid`},
+	} {
+		if out, err := m.try(". " + functions + "\n" + step.script); err != nil {
+			log, _ := m.try("tail -n 30 /fs/log /fs/attach.log")
+			t.Fatalf("%s: %v\n%s\n%s", step.name, err, out, log)
+		}
+	}
 }
