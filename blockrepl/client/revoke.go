@@ -13,6 +13,7 @@ type RevokeRequest struct {
 	Name string `json:"name,omitempty"`
 	// Role is the holder's, such as HolderClient. "" means the server of that name or, if there is none, every other role.
 	Role        string    `json:"role,omitempty"`
+	OnlyServer  bool      `json:"only_server,omitempty"` // fail with CodeNotFound unless Name is a server or door
 	Older       bool      `json:"older,omitempty"`       // spare the certificate that the server uses
 	Certificate []byte    `json:"certificate,omitempty"` // DER; in place of the fields above
 	Now         time.Time `json:"now,omitzero"`          // by the caller's clock

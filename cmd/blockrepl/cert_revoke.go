@@ -3,8 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -64,21 +66,31 @@ func certRevoke(c *cli.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
-	known, err := a.Revocations(ctx)
+	known, err := revocations(ctx, a)
 	if err != nil {
 		return err
 	}
+	var unknown error // the reason to doubt the name, unless the server knows it
 	if q.Name != "" && q.Role == "" {
 		st, err := a.ClusterStatus(ctx, "")
 		if err != nil {
 			return err
 		}
-		if q.Role, err = roleByName(c.String("dir"), q.Name, st.Servers, known); err != nil {
+		dir := c.String("dir")
+		holders := knownHolders(dir, st.Servers, known)
+		if q.Role, err = roleOfHolder(q.Name, holders[q.Name]); err != nil {
 			return err
+		}
+		if q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca")); q.OnlyServer {
+			unknown = term.Usagef("cert revoke: %q is no server or door, and has no certificate in %s%s; if the name is right, add --role client, admin or view",
+				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
 		}
 	}
 	q.Now = time.Now()
 	r, err := a.Revoke(ctx, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound && unknown != nil {
+		return unknown
+	}
 	if err != nil {
 		return err
 	}
@@ -116,10 +128,19 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 	return q, nil
 }
 
-// roleByName finds the role of a holder. Servers do not know their clients' names, so only the CA's directory can
-// expose a typing error. Without that it returns "", which leaves the choice to the server.
-func roleByName(dir, name string, servers []client.ServerStatus, revoked []client.Revocation) (string, error) {
-	holders := map[string][]string{} // roles by name
+// revocations fetches the list, and explains why a server has none.
+func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
+	list, err := a.Revocations(ctx)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
+		e.Text, e.Next = "this address knows no revocations: "+e.Text, "upgrade the server, or ask another at its address for commands"
+	}
+	return list, err
+}
+
+// knownHolders returns the roles of each holder that this host can see. Servers do not know their clients' names, so
+// only the CA's directory can expose a typing error.
+func knownHolders(dir string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
+	holders := map[string][]string{}
 	for i := range servers {
 		holders[servers[i].Server] = []string{client.HolderServer}
 	}
@@ -132,7 +153,12 @@ func roleByName(dir, name string, servers []client.ServerStatus, revoked []clien
 			holders[holder] = append(holders[holder], role)
 		}
 	}
-	roles := slices.Compact(slices.Sorted(slices.Values(holders[name])))
+	return holders
+}
+
+// roleOfHolder picks among the known roles of a name. "" leaves the choice to the server.
+func roleOfHolder(name string, known []string) (string, error) {
+	roles := slices.Compact(slices.Sorted(slices.Values(known)))
 	switch {
 	case len(roles) > 1 && roles[0] == "" && !slices.Contains(roles, client.HolderServer):
 		return "", nil
@@ -140,13 +166,6 @@ func roleByName(dir, name string, servers []client.ServerStatus, revoked []clien
 		return "", term.Usagef("cert revoke: several holders are called %s; choose with --role %s", name, strings.Join(slices.DeleteFunc(roles, func(r string) bool { return r == "" }), " or --role "))
 	case len(roles) == 1:
 		return roles[0], nil
-	case exists(filepath.Join(dir, "ca")):
-		var names []string
-		for holder := range holders {
-			names = append(names, holder)
-		}
-		slices.Sort(names)
-		return "", term.Usagef("cert revoke: %q is no server, and has no certificate in %s%s; if the name is right, add --role client, admin or view", name, dir, term.DidYouMean(name, names))
 	}
 	return "", nil
 }
@@ -189,7 +208,7 @@ func certRevoked(c *cli.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
-	list, err := a.Revocations(ctx)
+	list, err := revocations(ctx, a)
 	switch {
 	case err != nil:
 		return err

@@ -84,6 +84,9 @@ func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	c.do("a", "cert revoke b", term.ExitOK, "server b")
 	c.await("a", "")
 	c.do("a", "status", term.ExitOK, "the certificate of server b is revoked", "blockrepl cert --server b=HOST")
+	b.end()
+	b.start()
+	runUntil(t, "may be revoked", "status", "--admin", b.admin, "--on", "b")
 	c.do("a", "cert renew b --dir "+c.pki, term.ExitError, "is revoked")
 	c.do("b", "cert renew a --dir "+c.pki, term.ExitError, "is revoked")
 	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), setupValid)
@@ -110,7 +113,7 @@ func TestReplacedServerOpensNoVolume(t *testing.T) {
 	old = c.clientTLS(filepath.Join(b.dir, "pki"), client.HolderServer)
 	b.end()
 	c.await("a", "")
-	line := strings.Fields(c.do("a", "invite b "+c.addrs["b"]+" --dir "+c.pki, term.ExitOK))
+	line := strings.Fields(c.do("a", "invite b "+c.addrs["b"]+" --force --dir "+c.pki, term.ExitOK))
 	if _, err := c.servers["a"].dial(old, "vol0"); err != nil {
 		t.Errorf("an invitation alone voids the certificate: %v", err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: `cert revoke` and `cert revoked`. Does: checks the request. Goes to: package trust.
@@ -22,6 +23,9 @@ func (d *API) revokeCommands() {
 		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
 		if err == nil {
 			err = checkRevoke(&q)
+		}
+		if id, _ := record.ParseServerID(q.Name); err == nil && q.OnlyServer && !d.server.Trust().Knows(id) { // zero is no server's
+			err = fmt.Errorf("%w: no server %q in the cluster", server.ErrNotFound, q.Name)
 		}
 		if err == nil {
 			report, err = d.server.Trust().Revoke(r.Context(), &q)

@@ -159,13 +159,18 @@ func expired(err error) bool {
 	return errors.As(err, &invalid) && invalid.Reason == x509.Expired
 }
 
+// isAlert reports whether the other server refused the TLS handshake.
+func isAlert(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
+}
+
 // withClock adds to a certificate error the hint that a clock may be wrong.
 func withClock(err error) error {
-	var alert *net.OpError
 	switch {
 	case expired(err):
 		return fmt.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: blockrepl cert renew", err)
-	case errors.As(err, &alert) && alert.Op == "remote error":
+	case isAlert(err):
 		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this one's certificate, that may be revoked, or its clock may be wrong", err)
 	}
 	return err
