@@ -36,6 +36,9 @@ type Bookmark struct {
 	BackTo uint64 `json:"back_to,omitempty"`
 }
 
+// absent reports whether a list names b although no server that answered has it.
+func (b *Bookmark) absent() bool { return b.Servers != nil && len(b.Servers) == 0 }
+
 // ValidBookmark reports whether s is a valid bookmark name: a valid volume name that starts with a letter, so
 // that it cannot be mistaken for a number or a time.
 func ValidBookmark(s string) bool {
@@ -71,6 +74,10 @@ func (c *Client) Bookmark(ctx context.Context, volume string, q BookmarkRequest)
 type BookmarkList struct {
 	Volume    string     `json:"volume"`
 	Bookmarks []Bookmark `json:"bookmarks"` // the oldest first
+	// Missing and Damaged are set only between servers. They list the named bookmarks whose content a server
+	// lacks, or cannot read in full.
+	Missing []Bookmark `json:"missing,omitempty"`
+	Damaged []Bookmark `json:"damaged,omitempty"`
 	// Silent are the servers of the volume that did not answer, and why.
 	Silent map[string]string `json:"silent,omitempty"`
 	// Moment is the moment requested with at=, such as at=-15m, or the latest earlier one that is available.
@@ -90,6 +97,17 @@ type BookmarkList struct {
 	Left map[string][]string `json:"left,omitempty"`
 	// UpSeconds is how long each server has had the volume open.
 	UpSeconds map[string]float64 `json:"up_seconds,omitempty"`
+}
+
+// BookmarkStatus describes the named bookmarks that a server lacks.
+type BookmarkStatus struct {
+	Missing int      `json:"missing"`        // the lost and the damaged ones included
+	Lost    []string `json:"lost,omitempty"` // the names of those that no copy has
+	// Fetching is the one that is arriving from Source. It is complete up to byte DoneBytes of TotalBytes.
+	Fetching   string `json:"fetching,omitempty"`
+	Source     string `json:"source,omitempty"`
+	DoneBytes  int64  `json:"done_bytes,omitempty"`
+	TotalBytes int64  `json:"total_bytes,omitempty"`
 }
 
 // HistoryStatus is how far back a server's automatic history reaches.
@@ -152,8 +170,14 @@ func (m Moment) String() string {
 // Find returns the bookmark named at or, if at is a Moment, the newest bookmark at or before it.
 func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 	if ValidBookmark(at) {
-		for _, b := range l.Bookmarks {
-			if b.Name == at {
+		for _, b := range slices.Concat(l.Bookmarks, l.Missing) {
+			switch {
+			case b.Name != at:
+			case b.Lost:
+				return Bookmark{}, fmt.Errorf("bookmark %s of %s is lost: no copy has its content", at, l.Volume)
+			case b.absent():
+				return Bookmark{}, fmt.Errorf("no server that answers has the content of bookmark %s of %s: start the others", at, l.Volume)
+			default:
 				return b, nil
 			}
 		}
@@ -164,7 +188,7 @@ func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 		return Bookmark{}, err
 	}
 	for _, b := range slices.Backward(l.Bookmarks) {
-		if m.Before(b.Seq, b.Time) {
+		if m.Before(b.Seq, b.Time) && !b.absent() {
 			return b, nil
 		}
 	}

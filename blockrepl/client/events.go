@@ -70,6 +70,8 @@ const (
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)
 	// EventBookmarkGone: the server could not keep a bookmark, or its retention has ended (bookmark, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
+	// EventBookmarkLost: no copy has the content of a named bookmark (bookmark).
+	EventBookmarkLost EventKind = "bookmark-lost"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 
@@ -98,7 +100,7 @@ var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventArchiveGap,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkLost, EventArchiveGap,
 	EventSettings,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,

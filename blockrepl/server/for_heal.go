@@ -234,9 +234,7 @@ func (v healVolume) Leads() bool {
 	return e != nil && e.Server == v.s.opt.ID
 }
 
-func (v healVolume) AllBookmarks(ctx context.Context) (client.BookmarkList, string) {
-	return v.timeline.AllBookmarks(ctx)
-}
+func (v healVolume) MoveWaits() (why, next string) { return v.travels.MoveWaits() }
 
 // DataBytes returns the full size if the allocation is unknown.
 func (v healVolume) DataBytes() int64 {
@@ -277,5 +275,8 @@ func (v healVolume) Move(ctx context.Context, m replica.Move) error {
 }
 
 func (v healVolume) Evict(ctx context.Context) error {
+	if err := v.travels.MayLeave(ctx); err != nil {
+		return err
+	}
 	return v.s.lifecycle.Evict(ctx, lifecycleVolume{v.Volume})
 }

@@ -119,7 +119,12 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	case errors.Is(err, journal.ErrNotYet):
 		return nil, false, nil // the journal is full; Volume.retry resumes the stream
 	case errors.Is(err, journal.ErrTrimmed):
-		return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
+		if recs, err = v.travels.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
+			return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
+		}
+		if own = false; len(recs) == 0 {
+			return nil, false, nil // the borrower resumes the stream
+		}
 	case err != nil:
 		v.transfers.mender.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
 		return nil, false, nil // the repair resumes the stream, or the state machine ends it

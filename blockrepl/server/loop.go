@@ -295,6 +295,7 @@ func (v *Volume) follow(s *saved.Store) {
 	if s.Hard != nil {
 		v.published.epochs.Store(&s.Hard.Epochs)
 		v.timeline.NoteInSync(s.Hard.State.InSync)
+		v.travels.NoteRoster(&s.Hard.State.Roster)
 		v.timeline.NoteSettings(s.Hard.State.Settings)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
@@ -312,6 +313,7 @@ func (v *Volume) follow(s *saved.Store) {
 		if v.past != nil {
 			v.past.Drop("the journal begins anew, and the image may be copied from another server")
 		}
+		v.travels.NoteReset()
 		v.in.reset()
 		v.imageGen.Add(1)
 	}
@@ -367,6 +369,10 @@ func (cs *clients) complete(done replica.Completion) {
 
 // lookUp finds the header sum of an old record for the state machine.
 func (v *Volume) lookUp(l replica.Lookup) {
+	if l.Borrow {
+		v.borrowPosition(l.Seq)
+		return
+	}
 	pos, err := v.position(l.Seq)
 	if l.Mend && err != nil && v.transfers.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
 		return

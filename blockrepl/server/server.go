@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -66,6 +67,7 @@ type Server struct {
 	began      replica.Time // of Start
 	// resyncSlots limits concurrent resyncs.
 	resyncSlots  resync.Turns
+	travelTurns  travel.Turns
 	archiveSlots *archiver.Slots
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 

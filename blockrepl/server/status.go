@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -57,6 +58,9 @@ type Local struct {
 	Unreadable    Unreadable            // read errors of the image
 	Verify        *client.VerifyFinding // differences found by verify, or nil
 
+	Bookmarks        *client.BookmarkStatus // nil unless this server lacks a named bookmark
+	BookmarkFindings []travel.Finding
+
 	Counters map[string]uint64 // in addition to the View's
 }
 
@@ -85,6 +89,8 @@ func (v *Volume) Local() Local {
 		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
+	l.Bookmarks, l.BookmarkFindings = v.travels.Status()
+	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads
 	if why := v.fault.openErr.Load(); why != nil {
 		l.Late = *why

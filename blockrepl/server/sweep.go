@@ -30,6 +30,7 @@ func (v *Volume) runSweep() {
 			v.reporter.flushLog()
 			v.reporter.emitStall()
 			v.timeline.Sweep()
+			v.travels.Sweep()
 			v.sweepArchiver()
 		}
 	}

@@ -88,6 +88,7 @@ type Volume struct {
 	identityChecks identityChecks
 	transfers      transfers
 	timeline       *timeline.Timeline
+	travels        travels
 	archiver       *archiver.Archiver // nil: there is no archive
 	activity       activity
 
@@ -150,7 +151,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
-	v.timeline = v.newTimeline()
+	v.timeline, v.travels = v.newTimeline(), v.newTravels()
 	v.timeline.NoteSettings(saved.Hard.State.Settings)
 	epochs := slices.Clone(saved.Hard.Epochs)
 	v.published.epochs.Store(&epochs)
@@ -160,7 +161,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, PeerTimeout: s.opt.PeerTimeout,
-		First: opt.Servers[0], Absent: opt.Absent, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsBookmarks: true, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),
@@ -197,6 +198,8 @@ func (v *Volume) start() {
 			v.archiver.Run(ctx)
 		})
 	}
+	v.travels.Start()
+	travelAdapter{v}.Go(v.travels.Run)
 	if v.finding.Suspect() {
 		v.in.post(replica.Compared{Differs: true})
 	}

@@ -197,9 +197,19 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 		if b.Held {
 			kept += ", held"
 		}
-		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+kept, "on "+strings.Join(b.Servers, " "))
+		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+kept, holdersText(&b))
 	}
 	t.Flush()
+}
+
+func holdersText(b *client.Bookmark) string {
+	switch {
+	case b.Lost:
+		return "LOST: no copy has its content"
+	case len(b.Servers) == 0:
+		return "no server that answers has it"
+	}
+	return "on " + strings.Join(b.Servers, " ")
 }
 
 // momentHere resolves a time of day in this host's time zone, which may differ from the server's.

@@ -84,6 +84,7 @@ var layers = map[string][]string{
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
 	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
+	"blockrepl/cluster/travel":            {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past"},
 	"blockrepl/cluster/timeline":          {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
 	"blockrepl/store/archive":             {"journal/record"},                                                 // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports

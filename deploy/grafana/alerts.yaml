@@ -23,6 +23,9 @@ groups:
         labels: {kind: degraded}
         expr: max by (cluster, volume) (blockrepl_volume_state{state=~"degraded|resyncing|catching-up"}) == 1
       - record: blockrepl:trouble
+        labels: {kind: bookmark-lost}
+        expr: max by (cluster, volume) (blockrepl_volume_bookmarks_lost) > 0
+      - record: blockrepl:trouble
         labels: {kind: archive-late}
         expr: >
           min by (cluster, volume) (blockrepl_archive_lag_seconds) > 300
@@ -77,7 +80,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member has been missing for 15 minutes, or verify found an image that differs"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
+      - alert: BlockreplBookmarkLost
+        expr: blockrepl:alarm{kind="bookmark-lost"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no copy has the content of a bookmark; run blockrepl status"
       - alert: BlockreplSlowServer
         expr: max by (cluster, server) (histogram_quantile(0.99, sum by (le, cluster, volume, server) (rate(blockrepl_server_ack_seconds_bucket[5m])))) > 0.5
         for: 5m

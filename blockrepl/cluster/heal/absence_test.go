@@ -239,3 +239,5 @@ func TestWitnessThatKeepsRestartingAtOnceIsReplaced(t *testing.T) {
 		}
 	}
 }
+
+func (s *stage) MoveWaits() (why, next string) { return "", "" }

@@ -23,6 +23,8 @@ type Facts struct {
 	Pinned   string                              // why its copies must not move automatically, or ""
 	Suspect  bool                                // a verify has cast doubt on the master's image
 	Balance  record.ServerID                     // the member that the operator asked to move, or zero
+	// Awaited says which bookmarks the new member of a move lacks, and AwaitedNext what the operator must do about it.
+	Awaited, AwaitedNext string
 	// NoServer returns why no server could replace a member, whatever the loads, or nil. It may be nil itself.
 	NoServer func(placement.Leaver) error
 }
@@ -252,7 +254,7 @@ func (f *Facts) supervise(other *Decision) Decision {
 	d := Decision{Action: Cancel, Move: move}
 	switch {
 	case f.Roster.HasInSync(move.To) || target.Role == roster.Witness && target.Votes && to.Trouble == "":
-		d.Action = Continue // only the removal is left
+		d.Action, d.Why, d.Next = Continue, f.Awaited, f.AwaitedNext // only the removal is left
 	case to.Trouble != "" && (target.Votes || to.Order != 0 || to.Stalled >= f.patience(to)):
 		d.Why = f.stall(move.To)
 	case f.Suspect && move.Cause != roster.Heal:

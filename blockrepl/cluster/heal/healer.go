@@ -59,7 +59,6 @@ type observed struct {
 type ledVolume struct {
 	observed
 	decision Decision
-	trouble  Trouble                       // of the member that the decision is about
 	progress map[record.ServerID]*progress // of the absent members
 	filling  record.ServerID               // the witness that this server has turned into a copy, until that is in sync
 	reported string                        // the obstacle of the last event
@@ -120,6 +119,13 @@ func (h *Healer) Run(ctx context.Context) {
 			sleep(ctx, h.PeerTimeout/activeParts/4, nil) // a burst of changes costs one round
 		}
 	}
+}
+
+// MovesPerServer returns the present limit on the copies that this server sends, and on those that it receives.
+func (h *Healer) MovesPerServer() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.settings.MovesPerServer
 }
 
 func (h *Healer) leading() []Volume {
@@ -229,7 +235,7 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 		if d.Action != Start || d.Move.Cause != roster.Balance {
 			delete(h.balancing, o.ID()) // it has started, or the plan is out of date
 		}
-		l.decision, l.trouble = d, facts.Members[d.Move.From].Trouble
+		l.decision = d
 		events = append(events, l.obstacleEvents(facts)...)
 		h.actLocked(ctx, now, l, facts)
 	}
@@ -256,6 +262,9 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
 		Name: l.Name(), Roster: l.view.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.view.Suspect, Balance: h.balancing[l.ID()].From,
 		Members: map[record.ServerID]MemberCondition{h.ID: {Draining: h.stored.Draining}},
+	}
+	if f.Roster.Move.Planned() {
+		f.Awaited, f.AwaitedNext = l.MoveWaits()
 	}
 	h.conditionsLocked(now, l, f)
 	return f

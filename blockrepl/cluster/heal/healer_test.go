@@ -140,14 +140,6 @@ func TestFailingHealDoesNotBlockADrain(t *testing.T) {
 	}
 }
 
-// Bug: a restart of the draining server let the last copy of a bookmark move.
-func TestSilentServerMayHaveTheLastCopyOfABookmark(t *testing.T) {
-	all := &client.BookmarkList{Silent: map[string]string{"b": "no link"}}
-	if soleBookmark(all, id("b")) == nil || soleBookmark(all, id("c")) != nil {
-		t.Error("the wrong server's move waits")
-	}
-}
-
 type unservedHost struct{ emptyHost }
 
 func (unservedHost) Unserved() []string { return []string{"old"} }

@@ -101,12 +101,14 @@ type Volume interface {
 	UnreadableFor() record.ServerID
 	// Pinned returns why copies must not move automatically, or "".
 	Pinned() string
-	AllBookmarks(context.Context) (all client.BookmarkList, oldServer string)
+	// MoveWaits returns why a planned move has not ended although its new member is in sync, or "". next is set if
+	// the operator must act.
+	MoveWaits() (why, next string)
 	// Findings returns the differences that verify has found on the reachable copies of a roster.
 	Findings(context.Context, *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error)
 
 	Invite(context.Context, record.ServerID, roster.Role) error
 	Move(context.Context, replica.Move) error
-	// Evict stops the local copy and keeps it as a removed volume.
+	// Evict stops the local copy and keeps it as a removed volume. It fails while the members need one of its bookmarks.
 	Evict(context.Context) error
 }

@@ -4,9 +4,6 @@ import "time"
 
 // Defaults of the operator's options.
 const (
-	// silentTries is how often healing asks a full server for its bookmarks before it continues without an answer.
-	silentTries = 3
-
 	DefaultAfter           = time.Hour // heal_after of a volume whose servers were chosen automatically
 	DefaultMovesPerServer  = 2
 	DefaultMovesPerCluster = 16

@@ -141,13 +141,9 @@ func (o *observed) fixed(ctx context.Context) map[string]string {
 	for i := range o.view.Peers {
 		f.Members[o.view.Peers[i].Server] = MemberCondition{Trouble: troubleOf(&o.view.Peers[i])}
 	}
-	bookmarks, _ := o.AllBookmarks(ctx)
 	fixed, unsettled := map[string]string{}, o.unsettled(ctx)
 	for _, m := range f.Roster.Members {
 		why, _ := f.obstacle(m)
-		if sole := soleBookmark(&bookmarks, m.ID); why == "" && unsettled == "" && sole != nil {
-			why = sole.Error()
-		}
 		if why = cmp.Or(why, unsettled); why != "" {
 			fixed[m.ID.String()] = why
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -15,16 +14,6 @@ import (
 
 // Step 5 of a heal: the master chooses a server, has it add the volume, and proposes the move. It also cancels
 // moves and hands volumes over here.
-
-// obstacle is an error that the operator can remove.
-type obstacle struct{ why, remedy string }
-
-func (o *obstacle) Error() string {
-	if o.remedy == "" {
-		return o.why
-	}
-	return o.why + "; " + o.remedy
-}
 
 // blocked reports whether the last attempt failed for a reason that waiting for a turn does not cure.
 func (l *ledVolume) blocked() bool {
@@ -70,9 +59,6 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 	} else if h.yieldIfOutvoted(ctx, l) {
 		return nil
 	}
-	if err := h.keepBookmarks(ctx, l); err != nil {
-		return err
-	}
 	servers, err := h.candidates(ctx, l)
 	if err != nil {
 		return err
@@ -103,31 +89,6 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 	return err
 }
 
-// keepBookmarks returns an error if the move would lose the last content of a bookmark. A server that is away or
-// has failed cannot show its bookmarks anyway, and the last copy of the present content matters more than they do.
-func (h *Healer) keepBookmarks(ctx context.Context, l *ledVolume) error {
-	from, heals := l.decision.Move.From, l.decision.Move.Cause == roster.Heal
-	if heals && (l.decision.Rank == RankLastCopy || !l.trouble.votes()) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
-	defer cancel()
-	bookmarks, _ := l.AllBookmarks(ctx)
-	if heals && (l.trouble == Behind || l.failures >= silentTries) {
-		bookmarks.Silent = nil // it hangs or crashes, and may never answer
-	}
-	sole := soleBookmark(&bookmarks, from)
-	switch {
-	case sole == nil:
-		return nil
-	case heals && l.trouble == Full: // a server that is out of sync cannot apply the bookmark's removal
-		sole.remedy = fmt.Sprintf("make room on %s, or give up its bookmarks: %s", from, byHand(l.Name(), from))
-	case heals:
-		sole.remedy = fmt.Sprintf("repair %s, or give up its bookmarks: %s", from, byHand(l.Name(), from))
-	}
-	return sole
-}
-
 // candidates surveys the servers, and marks those that this move must not use.
 func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Server, error) {
 	servers := h.surveyFor(ctx, l.ID())
@@ -145,20 +106,6 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Serv
 		}
 	}
 	return servers, nil
-}
-
-// soleBookmark returns an obstacle if from may be the last server with the content of a named bookmark, or nil. A
-// new copy receives only the current content.
-func soleBookmark(all *client.BookmarkList, from record.ServerID) *obstacle {
-	for _, b := range all.Bookmarks {
-		if !b.Automatic && slices.Equal(b.Servers, []string{from.String()}) {
-			return &obstacle{fmt.Sprintf("only %s has the content of bookmark %s", from, b.Name), "clone the bookmark if you need it, then remove it"}
-		}
-	}
-	if why := all.Silent[from.String()]; why != "" {
-		return &obstacle{why: fmt.Sprintf("the bookmarks of %s are unknown: %s", from, why)}
-	}
-	return nil
 }
 
 // invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an

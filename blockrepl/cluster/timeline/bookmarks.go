@@ -57,6 +57,9 @@ func (t *Timeline) OwnBookmarks() client.BookmarkList {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
 			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
+	if t.o.Store != nil {
+		t.addLacked(&list)
+	}
 	if h := t.History(); h != nil {
 		list.History = map[string]client.HistoryStatus{t.o.Self.String(): *h}
 	}
@@ -67,7 +70,7 @@ func (t *Timeline) OwnBookmarks() client.BookmarkList {
 	return list
 }
 
-// AllBookmarks queries all copies of the volume in parallel. old names a server whose version lacks
+// AllBookmarks queries all copies of the volume in parallel. Those that none can read are in all.Missing. old names a server whose version lacks
 // bookmarks, if one was found.
 func (t *Timeline) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
 	return t.BookmarksAt(ctx, client.Moment{})
@@ -80,6 +83,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 	view, err := t.v.ViewSoon(ctx)
 	if err != nil {
 		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
+		settleLacked(&all)
 		return all, ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, bookmarksWait)
@@ -113,6 +117,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 	if copies := view.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
 		all.Differing = nil // without a majority, either side may be wrong
 	}
+	settleLacked(&all)
 	for i := range all.Bookmarks {
 		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
 	}
@@ -146,6 +151,7 @@ func join(all, list *client.BookmarkList) {
 	all.Left = merged(all.Left, list.Left)
 	all.UpSeconds = merged(all.UpSeconds, list.UpSeconds)
 	all.Differing = append(all.Differing, list.Differing...)
+	all.Missing, all.Damaged = append(all.Missing, list.Missing...), append(all.Damaged, list.Damaged...)
 	for _, b := range list.Bookmarks {
 		i := slices.IndexFunc(all.Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq })
 		if i < 0 {

@@ -73,9 +73,9 @@ func TestBookmarkIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 	})
 }
 
-// A resynced server loses its bookmarks: its image was changed by other means than records. It takes
-// the next bookmark as the others do.
-func TestResyncedServerHasNoEarlierPast(t *testing.T) {
+// A resync changes the image by other means than records, so the server fetches its bookmarks again. It takes
+// the next one as the others do.
+func TestResyncedServerGetsItsBookmarksBack(t *testing.T) {
 	servertest.InBubble(t, 3, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Keep = 1 << 20
 		r := servertest.Seeded(t)
@@ -96,8 +96,8 @@ func TestResyncedServerHasNoEarlierPast(t *testing.T) {
 		c.Await(0, "trimmed", func(s client.VolumeStatus) bool { return s.FirstKept > 100 })
 		c.Start(2)
 		c.AwaitHealthy(0, 1, 2)
-		if list := c.Vol(2).Timeline().Bookmarks(); len(list) != 0 {
-			t.Errorf("the resynced server has bookmarks: %+v", list)
+		if b := wantPast(c, 2, "early", old); b.Layer == 0 {
+			t.Errorf("the bookmark outlived the resync: %+v", b)
 		}
 		wantPast(c, 0, "early", old)
 		now := cl.Read(0, 1<<20)

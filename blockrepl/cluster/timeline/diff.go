@@ -54,7 +54,7 @@ func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, erro
 	servers := slices.DeleteFunc(slices.Clone(below.Servers), func(id string) bool { return above.Name != "" && !slices.Contains(above.Servers, id) })
 	switch own := t.o.Self; {
 	case len(servers) == 0:
-		return nil, fmt.Errorf("%w: no server has both %s and %s: one was resynced in between", lifecycle.ErrNotFound, c.From.Name, c.To.Name)
+		return nil, fmt.Errorf("%w: no server that answers has both %s and %s", lifecycle.ErrNotFound, c.From.Name, c.To.Name)
 	case slices.Contains(servers, own.String()):
 		c.at = own
 	default:

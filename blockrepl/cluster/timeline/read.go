@@ -96,7 +96,7 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 		}
 		if id, bad := record.ParseServerID(name); bad == nil && id != self {
 			l.from = id
-			_, err = askRange[relay.Bytes](ctx, l, "past", 0, 1) // makes the peer open its view
+			_, err = askRange[relay.Bytes](ctx, l, id, "past", 0, 1) // makes the peer open its view
 		}
 	}
 	return err
@@ -127,9 +127,19 @@ func (l *LookBack) Close() {
 	}
 }
 
-// ReadAt reads the old content at off into p.
+// ReadAt reads the old content at off into p. After an error it tries the other servers that have it.
 func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
-	if l.from == l.self {
+	err := l.readFrom(ctx, l.from, p, off)
+	for _, name := range l.Servers { // a damaged record or a dropped bookmark concerns one server alone
+		if id, bad := record.ParseServerID(name); err != nil && ctx.Err() == nil && bad == nil && id != l.from && id != l.self && l.readFrom(ctx, id, p, off) == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+func (l *LookBack) readFrom(ctx context.Context, from record.ServerID, p []byte, off int64) error {
+	if from == l.self {
 		view, err := l.localView(ctx)
 		if err != nil {
 			return err
@@ -137,12 +147,12 @@ func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 		return l.t.readView(ctx, view, p, off)
 	}
 	for part := range slices.Chunk(p, pastReadMax) {
-		data, err := askRange[relay.Bytes](ctx, l, "past", off, int64(len(part)))
+		data, err := askRange[relay.Bytes](ctx, l, from, "past", off, int64(len(part)))
 		if err != nil {
 			return err
 		}
 		if len(data) != len(part) {
-			return fmt.Errorf("server %v returned %d bytes of %s instead of %d", l.from, len(data), l.volumeName(), len(part))
+			return fmt.Errorf("server %v returned %d bytes of %s instead of %d", from, len(data), l.volumeName(), len(part))
 		}
 		off += int64(copy(part, data))
 	}
@@ -162,7 +172,7 @@ func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err err
 	if !l.zero.Load() {
 		return 0, nil
 	}
-	n, err = askRange[int64](ctx, l, "zeroes", off, end-off)
+	n, err = askRange[int64](ctx, l, l.from, "zeroes", off, end-off)
 	return min(n, end-off), err
 }
 
@@ -188,12 +198,12 @@ func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] 
 	}
 }
 
-// askRange sends a query about a range to the peer that reads for l.
-func askRange[Answer any](ctx context.Context, l *LookBack, query string, off, n int64) (Answer, error) {
+// askRange sends a query about a range to a peer.
+func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID, query string, off, n int64) (Answer, error) {
 	path := relay.VolumePath(l.volumeName(), l.id, fmt.Sprintf("%s?seq=%d&off=%d&len=%d", query, l.Seq, off, n))
-	a, err := relay.Get[Answer](ctx, l.peers, l.from, path)
+	a, err := relay.Get[Answer](ctx, l.peers, from, path)
 	if e, refused := errors.AsType[*client.CommandError](err); refused {
-		err = fmt.Errorf("server %v cannot read number %d of %s: %s", l.from, l.Seq, l.volumeName(), e.Text)
+		err = fmt.Errorf("server %v cannot read number %d of %s: %s", from, l.Seq, l.volumeName(), e.Text)
 	}
 	return a, err
 }

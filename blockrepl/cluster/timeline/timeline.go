@@ -2,6 +2,7 @@
 // past stores those states on one server.
 //
 //	bookmarks.go  collects the bookmarks of all servers
+//	lacked.go     adds those that are missing or damaged
 //	moments.go    resolves a time or a number to a state that a server can read
 //	read.go       LookBack: reads such a state, here or from a peer
 //	diff.go       Changes: lists the extents that differ between two states

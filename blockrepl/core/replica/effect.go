@@ -51,6 +51,8 @@ type Lookup struct {
 	Seq record.Seq
 	// Mend asks the shell to fetch the two records from peers if both are damaged.
 	Mend bool
+	// Borrow: the record precedes the journal. The shell asks the servers in sync, and later streams their records.
+	Borrow bool
 }
 
 // Reset empties e for reuse.

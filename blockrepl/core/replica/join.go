@@ -72,7 +72,7 @@ func (r *Replica) join(p *peer) {
 		r.joinResync(p, health.Fact(health.WhyOtherSize, r.hard.State.Size, g.Size))
 		return
 	case at+1 < r.first:
-		r.joinResync(p, health.Fact(health.WhyNotKept, at+1))
+		r.joinBelowFirst(p, at)
 		return
 	case at < r.master.unreadable:
 		r.joinResync(p, health.Fact(health.WhyUnreadable, r.master.unreadable, r.cfg.Self))
@@ -316,7 +316,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	case j.Last.Seq > r.last.Seq:
 		r.closeLink(p, health.Fact(health.WhyJoinedAbove, j.Last.Seq, r.last.Seq))
 		return
-	case j.Last.Seq+1 < r.first:
+	case j.Last.Seq+1 < r.first && !p.borrows:
 		r.closeLink(p, health.Fact(health.WhyNotKept, j.Last.Seq+1))
 		return
 	}

@@ -62,7 +62,7 @@ func (r *Replica) admission(p *peer) (roster.Roster, bool) {
 // advanceMove takes the steps that do not depend on a copy catching up; readmit takes that one.
 func (r *Replica) advanceMove() {
 	m := r.master
-	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.handover != nil {
+	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.handover != nil || r.awaitsBookmarks() {
 		return
 	}
 	to := r.me()

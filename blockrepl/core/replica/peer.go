@@ -73,10 +73,13 @@ type peer struct {
 //
 // Invariant: without a session there is no greeting, join or lease.
 type linkState struct {
-	session   uint64
-	greeting  *wire.Greeting // the newest; nil before the first
-	greetedAt Time           // when it came
-	querying  bool           // a Query is unanswered
+	session  uint64
+	greeting *wire.Greeting // the newest; nil before the first
+	// borrows: it follows from before the start of our journal. borrowFailed: no other server had those records.
+	borrows, borrowFailed bool
+
+	greetedAt Time // when it came
+	querying  bool // a Query is unanswered
 	askedAt   Time
 	// staleGreeting: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
 	// before it is joined.

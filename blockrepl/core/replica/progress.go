@@ -35,7 +35,7 @@ func (r *Replica) onRequest(p *peer, q *wire.Request) {
 	if r.role() != wire.RoleMaster || !p.joined || q.Epoch != r.epoch() {
 		return
 	}
-	if q.From < r.first || q.From > q.To || q.From > r.last.Seq {
+	if q.From < r.first && !p.borrows || q.From > q.To || q.From > r.last.Seq {
 		r.warn(NoteNotKept, "peer", p.id.String(), "from", uint64(q.From), "to", uint64(q.To), "first", uint64(r.first))
 		r.closeLink(p, health.Fact(health.WhyAsksFor, q.From, q.To, r.first, r.last.Seq))
 		return

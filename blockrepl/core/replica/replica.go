@@ -64,8 +64,11 @@ type Replica struct {
 	// imageDiffers: this image is known to differ from a peer's. Either may be correct, so this only makes the
 	// server the last choice in a takeover.
 	imageDiffers bool
-	hole         record.Seq // a record that can never be applied here; 0: none
-	startedAt    Time
+	// The shell's latest reports about bookmarks.
+	carried   Carried
+	spared    Spare
+	hole      record.Seq // a record that can never be applied here; 0: none
+	startedAt Time
 	// initializing: init is writing the image. refusedEpoch is the epoch of any Join refused meanwhile.
 	initializing bool
 	askedAsCopy  bool // a master asked this server, which opened no image, to follow it

@@ -197,5 +197,5 @@ func (r *Replica) sumAt(seq record.Seq, mend bool, act func(record.Pos, bool)) {
 		return
 	}
 	r.lookups = append(r.lookups, lookup{seq, act})
-	r.out.Lookups = append(r.out.Lookups, Lookup{seq, mend})
+	r.out.Lookups = append(r.out.Lookups, Lookup{Seq: seq, Mend: mend})
 }

@@ -57,6 +57,9 @@ type Move struct {
 	Cause    Cause
 }
 
+// Planned reports whether m replaces a member that is in good order.
+func (m Move) Planned() bool { return m.Cause == Drain || m.Cause == Balance }
+
 // Cause is why a member is replaced.
 type Cause uint8
 

@@ -96,6 +96,7 @@ func New(s *server.Server, o Options) *API {
 	d.volumeCommands()
 	d.cloneCommands()
 	d.groupCommands()
+	d.travelRoutes()
 	d.serverCommands()
 	d.revokeCommands()
 	d.fleetCommands()

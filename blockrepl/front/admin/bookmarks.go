@@ -30,6 +30,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		return out, err // the content is inconsistent, and any bookmark may be needed to recover
 	}
 	list, old := v.Timeline().AllBookmarks(ctx)
+	list = timeline.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
@@ -67,6 +68,11 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		if b.Name == q.Name {
 			out.Bookmark = b
 			return out, nil
+		}
+	}
+	if len(list.Silent) == 0 { // otherwise it would count as lost; a silent server may have it
+		if err := v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: q.Name, Remove: true}); err != nil {
+			return out, err
 		}
 	}
 	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
@@ -134,7 +140,7 @@ func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Vo
 		return nil
 	}
 	list, _ := v.Timeline().BookmarksAt(r.Context(), at)
-	answer(w, list)
+	answer(w, timeline.WithMissing(list))
 	return nil
 }
 

@@ -90,6 +90,10 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
+	loss, err := checkBookmarks(ctx, v, id, role, q.Yes || q.DryRun)
+	if err != nil {
+		return out, err
+	}
 	if role != 0 {
 		if err := d.server.CheckReach(id); err != nil {
 			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -110,8 +114,10 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 		return out, err
 	}
 	out = client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}
-	if warning != "" {
-		out.Note += "; warning: " + warning
+	for _, warning := range []string{warning, loss} {
+		if warning != "" {
+			out.Note += "; warning: " + warning
+		}
 	}
 	if out.Done {
 		endTie(v, id, out.Roster)

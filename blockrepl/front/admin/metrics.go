@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -27,6 +28,8 @@ var (
 	descInSync    = metric("volume_in_sync_servers", "Servers whose acknowledgement a write waits for.", "volume")
 	descMembers   = metric("volume_member_servers", "Servers that hold the volume.", "volume")
 	descHistory   = metric("volume_history_seconds", "How far back one can go: wanted; to automatic bookmarks; to any moment.", "volume", "to")
+	descLacked    = metric("volume_bookmarks_missing", "Named bookmarks whose content is missing or damaged on this server.", "volume")
+	descLostMarks = metric("volume_bookmarks_lost", "Named bookmarks whose content no copy has.", "volume")
 	descJournal   = metric("volume_journal_bytes", "Bytes of kept records.", "volume")
 	descClients   = metric("volume_clients", "Connected clients.", "volume")
 	descCounter   = metric("volume_events_total", "What happened to the volume here, by kind.", "volume", "kind")
@@ -134,6 +137,9 @@ func (m metrics) volume(v *client.VolumeStatus, gauge func(*prometheus.Desc, flo
 			gauge(descHistory, reach, v.Name, to)
 		}
 	}
+	lacked := cmp.Or(v.Bookmarks, &client.BookmarkStatus{})
+	gauge(descLacked, float64(lacked.Missing), v.Name)
+	gauge(descLostMarks, float64(len(lacked.Lost)), v.Name)
 	gauge(descJournal, float64(v.JournalBytes), v.Name)
 	gauge(descClients, float64(len(v.Clients)), v.Name)
 	var reads, writes uint64

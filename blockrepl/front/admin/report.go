@@ -152,7 +152,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 	if view.Resync != nil {
 		st.Resync = v.Resyncing()
 	}
-	st.Archive = v.Archived()
+	st.Archive, st.Bookmarks = v.Archived(), here.Bookmarks
 	st.Settings = settingsOf(view.Config.Settings)
 	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
 	there := st

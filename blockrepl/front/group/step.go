@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -118,7 +119,7 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 	for _, s := range view.Config.InSync {
 		plan.Servers = append(plan.Servers, s.ID.String())
 	}
-	return Outcome{Bookmark: a.find(list), Plan: plan}, err
+	return Outcome{Bookmark: a.find(timeline.WithMissing(list)), Plan: plan}, err
 }
 
 // settled succeeds if this server leads the volume, and has applied every bookmark that an earlier freeze led to.
@@ -174,7 +175,7 @@ func (a *Attempt) undo(ctx context.Context, v *server.Volume) (Outcome, error) {
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if list, _ := v.Timeline().AllBookmarks(ctx); !a.took(a.find(list)) {
+	if list, _ := v.Timeline().AllBookmarks(ctx); !a.took(a.find(timeline.WithMissing(list))) {
 		return Outcome{}, nil
 	}
 	return Outcome{}, v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: a.Name, Remove: true})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
@@ -83,8 +84,9 @@ func wantNobodyLetIn(c *servertest.Cluster, i int) {
 	}
 }
 
-// gone is a cluster of which a alone has the content of bookmark "old": b and c were replaced since. a
-// died on the way back there, and b leads. It returns the content at the bookmark, and that before the rollback.
+// gone is a cluster of which a alone has the content of bookmark "old": b and c were replaced since, and have
+// not fetched it yet. a died on the way back there, and b leads. It returns the content at the bookmark, and that
+// before the rollback.
 func gone(c *servertest.Cluster) (old, now []byte) {
 	c.T.Helper()
 	r := servertest.Seeded(c.T)
@@ -97,6 +99,7 @@ func gone(c *servertest.Cluster) (old, now []byte) {
 	cl.Close()
 	c.Bookmark(0, "old")
 	now = spoilVolume(c, r, old)
+	c.Hide(0, travel.PageRoute)
 	renew(c, 1, 0)
 	renew(c, 2, 0)
 	end := beginRollback(c, 0, "old", 1, 2)

@@ -55,6 +55,7 @@ var notes = map[string]noted{
 	"there is room for the image again":                             {client.EventDiskRoom, "there is room for the image again"},
 
 	"bookmark is gone from this server":         {client.EventBookmarkGone, "bookmark {bookmark} is gone from this server: {reason}"},
+	"bookmark is lost: no copy has its content": {client.EventBookmarkLost, "bookmark {bookmark} is lost: no copy has its content"},
 	"volume was restored from an archive":       {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
 	"the archive has a gap; a new base ends it": {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
 	"volume went back to a bookmark":            {client.EventRolledBack, "the volume went back to bookmark {bookmark}; what it held before is bookmark {before}"},

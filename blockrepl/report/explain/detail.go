@@ -62,6 +62,7 @@ var details = map[health.Why]string{
 	health.WhyCopying:       "its image is still being copied",
 	health.WhyBeingCopied:   "its image is being copied",
 	health.WhyResyncWaits:   "its resync goes on when the master serves",
+	health.WhySpared:        "resync begins when the bookmarks that only it has are fetched",
 	health.WhyResyncLater:   "{cause}; resync begins when the master serves",
 	health.WhyIsBlank:       "it is blank",
 	health.WhyOtherSize:     "the volume has {0} bytes, and its configuration says {1}; make that equal and restart it",

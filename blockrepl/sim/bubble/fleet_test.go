@@ -50,7 +50,8 @@ type fleetVolume struct {
 	copies, witnesses int
 	ssd               atomic.Bool // its copies need that tag
 	verdict
-	verified atomic.Int64 // rounds of its client
+	bookmarks fleetBookmarks
+	verified  atomic.Int64 // rounds of its client
 }
 
 // inFleet runs body with n running servers, which are dealt into three zones.
@@ -321,6 +322,7 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume)
 		if !bytes.Equal(got, c.content[:]) {
 			c.f.errorf("%s on %s differs from the acknowledged writes", c.name, p.m.name)
 		}
+		c.mark(ctx, p)
 		c.off = c.rng.IntN(fleetSectors) * sector
 		copy(c.content[c.off:], fmt.Sprintf("write %12d", c.verified.Add(1)))
 	}

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 func on(servers string) client.CreateRequest {
@@ -186,18 +184,6 @@ func TestDisabledHealingMovesOnlyOnRequest(t *testing.T) {
 	})
 }
 
-func TestDrainKeepsTheLastContentOfABookmark(t *testing.T) {
-	inFleet(t, seedOf(), 2, 2, func(f *fleet) {
-		f.create("v", on("a"))
-		f.settle()
-		f.must("/v1/volumes/v/bookmark", client.BookmarkRequest{Name: "before"})
-		f.must("/v1/drain", client.DrainRequest{Server: "a"})
-		f.awaitBlocked("v", "bookmark before")
-		f.must("/v1/volumes/v/bookmark", client.BookmarkRequest{Name: "before", Remove: true})
-		f.settle(f.host("a"))
-	})
-}
-
 // More servers have had the volume than it may have members, and some of them get it a second time.
 func TestVolumeMovesRepeatedly(t *testing.T) {
 	inFleet(t, seedOf(), 9, 2, func(f *fleet) {
@@ -301,43 +287,6 @@ func TestDrainNamesACopyThatNoMasterReleases(t *testing.T) {
 		if left := f.movesOff(c); len(left) > 0 {
 			f.errorf("after the advice the drain waits for %+v", left)
 		}
-	})
-}
-
-// imageDisk is a file system for the images alone. A server whose journal has no space drops its bookmarks itself.
-type imageDisk struct {
-	datadir.Files
-	full *atomic.Bool
-}
-
-func (d imageDisk) Free(dir string) (int64, error) {
-	if d.full.Load() && strings.HasSuffix(dir, "images") {
-		return 0, nil
-	}
-	return d.Files.Free(dir)
-}
-
-// Bug: the only server with a bookmark's content was replaced because its disk was full.
-func TestHealingOfAFullServerKeepsTheLastContentOfABookmark(t *testing.T) {
-	inFleet(t, seedOf(), 5, 2, func(f *fleet) {
-		var full atomic.Bool
-		f.change = func(m *machine, o *server.Options) { o.Volumes, o.Files = nil, imageDisk{o.Files, &full} }
-		f.host("c").crash(100)
-		f.restart(f.host("c"))
-		time.Sleep(3 * peerTimeout)
-		f.create("v", on("a b c"))
-		f.settle()
-		f.must("/v1/volumes/v/bookmark", client.BookmarkRequest{Name: "before"})
-		for _, name := range []string{"a", "b"} {
-			f.must("/v1/drain", client.DrainRequest{Server: name})
-			f.settle(f.host(name))
-		}
-		f.must("/v1/drain", client.DrainRequest{Server: "a", Undo: true})
-		full.Store(true)
-		f.awaitBlocked("v", "bookmark before; make room on c")
-		full.Store(false)
-		f.settle()
-		f.wantMembers("v", "c d e")
 	})
 }
 

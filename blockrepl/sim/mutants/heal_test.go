@@ -55,9 +55,6 @@ var healing = area{"blockrepl", []mutation{
 	}},
 
 	// The last copy of something.
-	{"move the bookmarks of a silent server", test("TestSilentServerMayHaveTheLastCopyOfABookmark"), edits{
-		{`if why := all.Silent[from.String()]; why != "" {`, `if why := ""; why != "" {`},
-	}},
 	{"call a server with a stopped volume drained", test("TestDrainWaitsForAVolumeWhoseTableIsGone"), edits{
 		{"append(h.s.Unserved(), h.s.untabled()...)", "h.s.Unserved()[:0]"},
 	}},

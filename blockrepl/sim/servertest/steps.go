@@ -105,6 +105,18 @@ func (c *Cluster) filter(see func(*http.Request) bool) {
 	}
 }
 
+// Hide makes server i answer "not found" to the requests whose path ends in route, until it restarts.
+func (c *Cluster) Hide(i int, route string) {
+	api := APIOf(c.Servers[i])
+	c.Servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/"+route) {
+			http.NotFound(w, r)
+		} else {
+			api.ServeHTTP(w, r)
+		}
+	}))
+}
+
 // Before runs do once, before the first request whose path ends in step. Paths that contain hidden get no answer
 // but "not found".
 func (c *Cluster) Before(step string, do func(), hidden ...string) {

@@ -42,14 +42,14 @@ func (p *Past) Arrival() (Arrival, bool) {
 
 // Begin starts to fetch a missing or damaged bookmark, and abandons any other. If no newer bookmark is here, it
 // starts to save old contents and calls present. That must return a number above which the image has no change, or
-// false if the image is inconsistent. Only a damaged arrival rests on a damaged bookmark.
-func (p *Past) Begin(b Bookmark, damaged bool, present func() (record.Seq, bool)) (Arrival, error) {
+// false if the image is inconsistent. With flawed it may rest on a damaged bookmark, and is then damaged too.
+func (p *Past) Begin(b Bookmark, flawed bool, present func() (record.Seq, bool)) (Arrival, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	return p.begin(b, damaged, present)
+	return p.begin(b, flawed, present)
 }
 
-func (p *Past) begin(b Bookmark, damaged bool, present func() (record.Seq, bool)) (Arrival, error) {
+func (p *Past) begin(b Bookmark, flawed bool, present func() (record.Seq, bool)) (Arrival, error) {
 	if err := p.abandon(); err != nil {
 		return Arrival{}, err
 	}
@@ -63,10 +63,10 @@ func (p *Past) begin(b Bookmark, damaged bool, present func() (record.Seq, bool)
 	if err := p.makeFetched(); err != nil {
 		return Arrival{}, err
 	}
-	a := Arrival{layer: layer{Seq: b.Seq}, Damaged: damaged}
-	if i := slices.IndexFunc(p.marks.List, func(o Bookmark) bool { return o.Seq > b.Seq && (damaged || !o.Damaged) }); i >= 0 {
+	a := Arrival{layer: layer{Seq: b.Seq}}
+	if i := slices.IndexFunc(p.marks.List, func(o Bookmark) bool { return o.Seq > b.Seq && (flawed || !o.Damaged) }); i >= 0 {
 		base := p.marks.List[i]
-		a.Through, a.BaseTime, a.Base, a.After = base.Seq, base.Time, base.Layer, base.After
+		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
 	} else {
 		p.idle.Store(false) // a batch that has passed Keep is then covered by present
 		p.since.clear()

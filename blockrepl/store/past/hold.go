@@ -18,17 +18,19 @@ func AlwaysHeld(name string) bool {
 	return slices.ContainsFunc(snapshotPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// Held reports whether b stays even if the disk fills up.
-func (b Bookmark) Held() bool { return b.Hold || AlwaysHeld(b.Name) }
+// Held reports whether b stays even if the disk fills up. One that has not arrived yet does not.
+func (b Bookmark) Held() bool { return !b.Partial && (b.Hold || AlwaysHeld(b.Name)) }
 
 // SetHold holds or releases a bookmark, as ordered by record seq.
 func (p *Past) SetHold(name string, hold bool, seq record.Seq) error {
 	return p.update(func() bool {
-		i := slices.IndexFunc(p.marks.List, func(b Bookmark) bool { return b.Name == name && b.Seq < seq && b.Hold != hold })
-		if i >= 0 {
-			p.marks.List = slices.Clone(p.marks.List)
-			p.marks.List[i].Hold = hold
+		for _, list := range []*[]Bookmark{&p.marks.List, &p.marks.Missing} {
+			if i := slices.IndexFunc(*list, func(b Bookmark) bool { return b.Name == name && b.Seq < seq && b.Hold != hold && !b.Partial }); i >= 0 {
+				*list = slices.Clone(*list)
+				(*list)[i].Hold = hold
+				return true
+			}
 		}
-		return i >= 0
+		return false
 	})
 }

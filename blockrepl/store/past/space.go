@@ -223,6 +223,11 @@ func (p *Past) FreeSpace() int64 {
 	return d.Free - d.Scarce()
 }
 
+// Fits reports whether a named bookmark of that size fits, if need be in the place of history.
+func (p *Past) Fits(bytes int64) bool {
+	return bytes <= p.FreeSpace() || p.o.Space.MakeSpace(bytes, reclaim.Automatic)
+}
+
 // spareSpace returns how many bytes a layout may use without costing any history.
 func (p *Past) spareSpace() int64 {
 	d := p.o.Space.Disk()

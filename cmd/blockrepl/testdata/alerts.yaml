@@ -29,15 +29,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: production, kind: degraded}
             exp_annotations:
-              summary: "production: 4 volumes: a member has been missing for 15 minutes, or verify found an image that differs"
+              summary: "production: 4 volumes: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 v3 v4 "
           - exp_labels: {severity: ticket, cluster: test, kind: degraded, volume: v1}
             exp_annotations:
-              summary: "test: v1: a member has been missing for 15 minutes, or verify found an image that differs"
+              summary: "test: v1: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 "
           - exp_labels: {severity: ticket, cluster: test, kind: degraded, volume: v2}
             exp_annotations:
-              summary: "test: v2: a member has been missing for 15 minutes, or verify found an image that differs"
+              summary: "test: v2: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
               volumes: "v1 v2 "
   - name: an unreachable volume raises an alert, unless only a server that is cut off says so
     interval: 15s
@@ -66,4 +66,18 @@ tests:
           - exp_labels: {severity: page, cluster: production, kind: no-master, volume: v1}
             exp_annotations:
               summary: "production: v1: no master; see docs/operation.md, Make another server the master"
+              volumes: "v1 "
+  - name: a lost bookmark is one alert, however many servers report it
+    interval: 15s
+    input_series:
+      - {series: 'blockrepl_volume_bookmarks_lost{cluster="production",instance="a",volume="v1"}', values: '1x20'}
+      - {series: 'blockrepl_volume_bookmarks_lost{cluster="production",instance="b",volume="v1"}', values: '1x20'}
+      - {series: 'blockrepl_volume_bookmarks_lost{cluster="production",instance="a",volume="v2"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: BlockreplBookmarkLost
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: production, kind: bookmark-lost, volume: v1}
+            exp_annotations:
+              summary: "production: v1: no copy has the content of a bookmark; run blockrepl status"
               volumes: "v1 "

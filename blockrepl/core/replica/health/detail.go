@@ -65,6 +65,7 @@ const (
 	WhyBeingCopied   Why = "being-copied"
 	WhyResyncWaits   Why = "resync-waits"
 	WhyResyncLater   Why = "resync-later" // Cause
+	WhySpared        Why = "spared"
 	WhyIsBlank       Why = "is-blank"
 	WhyOtherSize     Why = "other-size"   // the size of the volume, and of the configuration
 	WhyNotKept       Why = "not-kept"     // number

@@ -1,0 +1,291 @@
+package travel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a survey that found a source for a bookmark that this server lacks. Does: fetches it page by page.
+// Goes to: past.Put, which keeps the position across restarts.
+
+// fetcher remembers earlier attempts, so that none repeats in a loop.
+type fetcher struct {
+	tries map[record.Seq]*tries // of the bookmarks that this server knows
+}
+
+// tries is the record of one bookmark.
+type tries struct {
+	failures int   // in a row
+	needs    int64 // the free space without which a further attempt is pointless
+	fetched  int   // how often it has arrived
+	at       time.Time
+}
+
+// spaceError means that a bookmark does not fit.
+type spaceError struct{ needs int64 }
+
+func (e *spaceError) Error() string {
+	return fmt.Sprintf("the journal's disk has no space for %s of old contents", units.BytesInText(e.needs))
+}
+
+var errDroppedAgain = errors.New("the bookmark was fetched and then dropped again, so the next attempt waits")
+
+// startFetch starts to fetch the wanted bookmarks that have a source, unless that is under way or has just failed.
+func (k *Keeper) startFetch(ctx context.Context, fetches *sync.WaitGroup, wants []want) {
+	a, arriving := k.o.Store.Arrival()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.fetching || time.Now().Before(k.retryAt) {
+		return
+	}
+	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && w.lost }) {
+		k.fetching = true
+		fetches.Go(func() { k.endFetch(0, k.o.Store.Abandon()) })
+		return
+	}
+	wants = slices.DeleteFunc(slices.Clone(wants), func(w want) bool { return len(w.sources) == 0 })
+	if len(wants) == 0 {
+		k.progress = progress{at: k.progress.at}
+		return
+	}
+	if i := slices.IndexFunc(wants, func(w want) bool { return arriving && w.Seq == a.Seq }); i > 0 {
+		wants = slices.Concat(wants[i:i+1], wants[:i], wants[i+1:])
+	}
+	k.fetching = true
+	fetches.Go(func() { k.endFetch(k.fetchAll(ctx, wants)) })
+}
+
+// endFetch notes the outcome of an attempt. An error with failures above 0 may pass by itself.
+func (k *Keeper) endFetch(failures int, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.fetching, k.progress = false, progress{at: k.progress.at}
+	if err == nil {
+		k.poke()
+		return
+	}
+	k.retryAt = time.Now().Add(min(retryMin<<min(failures, 16), retryMax))
+	if failures == 0 || failures >= skipAfter {
+		k.progress.obstacle = err
+	}
+}
+
+// fetchAll fetches bookmarks in order, so that each can rest on the one before. It stops at a failure, unless that
+// keeps happening.
+func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
+	if err := k.o.Turns.fetches.take(ctx, k.o.Limit); err != nil {
+		return 1, err
+	}
+	defer k.o.Turns.fetches.release()
+	k.fetcher.forgetUnknown(k.o.Store.Inventory())
+	for _, w := range wants {
+		t := k.fetcher.of(w.Seq)
+		err := k.fetch(ctx, &w, t)
+		if space, ok := errors.AsType[*spaceError](err); ok {
+			t.needs = space.needs
+			return 0, errors.Join(err, k.o.Store.Abandon())
+		}
+		switch {
+		case err == nil:
+			*t = tries{fetched: t.fetched + 1, at: time.Now()}
+		case errors.Is(err, past.ErrGone): // removed or dropped meanwhile
+			if own := k.o.Store.Inventory(); slices.ContainsFunc(slices.Concat(own.Have, own.Missing), w.Same) {
+				t.fetched, t.at = t.fetched+1, time.Now()
+				return 1, err
+			}
+		case errors.Is(err, errDroppedAgain):
+			return 0, err
+		default:
+			k.o.Logger.Debug("bookmark is not fetched yet", "bookmark", w.Name, "err", err)
+			if t.failures++; t.failures < skipAfter || ctx.Err() != nil {
+				return t.failures, err
+			}
+			failures, first = max(failures, t.failures), cmp.Or(first, err)
+		}
+	}
+	return failures, errors.Join(first, k.o.Store.Sync())
+}
+
+func (f *fetcher) of(seq record.Seq) *tries {
+	if f.tries == nil {
+		f.tries = map[record.Seq]*tries{}
+	}
+	if f.tries[seq] == nil {
+		f.tries[seq] = new(tries)
+	}
+	return f.tries[seq]
+}
+
+// forgetUnknown drops the records of removed bookmarks.
+func (f *fetcher) forgetUnknown(own past.Inventory) {
+	known := map[record.Seq]bool{}
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		known[b.Seq] = true
+	}
+	maps.DeleteFunc(f.tries, func(seq record.Seq, _ *tries) bool { return !known[seq] })
+}
+
+// rests reports whether the bookmark has come and gone too recently. Once may be chance.
+func (t *tries) rests(now time.Time) bool {
+	return t.fetched > 1 && now.Sub(t.at) < min(againMin<<min(t.fetched-2, 16), againMax)
+}
+
+// fetch fetches one bookmark, from the first source that can send it.
+func (k *Keeper) fetch(ctx context.Context, w *want, t *tries) (err error) {
+	if needs := max(t.needs, blockBytes); !k.o.Store.Fits(needs) {
+		return &spaceError{needs}
+	}
+	if t.rests(time.Now()) {
+		return errDroppedAgain
+	}
+	x := &transfer{Keeper: k, want: w}
+	ok := false
+	if x.a, ok = k.o.Store.Arrival(); !ok || x.a.Seq != w.Seq {
+		x.a, err = k.o.Store.Begin(w.Bookmark, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
+		if err != nil {
+			return err
+		}
+	}
+	var unlisted []record.ServerID
+	for _, id := range w.sources {
+		if err = x.list(ctx, id); errors.Is(err, past.ErrUnlisted) {
+			unlisted = append(unlisted, id)
+		} else if settles(err) {
+			return err
+		}
+	}
+	if len(unlisted) < len(w.sources) || t.failures < compareAfter && !x.a.Compared {
+		return err // a server that lags may catch up, and then knows the changes exactly
+	}
+	for _, id := range unlisted {
+		if err = x.compare(ctx, id); settles(err) {
+			break
+		}
+	}
+	return err
+}
+
+// settles reports whether another source could not change the outcome.
+func settles(err error) bool {
+	_, full := errors.AsType[*spaceError](err)
+	return err == nil || full || errors.Is(err, past.ErrGone)
+}
+
+// transfer is one attempt at a bookmark.
+type transfer struct {
+	*Keeper
+	want   *want
+	a      past.Arrival
+	stored int64 // bytes in this attempt
+}
+
+// list fetches the blocks that were written between the bookmark and the state that it will rest on.
+func (x *transfer) list(ctx context.Context, from record.ServerID) error {
+	view, err := x.v.ViewSoon(ctx)
+	for done := false; err == nil && !done; {
+		done, err = x.step(ctx, from, Query{Epoch: view.Epoch, Through: x.a.Through, BaseTime: x.a.BaseTime})
+	}
+	return err
+}
+
+// compare fetches the blocks that differ from that state. The source has not seen the writes since it fell behind or
+// was replaced, so both servers read all their data.
+func (x *transfer) compare(ctx context.Context, from record.ServerID) error {
+	if err := x.awaitCheckpoint(ctx); err != nil {
+		return err
+	}
+	below, err := x.o.Store.LookBelow(x.a)
+	if err != nil {
+		return err
+	}
+	defer below.Close()
+	buf := make([]byte, compareBytes)
+	for done := false; err == nil && !done; {
+		var q Query
+		if q, err = describe(below, x.a.Next, buf); err == nil {
+			done, err = x.step(ctx, from, q)
+		}
+	}
+	return err
+}
+
+// describe returns a query with the hashes of the blocks from off on, or with the end of a long run of zeroes.
+func describe(v *past.View, off int64, buf []byte) (q Query, err error) {
+	if q.End, err = zeroesUntil(v, off, v.Size); err != nil || q.End-off >= compareBytes {
+		return q, err
+	}
+	q.End = min(off+compareBytes, v.Size)
+	if err = v.ReadAt(buf[:q.End-off], off); err != nil {
+		return q, err
+	}
+	for block := range slices.Chunk(buf[:q.End-off], blockBytes) {
+		q.Hashes = appendHash(q.Hashes, block)
+	}
+	return q, nil
+}
+
+// awaitCheckpoint waits until no restart can redo the records through the arrival's base.
+func (x *transfer) awaitCheckpoint(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pageWait)
+	defer cancel()
+	err := x.o.Applier.Reach(ctx, x.a.Through)
+	for err == nil {
+		if view, err := x.v.ViewSoon(ctx); err != nil || view.Checkpoint >= x.a.Through {
+			return err
+		}
+		if err = x.v.Checkpoint(); !clock.Sleep(ctx, pauseMin) {
+			return ctx.Err()
+		}
+	}
+	return err
+}
+
+// step fetches and stores the next page.
+func (x *transfer) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
+	w := x.want
+	q.Name, q.Seq, q.Time, q.Off = w.Name, w.Seq, w.Time, x.a.Next
+	wait, cancel := context.WithTimeout(ctx, pageWait)
+	defer cancel()
+	body, err := relay.Post[relay.Bytes](wait, x.o.Relay, from, x.path(PageRoute), q)
+	if err != nil {
+		return false, fmt.Errorf("ask server %s: %w", from, err)
+	}
+	p, err := decodePage(body)
+	switch {
+	case err != nil:
+		return false, fmt.Errorf("the answer of server %s: %w", from, err)
+	case p.unlisted:
+		return false, fmt.Errorf("server %s: %w", from, past.ErrUnlisted)
+	case p.next <= q.Off && p.next < w.Size:
+		return false, fmt.Errorf("server %s continues at byte %d after byte %d", from, p.next, q.Off)
+	case !w.flawed && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
+		return false, fmt.Errorf("server %s: %w", from, past.ErrLost)
+	case q.Off == 0 && !x.o.Store.Fits(x.withMargin(p.bytes)):
+		return false, &spaceError{x.withMargin(p.bytes)}
+	}
+	x.stored += int64(len(body))
+	if x.a, err = x.o.Store.Put(x.a, p.recs, p.next, q.End != 0); errors.Is(err, past.ErrNoSpace) {
+		return false, &spaceError{x.withMargin(max(p.bytes, x.stored))}
+	} else if err != nil {
+		return false, err
+	}
+	x.noteProgress(progress{name: w.Name, source: from, done: p.next, total: w.Size, at: time.Now()})
+	x.received.Add(uint64(len(body)))
+	return p.next == w.Size, nil
+}
+
+// withMargin returns the free space that a bookmark of that size requires. Dropping it frees less than that, so it
+// does not come back until other space is freed.
+func (k *Keeper) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }

@@ -1,0 +1,258 @@
+package travel
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: survey.go and leave.go. Does: decides. This file is pure.
+
+// survey holds the reports of the servers that answered, this one included.
+type survey struct {
+	self    record.ServerID
+	roster  *roster.Roster
+	floor   record.Seq // this server had applied no higher number when it asked
+	reports map[record.ServerID]*Report
+	plain   []record.ServerID // connected, but cannot be asked
+}
+
+func (s *survey) own() *Report { return s.reports[s.self] }
+
+// current reports whether r reflects every removal that this server has seen.
+func (s *survey) current(r *Report) bool {
+	return r.old || r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
+}
+
+func find(list []past.Bookmark, b past.Bookmark) (past.Bookmark, bool) {
+	i, ok := slices.BinarySearchFunc(list, b.Seq, func(o past.Bookmark, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
+	if !ok || !list[i].Same(b) {
+		return past.Bookmark{}, false
+	}
+	return list[i], true
+}
+
+// has reports whether the server has b, and unless intact is false, without damage.
+func (r *Report) has(b past.Bookmark, intact bool) bool {
+	if r == nil {
+		return false
+	}
+	found, ok := find(r.Have, b)
+	return ok && !(intact && found.Damaged)
+}
+
+// lists reports whether the server knows of b.
+func (r *Report) lists(b past.Bookmark) bool {
+	_, missing := find(r.Missing, b)
+	return missing || r.has(b, false)
+}
+
+// holders returns the servers that have b, the best source first: intact, up to date, and not the master.
+func (s *survey) holders(b past.Bookmark) []record.ServerID {
+	rank := func(id record.ServerID) (n int) {
+		r := s.reports[id]
+		for _, worse := range []bool{!r.has(b, true), !s.current(r), id == s.roster.Master()} {
+			if n *= 2; worse {
+				n++
+			}
+		}
+		return n
+	}
+	list := slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool { return !s.reports[id].has(b, false) })
+	slices.SortFunc(list, func(a, b record.ServerID) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Compare(b)) })
+	return list
+}
+
+// want is a bookmark that is missing or damaged here.
+type want struct {
+	past.Bookmark
+	fate
+	sources []record.ServerID
+	flawed  bool // it is damaged on all of them
+}
+
+// fate says why a wanted bookmark has no source. The zero value means that it has one.
+type fate struct {
+	lost   bool              // every copy answered, and none has it
+	old    []record.ServerID // have it, but cannot send it
+	unsure []record.ServerID // may have it
+	plain  bool              // one of those cannot be asked without TLS
+	beyond bool              // it is damaged here, and no other server has it intact
+}
+
+// wants returns the bookmarks that this server should fetch, newest first.
+func (s *survey) wants() (list []want) {
+	own := s.own()
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		if own.has(b, true) {
+			continue
+		}
+		w := want{Bookmark: b}
+		for _, id := range s.holders(b) {
+			switch r := s.reports[id]; {
+			case id == s.self || b.Damaged && !r.has(b, true):
+			case r.old:
+				w.old = append(w.old, id)
+			default:
+				w.sources = append(w.sources, id)
+			}
+		}
+		if len(w.sources) > 0 {
+			w.fate, w.flawed = fate{}, !s.reports[w.sources[0]].has(b, true)
+		} else if w.beyond = b.Damaged && len(w.old) == 0; len(w.old) == 0 {
+			w.unsure = s.unsure(b)
+			w.plain = slices.ContainsFunc(w.unsure, func(id record.ServerID) bool { return slices.Contains(s.plain, id) })
+			w.lost = !b.Damaged && len(w.unsure) == 0
+		}
+		list = append(list, w)
+	}
+	slices.SortFunc(list, func(a, b want) int { return cmp.Compare(b.Seq, a.Seq) })
+	return list
+}
+
+// unsure returns the copies whose reports leave open whether b is lost: silent ones, those that have yet to take it,
+// and those that may have applied its removal.
+func (s *survey) unsure(b past.Bookmark) []record.ServerID {
+	own := s.own()
+	return slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
+		r := s.reports[id]
+		if r == nil {
+			return false
+		}
+		return id == s.self || r.old || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
+	})
+}
+
+// spare returns the servers whose resync must wait, because they may have a bookmark that no copy in sync has. holds
+// is set if one of them is known to.
+func (s *survey) spare() (ev replica.Spare, holds bool) {
+	rare := slices.DeleteFunc(slices.Clone(s.own().Missing), func(b past.Bookmark) bool { return slices.ContainsFunc(s.holders(b), s.roster.HasInSync) })
+	if len(rare) == 0 {
+		return ev, false
+	}
+	ev = replica.Spare{All: true, Except: slices.Clone(s.plain)}
+	for _, id := range s.own().Copies {
+		switch r := s.reports[id]; {
+		case r == nil:
+		case !r.old && slices.ContainsFunc(rare, r.serves):
+			holds = true
+		default:
+			ev.Except = append(ev.Except, id)
+		}
+	}
+	return ev, holds
+}
+
+// serves reports whether the server can read b without a master. After a crash it may first have to redo records.
+func (r *Report) serves(b past.Bookmark) bool { return r.has(b, false) && b.Seq <= r.Applied }
+
+// moveEnds reports whether a planned move has only the removal of its old member left.
+func (s *survey) moveEnds() bool {
+	return s.roster.Move.Planned() && s.roster.HasInSync(s.roster.Move.To)
+}
+
+// moveWait says why a move does not end yet. next is set if the operator must act.
+type moveWait struct{ why, next string }
+
+// moveWait returns the zero value once the new member has every bookmark that another copy has.
+func (s *survey) moveWait() moveWait {
+	from, to := s.roster.Move.From, s.roster.Move.To
+	for _, id := range []record.ServerID{to, from} {
+		if r := s.reports[id]; s.roster.HasInSync(id) && (r == nil || !s.current(r)) {
+			return moveWait{why: fmt.Sprintf("%s has not listed its bookmarks yet", id)}
+		}
+	}
+	r := s.reports[to]
+	lacked := s.lackedBy(r)
+	// A move in progress keeps other members from being healed, so it must not wait in vain then.
+	urgent := r.Stuck != "" && slices.ContainsFunc(s.roster.OutOfSync(), func(id record.ServerID) bool { return id != from })
+	if r.old || urgent {
+		lacked = slices.DeleteFunc(lacked, func(b past.Bookmark) bool { return !s.onlyOn(from, b) })
+	}
+	if len(lacked) == 0 {
+		return moveWait{}
+	}
+	what, holders := names(lacked), s.holders(lacked[0])
+	switch {
+	case r.old:
+		return moveWait{fmt.Sprintf("only %s has %s, and %s runs a version that cannot fetch bookmarks", from, what, to), "upgrade " + to.String()}
+	case !slices.ContainsFunc(holders, func(id record.ServerID) bool { return !s.reports[id].old }):
+		return moveWait{fmt.Sprintf("%s lacks %s, and %s runs a version that cannot send bookmarks", to, what, holders[0]), "upgrade " + holders[0].String()}
+	case r.Stuck != "":
+		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair that on %s, or remove bookmarks that you no longer need", to)}
+	}
+	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
+}
+
+// lackedBy returns the bookmarks of which another copy has a better content than r, oldest first. It omits those
+// that r's server will take by itself.
+func (s *survey) lackedBy(r *Report) []past.Bookmark {
+	lacked := map[record.Seq]past.Bookmark{}
+	for _, id := range s.own().Copies {
+		if other := s.reports[id]; other != nil {
+			for _, b := range other.Have {
+				if b.Seq <= r.Applied && !r.has(b, !b.Damaged) && (s.current(other) || s.own().lists(b)) {
+					lacked[b.Seq] = b
+				}
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(lacked), func(a, b past.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
+}
+
+// onlyOn reports whether server id has a better content of b than every other server that answered.
+func (s *survey) onlyOn(id record.ServerID, b past.Bookmark) bool {
+	intact := s.reports[id].has(b, true)
+	return s.reports[id].has(b, false) && !slices.ContainsFunc(s.holders(b), func(o record.ServerID) bool { return o != id && s.reports[o].has(b, intact) })
+}
+
+// lostWithout returns the bookmarks that no remaining copy is known to have if server id leaves. If id is silent,
+// they are those that it may have.
+func (s *survey) lostWithout(id record.ServerID) []past.Bookmark {
+	r := s.reports[id]
+	if r == nil {
+		return slices.DeleteFunc(slices.Clone(s.own().Missing), func(b past.Bookmark) bool { return b.Lost || len(s.holders(b)) > 0 })
+	}
+	return slices.DeleteFunc(slices.Clone(r.Have), func(b past.Bookmark) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
+}
+
+// neededHere returns the bookmarks of this former copy that a member lists, and none has.
+func (s *survey) neededHere() []past.Bookmark {
+	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b past.Bookmark) bool {
+		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
+		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].has(b, !b.Damaged) })
+		return !s.own().serves(b) || !listed || held
+	})
+}
+
+// members returns the other servers that answered and are copies in a roster without this one.
+func (s *survey) members() []record.ServerID {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {
+		r := s.reports[id]
+		return id == s.self || !r.old && (!slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self))
+	})
+}
+
+// namesMax bounds the bookmarks that a message names.
+const namesMax = 3
+
+// names returns "bookmark a", "bookmarks a, b", or "bookmarks a, b, c and 7 more".
+func names(list []past.Bookmark) string {
+	if len(list) == 1 {
+		return "bookmark " + list[0].Name
+	}
+	text := "bookmarks " + list[0].Name
+	for _, b := range list[1:min(len(list), namesMax)] {
+		text += ", " + b.Name
+	}
+	if len(list) > namesMax {
+		text += fmt.Sprintf(" and %d more", len(list)-namesMax)
+	}
+	return text
+}

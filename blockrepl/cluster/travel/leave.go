@@ -1,0 +1,62 @@
+package travel
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: member remove on the master, and a replaced copy that is about to be set aside. Does: finds the
+// bookmarks that would go with that copy. Goes to: a refusal or a warning.
+
+// LostWithout names the bookmarks that no other copy is known to have, or returns "". sure is false if server id
+// does not answer, and so may lack them too.
+func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (bookmarks string, sure bool) {
+	own, view, err := k.ownReport(ctx)
+	if err != nil {
+		return "", false
+	}
+	s := k.newSurvey(own, &view)
+	k.ask(ctx, s, own.Copies)
+	if lost := s.lostWithout(id); len(lost) > 0 {
+		return names(lost), s.reports[id] != nil
+	}
+	return "", false
+}
+
+// MayLeave returns an error while the members of the volume need a bookmark of this former copy. They ask the
+// evicted servers for whatever they all lack.
+func (k *Keeper) MayLeave(ctx context.Context) error {
+	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
+		return nil
+	}
+	own, view, err := k.ownReport(ctx)
+	if err != nil {
+		return nil // a copy whose disk hangs can send nothing
+	}
+	s, asked := k.newSurvey(own, &view), own.Copies
+	s.floor = 0 // this copy may be ahead of a forced master
+	if k.ask(ctx, s, asked); len(s.members()) == 0 {
+		asked = k.v.Others()
+		k.ask(ctx, s, asked)
+	}
+	for _, id := range s.members() {
+		k.ask(ctx, s, s.reports[id].Copies)
+	}
+	if needed := s.neededHere(); len(needed) > 0 {
+		return fmt.Errorf("it stays until the volume's servers have fetched %s", names(needed))
+	}
+	silent := slices.ContainsFunc(asked, func(id record.ServerID) bool { return k.v.Link(id) == 0 && id != s.self })
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.silentSince.IsZero() {
+		k.silentSince = time.Now()
+	}
+	if len(s.members()) == 0 && silent && time.Since(k.silentSince) < silenceMax {
+		return fmt.Errorf("it stays for up to %v, because no server of the volume has said whether it needs a bookmark", silenceMax)
+	}
+	return nil
+}

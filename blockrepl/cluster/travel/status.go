@@ -1,0 +1,143 @@
+package travel
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the last survey and the fetch in progress. Does: describes them. Goes to: the status and package heal.
+
+// progress describes the fetch in progress, or why there is none.
+type progress struct {
+	name        string
+	source      record.ServerID
+	done, total int64
+	at          time.Time // when the last page arrived
+	obstacle    error
+}
+
+func (k *Keeper) noteProgress(p progress) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.progress = p
+}
+
+func (k *Keeper) progressed() time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.progress.at
+}
+
+func (k *Keeper) obstacle() string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.progress.obstacle == nil {
+		return ""
+	}
+	return k.progress.obstacle.Error()
+}
+
+func (k *Keeper) note(fates map[record.Seq]fate, move moveWait) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.fates, k.move = fates, move
+}
+
+// MoveWaits returns why the move that this master leads has not ended, or "". next is set if the operator must act.
+func (k *Keeper) MoveWaits() (why, next string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.move.why, k.move.next
+}
+
+// Received returns the bytes of bookmarks that this server has fetched since its start.
+func (k *Keeper) Received() uint64 { return k.received.Load() }
+
+// Finding is a line of the status. Next is set unless the bookmarks are on their way.
+type Finding struct {
+	Why, Next string
+	// WhyAt and NextAt are the placeholders of package explain that name this server before the texts, or "".
+	WhyAt, NextAt string
+}
+
+// Status describes the named bookmarks that this server lacks. It returns nil if there are none.
+func (k *Keeper) Status() (*client.BookmarkStatus, []Finding) {
+	if k.o.Store == nil || !k.o.Store.Lacks() {
+		return nil, nil
+	}
+	own := k.o.Store.Inventory()
+	k.mu.Lock()
+	fates, p := k.fates, k.progress
+	k.mu.Unlock()
+	return status(k.v.Name(), slices.Concat(own.Missing, slices.DeleteFunc(own.Have, func(b past.Bookmark) bool { return !b.Damaged })), fates, p)
+}
+
+func status(volume string, lacked []past.Bookmark, fates map[record.Seq]fate, p progress) (*client.BookmarkStatus, []Finding) {
+	st := &client.BookmarkStatus{Missing: len(lacked), Fetching: p.name, Source: p.source.String(), DoneBytes: p.done, TotalBytes: p.total}
+	var lost, beyond, old, unsure, coming []past.Bookmark
+	for _, b := range lacked {
+		switch f, judged := fates[b.Seq]; {
+		case f.lost || !judged && b.Lost:
+			lost, st.Lost = append(lost, b), append(st.Lost, b.Name)
+		case f.beyond:
+			beyond = append(beyond, b)
+		case len(f.old) > 0:
+			old = append(old, b)
+		case len(f.unsure) > 0:
+			unsure = append(unsure, b)
+		default:
+			coming = append(coming, b)
+		}
+	}
+	var found []Finding
+	add := func(list []past.Bookmark, whyAt, nextAt string, describe func(what string, first fate) (why, next string)) {
+		if len(list) > 0 {
+			why, next := describe(names(list), fates[list[0].Seq])
+			found = append(found, Finding{why, next, whyAt, nextAt})
+		}
+	}
+	add(lost, "", "", func(what string, _ fate) (string, string) {
+		return "no copy has the content of " + what + ", which is lost",
+			fmt.Sprintf("start a server that had a copy, if one is left; to accept the loss: blockrepl bookmark remove %s %s", volume, lost[0].Name)
+	})
+	add(beyond, "{at}", "", func(what string, _ fate) (string, string) {
+		return fmt.Sprintf("%s may be damaged, and no server that answers has an intact copy", what),
+			fmt.Sprintf("copy what is still readable, then: blockrepl bookmark remove %s %s", volume, beyond[0].Name)
+	})
+	add(old, "{at}", "", func(what string, f fate) (string, string) {
+		return fmt.Sprintf("%s cannot be fetched from %s, whose version sends none", what, roster.Names(f.old)), "upgrade " + roster.Names(f.old)
+	})
+	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
+		next := fmt.Sprintf("start %s, or repair the network", roster.Names(f.unsure))
+		if f.plain {
+			next = "configure [peer_tls]: bookmarks travel only over TLS"
+		}
+		return fmt.Sprintf("%s cannot be fetched: only %s may have the content", what, roster.Names(f.unsure)), next
+	})
+	add(coming, "{at}", "{on}", p.describe)
+	return st, found
+}
+
+// describe returns the line for bookmarks that have a source, and advice if they do not arrive.
+func (p progress) describe(what string, _ fate) (why, next string) {
+	_, full := errors.AsType[*spaceError](p.obstacle)
+	switch {
+	case full || errors.Is(p.obstacle, errDroppedAgain):
+		next = "free space on the journal's disk, or remove bookmarks that you no longer need"
+	case p.obstacle != nil:
+		next = "look at the server's log"
+	case p.name == "":
+		return "waiting to fetch " + what, ""
+	default:
+		return fmt.Sprintf("fetching %s; %d %% of %s came from %s", what, 100*p.done/cmp.Or(p.total, 1), p.name, p.source), ""
+	}
+	return fmt.Sprintf("%s cannot be fetched: %v", what, p.obstacle), next
+}

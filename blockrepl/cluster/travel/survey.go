@@ -1,0 +1,214 @@
+package travel
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a start, a new roster, a resync, or a bookmark that is missing here. Does: collects the other
+// servers' reports and adopts their lists. Goes to: judge.go, and with its verdicts to the state machine and fetch.go.
+
+// ReportRoute is the route of a volume at which a server answers with its Report. ReachParameter delays the answer
+// until that number is applied, but only briefly.
+const (
+	ReportRoute    = "inventory"
+	ReachParameter = "reach"
+)
+
+// Report is what one server knows about a volume's named bookmarks.
+type Report struct {
+	past.Inventory
+	Epoch   record.Epoch      `json:"epoch,omitzero"` // that the server leads or follows
+	Applied record.Seq        `json:"applied"`        // the lists reflect every record through it
+	Copies  []record.ServerID `json:"copies"`         // the members that hold data, in its roster
+	// Resyncing is set while the server's image is being copied. It then has no bookmark, and its list is unreliable.
+	Resyncing bool `json:"resyncing,omitempty"`
+	// Stuck says why the server cannot fetch what it lacks.
+	Stuck string `json:"stuck,omitempty"`
+
+	old bool // LinkOld
+}
+
+// Report answers another server. Every bookmark in it is durable here.
+func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) {
+	wait, cancel := context.WithTimeout(ctx, reachWait)
+	defer cancel()
+	if k.o.Store != nil && k.v.Consistent() {
+		_ = k.o.Applier.Reach(wait, reach) // the report shows how far it got
+	}
+	r, _, err := k.ownReport(ctx)
+	if err != nil || r.Resyncing {
+		return &Report{Epoch: r.Epoch, Copies: r.Copies, Resyncing: true}, err
+	}
+	r.Stuck = k.obstacle()
+	return r, k.o.Store.Sync()
+}
+
+// ownReport reads the number first and the lists last, so that the lists are at least as new as the number.
+func (k *Keeper) ownReport(ctx context.Context) (*Report, replica.View, error) {
+	if k.o.Store == nil {
+		return &Report{}, replica.View{}, fmt.Errorf("server %s has no image of %s", k.o.Self, k.v.Name())
+	}
+	applied := k.o.Applier.Applied()
+	view, err := k.v.ViewSoon(ctx)
+	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: view.Epoch, Applied: applied, Copies: copiesOf(&view.Config.Roster), Resyncing: view.Resync != nil || view.Blank}
+	return r, view, err
+}
+
+func copiesOf(r *roster.Roster) (list []record.ServerID) {
+	for _, m := range r.Members {
+		if m.Role != roster.Witness {
+			list = append(list, m.ID)
+		}
+	}
+	return list
+}
+
+// round surveys the other copies if anything is open, acts on the result, and reports whether to repeat that.
+func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool) {
+	if resets := k.resets.Load(); resets != k.heardAt {
+		k.heard, k.heardAt = map[record.ServerID]bool{}, resets
+	}
+	own, view, err := k.ownReport(ctx)
+	if err != nil {
+		return true
+	}
+	if view.Blank || !slices.Contains(own.Copies, k.o.Self) {
+		k.note(nil, moveWait{})
+		return view.Changing
+	}
+	s := k.newSurvey(own, &view)
+	moves := view.Role == wire.RoleMaster && s.moveEnds()
+	all := moves || k.o.Store.Lacks()
+	k.ask(ctx, s, slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
+		return !all && (k.heard[id] || k.v.Link(id) == LinkOld)
+	}))
+	k.adopt(s)
+	if !all && k.o.Store.Lacks() {
+		k.poke() // the next round asks everybody
+		return true
+	}
+	own.Inventory = k.o.Store.Inventory()
+	if slices.ContainsFunc(s.wants(), func(w want) bool { return len(w.sources) == 0 }) {
+		k.ask(ctx, s, s.roster.Evicted)
+	}
+	wants, wait := s.wants(), moveWait{}
+	if moves {
+		if wait = s.moveWait(); wait.why == "" {
+			k.v.Post(replica.Carried{Epoch: s.roster.Epoch, Number: s.roster.Number})
+		}
+	}
+	k.spare(s)
+	k.note(k.confirmLosses(wants, view.Serving), wait)
+	if k.v.Consistent() {
+		k.startFetch(ctx, fetches, wants)
+	}
+	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
+	return len(wants) > 0 || moves || unheard || view.Changing // a master sees only the roster in force
+}
+
+func (k *Keeper) newSurvey(own *Report, view *replica.View) *survey {
+	return &survey{self: k.o.Self, roster: &view.Config.Roster, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
+}
+
+// ask adds the reports of those servers that the survey lacks, in parallel.
+func (k *Keeper) ask(ctx context.Context, s *survey, servers []record.ServerID) {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	var (
+		all sync.WaitGroup
+		mu  sync.Mutex // guards s
+	)
+	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return s.reports[id] != nil })
+	for _, id := range servers {
+		all.Go(func() {
+			r, err := k.reportOf(ctx, id, s.floor)
+			mu.Lock()
+			defer mu.Unlock()
+			switch {
+			case err == nil:
+				s.reports[id] = r
+			case k.v.Link(id) == LinkPlain:
+				s.plain = append(s.plain, id)
+			}
+		})
+	}
+	all.Wait()
+}
+
+func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.Seq) (*Report, error) {
+	if k.v.Link(id) == LinkOld {
+		return k.reportOfOld(ctx, id, reach)
+	}
+	r, err := relay.Get[Report](ctx, k.o.Relay, id, k.path(fmt.Sprintf("%s?%s=%d", ReportRoute, ReachParameter, reach)))
+	return &r, err
+}
+
+func (k *Keeper) path(what string) string { return relay.VolumePath(k.v.Name(), k.v.UUID(), what) }
+
+// adopt merges the lists of the servers that have applied all that this one has. Any other may still list a
+// removed bookmark.
+func (k *Keeper) adopt(s *survey) {
+	own := s.own()
+	for id, r := range s.reports {
+		if id == s.self || !s.current(r) || r.old {
+			continue
+		}
+		named := slices.Concat(r.Have, r.Missing)
+		applied := slices.DeleteFunc(slices.Clone(named), func(b past.Bookmark) bool { return b.Seq > own.Applied })
+		ok, err := k.o.Store.Adopt(applied, r.Ended, own.Edits)
+		if err != nil {
+			k.o.Logger.Debug("the list of bookmarks is not stored yet", "err", err)
+		}
+		k.heard[id] = k.heard[id] || ok && len(applied) == len(named)
+	}
+}
+
+// spare keeps the master from resyncing a server that has the last content of a bookmark.
+func (k *Keeper) spare(s *survey) {
+	ev, holds := s.spare()
+	switch {
+	case !holds:
+		k.spareSince = time.Time{}
+	case k.spareSince.IsZero():
+		k.spareSince = time.Now()
+	case time.Since(k.spareSince) > spareMax && time.Since(k.progressed()) > spareMax:
+		ev = replica.Spare{}
+	}
+	k.v.Post(ev)
+}
+
+// confirmLosses returns the fate of each wanted bookmark. The master reports a loss, once.
+func (k *Keeper) confirmLosses(wants []want, master bool) map[record.Seq]fate {
+	fates, unheld := map[record.Seq]fate{}, map[record.Seq]time.Time{}
+	for _, w := range wants {
+		if w.lost {
+			since, ok := k.unheld[w.Seq]
+			if !ok {
+				since = time.Now()
+			}
+			if unheld[w.Seq] = since; !w.Lost && time.Since(since) < lostAfter {
+				continue
+			}
+		}
+		if w.Lost && len(w.sources) == 0 {
+			w.lost = true // a copy that has fallen silent since had none either
+		}
+		fates[w.Seq] = w.fate
+		if (master || w.Lost) && w.Lost != w.lost && k.o.Store.NoteLost(w.Bookmark, w.lost) && w.lost {
+			k.v.Lost(w.Bookmark)
+		}
+	}
+	k.unheld = unheld
+	return fates
+}

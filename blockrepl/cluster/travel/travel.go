@@ -1,0 +1,250 @@
+// Package travel brings a volume's named bookmarks to every copy, and reports those that no copy has.
+//
+// Each copy looks after itself. It learns the list of bookmarks from the log and from its peers, and fetches the
+// content that it lacks once its image is complete: newest first, from any server that has it, and only the blocks
+// that were written before the next newer bookmark. Package past stores them.
+//
+//	survey.go  asks the other servers what they have, and adopts their lists
+//	judge.go   decides what to fetch from where, what is lost, and when a move may end; pure
+//	fetch.go   fetches bookmarks
+//	serve.go   answers a server that fetches
+//	page.go    the messages of those two
+//	leave.go   tells a copy that leaves whether the others still need it
+//	status.go  progress and obstacles
+//	records.go borrows records that the master lacks, which spares a returning server its resync
+//	old.go     servers of 0.2.0
+//
+// The package sees the running volume through Volume. At rest it sends nothing.
+package travel
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// The package's limits.
+const (
+	// Surveys repeat while something is open, at intervals that double from pauseMin to pauseMax.
+	pauseMin = 100 * time.Millisecond
+	pauseMax = 3 * time.Second
+	// askWait bounds a survey's wait for one server, and reachWait that server's wait for the asker's number.
+	askWait   = 4 * time.Second
+	reachWait = time.Second
+	// lostAfter is how long no copy must have a bookmark before it counts as lost. A command that no server could
+	// carry out removes its bookmark meanwhile.
+	lostAfter = time.Second
+	// spareMax is how long a resync waits for a fetch that makes no progress. The volume then comes first.
+	spareMax = 5 * time.Minute
+	// silenceMax is how long a former copy waits for any member of its volume to answer.
+	silenceMax = time.Hour
+
+	// pageBytes is the content in one answer. Records to the same server queue behind it.
+	pageBytes = 1 << 20
+	// compareBytes is the range whose hashes one query carries.
+	compareBytes = 4 << 20
+	// pageWait bounds one answer, which may have to index a large bookmark first.
+	pageWait = 2 * time.Minute
+	// A failed fetch is repeated after an interval that doubles from retryMin to retryMax. From the attempt after
+	// compareAfter failures on, it compares contents if no server can list the changes. After skipAfter failures
+	// older bookmarks go ahead, and the status names the obstacle.
+	retryMin     = 250 * time.Millisecond
+	retryMax     = 30 * time.Second
+	compareAfter = 2
+	skipAfter    = 5
+	// A bookmark that was fetched and then dropped waits for an interval that doubles from againMin to againMax.
+	againMin = 10 * time.Second
+	againMax = 6 * time.Hour
+	// openMax bounds the bookmarks that stay open between two queries of other servers, and openFor their idle time.
+	openMax = 8
+	openFor = time.Minute
+)
+
+// Volume is the running volume on this server.
+type Volume interface {
+	Name() string
+	UUID() record.VolumeID
+	ViewSoon(context.Context) (replica.View, error)
+	// Post passes an event to the state machine without blocking.
+	Post(replica.Event)
+	// Consistent reports whether the image is the state after some record.
+	Consistent() bool
+	// Checkpoint fsyncs the image. The view shows the new checkpoint soon afterwards.
+	Checkpoint() error
+	// Busy reports whether clients are writing to any volume of this server.
+	Busy() bool
+	// Others returns all other servers of the cluster.
+	Others() []record.ServerID
+	// Link describes the connection to another server.
+	Link(record.ServerID) Link
+	// Lost reports that no copy has a bookmark. It does not block.
+	Lost(past.Bookmark)
+}
+
+// Link is the kind of connection to another server.
+type Link uint8
+
+// The kinds. Zero means that there is none.
+const (
+	LinkCurrent Link = 1
+	LinkOld     Link = 2 // the server lists its bookmarks, but neither sends nor fetches any
+	LinkPlain   Link = 3 // without TLS it carries no requests
+)
+
+// Options configures a Keeper.
+type Options struct {
+	Self    record.ServerID
+	Relay   *relay.Relay
+	Store   *past.Past // nil on a witness, or if the volume could not be opened
+	Applier *apply.Applier
+	Turns   *Turns // shared by the server's volumes
+	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
+	Limit func() int
+	// Reserve returns the journal's reserve, in bytes.
+	Reserve func() int64
+	Logger  *slog.Logger
+}
+
+// Keeper looks after the named bookmarks of one volume on this server. It is safe for concurrent use.
+type Keeper struct {
+	v       Volume
+	o       Options
+	wake    chan struct{}
+	resting atomic.Bool // Run waits for wake alone
+	resets  atomic.Uint64
+	roster  roster.Roster // owned by NoteRoster
+	open    openSources
+	// received counts the bytes of the pages that were stored.
+	received atomic.Uint64
+
+	// Owned by Run.
+	heard      map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
+	heardAt    uint64                   // resets at that time
+	unheld     map[record.Seq]time.Time // since when no copy has had a bookmark
+	spareSince time.Time                // since when a server with a wanted bookmark has awaited its resync
+
+	fetcher fetcher // owned by the goroutine that fetches
+
+	mu          sync.Mutex // guards the fields below; no I/O under it
+	fetching    bool       // a goroutine fetches, or waits for its turn
+	retryAt     time.Time
+	fates       map[record.Seq]fate // of the last survey
+	progress    progress
+	move        moveWait
+	silentSince time.Time // when a former copy first found no member
+}
+
+// New returns the keeper of v. The caller must call Run.
+func New(v Volume, o Options) *Keeper {
+	return &Keeper{v: v, o: o, wake: make(chan struct{}, 1), heard: map[record.ServerID]bool{}}
+}
+
+// Start tells the state machine what must hold until the first survey. It precedes the volume's first message.
+func (k *Keeper) Start() {
+	if k.o.Store != nil && len(k.o.Store.Inventory().Missing) > 0 {
+		k.v.Post(replica.Spare{All: true})
+	}
+}
+
+// Run works until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	if k.o.Store == nil {
+		return
+	}
+	var fetches sync.WaitGroup
+	defer k.open.closeIdle(0)
+	defer fetches.Wait()
+	for pause := pauseMin; ctx.Err() == nil; {
+		var again <-chan time.Time
+		if k.round(ctx, &fetches) {
+			again = time.After(pause)
+		}
+		k.resting.Store(again == nil)
+		select {
+		case <-again:
+			pause = min(2*pause, pauseMax)
+		case <-k.wake:
+			pause = pauseMin
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Sweep notices a bookmark that was dropped, and closes idle ones. The volume calls it about once a second.
+func (k *Keeper) Sweep() {
+	k.open.closeIdle(openFor)
+	if k.o.Store != nil && k.resting.Load() && k.o.Store.Lacks() {
+		k.poke()
+	}
+}
+
+// NoteRoster starts a survey if r is new. The volume's loop calls it.
+func (k *Keeper) NoteRoster(r *roster.Roster) {
+	if r.Epoch != k.roster.Epoch || r.Number != k.roster.Number {
+		k.roster.Epoch, k.roster.Number = r.Epoch, r.Number
+		k.poke()
+	}
+}
+
+// NoteReset makes the keeper ask for the list again, which a resync has discarded.
+func (k *Keeper) NoteReset() {
+	k.resets.Add(1)
+	k.poke()
+}
+
+func (k *Keeper) poke() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Turns rations a server's fetches and answers among its volumes. The zero value is ready for use.
+type Turns struct{ fetches, answers turns }
+
+type turns struct {
+	mu    sync.Mutex
+	taken int
+	freed chan struct{} // closed at the next release
+}
+
+// take waits for one of limit turns. The caller must call release unless it gets an error.
+func (t *turns) take(ctx context.Context, limit func() int) error {
+	for {
+		most := limit()
+		t.mu.Lock()
+		if t.taken < most {
+			t.taken++
+			t.mu.Unlock()
+			return nil
+		}
+		if t.freed == nil {
+			t.freed = make(chan struct{})
+		}
+		freed := t.freed
+		t.mu.Unlock()
+		select {
+		case <-freed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (t *turns) release() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.taken--; t.freed != nil {
+		close(t.freed)
+		t.freed = nil
+	}
+}

@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package travel, which knows where the bookmarks are, and join.go. Does: holds back the two steps
+// that cost a server its bookmarks: its removal by a planned move, and a resync for lack of records. Goes to:
+// move.go and join_resync.go.
+
+// Carried reports that, under this roster, the new member of the move has the volume's bookmarks.
+type Carried struct {
+	Epoch  record.Epoch
+	Number uint64
+}
+
+// Spare names the servers that may have the last content of a bookmark: none, or all but some.
+type Spare struct {
+	All    bool
+	Except []record.ServerID
+}
+
+func (ev Carried) take(r *Replica) { r.carried = ev }
+func (ev Spare) take(r *Replica)   { r.spared = ev }
+
+// awaitsBookmarks reports whether the old member of a planned move must stay, although the new one is in sync.
+func (r *Replica) awaitsBookmarks() bool {
+	st := &r.hard.State
+	return r.cfg.KeepsBookmarks && st.Move.Planned() && st.HasInSync(st.Move.To) && r.carried != Carried{st.Epoch, st.Number}
+}
+
+// joinBelowFirst joins a peer whose journal ends before ours begins. A master that became a member after the peer
+// left never had these records, but the others have kept them, so it passes theirs on.
+func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
+	g := p.greeting
+	if !r.mayBorrow(p, at) {
+		r.resyncUnlessSpared(p, at)
+		return
+	}
+	p.joining = true
+	m, session := r.master, p.session
+	r.out.Lookups = append(r.out.Lookups, Lookup{Seq: at, Borrow: true})
+	r.lookups = append(r.lookups, lookup{at, func(pos record.Pos, ok bool) {
+		if r.master != m || p.session != session || !p.joining {
+			return
+		}
+		p.joining = false
+		if p.borrows = ok && (at < g.Last.Seq || pos.Sum == g.Last.Sum); p.borrows {
+			r.sendJoin(p, pos, false)
+			return
+		}
+		p.borrowFailed = true
+		r.resyncUnlessSpared(p, at)
+	}})
+}
+
+// mayBorrow reports whether another server may have kept the records after at for p. None has if the records here
+// already exceed the budget.
+func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
+	g := p.greeting
+	lends := func(o *peer) bool {
+		return o != p && inSync(&r.hard.State, o.id) && o.greeting != nil && o.greeting.First <= at+1
+	}
+	return r.cfg.KeepsBookmarks && !p.borrowFailed && !p.recordsShed && r.master.unreadable <= at && (g.First <= at+1 || g.Last.Seq <= at) &&
+		r.keptBytes.Below(r.hard.State.Keep) == 0 && slices.ContainsFunc(r.peers, lends)
+}
+
+// resyncUnlessSpared resyncs a peer that lacks the records after at, once no bookmark depends on it.
+func (r *Replica) resyncUnlessSpared(p *peer, at record.Seq) {
+	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.greeting.Resyncing {
+		r.setState(p, health.Probe, health.Fact(health.WhySpared))
+		return
+	}
+	r.joinResync(p, health.Fact(health.WhyNotKept, at+1))
+}

@@ -1,0 +1,208 @@
+package bubble
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// A fleet keeps a model of its bookmarks. A volume's only writer takes them between two writes, so it knows their
+// content. At the end every copy must have exactly these.
+
+// fleetBookmarks is the model of one volume's bookmarks.
+type fleetBookmarks struct {
+	every atomic.Int64 // a command is tried in one of so many rounds; 0: never
+
+	mu      sync.Mutex
+	content map[string][]byte // of each that a command tried to take
+	sure    map[string]bool   // true: it was taken; false: it was removed; no entry: the outcome is unknown
+}
+
+// mark takes or removes a bookmark now and then. The last write must have been acknowledged.
+func (c *fleetClient) mark(ctx context.Context, p *process) {
+	m := &c.bookmarks
+	if every := m.every.Load(); every == 0 || c.rng.Int64N(every) > 0 {
+		return
+	}
+	q := m.choose(c.rng, c.content[:])
+	var r client.BookmarkReport
+	if err := p.post(ctx, "/v1/volumes/"+c.name+"/bookmark", q, &r); err != nil || p.dead() {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sure[q.Name] = !q.Remove
+}
+
+// choose returns the next command, whose outcome is unknown from then on.
+func (m *fleetBookmarks) choose(rng *rand.Rand, content []byte) client.BookmarkRequest {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.content == nil {
+		m.content, m.sure = map[string][]byte{}, map[string]bool{}
+	}
+	taken := slices.DeleteFunc(slices.Sorted(maps.Keys(m.sure)), func(name string) bool { return !m.sure[name] })
+	if rng.IntN(12) < len(taken)-3 {
+		name := taken[rng.IntN(len(taken))]
+		delete(m.sure, name)
+		return client.BookmarkRequest{Name: name, Remove: true}
+	}
+	name := fmt.Sprint("m", len(m.content))
+	m.content[name] = bytes.Clone(content)
+	return client.BookmarkRequest{Name: name}
+}
+
+// takeBookmarks makes the client of v take some, and then stop.
+func (f *fleet) takeBookmarks(v *fleetVolume, n int) {
+	count := func() int {
+		v.bookmarks.mu.Lock()
+		defer v.bookmarks.mu.Unlock()
+		return len(v.bookmarks.sure)
+	}
+	n += count()
+	v.bookmarks.every.Store(1)
+	defer v.bookmarks.every.Store(0)
+	f.until(peerTimeout/10, func() string { return map[bool]string{true: "no bookmarks are taken"}[count() < n] })
+}
+
+// wantBookmarks waits until every copy of every volume agrees with the model.
+func (f *fleet) wantBookmarks() {
+	for _, v := range f.all() {
+		v.bookmarks.every.Store(0)
+	}
+	f.until(peerTimeout, func() (open string) {
+		for _, v := range f.all() {
+			view := f.lead(v.name)
+			if len(view.Config.InSync) == 0 {
+				return v.name + " has no master"
+			}
+			for _, s := range view.Config.InSync {
+				p, why := f.machineOf(s.ID).process(), "it is off"
+				p.use(func(ctx context.Context) { why = v.bookmarks.compare(ctx, f, p.srv.Volume(v.name)) })
+				if why != "" {
+					return fmt.Sprintf("%s on %s: %s", v.name, s.ID, why)
+				}
+			}
+		}
+		return ""
+	})
+}
+
+// compare returns what one copy still lacks. Wrong content is an error at once.
+func (m *fleetBookmarks) compare(ctx context.Context, f *fleet, v *server.Volume) string {
+	if v == nil {
+		return "it does not run"
+	}
+	m.mu.Lock()
+	content, sure := maps.Clone(m.content), maps.Clone(m.sure)
+	m.mu.Unlock()
+	list := v.Timeline().OwnBookmarks()
+	for _, b := range slices.Concat(list.Bookmarks, list.Missing) {
+		if taken, known := sure[b.Name]; known && !taken {
+			return "removed bookmark " + b.Name + " is listed"
+		}
+	}
+	for _, b := range v.Timeline().Bookmarks() {
+		got, err := readBookmark(v.Timeline().LookAt(ctx, b.Seq))
+		if err != nil {
+			return fmt.Sprintf("bookmark %s: %v", b.Name, err)
+		}
+		// A command that timed out may have taken effect after further writes.
+		if sure[b.Name] && !bytes.Equal(got, content[b.Name]) {
+			f.errorf("bookmark %s of %s: %s", b.Name, v.Name(), differ(got, content[b.Name]))
+		}
+		delete(sure, b.Name)
+	}
+	for name, taken := range sure {
+		if taken {
+			st, found := v.Keeper().Status()
+			return fmt.Sprintf("bookmark %s is missing: %+v %+v", name, st, found)
+		}
+	}
+	return ""
+}
+
+// withBookmarks runs body once volume v is healthy on those servers, and has bookmarks that differ.
+func withBookmarks(t *testing.T, n int, servers string, body func(f *fleet, v *fleetVolume)) {
+	inFleet(t, seedOf(), n, 2, func(f *fleet) {
+		f.create("v", on(servers))
+		f.settle()
+		f.takeBookmarks(f.all()[0], 3)
+		body(f, f.all()[0])
+		f.wantBookmarks()
+	})
+}
+
+// withhold keeps a machine from sending bookmarks until it restarts, or release is called.
+func (f *fleet) withhold(m *machine) (release func()) {
+	p := m.process()
+	p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, travel.PageRoute) {
+			http.NotFound(w, r)
+		} else {
+			p.door.ServeHTTP(w, r)
+		}
+	}))
+	return func() { p.srv.SetHandler(p.door) }
+}
+
+func TestBookmarksOutliveAllServersOfTheirVolume(t *testing.T) {
+	withBookmarks(t, 8, "a b c", func(f *fleet, v *fleetVolume) {
+		v.bookmarks.every.Store(10)
+		f.drain(f.host("a"), true)
+		f.settle(f.host("a"))
+		for _, name := range []string{"b", "c"} {
+			f.host(name).crash(50)
+			f.settle(f.host(name))
+		}
+		if lost := f.eventsOf(client.EventBookmarkLost); len(lost) > 0 {
+			f.errorf("%+v", lost)
+		}
+	})
+}
+
+// Bug: a bookmark that was taken during a drain went away with the old member.
+func TestDrainEndsOnlyWhenTheNewMemberHasTheBookmarks(t *testing.T) {
+	withBookmarks(t, 2, "a", func(f *fleet, v *fleetVolume) {
+		release := f.withhold(f.host("a"))
+		f.drain(f.host("a"), true)
+		f.takeBookmarks(v, 1)
+		f.awaitBlocked("v", "b cannot fetch bookmark")
+		f.wantMembers("v", "a b")
+		release()
+		f.settle(f.host("a"))
+	})
+}
+
+// The last holder dies before the others have fetched its bookmarks, and returns after it was replaced.
+func TestReplacedServerHandsOverItsBookmarksBeforeItSetsItsCopyAside(t *testing.T) {
+	withBookmarks(t, 8, "a b c", func(f *fleet, v *fleetVolume) {
+		for _, m := range f.machines[:3] {
+			f.withhold(m)
+		}
+		for _, m := range f.machines[:3] {
+			m.crash(100)
+			time.Sleep(3 * peerTimeout)
+			f.must("/v1/heal", client.HealRequest{}) // so many deaths look like an outage
+			f.settle(m)
+		}
+		f.until(peerTimeout, func() string {
+			return map[bool]string{true: "no loss is reported"}[len(f.eventsOf(client.EventBookmarkLost)) == 0]
+		})
+		f.restart(f.host("c"))
+		f.settle(f.host("c"))
+	})
+}
