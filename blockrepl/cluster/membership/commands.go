@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -35,6 +36,9 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 		return err
 	}
 	defer s.unlock()
+	if s.Entry(s.opt.ID).State == core.Retired {
+		return fmt.Errorf("server %s is retired: type this on another server", s.opt.ID)
+	}
 	d := s.opt.Directory
 	err := d.Refresh(ctx, []core.Key{core.ServerKey(id)})
 	if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !(few && force) {
@@ -44,7 +48,7 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 	if err != nil {
 		return err
 	}
-	if err := d.Commit(ctx, force, e.Entry()); err != nil {
+	if err := s.commit(ctx, e, force); err != nil {
 		return err
 	}
 	var all []record.ServerID // a new server may dial any of them next
@@ -54,5 +58,17 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 	d.StoreAt(ctx, all, e.Entry())
 	s.tellOlder(ctx)
 	_, err = s.followLocked()
+	return err
+}
+
+// commit stores an entry on a majority. A server that is being retired goes first: once this server has the
+// entry, that one's certificate is refused, and its answer would be missing from the majority.
+func (s *Servers) commit(ctx context.Context, e core.Server, force bool) error {
+	d := s.opt.Directory
+	agreed := e.State == core.Retired && len(d.StoreAt(ctx, []record.ServerID{e.ID}, e.Entry())) > 0
+	err := d.Commit(ctx, force, e.Entry())
+	if few, ok := errors.AsType[*core.NoMajorityError](err); ok && agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, e.ID) {
+		return nil
+	}
 	return err
 }

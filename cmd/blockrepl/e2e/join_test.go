@@ -115,3 +115,27 @@ func TestServerJoinsARunningCluster(t *testing.T) {
 	c.awaitHealthyWithin(time.Minute)
 	c.finish()
 }
+
+// The majority needs the answer of the server whose certificate the command bars.
+func TestRunningServerIsRetiredWhileAnotherIsDown(t *testing.T) {
+	t.Parallel()
+	pki := filepath.Join(t.TempDir(), "pki")
+	wantExit(t, cli(t, "cert", "--dir", pki, "--cluster", "e2e", "--server", "a=127.0.0.1", "--server", "b=127.0.0.1", "--server", "c=127.0.0.1"), 0)
+	c := newCluster(t, setup{size: "16MiB", onDegraded: "majority", tables: func(s *server) string { return peerTLS(filepath.Join(pki, "server-"+s.id)) }})
+	for _, s := range c.servers {
+		s.start()
+	}
+	c.awaitHealthy()
+	m, dead := c.master(), c.slave()
+	d := c.joins("d", pki, m)
+	c.await(soon, "d has announced itself", func() (bool, string) {
+		text, _ := os.ReadFile(filepath.Join(m.dir, "directory"))
+		return strings.Contains(string(text), `"state":"invited","term":1,"version":`), string(text)
+	})
+	dead.kill()
+	wantExit(t, m.command("retire", "d"), 0, "out of the cluster")
+	c.await(soon, "d says that it is retired", func() (bool, string) {
+		o := d.command("status")
+		return strings.Contains(o.stdout, "which is retired"), o.String()
+	})
+}
