@@ -46,7 +46,9 @@ type Options struct {
 	Peers   string            // address to listen on for other servers; "" with a single server
 	Servers []ServerAddr      // seed the directory; itself included
 	Doors   []record.ServerID // those of them that are known to be doors
-	Volumes []VolumeOptions
+	// Untabled lists further servers that Volumes may name: they joined by command, or were retired.
+	Untabled []record.ServerID
+	Volumes  []VolumeOptions
 	// Unlisted are configured volumes that do not list this server. It serves those whose saved roster
 	// includes it.
 	Unlisted []VolumeOptions
@@ -223,6 +225,9 @@ func (o *Options) Check() error {
 	}
 	if len(o.Servers) > 1 && o.Peers == "" {
 		return errors.New("peers: the address to listen on for other servers is missing")
+	}
+	for _, id := range o.Untabled {
+		known[id] = true
 	}
 	names, images, tags := map[string]bool{}, map[string]string{}, map[uint64]string{}
 	for i := range o.Volumes {

@@ -203,7 +203,7 @@ func (c *Config) checkVolumes(p *problems) {
 		}
 		if policy, err := roster.ParseOnDegraded(v.OnDegraded); err != nil {
 			p.addf("volume %q: %w", v.Name, err)
-		} else if policy == roster.Majority && len(v.Servers)+len(v.Witnesses) < 3 {
+		} else if policy == roster.Majority && len(v.Servers)+len(v.Witnesses) < 3 && !c.exists(v.Name) {
 			p.addf("volume %q: on_degraded = majority needs three servers or more, of which one may be a witness", v.Name)
 		}
 		if v.Image == "" {
@@ -255,7 +255,7 @@ func (c *Config) checkMembers(p *problems, v Volume) {
 		ids = append(ids, s.ID)
 	}
 	for _, id := range v.all() {
-		if c.Server(id) == nil {
+		if c.Server(id) == nil && !c.remembers(id) {
 			p.addf("volume %q: no server %q%s", v.Name, id, term.DidYouMean(id, ids))
 		}
 		if seen[id] {

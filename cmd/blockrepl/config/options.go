@@ -41,6 +41,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 	for _, v := range c.Volumes {
 		policy, _ := roster.ParseOnDegraded(v.OnDegraded) // checked by Config.Check
 		vo := server.VolumeOptions{Name: v.Name, Size: int64(v.Size), OnDegraded: policy, Keep: int64(v.Keep), History: time.Duration(v.History), Shared: v.Shared, Image: v.Image}
+		o.Untabled = append(o.Untabled, idsOf(slices.DeleteFunc(v.all(), func(id string) bool { return c.Server(id) != nil }))...)
 		vo.Servers, vo.Witnesses, vo.Async = idsOf(v.Servers), idsOf(v.Witnesses), idsOf(v.Async)
 		if slices.ContainsFunc(own, func(o Volume) bool { return o.Name == v.Name }) {
 			o.Volumes = append(o.Volumes, vo)
